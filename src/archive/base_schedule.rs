@@ -7,6 +7,7 @@ use etcd_syncer_base::time::Timestamp;
 use super::catalog::Catalog;
 use super::encryption::KeyId;
 use super::object::{Base, Object, Timeline};
+use super::range::first_time_after;
 use crate::segment_timing::RECORDED_STEP_MAX;
 
 pub(super) const BASE_EVERY: Duration = Duration::from_secs(24 * 3600);
@@ -76,7 +77,9 @@ impl Catalog {
                 .iter()
                 .filter(|segment| segment.content.last > base.content.index)
         };
-        let bytes: u64 = log().map(|segment| segment.bytes).sum();
+        // A run that was folded before the base was stored may have most of its bytes before it.
+        let later = log().filter(|run| first_time_after(run, base.content.index).is_some());
+        let bytes: u64 = later.map(|run| run.bytes).sum();
         let bytes_max = base.bytes.saturating_mul(LOG_TO_BASE_MAX);
         let is_long = base.content.index.distance_to(range.last) > ENTRIES_MAX
             || bytes > bytes_max.clamp(LOG_BYTES_MIN, LOG_BYTES_MAX);

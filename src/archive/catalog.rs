@@ -7,13 +7,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use itertools::Itertools as _;
 
-use super::note::{Link, Note, Origin, Verdict};
+use super::note::{Link, Note, Origin, SummaryName, Verdict};
 use super::object::{Base, Object, ObjectId, Segment, Tag, Timeline, are_known};
+use super::run::Run;
 
 #[derive(Clone, Debug, Default)]
 pub struct Catalog {
     pub bases: BTreeSet<Object<Base>>,
-    pub segments: BTreeSet<Object<Segment>>,
+    /// A listing has a run for each segment, until it is folded.
+    pub segments: BTreeSet<Object<Run>>,
     /// The copies of bases that outlast the retention. They belong to no range.
     pub long_term: BTreeSet<Object<Base>>,
     pub notes: BTreeSet<Note>,
@@ -24,13 +26,22 @@ pub struct Catalog {
     pub unknown: Vec<String>,
     /// One of the unencrypted objects in an encrypted archive. They are never read or deleted.
     pub plain: Option<String>,
+    pub read_summaries: BTreeMap<Timeline, ReadSummary>,
+}
+
+/// The stored summary from which a catalog's runs of a timeline derive.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ReadSummary {
+    pub(super) name: SummaryName,
+    /// False if the timeline was listed completely, because the summary could not be read.
+    pub(super) is_intact: bool,
 }
 
 impl Catalog {
     /// Ignores an empty object with an unknown name, which consoles create to show a directory.
     pub fn add(&mut self, name: &str, bytes: u64, tag: Tag) {
-        if let Some(segment) = Object::parse(name, bytes) {
-            self.segments.insert(segment);
+        if let Some(segment) = Object::<Segment>::parse(name, bytes) {
+            self.segments.insert(segment.into());
             self.tags.insert(segment.id(), tag);
         } else if let Some(base) = Object::<Base>::parse(name, bytes) {
             if base.is_long_term {
@@ -68,6 +79,7 @@ impl Catalog {
         self.long_term.extend(more.long_term);
         self.notes.extend(more.notes);
         self.tags.extend(more.tags);
+        self.read_summaries.extend(more.read_summaries);
         self.plain = self.plain.take().or(more.plain);
     }
 
@@ -101,7 +113,7 @@ impl Catalog {
     pub(super) fn segments_of(
         &self,
         timeline: Timeline,
-    ) -> impl DoubleEndedIterator<Item = &Object<Segment>> {
+    ) -> impl DoubleEndedIterator<Item = &Object<Run>> {
         self.segments
             .iter()
             .filter(move |segment| segment.timeline == timeline)
@@ -113,11 +125,14 @@ impl Catalog {
 
     /// The verdict that the object, as it is stored now, is damaged.
     pub(super) fn damage_of(&self, object: ObjectId) -> Note {
-        let tag = self.tags.get(&object).copied().unwrap_or_default();
         Note::Verdict {
             object,
-            verdict: Verdict::Damaged(tag),
+            verdict: Verdict::Damaged(self.tag_of(object)),
         }
+    }
+
+    pub(super) fn tag_of(&self, object: ObjectId) -> Tag {
+        self.tags.get(&object).copied().unwrap_or_default()
     }
 
     /// True if the base differs from the log, and no other member has confirmed it.
@@ -175,7 +190,10 @@ impl Catalog {
         };
         self.notes.range(start..).map_while(|note| match note {
             Note::Join { timeline, lesser } => Some((*timeline, *lesser)),
-            Note::Link { .. } | Note::Verdict { .. } | Note::Retention { .. } => None,
+            Note::Link { .. }
+            | Note::Verdict { .. }
+            | Note::Retention { .. }
+            | Note::Summary { .. } => None,
         })
     }
 
@@ -241,7 +259,8 @@ impl Catalog {
             Note::Link { .. }
             | Note::Join { .. }
             | Note::Verdict { .. }
-            | Note::Retention { .. } => None,
+            | Note::Retention { .. }
+            | Note::Summary { .. } => None,
         })
     }
 
@@ -272,10 +291,7 @@ impl Catalog {
     }
 
     /// The segments of all timelines in the group of `member`.
-    pub(super) fn segments_of_group(
-        &self,
-        member: Timeline,
-    ) -> impl Iterator<Item = &Object<Segment>> {
+    pub(super) fn segments_of_group(&self, member: Timeline) -> impl Iterator<Item = &Object<Run>> {
         let members = self.members_of(member).into_iter();
         members.flat_map(|timeline| self.segments_of(timeline))
     }

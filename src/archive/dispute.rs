@@ -52,7 +52,8 @@ impl Catalog {
             Note::Link { .. }
             | Note::Join { .. }
             | Note::Verdict { .. }
-            | Note::Retention { .. } => None,
+            | Note::Retention { .. }
+            | Note::Summary { .. } => None,
         }
     }
 

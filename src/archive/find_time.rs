@@ -9,7 +9,7 @@ use etcd_syncer_base::etcd::ids::RaftIndex;
 use etcd_syncer_base::time::Timestamp;
 
 use super::object::Base;
-use super::range::Range;
+use super::range::{Range, first_time_after};
 use crate::segment_timing::RECORDED_STEP_MAX;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,7 +40,7 @@ impl Range<'_> {
             is_recorded,
         };
         for (place, segment) in self.segments.iter().enumerate() {
-            let next = segment.content.time;
+            let next = first_time_after(segment, self.index_after(place)).unwrap_or(clock);
             if clock == time && (time < next || next.is_step_back_from(clock)) {
                 moments.push(at(place, true));
             } else if clock < time && time < next {
@@ -56,6 +56,13 @@ impl Range<'_> {
                 clock = next;
             }
             clock = clock.max(next);
+            if (clock..segment.content.time).contains(&time) {
+                moments.push(Moment {
+                    segments_needed: place + 1,
+                    ..at(place, true)
+                });
+            }
+            clock = clock.max(segment.content.time);
         }
         if (clock..=self.until).contains(&time) {
             moments.push(at(count, time.since(clock) <= RECORDED_STEP_MAX));
@@ -64,18 +71,23 @@ impl Range<'_> {
     }
 
     /// How long the segment was recorded in which the moment lies. It is long if the entries were
-    /// held up.
+    /// held up. For a folded run, this is the average.
     pub(super) fn span_at(&self, moment: Moment) -> Duration {
         let time_after = |segments: usize| {
             let last = self.segments[..segments].last();
             last.map_or(self.start_time(), |segment| segment.content.time)
         };
-        time_after(moment.segments_needed).since(time_after(moment.segments_before))
+        let needed = self.segments[moment.segments_before..moment.segments_needed].first();
+        let segments = needed.map_or(1, |run| run.content.segments);
+        time_after(moment.segments_needed).since(time_after(moment.segments_before)) / segments
     }
 
     pub(super) fn has_step_back(&self) -> bool {
         let mut neighbours = self.segments.windows(2);
-        neighbours.any(|pair| pair[1].content.time.is_step_back_from(pair[0].content.time))
+        neighbours.any(|pair| {
+            let next = first_time_after(pair[1], pair[0].content.last);
+            next.is_some_and(|next| next.is_step_back_from(pair[0].content.time))
+        })
     }
 
     /// True if the base contains no write from after the moment.

@@ -41,7 +41,7 @@ impl Catalog {
         }
         let oldest = self.segments_of(base.timeline).next()?.content;
         (oldest.last < base.content.index).then_some(Hole {
-            from: oldest.time,
+            from: oldest.first_time,
             missing: Missing::Base,
         })
     }

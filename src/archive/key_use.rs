@@ -21,23 +21,31 @@ impl Catalog {
     #[must_use]
     pub fn key_uses(&self) -> Vec<KeyUse> {
         let mut uses = BTreeMap::new();
-        let mut count = |key: Option<KeyId>, time: Timestamp| {
-            let Some(key) = key else { return };
-            let known = uses.entry(key).or_insert(KeyUse {
-                key,
+        let bases = self.bases.iter().chain(&self.long_term);
+        let of_bases = bases.filter_map(|base| {
+            Some(KeyUse {
+                key: base.key?,
+                objects: 1,
+                from: base.content.time,
+                until: base.content.time,
+            })
+        });
+        let of_runs = self.segments.iter().filter_map(|run| {
+            Some(KeyUse {
+                key: run.key?,
+                objects: run.content.segments as usize,
+                from: run.content.first_time,
+                until: run.content.time,
+            })
+        });
+        for found in of_bases.chain(of_runs) {
+            let known = uses.entry(found.key).or_insert(KeyUse {
                 objects: 0,
-                from: time,
-                until: time,
+                ..found
             });
-            known.objects += 1;
-            known.from = known.from.min(time);
-            known.until = known.until.max(time);
-        };
-        for base in self.bases.iter().chain(&self.long_term) {
-            count(base.key, base.content.time);
-        }
-        for segment in &self.segments {
-            count(segment.key, segment.content.time);
+            known.objects += found.objects;
+            known.from = known.from.min(found.from);
+            known.until = known.until.max(found.until);
         }
         uses.into_values().collect()
     }

@@ -9,7 +9,8 @@
 //!
 //! Objects are immutable, and their names say what they contain, so the listing is the manifest.
 //! Entries are stored as the primary committed them, and are evaluated only when they are read. The
-//! instance therefore reads back what it has stored, and records its findings as notes.
+//! instance therefore reads back what it has stored, and records its findings as notes. It also
+//! stores a summary of the older segments, which spares everyone else most of the listing.
 
 mod base_schedule;
 mod catalog;
@@ -18,6 +19,7 @@ mod dispute;
 mod encoding;
 mod encryption;
 mod find_time;
+mod fold;
 mod holes;
 mod key_use;
 mod leases;
@@ -32,10 +34,13 @@ pub mod read;
 mod read_error;
 mod restore_point;
 mod retention;
+mod run;
 mod scratch;
 mod segment;
 mod segment_timing;
+mod span;
 mod store;
+mod summary;
 mod users;
 pub mod write;
 
@@ -50,9 +55,12 @@ pub use object::{Base, Feed, Object, Segment, Timeline};
 pub use policy::Policy;
 pub use range::{Head, Range};
 pub use restore_point::Target;
+pub use run::Run;
 pub use scratch::check_space;
 pub use store::{Access, CredentialsSource, KEY_MISSING, KeyFile, Location, Store};
 pub use users::ArchivedUsers;
 
+#[cfg(test)]
+mod fold_tests;
 #[cfg(test)]
 mod tests;

@@ -8,8 +8,9 @@ use itertools::Itertools as _;
 
 use super::catalog::Catalog;
 use super::note::{Course, Link, Note, Origin, Relation};
-use super::object::{Object, Segment, Timeline};
+use super::object::{Object, Timeline};
 use super::range::Range;
+use super::run::Run;
 use crate::segment_timing::{SEGMENT_STEP_MAX, UPLOAD_DELAY_MAX};
 
 /// A time that cannot be restored.
@@ -175,7 +176,7 @@ impl Catalog {
     }
 
     /// The segments that follow the end of a history, and that no base leads to.
-    pub(super) fn stranded(&self, end: &Range<'_>) -> Vec<&Object<Segment>> {
+    pub(super) fn stranded(&self, end: &Range<'_>) -> Vec<&Object<Run>> {
         let own = self.segments_of(end.timeline());
         let mut stranded: Vec<_> = own
             .filter(|segment| segment.content.last > end.last)
@@ -295,8 +296,8 @@ impl Catalog {
 /// True if a segment of a joined timeline is too late to have been recorded beside `end`. A log
 /// also has entries without a revision, during which a watch is idle, unless the log has taken
 /// over. `before` is the last range of the segment's timeline.
-fn is_after_end(segment: &Object<Segment>, before: Option<&Range<'_>>, end: &Range<'_>) -> bool {
-    let Segment {
+fn is_after_end(segment: &Object<Run>, before: Option<&Range<'_>>, end: &Range<'_>) -> bool {
+    let Run {
         after, last, time, ..
     } = segment.content;
     let is_watch = segment.timeline.is_watch();

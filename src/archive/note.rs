@@ -1,5 +1,5 @@
-//! Notes: empty objects whose names record what an instance has found out about the archive. They
-//! lie beside the bases and segments, in a directory that version 0.3.0 ignores. Pure.
+//! Notes: objects whose names record what an instance has found out about the archive. Only a
+//! summary has content. They lie in a directory that version 0.3.0 ignores. Pure.
 //!
 //! ```text
 //! TIMELINE/link/pending
@@ -9,6 +9,7 @@
 //! TIMELINE/verdict/CHECKSUM_(damaged_TAG|undecidable|matches|differs|confirmed|from_MEMBER)
 //! TIMELINE/verdict/CHECKSUM_contradicted
 //! TIMELINE/retention/SECONDS_DAILY_WEEKLY_MONTHLY
+//! TIMELINE/summary/NUMBER_CHECKSUM
 //! ```
 
 use std::fmt;
@@ -16,6 +17,7 @@ use std::time::Duration;
 
 use etcd_syncer_base::etcd::ids::MemberId;
 use etcd_syncer_base::time::Timestamp;
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::long_term::Keep;
 use super::object::{ObjectId, Tag, Timeline, hexadecimal};
@@ -43,6 +45,30 @@ pub enum Note {
         timeline: Timeline,
         policy: Policy,
     },
+    Summary {
+        timeline: Timeline,
+        name: SummaryName,
+    },
+}
+
+/// Of a timeline's summaries, the greatest applies.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct SummaryName {
+    number: u64,
+    checksum: u64,
+}
+
+impl SummaryName {
+    pub(super) fn is_of(self, content: &[u8]) -> bool {
+        self.checksum == xxh3_64(content)
+    }
+
+    pub(super) fn successor(self, content: &[u8]) -> Self {
+        Self {
+            number: self.number.saturating_add(1),
+            checksum: xxh3_64(content),
+        }
+    }
 }
 
 /// Where a timeline comes from. Of several notes, the greatest applies.
@@ -137,9 +163,26 @@ impl Note {
                     },
                 },
             },
+            ["summary", number, checksum] => Self::Summary {
+                timeline,
+                name: SummaryName {
+                    number: number.parse().ok()?,
+                    checksum: hexadecimal(checksum)?,
+                },
+            },
             _ => return None,
         };
         (note.to_string() == name).then_some(note)
+    }
+
+    pub(super) fn judged_object(&self) -> Option<ObjectId> {
+        match self {
+            Self::Verdict { object, .. } => Some(*object),
+            Self::Link { .. }
+            | Self::Join { .. }
+            | Self::Retention { .. }
+            | Self::Summary { .. } => None,
+        }
     }
 }
 
@@ -222,6 +265,10 @@ impl fmt::Display for Note {
                     f,
                     "{timeline}/retention/{seconds}_{daily}_{weekly}_{monthly}"
                 )
+            }
+            Self::Summary { timeline, name } => {
+                let SummaryName { number, checksum } = name;
+                write!(f, "{timeline}/summary/{number}_{checksum:016x}")
             }
         }
     }

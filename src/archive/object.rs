@@ -245,9 +245,14 @@ impl Tag {
         let e_tag = e_tag.unwrap_or_default().trim_matches('"');
         Self(xxh3_64_with_seed(e_tag.as_bytes(), bytes))
     }
+
+    /// The tag of two objects together.
+    pub(super) fn plus(self, other: Self) -> Self {
+        Self(self.0.wrapping_add(other.0))
+    }
 }
 
-impl<C: Content> Object<C> {
+impl<C> Object<C> {
     pub(super) fn id(&self) -> ObjectId {
         ObjectId {
             timeline: self.timeline,
@@ -255,6 +260,19 @@ impl<C: Content> Object<C> {
         }
     }
 
+    pub(super) fn with_content<D>(&self, content: D) -> Object<D> {
+        Object {
+            timeline: self.timeline,
+            content,
+            checksum: self.checksum,
+            bytes: self.bytes,
+            is_long_term: self.is_long_term,
+            key: self.key,
+        }
+    }
+}
+
+impl<C: Content> Object<C> {
     pub(super) fn new(timeline: Timeline, content: C, stored: Stored) -> Self {
         let object = Self {
             timeline,

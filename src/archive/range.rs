@@ -7,7 +7,8 @@ use etcd_syncer_base::time::Timestamp;
 use itertools::Itertools as _;
 
 use super::catalog::Catalog;
-use super::object::{Base, Object, ObjectId, Segment, Timeline};
+use super::object::{Base, Object, ObjectId, Timeline};
+use super::run::Run;
 
 /// How far a running cluster is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,7 +25,7 @@ pub struct Range<'a> {
     /// In log order, starting with `first`.
     pub bases: Vec<&'a Object<Base>>,
     /// In log order. Segments of two instances may overlap.
-    pub segments: Vec<&'a Object<Segment>>,
+    pub segments: Vec<&'a Object<Run>>,
     pub last: RaftIndex,
     /// What the clock showed at the end of the range.
     pub until: Timestamp,
@@ -41,7 +42,8 @@ impl<'a> Range<'a> {
     pub(super) fn start_time(&self) -> Timestamp {
         let of_base = self.first.content.time;
         let first = self.segments.first();
-        first.map_or(of_base, |segment| segment.content.time.min(of_base))
+        let first = first.and_then(|run| first_time_after(run, self.first.content.index));
+        first.map_or(of_base, |time| time.min(of_base))
     }
 
     /// Every time from this one to `until` is in the range, even if the clock was set back.
@@ -50,7 +52,7 @@ impl<'a> Range<'a> {
         if self.start_time() <= self.until {
             return self.start_time();
         }
-        let times = self.segments.iter().map(|segment| segment.content.time);
+        let times = self.segments.iter().map(|run| run.content.first_time);
         times.min().unwrap_or(self.until)
     }
 
@@ -98,9 +100,10 @@ impl<'a> Range<'a> {
         }
     }
 
-    fn append(&mut self, segment: &'a Object<Segment>) {
+    fn append(&mut self, segment: &'a Object<Run>) {
         let time = segment.content.time;
-        self.until = if self.segments.is_empty() || time.is_step_back_from(self.until) {
+        let first_time = first_time_after(segment, self.last).unwrap_or(time);
+        self.until = if self.segments.is_empty() || first_time.is_step_back_from(self.until) {
             time
         } else {
             time.max(self.until)
@@ -108,6 +111,12 @@ impl<'a> Range<'a> {
         self.last = segment.content.last;
         self.segments.push(segment);
     }
+}
+
+/// The time of the run's first segment that a log needs which has reached `index`. `None` if that
+/// segment lies somewhere within the run.
+pub(super) fn first_time_after(run: &Object<Run>, index: RaftIndex) -> Option<Timestamp> {
+    (!run.is_folded() || run.content.after >= index).then_some(run.content.first_time)
 }
 
 /// A segment that continues the log. The least one is read first.
@@ -118,7 +127,7 @@ struct Candidate<'a> {
     adds_entries: bool,
     /// An entry that was received twice keeps its first arrival time.
     time: Timestamp,
-    segment: &'a Object<Segment>,
+    segment: &'a Object<Run>,
 }
 
 impl Catalog {
@@ -189,7 +198,7 @@ impl Catalog {
 /// Both arguments, and the result, are sorted by timeline and index.
 fn join<'a>(
     bases: impl Iterator<Item = &'a Object<Base>>,
-    segments: impl Iterator<Item = &'a Object<Segment>>,
+    segments: impl Iterator<Item = &'a Object<Run>>,
     unusable: &BTreeSet<ObjectId>,
 ) -> Vec<Range<'a>> {
     let mut ranges: Vec<Range<'_>> = Vec::new();
@@ -212,7 +221,7 @@ fn join<'a>(
             candidates.extend(adjacent.map(|segment| Candidate {
                 is_unusable: unusable.contains(&segment.id()),
                 adds_entries: segment.content.last > range.last,
-                time: segment.content.time,
+                time: segment.content.first_time,
                 segment,
             }));
             let Some(next) = candidates.pop_first() else {

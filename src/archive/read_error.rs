@@ -3,13 +3,18 @@
 use etcd_syncer_base::exit::{Cause, Fatal};
 use etcd_syncer_base::text::{ToMessage, message};
 
-use super::object::{Content, Object, ObjectId};
+use super::object::{Content, Object, ObjectId, Segment};
+use super::run::Run;
+use super::span::Span;
 
 #[derive(Debug, thiserror::Error)]
 #[error("{error}")]
 pub(super) struct ReadError {
-    pub(super) obstacle: Obstacle,
+    /// Behind a pointer, like `span`, because most results of a replay contain this type.
+    obstacle: Box<Obstacle>,
     pub(super) error: Fatal,
+    /// The part of a log that has failed. A catalog may have folded it into a run.
+    pub(super) span: Option<Box<Span>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,6 +37,29 @@ pub(super) enum Obstacle {
 }
 
 impl ReadError {
+    pub(super) fn new(obstacle: Obstacle, error: Fatal) -> Self {
+        Self {
+            obstacle: Box::new(obstacle),
+            error,
+            span: None,
+        }
+    }
+
+    pub(super) fn obstacle(&self) -> Obstacle {
+        *self.obstacle
+    }
+
+    pub(super) fn in_run(self, run: &Object<Run>) -> Self {
+        Self {
+            span: Some(Box::new(run.span())),
+            ..self
+        }
+    }
+
+    pub(super) fn in_segment(self, segment: Object<Segment>) -> Self {
+        self.in_run(&segment.into())
+    }
+
     pub(super) fn damaged<C: Content>(object: &Object<C>, why: &dyn ToMessage) -> Self {
         // The error's own hints are for a file that the operator has downloaded.
         let why = why.to_message().without_hints();
@@ -40,19 +68,14 @@ impl ReadError {
             hint = "replace it with an intact copy, or move it out of the archive to use the \
                     states that do not need it"
         ];
-        Self {
-            obstacle: Obstacle::Damaged(object.id()),
-            error: Fatal::new(Cause::Failed, text).with_id("archive-object-damaged"),
-        }
+        let error = Fatal::new(Cause::Failed, text).with_id("archive-object-damaged");
+        Self::new(Obstacle::Damaged(object.id()), error)
     }
 }
 
 impl From<Fatal> for ReadError {
     fn from(error: Fatal) -> Self {
-        Self {
-            obstacle: Obstacle::Local,
-            error,
-        }
+        Self::new(Obstacle::Local, error)
     }
 }
 

@@ -14,7 +14,7 @@ use super::catalog::Catalog;
 use super::note::{Link, Note, Origin, Relation};
 use super::object::{Base, Object, Timeline};
 use super::policy::Policy;
-use super::range::Range;
+use super::range::{Range, first_time_after};
 use crate::segment_timing::RECORDED_STEP_MAX;
 
 /// How long the instance of a restored cluster keeps the original cluster's objects. The restore
@@ -35,6 +35,9 @@ pub(super) struct Retention {
 struct Point<'r, 'a> {
     range: &'r Range<'a>,
     segments: usize,
+    time: Timestamp,
+    /// The log has no pause from this time up to `time`.
+    recorded_since: Timestamp,
 }
 
 /// The oldest state that must stay restorable.
@@ -44,10 +47,31 @@ struct Horizon<'r, 'a> {
     needed: BTreeSet<Timeline>,
 }
 
-impl Point<'_, '_> {
-    fn time(&self) -> Timestamp {
-        let last = self.range.segments[..self.segments].last();
-        last.map_or(self.range.start_time(), |segment| segment.content.time)
+impl<'r, 'a> Point<'r, 'a> {
+    /// The state after this many runs. A folded run adds an earlier point, for its start.
+    fn all_at(range: &'r Range<'a>, segments: usize) -> impl Iterator<Item = Self> {
+        let place = segments.checked_sub(1);
+        let time = place.map_or(range.start_time(), |place| {
+            range.segments[place].content.time
+        });
+        let start = place
+            .filter(|place| range.segments[*place].is_folded())
+            .and_then(|place| {
+                let time = first_time_after(range.segments[place], range.index_after(place))?;
+                Some(Self {
+                    range,
+                    segments: place,
+                    time,
+                    recorded_since: time,
+                })
+            });
+        let end = Self {
+            range,
+            segments,
+            time,
+            recorded_since: start.map_or(time, |start| start.time),
+        };
+        [end].into_iter().chain(start)
     }
 
     /// The base from which the state is restored.
@@ -67,17 +91,26 @@ impl Retention {
     ) -> Option<Horizon<'r, 'a>> {
         let mut age = self.stalled_for;
         let mut later = self.now.minus(self.stalled_for);
+        let mut recorded_since = later;
         let mut needed = BTreeSet::new();
         for point in points {
             needed.insert(point.range.timeline());
-            let step = later.since(point.time());
+            let time = point.time;
+            let within_run = recorded_since.max(time);
+            age += later.since(within_run);
+            let step = within_run.since(time);
             if step <= RECORDED_STEP_MAX {
                 age += step;
             }
+            recorded_since = if time > later {
+                point.recorded_since
+            } else {
+                recorded_since.min(point.recorded_since)
+            };
             if age >= self.policy.period {
                 return Some(Horizon { point, needed });
             }
-            later = point.time();
+            later = time;
         }
         None
     }
@@ -94,10 +127,10 @@ fn points_of<'r, 'a>(group: &'r [Range<'a>]) -> impl Iterator<Item = Point<'r, '
             .filter(move |range| range.timeline() == timeline);
         ranges.flat_map(|range| {
             let counts = (0..=range.segments.len()).rev();
-            counts.map(move |segments| Point { range, segments })
+            counts.flat_map(move |segments| Point::all_at(range, segments))
         })
     });
-    of_each.kmerge_by(|one, other| one.time() > other.time())
+    of_each.kmerge_by(|one, other| one.time > other.time)
 }
 
 impl Catalog {
@@ -125,7 +158,9 @@ impl Catalog {
             Note::Retention { timeline, policy } => {
                 owned.contains(timeline).then_some((*note, *policy))
             }
-            Note::Link { .. } | Note::Join { .. } | Note::Verdict { .. } => None,
+            Note::Link { .. } | Note::Join { .. } | Note::Verdict { .. } | Note::Summary { .. } => {
+                None
+            }
         });
         policies.collect()
     }
@@ -191,11 +226,12 @@ impl Catalog {
             .filter(|base| !kept.contains(base))
             .copied()
             .collect();
-        self.with_verdicts(expired)
+        self.with_notes(expired)
     }
 
-    /// Adds the verdicts about the objects.
-    fn with_verdicts(&self, mut objects: Self) -> Self {
+    /// Adds the verdicts about the objects, and the summaries of the timelines that lose their last
+    /// base with them.
+    fn with_notes(&self, mut objects: Self) -> Self {
         let bases = objects
             .bases
             .iter()
@@ -204,8 +240,20 @@ impl Catalog {
         let ids: BTreeSet<_> = bases
             .chain(objects.segments.iter().map(Object::id))
             .collect();
-        let is_about =
-            |note: &&Note| matches!(note, Note::Verdict { object, .. } if ids.contains(object));
+        let ended: BTreeSet<Timeline> = objects
+            .bases
+            .iter()
+            .map(|base| base.timeline)
+            .filter(|timeline| {
+                let mut bases = self.bases_of(*timeline);
+                bases.all(|base| objects.bases.contains(base))
+            })
+            .collect();
+        let is_about = |note: &&Note| match note {
+            Note::Verdict { object, .. } => ids.contains(object),
+            Note::Summary { timeline, .. } => ended.contains(timeline),
+            Note::Link { .. } | Note::Join { .. } | Note::Retention { .. } => false,
+        };
         objects.notes.extend(self.notes.iter().filter(is_about));
         objects
     }
@@ -227,7 +275,7 @@ impl Catalog {
         } else {
             part.segments.clone_from(&self.segments);
         }
-        self.with_verdicts(part)
+        self.with_notes(part)
     }
 
     fn expired_ranges(&self, own: Timeline, retention: Retention) -> Self {

@@ -31,14 +31,14 @@ fn base(line: u64, index: u64) -> Object<Base> {
     Object::of(timeline(line), content, b"base")
 }
 
-fn log(line: u64, after: u64, last: u64, patch: u32) -> Object<Segment> {
+fn log(line: u64, after: u64, last: u64, patch: u32) -> Object<Run> {
     let content = Segment {
         after: RaftIndex(after),
         time: Timestamp(line * 100 + last),
         last: RaftIndex(last),
         versions: Some(VersionRange::exactly(Version::new(3, 6, patch))),
     };
-    Object::of(timeline(line), content, b"segment")
+    Object::of(timeline(line), content, b"segment").into()
 }
 
 fn link(line: u64, relation: Relation, predecessor: u64) -> Note {
@@ -141,6 +141,7 @@ fn entries_that_arrive_again_keep_their_first_times() {
     let first = [log(0, 4, 8, 0), log(0, 8, 12, 0)];
     let mut again = log(0, 2, 15, 0);
     again.content.time = Timestamp(90);
+    again.content.first_time = Timestamp(90);
     let catalog = Catalog {
         bases: [base(0, 4)].into(),
         segments: [first[0], first[1], again].into(),
@@ -283,14 +284,15 @@ fn watch_base(revision: u64, time: u64) -> Object<Base> {
     Object::of(Timeline::parse("c1-w1").unwrap(), content, b"base")
 }
 
-fn log_at(line: u64, after: u64, last: u64, time: u64) -> Object<Segment> {
+fn log_at(line: u64, after: u64, last: u64, time: u64) -> Object<Run> {
     let mut segment = log(line, after, last, 0);
     segment.content.time = Timestamp(time);
+    segment.content.first_time = Timestamp(time);
     segment
 }
 
 /// A log with one segment, and a joined watch that ends at revision 20.
-fn log_and_watch(segment: Object<Segment>) -> Catalog {
+fn log_and_watch(segment: Object<Run>) -> Catalog {
     let watch = watch_base(20, 1_000);
     let mut catalog = Catalog {
         bases: [base(0, 1), watch].into(),
@@ -423,7 +425,7 @@ async fn a_command_lists_the_same_segments_however_long_the_history_is() {
         }
         let latest = store.list_for(Target::Latest).await.unwrap().catalog;
         let ends = store.list_ends().await.unwrap();
-        assert_eq!(ends.ranges()[0].until, whole.ranges()[0].until);
+        assert_eq!(ends.ranges().pop().unwrap().until, whole.ranges()[0].until);
         listed.push([latest.segments.len(), ends.segments.len()]);
     }
     assert_eq!(listed, [[149, 81]; 2]);

@@ -124,7 +124,7 @@ impl ArchiveEvidence {
         let checkpoint = stream.filter(|stream| !stream.is_connected)?.checkpoint;
         Some(Self {
             replicated: resume_index(checkpoint.as_ref())?,
-            newest: newest_log(&store.list().await.ok()?, primary.cluster)?,
+            newest: newest_log(&store.list_ends().await.ok()?, primary.cluster)?,
             of_standby: checkpoint.map(|checkpoint| {
                 Timeline::new(checkpoint.primary, learner, &checkpoint.ledger.digest_key)
             }),

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use etcd_syncer_harness::{
-    Archive, Cluster, PATIENCE, Quirks, S3, S3Front, STREAM, Syncer, binary, eventually,
-    flush_archive,
+    Archive, Cluster, PATIENCE, Quirks, S3, S3Front, SEGMENTS_PER_DAY, STREAM, Syncer, binary,
+    eventually, flush_archive,
 };
 use serde::Serialize;
 
@@ -15,7 +15,6 @@ use crate::load::Until;
 use crate::restore::{PREFIX, Restore, extend_log, measure};
 use crate::setup::Setup;
 
-pub(crate) const SEGMENTS_PER_DAY: u64 = 21_600;
 pub(crate) const PUTS_PER_SEGMENT: u64 = 10;
 const LATENCY: Duration = Duration::from_millis(30);
 

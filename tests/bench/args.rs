@@ -18,8 +18,8 @@ pub(crate) struct Args {
     #[arg(
         long,
         value_delimiter = ',',
-        default_value = "copy,follow,recover,large,restore,restore-day,archive-costs,undo,feed-change,\
-                         lease-turnover"
+        default_value = "copy,follow,recover,large,restore,restore-day,archive-costs,\
+                         archive-age,undo,feed-change,lease-turnover"
     )]
     pub(crate) parts: Vec<Part>,
     #[arg(long, value_delimiter = ',', default_value = "full,paced")]
@@ -54,7 +54,7 @@ pub(crate) struct Args {
     /// The absolute path of Gardener's etcdbrctl, for the part `restore`.
     #[arg(long, value_name = "FILE")]
     pub(crate) etcdbrctl: Option<PathBuf>,
-    /// The absolute path of another etcd-syncer, for `restore-day` and `archive-costs`.
+    /// The absolute path of another etcd-syncer, for `restore`, `restore-day` and `archive-costs`.
     #[arg(long, value_name = "FILE")]
     pub(crate) baseline: Option<String>,
     /// Write all figures to this file as JSON.
@@ -75,6 +75,7 @@ pub(crate) enum Part {
     RestoreDay,
     Encryption,
     ArchiveCosts,
+    ArchiveAge,
     Undo,
     FeedChange,
     LeaseTurnover,

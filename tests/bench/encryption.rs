@@ -2,10 +2,10 @@
 //! plain one. Both are directories, so no network hides the difference.
 
 use anyhow::Result;
-use etcd_syncer_harness::{Archive, Cluster, flush_archive};
+use etcd_syncer_harness::{Archive, Cluster, SEGMENTS_PER_DAY, flush_archive};
 use serde::Serialize;
 
-use crate::archive::{PUTS_PER_SEGMENT, SEGMENTS_PER_DAY};
+use crate::archive::PUTS_PER_SEGMENT;
 use crate::load::Until;
 use crate::restore::{PREFIX, Restore, extend_log, restore};
 use crate::setup::Setup;

@@ -14,12 +14,14 @@
 //! 8. **Feed change** (`feed_change`). The slowest put while the archive changes to a watch.
 //! 9. **Lease turnover** (`lease_turnover`). The pause of a switchover while leases end and begin.
 //! 10. **Encryption** (`encryption`). A restore with encryption, beside one without.
+//! 11. **Archive age** (`archive_age`). The costs of an archive of 70 days, beside one of a day.
 //!
 //! The primary, the standby, the tool and the writers share one machine's CPUs.
 
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "for a person")]
 
 mod archive;
+mod archive_age;
 mod args;
 mod copy;
 mod encryption;
@@ -102,7 +104,8 @@ async fn run(args: &Args) -> Result<()> {
     }
     let mut restore = Vec::new();
     if args.parts.contains(&Part::Restore) {
-        restore = Box::pin(restore::run(&setup, args.etcdbrctl.as_deref())).await?;
+        let baseline = args.baseline.as_deref();
+        restore = Box::pin(restore::run(&setup, args.etcdbrctl.as_deref(), baseline)).await?;
     }
     let mut restore_day = Vec::new();
     if args.parts.contains(&Part::RestoreDay) {
@@ -115,6 +118,10 @@ async fn run(args: &Args) -> Result<()> {
     let mut archive_costs = Vec::new();
     if args.parts.contains(&Part::ArchiveCosts) {
         archive_costs = Box::pin(archive::instance_costs(&setup, args.baseline.as_deref())).await?;
+    }
+    let mut archive_age = Vec::new();
+    if args.parts.contains(&Part::ArchiveAge) {
+        archive_age = Box::pin(archive_age::run(&setup)).await?;
     }
     let mut undo = Vec::new();
     if args.parts.contains(&Part::Undo) {
@@ -135,6 +142,7 @@ async fn run(args: &Args) -> Result<()> {
         restore_day,
         encryption,
         archive_costs,
+        archive_age,
         restore,
         conditions: setup.conditions,
         copy,

@@ -61,6 +61,23 @@ pub(crate) fn tables(figures: &Figures) -> String {
         let head = "instance | keys | CPU s, first base | CPU µs per write | steady MiB | peak MiB";
         parts.push(table(head, rows));
     }
+    if !figures.archive_age.is_empty() {
+        let rows = figures.archive_age.iter().map(|cost| {
+            format!(
+                "{} | {:.1} | {} | {} | {} | {} | {:.2}",
+                cost.days,
+                cost.cpu_millis_per_upload,
+                cost.active_peak_bytes >> 20,
+                cost.passive_peak_bytes >> 20,
+                cost.first_start_peak_bytes >> 20,
+                cost.listings_before_upload,
+                cost.requests_of_two as f64 / cost.requests_of_one as f64
+            )
+        });
+        let head = "days of log | CPU ms per upload | peak MiB: active | passive | without a summary \
+                    | listings before the first upload | requests of two instances, against one";
+        parts.push(table(head, rows));
+    }
     if let Some(change) = figures.feed_change {
         let row = format!(
             "{} | {:.0} | {:.0}",

@@ -31,6 +31,8 @@ use crate::setup::Setup;
 pub(crate) const PREFIX: &str = "load/";
 /// How often each key is overwritten after the base.
 const ROUNDS: u64 = 10;
+/// How often a baseline and this version take turns.
+const BASELINE_RUNS: usize = 3;
 /// More than etcdbrctl's default period of deltas.
 const DELTA_WITHIN: Duration = Duration::from_secs(25);
 
@@ -72,7 +74,16 @@ pub(crate) async fn measure(
 }
 
 pub(crate) async fn restore(archive: &Archive, revisions: u64) -> Result<Restore> {
-    let mut command = Command::new(binary());
+    restore_by("`restore`", binary(), archive, revisions).await
+}
+
+async fn restore_by(
+    what: &'static str,
+    program: &str,
+    archive: &Archive,
+    revisions: u64,
+) -> Result<Restore> {
+    let mut command = Command::new(program);
     command.args([
         "restore",
         "--force",
@@ -83,7 +94,7 @@ pub(crate) async fn restore(archive: &Archive, revisions: u64) -> Result<Restore
     ]);
     command.env("ETCD_SYNCER_ARCHIVE_KEY_FILE", &archive.key_file);
     command.arg(archive.path("restored.db"));
-    measure("`restore`", revisions, command, archive).await
+    measure(what, revisions, command, archive).await
 }
 
 fn gardener(program: &Path, archive: &Archive, args: &[&str]) -> Command {
@@ -97,7 +108,11 @@ fn gardener(program: &Path, archive: &Archive, args: &[&str]) -> Command {
     command
 }
 
-pub(crate) async fn run(setup: &Setup, etcdbrctl: Option<&Path>) -> Result<Vec<Restore>> {
+pub(crate) async fn run(
+    setup: &Setup,
+    etcdbrctl: Option<&Path>,
+    baseline: Option<&str>,
+) -> Result<Vec<Restore>> {
     let primary = setup.standby().extra_args(["--max-wals=0"]);
     let mut primary = primary.start().await?;
     let archive = Archive::in_directory()?;
@@ -106,6 +121,11 @@ pub(crate) async fn run(setup: &Setup, etcdbrctl: Option<&Path>) -> Result<Vec<R
     let expected = read_keys(&primary.client().await?).await?;
     primary.stop(0).await?;
 
+    let mut compared = Vec::new();
+    for program in baseline.into_iter().cycle().take(BASELINE_RUNS) {
+        compared.push(restore_by("`restore`, baseline", program, &archive, revisions).await?);
+        compared.push(restore(&archive, revisions).await?);
+    }
     let mut cluster = setup.standby().start().await?;
     let file = restore(&archive, revisions).await?;
     let started = Instant::now();
@@ -133,6 +153,7 @@ pub(crate) async fn run(setup: &Setup, etcdbrctl: Option<&Path>) -> Result<Vec<R
         measure("`replay`", revisions, replay, &archive).await?,
     ];
     drop(cluster);
+    rows.extend(compared);
     if let Some(program) = etcdbrctl {
         let command = gardener(program, &archive, &["restore", "--data-dir=gardener.etcd"]);
         rows.push(measure("`etcdbrctl restore`", revisions, command, &archive).await?);

@@ -20,6 +20,7 @@ pub(crate) struct Figures {
     pub(crate) restore_day: Vec<crate::restore::Restore>,
     pub(crate) encryption: Vec<crate::encryption::Comparison>,
     pub(crate) archive_costs: Vec<crate::archive::InstanceCost>,
+    pub(crate) archive_age: Vec<crate::archive_age::AgedCost>,
     pub(crate) restore: Vec<crate::restore::Restore>,
 }
 

@@ -20,6 +20,7 @@
     clippy::wildcard_enum_match_arm
 )]
 
+mod aged_archive;
 mod aligned;
 mod archive;
 mod auth_load;
@@ -45,6 +46,7 @@ mod ledger;
 mod link;
 mod member;
 mod membership;
+mod memory_s3;
 mod named_sites;
 mod observer;
 mod old_cluster;
@@ -76,6 +78,7 @@ mod wording;
 mod workload;
 pub mod zookeeper;
 
+pub use aged_archive::{SEGMENTS_PER_DAY, add_past};
 pub use aligned::{assert_aligned, at_one_revision, merged};
 pub use archive::{Archive, NEW_KEY, OLD_KEY, assert_identical, flush_archive};
 pub use auth_load::Load;
@@ -103,6 +106,7 @@ pub use installation::{Direction, Installation};
 pub use interrupt::unless_interrupted;
 pub use ledger::ledger;
 pub use link::Link;
+pub use memory_s3::{MemoryS3, Requests};
 pub use named_sites::{NamedSites, Site};
 pub use observer::{Observations, Observer};
 pub use pair::{Pair, PairBuilder, as_strs, clusters, secured_pair};

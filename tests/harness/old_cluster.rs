@@ -21,10 +21,15 @@ impl Cluster {
     /// million. Its members restart.
     pub async fn make_old(&mut self) -> Result<()> {
         Box::pin(self.bump_revision()).await?;
+        Box::pin(self.raise_index_to(OLD_INDEX)).await
+    }
+
+    /// Commits empty entries until the raft index is at least `target`.
+    pub async fn raise_index_to(&mut self, target: u64) -> Result<()> {
         let mut index = 0;
-        while index < OLD_INDEX {
-            let goal = OLD_INDEX.min(index + PROGRESS_MIN);
-            index = Box::pin(self.raise_index(goal)).await?;
+        while index < target {
+            let goal = target.min(index + PROGRESS_MIN);
+            index = Box::pin(self.raise_index(goal, target)).await?;
         }
         // A read can overtake proposals that are not committed yet, but a write cannot. etcd
         // rejects writes while many entries wait to be applied.
@@ -36,12 +41,12 @@ impl Cluster {
     }
 
     /// Proposes entries until the raft index has reached `goal`, and returns the index.
-    async fn raise_index(&self, goal: u64) -> Result<u64> {
+    async fn raise_index(&self, goal: u64, target: u64) -> Result<u64> {
         eventually("the raft index rises", PATIENCE, async || {
             // After this read, the member has applied the earlier proposals.
             self.client_of(0).await?.get("any", None).await?;
             let index = self.status(0).await?.raft_applied_index();
-            if index < OLD_INDEX {
+            if index < target {
                 self.propose_empty_entries().await?;
             }
             ensure!(index >= goal, "the index is {index}");

@@ -73,7 +73,8 @@ defaults:
     peer: 2390
     status: 2391
 
-  # Enough for a small stream at rest. For a large database, see docs/reference/performance.md.
+  # Enough for a small stream at rest. For a large database or an archive, see
+  # docs/reference/performance.md.
   resources:
     requests:
       cpu: 15m

@@ -21,8 +21,10 @@ use crate::catalog::Catalog;
 use crate::note::{Course, Link, Note, Origin, Relation};
 use crate::object::{Base, Feed, Object, Segment, Timeline};
 use crate::read_error::{Obstacle, ReadError};
+use crate::run::Run;
 use crate::segment;
-use crate::store::{KEY_MISSING, Store, Tail};
+use crate::span::Span;
+use crate::store::{KEY_MISSING, Store};
 use crate::users::ArchivedUsers;
 
 const REQUESTS_MAX: usize = 32;
@@ -137,7 +139,10 @@ impl LaterWrites {
         let own = timeline_of(checkpoint);
         let announces_primary = |note: &Note| match note {
             Note::Link { timeline, .. } => timeline.cluster == own.cluster,
-            Note::Join { .. } | Note::Verdict { .. } | Note::Retention { .. } => false,
+            Note::Join { .. }
+            | Note::Verdict { .. }
+            | Note::Retention { .. }
+            | Note::Summary { .. } => false,
         };
         // Notes are empty objects, which a copy of the archive may have omitted.
         if !notes.notes.iter().any(announces_primary) {
@@ -148,12 +153,8 @@ impl LaterWrites {
         }
         let is_announced = notes.notes.iter().any(announces_primary);
         // Version 0.3.0 announced no timeline.
-        let log = Tail {
-            timeline: own,
-            after: RaftIndex(0),
-        };
         if !is_announced
-            && let listed = store.list_segments(log).await?
+            && let listed = store.list_span(Span::whole(own)).await?
             && listed.segments.is_empty()
         {
             let text = format!("{} has nothing of the primary", store.location);
@@ -266,7 +267,8 @@ impl LaterWrites {
         timeline: Timeline,
         index: RaftIndex,
     ) -> Result<Option<Remainder>, Fatal> {
-        let listed = self.store.list_from(timeline, index).await?.segments;
+        let listed = self.store.list_from(timeline, index).await?;
+        let listed = listed.unfolded_segments().collect_vec();
         // The segment with `index` itself shows whether a watch has the standby's history.
         let mut reached = index;
         let adjacent = listed.iter().filter(|segment| {
@@ -360,7 +362,10 @@ impl LaterWrites {
     fn announced(&self) -> impl Iterator<Item = Timeline> {
         let timelines = self.notes.notes.iter().filter_map(|note| match note {
             Note::Link { timeline, .. } => Some(*timeline),
-            Note::Join { .. } | Note::Verdict { .. } | Note::Retention { .. } => None,
+            Note::Join { .. }
+            | Note::Verdict { .. }
+            | Note::Retention { .. }
+            | Note::Summary { .. } => None,
         });
         timelines.dedup()
     }
@@ -395,13 +400,19 @@ impl LaterWrites {
     pub async fn restore(&self, state: LastState) -> Result<IntactState, Fatal> {
         let base = state.base;
         let log = self.remainder(base.timeline, base.content.index).await?;
-        let segments = log.iter().flat_map(|log| &log.segments).collect_vec();
+        let segments = log.into_iter().flat_map(|log| log.segments);
+        let segments = segments.map(Object::<Run>::from).collect_vec();
         let loader = Loader::for_command(self.store.clone(), None);
         let mut replay = Replay::start(&loader, base).await?;
         replay.may_omit_users = true;
-        let end = match replay.roll(&segments, Until::End).await {
+        let end = match replay
+            .roll(&segments.iter().collect_vec(), Until::End)
+            .await
+        {
             Ok(_) => Ok(()),
-            Err(failure) if matches!(failure.obstacle, Obstacle::Damaged(_)) => Err(failure.error),
+            Err(failure) if matches!(failure.obstacle(), Obstacle::Damaged(_)) => {
+                Err(failure.error)
+            }
             Err(failure) => return Err(failure.error),
         };
         Ok(IntactState {

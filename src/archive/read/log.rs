@@ -2,20 +2,18 @@
 
 use std::future::ready;
 use std::sync::Arc;
-use std::time::Duration;
 
 use etcd_syncer_base::etcd::fingerprint::Fingerprint;
 use etcd_syncer_base::etcd::pb::archivepb::Record;
 use etcd_syncer_base::exit::Fatal;
-use etcd_syncer_model::pipeline::VersionRange;
 use etcd_syncer_model::pipeline::entry::{self, Entry, EntryError};
-use futures_util::StreamExt as _;
 use futures_util::stream::{self, BoxStream};
+use futures_util::{StreamExt as _, TryStreamExt as _};
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::object::{Object, Segment};
+use super::sources::{Source, Wanted};
 use crate::read_error::ReadError;
 use crate::segment;
 use crate::store::Store;
@@ -23,17 +21,6 @@ use crate::store::Store;
 /// Most segments are small, so the store's latency limits a restore unless many are in flight.
 const DOWNLOADS_MAX: usize = 96;
 const DOWNLOAD_BYTES_MAX: u32 = 48 << 20;
-/// An instance notices a member's new version within this time.
-const UPGRADE_NOTICED_WITHIN: Duration = Duration::from_secs(15);
-
-#[derive(Clone, Copy)]
-pub(super) struct Source {
-    pub(super) segment: Object<Segment>,
-    /// The segment's position in its log.
-    pub(super) place: usize,
-    /// The etcd versions that may have applied its entries. `None` for a watch.
-    pub(super) versions: Option<VersionRange>,
-}
 
 struct Downloaded {
     source: Source,
@@ -54,46 +41,31 @@ pub(super) struct Arrival {
     pub(super) entries: Vec<(Fingerprint, Result<Entry, EntryError>)>,
 }
 
-impl Source {
-    pub(super) fn at(place: usize, log: &[&Object<Segment>]) -> Self {
-        let own = log[place].content;
-        let later = log[place..].iter().map(|segment| segment.content);
-        let soon = later.take_while(|later| {
-            later.time.since(own.time) < UPGRADE_NOTICED_WITHIN
-                && !later.time.is_step_back_from(own.time)
-        });
-        Self {
-            segment: *log[place],
-            place,
-            versions: soon
-                .filter_map(|later| later.versions)
-                .reduce(VersionRange::union),
-        }
-    }
-}
-
 pub(super) fn read(
     store: &Store,
-    sources: Vec<Source>,
+    wanted: Wanted,
 ) -> BoxStream<'static, Result<Decoded, ReadError>> {
     let store = Arc::new(store.clone());
     let memory = Arc::new(Semaphore::new(DOWNLOAD_BYTES_MAX as usize));
     // Memory is reserved in log order, so that the next segment never waits for a later one.
-    let reserved = stream::iter(sources).then(move |source| {
-        let bytes = u32::try_from(source.segment.bytes).unwrap_or(u32::MAX);
-        let reserving = Arc::clone(&memory).acquire_many_owned(bytes.min(DOWNLOAD_BYTES_MAX));
-        async move { (source, reserving.await) }
-    });
-    let downloads = reserved.map(move |(source, memory)| {
+    let reserved = wanted
+        .into_sources(Arc::clone(&store))
+        .and_then(move |source| {
+            let bytes = u32::try_from(source.segment.bytes).unwrap_or(u32::MAX);
+            let reserving = Arc::clone(&memory).acquire_many_owned(bytes.min(DOWNLOAD_BYTES_MAX));
+            async move { Ok((source, reserving.await.map_err(|_| Fatal::panicked())?)) }
+        });
+    let downloads = reserved.map(move |reserved| {
         let store = Arc::clone(&store);
         AbortOnDropHandle::new(tokio::spawn(async move {
-            let _memory = memory.map_err(|_| Fatal::panicked())?;
+            let (source, _memory) = reserved?;
             let mut content = Vec::new();
             let mut receive = |part: &[u8]| {
                 content.extend_from_slice(part);
                 Ok(())
             };
-            store.get(source.segment, &mut receive).await?;
+            let received = store.get(source.segment, &mut receive).await;
+            received.map_err(|failure| failure.in_segment(source.segment))?;
             Ok(Downloaded {
                 source,
                 content,
@@ -135,7 +107,8 @@ fn decode_ahead(
 fn decode(downloaded: &Downloaded) -> Result<Decoded, ReadError> {
     let source = downloaded.source;
     let records = segment::decode(&downloaded.content);
-    let records = records.map_err(|error| ReadError::damaged(&source.segment, &error))?;
+    let records = records
+        .map_err(|error| ReadError::damaged(&source.segment, &error).in_segment(source.segment))?;
     let arrivals = records.into_iter().map(|mut record| {
         let last = segment::last_index(&record);
         let entries = std::mem::take(&mut record.entries).into_iter();

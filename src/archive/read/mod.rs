@@ -15,6 +15,7 @@ mod read_order;
 mod reader;
 mod replay;
 mod selection;
+mod sources;
 mod step_changes;
 mod value_file;
 mod verify;

@@ -59,10 +59,10 @@ impl PastState {
             match self.state.resolve_with(entry, &values) {
                 Ok(Resolution::Done(resolved)) => break resolved.change,
                 Ok(Resolution::NeedsValues(_)) if self.values.is_none() => {
-                    return Err(ReadError {
-                        obstacle: Obstacle::NeedsValues,
-                        error: Fatal::new(Cause::Failed, "an entry compares values by order"),
-                    });
+                    return Err(ReadError::new(
+                        Obstacle::NeedsValues,
+                        Fatal::new(Cause::Failed, "an entry compares values by order"),
+                    ));
                 }
                 Ok(Resolution::NeedsValues(keys)) => {
                     for key in keys {

@@ -19,7 +19,9 @@ use crate::object::{Base, Object, ObjectId, Timeline};
 use crate::range::Range;
 use crate::read_error::{Obstacle, ReadError};
 use crate::restore_point::{Choice, Choices, Target};
+use crate::run::Run;
 use crate::segment_timing::{SEGMENT_STEP_MAX, UPLOAD_DELAY_MAX};
+use crate::span::Span;
 use crate::store::{Listing, Store};
 
 pub struct Reader {
@@ -54,7 +56,18 @@ impl Reader {
         Self::of(store, listing, timeline, version).await
     }
 
-    /// Like `open`, but may omit the states before `target`.
+    /// Like `open`, but takes the older segments from the summaries, if the archive has any.
+    pub async fn open_summarised(
+        store: Store,
+        timeline: Option<Timeline>,
+        version: Option<Version>,
+    ) -> Result<Self, Fatal> {
+        let store = store.patient();
+        let listing = Listing::of(store.list_summarised(&Catalog::default()).await?);
+        Self::of(store, listing, timeline, version).await
+    }
+
+    /// Like `open_summarised`, but may omit the states before `target`.
     pub async fn open_for(
         target: Target,
         store: Store,
@@ -176,7 +189,7 @@ impl Reader {
                 Ok(state) => return Ok(state),
                 Err(failure) => failure,
             };
-            let Obstacle::Damaged(object) = failure.obstacle else {
+            let Obstacle::Damaged(object) = failure.obstacle() else {
                 return Err(failure.error);
             };
             let is_new = catalog
@@ -186,7 +199,7 @@ impl Reader {
             if !is_new
                 || !catalog
                     .choose(target)
-                    .is_ok_and(|other| !needs(&other, object))
+                    .is_ok_and(|other| !needs(&other, object, failure.span.as_deref()))
             {
                 return Err(failure.error);
             }
@@ -259,7 +272,7 @@ impl Reader {
                 return Err(failure);
             };
             let is_latest = target == Target::Latest;
-            if is_latest && !stands_in_for(reached, range, failure.obstacle) {
+            if is_latest && !stands_in_for(reached, range, failure.obstacle()) {
                 return Err(failure);
             }
             let why = failure.error.message.cause();
@@ -320,7 +333,7 @@ impl Reader {
 }
 
 fn with_intact_revision(mut failure: ReadError, replay: &Replay) -> ReadError {
-    if let Obstacle::Damaged(_) = failure.obstacle {
+    if let Obstacle::Damaged(_) | Obstacle::Missing = failure.obstacle() {
         let revision = replay.past.state.position().revision;
         let hint = format!("the last state before it is at --until-revision={revision}");
         failure.error = failure.error.with_hint(hint);
@@ -350,11 +363,14 @@ fn may_improve(reached: &Reached, other: &Choice<'_>, target: Target) -> bool {
     may_lack_writes && other.range.revision_bound() > reached.revision
 }
 
-fn needs(choice: &Choice<'_>, object: ObjectId) -> bool {
+/// `span` is where the object lies, if it is a segment.
+fn needs(choice: &Choice<'_>, object: ObjectId, span: Option<&Span>) -> bool {
     let base = choice.base;
+    let has_object = |run: &Object<Run>| {
+        run.id() == object || run.is_folded() && span.is_some_and(|span| run.span().encloses(span))
+    };
     let mut log = choice.range.segments.iter();
-    base.id() == object
-        || log.any(|segment| segment.id() == object && segment.content.last > base.content.index)
+    base.id() == object || log.any(|run| has_object(run) && run.content.last > base.content.index)
 }
 
 /// An upper bound, if the target is a revision.

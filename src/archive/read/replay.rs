@@ -19,12 +19,14 @@ use futures_util::TryStreamExt as _;
 use super::events::{Effect, by_revision, check_continues, effect, effect_of_poll};
 use super::key_changes::RequestKind;
 use super::loader::Loader;
-use super::log::{self, Arrival, Source};
+use super::log::{self, Arrival};
 use super::past_state::PastState;
+use super::sources::{Source, Wanted};
 use crate::find_time::Moment;
 use crate::leases::RecordedLeases;
 use crate::object::{Base, Object, ObjectId, Segment, Timeline};
 use crate::read_error::{Obstacle, ReadError};
+use crate::run::Run;
 use crate::users::ArchivedUsers;
 
 /// An instance that follows the primary confirms its log more often.
@@ -142,7 +144,7 @@ impl Replay {
     /// `log` is in log order, and may start before the state's index.
     pub(crate) async fn roll(
         &mut self,
-        log: &[&Object<Segment>],
+        log: &[&Object<Run>],
         until: Until,
     ) -> Result<Reached, ReadError> {
         self.roll_and_visit(log, until, |_| Ok(())).await
@@ -150,11 +152,13 @@ impl Replay {
 
     pub(super) async fn roll_and_visit(
         &mut self,
-        log: &[&Object<Segment>],
+        log: &[&Object<Run>],
         until: Until,
         mut visit: impl FnMut(Step<'_>) -> Result<(), Fatal>,
     ) -> Result<Reached, ReadError> {
-        let mut segments = log::read(&self.loader.store, self.sources(log, until));
+        let wanted = self.wanted(log, until);
+        let runs = Vec::from_iter(wanted.places.iter().map(|place| log[*place]));
+        let mut segments = log::read(&self.loader.store, wanted);
         while !self.is_at(until)
             && let Some(decoded) = segments.try_next().await?
         {
@@ -175,12 +179,13 @@ impl Replay {
                 if passed.is_some() {
                     return Ok(self.reached(until));
                 }
-                match source.versions {
+                let applied = match source.versions {
                     Some(versions) => {
-                        self.apply_entries(&arrival, &source, versions, until, &mut visit)?
+                        self.apply_entries(&arrival, &source, versions, until, &mut visit)
                     }
-                    None => self.apply_events(&arrival.record, &source, until, &mut visit)?,
-                }
+                    None => self.apply_events(&arrival.record, &source, until, &mut visit),
+                };
+                applied.map_err(|failure| failure.in_segment(source.segment))?;
                 if self.is_at(until) {
                     return Ok(self.reached(until));
                 }
@@ -193,28 +198,38 @@ impl Replay {
             // Yield, because an instance runs its uploads on the same thread.
             tokio::task::yield_now().await;
         }
+        // A run whose last segment had no entries, and is lost, must not stay unread for ever.
+        if !self.is_at(until) {
+            self.skipped.extend(runs.iter().map(|run| run.id()));
+        }
         Ok(self.reached(until))
     }
 
-    fn sources(&self, log: &[&Object<Segment>], until: Until) -> Vec<Source> {
+    fn wanted(&self, log: &[&Object<Run>], until: Until) -> Wanted {
         let end = until
             .moment()
             .map_or(log.len(), |moment| moment.segments_needed);
         let needed = (0..end).filter(|place| self.needs(log[*place]));
-        needed.map(|place| Source::at(place, log)).collect()
+        Wanted {
+            places: needed.collect(),
+            log: log.iter().map(|run| **run).collect(),
+            from: self.index(),
+        }
     }
 
     /// A segment without further entries still shows until when the state was current.
-    pub(crate) fn needs(&self, segment: &Object<Segment>) -> bool {
+    pub(crate) fn needs(&self, segment: &Object<Run>) -> bool {
         let last = segment.content.last;
         last > self.index() || last == self.index() && !self.can_do_without(segment)
     }
 
     /// The base has all that an earlier segment shows, so that segment's key may be lost.
-    fn can_do_without(&self, segment: &Object<Segment>) -> bool {
+    fn can_do_without(&self, segment: &Object<Run>) -> bool {
         self.skipped.contains(&segment.id())
             || segment.content.time <= self.base.content.time
-                && self.loader.store.key_of(segment).is_err()
+                && segment
+                    .key
+                    .is_some_and(|key| !self.loader.store.key_ids().contains(&key))
     }
 
     fn is_at(&self, until: Until) -> bool {
@@ -374,7 +389,7 @@ impl Replay {
             }
         }
         let applied = self.past.apply(entry).inspect_err(|failure| {
-            if failure.obstacle == Obstacle::NeedsValues {
+            if failure.obstacle() == Obstacle::NeedsValues {
                 self.loader.keeps_values.store(true, Ordering::Relaxed);
             }
         });
@@ -423,10 +438,10 @@ impl Replay {
             "--until-revision={revision} stops before this entry, and the times from the next base \
              on do not need it"
         ));
-        ReadError {
-            obstacle: Obstacle::Undecidable(source.segment.id()),
-            error: Fatal::new(Cause::Failed, text).with_id("archive-entry-undecided"),
-        }
+        ReadError::new(
+            Obstacle::Undecidable(source.segment.id()),
+            Fatal::new(Cause::Failed, text).with_id("archive-entry-undecided"),
+        )
     }
 }
 

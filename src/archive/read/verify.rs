@@ -11,9 +11,10 @@ use super::past_state::PastState;
 use super::reader::Reader;
 use super::replay::{Replay, Until};
 use crate::holes::{Hole, Missing};
-use crate::object::{Base, Object, Segment};
+use crate::object::{Base, Object};
 use crate::range::Range;
 use crate::read_error::{Obstacle, ReadError};
+use crate::run::Run;
 
 /// Returns the problems. Continues after each with the next base.
 pub async fn verify(reader: &Reader) -> Vec<Message> {
@@ -50,7 +51,7 @@ pub async fn verify(reader: &Reader) -> Vec<Message> {
         match reader.loader.load(*base).await {
             Ok(_) => {}
             // The manual recommends a cold storage class for these bases.
-            Err(failure) if matches!(failure.obstacle, Obstacle::Cold(_)) => {
+            Err(failure) if matches!(failure.obstacle(), Obstacle::Cold(_)) => {
                 tracing::warn!("WARNING: {base} is in cold storage, and was not verified");
             }
             Err(failure) => problems.push(failure.error),
@@ -123,7 +124,7 @@ fn report_hole(hole: Hole, base: &Object<Base>) -> Option<Fatal> {
 pub(crate) async fn compare_with_log(
     loader: &Loader,
     previous: Object<Base>,
-    log: &[&Object<Segment>],
+    log: &[&Object<Run>],
     base: Object<Base>,
 ) -> Result<Option<String>, ReadError> {
     let mut replay = Replay::start(loader, previous).await?;

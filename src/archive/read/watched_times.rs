@@ -3,14 +3,16 @@
 
 use std::collections::BTreeMap;
 
+use etcd_syncer_base::etcd::ids::RaftIndex;
 use etcd_syncer_base::time::Timestamp;
 use futures_util::TryStreamExt as _;
 use itertools::Itertools as _;
 
-use super::log::{self, Source};
+use super::log;
 use super::read_order::Stretch;
 use super::reader::Reader;
 use super::replay::Step;
+use super::sources::Wanted;
 
 /// By the last revision of each record.
 #[derive(Default)]
@@ -37,10 +39,13 @@ impl WatchedTimes {
             .filter(|segment| {
                 segment.content.after.0.max(first) < segment.content.last.0.min(last)
             });
-        let sources = overlapping
-            .map(|segment| Source::at(0, &[segment]))
-            .collect_vec();
-        let reading = log::read(&reader.store, sources).try_for_each(|decoded| {
+        let log = overlapping.copied().collect_vec();
+        let wanted = Wanted {
+            places: (0..log.len()).collect(),
+            log,
+            from: RaftIndex(first),
+        };
+        let reading = log::read(&reader.store, wanted).try_for_each(|decoded| {
             for arrival in decoded.arrivals {
                 let record = arrival.record;
                 if arrival.last > record.after {

@@ -18,9 +18,9 @@ pub struct Access {
 }
 
 impl Store {
-    /// Lists the archive, and fails unless objects can be written and read.
+    /// Lists the ends of the archive's timelines, and fails unless objects can be written and read.
     pub async fn check_access(&self) -> Result<Access, Fatal> {
-        let catalog = self.list().await?;
+        let catalog = self.list_ends().await?;
         let mut refused_deletion = None;
         // An empty object that cannot be deleted is ignored, by every version only among the notes.
         for name in [NOTES, OBJECTS, WATCHED] {

@@ -2,6 +2,7 @@
 
 use std::fs::{self, Permissions};
 use std::io::{self, ErrorKind};
+use std::ops::Range;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::sync::Once;
@@ -40,6 +41,20 @@ pub(super) fn protect(file: &Path) -> io::Result<()> {
 /// A killed writer leaves a file `NAME#NUMBER`, which object_store does not list.
 fn is_partial(name: &str) -> bool {
     name.contains(".lz4#") || name.contains(".age#")
+}
+
+/// The names of the complete files that sort within `wanted`.
+pub(super) fn names_in(directory: &Path, wanted: &Range<String>) -> io::Result<Vec<String>> {
+    let entries = match fs::read_dir(directory) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
+        entries => entries?,
+    };
+    let mut names = Vec::new();
+    for entry in entries {
+        let name = entry?.file_name().into_string().ok();
+        names.extend(name.filter(|name| wanted.contains(name) && !is_partial(name)));
+    }
+    Ok(names)
 }
 
 pub(super) fn remove_partial_files(directory: &Path) -> io::Result<()> {

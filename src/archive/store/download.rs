@@ -121,25 +121,25 @@ impl Store {
                 "the archive's object {object} is in a cold storage class, and cannot be read",
                 hint = "have the store's provider restore the object, and retry"
             ];
-            return ReadError {
-                obstacle: Obstacle::Cold(object.id()),
-                error: Fatal::new(Cause::Failed, text).with_id("archive-object-cold"),
-            };
+            return ReadError::new(
+                Obstacle::Cold(object.id()),
+                Fatal::new(Cause::Failed, text).with_id("archive-object-cold"),
+            );
         }
         if error.kind() == io::ErrorKind::NotFound {
             let text = message![
                 "cannot read {object}, which has been deleted since the listing",
                 hint = "it may have just expired, so try again"
             ];
-            return ReadError {
-                obstacle: Obstacle::Missing,
-                error: Fatal::new(Cause::Failed, text).with_id("archive-unavailable"),
-            };
+            return ReadError::new(
+                Obstacle::Missing,
+                Fatal::new(Cause::Failed, text).with_id("archive-unavailable"),
+            );
         }
-        ReadError {
-            obstacle: Obstacle::Unavailable,
-            error: self.failed(&format!("read {object}"), error),
-        }
+        ReadError::new(
+            Obstacle::Unavailable,
+            self.failed(&format!("read {object}"), error),
+        )
     }
 }
 

@@ -179,10 +179,7 @@ impl Store {
     ) -> Result<Option<Arc<Key>>, ReadError> {
         let find = |id| {
             let key = self.key_file().and_then(|file| file.keys().find(id));
-            key.ok_or_else(|| ReadError {
-                obstacle: Obstacle::NoKey,
-                error: self.lacks(id, &object.to_string()),
-            })
+            key.ok_or_else(|| ReadError::new(Obstacle::NoKey, self.lacks(id, &object.to_string())))
         };
         object.key.map(find).transpose()
     }

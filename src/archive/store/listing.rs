@@ -1,8 +1,8 @@
 //! Lists an archive, or the part of it that is needed. IO.
 
 use std::collections::VecDeque;
+use std::io;
 
-use etcd_syncer_base::etcd::ids::RaftIndex;
 use etcd_syncer_base::exit::{Cause, Fatal};
 use etcd_syncer_base::text::{Escape as _, message};
 use etcd_syncer_base::time::Timestamp;
@@ -12,61 +12,22 @@ use object_store::path::Path;
 
 use super::key_checks::Agreement;
 use super::service::Operation;
-use super::{
-    LONG_TERM, NOTES, OBJECTS, OF_ENCRYPTED, Store, Tail, WATCHED, directory_of, object_path,
-};
-use crate::catalog::Catalog;
+use super::{LONG_TERM, NOTES, OBJECTS, OF_ENCRYPTED, Store, WATCHED, directory_of};
+use crate::catalog::{Catalog, ReadSummary};
 use crate::note::Note;
-use crate::object::{
-    Base, Content as _, ENCRYPTED_EXTENSION, Object, Segment, Tag, Timeline, is_object,
-};
+use crate::object::{Base, Content as _, ENCRYPTED_EXTENSION, Object, Tag, Timeline, is_object};
 use crate::restore_point::Target;
+use crate::run::Run;
+use crate::span::Span;
 
 /// Bounds the search for other streams in a bucket that has other data too.
 const SEARCHED_DIRECTORIES_MAX: usize = 50;
-/// By this factor a listing starts further back, until it has the segment with a given index.
-const LOOK_BACK_FACTOR: u64 = 64;
 
 /// An archive without its segments and its long-term bases.
 struct Outline {
     /// Includes those without a base.
     timelines: Vec<Timeline>,
     catalog: Catalog,
-}
-
-/// A part of the archive. Each has all notes, and the bases of the timelines whose segments it has.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Part {
-    All,
-    Tail(Tail),
-    /// The segments whose names sort after this one's. Those of an idle primary share one index.
-    After(Object<Segment>),
-}
-
-impl Part {
-    pub(crate) fn includes_base(self, base: &Object<Base>) -> bool {
-        match self {
-            Self::All => true,
-            Self::Tail(Tail { timeline, .. }) | Self::After(Object { timeline, .. }) => {
-                base.timeline == timeline && !base.is_long_term
-            }
-        }
-    }
-
-    pub(crate) fn includes_segment(self, segment: &Object<Segment>) -> bool {
-        match self {
-            Self::All => true,
-            Self::Tail(tail) => {
-                segment.timeline == tail.timeline && segment.content.after >= tail.after
-            }
-            // Comparing the indexes first spares formatting most names.
-            Self::After(offset) => {
-                segment.timeline == offset.timeline
-                    && segment.content.after >= offset.content.after
-                    && object_path(segment) > object_path(&offset)
-            }
-        }
-    }
 }
 
 pub(crate) struct Listing {
@@ -86,80 +47,65 @@ impl Listing {
 }
 
 impl Store {
+    /// Lists every object. For an old archive, that takes minutes and much memory.
     pub async fn list(&self) -> Result<Catalog, Fatal> {
-        if matches!(*self.agreement.borrow(), Agreement::IsPlain) {
-            return Err(self.not_encrypted());
-        }
-        let mut catalog = self.list_directory(OBJECTS, None).await?;
+        self.check_is_not_plain()?;
+        let mut catalog = self.list_directory(OBJECTS).await?;
         catalog.extend(self.list_watches().await?);
-        catalog.extend(self.list_directory(LONG_TERM, None).await?);
+        catalog.extend(self.list_directory(LONG_TERM).await?);
         // A timeline's first note is stored before its base, so this order cannot miss the note.
-        catalog.extend(self.list_directory(NOTES, None).await?);
+        catalog.extend(self.list_notes().await?);
+        self.accept(catalog)
+    }
+
+    fn check_is_not_plain(&self) -> Result<(), Fatal> {
+        match *self.agreement.borrow() {
+            Agreement::IsPlain => Err(self.not_encrypted()),
+            Agreement::Unknown | Agreement::Agrees | Agreement::NeedsKey(_) => Ok(()),
+        }
+    }
+
+    /// Fails if a listing of all timelines disagrees with this store about encryption.
+    fn accept(&self, catalog: Catalog) -> Result<Catalog, Fatal> {
         self.note_listing(&catalog);
         self.check_agreement()?;
         Ok(catalog)
     }
 
-    pub(crate) async fn list_part(&self, part: Part) -> Result<Catalog, Fatal> {
-        let (timeline, mut catalog) = match part {
-            Part::All => return self.list().await,
-            Part::Tail(tail) => (tail.timeline, self.list_segments(tail).await?),
-            Part::After(segment) => (segment.timeline, self.list_after(&segment).await?),
-        };
-        catalog.extend(self.list_bases(timeline).await?);
-        catalog.extend(self.list_notes().await?);
-        Ok(catalog)
-    }
-
     pub(crate) async fn list_bases(&self, timeline: Timeline) -> Result<Catalog, Fatal> {
         let bases = format!("{}/{}", directory_of(timeline), Base::DIRECTORY);
-        self.list_directory(&bases, None).await
-    }
-
-    pub(crate) async fn list_segments(&self, tail: Tail) -> Result<Catalog, Fatal> {
-        let log = format!("{}/{}", directory_of(tail.timeline), Segment::DIRECTORY);
-        let offset = Path::from(format!("{log}/{:016}", tail.after.0));
-        self.list_directory(&log, Some(&offset)).await
-    }
-
-    /// The segments of the same timeline whose names sort after this one's.
-    pub(crate) async fn list_after(&self, segment: &Object<Segment>) -> Result<Catalog, Fatal> {
-        let log = format!("{}/{}", directory_of(segment.timeline), Segment::DIRECTORY);
-        self.list_directory(&log, Some(&object_path(segment))).await
+        self.list_directory(&bases).await
     }
 
     pub(crate) async fn list_watches(&self) -> Result<Catalog, Fatal> {
-        self.list_directory(WATCHED, None).await
+        self.list_directory(WATCHED).await
     }
 
     pub(crate) async fn list_notes(&self) -> Result<Catalog, Fatal> {
-        self.list_directory(NOTES, None).await
+        self.list_directory(NOTES).await
     }
 
-    async fn list_directory(&self, name: &str, offset: Option<&Path>) -> Result<Catalog, Fatal> {
+    async fn list_directory(&self, name: &str) -> Result<Catalog, Fatal> {
         let prefix = &Path::from(name);
         let listing = self.request(Operation::List, |objects| async move {
-            let mut listing = match offset {
-                Some(offset) => objects.list_with_offset(Some(prefix), offset),
-                None => objects.list(Some(prefix)),
-            };
+            let mut listing = objects.list(Some(prefix));
             let mut catalog = Catalog::default();
             while let Some(found) = self.silence.wait(listing.try_next()).await? {
-                // Azure's emulator ignores the offset.
-                let is_wanted = offset.is_none_or(|offset| found.location > *offset);
-                if is_wanted && let Err(error) = self.add_to(&mut catalog, &found) {
+                if let Err(error) = self.add_to(&mut catalog, &found) {
                     return Ok(Err(error));
                 }
             }
             Ok(Ok(catalog))
         });
-        listing
-            .await
-            .map_err(|error| self.failed("list the archive", &error))?
+        listing.await.map_err(|error| self.listing_failed(&error))?
+    }
+
+    pub(super) fn listing_failed(&self, error: &io::Error) -> Fatal {
+        self.failed("list the archive", error)
     }
 
     /// Without a key file, this fails at any trace of an encrypted archive.
-    fn add_to(&self, catalog: &mut Catalog, found: &ObjectMeta) -> Result<(), Fatal> {
+    pub(super) fn add_to(&self, catalog: &mut Catalog, found: &ObjectMeta) -> Result<(), Fatal> {
         let path = found.location.as_ref();
         let is_encrypted = self.is_encrypted();
         match path.split_once('/') {
@@ -226,24 +172,6 @@ impl Store {
         Fatal::new(Cause::Failed, text).with_id("archive-not-found")
     }
 
-    /// The segments from the one that contains `index` on, and some before that one.
-    pub(crate) async fn list_from(
-        &self,
-        timeline: Timeline,
-        index: RaftIndex,
-    ) -> Result<Catalog, Fatal> {
-        let mut look_back = LOOK_BACK_FACTOR;
-        loop {
-            let after = RaftIndex(index.0.saturating_sub(look_back));
-            let listed = self.list_segments(Tail { timeline, after }).await?;
-            let first = listed.segments.first();
-            if after.0 == 0 || first.is_some_and(|first| first.content.after < index) {
-                return Ok(listed);
-            }
-            look_back = look_back.saturating_mul(LOOK_BACK_FACTOR);
-        }
-    }
-
     async fn list_outline(&self) -> Result<Outline, Fatal> {
         let mut timelines = Vec::new();
         for format in [OBJECTS, WATCHED] {
@@ -255,6 +183,7 @@ impl Store {
             );
         }
         let mut catalog = Catalog::default();
+        // A timeline's first note is stored before its base, so this order cannot miss the note.
         for timeline in &timelines {
             catalog.extend(self.list_bases(*timeline).await?);
         }
@@ -262,73 +191,128 @@ impl Store {
         Ok(Outline { timelines, catalog })
     }
 
+    /// True if no timeline has a base.
+    pub(crate) async fn has_no_base(&self) -> Result<bool, Fatal> {
+        Ok(self.list_outline().await?.catalog.bases.is_empty())
+    }
+
     /// Lists enough to show whether the archive is encrypted, and with which keys. The bases show
     /// that, because each new key causes one.
     pub(crate) async fn list_for_key_checks(&self) -> Result<Catalog, Fatal> {
         if self.check_agreement().is_ok() {
             let outline = self.list_outline().await?.catalog;
-            // A complete listing may have found a disagreement meanwhile.
+            // A listing of the segments may have found a disagreement meanwhile.
             if outline.has_objects() && self.check_agreement().is_ok() {
                 self.note_listing(&outline);
                 return Ok(outline);
             }
         }
-        self.list().await
+        self.list_summarised(&Catalog::default()).await
     }
 
-    /// Lists the notes, and each timeline from its last usable base on. That shows where each
-    /// history ends, with as many requests for an old archive as for a new one.
-    pub async fn list_ends(&self) -> Result<Catalog, Fatal> {
+    /// Describes the whole archive, but takes its long chains of runs from the stored summaries, or
+    /// from `known` if that has already read them.
+    pub(crate) async fn list_summarised(&self, known: &Catalog) -> Result<Catalog, Fatal> {
+        self.check_is_not_plain()?;
         let Outline {
             timelines,
             mut catalog,
         } = self.list_outline().await?;
-        if !catalog.has_objects() && catalog.plain.is_some() {
-            return Err(self.not_encrypted());
+        catalog.extend(self.list_directory(LONG_TERM).await?);
+        for timeline in timelines {
+            let mut summary = None;
+            if let Some(name) = catalog.unread_summary(timeline, known) {
+                summary = self.read_summary(timeline, name).await;
+                let is_intact = summary.is_some();
+                let read = ReadSummary { name, is_intact };
+                catalog.read_summaries.insert(timeline, read);
+            }
+            let source = summary.as_ref().unwrap_or(known);
+            for span in catalog.take_chains(timeline, source, |_| false) {
+                self.list_and_fold(span, &mut catalog).await?;
+            }
         }
+        self.accept(catalog)
+    }
+
+    /// Lists the bases and notes, and each timeline at least from its last usable base on. That
+    /// shows where each history ends, but may omit the log between earlier bases.
+    pub async fn list_ends(&self) -> Result<Catalog, Fatal> {
+        self.check_is_not_plain()?;
+        let Outline {
+            timelines,
+            mut catalog,
+        } = self.list_outline().await?;
+        catalog.extend(self.list_directory(LONG_TERM).await?);
         let unusable = catalog.unusable();
         for timeline in timelines {
+            if self
+                .add_summarised(&mut catalog, timeline, |_| false)
+                .await?
+            {
+                continue;
+            }
             let last = catalog
                 .bases_of(timeline)
                 .rfind(|base| !unusable.contains(&base.id()));
             let index = last.map(|base| base.content.index).unwrap_or_default();
-            catalog
-                .bases
-                .retain(|base| base.timeline != timeline || base.content.index >= index);
             catalog.extend(self.list_from(timeline, index).await?);
         }
-        Ok(catalog)
+        self.accept(catalog)
     }
 
-    /// Omits the older part of a long history, which `target` and the states after it do not need.
+    /// Has each segment around the time of `target` on its own. Of a long timeline without a
+    /// summary, this omits the older part, which `target` and the states after it do not need.
     pub(crate) async fn list_for(&self, target: Target) -> Result<Listing, Fatal> {
         let Outline {
             timelines,
             catalog: outline,
         } = self.list_outline().await?;
+        let has_target = |run: &Object<Run>| match target {
+            Target::Time(time) => (run.content.first_time..=run.content.time).contains(&time),
+            Target::Latest | Target::Revision(_) => false,
+        };
         let mut listing = Listing::of(outline.clone());
+        let catalog = &mut listing.catalog;
         for timeline in timelines {
+            if self.add_summarised(catalog, timeline, has_target).await? {
+                continue;
+            }
             if let Some(needed) = outline.needed_for(timeline, target) {
-                let after = needed.list_after;
-                let log = self.list_segments(Tail { timeline, after }).await?;
+                let span = Span::after_index(timeline, needed.list_after);
+                let log = self.list_span(span).await?;
                 let first = log.segments.first();
                 if first.is_some_and(|first| first.content.after <= needed.first_base.content.index)
                 {
-                    let bases = &mut listing.catalog.bases;
+                    let bases = &mut catalog.bases;
                     bases.retain(|base| base.timeline != timeline || *base >= needed.first_base);
-                    listing.catalog.extend(log);
+                    catalog.extend(log);
                     continue;
                 }
             }
-            let after = RaftIndex(0);
-            listing
-                .catalog
-                .extend(self.list_segments(Tail { timeline, after }).await?);
+            catalog.extend(self.list_span(Span::whole(timeline)).await?);
         }
-        listing
-            .catalog
-            .extend(self.list_directory(LONG_TERM, None).await?);
+        catalog.extend(self.list_directory(LONG_TERM).await?);
         Ok(listing)
+    }
+
+    /// Adds the timeline's whole log. Returns false, and adds nothing, if it has no summary.
+    async fn add_summarised(
+        &self,
+        catalog: &mut Catalog,
+        timeline: Timeline,
+        must_be_listed: impl Fn(&Object<Run>) -> bool,
+    ) -> Result<bool, Fatal> {
+        let Some(name) = catalog.summaries_of(timeline).last() else {
+            return Ok(false);
+        };
+        let Some(summary) = self.read_summary(timeline, name).await else {
+            return Ok(false);
+        };
+        for span in catalog.take_chains(timeline, &summary, must_be_listed) {
+            catalog.extend(self.list_span(span).await?);
+        }
+        Ok(true)
     }
 
     async fn list_subdirectories(&self, parent: &Path) -> Result<Vec<Path>, Fatal> {
@@ -337,9 +321,7 @@ impl Store {
                 .wait(objects.list_with_delimiter(Some(parent)))
                 .await
         });
-        let listed = listing
-            .await
-            .map_err(|error| self.failed("list the archive", &error))?;
+        let listed = listing.await.map_err(|error| self.listing_failed(&error))?;
         Ok(listed.common_prefixes)
     }
 

@@ -9,6 +9,7 @@ mod download;
 mod http;
 mod key_checks;
 mod key_file;
+mod list_log;
 mod listing;
 mod location;
 mod response;
@@ -29,7 +30,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use etcd_syncer_base::etcd::ids::RaftIndex;
 use etcd_syncer_base::exit::{Cause, Fatal};
 use etcd_syncer_base::text::{Message, message};
 use etcd_syncer_base::time::Timestamp;
@@ -51,7 +51,7 @@ use http::Patience;
 pub use key_checks::KEY_MISSING;
 use key_checks::{Agreement, Encryption};
 pub use key_file::KeyFile;
-pub(crate) use listing::{Listing, Part};
+pub(crate) use listing::Listing;
 use location::Kind;
 pub use location::Location;
 use service::Operation;
@@ -88,13 +88,6 @@ pub struct Store {
 enum Backend {
     Objects(Arc<dyn ObjectStore>),
     Bucket(Arc<Clients>),
-}
-
-/// A timeline's segments from an index on.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Tail {
-    pub(super) timeline: Timeline,
-    pub(super) after: RaftIndex,
 }
 
 impl std::fmt::Debug for Store {
@@ -201,11 +194,9 @@ impl Store {
         self.put(&object_path(segment), content).await
     }
 
-    pub(super) async fn put_note(&self, note: &Note) -> Result<(), Fatal> {
+    pub(super) async fn put_note(&self, note: &Note, content: Bytes) -> Result<(), Fatal> {
         self.check_may_write().await?;
-        self.put(&self.note_path(note), &Bytes::new())
-            .await
-            .map(drop)
+        self.put(&self.note_path(note), &content).await.map(drop)
     }
 
     fn note_path(&self, note: &Note) -> Path {
@@ -302,8 +293,14 @@ impl Store {
     pub(super) async fn delete(&self, expired: &Catalog) -> Result<(), Fatal> {
         let bases = expired.bases.iter().chain(&expired.long_term);
         self.delete_paths(bases.map(object_path).collect()).await?;
-        self.delete_paths(expired.segments.iter().map(object_path).collect())
-            .await?;
+        let mut paths = Vec::new();
+        for run in &expired.segments {
+            paths.extend(self.list_run(run).await?.iter().map(object_path));
+            if run.is_folded() {
+                self.delete_paths(std::mem::take(&mut paths)).await?;
+            }
+        }
+        self.delete_paths(paths).await?;
         let notes = expired.notes.iter().map(|note| self.note_path(note));
         self.delete_paths(notes.collect()).await
     }

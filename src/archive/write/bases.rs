@@ -261,7 +261,7 @@ impl BaseKeeper {
         if failures == 0 {
             let is_new_range = matches!(reason, Some(BaseReason::Gap | BaseReason::Handover));
             let extent = if is_new_range {
-                Extent::All
+                Extent::Outline
             } else {
                 Extent::Newest
             };

@@ -83,7 +83,11 @@ async fn try_find(
     let usable = catalog.usable_ranges();
     let ends = catalog.ends(&usable).into_iter();
     let end = ends.max_by_key(|end| (end.timeline().cluster == timeline.cluster, end.until));
-    let Some((end, watched)) = end.zip(catalog.segments_of(timeline).next()) else {
+    let watched = catalog
+        .segments_of(timeline)
+        .next()
+        .and_then(Object::segment);
+    let Some((end, watched)) = end.zip(watched) else {
         return Ok(None);
     };
     let mut revision = end.certain_revision();
@@ -101,7 +105,7 @@ async fn try_find(
         cluster: end.timeline().cluster,
         revision,
         time: end.until,
-        watched: *watched,
+        watched,
         stream: inventory.store.stream.clone(),
     }))
 }

@@ -6,15 +6,16 @@ use itertools::Itertools as _;
 use super::archiver::Archiver;
 use crate::catalog::Catalog;
 use crate::note::{Note, Verdict};
-use crate::object::{Base, Object, Segment, Timeline};
+use crate::object::{Base, Object, Timeline};
 use crate::read::{Loader, compare_with_log, differs};
 use crate::read_error::ReadError;
+use crate::run::Run;
 
 struct Comparison {
     agreed: Object<Base>,
     /// The differing base of another member, which `base` may confirm.
     rival: Option<Object<Base>>,
-    log: Vec<Object<Segment>>,
+    log: Vec<Object<Run>>,
     base: Object<Base>,
 }
 

@@ -44,7 +44,7 @@ async fn copy(archiver: &Archiver, base: Object<Base>) -> Result<(), ReadError> 
     match store.check(copy).await {
         Ok(()) => Ok(inventory.withdraw_damage(copy.id()).await?),
         // The store may refuse to replace a damaged copy, so the next attempt must wait.
-        Err(failure) if matches!(failure.obstacle, Obstacle::Damaged(_)) => {
+        Err(failure) if matches!(failure.obstacle(), Obstacle::Damaged(_)) => {
             inventory.mark_unusable(&failure);
             Err(failure.error.into())
         }

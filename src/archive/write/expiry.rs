@@ -22,6 +22,7 @@ use crate::object::{Base, Object, Timeline};
 use crate::policy::Policy;
 use crate::read_error::{Obstacle, ReadError};
 use crate::retention::Retention;
+use crate::run::count_segments;
 
 const EXPIRE_EVERY: Duration = Duration::from_secs(3600);
 const RETRY_AFTER: Duration = Duration::from_secs(300);
@@ -213,20 +214,18 @@ impl<'a> Expiry<'a> {
             return Ok(());
         };
         match store.patient().check(base).await {
-            Err(failure) if !matches!(failure.obstacle, Obstacle::Cold(_)) => return Err(failure),
+            Err(failure) if !matches!(failure.obstacle(), Obstacle::Cold(_)) => {
+                return Err(failure);
+            }
             Ok(()) | Err(_) => self.intact = Some(base),
         }
         Ok(())
     }
 
     async fn delete(&self, part: &Catalog) -> Result<(), Fatal> {
-        let inventory = &self.archiver.inventory;
-        inventory.store.delete(part).await?;
-        inventory
-            .catalog
-            .send_modify(|catalog| catalog.remove(part));
+        self.archiver.inventory.delete(part).await?;
         let base = part.bases.iter().chain(&part.long_term).join(" ");
-        let segments = part.segments.len();
+        let segments = count_segments(&part.segments);
         tracing::info!(
             event = "archive-expired",
             base,
@@ -271,17 +270,8 @@ impl<'a> Expiry<'a> {
         let longer = noted
             .iter()
             .filter(|(_, other)| policy.union(**other) != policy);
-        let outdated = Catalog {
-            notes: longer.map(|(note, _)| *note).collect(),
-            ..Catalog::default()
-        };
-        if !outdated.notes.is_empty() {
-            inventory.store.delete(&outdated).await?;
-            inventory
-                .catalog
-                .send_modify(|catalog| catalog.remove(&outdated));
-        }
-        Ok(())
+        let outdated = longer.map(|(note, _)| *note);
+        inventory.delete_notes(outdated.collect()).await
     }
 
     /// A full store may not accept the first base of a new timeline. A timeline with the same

@@ -5,24 +5,22 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use etcd_syncer_base::etcd::ids::RaftIndex;
+use bytes::Bytes;
 use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_base::text::message;
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Notify, RwLock, watch};
 use tokio::time::{Instant, timeout};
 
-use super::listing_budget::{Extent, ListingBudget};
-use super::status::{ArchiveStatus, Concern};
+use super::listing_budget::ListingBudget;
+use super::status::ArchiveStatus;
 use crate::catalog::Catalog;
 use crate::coverage::Coverage;
 use crate::encoding::Encoder;
 use crate::note::{Note, Origin, Verdict};
-use crate::object::{Base, Content, Object, ObjectId, Segment, Tag, Timeline};
+use crate::object::{Base, Object, ObjectId, Segment, Tag, Timeline};
 use crate::read_error::{Obstacle, ReadError};
-use crate::store::{Part, Store, Tail};
+use crate::store::Store;
 
-/// How many segments `Extent::Newest` has.
-const NEWEST_SEGMENTS: usize = 50;
 /// One undecidable entry costs a base. If another follows within this time, a watch is cheaper.
 const UNDECIDABLE_AGAIN_WITHIN: Duration = Duration::from_secs(900);
 const UNDECIDABLE_FOR: Duration = Duration::from_secs(60);
@@ -41,15 +39,18 @@ pub(super) struct Inventory {
     pub(super) budget: watch::Sender<ListingBudget>,
     /// The states that were restorable, and that this instance has not deleted.
     pub(super) lost: watch::Sender<Coverage>,
-    /// The encrypted objects that another writer has added since the first listing.
+    /// The encrypted objects that another writer has added since the first listing, and the
+    /// segments of runs that have changed.
     pub(super) unchecked: watch::Sender<Catalog>,
-    is_listed: AtomicBool,
+    /// Shared by the listings in progress.
+    pub(super) listings: RwLock<()>,
+    pub(super) is_listed: AtomicBool,
     /// When entries were found to be undecidable, the latest time first.
     undecided_at: watch::Sender<[Option<Instant>; 2]>,
     /// Notified when uploads succeed again.
     pub(super) recovered: Notify,
     /// Verdicts that count although the store has not accepted them yet.
-    unsaved: watch::Sender<BTreeSet<Note>>,
+    pub(super) unsaved: watch::Sender<BTreeSet<Note>>,
 }
 
 impl Inventory {
@@ -64,6 +65,7 @@ impl Inventory {
             budget: watch::Sender::default(),
             lost: watch::Sender::default(),
             unchecked: watch::Sender::default(),
+            listings: RwLock::default(),
             is_listed: AtomicBool::new(false),
             undecided_at: watch::Sender::default(),
             recovered: Notify::new(),
@@ -106,110 +108,13 @@ impl Inventory {
         })
     }
 
-    /// Looks for new segments with one request. `with_bases` adds requests if there are any.
-    pub(super) async fn list_news(
-        &self,
-        known: Object<Segment>,
-        with_bases: bool,
-    ) -> Result<(), Fatal> {
-        let mut listed = self.store.list_after(&known).await?;
-        let is_new = self.note_sightings(&listed);
-        if is_new {
-            self.catalog.send_modify(|catalog| {
-                // Keep the known tags, so that a later listing still notices an overwritten object,
-                // and reads it again.
-                listed
-                    .tags
-                    .retain(|object, _| !catalog.tags.contains_key(object));
-                catalog.extend(listed);
-            });
-        }
-        if is_new && with_bases {
-            let tail = Tail {
-                timeline: known.timeline,
-                after: known.content.after,
-            };
-            self.refresh_part(Part::Tail(tail)).await?;
-        }
-        Ok(())
-    }
-
-    /// Returns true if the listing has a new segment of another process.
-    fn note_sightings(&self, listed: &Catalog) -> bool {
-        if !self.is_listed() {
-            return false;
-        }
-        let known = self.catalog.borrow();
-        let own = *self.uploading.borrow();
-        let new = listed
-            .segments
-            .iter()
-            .filter(|segment| !known.segments.contains(segment) && own.as_ref() != Some(segment));
-        let sightings: Vec<_> = new
-            .map(|segment| (segment.timeline, Instant::now()))
-            .collect();
-        let is_new = !sightings.is_empty();
-        self.sightings.send_modify(|all| all.extend(sightings));
-        is_new
-    }
-
     /// Ends early if the store recovers, so that no task's error outlasts an outage.
     pub(super) async fn pause(&self, duration: Duration) {
         let _has_recovered = timeout(duration, self.recovered.notified()).await;
     }
 
-    fn tail_of(&self, timeline: Timeline) -> Tail {
-        let catalog = self.catalog.borrow();
-        let range = catalog.last_usable_range(timeline);
-        let index = range
-            .map(|range| range.last_base().content.index)
-            .unwrap_or_default();
-        let first = catalog
-            .segments_of(timeline)
-            .find(|segment| segment.content.last >= index);
-        Tail {
-            timeline,
-            after: first.map_or(index, |segment| segment.content.after.min(index)),
-        }
-    }
-
-    fn newest_of(&self, timeline: Timeline) -> Part {
-        let catalog = self.catalog.borrow();
-        match catalog.segments_of(timeline).nth_back(NEWEST_SEGMENTS) {
-            Some(segment) => Part::After(*segment),
-            None => Part::Tail(Tail {
-                timeline,
-                after: RaftIndex(0),
-            }),
-        }
-    }
-
-    pub(super) async fn refresh(&self) -> Result<(), Fatal> {
-        self.refresh_and_count(Part::All, Extent::All).await
-    }
-
-    pub(super) async fn refresh_extent(
-        &self,
-        timeline: Timeline,
-        extent: Extent,
-    ) -> Result<(), Fatal> {
-        let part = match extent {
-            Extent::Newest => self.newest_of(timeline),
-            Extent::SinceBase => Part::Tail(self.tail_of(timeline)),
-            Extent::All => Part::All,
-        };
-        self.refresh_and_count(part, extent).await
-    }
-
-    async fn refresh_and_count(&self, part: Part, extent: Extent) -> Result<(), Fatal> {
-        let objects = self.refresh_part(part).await?;
-        self.budget
-            .send_modify(|budget| budget.note(extent, objects, Instant::now()));
-        Ok(())
-    }
-
     /// Changes the catalog, and notes the states that this makes unrestorable.
-    fn shrink(&self, change: impl FnOnce(&mut Catalog)) {
+    pub(super) fn shrink(&self, change: impl FnOnce(&mut Catalog)) {
         let own = *self.timeline.borrow();
         self.catalog.send_modify(|catalog| {
             let Some(own) = own else {
@@ -222,119 +127,9 @@ impl Inventory {
         });
     }
 
-    /// Returns the number of listed objects.
-    async fn refresh_part(&self, part: Part) -> Result<usize, Fatal> {
-        let before = self.known_part(part);
-        let listed = self.store.list_part(part).await?;
-        // The comparison with `before` keeps the uploads and deletions that the listing has missed.
-        let gone = before.without(&listed);
-        let mut added = listed.without(&before);
-        let mut damage = Vec::new();
-        for base in listed.bases.iter().chain(&listed.long_term) {
-            damage.extend(self.read_if_overwritten(*base, &listed).await?);
-        }
-        for segment in &listed.segments {
-            damage.extend(self.read_if_overwritten(*segment, &listed).await?);
-        }
-        let count = listed.tags.len() + listed.notes.len();
-        self.note_sightings(&added);
-        self.note_foreign_objects(part, &listed, &added);
-        self.is_listed.store(true, Ordering::Relaxed);
-        added.tags = listed.tags;
-        let has_lost_objects = gone.has_objects();
-        let update = |known: &mut Catalog| {
-            let own = *self.timeline.borrow();
-            for base in gone
-                .bases
-                .intersection(&known.bases)
-                .filter(|base| Some(base.timeline) == own)
-            {
-                tracing::warn!(event = "base-missing", %base, "a base has disappeared");
-            }
-            known.remove(&gone);
-            known.extend(added);
-        };
-        if has_lost_objects {
-            self.shrink(update);
-        } else {
-            self.catalog.send_modify(update);
-        }
-        damage
-            .iter()
-            .for_each(|failure| self.mark_unusable(failure));
-        Ok(count)
-    }
-
-    /// Anyone who can write to the store can give a forged object a name with a valid checksum.
-    fn note_foreign_objects(&self, part: Part, listed: &Catalog, added: &Catalog) {
-        let warning = listed.plain_warning();
-        if warning.is_some() || matches!(part, Part::All) {
-            Concern::PlainObjects.report(&self.status, warning);
-        }
-        if self.store.is_encrypted() && self.is_listed() && self.timeline.borrow().is_some() {
-            let foreign = added.without(&self.catalog.borrow());
-            self.unchecked.send_modify(|all| all.extend(foreign));
-        }
-    }
-
-    fn known_part(&self, part: Part) -> Catalog {
-        let known = self.catalog.borrow();
-        let bases = known.bases.iter().filter(|base| part.includes_base(base));
-        let long_term = known
-            .long_term
-            .iter()
-            .filter(|base| part.includes_base(base));
-        let segments = known
-            .segments
-            .iter()
-            .filter(|segment| part.includes_segment(segment));
-        Catalog {
-            bases: bases.copied().collect(),
-            segments: segments.copied().collect(),
-            long_term: long_term.copied().collect(),
-            notes: &known.notes - &self.unsaved.borrow(),
-            ..Catalog::default()
-        }
-    }
-
-    /// Returns the damage, if there is any.
-    async fn read_if_overwritten<C: Content>(
-        &self,
-        object: Object<C>,
-        listed: &Catalog,
-    ) -> Result<Option<ReadError>, Fatal> {
-        let known = self.catalog.borrow().tags.get(&object.id()).copied();
-        if known.is_none() || known.as_ref() == listed.tags.get(&object.id()) {
-            return Ok(None);
-        }
-        match self.store.check(object).await {
-            Ok(()) => Ok(None),
-            Err(failure) if failure.obstacle == Obstacle::NoKey => Ok(None),
-            Err(failure)
-                if matches!(failure.obstacle, Obstacle::Damaged(_) | Obstacle::Cold(_)) =>
-            {
-                Ok(Some(failure))
-            }
-            Err(failure) => Err(failure.error),
-        }
-    }
-
-    /// Returns `Ok` if the failure was explained, so that another attempt can avoid it.
-    pub(super) async fn learn_from(&self, failure: ReadError) -> Result<(), Fatal> {
-        match failure.obstacle {
-            Obstacle::Damaged(_) | Obstacle::Undecidable(_) | Obstacle::Cold(_) => {
-                self.mark_unusable(&failure);
-                self.save_verdicts().await
-            }
-            Obstacle::NeedsValues => Ok(()),
-            Obstacle::Missing => self.refresh().await.and(Err(failure.error)),
-            Obstacle::NoKey | Obstacle::Unavailable | Obstacle::Local => Err(failure.error),
-        }
-    }
-
     /// The object then counts as a gap, after which the instance takes a base.
     pub(super) fn mark_unusable(&self, failure: &ReadError) {
-        match failure.obstacle {
+        match failure.obstacle() {
             Obstacle::Damaged(object) => {
                 let note = self.catalog.borrow().damage_of(object);
                 self.unsaved.send_modify(|unsaved| unsaved.extend([note]));
@@ -382,14 +177,26 @@ impl Inventory {
         if !self.catalog.borrow().is_damaged(object) {
             return Ok(());
         }
-        let verdict = Catalog {
-            notes: [self.catalog.borrow().damage_of(object)].into(),
+        let verdict = self.catalog.borrow().damage_of(object);
+        self.save_verdicts().await?;
+        self.delete_notes([verdict].into()).await
+    }
+
+    pub(super) async fn delete(&self, objects: &Catalog) -> Result<(), Fatal> {
+        self.store.delete(objects).await?;
+        self.catalog.send_modify(|catalog| catalog.remove(objects));
+        Ok(())
+    }
+
+    pub(super) async fn delete_notes(&self, notes: BTreeSet<Note>) -> Result<(), Fatal> {
+        if notes.is_empty() {
+            return Ok(());
+        }
+        let notes = Catalog {
+            notes,
             ..Catalog::default()
         };
-        self.save_verdicts().await?;
-        self.store.delete(&verdict).await?;
-        self.catalog.send_modify(|catalog| catalog.remove(&verdict));
-        Ok(())
+        self.delete(&notes).await
     }
 
     pub(super) fn add_verdict(&self, note: Note) {
@@ -401,7 +208,7 @@ impl Inventory {
     pub(super) async fn save_verdicts(&self) -> Result<(), Fatal> {
         let notes = self.unsaved.borrow().clone();
         for note in notes {
-            self.store.put_note(&note).await?;
+            self.store.put_note(&note, Bytes::new()).await?;
             self.unsaved
                 .send_modify(|unsaved| unsaved.retain(|other| *other != note));
         }
@@ -424,7 +231,7 @@ impl Inventory {
 
     /// Unlike a verdict, any other note counts only once it is stored.
     pub(super) async fn store_note(&self, note: Note) -> Result<(), Fatal> {
-        self.store.put_note(&note).await?;
+        self.store.put_note(&note, Bytes::new()).await?;
         self.catalog
             .send_modify(|catalog| catalog.notes.extend([note]));
         Ok(())

@@ -12,24 +12,24 @@ const PAUSE_PER_OBJECT: Duration = Duration::from_millis(5);
 /// The most segments that one base has under a steady trickle of writes.
 const SEGMENTS_PER_DAY: usize = 21_600;
 
-/// Each extent includes those before it.
+/// Together with the runs that none of them includes, these list about 20 objects a second.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Extent {
     /// The notes, and the bases and the last segments of the instance's timeline.
     Newest,
     /// Also the segments since the last base.
     SinceBase,
-    All,
+    /// All timelines, without their long chains of runs.
+    Outline,
 }
 
 impl Extent {
-    /// Together, the three extents list 20 objects a second.
     fn pause_after(self, objects: usize) -> Duration {
-        let per_second = match self {
-            Self::Newest => 4,
-            Self::SinceBase | Self::All => 8,
-        };
-        Duration::from_secs(objects as u64) / per_second
+        match self {
+            Self::Newest => Duration::from_secs(objects as u64) / 4,
+            Self::SinceBase => ListingBudget::pause_after_runs(objects),
+            Self::Outline => ListingBudget::pause_after_runs(objects.min(SEGMENTS_PER_DAY)),
+        }
     }
 }
 
@@ -45,9 +45,13 @@ impl ListingBudget {
         PAUSE_MAX.min(PAUSE_MIN + delay)
     }
 
+    pub(super) fn pause_after_runs(objects: usize) -> Duration {
+        Duration::from_secs(objects as u64) / 8
+    }
+
     pub(super) fn note(&mut self, extent: Extent, objects: usize, now: Instant) {
         self.due.insert(extent, now + extent.pause_after(objects));
-        if extent == Extent::All {
+        if extent == Extent::Outline {
             // The listing at start-up need not be followed by another long one.
             let pause = Extent::SinceBase.pause_after(objects.min(SEGMENTS_PER_DAY));
             self.due.entry(Extent::SinceBase).or_insert(now + pause);
@@ -55,7 +59,7 @@ impl ListingBudget {
     }
 
     pub(super) fn widest_due(&self, now: Instant) -> Option<Extent> {
-        let mut extents = [Extent::All, Extent::SinceBase, Extent::Newest].into_iter();
+        let mut extents = [Extent::Outline, Extent::SinceBase, Extent::Newest].into_iter();
         extents.find(|extent| self.due.get(extent).is_none_or(|due| *due <= now))
     }
 }
@@ -63,6 +67,8 @@ impl ListingBudget {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::run::RUN_SEGMENTS_MAX;
+    use crate::summary::PAGE_OBJECTS;
 
     const DAY: Duration = Duration::from_secs(24 * 3600);
     /// The size of one object in a listing of MinIO.
@@ -74,20 +80,30 @@ mod tests {
             let total = days * (SEGMENTS_PER_DAY + 3);
             let start = Instant::now();
             let mut budget = ListingBudget::default();
-            budget.note(Extent::All, total, start);
+            budget.note(Extent::Outline, total, start);
             let mut daily = [0; 14];
             let mut elapsed = Duration::ZERO;
+            let mut runs_due = Duration::ZERO;
             while let Some(listed) =
                 daily.get_mut(usize::try_from(elapsed.as_secs() / DAY.as_secs()).unwrap())
             {
                 if let Some(extent) = budget.widest_due(start + elapsed) {
-                    let objects = match extent {
+                    let described = match extent {
                         Extent::Newest => 3 * days + 50,
                         Extent::SinceBase => 3 * days + SEGMENTS_PER_DAY,
-                        Extent::All => total,
+                        Extent::Outline => total,
                     };
-                    budget.note(extent, objects, start + elapsed);
-                    *listed += objects * LISTED_BYTES;
+                    budget.note(extent, described, start + elapsed);
+                    *listed += LISTED_BYTES
+                        * match extent {
+                            Extent::Newest | Extent::SinceBase => described,
+                            Extent::Outline => 3 * days + 2 * PAGE_OBJECTS,
+                        };
+                }
+                if elapsed >= runs_due {
+                    let objects = RUN_SEGMENTS_MAX as usize;
+                    runs_due = elapsed + ListingBudget::pause_after_runs(objects);
+                    *listed += (objects + PAGE_OBJECTS) * LISTED_BYTES;
                 }
                 elapsed += ListingBudget::pause(total);
             }
@@ -101,7 +117,7 @@ mod tests {
     #[test]
     fn a_small_archive_is_listed_completely_within_a_minute() {
         for objects in 0..=350 {
-            let pause = Extent::All.pause_after(objects) + ListingBudget::pause(objects);
+            let pause = Extent::Outline.pause_after(objects) + ListingBudget::pause(objects);
             assert!(pause < Duration::from_secs(60), "{objects}");
         }
     }

@@ -28,8 +28,8 @@ pub(super) struct OtherInstances {
     sighting: Option<Sighting>,
     /// By when another instance must store its next segment.
     due: Instant,
-    /// Set once a complete listing has shown that the segment is missing, or if the store has been
-    /// unavailable since the process started.
+    /// Set once a listing of all timelines has shown that the segment is missing, or if the store
+    /// has been unavailable since the process started.
     pub(super) is_neglected: bool,
 }
 

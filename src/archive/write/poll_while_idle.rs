@@ -13,8 +13,9 @@ use super::archiver::Archiver;
 use super::current_primary::CurrentPrimary;
 use super::other_instances::{OtherInstances, Sighting};
 use super::status::Task;
-use crate::object::{Object, Segment};
+use crate::object::Object;
 use crate::range::Head;
+use crate::run::Run;
 use crate::segment_timing::SEGMENT_STEP_MAX;
 
 const POLL_EVERY: Duration = Duration::from_secs(3);
@@ -56,15 +57,21 @@ impl Lookout {
         known: Option<OtherInstances>,
         started: Instant,
     ) -> Result<OtherInstances, Fatal> {
-        let is_due =
-            known.is_some_and(|known| known.is_overdue(Instant::now()) && !known.is_neglected);
-        // The instance's other tasks report a store that fails.
-        let mut is_complete = false;
-        if is_due {
-            is_complete = self.archiver.inventory.refresh().await.is_ok();
-        } else if let Some(known) = known {
-            let _is_listed = timeout(LISTED_WITHIN, self.list_news(known.head.cluster)).await;
+        let inventory = &self.archiver.inventory;
+        let mut is_due = false;
+        if let Some(known) = known {
+            let cluster = known.head.cluster;
+            let is_overdue = known.is_overdue(Instant::now()) && !known.is_neglected;
+            let sighting = self.last_sighting(cluster);
+            // Each listing is billed, so an instance that relies on another one waits until that
+            // one's next segment is due.
+            if is_overdue || known.recorded().is_none() || inventory.own_watch().is_some() {
+                let _is_listed = timeout(LISTED_WITHIN, self.list_news(cluster)).await;
+            }
+            is_due = is_overdue && self.last_sighting(cluster) == sighting;
         }
+        // The instance's other tasks report a store that fails.
+        let is_complete = is_due && inventory.refresh().await.is_ok();
         let head = self.primary.head().await?;
         let now = Instant::now();
         let mut others = known
@@ -76,7 +83,7 @@ impl Lookout {
         others.observe(sighting, head, self.is_stored(head), now);
         // An instance that has never reached the store knows of no other that records. It spares an
         // empty primary, which may have lost the data that the archive has.
-        let may_be_alone = is_due && !self.archiver.inventory.is_listed() && head.revision.0 > 1;
+        let may_be_alone = is_due && !inventory.is_listed() && head.revision.0 > 1;
         others.is_neglected |= (is_complete || may_be_alone) && others.is_overdue(now);
         Ok(others)
     }
@@ -94,7 +101,7 @@ impl Lookout {
         }
     }
 
-    fn newest_foreign_segment(&self, cluster: ClusterId) -> Option<Object<Segment>> {
+    fn newest_foreign_segment(&self, cluster: ClusterId) -> Option<Object<Run>> {
         let inventory = &self.archiver.inventory;
         let own = inventory.own_watch();
         let sighted = self

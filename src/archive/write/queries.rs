@@ -16,8 +16,8 @@ impl Archiver {
         if !self.inventory.catalog.borrow().bases.is_empty() {
             return false;
         }
-        let listed = timeout(LISTED_WITHIN, self.settings.store.list()).await;
-        matches!(listed, Ok(Ok(catalog)) if catalog.bases.is_empty())
+        let listed = timeout(LISTED_WITHIN, self.settings.store.has_no_base()).await;
+        matches!(listed, Ok(Ok(true)))
     }
 
     /// The cluster whose writes the store has received last.

@@ -6,27 +6,35 @@ use std::collections::BTreeSet;
 use etcd_syncer_base::exit::Fatal;
 use tokio::time::Instant;
 
+use super::archiver::Archiver;
 use super::inventory::Inventory;
 use super::listing_budget::ListingBudget;
+use super::relist_runs::RunRelister;
+use super::save_summaries::save_summaries;
 use super::status::Task;
 use crate::note::Note;
 use crate::object::{Base, Object, Timeline};
 use crate::read_error::Obstacle;
 
-pub(super) async fn run(inventory: &Inventory) {
-    // The last base of the range that the last complete listing has accompanied.
+pub(super) async fn run(archiver: &Archiver) {
+    let inventory = &*archiver.inventory;
+    let mut runs = RunRelister::new(archiver);
+    // The last base of the range that the last listing of all timelines has accompanied.
     let mut known_base = None;
     for round in 0_usize.. {
+        inventory.fold();
         // Another instance's watch ends just after a new range begins, outside of the tail.
         let range = bases_of_own_range(inventory);
         let is_new_range =
             !range.is_empty() && known_base.is_none_or(|base| !range.contains(&base));
-        let objects = inventory.catalog.borrow().tags.len();
-        inventory.pause(ListingBudget::pause(objects)).await;
+        let objects = inventory.catalog.borrow().count_objects();
+        // The first round comes soon, so that a short-lived process also leaves its summaries.
+        let pause = ListingBudget::pause(if round == 0 { 0 } else { objects });
+        inventory.pause(pause).await;
         let Some(timeline) = *inventory.timeline.borrow() else {
             continue;
         };
-        let listed = list(inventory, timeline, is_new_range).await;
+        let listed = list(inventory, &mut runs, timeline, is_new_range).await;
         if Task::Listing.report(&inventory.status, listed).is_some() {
             known_base = range.last().copied();
             probe_bases(inventory, timeline, round).await;
@@ -34,7 +42,12 @@ pub(super) async fn run(inventory: &Inventory) {
     }
 }
 
-async fn list(inventory: &Inventory, timeline: Timeline, is_new_range: bool) -> Result<(), Fatal> {
+async fn list(
+    inventory: &Inventory,
+    runs: &mut RunRelister<'_>,
+    timeline: Timeline,
+    is_new_range: bool,
+) -> Result<(), Fatal> {
     let known_links = links(inventory);
     let due = inventory.budget.borrow().widest_due(Instant::now());
     if let Some(extent) = due {
@@ -44,7 +57,9 @@ async fn list(inventory: &Inventory, timeline: Timeline, is_new_range: bool) -> 
     if is_new_range || links(inventory) != known_links {
         inventory.refresh().await?;
     }
-    inventory.save_verdicts().await
+    runs.list_next_if_due().await?;
+    inventory.save_verdicts().await?;
+    save_summaries(inventory, timeline).await
 }
 
 fn links(inventory: &Inventory) -> BTreeSet<Note> {
@@ -84,7 +99,7 @@ async fn probe_bases(inventory: &Inventory, timeline: Timeline, round: usize) {
     for base in probed {
         match inventory.store.probe(base).await {
             Ok(()) => inventory.mark_readable(&base),
-            Err(failure) if matches!(failure.obstacle, Obstacle::Cold(_)) => {
+            Err(failure) if matches!(failure.obstacle(), Obstacle::Cold(_)) => {
                 inventory.mark_unusable(&failure)
             }
             // The listing and the verification report a missing object and a failing store.

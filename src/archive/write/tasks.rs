@@ -43,7 +43,7 @@ pub async fn run(archiver: Arc<Archiver>) {
     );
 }
 
-/// The work that needs a complete listing, which takes minutes for an old archive.
+/// The work that needs a listing. That takes minutes for an old archive without summaries.
 async fn tend_store(archiver: &Archiver) {
     let inventory = &archiver.inventory;
     while Task::Listing
@@ -54,9 +54,9 @@ async fn tend_store(archiver: &Archiver) {
     }
     let verifier = Verifier::new(Arc::clone(inventory), archiver.loader.clone());
     tokio::join!(
-        relist::run(inventory),
+        relist::run(archiver),
         upload_kept_bases(archiver),
         verifier.run(),
-        scrub::run(inventory),
+        scrub::run(archiver),
     );
 }

@@ -16,10 +16,11 @@ use tokio_util::task::AbortOnDropHandle;
 use super::inventory::Inventory;
 use super::status::{Restorable, Task};
 use crate::note::{Note, Origin};
-use crate::object::{Base, Object, Segment};
+use crate::object::{Base, Object};
 use crate::range::Range;
 use crate::read::{Loader, Replay, Until};
 use crate::read_error::{Obstacle, ReadError};
+use crate::run::Run;
 
 const RETRY_AFTER_MIN: Duration = Duration::from_secs(2);
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(60);
@@ -100,7 +101,7 @@ impl Verifier {
 
     async fn handle_failed_roll(&mut self, failure: ReadError) {
         let can_continue = matches!(
-            failure.obstacle,
+            failure.obstacle(),
             Obstacle::Unavailable | Obstacle::Missing | Obstacle::NoKey
         );
         self.current.take_if(|_| !can_continue);
@@ -124,7 +125,7 @@ impl Verifier {
 
     /// Compares the verified state with the listing, and publishes the result. Returns the segments
     /// that follow the verified state.
-    fn review(&mut self) -> Vec<Object<Segment>> {
+    fn review(&mut self) -> Vec<Object<Run>> {
         let inventory = Arc::clone(&self.inventory);
         let Some(timeline) = *inventory.timeline.borrow() else {
             self.current = None;

@@ -95,7 +95,11 @@ impl Row {
 
 pub fn main(args: &Args) -> Result<Exit, Fatal> {
     let runtime = etcd_syncer_command::runtime()?;
-    let reader = runtime.block_on(args.reader.open())?;
+    let reader = if args.verify {
+        runtime.block_on(args.reader.open())?
+    } else {
+        runtime.block_on(args.reader.open_summarised())?
+    };
     let catalog = &reader.catalog;
     if catalog.long_term.is_empty() {
         catalog.required_ranges()?;

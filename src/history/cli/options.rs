@@ -37,6 +37,13 @@ impl ReaderArgs {
         log_if_slow("listing the archive", Box::pin(opening)).await
     }
 
+    pub(super) async fn open_summarised(&self) -> Result<Reader, Fatal> {
+        let store = self.url.clone().open(&self.stream.name)?;
+        let opening = Reader::open_summarised(store, self.timeline, self.primary_version);
+        log_if_slow("listing the archive", Box::pin(opening)).await
+    }
+
+    /// Lists every object.
     pub(super) async fn open(&self) -> Result<Reader, Fatal> {
         let store = self.url.clone().open(&self.stream.name)?;
         log_if_slow(

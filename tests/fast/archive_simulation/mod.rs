@@ -2,7 +2,7 @@
 //! clock. `world` has the faults, and `checks` the properties. `feeds` has the same for changes
 //! between the log and a watch, `keeping` for the threats to the older states, `lasting_damage` for
 //! those that outlast a process or a base, and `keys` for the mistakes with a key file.
-//! `read_costs` has the reads of a command and of a start.
+//! `read_costs` has the reads of a command and of a start, and `summaries` those of a long archive.
 //!
 //! `ETCD_SYNCER_TEST_SEEDS=10..20` chooses the seeds of the random runs.
 
@@ -16,6 +16,7 @@ mod primary;
 mod read_costs;
 mod site;
 mod store;
+mod summaries;
 mod watch;
 mod world;
 

@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use etcd_syncer_archive::Target;
-use etcd_syncer_archive::read::{Reader, Selection, aftermath};
+use etcd_syncer_archive::read::{Reader, Selection, aftermath, verify};
 use etcd_syncer_base::etcd::ids::Revision;
 use itertools::Itertools as _;
+use object_store::ObjectStoreExt as _;
 
 use super::bucket::open;
 use super::feeds::Revisions;
@@ -55,4 +56,17 @@ async fn a_start_uploads_before_its_listing_has_ended_and_takes_no_base() {
         assert!(world.reported().is_empty());
         assert_eq!(world.site.primary.lock().snapshots, 1);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_object_that_expires_during_a_verification_is_not_blamed_on_permissions() {
+    let world = started(0, RETENTION).await;
+    let reader = Reader::open(world.bucket.open(), None, None).await.unwrap();
+    let base = format!("v1/{}", reader.catalog.bases.first().unwrap());
+    world.bucket.objects.delete(&base.into()).await.unwrap();
+    let problems = Box::pin(verify(&reader)).await;
+    assert!(
+        problems.len() == 1 && problems[0].contains("may have just expired"),
+        "{problems:?}"
+    );
 }

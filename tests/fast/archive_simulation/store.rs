@@ -2,7 +2,7 @@
 //! have cold objects.
 
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -15,6 +15,8 @@ use object_store::{
     ObjectStore, PutMultipartOptions, PutOptions, PutPayload, PutResult, Result,
 };
 use tokio::time::sleep;
+
+const START_OF_LOG: &str = "/0000000000000000-0000000000000000-0";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Health {
@@ -39,7 +41,12 @@ pub(super) struct FaultyStore {
     pub(super) cold: Mutex<Option<String>>,
     /// How long a listing of all segments takes.
     pub(super) listing_time: Mutex<Duration>,
-    /// The names that were downloaded through this view.
+    /// A download of this object gets no response.
+    pub(super) hangs_at: Mutex<Option<String>>,
+    pub(super) requests: AtomicUsize,
+    /// How many names the listings have delivered.
+    pub(super) listed_names: Arc<AtomicUsize>,
+    /// The names that were downloaded completely through this view.
     pub(super) downloaded: Mutex<Vec<String>>,
     /// The names that were deleted through this view.
     pub(super) deleted: Arc<Mutex<Vec<String>>>,
@@ -55,12 +62,30 @@ impl FaultyStore {
             is_locked: AtomicBool::new(false),
             cold: Mutex::default(),
             listing_time: Mutex::default(),
+            hangs_at: Mutex::default(),
+            requests: AtomicUsize::default(),
+            listed_names: Arc::default(),
             downloaded: Mutex::default(),
             deleted: Arc::default(),
         })
     }
 
+    fn count_names(
+        &self,
+        listing: BoxStream<'static, Result<ObjectMeta>>,
+    ) -> BoxStream<'static, Result<ObjectMeta>> {
+        if let Err(error) = self.require(Health::ReadOnly) {
+            return stream::iter([Err(error)]).boxed();
+        }
+        let names = Arc::clone(&self.listed_names);
+        let count = move |_: &_| {
+            names.fetch_add(1, Ordering::Relaxed);
+        };
+        listing.inspect(count).boxed()
+    }
+
     fn require(&self, needed: Health) -> Result<()> {
+        self.requests.fetch_add(1, Ordering::Relaxed);
         let health = *self.health.lock().unwrap();
         match health {
             _ if health >= needed => Ok(()),
@@ -122,7 +147,12 @@ impl ObjectStore for FaultyStore {
         if cold.is_some_and(|name| path.as_ref().contains(&name)) {
             return Err(refusal("InvalidObjectState"));
         }
-        self.downloaded.lock().unwrap().push(path.to_string());
+        if options.range.is_none() {
+            if self.hangs_at.lock().unwrap().as_deref() == Some(path.as_ref()) {
+                return std::future::pending().await;
+            }
+            self.downloaded.lock().unwrap().push(path.to_string());
+        }
         self.objects.get_opts(path, options).await
     }
 
@@ -144,16 +174,21 @@ impl ObjectStore for FaultyStore {
     }
 
     fn list(&self, prefix: Option<&Path>) -> BoxStream<'static, Result<ObjectMeta>> {
+        self.count_names(self.objects.list(prefix))
+    }
+
+    fn list_with_offset(
+        &self,
+        prefix: Option<&Path>,
+        offset: &Path,
+    ) -> BoxStream<'static, Result<ObjectMeta>> {
+        let listing = self.count_names(self.objects.list_with_offset(prefix, offset));
         let time = *self.listing_time.lock().unwrap();
-        let is_slow = !time.is_zero() && prefix == Some(&"v1".into());
-        match self.require(Health::ReadOnly) {
-            Ok(()) if is_slow => {
-                let end = stream::once(sleep(time)).filter_map(async |()| None);
-                self.objects.list(prefix).chain(end).boxed()
-            }
-            Ok(()) => self.objects.list(prefix),
-            Err(error) => stream::iter([Err(error)]).boxed(),
+        if time.is_zero() || !offset.as_ref().ends_with(START_OF_LOG) {
+            return listing;
         }
+        let end = stream::once(sleep(time)).filter_map(async |()| None);
+        listing.chain(end).boxed()
     }
 
     async fn list_with_delimiter(&self, prefix: Option<&Path>) -> Result<ListResult> {

@@ -19,6 +19,7 @@ use super::store::Health;
 
 pub(super) const MINUTE: Duration = Duration::from_secs(60);
 pub(super) const HOUR: Duration = Duration::from_secs(3600);
+pub(super) const PAUSE_MAX: Duration = Duration::from_secs(25);
 
 /// A state of the primary that the instance has received.
 pub(super) struct Observation {
@@ -66,6 +67,8 @@ pub(super) struct World {
     /// A cluster that the primary does not continue has written to the archive.
     pub(super) has_other_history: bool,
     pub(super) is_idle: bool,
+    /// The longest time between two rounds of writes.
+    pub(super) pause_max: Duration,
     pub(super) began: Instant,
     /// Another cluster with the same archive.
     neighbour: Option<Site>,
@@ -84,6 +87,7 @@ impl World {
             observations: Vec::new(),
             has_other_history: false,
             is_idle: false,
+            pause_max: PAUSE_MAX,
             began,
             neighbour: None,
         }
@@ -99,7 +103,8 @@ impl World {
                 site.record();
             }
             self.observe();
-            sleep(Duration::from_millis(self.random.u64(500..25_000))).await;
+            let pause = self.random.u64(500..self.pause_max.as_millis() as u64);
+            sleep(Duration::from_millis(pause)).await;
         }
     }
 

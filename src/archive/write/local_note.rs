@@ -1,0 +1,64 @@
+//! A small JSON file in the data directory, in which an instance remembers something about its
+//! store for the next process. IO.
+
+use std::fs;
+use std::io::{self, ErrorKind};
+use std::path::PathBuf;
+
+use etcd_syncer_net::service_files;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::archiver::Archiver;
+
+#[derive(Serialize, Deserialize)]
+struct Stored<T> {
+    location: String,
+    #[serde(flatten)]
+    content: T,
+}
+
+pub(super) struct LocalNote {
+    path: PathBuf,
+    location: String,
+    /// The effect of losing the file, for a warning.
+    consequence: &'static str,
+}
+
+impl LocalNote {
+    pub(super) fn new(archiver: &Archiver, file: &str, consequence: &'static str) -> Self {
+        let store = &archiver.inventory.store;
+        Self {
+            path: archiver.directory.join(file),
+            location: format!("{} {}", store.location, store.stream),
+            consequence,
+        }
+    }
+
+    /// Returns the default unless the file is readable, and describes the same archive.
+    pub(super) fn load<T: DeserializeOwned + Default>(&self) -> T {
+        let stored =
+            fs::read(&self.path).and_then(|text| Ok(serde_json::from_slice::<Stored<T>>(&text)?));
+        match stored {
+            Ok(stored) if stored.location == self.location => return stored.content,
+            Err(error) if error.kind() != ErrorKind::NotFound => self.warn("read", &error),
+            Ok(_) | Err(_) => {}
+        }
+        T::default()
+    }
+
+    pub(super) fn save<T: Serialize>(&self, content: &T) {
+        let location = self.location.clone();
+        let saved = serde_json::to_vec(&Stored { location, content })
+            .map_err(io::Error::from)
+            .and_then(|text| service_files::replace(&self.path, &text));
+        if let Err(error) = saved {
+            self.warn("write", &error);
+        }
+    }
+
+    fn warn(&self, action: &str, error: &io::Error) {
+        let path = self.path.display();
+        tracing::warn!(%error, "cannot {action} {path}, so {}", self.consequence);
+    }
+}

@@ -1,0 +1,115 @@
+//! Lists the runs that all other listings omit, one after another and without an end. IO.
+
+use etcd_syncer_base::exit::Fatal;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use super::archiver::Archiver;
+use super::inventory::Inventory;
+use super::listing_budget::ListingBudget;
+use super::local_note::LocalNote;
+use crate::object::{Object, Timeline};
+use crate::run::Run;
+use crate::span::Span;
+use crate::summary::{Chain, PAGE_OBJECTS};
+
+const FILE: &str = "listing-progress.json";
+
+/// Sorts in log order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+struct Position {
+    timeline: Timeline,
+    index: u64,
+    time: u64,
+}
+
+impl Position {
+    fn start_of(run: &Object<Run>) -> Self {
+        Self {
+            timeline: run.timeline,
+            index: run.content.after.0,
+            time: run.content.first_time.0,
+        }
+    }
+
+    fn end_of(run: &Object<Run>) -> Self {
+        Self {
+            timeline: run.timeline,
+            index: run.content.last.0,
+            time: run.content.time.0,
+        }
+    }
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct Progress {
+    listed_until: Option<Position>,
+}
+
+/// Runs of one chain that fill at least one page of a listing, or reach the chain's end.
+struct Step {
+    span: Span,
+    end: Position,
+}
+
+impl Step {
+    /// Passes over a run that has grown since it was listed, which the last one always has.
+    fn first_after(chains: &[Chain], position: Option<Position>) -> Option<Self> {
+        chains.iter().find_map(|chain| {
+            let unlisted = chain.runs.iter();
+            let mut unlisted = unlisted.skip_while(|run| Some(Position::start_of(run)) <= position);
+            let first = unlisted.next()?;
+            let mut last = first;
+            let mut segments = first.content.segments as usize;
+            while segments < PAGE_OBJECTS
+                && let Some(next) = unlisted.next()
+            {
+                segments += next.content.segments as usize;
+                last = next;
+            }
+            Some(Self {
+                span: Span {
+                    until: last.span().until,
+                    ..first.span()
+                },
+                end: Position::end_of(last),
+            })
+        })
+    }
+}
+
+pub(super) struct RunRelister<'a> {
+    inventory: &'a Inventory,
+    file: LocalNote,
+    progress: Progress,
+    due: Instant,
+}
+
+impl<'a> RunRelister<'a> {
+    pub(super) fn new(archiver: &'a Archiver) -> Self {
+        let file = LocalNote::new(archiver, FILE, "the archive's listing starts over");
+        Self {
+            inventory: &archiver.inventory,
+            progress: file.load(),
+            file,
+            due: Instant::now(),
+        }
+    }
+
+    pub(super) async fn list_next_if_due(&mut self) -> Result<(), Fatal> {
+        if Instant::now() < self.due {
+            return Ok(());
+        }
+        let chains = self.inventory.catalog.borrow().all_chains();
+        let step = Step::first_after(&chains, self.progress.listed_until)
+            .or_else(|| Step::first_after(&chains, None));
+        let Some(step) = step else {
+            return Ok(());
+        };
+        let objects = self.inventory.refresh_span(step.span).await?;
+        self.due = Instant::now() + ListingBudget::pause_after_runs(objects);
+        self.progress.listed_until = Some(step.end);
+        self.file.save(&self.progress);
+        Ok(())
+    }
+}
