@@ -27,8 +27,8 @@ impl Extent {
     fn pause_after(self, objects: usize) -> Duration {
         match self {
             Self::Newest => Duration::from_secs(objects as u64) / 4,
-            Self::SinceBase => ListingBudget::pause_after_runs(objects),
-            Self::Outline => ListingBudget::pause_after_runs(objects.min(SEGMENTS_PER_DAY)),
+            Self::SinceBase => ListingBudget::time_to_list(objects),
+            Self::Outline => ListingBudget::time_to_list(objects.min(SEGMENTS_PER_DAY)),
         }
     }
 }
@@ -45,7 +45,7 @@ impl ListingBudget {
         PAUSE_MAX.min(PAUSE_MIN + delay)
     }
 
-    pub(super) fn pause_after_runs(objects: usize) -> Duration {
+    pub(super) fn time_to_list(objects: usize) -> Duration {
         Duration::from_secs(objects as u64) / 8
     }
 
@@ -102,7 +102,7 @@ mod tests {
                 }
                 if elapsed >= runs_due {
                     let objects = RUN_SEGMENTS_MAX as usize;
-                    runs_due = elapsed + ListingBudget::pause_after_runs(objects);
+                    runs_due = elapsed + ListingBudget::time_to_list(objects);
                     *listed += (objects + PAGE_OBJECTS) * LISTED_BYTES;
                 }
                 elapsed += ListingBudget::pause(total);

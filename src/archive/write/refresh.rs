@@ -142,9 +142,9 @@ impl Inventory {
         self.refresh_and_count(part, extent).await
     }
 
-    /// Replaces the runs in the span with their segments. Returns the number of listed objects.
-    pub(super) async fn refresh_span(&self, span: Span) -> Result<usize, Fatal> {
-        self.refresh_part(Part::Span(span)).await
+    /// Replaces the runs in the span with their segments.
+    pub(super) async fn refresh_span(&self, span: Span) -> Result<(), Fatal> {
+        self.refresh_part(Part::Span(span)).await.map(drop)
     }
 
     /// Returns `Ok` if the failure was explained, so that another attempt can avoid it.

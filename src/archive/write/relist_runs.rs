@@ -50,6 +50,7 @@ struct Progress {
 struct Step {
     span: Span,
     end: Position,
+    segments: usize,
 }
 
 impl Step {
@@ -73,6 +74,7 @@ impl Step {
                     ..first.span()
                 },
                 end: Position::end_of(last),
+                segments,
             })
         })
     }
@@ -82,7 +84,8 @@ pub(super) struct RunRelister<'a> {
     inventory: &'a Inventory,
     file: LocalNote,
     progress: Progress,
-    due: Instant,
+    /// The end of the previous step, or the start. A restart therefore adds no listing.
+    idle_since: Instant,
 }
 
 impl<'a> RunRelister<'a> {
@@ -92,22 +95,21 @@ impl<'a> RunRelister<'a> {
             inventory: &archiver.inventory,
             progress: file.load(),
             file,
-            due: Instant::now(),
+            idle_since: Instant::now(),
         }
     }
 
     pub(super) async fn list_next_if_due(&mut self) -> Result<(), Fatal> {
-        if Instant::now() < self.due {
-            return Ok(());
-        }
         let chains = self.inventory.catalog.borrow().all_chains();
         let step = Step::first_after(&chains, self.progress.listed_until)
             .or_else(|| Step::first_after(&chains, None));
-        let Some(step) = step else {
+        let is_due =
+            |step: &Step| self.idle_since.elapsed() >= ListingBudget::time_to_list(step.segments);
+        let Some(step) = step.filter(is_due) else {
             return Ok(());
         };
-        let objects = self.inventory.refresh_span(step.span).await?;
-        self.due = Instant::now() + ListingBudget::pause_after_runs(objects);
+        self.inventory.refresh_span(step.span).await?;
+        self.idle_since = Instant::now();
         self.progress.listed_until = Some(step.end);
         self.file.save(&self.progress);
         Ok(())

@@ -13,7 +13,6 @@ use object_store::path::Path;
 use object_store::{ObjectStore as _, ObjectStoreExt as _};
 
 use super::site::Site;
-use super::store::Health;
 use super::world::{HOUR, MINUTE, PAUSE_MAX, World};
 use super::{RETENTION, started};
 
@@ -59,13 +58,10 @@ impl World {
 
     /// Returns how many names the new process has listed by the time that it is current.
     async fn count_names_of_start(&mut self) -> usize {
-        // The first upload would start the listings in the background.
-        self.set_health(Health::ReadOnly);
         let reset = |site: &mut Site| site.store.listed_names.store(0, Ordering::Relaxed);
         self.restart(MINUTE / 6, reset).await;
         tokio::time::sleep(Duration::from_secs(5)).await;
         assert!(self.site.status().restorable.is_some());
-        self.set_health(Health::Up);
         self.site.store.listed_names.load(Ordering::Relaxed)
     }
 
@@ -101,7 +97,8 @@ async fn a_start_lists_only_the_ends_and_a_later_listing_finds_a_lost_segment() 
     );
 
     world.site.start();
-    world.pass(MINUTE).await;
+    // At eight objects a second, and before the pass that reads them.
+    world.pass(4 * MINUTE).await;
     assert_eq!(world.reported(), LOST);
     world.check_summary().await;
     world.reconfigure(|_| ()).await;
