@@ -24,6 +24,7 @@ mod real_entries;
 pub(crate) mod requests;
 mod simulation;
 pub(crate) mod snapshot;
+mod summarised_archive;
 mod tidy;
 mod tls;
 mod writer_faults;
