@@ -45,7 +45,7 @@ fn assert_restored(archive: &Archive) -> Result<()> {
     Ok(())
 }
 
-fn assert_has_keys(archive: &Archive, response: &str) -> Result<snapshot::Contents> {
+pub(super) fn assert_has_keys(archive: &Archive, response: &str) -> Result<snapshot::Contents> {
     let expected: Value = serde_json::from_slice(&fs::read(response)?)?;
     let file = DbFile::open(&archive.path("restored.db"))?;
     let contents = snapshot::read(&file)?;
@@ -173,6 +173,10 @@ async fn a_missing_segment_is_not_taken_for_the_end() -> Result<()> {
 #[tokio::test]
 async fn unusable_options_are_refused_without_quoting_a_secret() -> Result<()> {
     let archive = copy_of_fixture()?;
+    fs::write(
+        archive.path("locked.age"),
+        b"age-encryption.org/v1\n-> scrypt\n\xff\xfe",
+    )?;
     for (line, fact) in [
         (
             "run --source=watch --primary-endpoints=URL --include-prefix=a",
@@ -220,6 +224,7 @@ async fn unusable_options_are_refused_without_quoting_a_secret() -> Result<()> {
         ),
         ("archive --archive-key-file=/dev/null", "no key"),
         ("archive --archive-key-file=/dev/zero", "too large"),
+        ("archive --archive-key-file=locked.age", "passphrase"),
         ("restore out.db --until-time=14:05", "zone"),
         ("undo --until-time=5m", "--prefix"),
         ("undo --until-time=5m --prefix=", "empty"),

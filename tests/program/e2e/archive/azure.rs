@@ -102,6 +102,13 @@ async fn a_running_instance_changes_between_all_kinds_of_credentials() -> Result
     }
     ensure!(tokens.has_received("client_assertion=token-of-the-pod"));
     ensure!(tokens.has_received("client_secret=secret-of-the-client"));
+    let expired = sas_token.replace("se=2099", "se=2020");
+    azurite.set_credentials(&format!("AZURE_STORAGE_SAS_TOKEN={expired}"))?;
+    let refusal = String::from_utf8(archive.run(&["archive"]).await?.stderr)?;
+    assert_contains_all(
+        &refusal,
+        &["renew the credentials", "expired at 2020-01-01"],
+    )?;
     let log = syncer.log()?;
     let signature = sas_token.split_once("sig=").context("no signature")?.1;
     for secret in [
