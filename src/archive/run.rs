@@ -10,7 +10,7 @@ use super::object::{Object, Segment};
 use super::segment_timing::RECORDED_STEP_MAX;
 use super::span::{Place, Span};
 
-/// Whoever reads or deletes a run lists it first, with a request for each 1,000 segments.
+/// A run is listed before it is read or deleted, with a request for each 1,000 segments.
 pub(super) const RUN_SEGMENTS_MAX: u32 = 10_000;
 /// The times with 13 digits, whose names sort as their numbers do.
 const ORDERED_TIMES: std::ops::Range<u64> = 1_000_000_000_000..9_999_999_999_999;

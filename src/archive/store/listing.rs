@@ -23,7 +23,7 @@ use crate::span::Span;
 /// Bounds the search for other streams in a bucket that has other data too.
 const SEARCHED_DIRECTORIES_MAX: usize = 50;
 
-/// An archive without its segments and its long-term bases.
+/// An archive without its segments.
 struct Outline {
     /// Includes those without a base.
     timelines: Vec<Timeline>,
@@ -172,6 +172,7 @@ impl Store {
         Fatal::new(Cause::Failed, text).with_id("archive-not-found")
     }
 
+    /// Omits the long-term bases.
     async fn list_outline(&self) -> Result<Outline, Fatal> {
         let mut timelines = Vec::new();
         for format in [OBJECTS, WATCHED] {
@@ -189,6 +190,15 @@ impl Store {
         }
         catalog.extend(self.list_notes().await?);
         Ok(Outline { timelines, catalog })
+    }
+
+    /// The outline with the long-term bases.
+    async fn list_without_segments(&self) -> Result<Outline, Fatal> {
+        self.check_is_not_plain()?;
+        let mut outline = self.list_outline().await?;
+        let long_term = self.list_directory(LONG_TERM).await?;
+        outline.catalog.extend(long_term);
+        Ok(outline)
     }
 
     /// True if no timeline has a base.
@@ -213,12 +223,10 @@ impl Store {
     /// Describes the whole archive, but takes its long chains of runs from the stored summaries, or
     /// from `known` if that has already read them.
     pub(crate) async fn list_summarised(&self, known: &Catalog) -> Result<Catalog, Fatal> {
-        self.check_is_not_plain()?;
         let Outline {
             timelines,
             mut catalog,
-        } = self.list_outline().await?;
-        catalog.extend(self.list_directory(LONG_TERM).await?);
+        } = self.list_without_segments().await?;
         for timeline in timelines {
             let mut summary = None;
             if let Some(name) = catalog.unread_summary(timeline, known) {
@@ -238,12 +246,10 @@ impl Store {
     /// Lists the bases and notes, and each timeline at least from its last usable base on. That
     /// shows where each history ends, but may omit the log between earlier bases.
     pub async fn list_ends(&self) -> Result<Catalog, Fatal> {
-        self.check_is_not_plain()?;
         let Outline {
             timelines,
             mut catalog,
-        } = self.list_outline().await?;
-        catalog.extend(self.list_directory(LONG_TERM).await?);
+        } = self.list_without_segments().await?;
         let unusable = catalog.unusable();
         for timeline in timelines {
             if self
