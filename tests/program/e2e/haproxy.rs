@@ -18,10 +18,13 @@ struct Session(WatchStream);
 
 impl Session {
     async fn open(haproxy: &Haproxy) -> Result<Self> {
-        let mut client = haproxy.client().await?;
-        let mut stream = client.watch("never written", None).await?;
-        stream.message().await?.context("no watch was created")?;
-        Ok(Self(stream))
+        let opening = async {
+            let mut client = haproxy.client().await?;
+            let mut stream = client.watch("never written", None).await?;
+            stream.message().await?.context("no watch was created")?;
+            anyhow::Ok(Self(stream))
+        };
+        opening.await.with_context(|| haproxy.log())
     }
 
     async fn closes_within(&mut self, time: Duration) -> bool {
@@ -76,7 +79,9 @@ async fn restart_refuses(haproxy: &mut Haproxy, state: Option<&str>, reason: &st
 /// If the script loses its read permission, it must report the error and keep the current route.
 async fn lose_permission(sites: &Sites) -> Result<()> {
     let mut session = Session::open(&sites.haproxy).await?;
-    let mut root = sites.primary.client().await?;
+    // A client for all members may leave a handshake unfinished, which a member then ends while
+    // this test waits for the checks.
+    let mut root = sites.primary.client_of(0).await?;
     sites.haproxy.wait_for_checks([1, 1, 1]).await?;
     root.user_revoke_role("haproxy", "haproxy").await?;
     sites.haproxy.wait_for_checks([0, 0, 1]).await?;
