@@ -6,7 +6,7 @@ use etcd_syncer_base::etcd::ids::RaftIndex;
 use etcd_syncer_base::time::Timestamp;
 use etcd_syncer_model::pipeline::VersionRange;
 
-use super::object::{Object, Segment};
+use super::object::{Base, Object, Segment};
 use super::segment_timing::RECORDED_STEP_MAX;
 use super::span::{Place, Span};
 
@@ -94,6 +94,19 @@ impl Object<Run> {
                 time: Timestamp(time.0.saturating_add(1)),
             }),
         }
+    }
+
+    /// Contains the names of the segments from this run up to `last`.
+    pub(super) fn span_through(&self, last: &Self) -> Span {
+        Span {
+            until: last.span().until,
+            ..self.span()
+        }
+    }
+
+    pub(super) fn ends_before(&self, base: Base) -> bool {
+        let Run { last, time, .. } = self.content;
+        last < base.index || last == base.index && time < base.time
     }
 
     /// True if `next` begins exactly where this run ends, and has a later time.

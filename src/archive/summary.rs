@@ -31,10 +31,7 @@ impl Chain {
         let last = unbroken.iter().rposition(Object::is_folded)?;
         let runs = &unbroken[first..=last];
         (count_segments(runs) >= PAGE_OBJECTS).then(|| Self {
-            span: Span {
-                until: unbroken[last].span().until,
-                ..unbroken[first].span()
-            },
+            span: unbroken[first].span_through(&unbroken[last]),
             runs: runs.to_vec(),
         })
     }
@@ -46,10 +43,7 @@ fn chains<'a>(runs: impl Iterator<Item = &'a Object<Run>>, first_base: Option<Ba
     let Some(base) = first_base else {
         return Vec::new();
     };
-    let has_expired = |run: &&Object<Run>| {
-        run.content.after < base.index
-            || run.content.last == base.index && run.content.time < base.time
-    };
+    let has_expired = |run: &&Object<Run>| run.content.after < base.index || run.ends_before(base);
     let runs = runs.skip_while(has_expired).copied().collect_vec();
     let unbroken = runs.chunk_by(Object::is_followed_by);
     unbroken.filter_map(Chain::of).collect()
@@ -118,10 +112,9 @@ impl Catalog {
     pub(super) fn chains_to_store(&self, timeline: Timeline, is_recorded: bool) -> Vec<Chain> {
         let last_base = self.bases_of(timeline).next_back().map(|base| base.content);
         let is_settled = |run: &&Object<Run>| {
-            last_base.filter(|_| is_recorded).is_none_or(|base| {
-                run.content.last < base.index
-                    || run.content.last == base.index && run.content.time < base.time
-            })
+            last_base
+                .filter(|_| is_recorded)
+                .is_none_or(|base| run.ends_before(base))
         };
         let settled = self.segments_of(timeline).take_while(is_settled);
         chains(settled, self.first_base_of(timeline))

@@ -158,7 +158,8 @@ impl Store {
         Ok(catalog)
     }
 
-    /// `None` if the summary is damaged, cold or has just been replaced. A listing then stands in.
+    /// `None` if the summary is damaged, cold, unavailable or has just been replaced. The runs that
+    /// are known already, and a listing of all others, then stand in.
     pub(super) async fn read_summary(
         &self,
         timeline: Timeline,
@@ -183,7 +184,7 @@ impl Store {
             }
             Err(error) => self.failed("read it", &error).message.cause().to_string(),
         };
-        tracing::warn!("listing timeline {timeline} in place of its summary: {why}");
+        tracing::warn!("not using the summary of timeline {timeline}: {why}");
         None
     }
 }

@@ -183,8 +183,17 @@ impl Inventory {
     }
 
     pub(super) async fn delete(&self, objects: &Catalog) -> Result<(), Fatal> {
-        self.store.delete(objects).await?;
-        self.catalog.send_modify(|catalog| catalog.remove(objects));
+        // Deleting a long log takes a while, in which a listing would report its bases as lost.
+        let mut rest = objects.clone();
+        let bases = Catalog {
+            bases: std::mem::take(&mut rest.bases),
+            long_term: std::mem::take(&mut rest.long_term),
+            ..Catalog::default()
+        };
+        for part in [bases, rest] {
+            self.store.delete(&part).await?;
+            self.catalog.send_modify(|catalog| catalog.remove(&part));
+        }
         Ok(())
     }
 

@@ -69,10 +69,7 @@ impl Step {
                 last = next;
             }
             Some(Self {
-                span: Span {
-                    until: last.span().until,
-                    ..first.span()
-                },
+                span: first.span_through(last),
                 end: Position::end_of(last),
                 segments,
             })
