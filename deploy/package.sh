@@ -27,7 +27,7 @@ unit=lib/systemd/system/etcd-syncer.service
 install -D "$binary" "$tree/bin/etcd-syncer"
 install -D -m 644 "$deploy/etcd-syncer.service" "$tree/$unit"
 # The manual keeps the repository's layout, so that its links resolve.
-examples=(runbooks monitoring kubernetes helm haproxy etcd-syncer.yaml etcd-syncer.service)
+examples=(runbooks monitoring kubernetes helm haproxy kubeadm etcd-syncer.yaml etcd-syncer.service)
 install -D -m 644 -t "$tree/$doc" "$deploy"/../{LICENSE,README.md,CHANGELOG.md,SECURITY.md,deny.toml}
 install -m 644 "$notices" "$tree/$doc/third-party-notices.txt"
 install -D -m 644 -t "$tree/$doc/deploy" "$deploy/Dockerfile"

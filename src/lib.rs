@@ -23,6 +23,14 @@ pub use etcd_syncer_status as status;
 pub mod archive {
     pub use etcd_syncer_archive::*;
     pub use etcd_syncer_base::time::{Clock, Timestamp};
+
+    pub mod read {
+        pub use etcd_syncer_archive::read::*;
+        pub use etcd_syncer_kubernetes::{
+            DeletionMark, as_json, as_protobuf, containers_of, definitions_of, encryption_key_of,
+            may_be_object,
+        };
+    }
 }
 
 pub mod command {

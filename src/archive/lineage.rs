@@ -35,6 +35,9 @@ impl Catalog {
 
     /// True if the cluster of `later` has taken over the clients of `earlier`.
     pub(super) fn replaces(&self, later: Timeline, earlier: Timeline) -> bool {
+        if self.outlasts_emptied(later, earlier) {
+            return true;
+        }
         let shared = self.lineage(earlier);
         if shared.contains(&self.group_of(later)) {
             return false;
@@ -55,6 +58,22 @@ impl Catalog {
             }
             None => branch.relation == Relation::Promoted || !self.is_fork(&branch),
         }
+    }
+
+    /// True if `earlier` is a primary that had returned without its data, and has ended before the
+    /// time of its link, while `later` goes beyond that time. A copy for a test does not outlast a
+    /// cluster that still has the clients.
+    fn outlasts_emptied(&self, later: Timeline, earlier: Timeline) -> bool {
+        self.link(earlier).is_some_and(|link| {
+            let goes_beyond = |timeline| {
+                let mut log = self.segments_of_group(timeline);
+                log.any(|segment| segment.content.time > link.time)
+            };
+            link.relation == Relation::SameCluster
+                && link.course == Course::Forks
+                && !goes_beyond(earlier)
+                && goes_beyond(later)
+        })
     }
 
     pub(super) fn has_promoted_successor(&self, predecessor: Timeline) -> bool {
@@ -87,8 +106,9 @@ impl Catalog {
         })
     }
 
-    /// A primary that has lost its data may be archived again before its standby is promoted. These
-    /// links make such timelines forks, which lose against the promotion and never expire.
+    /// A primary that has lost its data may be archived again before its standby is promoted, or
+    /// its data is restored. These links make such timelines forks, which lose against that
+    /// successor and never expire.
     pub(super) fn links_of_returned_primary(&self, successor: Timeline, link: Link) -> Vec<Note> {
         let times = |group| {
             self.segments_of_group(group)
@@ -100,9 +120,16 @@ impl Catalog {
         let history = self.lineage(link.predecessor);
         let groups = self.bases.iter().map(|base| self.group_of(base.timeline));
         let returned = groups.unique().filter(|group| {
-            link.relation == Relation::Promoted
+            let is_superseded = match link.relation {
+                Relation::Promoted => group.cluster != successor.cluster,
+                Relation::Restored => {
+                    self.origin(*group) == Some(Origin::Unrelated)
+                        && !self.are_joined(*group, successor)
+                }
+                Relation::SameCluster => false,
+            };
+            is_superseded
                 && group.cluster == link.predecessor.cluster
-                && group.cluster != successor.cluster
                 && !history.contains(group)
                 && self.link(*group).is_none()
                 && times(*group)

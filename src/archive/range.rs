@@ -176,7 +176,7 @@ impl Catalog {
     }
 
     /// Sorts by revision within a group, and by links between groups. The clock orders only the
-    /// groups that have no link between them.
+    /// groups that have no link between them, and timelines that start at the same revision.
     fn in_order<'a>(&self, mut ranges: Vec<Range<'a>>) -> Vec<Range<'a>> {
         let ends: BTreeMap<Timeline, Timestamp> = ranges
             .iter()
@@ -189,7 +189,10 @@ impl Catalog {
                 .filter_map(|timeline| ends.get(timeline))
                 .max();
             let lineage = self.lineage(range.timeline());
-            (end, lineage.len(), lineage[0], range.first.content.revision)
+            let revision = range.first.content.revision;
+            let first_base = self.first_base_of(range.timeline());
+            let began = first_base.map(|base| base.time);
+            (end, lineage.len(), lineage[0], revision, began)
         });
         ranges
     }

@@ -9,6 +9,7 @@ use etcd_syncer_base::etcd::pb::archivepb::Record;
 use etcd_syncer_base::etcd::version::Version;
 use etcd_syncer_base::time::Timestamp;
 use etcd_syncer_model::pipeline::VersionRange;
+use itertools::Itertools as _;
 
 use super::base_schedule::BaseReason;
 use super::note::{Note, Verdict};
@@ -274,6 +275,64 @@ fn a_replaced_branch_stops_losing_once_it_is_chosen() {
     assert_eq!(correction(&catalog, 6), None);
     let refusal = catalog.choose(Target::Latest).unwrap_err();
     assert_eq!(refusal.message.id(), Some("timeline-ambiguous"));
+}
+
+#[test]
+fn an_emptied_primary_loses_against_its_restore_unless_it_continues() {
+    let ends = |catalog: &Catalog| {
+        let ranges = catalog.ranges();
+        Vec::from_iter(catalog.ends(&ranges).iter().map(|end| end.timeline()))
+    };
+    let [emptied, restored] = [timeline(2), timeline(3)];
+    let mut catalog = Catalog::default();
+    for line in 1..=3 {
+        catalog.bases.insert(base(line, 0));
+        catalog.segments.insert(log(line, 0, 5, 0));
+    }
+    let restore = link(3, Relation::Restored, 1);
+    let Note::Link {
+        origin: Origin::Follows(to_lost),
+        ..
+    } = restore
+    else {
+        unreachable!()
+    };
+    // Until it is examined, a timeline may be another instance's watch of the restored cluster.
+    assert_eq!(catalog.links_of_returned_primary(restored, to_lost), []);
+    catalog.notes.insert(Note::Link {
+        timeline: emptied,
+        origin: Origin::Unrelated,
+    });
+    let forks = catalog.links_of_returned_primary(restored, to_lost);
+    catalog.notes.extend(forks.into_iter().chain([restore]));
+    assert_eq!(ends(&catalog), [restored]);
+    catalog.bases.remove(&base(1, 0));
+    catalog.segments.remove(&log(1, 0, 5, 0));
+    assert_eq!(ends(&catalog), [restored]);
+    catalog.segments.insert(log_at(2, 5, 6, 400));
+    assert_eq!(ends(&catalog).len(), 2);
+}
+
+#[test]
+fn joined_timelines_that_start_at_one_revision_show_no_false_gap() {
+    for lines in (1..=3).permutations(3) {
+        let mut catalog = Catalog::default();
+        // Two instances start together, and the third continues the one that has lasted longer.
+        for (line, times) in lines.iter().zip([10..11, 12..30, 30..40]) {
+            let mut first = base(*line, 0);
+            first.content.time = Timestamp(times.start);
+            catalog.bases.insert(first);
+            catalog.segments.insert(log_at(*line, 0, 0, times.end));
+        }
+        for line in [2, 3] {
+            let join = catalog.join_of(timeline(line), timeline(1));
+            catalog.notes.insert(join);
+        }
+        assert!(
+            catalog.gaps().iter().all(|gap| gap.until.0 <= 12),
+            "{lines:?}"
+        );
+    }
 }
 
 fn watch_base(revision: u64, time: u64) -> Object<Base> {

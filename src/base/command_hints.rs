@@ -80,7 +80,9 @@ pub struct ConfigFile {
 }
 
 impl ConfigFile {
-    fn complete(&self, mut command: Command, mut options: Vec<String>) -> Command {
+    /// Adds this file to the command, and those of `options` that the file does not supply.
+    #[must_use]
+    pub fn complete(&self, mut command: Command, mut options: Vec<String>) -> Command {
         let name = |option: &str| {
             option
                 .trim_start_matches('-')

@@ -51,6 +51,9 @@ pub(super) fn is_needed(
             return false;
         }
     }
+    if name == "show" && given.contains_id("snapshot") {
+        return false;
+    }
     let selectors: Vec<&Arg> = program
         .find_subcommand(name)
         .into_iter()
@@ -95,6 +98,7 @@ mod tests {
             "status --listen-status=127.0.0.1:1",
             "status a.yaml",
             "version",
+            "show key --snapshot=saved.db",
             "dump wal dir",
             "seed --from=saved.db out.db",
             "archive --archive=file:///a",

@@ -115,7 +115,9 @@ enum Command {
     Restore(archive::restore::Args),
     /// Show from an archive when and by whom keys were changed.
     History(Box<archive::history::Args>),
-    /// Put keys from an archive back on the primary, after a preview.
+    /// Print a past value from an archive or a snapshot file, and a Kubernetes object as YAML.
+    Show(Box<archive::show::Args>),
+    /// Put keys from an archive or a snapshot file back on the primary, after a preview.
     Undo(Box<archive::undo::Args>),
     /// Inspect etcd snapshots, databases and raft logs offline.
     #[command(subcommand)]
@@ -191,6 +193,7 @@ impl Command {
             | Self::Archive(_)
             | Self::ConfirmRetention(_)
             | Self::Restore(_)
+            | Self::Show(_)
             | Self::Dump(_)
             | Self::Version(_)
             | Self::Completions(_)
@@ -265,7 +268,10 @@ fn execute(
         Command::Resync(args) => resync::main(args, file, connections),
         Command::Archive(args) => archive::list::main(&args),
         Command::ConfirmRetention(args) => archive::confirm_retention::main(&args),
-        Command::Restore(args) => archive::restore::main(&args, sources.data_dir.as_deref()),
+        Command::Restore(args) => {
+            archive::restore::main(&args, sources.data_dir.as_deref(), file.as_ref())
+        }
+        Command::Show(args) => archive::show::main(&args),
         Command::History(args) => archive::history::main(&args, file),
         Command::Undo(args) => archive::undo::main(&args, connections),
         Command::Dump(command) => dump::main(&command),

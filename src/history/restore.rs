@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use etcd_syncer_archive::Target;
-use etcd_syncer_archive::read::{ArchivedState, Reached, Reader};
+use etcd_syncer_archive::read::{ArchivedState, PastState, Reached, Reader};
 use etcd_syncer_base::etcd::ids::Revision;
 use etcd_syncer_base::etcd::membership::Membership;
 use etcd_syncer_base::exit::Fatal;
@@ -64,13 +64,17 @@ pub async fn restore(
     Ok(Restored {
         members: started_voters(&past.membership),
         at,
-        keys: past.state.keys().len() - past.state.keys_in(&reserved::range()).count(),
+        keys: count_keys(&past),
         leases: past.state.leases().len(),
         users: past.state.auth().users().len(),
         bytes,
         bump_revision,
         has_etcdutl: !past.is_of_etcd_3_4,
     })
+}
+
+pub(crate) fn count_keys(past: &PastState) -> usize {
+    past.state.keys().len() - past.state.keys_in(&reserved::range()).count()
 }
 
 /// A member that never started would cost the new cluster its quorum too.

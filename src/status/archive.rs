@@ -2,7 +2,7 @@
 
 use etcd_syncer_archive::write::{ArchiveStatus, Concern, Restorable};
 use etcd_syncer_archive::{Feed, Policy};
-use etcd_syncer_base::text::{Message, message};
+use etcd_syncer_base::text::{Command, Message, message};
 use etcd_syncer_base::time::Timestamp;
 use indicatif::HumanBytes;
 use itertools::Itertools as _;
@@ -141,7 +141,7 @@ impl ArchivePage {
             spool_bytes: status.spool_bytes,
             problem: failure.or(unverified),
             is_starting,
-            warning: restorable.and_then(|own| warn_of_rivals(status, own)),
+            warning: restorable.and_then(|_| warn_of_rivals(status)),
         }
     }
 }
@@ -165,14 +165,23 @@ fn why_not_current(status: &ArchiveStatus, now: f64) -> Option<Message> {
     Some(why.with_id("archive-behind"))
 }
 
-fn warn_of_rivals(status: &ArchiveStatus, own: Restorable) -> Option<Message> {
-    let rivals = status.rivals.iter().join(", ");
-    let own = own.timeline;
-    let warning = message![
-        "the primary does not continue the archive's timeline {rivals}, which is kept; restoring \
-         the primary's own data needs --timeline={own}",
-        hint = "if the primary has lost its data, restore that timeline; otherwise give each \
-                cluster its own --archive or --stream"
+/// The primary's own timeline gets no command: after a loss, it has only an empty cluster.
+fn warn_of_rivals(status: &ArchiveStatus) -> Option<Message> {
+    let rivals = status.rivals.iter().map(|rival| rival.timeline).join(", ");
+    let mut warning = message![
+        "the primary does not continue the archive's timeline {rivals}, which is kept, so a restore \
+         has to choose"
     ];
+    for rival in &status.rivals {
+        let restore = Command::syncer("restore restored.db").option("timeline", rival.timeline);
+        warning = warning.with_hint(message![
+            format!(
+                "if the primary has lost its data, restore the state of {}: ",
+                rival.until
+            ),
+            restore
+        ]);
+    }
+    let warning = warning.with_hint("otherwise give each cluster its own --archive or --stream");
     (!rivals.is_empty()).then(|| warning.with_id("archive-other-history"))
 }

@@ -1,5 +1,5 @@
 //! The benchmark's "undo" part: finds and reverts the deletion of a prefix, at two sizes, beside a
-//! restore of the same keys.
+//! restore of the same keys. Also brings a few keys back from a snapshot file.
 
 use std::process::Command;
 
@@ -27,6 +27,7 @@ pub(crate) async fn run(setup: &Setup) -> Result<Vec<Restore>> {
             .header()
             .context("no header")?
             .revision();
+        primary.save(0, &archive.path("saved.db")).await?;
         let mut last = before;
         // One request for a million keys would time out.
         for start in (0..keys).step_by(DELETED_AT_ONCE) {
@@ -50,6 +51,13 @@ pub(crate) async fn run(setup: &Setup) -> Result<Vec<Restore>> {
             (
                 "`restore`",
                 format!("restore restored.db --until-revision={before}"),
+            ),
+            (
+                "100 keys from a snapshot",
+                format!(
+                    "undo --snapshot=saved.db --prefix={PREFIX}0000000 --yes --primary-endpoints={}",
+                    primary.endpoints()
+                ),
             ),
             ("`history`", format!("history {selection}")),
             (

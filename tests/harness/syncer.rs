@@ -152,6 +152,13 @@ impl SyncerBuilder {
         self
     }
 
+    /// Like `args`, but replaces those that were added before.
+    #[must_use]
+    pub fn only_args<S: Into<OsString>>(mut self, args: impl IntoIterator<Item = S>) -> Self {
+        self.args.clear();
+        self.args(args)
+    }
+
     /// Adds arguments after those of the harness.
     #[must_use]
     pub fn args<S: Into<OsString>>(mut self, args: impl IntoIterator<Item = S>) -> Self {

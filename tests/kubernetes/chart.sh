@@ -252,6 +252,15 @@ END
     "different annotations"
 }
 
+watched_archive() {
+  render << 'END'
+streams:
+  backup: {config: {source: watch, standby-endpoints: null, archive: "s3://b"}}
+END
+  check "two instances archive a watch, and can restore in their pods" \
+    'set("backup") | [.spec.replicas, pod.containers[0].workingDir]' '[2, "/var/lib/etcd-syncer"]'
+}
+
 data_directories() {
   local volume='[pod.volumes[] | select(.name == "data")]'
   render --set job.stream=claims --set 'job.args={archive}' << 'END'
@@ -467,7 +476,7 @@ only_public_roots() {
 for test in lint schema_lists_every_option merging sources_and_secrets upgrades_restart_only_changed_streams \
   jobs_and_monitoring rejections chart_and_kustomize_agree a_job_has_the_values_of_its_release \
   sites_and_their_secrets jobs_with_sites rejections_with_sites \
-  service_accounts data_directories the_manual_configures_an_archive \
+  service_accounts watched_archive data_directories the_manual_configures_an_archive \
   the_manual_saves_every_secret a_thousand_streams image only_public_roots; do
   "$test"
   echo "chart.sh: $test ... ok"

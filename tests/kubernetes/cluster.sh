@@ -5,7 +5,9 @@
 #
 #   tests/kubernetes/cluster.sh install         download the programs, and print their PATH
 #   tests/kubernetes/cluster.sh up [NODES]      start the control plane and the nodes n1, n2, ...
+#   tests/kubernetes/cluster.sh hosts [NODES]   start only the nodes, with systemd, for kubeadm
 #   tests/kubernetes/cluster.sh in COMMAND...   run a command on the control plane's host
+#   tests/kubernetes/cluster.sh on NODE COMMAND...   from within `in`, run a command on a node
 #   tests/kubernetes/cluster.sh load ARCHIVE    import an image into every node
 #   tests/kubernetes/cluster.sh down            stop everything, including what `in` started
 #
@@ -76,6 +78,40 @@ load() {
   done
 }
 
+# Arguments: CONFIG NAME... Imports an image with that JSON, whose layer is a tar file on stdin.
+load_layer() {
+  local image digest
+  image=$(mktemp -d -p "$dir")
+  digest=$(tee "$image/layer.tar" | sha256sum | cut -c-64)
+  cat > "$image/config.json" << END
+{"architecture": "$(dpkg --print-architecture)", "os": "linux", "config": $1,
+ "rootfs": {"type": "layers", "diff_ids": ["sha256:$digest"]}}
+END
+  jq -n '[{Config: "config.json", RepoTags: $ARGS.positional, Layers: ["layer.tar"]}]' --args "${@:2}" \
+    > "$image/manifest.json"
+  tar -C "$image" -cf "$image.tar" .
+  load "$image.tar"
+  rm -r "$image" "$image.tar"
+}
+
+up() {
+  local parent file
+  for parent in $(own_cgroups); do
+    mkdir -p "$parent/$1"
+    for file in cpuset.cpus cpuset.mems; do
+      [[ ! -f $parent/$file ]] || cat "$parent/$file" > "$parent/$1/$file"
+    done
+    echo $$ > "$parent/$1/cgroup.procs"
+  done
+}
+
+load() {
+  local socket
+  for socket in "$dir"/n*/containerd.sock; do
+    "$tools/deb/usr/bin/ctr" --address "$socket" -n k8s.io images import "$1" > /dev/null
+  done
+}
+
 # Every pod needs a sandbox container that only sleeps.
 load_sandbox_image() {
   local image=$dir/sandbox digest
@@ -93,7 +129,8 @@ END
   load "$image.tar"
 }
 
-up() {
+# Arguments: NODES KIND, where KIND is `cluster` or `hosts`.
+start() {
   local nodes=$1 node path cgroup
   ((EUID == 0)) || fail "root is needed"
   [[ -d /sys/fs/cgroup/memory ]] || fail "cgroup v1 is needed"
@@ -101,14 +138,35 @@ up() {
   path=$(install_tools)
   mkdir -m 700 "$dir"
   echo "$path" > "$dir/path"
+  echo "$2" > "$dir/kind"
   cgroup=kube-$(cksum <<< "$dir" | cut -d' ' -f1)
   own_cgroups | sed "s|\$|/$cgroup|" > "$dir/cgroups"
   PATH=$path:$PATH setsid "$self" _isolate "$cgroup" "$nodes" < /dev/null > "$dir/cluster.log" 2>&1 &
   for node in $(seq "$nodes"); do
     wait_for test -S "$dir/n$node/containerd.sock"
   done
-  load_sandbox_image
-  for node in $(seq "$nodes"); do
+  # Every pod needs a sandbox container that only sleeps.
+  tar -C "$tools/deb" -c bin/busybox |
+    load_layer '{"Entrypoint": ["/bin/busybox", "sleep", "inf"], "User": "65535"}' sandbox:local
+}
+
+# kubeadm's images are made of the programs that the other cluster runs, which need only the loader.
+hosts() {
+  local programs etcd images loader
+  start "$1" hosts
+  programs=$("$here/control-plane.sh")
+  etcd=$("$here/../etcd/install.sh" 3.6 | cut -d' ' -f2-)
+  mapfile -t images < <("$programs/kubeadm" config images list \
+    --kubernetes-version "$("$programs/kubeadm" version --output short)")
+  loader=$(ldd /bin/sh | grep -o '/[^ ]*/ld-[^ ]*')
+  tar -c --dereference -C "$programs" kube-{apiserver,controller-manager,scheduler} -C "$etcd" etcd -C / "${loader#/}" |
+    load_layer '{"Env": ["PATH=/"]}' "${images[@]}"
+}
+
+up() {
+  local node
+  start "$1" cluster
+  for node in $(seq "$1"); do
     wait_for "$self" in kubectl wait --for=condition=Ready "node/n$node"
   done
   wait_for "$self" in kubectl get serviceaccount default
@@ -167,11 +225,7 @@ END
   wait_for kubectl get --raw /readyz
 }
 
-control_plane() {
-  local node
-  cd "$dir"
-  mount -t tmpfs none /run
-  start_network
+start_control_plane() {
   start_api_server
   kube-controller-manager --kubeconfig kubeconfig --leader-elect=false --secure-port 0 \
     --root-ca-file certs/apiserver.crt --service-account-private-key-file sa.key \
@@ -186,6 +240,14 @@ control_plane() {
 }
 END
   coredns > dns.log 2>&1 &
+}
+
+control_plane() {
+  local node
+  cd "$dir"
+  mount -t tmpfs none /run
+  start_network
+  [[ $(< kind) == hosts ]] || start_control_plane
   for node in $(seq "$1"); do
     ip netns add "n$node"
     ip link add "v$node" master br0 up type veth peer eth0 netns "n$node"
@@ -197,7 +259,7 @@ END
 
 mount_node_file_systems() {
   local controller setting file
-  mount --bind lib /var/lib
+  mount --rbind lib /var/lib
   mount --bind log /var/log
   mount -t tmpfs none /run
   mount -t sysfs -o ro none /sys
@@ -225,6 +287,7 @@ node() {
   ip addr add "10.9.0.1$number/24" dev eth0
   ip link set eth0 up
   ip route add default via 10.9.0.1
+  [[ $(< ../kind) == cluster ]] || "$here/systemd-node.sh" isolate
   mount_node_file_systems
   cat > cni/pods.conflist << END
 {"cniVersion": "1.0.0", "name": "pods", "plugins": [{"type": "bridge", "isDefaultGateway": true,
@@ -239,6 +302,7 @@ sandbox_image = "docker.io/library/sandbox:local"
 restrict_oom_score_adj = true # Protection from the OOM killer would need CAP_SYS_RESOURCE.
 cni = { bin_dir = "$tools/deb/usr/lib/cni", conf_dir = "$PWD/cni" }
 END
+  [[ $(< ../kind) == cluster ]] || exec "$here/systemd-node.sh" boot
   cat > kubelet.yaml << END
 apiVersion: kubelet.config.k8s.io/v1beta1
 kind: KubeletConfiguration
@@ -264,11 +328,13 @@ END
 case ${1:-} in
   install) install_tools ;;
   up) up "${2:-1}" ;;
+  hosts) hosts "${2:-1}" ;;
   in)
     init=$(init_process) || fail "the cluster is not running"
     # With --wd, relative paths would stay on the host's mount, and a rename could cross mounts.
     PATH=$(cat "$dir/path"):$PATH exec nsenter --all --target "$init" env --chdir="$PWD" "${@:2}"
     ;;
+  on) exec nsenter --all --target "$(pgrep -P "$(cat "$dir/$2.pid")")" env --chdir="$dir/$2/home" "${@:3}" ;;
   load) load "$2" ;;
   down) down ;;
   # The script calls itself with these to enter new namespaces.
@@ -279,10 +345,11 @@ case ${1:-} in
     ;;
   _control_plane) control_plane "$2" ;;
   _isolate_node)
+    echo $$ > "$dir/n$2.pid"
     enter_cgroup "n$2"
     exec nsenter --net="/run/netns/n$2" \
       unshare --mount --pid --uts --ipc --cgroup --fork --mount-proc "$self" _node "$2"
     ;;
   _node) node "$2" ;;
-  *) fail "usage: $0 install | up [NODES] | in COMMAND... | load ARCHIVE | down" ;;
+  *) fail "usage: $0 install | up [NODES] | hosts [NODES] | in COMMAND... | on NODE COMMAND... | load ARCHIVE | down" ;;
 esac

@@ -25,10 +25,10 @@ eventually() {
   done
 }
 
-# Prints the code block of docs/guides/kubernetes.md whose first line is the comment "# $1".
+# Arguments: BLOCK [PAGE]. Prints the code block whose first line is the comment "# BLOCK".
 manual_block() {
-  sed -n "/^# $1\$/,/^\`\`\`/p" "$ROOT/docs/guides/kubernetes.md" | sed '$d' | grep . ||
-    fail "docs/guides/kubernetes.md has no block '$1'"
+  local page=${2:-docs/guides/kubernetes.md}
+  sed -n "/^# $1\$/,/^\`\`\`/p" "$ROOT/$page" | sed '$d' | grep . || fail "$page has no block '$1'"
 }
 
 # Arguments: BLOCK [SED-SCRIPT]. Runs a block of the manual.

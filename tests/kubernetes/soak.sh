@@ -1,9 +1,10 @@
 #!/usr/bin/env bash
 #
 # Tests the image, the chart and the commands of docs/guides/kubernetes.md on a real cluster with three
-# nodes. cluster.sh lists the requirements. Each scenario gets a new cluster.
+# nodes, and the backup of a kubeadm cluster. cluster.sh lists the requirements. Each scenario
+# gets a new cluster.
 #
-#   tests/kubernetes/soak.sh ARCHIVE [sites|failover|operations|archive|kustomize|fleet|thousand]...
+#   tests/kubernetes/soak.sh ARCHIVE [sites|failover|operations|archive|kubeadm|kustomize|fleet|thousand]...
 #
 # ARCHIVE comes from `make image`. With ETCD_SYNCER_KEEP=1, a failed scenario leaves its cluster up.
 set -euo pipefail
@@ -25,14 +26,15 @@ fi
 
 archive=$(realpath "${1:?usage: $0 ARCHIVE [SCENARIO...]}")
 scenarios=("${@:2}")
-((${#scenarios[@]} > 0)) || scenarios=(sites failover operations archive kustomize fleet thousand)
+((${#scenarios[@]} > 0)) || scenarios=(sites failover operations archive kubeadm kustomize fleet thousand)
 for scenario in "${scenarios[@]}"; do
   [[ -f $here/scenarios/$scenario.sh ]] || { echo "unknown scenario $scenario" >&2; exit 64; }
 done
 ETCD=$("$ROOT/tests/etcd/install.sh" 3.6 | cut -d' ' -f2-)
 ZOOKEEPER=$("$ROOT/tests/zookeeper/install.sh" 3.9)
+MINIO=$("$ROOT/tests/s3/install.sh")
 CLUSTER_DIR=$(mktemp -u "${TMPDIR:-/tmp}/cluster.XXXXXX")
-export ETCD ZOOKEEPER CLUSTER_DIR
+export ETCD MINIO ZOOKEEPER CLUSTER_DIR
 
 clean_up() {
   if [[ -n ${ETCD_SYNCER_KEEP:-} && -e $CLUSTER_DIR ]]; then
@@ -44,8 +46,12 @@ clean_up() {
 trap clean_up EXIT
 
 for scenario in "${scenarios[@]}"; do
-  "$cluster" up 3
-  "$cluster" load "$archive"
+  if [[ $scenario == kubeadm ]]; then
+    "$cluster" hosts 2
+  else
+    "$cluster" up 3
+    "$cluster" load "$archive"
+  fi
   work=$CLUSTER_DIR/work
   mkdir -p "$work/image"
   cp -r "$ROOT/deploy" "$work"

@@ -21,5 +21,6 @@ if [ -n "$unformatted" ]; then
   echo "run gofmt -w on: $unformatted" >&2
   exit 1
 fi
+CGO_ENABLED=0 go vet -trimpath src/kubernetes/display/generate.go
 # `make soak` vets the clients of Kubernetes, whose libraries take minutes to compile.
 CGO_ENABLED=0 go -C tests/soak/clients vet -trimpath .

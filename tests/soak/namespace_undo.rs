@@ -62,8 +62,11 @@ impl Scene {
         )
     }
 
+    /// Fails unless the pods run. Kubernetes rebuilds those, so they are not part of the result.
     async fn content(&self) -> Result<String> {
-        let kinds = "deploy,rs,pods,configmaps,secrets,pvc,widgets";
+        let pods = self.kubectl("-n shop get pods").await?;
+        ensure!(pods.matches("Running").count() == 3, "{pods}");
+        let kinds = "deploy,configmaps,secrets,pvc,widgets --field-selector=metadata.name!=kube-root-ca.crt";
         let columns = "KIND:.kind,NAME:.metadata.name,UID:.metadata.uid,PHASE:.status.phase,\
                        MARK:.metadata.deletionTimestamp,STATUS:.metadata.labels.status,DATA:.data.a";
         self.kubectl(&format!("-n shop get {kinds} -o=custom-columns={columns}"))
@@ -89,11 +92,7 @@ impl Scene {
             PATIENCE,
             async || {
                 let content = self.content().await?;
-                ensure!(content.matches("Running").count() == 3, "{content}");
-                ensure!(
-                    content.contains("Bound") && content.contains("kube-root-ca"),
-                    "{content}"
-                );
+                ensure!(content.contains("Bound"), "{content}");
                 Ok(content)
             },
         )
@@ -142,9 +141,7 @@ impl Scene {
         client.compact(read_keys(&client).await?.0, None).await?;
         controllers.kill()?;
         let args = [
-            "--pattern=/registry/namespaces/shop",
-            "--pattern=/registry/*/shop/*",
-            "--pattern=/registry/persistentvolumes/*",
+            "--namespace=shop",
             "--primary-endpoints",
             &self.primary.endpoints(),
         ];

@@ -20,7 +20,7 @@ defaults:
   # the stream's name. The chart sets the listen and advertise addresses and the data directory.
   # Recommended without `sites`: `standby-peer-urls: auto` and `fence-primary: true`.
   # For `archive` (docs/reference/stores.md), pass the credentials in `env` or use `serviceAccount`. Without
-  # `sites` or `standby-endpoints`, the stream only archives, and needs `instances: 1`.
+  # `sites` or `standby-endpoints`, the stream only archives, and a learner needs `instances: 1`.
   config: {}
 
   # 2 runs an active and a passive instance on different nodes.

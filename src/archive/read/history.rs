@@ -15,7 +15,7 @@ use super::read_order::{Stretch, take_next};
 use super::reader::{Reader, Replayed};
 use super::replay::{Reached, Replay, Step, Until};
 use super::selection::Selection;
-use super::step_changes::{changes_of, keys_to_delete};
+use super::step_changes::{changes_of, keys_to_delete, unselected_deletions_of};
 use super::watched_times::WatchedTimes;
 use crate::catalog::Catalog;
 use crate::note::Relation;
@@ -29,6 +29,18 @@ pub const LOOK_BACK: Duration = Duration::from_secs(600);
 /// Receives the changes, oldest first.
 pub trait Observer {
     fn observe(&mut self, changes: &KeyChanges) -> Result<(), Fatal>;
+
+    /// Takes the place of `observe` where `past` has the values before and after the changes.
+    fn observe_with_values(
+        &mut self,
+        changes: &KeyChanges,
+        _past: &PastState,
+    ) -> Result<(), Fatal> {
+        self.observe(changes)
+    }
+
+    /// Keys outside of the selection were deleted or marked. Only [`history`] reports these.
+    fn observe_unselected_deletions(&mut self, _changes: &KeyChanges) {}
 
     /// A client has tried to delete a key that is absent, or not selected.
     fn observe_futile_deletion(&mut self, _key: &Bytes) {}
@@ -45,6 +57,7 @@ pub async fn history(
     observer: &mut dyn Observer,
 ) -> Result<Vec<Message>, Fatal> {
     let mut walk = Walk::new(reader, selection, observer);
+    walk.reports_unselected = !selection.is_everything();
     let ranges = reader.catalog.required_ranges()?;
     // Only the state before a gap shows which keys have disappeared in it.
     let gaps = reader.catalog.gaps().into_iter();
@@ -209,6 +222,7 @@ struct Walk<'a> {
     failure: Option<Message>,
     end: Option<End>,
     has_resumed: bool,
+    reports_unselected: bool,
 }
 
 /// The last state that was observed.
@@ -257,6 +271,7 @@ impl<'a> Walk<'a> {
             failure: None,
             end: None,
             has_resumed: false,
+            reports_unselected: false,
         }
     }
 
@@ -426,6 +441,7 @@ impl<'a> Walk<'a> {
         let Stretch { range, next, .. } = stretch;
         let until = next.map_or(Until::End, |next| Until::Index(next.content.index));
         let watched = WatchedTimes::beside(self.reader, &stretch).await;
+        replay.past.lists_removed_keys = self.reports_unselected;
         let visit = |mut step: Step<'_>| {
             watched.correct(&mut step);
             for key in step
@@ -437,8 +453,16 @@ impl<'a> Walk<'a> {
                     self.observer.observe_futile_deletion(key);
                 }
             }
-            let changes = changes_of(&step, range.timeline(), self.selection, &mut keys)?;
-            changes.map_or(Ok(()), |changes| self.observer.observe(&changes))
+            let timeline = range.timeline();
+            if self.reports_unselected
+                && let Some(lost) = unselected_deletions_of(&step, timeline, self.selection, &keys)?
+            {
+                self.observer.observe_unselected_deletions(&lost);
+            }
+            match changes_of(&step, timeline, self.selection, &mut keys)? {
+                Some(changes) => self.observer.observe_with_values(&changes, step.past),
+                None => Ok(()),
+            }
         };
         let rolled = replay.roll_and_visit(&range.segments, until, visit).await;
         let revision = replay.past.state.position().revision;

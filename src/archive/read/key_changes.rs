@@ -7,10 +7,10 @@ use etcd_syncer_base::etcd::ids::{LeaseId, Revision};
 use etcd_syncer_base::etcd::lock_key::is_lock_key;
 use etcd_syncer_base::etcd::revision_range::RevisionRange;
 use etcd_syncer_base::time::Timestamp;
+use etcd_syncer_kubernetes::{Category, DeletionMark};
 use etcd_syncer_model::pipeline::resolve::{Change, Digest};
 use itertools::Itertools as _;
 
-use super::deletion_mark::DeletionMark;
 use crate::object::Timeline;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,6 +22,8 @@ pub struct KeyVersion {
     pub mark: DeletionMark,
     /// The value looks like a Kubernetes object.
     pub is_kubernetes: bool,
+    /// Always `Data` for a key that the selection names exactly.
+    pub category: Category,
     pub value_bytes: usize,
 }
 
@@ -73,6 +75,13 @@ impl KeyChange {
         changes
             .filter(|change| digest(change.before) != digest(change.after))
             .collect_vec()
+    }
+
+    /// True if Kubernetes changes this key in the normal course of a cluster.
+    #[must_use]
+    pub fn is_background(&self) -> bool {
+        let mut versions = self.before.iter().chain(&self.after);
+        versions.all(|version| version.category.is_background())
     }
 
     /// True for the update with which Kubernetes begins to delete an object.

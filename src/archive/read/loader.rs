@@ -12,9 +12,10 @@ use etcd_syncer_base::etcd::range::KeyRange;
 use etcd_syncer_base::etcd::version::Version;
 use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_model::pipeline::resolve::{
-    Change, DEFAULT_LEASE_TTL_MIN, DigestKey, Position, ResolverSettings, Rules, UNKNOWN_TTL,
+    Change, DEFAULT_LEASE_TTL_MIN, Digest, DigestKey, Position, ResolverSettings, Rules,
+    UNKNOWN_TTL,
 };
-use etcd_syncer_model::snapshot::{self, DbFile};
+use etcd_syncer_model::snapshot::{self, Contents, DbFile};
 use lz4_flex::frame::FrameDecoder;
 use raft::eraftpb::ConfState;
 use tokio::sync::Mutex;
@@ -58,7 +59,7 @@ impl Loader {
             version: None,
             progress: Arc::default(),
             keeps_values: Arc::default(),
-            digest_key: DigestKey::new(&std::array::from_fn(|_| fastrand::u8(..))),
+            digest_key: random_digest_key(),
         }
     }
 
@@ -112,19 +113,12 @@ impl Loader {
             snapshot::read(&database).map_err(|error| ReadError::damaged(base, &error))?;
         let digests = snapshot::digests(&database, &contents.keys, &self.digest_key);
         let digests = digests.map_err(|error| ReadError::damaged(base, &error))?;
-        // Each record sets the rules and the voters.
-        let settings = ResolverSettings {
-            digest_key: self.digest_key.clone(),
-            lease_ttl_min: DEFAULT_LEASE_TTL_MIN,
-            rules: Rules::newest(),
-            voters: 1,
-        };
-        let mut state = contents.primary_state(settings, |place, _| digests[place]);
-        state.restore_position(Position {
+        let mut past = state_of(&contents, &digests, &self.digest_key, &self.scratch);
+        past.state.restore_position(Position {
             index: base.content.index,
             ..contents.position()
         });
-        let values = self.keeps_values.load(Ordering::Relaxed).then(|| {
+        past.values = self.keeps_values.load(Ordering::Relaxed).then(|| {
             let places = contents.keys.iter().map(|key| key.value);
             let places = digests.into_iter().zip(places).collect();
             ValueFile::new(file, bytes, places, self.scratch.clone())
@@ -134,21 +128,43 @@ impl Loader {
         } else {
             base.content.index
         };
-        let membership = Membership::new(contents.cluster.members, &ConfState::default());
-        let mut past = PastState {
-            state,
-            membership: membership.with_removed(contents.cluster.removed),
-            is_of_etcd_3_4: contents.raft.term.is_none(),
-            began_with_snapshot: contents.revision.0.unsigned_abs() > raft_index.next().0,
-            values,
-            pinned: None,
-            scratch: self.scratch.clone(),
-        };
+        past.began_with_snapshot = contents.revision.0.unsigned_abs() > raft_index.next().0;
         if base.content.revision < contents.revision {
             rewind(&mut past, &database, base)?;
         }
         Ok(past)
     }
+}
+
+/// The state of a database, without its values. `digests` is in the order of the keys.
+pub(super) fn state_of(
+    contents: &Contents,
+    digests: &[Digest],
+    digest_key: &DigestKey,
+    scratch: &Scratch,
+) -> PastState {
+    // Each record sets the rules and the voters.
+    let settings = ResolverSettings {
+        digest_key: digest_key.clone(),
+        lease_ttl_min: DEFAULT_LEASE_TTL_MIN,
+        rules: Rules::newest(),
+        voters: 1,
+    };
+    let membership = Membership::new(contents.cluster.members.clone(), &ConfState::default());
+    PastState {
+        state: contents.primary_state(settings, |place, _| digests[place]),
+        membership: membership.with_removed(contents.cluster.removed.clone()),
+        is_of_etcd_3_4: contents.raft.term.is_none(),
+        began_with_snapshot: false,
+        values: None,
+        pinned: None,
+        lists_removed_keys: false,
+        scratch: scratch.clone(),
+    }
+}
+
+pub(super) fn random_digest_key() -> DigestKey {
+    DigestKey::new(&std::array::from_fn(|_| fastrand::u8(..)))
 }
 
 /// Gives the keys the state that the database's history has at the base's revision.

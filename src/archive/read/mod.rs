@@ -1,11 +1,9 @@
 //! Reads an archive, without any cluster: evaluates the log on top of a base, and writes, compares
 //! or lists the result. Memory depends on the number of keys; values stay in a temporary file.
 
-mod deletion_mark;
 mod events;
 mod history;
 mod key_changes;
-mod kubernetes_formats;
 mod later_writes;
 mod loader;
 mod log;
@@ -15,20 +13,19 @@ mod read_order;
 mod reader;
 mod replay;
 mod selection;
+mod snapshot_file;
 mod sources;
 mod step_changes;
 mod value_file;
 mod verify;
 mod watched_times;
 
-pub use deletion_mark::{DeletionMark, containers_of, definitions_of};
 pub use events::by_revision;
 pub(super) use events::events_of;
 pub use history::{Aftermath, LOOK_BACK, Observer, aftermath, history};
 pub use key_changes::{
     KeyChange, KeyChanges, KeyVersion, KeyVersions, RequestKind, Resumption, Vanished,
 };
-pub use kubernetes_formats::{as_json, as_protobuf, encryption_key_of, may_be_object};
 pub use later_writes::IntactState;
 pub use later_writes::{LastState, LaterWrites, Remainder, ResponseLimits, Successor, timeline_of};
 pub(super) use loader::Loader;
@@ -39,6 +36,7 @@ pub(super) use predecessor::{find_origin, is_same_history};
 pub use reader::Reader;
 pub use replay::{ArchivedState, Reached};
 pub(super) use replay::{CONFIRMED_WITHIN, Replay, Until};
-pub use selection::Selection;
+pub use selection::{Selection, parse_key};
+pub use snapshot_file::read_snapshot;
 pub use verify::verify;
 pub(super) use verify::{compare_with_log, differs};

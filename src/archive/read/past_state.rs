@@ -9,6 +9,7 @@ use etcd_syncer_base::etcd::membership::Membership;
 use etcd_syncer_base::etcd::pb::storagepb;
 use etcd_syncer_base::etcd::secret::Secret;
 use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_kubernetes::{Category, DeletionMark, may_be_object};
 use etcd_syncer_model::pipeline::entry::{Entry, Op};
 use etcd_syncer_model::pipeline::resolve::{
     AuthState, Change, Digest, KeyMeta, Password, Position, PrimaryState, Resolution, ResolveError,
@@ -18,9 +19,7 @@ use etcd_syncer_model::snapshot;
 use itertools::Itertools as _;
 use prost::Message as _;
 
-use super::deletion_mark::DeletionMark;
 use super::key_changes::{KeyVersion, KeyVersions};
-use super::kubernetes_formats::may_be_object;
 use super::selection::Selection;
 use super::value_file::ValueFile;
 use crate::read_error::{Obstacle, ReadError};
@@ -39,6 +38,8 @@ pub struct PastState {
     /// `None` if only the digests in `state` are kept.
     pub(super) values: Option<ValueFile>,
     pub(super) pinned: Option<Pinned>,
+    /// Whether `state` lists the keys that the last change has removed.
+    pub(super) lists_removed_keys: bool,
     pub(super) scratch: Scratch,
 }
 
@@ -54,6 +55,7 @@ impl PastState {
         &mut self,
         entry: &Entry,
     ) -> Result<Result<Change, ResolveError>, ReadError> {
+        self.begin_change()?;
         let mut values = Values::default();
         let change = loop {
             match self.state.resolve_with(entry, &values) {
@@ -88,6 +90,7 @@ impl PastState {
         revision: Revision,
         change: &Change,
     ) -> Result<(), Fatal> {
+        self.begin_change()?;
         self.state.apply(change);
         self.index_by_revision(revision);
         self.keep_values(change)
@@ -100,6 +103,18 @@ impl PastState {
             revision,
             ..self.state.position()
         });
+    }
+
+    /// The values that the last change has replaced stay readable until this call.
+    fn begin_change(&mut self) -> Result<(), Fatal> {
+        if self.lists_removed_keys {
+            self.state.list_removed_keys();
+        }
+        let live = self.state.keys().map(|(_, meta)| meta.digest);
+        let discarded = self.values.as_mut().map(|file| file.discard_unused(live));
+        discarded
+            .unwrap_or(Ok(()))
+            .map_err(|error| self.scratch.failed(&error))
     }
 
     fn keep_values(&mut self, change: &Change) -> Result<(), Fatal> {
@@ -116,18 +131,20 @@ impl PastState {
             if let Some(Value::Given(value)) = &row.value {
                 file.insert(row.meta.digest, value).map_err(failed)?;
             }
-            if pinned.is_some_and(|pinned| pinned.selection.contains(key)) {
+            if pinned.is_some_and(|pinned| pinned.selection.may_contain(key)) {
                 file.pin(row.meta.digest);
             }
         }
-        let live = self.state.keys().map(|(_, meta)| meta.digest);
-        file.discard_unused(live).map_err(failed)
+        Ok(())
     }
 
     /// Keeps every value readable that a selected key has from now on, up to revision `last`.
     pub(super) fn pin_values(&mut self, selection: &Selection, last: Revision) {
         if let Some(file) = &mut self.values {
-            let selected = self.state.keys().filter(|(key, _)| selection.contains(key));
+            let selected = self
+                .state
+                .keys()
+                .filter(|(key, _)| selection.may_contain(key));
             selected.for_each(|(_, meta)| file.pin(meta.digest));
         }
         let selection = selection.clone();
@@ -175,29 +192,26 @@ impl PastState {
         file.read(digest, self.state.digest_key())
     }
 
-    /// Reads a current version, or a pinned one.
+    /// Reads a current version, a pinned one, or one that the last change has replaced.
     pub fn value_of(&self, version: &KeyVersion) -> Result<Bytes, Fatal> {
         self.read_value(version.digest)
             .map_err(|error| self.scratch.failed(&error))
     }
 
-    pub(super) fn version(&self, key: &KeyMeta) -> Result<KeyVersion, Fatal> {
-        let value = self.value(key)?;
-        Ok(KeyVersion {
-            created: key.created,
-            modified: key.modified,
-            lease: key.lease,
-            digest: key.digest,
-            mark: DeletionMark::of(&value),
-            is_kubernetes: may_be_object(&value),
-            value_bytes: value.len(),
-        })
-    }
-
     pub fn versions(&self, selection: &Selection) -> Result<KeyVersions, Fatal> {
-        let keys = self.state.keys().filter(|(key, _)| selection.contains(key));
-        keys.map(|(key, meta)| Ok((Bytes::copy_from_slice(key), self.version(meta)?)))
-            .collect()
+        let mut versions = Vec::new();
+        for (key, meta) in self
+            .state
+            .keys()
+            .filter(|(key, _)| selection.may_contain(key))
+        {
+            let value = self.value(meta)?;
+            if selection.contains_with(key, &value) {
+                let version = version_of(key, meta, &value, selection);
+                versions.push((Bytes::copy_from_slice(key), version));
+            }
+        }
+        Ok(KeyVersions::from_iter(versions))
     }
 
     /// Writes a database without members or alarms. etcd starts from it at `revision`, and treats
@@ -218,6 +232,28 @@ impl PastState {
         let ttls: BTreeMap<_, _> = self.state.leases().map(|(id, it)| (id, it.ttl())).collect();
         let auth = with_hashes(self.state.auth())?;
         snapshot::write_compacted(revision, records, &ttls, Some(&auth), out)
+    }
+}
+
+pub(super) fn version_of(
+    key: &[u8],
+    meta: &KeyMeta,
+    value: &[u8],
+    selection: &Selection,
+) -> KeyVersion {
+    KeyVersion {
+        created: meta.created,
+        modified: meta.modified,
+        lease: meta.lease,
+        digest: meta.digest,
+        mark: DeletionMark::of(value),
+        is_kubernetes: may_be_object(value),
+        category: if selection.names(key) {
+            Category::Data
+        } else {
+            Category::of(key, value)
+        },
+        value_bytes: value.len(),
     }
 }
 

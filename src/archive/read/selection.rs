@@ -1,16 +1,24 @@
-//! Selects keys by prefixes and patterns. Pure.
+//! Selects keys by prefixes, patterns and Kubernetes namespaces. Pure.
 
 use bytes::Bytes;
 use etcd_syncer_base::text::{Message, message, unescape};
+use etcd_syncer_kubernetes::Namespace;
 use etcd_syncer_model::pipeline::reserved;
 use etcd_syncer_model::pipeline::scope::parse_prefix;
 use wildcard::Wildcard;
 
-/// Without any prefix or pattern, all keys. etcd-syncer's own keys are never selected.
-#[derive(Clone, Debug)]
+/// Without any prefix, pattern or namespace, all keys. etcd-syncer's own keys are never selected.
+#[derive(Clone, Debug, Default)]
 pub struct Selection {
     prefixes: Vec<Bytes>,
-    patterns: Vec<Wildcard<'static>>,
+    patterns: Vec<Pattern>,
+    namespaces: Vec<Namespace>,
+}
+
+#[derive(Clone, Debug)]
+struct Pattern {
+    wildcard: Wildcard<'static>,
+    matches_one_key: bool,
 }
 
 impl Selection {
@@ -22,33 +30,82 @@ impl Selection {
             ];
             return Err(text);
         }
-        let prefixes = prefixes.iter();
-        let prefixes = prefixes.map(|prefix| {
-            parse_prefix(&with_hex_escapes(prefix))
-                .map_err(|why| format!("--prefix {prefix:?}: {why}"))
-        });
+        let prefixes = prefixes
+            .iter()
+            .map(|prefix| parse_key(prefix).map_err(|why| format!("--prefix {prefix:?}: {why}")));
         let patterns = patterns.iter().map(|text| {
-            let pattern = Wildcard::from_owned(unescape_pattern(text));
-            pattern.map_err(|why| format!("--pattern {text:?}: {why}"))
+            let wildcard = Wildcard::from_owned(unescape_pattern(text));
+            Ok::<_, String>(Pattern {
+                wildcard: wildcard.map_err(|why| format!("--pattern {text:?}: {why}"))?,
+                matches_one_key: !text.contains(['*', '?']),
+            })
         });
         Ok(Self {
             prefixes: prefixes.collect::<Result<_, _>>()?,
             patterns: patterns.collect::<Result<_, _>>()?,
+            namespaces: Vec::new(),
         })
     }
 
     #[must_use]
-    pub fn is_everything(&self) -> bool {
-        self.prefixes.is_empty() && self.patterns.is_empty()
+    pub fn of_prefix(prefix: Bytes) -> Self {
+        Self {
+            prefixes: vec![prefix],
+            ..Self::default()
+        }
     }
 
     #[must_use]
+    pub fn with_namespaces(self, namespaces: Vec<Namespace>) -> Self {
+        Self { namespaces, ..self }
+    }
+
+    #[must_use]
+    pub fn is_everything(&self) -> bool {
+        self.prefixes.is_empty() && self.patterns.is_empty() && self.namespaces.is_empty()
+    }
+
+    /// True if the key is selected, whatever its value is.
+    #[must_use]
     pub fn contains(&self, key: &[u8]) -> bool {
-        !key.starts_with(reserved::PREFIX.as_bytes())
+        let mut patterns = self.patterns.iter();
+        !is_reserved(key)
             && (self.is_everything()
                 || self.prefixes.iter().any(|prefix| key.starts_with(prefix))
-                || self.patterns.iter().any(|pattern| pattern.is_match(key)))
+                || patterns.any(|pattern| pattern.wildcard.is_match(key)))
     }
+
+    /// True if the key is selected with some value.
+    pub(super) fn may_contain(&self, key: &[u8]) -> bool {
+        let mut namespaces = self.namespaces.iter();
+        self.contains(key)
+            || !is_reserved(key) && namespaces.any(|namespace| namespace.may_contain(key))
+    }
+
+    pub(super) fn contains_with(&self, key: &[u8], value: &[u8]) -> bool {
+        let mut namespaces = self.namespaces.iter();
+        self.contains(key)
+            || !is_reserved(key) && namespaces.any(|namespace| namespace.contains(key, value))
+    }
+
+    /// True if a prefix or a pattern is this very key.
+    pub(super) fn names(&self, key: &[u8]) -> bool {
+        let mut exact = self
+            .patterns
+            .iter()
+            .filter(|pattern| pattern.matches_one_key);
+        self.prefixes.iter().any(|prefix| prefix == key)
+            || exact.any(|pattern| pattern.wildcard.is_match(key))
+    }
+}
+
+/// Accepts the escapes with which keys are printed.
+pub fn parse_key(text: &str) -> Result<Bytes, String> {
+    parse_prefix(&with_hex_escapes(text)).map_err(|why| why.to_string())
+}
+
+pub(super) fn is_reserved(key: &[u8]) -> bool {
+    key.starts_with(reserved::PREFIX.as_bytes())
 }
 
 /// Rewrites the escapes of printed keys to the only form that a prefix accepts.

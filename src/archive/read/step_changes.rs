@@ -3,13 +3,14 @@
 use bytes::Bytes;
 use etcd_syncer_base::etcd::pb::etcdpb::request_op::Request;
 use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_kubernetes::{DeletionMark, namespaces_of};
 use etcd_syncer_model::pipeline::entry::Op;
+use etcd_syncer_model::pipeline::resolve::Value;
 
-use super::deletion_mark::{DeletionMark, namespaces_of};
 use super::key_changes::{KeyChange, KeyChanges, KeyVersions, RequestKind};
-use super::past_state::PastState;
+use super::past_state::{PastState, version_of};
 use super::replay::Step;
-use super::selection::Selection;
+use super::selection::{Selection, is_reserved};
 use crate::object::Timeline;
 
 /// A change has only the deleted ranges, so `live` tracks the selected keys that exist.
@@ -34,26 +35,73 @@ pub(super) fn changes_of(
         live.remove(&deleted.key);
     }
     for (key, row) in &step.change.puts {
-        if selection.contains(key) {
-            // The copy does not keep the segment's buffer alive.
-            let key = Bytes::copy_from_slice(key);
-            let mut after = step.past.version(&row.meta)?;
-            if live.contains_key(&key) && is_in_marked_namespace(&key, step.past)? {
-                after.mark = DeletionMark::Present;
-            }
-            let before = live.insert(key.clone(), after);
+        if !selection.may_contain(key) {
+            continue;
+        }
+        let value = step.past.value(&row.meta)?;
+        // A volume stays selected after its claim was removed from it.
+        let is_update = live.contains_key(key);
+        if !is_update && !selection.contains_with(key, &value) {
+            continue;
+        }
+        let mut after = version_of(key, &row.meta, &value, selection);
+        if is_update && is_in_marked_namespace(key, step.past)? {
+            after.mark = DeletionMark::Present;
+        }
+        // The copy does not keep the segment's buffer alive.
+        let key = Bytes::copy_from_slice(key);
+        let before = live.insert(key.clone(), after);
+        keys.push(KeyChange {
+            key,
+            before,
+            after: Some(after),
+        });
+    }
+    Ok(describe(step, timeline, keys))
+}
+
+/// The keys outside of `live` that the step has deleted, or has written with a mark for deletion.
+/// The state must list its removed keys, and `live` must be that of before the step.
+pub(super) fn unselected_deletions_of(
+    step: &Step<'_>,
+    timeline: Timeline,
+    selection: &Selection,
+    live: &KeyVersions,
+) -> Result<Option<KeyChanges>, Fatal> {
+    let is_unselected = |key: &[u8]| !live.contains_key(key) && !is_reserved(key);
+    let mut keys = Vec::new();
+    let removed = step.past.state.removed_keys();
+    for (key, meta) in removed.filter(|(key, _)| step.change.deletes.contains(key)) {
+        if is_unselected(key) && !step.change.puts.contains_key(key) {
             keys.push(KeyChange {
-                key,
-                before,
-                after: Some(after),
+                key: Bytes::copy_from_slice(key),
+                before: Some(version_of(key, meta, &step.past.value(meta)?, selection)),
+                after: None,
             });
         }
     }
+    for (key, row) in &step.change.puts {
+        if let Some(Value::Given(value)) = &row.value
+            && is_unselected(key)
+            && DeletionMark::of(value) == DeletionMark::Present
+            && !selection.contains_with(key, value)
+        {
+            keys.push(KeyChange {
+                key: Bytes::copy_from_slice(key),
+                before: None,
+                after: Some(version_of(key, &row.meta, value, selection)),
+            });
+        }
+    }
+    Ok(describe(step, timeline, keys))
+}
+
+fn describe(step: &Step<'_>, timeline: Timeline, keys: Vec<KeyChange>) -> Option<KeyChanges> {
     if keys.is_empty() {
-        return Ok(None);
+        return None;
     }
     let user = step.entry.map(|entry| entry.header.username.clone());
-    Ok(Some(KeyChanges {
+    Some(KeyChanges {
         timeline,
         revision: step.past.state.position().revision,
         time: step.time,
@@ -63,7 +111,7 @@ pub(super) fn changes_of(
         may_be_release: may_be_release(step),
         may_be_conditional: step.entry.is_none_or(|entry| is_conditional(&entry.op)),
         keys,
-    }))
+    })
 }
 
 fn is_conditional(request: &Op) -> bool {
@@ -80,7 +128,7 @@ fn may_be_release(step: &Step<'_>) -> bool {
 fn is_in_marked_namespace(key: &[u8], past: &PastState) -> Result<bool, Fatal> {
     let namespace = namespaces_of(key).find_map(|namespace| past.state.key(&namespace));
     namespace.map_or(Ok(false), |namespace| {
-        Ok(past.version(namespace)?.is_marked())
+        Ok(DeletionMark::of(&past.value(namespace)?) == DeletionMark::Present)
     })
 }
 

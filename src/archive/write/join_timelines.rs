@@ -10,6 +10,7 @@ use super::archiver::Archiver;
 use super::feed_policy::STOPPED_AFTER;
 use super::recording::Recording;
 use crate::catalog::Catalog;
+use crate::note::{Course, Link, Relation};
 use crate::object::Timeline;
 use crate::range::Range;
 use crate::read::is_same_history;
@@ -60,6 +61,16 @@ impl<'a> Joiner<'a> {
             }
             match self.matches(&own, &other).await {
                 Ok(true) => {
+                    // The latest state, restored under the old cluster ID, is the same history.
+                    let link = Link {
+                        relation: Relation::Restored,
+                        predecessor: other.timeline(),
+                        time: own.first.content.time,
+                        course: Course::Continues,
+                    };
+                    for note in later.links_of_returned_primary(self.timeline, link) {
+                        inventory.store_note(note).await?;
+                    }
                     let join = later.join_of(self.timeline, other.timeline());
                     inventory.store_note(join).await?;
                 }

@@ -63,6 +63,6 @@ pub use shortening::confirm_retention;
 pub use spool::SPOOL_DIRECTORY;
 pub use spool_file::{Counted, SpooledWrites};
 pub use spooled_writes::last_spooled;
-pub use status::{ArchiveStatus, Concern, Restorable};
+pub use status::{ArchiveStatus, Concern, Restorable, Rival};
 pub use tasks::{run, start};
 pub use watch_position::WatchPosition;

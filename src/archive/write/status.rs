@@ -62,6 +62,13 @@ pub struct Restorable {
     pub until: Timestamp,
 }
 
+/// The end of a history that this instance's timeline does not continue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Rival {
+    pub timeline: Timeline,
+    pub until: Timestamp,
+}
+
 #[derive(Clone, Debug, Default)]
 pub struct ArchiveStatus {
     pub restorable: Option<Restorable>,
@@ -74,7 +81,7 @@ pub struct ArchiveStatus {
     /// Why verification has failed, while a base is needed for that reason.
     pub obstacle: Option<Message>,
     /// Timelines that are, or may be, the archive's latest state instead of this instance's.
-    pub rivals: Vec<Timeline>,
+    pub rivals: Vec<Rival>,
     pub spool_bytes: u64,
     pub errors: BTreeMap<Task, Message>,
     pub warnings: BTreeMap<Concern, Message>,

@@ -14,7 +14,7 @@ use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::inventory::Inventory;
-use super::status::{Restorable, Task};
+use super::status::{Restorable, Rival, Task};
 use crate::note::{Note, Origin};
 use crate::object::{Base, Object};
 use crate::range::Range;
@@ -154,9 +154,13 @@ impl Verifier {
         });
         // Until its link is stored, `restore` cannot tell that this timeline is the latest.
         let is_linked = catalog.origin(timeline) != Some(Origin::Pending);
-        let ends = catalog.ends(&ranges).into_iter().map(Range::timeline);
-        let rivals =
-            ends.filter(|end| !catalog.are_joined(*end, timeline) && is_linked && !own.is_empty());
+        let ends = catalog.ends(&ranges).into_iter().map(|end| Rival {
+            timeline: end.timeline(),
+            until: end.until,
+        });
+        let rivals = ends.filter(|end| {
+            !catalog.are_joined(end.timeline, timeline) && is_linked && !own.is_empty()
+        });
         let is_current = verified.is_some_and(|(range, _)| catalog.reaches_end_of_log(range));
         let reported = verified.filter(|_| is_linked);
         let reported = reported.map(|(range, replay)| {

@@ -19,7 +19,7 @@ const GROUPS: [Group; 5] = [
     },
     Group {
         title: "Observe",
-        commands: &["status", "check", "archive", "history"],
+        commands: &["status", "check", "archive", "history", "show"],
         minor: &["dump"],
     },
     Group {

@@ -42,6 +42,9 @@ const UNTIL_REVISION: Brief = ("until-revision", "Use the state at this revision
 const TIMELINE: Brief = ("timeline", "Choose one of several histories");
 const PREFIX: Brief = ("prefix", "Keys that start with P");
 const PATTERN: Brief = ("pattern", "Keys that match P, with * for any text");
+const NAMESPACE: Brief = ("namespace", "Objects of a Kubernetes namespace");
+const SHOW_VALUES: Brief = ("show-values", "Show the values as a diff");
+const SNAPSHOT: Brief = ("snapshot", "Read a saved snapshot, not an archive");
 const INITIAL_CLUSTER: Brief = ("initial-cluster", "Members of the new cluster");
 const OVERWRITE_FILE: Brief = ("force", "Overwrite the file");
 const STREAM: Brief = ("stream", "Name of the stream");
@@ -270,11 +273,26 @@ const SUBCOMMANDS: &[Summary] = &[
         options: &[
             PREFIX,
             PATTERN,
+            NAMESPACE,
             ("since", "Start at this time or age"),
+            ("until", "End at this time or age"),
+            SHOW_VALUES,
             TIMELINE,
             JSON,
         ],
         example: "etcd-syncer history --prefix=/app/",
+    },
+    Summary {
+        command: "show",
+        about: "Print a past value, and a Kubernetes object as YAML",
+        options: &[
+            UNTIL_TIME,
+            UNTIL_REVISION,
+            SNAPSHOT,
+            ("raw", "Write the stored bytes"),
+            JSON,
+        ],
+        example: "etcd-syncer show /app/a --until-time=10m",
     },
     Summary {
         command: "undo",
@@ -282,13 +300,15 @@ const SUBCOMMANDS: &[Summary] = &[
         options: &[
             PREFIX,
             PATTERN,
+            NAMESPACE,
             ("deletions", "Undo the deletions in these revisions"),
             ("changes", "Undo the updates too"),
             UNTIL_TIME,
             UNTIL_REVISION,
+            SNAPSHOT,
             ("overwrite", "Also restore keys that changed later"),
             ("missing-only", "Overwrite no existing key"),
-            ("show-values", "Show the values as a diff"),
+            SHOW_VALUES,
             DRY_RUN,
             YES,
             JSON,

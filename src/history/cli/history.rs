@@ -1,32 +1,23 @@
 //! The arguments and output of `etcd-syncer history`, which ends with the commands that undo the
 //! deletions.
 
-use std::io::{self, Write as _};
 use std::time::Duration;
 
 use etcd_syncer_archive::Target;
-use etcd_syncer_archive::read::{
-    KeyChanges, LOOK_BACK, Observer, Reader, Resumption, Vanished, history,
-};
+use etcd_syncer_archive::read::{LOOK_BACK, Reader, history};
 use etcd_syncer_base::command_hints::{ConfigFile, Connections};
-use etcd_syncer_base::exit::{Exit, Fatal};
-use etcd_syncer_base::text::Message;
-use etcd_syncer_base::text::plural::pluralize;
+use etcd_syncer_base::exit::{Cause, Exit, Fatal};
+use etcd_syncer_base::text::{Message, message};
 use etcd_syncer_base::time::Timestamp;
-use etcd_syncer_command::output::{ignore_broken_pipe, print_wrapped};
+use etcd_syncer_command::output::print_wrapped;
 use etcd_syncer_config::{PrimaryArgs, TlsArgs};
 use etcd_syncer_net::client::Role;
-use itertools::Itertools as _;
 
 use super::catch_up::{self, Opened};
 use super::history_advice::Advice;
-use super::history_rows::{dropped_updates, lines, table, write_json};
+use super::history_listing::{Format, Listing, end_of};
 use super::options::{KeyArgs, ReaderArgs};
 use super::progress::with_progress;
-use crate::history::{Deletions, Removals, Updates};
-
-/// A longer history is summarised.
-const LINES_MAX: usize = 60;
 
 /// Options of `history`.
 #[derive(Debug, clap::Args)]
@@ -34,6 +25,12 @@ pub struct Args {
     /// Start at this time or age.
     #[arg(long, value_name = "TIME", default_value = "24h", value_parser = Timestamp::parse)]
     since: Timestamp,
+    /// End at this time or age.
+    #[arg(long, value_name = "TIME", value_parser = Timestamp::parse)]
+    until: Option<Timestamp>,
+    /// Print the values: as a diff below each change, and as base64 in JSON.
+    #[arg(long)]
+    show_values: bool,
     #[command(flatten)]
     keys: KeyArgs,
     #[command(flatten)]
@@ -45,123 +42,15 @@ pub struct Args {
     tls: TlsArgs,
 }
 
-#[derive(Default)]
-struct Listing {
-    since: Timestamp,
-    as_json: bool,
-    revisions: u64,
-    /// How many of them a watch has recorded.
-    watched: u64,
-    /// Stops growing after `LINES_MAX`.
-    lines: Vec<String>,
-    removals: Removals,
-    updates: Updates,
-    vanished: Vec<Vanished>,
-    dropped_updates: Vec<String>,
-}
-
-impl Observer for Listing {
-    fn observe(&mut self, changes: &KeyChanges) -> Result<(), Fatal> {
-        if !self.as_json {
-            self.removals.note(changes);
-        }
-        if changes.time < self.since {
-            return Ok(());
-        }
-        if self.as_json {
-            return ignore_broken_pipe(write_json(changes, &mut io::stdout().lock()));
-        }
-        self.revisions += 1;
-        self.watched += u64::from(changes.timeline.is_watch());
-        self.updates.note(changes);
-        if self.lines.len() <= LINES_MAX {
-            self.lines.extend(lines(changes));
-        }
-        Ok(())
-    }
-
-    fn resume(&mut self, resumption: &Resumption<'_>) {
-        self.removals.resume(resumption);
-        if resumption.time >= self.since {
-            self.vanished.extend(resumption.vanished);
-            self.dropped_updates.extend(dropped_updates(resumption));
-        }
-    }
-}
-
-impl Listing {
-    fn print(self, reader: &Reader, deletions: &Deletions) -> Result<(), Fatal> {
-        let is_summary = self.lines.len() > LINES_MAX;
-        let mut lines = self.lines;
-        lines.push(String::new());
-        if is_summary {
-            let unusual = deletions
-                .unusual
-                .iter()
-                .map(|deletion| deletion.activity.clone())
-                .collect_vec();
-            lines = table("The largest bursts of updates", &self.updates.largest());
-            lines.extend(table("Deletions", &unusual));
-        }
-        lines.extend(table(
-            "Deletions that look routine, and get no command",
-            &deletions.routine,
-        ));
-        ignore_broken_pipe(writeln!(io::stdout(), "{}", lines.join("\n")))?;
-        for notice in &self.dropped_updates {
-            print_wrapped(notice)?;
-        }
-        let ranges = reader.catalog.ranges();
-        let from = ranges
-            .iter()
-            .map(|range| range.from())
-            .min()
-            .unwrap_or_default()
-            .max(self.since);
-        let until = reader
-            .catalog
-            .ends(&ranges)
-            .last()
-            .map(|range| range.until)
-            .unwrap_or_default();
-        let count = pluralize(self.revisions, "revision");
-        print_wrapped(&if is_summary {
-            format!(
-                "Summarised {count} from {from} to {until}. To list each change, select fewer \
-                 keys or a shorter time, or pass --json."
-            )
-        } else {
-            format!("Listed {count} from {from} to {until}.")
-        })?;
-        print_wrapped(&describe_reach(reader, self.since))?;
-        if self.watched == 0 {
-            return Ok(());
-        }
-        print_wrapped(&format!(
-            "A watch has recorded {} of them. It does not show the writing user.",
-            self.watched
-        ))
-    }
-}
-
-fn describe_reach(reader: &Reader, since: Timestamp) -> String {
-    let begins = reader.log_begins.unwrap_or_default();
-    if begins < since {
-        format!("The archive's log reaches back to {begins}. For earlier changes, pass --since.")
-    } else if reader
-        .catalog
-        .long_term
-        .iter()
-        .any(|base| base.content.time < begins)
-    {
-        "The archive has no earlier changes, only the states of its long-term bases.".to_owned()
-    } else {
-        "The archive has no earlier changes.".to_owned()
-    }
-}
-
 pub fn main(args: &Args, file: Option<ConfigFile>) -> Result<Exit, Fatal> {
     let selection = args.keys.selection()?;
+    if args.until.is_some_and(|until| until < args.since) {
+        let text = message![
+            format!("--until is before the start of the listing, {}", args.since),
+            hint = "pass an earlier --since"
+        ];
+        return Err(Fatal::new(Cause::Usage, text));
+    }
     let primary = args.primary.clone().check(args.tls.min_version)?;
     let runtime = etcd_syncer_command::runtime()?;
     let Opened {
@@ -173,17 +62,16 @@ pub fn main(args: &Args, file: Option<ConfigFile>) -> Result<Exit, Fatal> {
         let since = Target::Time(args.since.minus(LOOK_BACK));
         catch_up::open(&args.reader, since, cluster.as_ref()).await
     })?;
-    let mut listing = Listing {
-        since: args.since,
+    let format = Format {
         as_json: args.reader.json,
-        ..Listing::default()
+        shows_values: args.show_values,
     };
+    let mut listing = Listing::new(args.since, args.until, format);
     let scan = history(&reader, &selection, args.since, &mut listing);
     let problems = runtime.block_on(with_progress(&reader, scan))?;
     if !args.reader.json {
-        let deletions = Deletions::of(&listing.removals, args.since);
-        let vanished = listing.vanished.clone();
-        let is_empty = listing.revisions == 0;
+        let deletions = listing.deletions();
+        let is_empty = listing.is_empty();
         listing.print(&reader, &deletions)?;
         if is_empty && args.keys.prefix.iter().any(|prefix| prefix.contains('*')) {
             print_wrapped(
@@ -198,7 +86,8 @@ pub fn main(args: &Args, file: Option<ConfigFile>) -> Result<Exit, Fatal> {
         };
         if selection.is_everything() {
             print_wrapped(
-                "With --prefix or --pattern, this command also prints how to undo a deletion.",
+                "With --prefix, --pattern or --namespace, this command also prints how to undo a \
+                 deletion.",
             )?
         } else {
             Advice {
@@ -206,8 +95,11 @@ pub fn main(args: &Args, file: Option<ConfigFile>) -> Result<Exit, Fatal> {
                 args: &args.reader,
                 reader: &reader,
                 connections,
+                unselected: &listing.unselected,
+                archive_ends: end_of(&reader),
+                is_archive_behind: coverage.doubt().is_some(),
             }
-            .print(&deletions, &vanished)?
+            .print(&deletions, &listing.vanished)?
         }
     }
     if let Some(doubt) = coverage.doubt() {

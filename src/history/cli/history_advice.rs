@@ -7,12 +7,13 @@ use etcd_syncer_base::etcd::ids::Revision;
 use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_base::text::plural::pluralize;
 use etcd_syncer_base::text::{Command, Escape as _};
+use etcd_syncer_base::time::Timestamp;
 use etcd_syncer_command::output::print_wrapped;
 use itertools::Itertools as _;
 
 use super::history_rows::most_important;
 use super::options::{KeyArgs, ReaderArgs};
-use crate::history::{Activity, Deletion, Deletions};
+use crate::history::{Activity, Deletion, Deletions, Outside, Unselected};
 
 const COMMANDS_MAX: usize = 8;
 const KEYS_IN_COMMAND_MAX: usize = 20;
@@ -22,16 +23,37 @@ pub(super) struct Advice<'a> {
     pub(super) args: &'a ReaderArgs,
     pub(super) reader: &'a Reader,
     pub(super) connections: Connections,
+    pub(super) unselected: &'a Unselected,
+    pub(super) archive_ends: Timestamp,
+    /// The primary may have writes that the archive lacks.
+    pub(super) is_archive_behind: bool,
 }
 
 fn select_exactly(keys: &[impl AsRef<[u8]>]) -> KeyArgs {
     let printed = keys.iter().map(|key| key.as_ref().escaped());
     KeyArgs {
-        prefix: Vec::new(),
         pattern: printed
             .map(|key| key.replace('*', r"\x2a").replace('?', r"\x3f"))
             .collect(),
+        ..KeyArgs::default()
     }
+}
+
+/// The narrowest selection of these keys that still makes a short command.
+fn select_outside(outside: &Outside) -> KeyArgs {
+    let prefixes = if outside.prefixes.len() <= KEYS_IN_COMMAND_MAX {
+        &outside.prefixes[..]
+    } else {
+        std::slice::from_ref(&outside.activity.prefix)
+    };
+    let mut keys = KeyArgs::default();
+    if prefixes.iter().any(|prefix| prefix.is_empty()) {
+        keys.pattern.push("*".to_owned());
+    } else {
+        keys.prefix
+            .extend(prefixes.iter().map(|prefix| prefix.escaped()));
+    }
+    keys
 }
 
 impl Advice<'_> {
@@ -121,9 +143,39 @@ impl Advice<'_> {
                 last.activity.revisions.last
             ))?;
         }
-        shown
-            .into_iter()
-            .try_for_each(|deletion| self.print_deletion(deletion))
+        for deletion in shown {
+            self.print_deletion(deletion)?;
+        }
+        if last.activity.missing > 0
+            && last.may_continue_after(self.archive_ends, self.is_archive_behind)
+        {
+            self.print_continuation(&last.activity)?;
+        }
+        Ok(())
+    }
+
+    fn print_continuation(&self, activity: &Activity) -> Result<(), Fatal> {
+        let before = Revision(activity.revisions.first.0 - 1);
+        let timeline = self.if_ambiguous(activity.timeline, before);
+        let undo = self.undo_command("until-revision", &before.to_string(), timeline);
+        print_wrapped(&format!(
+            "\nThis deletion may have continued after {}, where the archive ends. The command \
+             above LEAVES OUT such keys. If any are still missing afterwards, get back every \
+             missing key, even one that was deleted on purpose since: `{undo} --missing-only`",
+            self.archive_ends
+        ))
+    }
+
+    fn print_outside(&self, deletion: &Deletion) -> Result<(), Fatal> {
+        let Some(outside) = self.unselected.around(deletion) else {
+            return Ok(());
+        };
+        let undo = self.undo_of_activity("deletions", &outside.activity, &select_outside(&outside));
+        print_wrapped(&format!(
+            "\nThat command LEAVES OUT {} outside the selection, deleted at about the same time. \
+             If the accident includes those, also run `{undo}`",
+            pluralize(outside.activity.keys, "key")
+        ))
     }
 
     fn print_deletion(&self, deletion: &Deletion) -> Result<(), Fatal> {
@@ -145,6 +197,7 @@ impl Advice<'_> {
             ""
         };
         print_wrapped(&format!("\n{purpose}:\n\n    {undo}{preview}"))?;
+        self.print_outside(deletion)?;
         if !deletion.replaced.is_empty() {
             let remedy = if deletion.replaced.len() <= KEYS_IN_COMMAND_MAX {
                 let keys = select_exactly(&deletion.replaced);
@@ -260,37 +313,13 @@ impl Advice<'_> {
             args,
             reader,
             connections,
+            ..
         } = self;
-        let mut undo = Command::syncer("undo").option(option, revisions);
-        for prefix in &keys.prefix {
-            undo = undo.option("prefix", prefix);
-        }
-        for pattern in &keys.pattern {
-            undo = undo.option("pattern", pattern);
-        }
+        let mut undo = keys.repeat_in(Command::syncer("undo").option(option, revisions));
         if let Some(timeline) = args.timeline.or(timeline) {
             undo = undo.option("timeline", timeline);
         }
-        if let Some(version) = args.primary_version {
-            undo = undo.option("primary-version", version);
-        }
-        let is_needed = |name: &str| {
-            let file = connections.config.as_ref();
-            file.is_none_or(|file| file.overridden.iter().any(|option| option == name))
-        };
-        if is_needed("archive") {
-            undo = undo.option("archive", &reader.store.location);
-        }
-        let key_file = match reader.store.key_file() {
-            Some(file) => Some(file.path.display().to_string()),
-            None => connections.config.is_some().then(|| "none".to_owned()),
-        };
-        if let Some(path) = key_file.filter(|_| is_needed("archive-key-file")) {
-            undo = undo.option("archive-key-file", path);
-        }
-        if is_needed("stream") {
-            undo = undo.option("stream", &args.stream.name);
-        }
+        let undo = args.repeat_in(undo, reader, connections.config.as_ref());
         if connections.primary.endpoints.is_empty() {
             connections
                 .connect(undo)

@@ -1,13 +1,18 @@
 //! Formats the changes that `history` lists, and the tables that summarise a long history.
 
 use std::cmp::Reverse;
-use std::io::{self, Write};
 
-use etcd_syncer_archive::read::{KeyChange, KeyChanges, RequestKind, Resumption};
+use bytes::Bytes;
+use etcd_syncer_archive::read::{
+    KeyChange, KeyChanges, KeyVersion, PastState, RequestKind, Resumption,
+};
+use etcd_syncer_base::etcd::base64;
+use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_base::text::Escape as _;
 use etcd_syncer_base::text::plural::pluralize;
 use itertools::Itertools as _;
 
+use super::value_text::diff;
 use crate::history::Activity;
 
 /// The limit for each revision. JSON has all keys.
@@ -16,27 +21,48 @@ const ROWS_SHOWN: usize = 20;
 
 fn action(change: &KeyChange, request: RequestKind) -> &'static str {
     match (change.before, change.after) {
-        (None, _) => "created",
-        (Some(_), Some(_)) => "updated",
-        (Some(_), None) if request == RequestKind::LeaseEnd => "expired",
-        (Some(_), None) => "deleted",
+        // A volume enters the selection of a namespace with the update that binds it.
+        (None, Some(after)) if after.created == after.modified => "created",
+        (_, Some(_)) => "updated",
+        (_, None) if request == RequestKind::LeaseEnd => "expired",
+        (_, None) => "deleted",
     }
 }
 
-pub(super) fn write_json(changes: &KeyChanges, out: &mut impl Write) -> io::Result<()> {
+fn value(past: &PastState, version: Option<KeyVersion>) -> Result<Option<Bytes>, Fatal> {
+    version.map(|version| past.value_of(&version)).transpose()
+}
+
+/// One JSON object for each key. `values` is `None` unless they are to be shown.
+pub(super) fn json_rows(
+    changes: &KeyChanges,
+    values: Option<&PastState>,
+) -> Result<Vec<serde_json::Value>, Fatal> {
     let order = |change: &&KeyChange| (change.after.is_none(), change.before.is_some());
+    let mut rows = Vec::new();
     for change in changes.keys.iter().sorted_by_key(order) {
-        let row = serde_json::json!({
+        let mut row = serde_json::json!({
             "time": changes.time, "is_late": changes.is_late, "timeline": changes.timeline,
             "feed": changes.timeline.feed, "revision": changes.revision, "user": changes.user,
             "action": action(change, changes.request), "key": change.key.escaped(),
         });
-        writeln!(out, "{row}")?;
+        if let Some(past) = values {
+            for (name, version) in [("old_value", change.before), ("new_value", change.after)] {
+                row[name] = value(past, version)?
+                    .map(|value| base64::encode(&value))
+                    .into();
+            }
+        }
+        rows.push(row);
     }
-    Ok(())
+    Ok(rows)
 }
 
-pub(super) fn lines(changes: &KeyChanges) -> Vec<String> {
+/// One entry for each key. With `values`, an entry continues with the lines of its diff.
+pub(super) fn entries(
+    changes: &KeyChanges,
+    values: Option<&PastState>,
+) -> Result<Vec<String>, Fatal> {
     let late = if changes.is_late { " or earlier" } else { "" };
     let start = format!("{}{late}  revision {}", changes.time, changes.revision);
     let by = if changes.user.is_empty() {
@@ -44,17 +70,30 @@ pub(super) fn lines(changes: &KeyChanges) -> Vec<String> {
     } else {
         format!("  by {}", changes.user.in_quotes())
     };
-    let shown = changes.keys.iter().take(KEYS_SHOWN).map(|change| {
+    let mut entries = Vec::new();
+    for change in changes.keys.iter().take(KEYS_SHOWN) {
         let action = if change.adds_mark() {
             "marked for deletion"
         } else {
             action(change, changes.request)
         };
-        format!("{start}  {action}  {}{by}", change.key.in_quotes())
-    });
+        let mut lines = vec![format!("{start}  {action}  {}{by}", change.key.in_quotes())];
+        if let Some(past) = values {
+            let before = value(past, change.before)?.unwrap_or_default();
+            let after = value(past, change.after)?.unwrap_or_default();
+            lines.extend(
+                diff(&before, &after)
+                    .iter()
+                    .map(|line| format!("      {line}")),
+            );
+        }
+        entries.push(lines.join("\n"));
+    }
     let more = changes.keys.len().saturating_sub(KEYS_SHOWN);
-    let rest = (more > 0).then(|| format!("{start}  and {}", pluralize(more, "more key")));
-    shown.chain(rest).collect()
+    if more > 0 {
+        entries.push(format!("{start}  and {}", pluralize(more, "more key")));
+    }
+    Ok(entries)
 }
 
 /// Without this notice, a key's last listed update would pass for its current value.

@@ -1,15 +1,19 @@
 //! The options that select an archive, a past state and keys.
 
 use std::io::{self, Write};
+use std::path::PathBuf;
 
 use etcd_syncer_archive::read::{Reached, Reader, Selection};
 use etcd_syncer_archive::{Target, Timeline};
+use etcd_syncer_base::command_hints::ConfigFile;
 use etcd_syncer_base::etcd::ids::Revision;
 use etcd_syncer_base::etcd::version::Version;
 use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::Command;
 use etcd_syncer_base::text::plural::pluralize;
 use etcd_syncer_base::time::Timestamp;
 use etcd_syncer_config::{ArchiveUrl, StreamName};
+use etcd_syncer_kubernetes::Namespace;
 use etcd_syncer_net::client::log_if_slow;
 
 #[derive(Debug, clap::Args)]
@@ -32,8 +36,25 @@ pub struct ReaderArgs {
 impl ReaderArgs {
     /// Lists only what is needed for `target` and the states after it.
     pub(super) async fn open_for(&self, target: Target) -> Result<Reader, Fatal> {
+        self.open_timeline(self.timeline, target).await
+    }
+
+    /// Like `open_for`, but a time before the chosen timeline selects its predecessor.
+    pub(super) async fn open_history_of(&self, target: Target) -> Result<Reader, Fatal> {
+        let mut reader = self.open_for(target).await?;
+        if let (Some(timeline), Target::Time(time)) = (self.timeline, target) {
+            reader.go_back_to(timeline, time)?;
+        }
+        Ok(reader)
+    }
+
+    pub(super) async fn open_timeline(
+        &self,
+        timeline: Option<Timeline>,
+        target: Target,
+    ) -> Result<Reader, Fatal> {
         let store = self.url.clone().open(&self.stream.name)?;
-        let opening = Reader::open_for(target, store, self.timeline, self.primary_version);
+        let opening = Reader::open_for(target, store, timeline, self.primary_version);
         log_if_slow("listing the archive", Box::pin(opening)).await
     }
 
@@ -52,6 +73,43 @@ impl ReaderArgs {
         )
         .await
     }
+
+    /// Adds the options with which another command reads the same archive, unless `file` has them.
+    pub(super) fn repeat_in(
+        &self,
+        mut command: Command,
+        reader: &Reader,
+        file: Option<&ConfigFile>,
+    ) -> Command {
+        if let Some(version) = self.primary_version {
+            command = command.option("primary-version", version);
+        }
+        let is_needed = |name: &str| {
+            file.is_none_or(|file| file.overridden.iter().any(|option| option == name))
+        };
+        if is_needed("archive") {
+            command = command.option("archive", &reader.store.location);
+        }
+        let key_file = match reader.store.key_file() {
+            Some(key_file) => Some(key_file.path.display().to_string()),
+            None => file.map(|_| "none".to_owned()),
+        };
+        if let Some(path) = key_file.filter(|_| is_needed("archive-key-file")) {
+            command = command.option("archive-key-file", path);
+        }
+        if is_needed("stream") {
+            command = command.option("stream", &self.stream.name);
+        }
+        command
+    }
+}
+
+#[derive(Debug, clap::Args)]
+pub struct SnapshotArgs {
+    /// Read this file from `etcdctl snapshot save`, in place of an archive.
+    #[arg(long, value_name = "FILE")]
+    #[arg(conflicts_with_all = ["until_time", "until_revision", "timeline"])]
+    pub(super) snapshot: Option<PathBuf>,
 }
 
 #[derive(Debug, clap::Args)]
@@ -124,7 +182,7 @@ pub(super) fn warn_of_inexact_users(at: &Reached, out: &mut impl Write) -> io::R
     Ok(())
 }
 
-#[derive(Debug, clap::Args)]
+#[derive(Debug, Default, clap::Args)]
 pub struct KeyArgs {
     /// Select the keys that start with P. May be repeated.
     #[arg(long, value_name = "P")]
@@ -132,10 +190,29 @@ pub struct KeyArgs {
     /// Select the keys that match P, in which * is any text, slashes included. May be repeated.
     #[arg(long, value_name = "P")]
     pub(super) pattern: Vec<String>,
+    /// Select this Kubernetes namespace, its objects, and the volumes of its claims. May be
+    /// repeated.
+    #[arg(long, value_name = "NAME", value_parser = Namespace::parse)]
+    pub(super) namespace: Vec<Namespace>,
 }
 
 impl KeyArgs {
     pub(super) fn selection(&self) -> Result<Selection, Fatal> {
-        Selection::new(&self.prefix, &self.pattern).map_err(|why| Fatal::new(Cause::Usage, why))
+        let selection = Selection::new(&self.prefix, &self.pattern);
+        let selection = selection.map_err(|why| Fatal::new(Cause::Usage, why))?;
+        Ok(selection.with_namespaces(self.namespace.clone()))
+    }
+
+    pub(super) fn repeat_in(&self, mut command: Command) -> Command {
+        for prefix in &self.prefix {
+            command = command.option("prefix", prefix);
+        }
+        for pattern in &self.pattern {
+            command = command.option("pattern", pattern);
+        }
+        for namespace in &self.namespace {
+            command = command.option("namespace", namespace.name());
+        }
+        command
     }
 }

@@ -6,6 +6,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use etcd_syncer_archive::read::{Progress, Reader};
+use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_net::client::log_if_slow;
 use indicatif::{HumanBytes, ProgressBar, ProgressFinish, ProgressStyle};
 use tokio::time::sleep;
 
@@ -22,6 +24,14 @@ pub(super) async fn with_progress<T>(reader: &Reader, work: impl Future<Output =
     // The bar must be gone before the result is printed.
     let _cancelled = reporter.await;
     result
+}
+
+/// Runs `read` on another thread, so that this one can report that it takes long.
+pub(super) async fn while_reading_snapshot<T: Send + 'static>(
+    read: impl FnOnce() -> Result<T, Fatal> + Send + 'static,
+) -> Result<T, Fatal> {
+    let reading = log_if_slow("reading the snapshot", tokio::task::spawn_blocking(read));
+    reading.await.map_err(|_| Fatal::panicked())?
 }
 
 async fn report(progress: Arc<Progress>) {

@@ -4,6 +4,7 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use etcd_syncer_archive::Target;
+use etcd_syncer_base::command_hints::ConfigFile;
 use etcd_syncer_base::exit::{Exit, Fatal};
 use etcd_syncer_base::text::plural::pluralize;
 use etcd_syncer_base::text::{Command, message};
@@ -11,12 +12,14 @@ use etcd_syncer_base::time::Timestamp;
 use etcd_syncer_command::initial_cluster::{self, InitialMember, restore_commands};
 use etcd_syncer_command::output;
 use etcd_syncer_net::client::log_if_slow;
+use itertools::Itertools as _;
 
 use super::options::{
     ReaderArgs, TargetArgs, warn_if_incomplete, warn_if_old, warn_of_inexact_users,
 };
 use super::pending_uploads::PendingUploads;
 use super::progress::with_progress;
+use super::restore_candidates;
 use crate::{Restored, restore};
 
 /// Options of `restore`.
@@ -42,6 +45,25 @@ pub struct Args {
     reader: ReaderArgs,
 }
 
+impl Args {
+    /// This command, without the options that select the archive and the state.
+    fn as_command(&self, config: Option<&ConfigFile>) -> Command {
+        let mut command = Command::syncer("restore").arg(self.output.display());
+        if !self.initial_cluster.is_empty() {
+            let members = self.initial_cluster.iter();
+            let mut members = members.map(|member| format!("{}={}", member.name, member.peer_url));
+            command = command.option("initial-cluster", members.join(","));
+        }
+        if self.force {
+            command = command.arg("--force");
+        }
+        match config {
+            Some(file) => file.complete(command, Vec::new()),
+            None => command,
+        }
+    }
+}
+
 #[derive(serde::Serialize)]
 struct Report<'a> {
     file: &'a Path,
@@ -53,7 +75,11 @@ struct Report<'a> {
     is_latest: bool,
 }
 
-pub fn main(args: &Args, data_dir: Option<&Path>) -> Result<Exit, Fatal> {
+pub fn main(
+    args: &Args,
+    data_dir: Option<&Path>,
+    config: Option<&ConfigFile>,
+) -> Result<Exit, Fatal> {
     initial_cluster::check(&args.initial_cluster)?;
     let runtime = etcd_syncer_command::runtime()?;
     let file = &args.output;
@@ -61,15 +87,22 @@ pub fn main(args: &Args, data_dir: Option<&Path>) -> Result<Exit, Fatal> {
     let pending = data_dir
         .filter(|_| target == Target::Latest)
         .and_then(PendingUploads::read);
-    let mut reader = match &pending {
+    let reader = match &pending {
         Some(pending) => runtime.block_on(log_if_slow(
             "waiting for the instance's pending uploads",
             pending.open_after_upload(&args.reader),
         ))?,
-        None => runtime.block_on(args.reader.open_for(target))?,
+        None => runtime.block_on(args.reader.open_history_of(target))?,
     };
-    if let (Some(timeline), Target::Time(time)) = (args.reader.timeline, target) {
-        reader.go_back_to(timeline, time)?;
+    if target == Target::Latest {
+        let command = args
+            .reader
+            .repeat_in(args.as_command(config), &reader, config);
+        runtime.block_on(restore_candidates::refuse_if_several(
+            &args.reader,
+            &reader,
+            &command,
+        ))?;
     }
     let restored = runtime.block_on(with_progress(
         &reader,

@@ -10,14 +10,16 @@ use etcd_syncer_base::text::plural::pluralize;
 use etcd_syncer_base::text::{Escape as _, Message, message};
 use etcd_syncer_command::confirm::confirm;
 use etcd_syncer_config::{ClusterConfig, PrimaryArgs, StandbyArgs};
+use etcd_syncer_kubernetes::Namespace;
 use etcd_syncer_net::client::{Cluster, Role, log_if_slow};
+use itertools::Itertools as _;
 
-use super::catch_up::{self, Coverage, Opened};
-use super::options::{KeyArgs, ReaderArgs, TargetArgs};
-use super::progress::with_progress;
+use super::options::{KeyArgs, ReaderArgs, SnapshotArgs, TargetArgs};
+use super::undo_plan::{self, Plan};
 use super::undo_report::{CurrentValues, Report};
+use crate::PastPosition;
 use crate::undo::{
-    Extent, Overwrite, Reverted, Undo, UndoItem, UndoState, check_containers, check_decodable,
+    Extent, Overwrite, Reverted, Undo, UndoState, check_containers, check_decodable,
     check_is_not_replaced, check_is_primary, check_owners, check_space, descends,
 };
 
@@ -26,11 +28,11 @@ use crate::undo::{
 pub struct Args {
     /// Give each key that was deleted in these revisions its last good value.
     #[arg(long, value_name = "FIRST-LAST", value_parser = RevisionRange::parse)]
-    #[arg(conflicts_with_all = ["changes", "until_time", "until_revision"])]
+    #[arg(conflicts_with_all = ["changes", "until_time", "until_revision", "snapshot"])]
     deletions: Option<RevisionRange>,
     /// Give each key that was updated or deleted in these revisions the value from before them.
     #[arg(long, value_name = "FIRST-LAST", value_parser = RevisionRange::parse)]
-    #[arg(conflicts_with_all = ["until_time", "until_revision"])]
+    #[arg(conflicts_with_all = ["until_time", "until_revision", "snapshot"])]
     changes: Option<RevisionRange>,
     /// Print the values: as a diff in the preview, and as base64 in JSON.
     #[arg(long)]
@@ -39,7 +41,8 @@ pub struct Args {
     /// after the range, or Kubernetes would delete or could not read an object.
     #[arg(long)]
     force: bool,
-    /// Also write the keys that have changed since the range, and locks that nobody holds.
+    /// Also write the keys that have changed since the range or the snapshot, and locks that no
+    /// client holds.
     #[arg(long, conflicts_with = "missing_only")]
     overwrite: bool,
     /// Overwrite no key that exists.
@@ -54,6 +57,8 @@ pub struct Args {
     #[command(flatten)]
     target: TargetArgs,
     #[command(flatten)]
+    file: SnapshotArgs,
+    #[command(flatten)]
     keys: KeyArgs,
     #[command(flatten)]
     reader: ReaderArgs,
@@ -66,18 +71,18 @@ pub struct Args {
 
 fn missing_selection() -> Message {
     message![
-        "undo needs --prefix or --pattern, and one of --deletions, --changes, --until-time and \
-         --until-revision",
+        "undo needs --prefix, --pattern or --namespace, and one of --deletions, --changes, \
+         --until-time, --until-revision and --snapshot",
         hint = "`etcd-syncer history --prefix=P` prints the complete command"
     ]
 }
 
 impl Args {
     fn overwrite(&self) -> Overwrite {
-        if self.missing_only {
-            Overwrite::None
-        } else if self.overwrite {
+        if self.overwrite {
             Overwrite::All
+        } else if self.missing_only || self.file.snapshot.is_some() {
+            Overwrite::None
         } else {
             Overwrite::Damaged
         }
@@ -90,9 +95,25 @@ impl Args {
         let changes = self
             .changes
             .map(|range| Extent::Range(Reverted::Changes, range));
-        deletions
-            .or(changes)
-            .or(self.target.target().map(Extent::Until))
+        let whole_file = self.file.snapshot.as_ref().map(|_| Target::Latest);
+        let target = self.target.target().or(whole_file);
+        deletions.or(changes).or(target.map(Extent::Until))
+    }
+
+    async fn plan(
+        &self,
+        cluster: &Cluster,
+        selection: &Selection,
+        extent: Extent,
+    ) -> Result<Plan, Fatal> {
+        let plan = match &self.file.snapshot {
+            Some(file) => undo_plan::of_snapshot(file, selection).await?,
+            None => undo_plan::of_archive(&self.reader, cluster, selection, extent).await?,
+        };
+        for namespace in &self.keys.namespace {
+            check_is_unique(namespace, &plan.undo)?;
+        }
+        Ok(plan)
     }
 }
 
@@ -126,7 +147,7 @@ async fn run(
     let stream = &args.reader.stream.name;
     // The archive would never catch up with a frozen cluster.
     check_is_primary(&[], &cluster, primary, stream).await?;
-    let read_plan = || Box::pin(plan(args, &cluster, selection, extent));
+    let read_plan = || Box::pin(args.plan(&cluster, selection, extent));
     let Plan {
         mut undo,
         reader,
@@ -135,8 +156,9 @@ async fn run(
 
     let mut values = args.show_values.then(CurrentValues::new);
     let preview = async {
-        if !check_is_primary(&undo.items, &cluster, primary, stream).await? {
-            check_is_archived(&reader, id, &name, args.force)?;
+        let is_known = check_is_primary(&undo.items, &cluster, primary, stream).await?;
+        if let Some(reader) = reader.as_ref().filter(|_| !is_known) {
+            check_is_archived(reader, id, &name, args.force)?;
         }
         undo.preview(&cluster, args.overwrite(), |item, value| {
             if let Some(values) = &mut values {
@@ -144,7 +166,7 @@ async fn run(
             }
         })
         .await?;
-        descends(&undo, &reader, &cluster, id, stream).await
+        descends(&undo, reader.as_ref(), &cluster, id, stream).await
     };
     let is_related = log_if_slow("reading the keys", preview).await?;
     let report = Report {
@@ -158,10 +180,7 @@ async fn run(
         report.print_preview(&undo)?;
     }
     warn_of_later_deletions(&undo);
-    check_start(&undo)?;
-    check_containers(&undo, &cluster, args.force).await?;
-    Box::pin(check_decodable(&undo, &cluster, args.force)).await?;
-    Box::pin(check_owners(&undo, &cluster, args.force)).await?;
+    Box::pin(check_objects(&undo, &cluster, args.force)).await?;
     check_later_changes(&undo, args, !args.yes || args.dry_run)?;
     if !is_related {
         check_unrelated(&undo, &name, args.force)?;
@@ -200,6 +219,14 @@ async fn run(
     })
 }
 
+/// Whether Kubernetes would keep the objects, and could read them.
+async fn check_objects(undo: &Undo, cluster: &Cluster, is_forced: bool) -> Result<(), Fatal> {
+    check_start(undo)?;
+    check_containers(undo, cluster, is_forced).await?;
+    check_decodable(undo, cluster, is_forced).await?;
+    check_owners(undo, cluster, is_forced).await
+}
+
 async fn write(undo: &mut Undo, cluster: &Cluster, report: &Report) -> Result<(), Fatal> {
     let applied = log_if_slow("writing the keys", undo.apply(cluster)).await;
     undo.items
@@ -220,7 +247,7 @@ async fn check_standby(args: &Args, cluster: &ClusterConfig, id: ClusterId) -> R
             false
         }
     };
-    if is_known || args.force {
+    if is_known || args.force || args.file.snapshot.is_some() {
         return Ok(());
     }
     let Some(successor) = args
@@ -239,72 +266,23 @@ async fn check_standby(args: &Args, cluster: &ClusterConfig, id: ClusterId) -> R
     Err(Fatal::new(Cause::Failed, text).with_id("not-the-primary"))
 }
 
-struct Plan {
-    undo: Undo,
-    reader: Reader,
-    /// `None` if the plan does not depend on the latest writes.
-    coverage: Option<Coverage>,
-}
-
-/// Only a range and locks depend on what happened later.
-async fn plan(
-    args: &Args,
-    cluster: &Cluster,
-    selection: &Selection,
-    extent: Extent,
-) -> Result<Plan, Fatal> {
-    let since = extent.start();
-    let open_latest = async || {
-        let opened = catch_up::open(&args.reader, since, Some(cluster)).await?;
-        if let Some(doubt) = opened.coverage.doubt() {
-            tracing::warn!(
-                "WARNING: a later deletion of these keys may go unnoticed, because {doubt}"
-            );
-        }
-        Ok::<_, Fatal>(opened)
+/// Several Kubernetes clusters can share one etcd, each under its own prefix.
+fn check_is_unique(namespace: &Namespace, undo: &Undo) -> Result<(), Fatal> {
+    let existing = undo.past.state.keys().map(|(key, _)| key);
+    let keys = existing.chain(undo.items.iter().map(|item| &item.key[..]));
+    let mut found = keys.filter(|key| namespace.is_stored_at(key)).unique();
+    let Some([one, other]) = found.next_array() else {
+        return Ok(());
     };
-    let mut undo;
-    let Opened {
-        reader, coverage, ..
-    } = if let Extent::Until(target) = extent {
-        let mut reader = args.reader.open_for(since).await?;
-        if reader.catalog.choose(target).is_err() {
-            reader = open_latest().await?.reader;
-        }
-        undo = with_progress(&reader, Undo::plan(&reader, selection, extent, None)).await?;
-        if !undo.items.iter().any(UndoItem::may_be_lock) {
-            return Ok(Plan {
-                undo,
-                reader,
-                coverage: None,
-            });
-        }
-        let latest = open_latest().await?;
-        let releases = undo.find_releases(&latest.reader, selection, target, latest.timeline);
-        with_progress(&latest.reader, releases).await?;
-        latest
-    } else {
-        let latest = open_latest().await?;
-        undo = with_progress(
-            &latest.reader,
-            Undo::plan(&latest.reader, selection, extent, latest.timeline),
-        )
-        .await?;
-        undo.unseen
-            .extend(latest.coverage.doubt().map(|doubt| message!["{doubt}"]));
-        if let Coverage::OtherHistory(_) = latest.coverage {
-            undo.include_lost_repairs();
-        }
-        latest
-    };
-    if coverage.doubt().is_some() {
-        undo.assume_releases();
-    }
-    Ok(Plan {
-        undo,
-        reader,
-        coverage: Some(coverage),
-    })
+    let text = message![
+        format!(
+            "--namespace matches both {} and {}",
+            one.in_quotes(),
+            other.in_quotes()
+        ),
+        hint = "select the keys of one Kubernetes cluster with --pattern"
+    ];
+    Err(Fatal::new(Cause::Failed, text).with_id("namespace-ambiguous"))
 }
 
 /// For a user who cannot read whether the cluster is a standby, which would revert the writes.
@@ -374,16 +352,31 @@ fn check_start(undo: &Undo) -> Result<(), Fatal> {
             "{} was already marked for deletion at revision {}, so Kubernetes would delete it \
              again",
             key.in_quotes(),
-            undo.at.revision
+            undo.at.revision()
         ),
-        hint = "start earlier: `etcd-syncer history --prefix=P` prints the range"
+        hint = match undo.at {
+            PastPosition::Archive(_) => {
+                "start earlier: `etcd-syncer history --prefix=P` prints the range"
+            }
+            PastPosition::Snapshot { .. } => "use an earlier snapshot",
+        }
     ];
     Err(Fatal::new(Cause::Failed, text).with_id("marked-for-deletion"))
 }
 
 fn check_unrelated(undo: &Undo, name: &str, is_forced: bool) -> Result<(), Fatal> {
-    let timeline = undo.at.timeline;
-    let finding = format!("{name} is not known to descend from the archived timeline {timeline}");
+    let finding = match &undo.at {
+        PastPosition::Archive(at) => {
+            format!(
+                "{name} is not known to descend from the archived timeline {}",
+                at.timeline
+            )
+        }
+        PastPosition::Snapshot { snapshot, .. } => format!(
+            "{snapshot} may be a snapshot of another cluster: the keys do not show that {name} \
+             has its history"
+        ),
+    };
     let overwritten = undo.count(UndoState::Differs);
     if overwritten == 0 || is_forced {
         tracing::warn!("WARNING: {finding}");
@@ -394,7 +387,7 @@ fn check_unrelated(undo: &Undo, name: &str, is_forced: bool) -> Result<(), Fatal
             "{finding}, and {} would be overwritten",
             pluralize(overwritten, "key")
         ),
-        hint = "check --primary-endpoints and --archive",
+        hint = "check --primary-endpoints, and --archive or --snapshot",
         hint = "if both are right, pass --missing-only or --force"
     ];
     Err(Fatal::new(Cause::Failed, text).with_id("unrelated-cluster"))

@@ -3,10 +3,8 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
 use std::io::{self, Write};
-use std::time::Duration;
 
 use bytes::Bytes;
-use etcd_syncer_archive::read::Reached;
 use etcd_syncer_base::etcd::base64;
 use etcd_syncer_base::etcd::revision_range::RevisionRange;
 use etcd_syncer_base::exit::Fatal;
@@ -15,17 +13,20 @@ use etcd_syncer_base::text::{Escape as _, printable};
 use etcd_syncer_command::output::{ignore_broken_pipe, output_error, print_json, print_wrapped};
 use itertools::Itertools as _;
 use serde::Serialize;
-use similar::TextDiff;
 
 use super::options::warn_if_incomplete;
-use crate::directory;
+use super::value_text::diff;
 use crate::undo::{Extent, Reverted, Undo, UndoItem, UndoState};
+use crate::{PastPosition, directory};
 
 /// The limit for each list. JSON has all keys, and whole values.
 const KEYS_SHOWN: usize = 20;
-const DIFF_LINES_SHOWN: usize = 40;
-const LINE_CHARACTERS_MAX: usize = 120;
-const DIFF_WITHIN: Duration = Duration::from_millis(200);
+const LEFT_TO_KUBERNETES: [UndoState; 4] = [
+    UndoState::UnfinishedJob,
+    UndoState::Hidden,
+    UndoState::Rebuilt,
+    UndoState::Transient,
+];
 
 pub(super) type CurrentValues = HashMap<Bytes, Vec<u8>>;
 
@@ -39,7 +40,7 @@ pub(super) struct Report {
 #[derive(Serialize)]
 struct Json<'a> {
     #[serde(flatten)]
-    at: Reached,
+    at: &'a PastPosition,
     keys: BTreeMap<UndoState, Vec<String>>,
     errors: BTreeMap<String, &'a String>,
     written: Option<RevisionRange>,
@@ -60,10 +61,10 @@ impl Report {
         if self.as_json {
             return self.print_json(undo);
         }
-        let Reached { revision, time, .. } = undo.at;
         let mut heading = Vec::from(match self.extent {
             Extent::Until(_) => format!(
-                "The keys at revision {revision}, as of {time}. Keys created later are kept.\n"
+                "The keys {}. Keys created later are kept.\n",
+                undo.at.describe()
             ),
             Extent::Range(Reverted::Deletions, range) => {
                 format!(
@@ -76,7 +77,9 @@ impl Report {
                 )
             }
         });
-        warn_if_incomplete(&undo.at, &mut heading).map_err(output_error)?;
+        if let PastPosition::Archive(reached) = &undo.at {
+            warn_if_incomplete(reached, &mut heading).map_err(output_error)?;
+        }
         print_wrapped(String::from_utf8_lossy(&heading).trim_end())?;
         print_keys(undo, self.values.as_ref())?;
         let kept = [UndoState::Kept, UndoState::DeletedLater, UndoState::Lock];
@@ -84,6 +87,16 @@ impl Report {
             print_wrapped(
                 "\n--show-values shows the old values. To restore a key that has changed since, \
                  or that is not a lock, select that key, and pass --overwrite.",
+            )?;
+        }
+        if undo
+            .items
+            .iter()
+            .any(|item| LEFT_TO_KUBERNETES.contains(&item.state))
+        {
+            print_wrapped(
+                "\nTo restore an object that is left to Kubernetes, pass its whole key as a \
+                 --pattern. --dry-run --json lists those keys.",
             )?;
         }
         if matches!(self.extent, Extent::Range(Reverted::Changes, _))
@@ -108,7 +121,7 @@ impl Report {
 
     fn print_json(&self, undo: &Undo) -> Result<(), Fatal> {
         let mut json = Json {
-            at: undo.at,
+            at: &undo.at,
             keys: BTreeMap::new(),
             errors: undo
                 .errors
@@ -154,6 +167,10 @@ fn title(state: UndoState) -> &'static str {
         UndoState::Marked => "Skipped, because marked for deletion earlier",
         UndoState::Lock => "Skipped, because the key may be a lock that its owner has released",
         UndoState::LeaseExpired => "Skipped, because the lease has expired",
+        UndoState::UnfinishedJob => "Skipped, because the Job may have finished since",
+        UndoState::Hidden => "Skipped, because encryption hides whether a controller rebuilds it",
+        UndoState::Rebuilt => "Left to the controllers that rebuild them",
+        UndoState::Transient => "Events and Leases, left to Kubernetes",
         UndoState::Conflict => "NOT RESTORED, because changed since the preview",
         UndoState::Failed => "NOT RESTORED, because the primary refuses",
     }
@@ -165,7 +182,7 @@ fn print_keys(undo: &Undo, values: Option<&CurrentValues>) -> Result<(), Fatal> 
         lists.entry(item.state).or_default().push(item);
     }
     let mut lines = Vec::new();
-    for (state, items) in lists {
+    for (state, mut items) in lists {
         let written = undo.written.filter(|_| state == UndoState::Restored);
         let at = written
             .map(|range| format!(", at revision {range}"))
@@ -175,9 +192,18 @@ fn print_keys(undo: &Undo, values: Option<&CurrentValues>) -> Result<(), Fatal> 
             title(state),
             pluralize(items.len(), "key")
         ));
-        if matches!(state, UndoState::Restored | UndoState::Unchanged) {
+        if matches!(
+            state,
+            UndoState::Restored | UndoState::Unchanged | UndoState::Transient
+        ) {
             continue;
         }
+        if state == UndoState::Rebuilt {
+            lines.extend(by_directory(&items));
+            continue;
+        }
+        let total = items.len();
+        items.retain(|item| !item.wanted.category.is_background());
         let is_failure = matches!(state, UndoState::Conflict | UndoState::Failed);
         let shown = if is_failure { items.len() } else { KEYS_SHOWN };
         for item in items.iter().take(shown) {
@@ -208,6 +234,12 @@ fn print_keys(undo: &Undo, values: Option<&CurrentValues>) -> Result<(), Fatal> 
             ));
             lines.extend(by_directory(&items));
         }
+        if total > items.len() {
+            let maintained = total - items.len();
+            lines.push(format!(
+                "    {maintained} that Kubernetes maintains by itself"
+            ));
+        }
     }
     ignore_broken_pipe(writeln!(io::stdout(), "{}", lines.join("\n")))
 }
@@ -224,72 +256,4 @@ fn by_directory(items: &[&UndoItem]) -> Vec<String> {
         .k_smallest_by_key(KEYS_SHOWN, |(name, count)| (Reverse(*count), *name));
     let rows = largest.map(|(name, count)| format!("    {count:>7}  {}", name.in_quotes()));
     [heading].into_iter().chain(rows).collect()
-}
-
-fn diff(current: &[u8], old: &[u8]) -> Vec<String> {
-    let mut texts = [current, old].map(|value| as_json(value).unwrap_or_else(|| as_text(value)));
-    if texts[0] == texts[1] {
-        texts = [current, old].map(as_text);
-    }
-    let [current, old] = texts.map(|text| in_short_lines(&text));
-    let diff = TextDiff::configure()
-        .timeout(DIFF_WITHIN)
-        .diff_lines(&current, &old);
-    let mut lines = Vec::new();
-    for operation in diff.grouped_ops(2).iter().flatten() {
-        for change in diff.iter_changes(operation) {
-            lines.push(format!(
-                "{} {}",
-                change.tag(),
-                change.value().trim_end_matches('\n')
-            ));
-        }
-    }
-    if lines.len() > DIFF_LINES_SHOWN {
-        lines.truncate(DIFF_LINES_SHOWN);
-        lines.push("[cut; --dry-run --json has the whole values]".to_owned());
-    }
-    lines
-}
-
-fn in_short_lines(text: &str) -> String {
-    let mut short = String::new();
-    for line in text.split_terminator('\n').map(printable) {
-        for (place, character) in line.chars().enumerate() {
-            if place > 0 && place.is_multiple_of(LINE_CHARACTERS_MAX) {
-                short.push_str("\\\n");
-            }
-            short.push(character);
-        }
-        short.push('\n');
-    }
-    short
-}
-
-/// Puts each field on its own line.
-fn as_json(value: &[u8]) -> Option<String> {
-    let json: serde_json::Value = serde_json::from_slice(value).ok()?;
-    json.is_object().then(|| format!("{json:#}"))
-}
-
-fn as_text(value: &[u8]) -> String {
-    match str::from_utf8(value) {
-        Ok(text) => text.to_owned(),
-        Err(_) => {
-            let lines = value.split_inclusive(|byte| *byte == b'\n');
-            lines.map(|line| line.escaped() + "\n").collect()
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn a_diff_shows_a_late_difference_and_one_that_parsing_would_hide() {
-        let long = |end| format!("{}{end}", "x".repeat(9600));
-        assert!(
-            super::diff(long("a").as_bytes(), long("b").as_bytes()).contains(&"+ b".to_owned())
-        );
-        assert_eq!(super::diff(b"{ }", b"{}"), ["- { }", "+ {}"]);
-    }
 }

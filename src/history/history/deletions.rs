@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use etcd_syncer_base::etcd::ids::Revision;
 use etcd_syncer_base::time::Timestamp;
+use etcd_syncer_kubernetes::{is_namespace, is_volume};
 use itertools::Itertools as _;
 
 use super::activity::{Activity, PAUSE_MAX, Request};
@@ -40,9 +41,17 @@ pub struct Deletion {
     pub earlier_start: Option<Revision>,
     /// Every request had a condition, as is usual when an application deletes its own keys.
     pub may_be_deliberate: bool,
+    /// When the last of its marked keys disappeared. `None` while one of them exists.
+    pub ended: Option<Revision>,
 }
 
 impl Deletion {
+    /// True if further keys may have been deleted after the archive's end, which is at `end`.
+    #[must_use]
+    pub fn may_continue_after(&self, end: Timestamp, is_archive_behind: bool) -> bool {
+        self.ended.is_none() || is_archive_behind && end.since(self.activity.until) < STEP_PAUSE_MAX
+    }
+
     #[must_use]
     pub fn has_other_values(&self) -> bool {
         !self.replaced.is_empty() || !self.changed_again.is_empty()
@@ -177,7 +186,13 @@ impl Group<'_> {
                 .map(|removal| removal.key.clone())
                 .collect()
         };
+        let is_unfinished = removals
+            .iter()
+            .any(|removal| removal.is_missing && removal.ended.is_none());
+        let ends = removals.iter().filter_map(|removal| removal.ended);
+        let last_end = ends.fold(activity.revisions.last, Revision::max);
         Some(Deletion {
+            ended: (!is_unfinished).then_some(last_end),
             uninstalled: possibly_marked.extract_if(.., is_uninstalled).collect(),
             activity,
             replaced: keys_with(Replacement::Created),
@@ -207,7 +222,8 @@ fn summarise<'a>(removals: impl IntoIterator<Item = &'a Removal>) -> Option<Acti
 }
 
 /// Joins similar requests without a long pause. While a marked key exists, the keys in directories
-/// of its name belong to its deletion too, and are not routine: they are a namespace's content.
+/// of its name belong to its deletion too, and are not routine: they are a namespace's content. So
+/// are the volumes, which follow their claims only once the pods have stopped.
 fn group<'a>(all: &'a [Removal], verdicts: &mut [Verdict]) -> Vec<Group<'a>> {
     let mut groups: Vec<Group<'_>> = Vec::new();
     let mut marked: HashMap<&[u8], &Removal> = HashMap::new();
@@ -216,8 +232,10 @@ fn group<'a>(all: &'a [Removal], verdicts: &mut [Verdict]) -> Vec<Group<'a>> {
     for (removal, verdict) in all.iter().zip(verdicts) {
         let request = &*removal.request;
         let parent = directory_name(&removal.key).and_then(|name| marked.get(name));
+        let exists = |marked: &&Removal| marked.ended.is_none_or(|end| end > request.revision);
+        let mut namespaces = marked.values().filter(|marked| is_namespace(&marked.key));
         let is_content =
-            parent.is_some_and(|parent| parent.ended.is_none_or(|end| end > request.revision));
+            parent.is_some_and(exists) || is_volume(&removal.key) && namespaces.any(exists);
         if is_content {
             *verdict = Verdict::Unusual;
         } else if matches!(verdict, Verdict::Routine | Verdict::Backlog) {

@@ -5,17 +5,16 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use etcd_syncer_archive::read::{DeletionMark, KeyChange};
+use etcd_syncer_archive::read::KeyChange;
 use etcd_syncer_base::etcd::ids::Revision;
+use etcd_syncer_kubernetes::{DeletionMark, helm_release_of};
 
 use super::activity::Request;
-use crate::key_path::name;
 
 /// How long a deletion is assumed to wait for a finalizer or a hook.
-const FINALIZED_WITHIN: Duration = Duration::from_secs(600);
+pub(super) const FINALIZED_WITHIN: Duration = Duration::from_secs(600);
 /// Helm updates the record of a release just before it creates a hook.
 const HOOK_WITHIN: Duration = Duration::from_secs(1);
-const HELM_RECORD: &[u8] = b"sh.helm.release.";
 
 #[derive(Debug)]
 pub(super) struct PossibleMark {
@@ -33,12 +32,6 @@ pub(super) struct EncryptedUpdates {
     last_updated_record: Option<Bytes>,
 }
 
-/// The key of a Helm release's record, without its number.
-pub(super) fn release_of(key: &[u8]) -> Option<&[u8]> {
-    let end = key.iter().rposition(|byte| !byte.is_ascii_digit())?;
-    name(key).starts_with(HELM_RECORD).then(|| &key[..end])
-}
-
 impl EncryptedUpdates {
     pub(super) fn note_put(&mut self, change: &KeyChange, request: &Rc<Request>) {
         let Some(before) = change.before else {
@@ -50,7 +43,7 @@ impl EncryptedUpdates {
         {
             return;
         }
-        if let Some(release) = release_of(&change.key) {
+        if let Some(release) = helm_release_of(&change.key) {
             if let Some(newest) = self.newest_records.get(release)
                 && *newest != change.key
             {
@@ -72,7 +65,7 @@ impl EncryptedUpdates {
     }
 
     fn note_creation(&mut self, key: &Bytes, request: &Request) {
-        if let Some(release) = release_of(key) {
+        if let Some(release) = helm_release_of(key) {
             self.newest_records.insert(release.to_vec(), key.clone());
         }
         if let Some(record) = self.last_updated_record.take()
@@ -93,7 +86,7 @@ impl EncryptedUpdates {
         let Some(updates) = self
             .by_key
             .get(record)
-            .filter(|_| release_of(record).is_some())
+            .filter(|_| helm_release_of(record).is_some())
         else {
             return false;
         };
@@ -106,7 +99,7 @@ impl EncryptedUpdates {
 
     /// True for the last record that was created for a Helm release, encrypted or not.
     pub(super) fn is_newest_record(&self, key: &Bytes) -> bool {
-        release_of(key).and_then(|release| self.newest_records.get(release)) == Some(key)
+        helm_release_of(key).and_then(|release| self.newest_records.get(release)) == Some(key)
     }
 
     pub(super) fn take(&mut self, key: &Bytes, deletion: &Request) -> VecDeque<PossibleMark> {

@@ -160,6 +160,10 @@ impl Removals {
         let is_expected = request.kind == RequestKind::LeaseEnd || changes.is_probable_release();
         for change in &changes.keys {
             match (change.before, change.after) {
+                // An undo would leave these keys to Kubernetes.
+                (_, after) if change.is_background() && after.is_none_or(KeyVersion::is_marked) => {
+                    self.stretch.encrypted.take(&change.key, &request);
+                }
                 (Some(before), None) if before.is_marked() => match self.missing.get(&change.key) {
                     Some(index) => {
                         self.all[*index].ended.get_or_insert(request.revision);

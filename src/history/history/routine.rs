@@ -7,9 +7,9 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
+use etcd_syncer_kubernetes::helm_release_of;
 use itertools::Itertools as _;
 
-use super::encrypted::release_of;
 use super::removals::Removal;
 use crate::key_path::{collection, directory, name};
 
@@ -44,12 +44,12 @@ fn helm_actions(all: &[Removal]) -> Vec<Option<HelmAction>> {
     let uninstalled = all
         .iter()
         .filter(|removal| removal.is_newest_record || removal.began_with_mark())
-        .filter_map(|removal| Some((release_of(&removal.key)?, removal)))
+        .filter_map(|removal| Some((helm_release_of(&removal.key)?, removal)))
         .into_group_map();
     let action = |removal: &Removal| {
         let revision = removal.request.revision;
         let mut records = uninstalled
-            .get(release_of(&removal.key)?)
+            .get(helm_release_of(&removal.key)?)
             .into_iter()
             .flatten();
         let is_uninstall = records.any(|newest| {

@@ -1,10 +1,11 @@
 //! Tests how deletions are grouped, and which value each key gets back.
 
+mod kubernetes;
 mod model;
 mod random_accidents;
 
-use etcd_syncer_archive::read::DeletionMark::{Absent, Hidden, Present};
 use etcd_syncer_base::etcd::revision_range::RevisionRange;
+use etcd_syncer_kubernetes::DeletionMark::{Absent, Hidden, Present};
 
 use super::undo::{Overwrite, Reverted, UndoState};
 use model::Model;

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use etcd_syncer_archive::Timeline;
 use etcd_syncer_archive::read::{
-    DeletionMark, KeyChange, KeyChanges, KeyVersion, KeyVersions, Observer as _, RequestKind,
-    Resumption,
+    KeyChange, KeyChanges, KeyVersion, KeyVersions, Observer as _, RequestKind, Resumption,
 };
 use etcd_syncer_base::etcd::ids::{LeaseId, Revision};
 use etcd_syncer_base::etcd::revision_range::RevisionRange;
 use etcd_syncer_base::time::Timestamp;
+use etcd_syncer_kubernetes::{Category, DeletionMark};
 use etcd_syncer_model::pipeline::resolve::Digest;
 
 use crate::history::{Deletions, Removals};
@@ -24,7 +24,9 @@ pub(super) struct Model {
     pub(super) is_late: bool,
     pub(super) is_conditional: bool,
     pub(super) overwrite: Option<Overwrite>,
-    log: Vec<KeyChanges>,
+    /// Of the keys that are not data.
+    pub(super) categories: BTreeMap<&'static str, Category>,
+    pub(super) log: Vec<KeyChanges>,
     /// By the first revision after each.
     moves: BTreeMap<Revision, Move>,
 }
@@ -90,6 +92,7 @@ impl Model {
         let revision = self.next_revision();
         let version = KeyVersion {
             is_kubernetes: key.starts_with("/registry/"),
+            category: self.categories.get(key).copied().unwrap_or(Category::Data),
             created: revision,
             modified: revision,
             lease: LeaseId(lease),

@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use etcd_syncer_archive::read::{DeletionMark, RequestKind};
+use etcd_syncer_archive::read::RequestKind;
+use etcd_syncer_kubernetes::DeletionMark;
 use etcd_syncer_model::pipeline::resolve::Digest;
 use fastrand::Rng;
 use itertools::Itertools as _;

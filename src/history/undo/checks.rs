@@ -3,13 +3,13 @@
 use std::collections::{BTreeSet, HashSet};
 use std::time::Duration;
 
-use etcd_syncer_archive::read::DeletionMark;
 use etcd_syncer_base::etcd::ids::ClusterId;
 use etcd_syncer_base::exit::{Cause, Fatal};
 use etcd_syncer_base::text::plural::pluralize;
 use etcd_syncer_base::text::{Command, Escape as _, Side, message};
 use etcd_syncer_command::sites::Surveyor;
 use etcd_syncer_config::ClusterConfig;
+use etcd_syncer_kubernetes::{DeletionMark, Object, without_owner};
 use etcd_syncer_model::pipeline::freeze;
 use etcd_syncer_net::client::{Cluster, Failure, parse_alarm};
 use etcd_syncer_replica::find_checkpoint;
@@ -20,7 +20,6 @@ use indicatif::HumanBytes;
 use itertools::Itertools as _;
 use tokio::time::timeout;
 
-use super::kubernetes::{Object, without_owner};
 use super::live_keys::look_up;
 use super::read_archive::Undo;
 use super::restore_or_skip::UndoItem;
@@ -132,7 +131,8 @@ pub async fn check_containers(
                     if !is_forced {
                         let text = message![
                             finding,
-                            hint = "run history again with that key as a further --pattern",
+                            hint = "select that key too, from before its deletion, or wait until \
+                                    Kubernetes has deleted it",
                             hint = "if that deletion is intended, pass --force"
                         ];
                         return Err(Fatal::new(Cause::Failed, text).with_id("marked-for-deletion"));

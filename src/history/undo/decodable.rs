@@ -3,14 +3,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use etcd_syncer_archive::read::{definitions_of, encryption_key_of};
 use etcd_syncer_base::exit::{Cause, Fatal};
 use etcd_syncer_base::text::plural::pluralize;
 use etcd_syncer_base::text::{Escape as _, message};
+use etcd_syncer_kubernetes::{Object, defined_versions, definitions_of, encryption_key_of};
 use etcd_syncer_net::client::Cluster;
 use itertools::Itertools as _;
 
-use super::kubernetes::{Object, defined_versions};
 use super::live_keys::look_up;
 use super::read_archive::Undo;
 

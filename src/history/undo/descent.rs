@@ -13,19 +13,26 @@ use itertools::Itertools as _;
 
 use super::live_keys::look_up;
 use super::read_archive::Undo;
+use crate::past_position::PastPosition;
 
 const SAMPLE_KEYS: usize = 32;
 
-/// True if there is evidence that the cluster descends from the undo's timeline. A request that
-/// the cluster denies is neither evidence nor an error.
+/// True if there is evidence that the cluster descends from the undo's past state. A request that
+/// the cluster denies is neither evidence nor an error. `reader` is `None` for a snapshot file.
 pub async fn descends(
     undo: &Undo,
-    reader: &Reader,
+    reader: Option<&Reader>,
     cluster: &Cluster,
     id: ClusterId,
     stream: &str,
 ) -> Result<bool, Fatal> {
-    let archived = undo.at.timeline;
+    let (Some(reader), PastPosition::Archive(reached)) = (reader, &undo.at) else {
+        return match shares_writes(&undo.past, cluster).await? {
+            Some(is_shared) => Ok(is_shared),
+            None => had_wanted_values(undo, cluster).await,
+        };
+    };
+    let archived = reached.timeline;
     let members = cluster.member_list().await.unwrap_or_default();
     // etcd derives the ID of an added member from the time, so no other cluster has had it.
     let has_learner_of = |past: &PastState| {
@@ -92,7 +99,7 @@ pub async fn descends(
 /// After the deletion of all keys, only the cluster's earlier revisions are left as evidence.
 async fn had_wanted_values(undo: &Undo, cluster: &Cluster) -> Result<bool, Fatal> {
     for item in undo.items.iter().take(SAMPLE_KEYS) {
-        let revision = item.wanted.modified.max(undo.at.revision);
+        let revision = item.wanted.modified.max(undo.at.revision());
         let found = match cluster.read_at(&item.key, revision.0).await {
             Ok(found) => found,
             // The revision is compacted, or the cluster has not reached it.

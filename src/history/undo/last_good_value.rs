@@ -5,10 +5,11 @@ use std::collections::HashMap;
 
 use bytes::Bytes;
 use etcd_syncer_archive::read::{
-    DeletionMark, KeyChange, KeyChanges, KeyVersion, Observer, RequestKind, Resumption,
+    KeyChange, KeyChanges, KeyVersion, Observer, RequestKind, Resumption,
 };
 use etcd_syncer_base::etcd::ids::Revision;
 use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_kubernetes::{Category, DeletionMark};
 
 use super::restore_or_skip::{Replaces, UndoItem, UndoState};
 
@@ -150,9 +151,13 @@ impl Revert {
     }
 
     fn add(&mut self, change: &KeyChange, good: Option<KeyVersion>) {
-        let Some(version) = good.or(change.after) else {
+        let Some(mut version) = good.or(change.after) else {
             return;
         };
+        // A Job that was unfinished at its deletion cannot have finished since.
+        if self.reverted == Reverted::Deletions && version.category == Category::UnfinishedJob {
+            version.category = Category::Data;
+        }
         let mut item = UndoItem::new(change.key.clone(), version, result_of(change));
         item.note_holder(change);
         item.bad_write = change.after;

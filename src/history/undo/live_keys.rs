@@ -8,10 +8,11 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use etcd_client::{Compare, CompareOp, KeyValue, PutOptions, Txn, TxnOp, TxnOpResponse};
-use etcd_syncer_archive::read::{DeletionMark, PastState};
+use etcd_syncer_archive::read::PastState;
 use etcd_syncer_base::etcd::ids::{LeaseId, Revision};
 use etcd_syncer_base::etcd::revision_range::RevisionRange;
 use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_kubernetes::DeletionMark;
 use etcd_syncer_net::client::{Cluster, Failure};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use itertools::Itertools as _;

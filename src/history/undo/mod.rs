@@ -7,14 +7,13 @@
 //! operator. No undo returns a key to a lease unless the log shows that it was not released.
 //!
 //! `last_good_value` finds each key's last good value in the archive, and `restore_or_skip` decides
-//! from the live key whether to write it. Both are pure. `read_archive` reads the archive,
+//! from the live key whether to write it. Both are pure. `read_archive` reads the past state,
 //! `live_keys` reads and writes the cluster, and `checks` and `descent` protect the cluster before
 //! anything is written.
 
 mod checks;
 mod decodable;
 mod descent;
-mod kubernetes;
 mod last_good_value;
 mod live_keys;
 mod read_archive;

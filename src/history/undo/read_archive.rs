@@ -1,21 +1,24 @@
-//! Reads from the archive the keys that an undo concerns. IO.
+//! Reads the keys that an undo concerns from the archive, or from a snapshot file. IO.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::path::Path;
 
 use bytes::Bytes;
 use etcd_syncer_archive::read::{
-    ArchivedState, KeyChanges, Observer, PastState, Reached, Reader, Resumption, Selection,
-    aftermath, containers_of,
+    ArchivedState, KeyChanges, Observer, PastState, Reader, Resumption, Selection, aftermath,
+    read_snapshot,
 };
 use etcd_syncer_archive::{Target, Timeline};
 use etcd_syncer_base::etcd::ids::Revision;
 use etcd_syncer_base::etcd::revision_range::RevisionRange;
 use etcd_syncer_base::exit::{Cause, Fatal};
 use etcd_syncer_base::text::{Message, message};
+use etcd_syncer_kubernetes::containers_of;
 
 use super::last_good_value::{Revert, Reverted};
 use super::restore_or_skip::{Overwrite, Replaces, UndoItem, UndoState};
 use crate::key_path::{directory_name, name};
+use crate::past_position::PastPosition;
 
 #[derive(Clone, Copy, Debug)]
 pub enum Extent {
@@ -38,7 +41,7 @@ impl Extent {
 pub struct Undo {
     pub past: PastState,
     /// The past state, or the one just before the range.
-    pub at: Reached,
+    pub at: PastPosition,
     /// In the order of their creation, so that a controller finds an owner before its dependents.
     pub items: Vec<UndoItem>,
     /// The cluster's reason for each key in the state `Failed`.
@@ -90,19 +93,16 @@ impl Undo {
     ) -> Result<Self, Fatal> {
         let undo = match extent {
             Extent::Until(target) => {
-                let ArchivedState { past, reached: at } = reader.state_at(target).await?;
-                let items = past
-                    .versions(selection)?
-                    .into_iter()
-                    .map(|(key, wanted)| UndoItem::new(key, wanted, Replaces::Anything));
-                Self::new(past, at, items.collect())
+                let ArchivedState { past, reached } = reader.state_at(target).await?;
+                Self::of_state(past, PastPosition::Archive(reached), selection)?
             }
             Extent::Range(reverted, revisions) => {
                 let mut revert = Revert::new(reverted, revisions.last);
                 let start = extent.start();
                 let read =
                     aftermath(reader, selection, start, revisions.last, live, &mut revert).await?;
-                let mut undo = Self::new(read.past, read.before, revert.into_items());
+                let before = PastPosition::Archive(read.before);
+                let mut undo = Self::new(read.past, before, revert.into_items());
                 undo.unseen = read.problems;
                 if !read.shows_all_requests {
                     undo.assume_releases();
@@ -110,11 +110,30 @@ impl Undo {
                 undo
             }
         };
-        if !undo.items.is_empty() {
-            return Ok(undo);
+        undo.unless_empty(extent)
+    }
+
+    /// A snapshot shows no later request, so any lock in it may have been released.
+    pub fn of_snapshot(file: &Path, selection: &Selection) -> Result<Self, Fatal> {
+        let past = read_snapshot(file, selection)?;
+        let at = PastPosition::of_snapshot(file, &past);
+        let mut undo = Self::of_state(past, at, selection)?;
+        undo.assume_releases();
+        undo.unless_empty(Extent::Until(Target::Latest))
+    }
+
+    fn of_state(past: PastState, at: PastPosition, selection: &Selection) -> Result<Self, Fatal> {
+        let versions = past.versions(selection)?.into_iter();
+        let items = versions.map(|(key, wanted)| UndoItem::new(key, wanted, Replaces::Anything));
+        Ok(Self::new(past, at, items.collect()))
+    }
+
+    fn unless_empty(self, extent: Extent) -> Result<Self, Fatal> {
+        if !self.items.is_empty() {
+            return Ok(self);
         }
         let what = match extent {
-            Extent::Until(_) => format!("existed at revision {}", undo.at.revision),
+            Extent::Until(_) => format!("existed {}", self.at.describe()),
             Extent::Range(Reverted::Changes, range) => format!("was changed at revision {range}"),
             Extent::Range(Reverted::Deletions, range) => {
                 format!("was deleted at revision {range}, other than with its lease")
@@ -127,7 +146,7 @@ impl Undo {
         Err(Fatal::new(Cause::Failed, text).with_id("nothing-selected"))
     }
 
-    fn new(past: PastState, at: Reached, mut items: Vec<UndoItem>) -> Self {
+    fn new(past: PastState, at: PastPosition, mut items: Vec<UndoItem>) -> Self {
         items.sort_by_cached_key(|item| item.wanted.created);
         Self {
             past,
@@ -153,7 +172,7 @@ impl Undo {
             reader,
             selection,
             target,
-            self.at.revision,
+            self.at.revision(),
             live,
             &mut releases,
         )

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use etcd_syncer_archive::read::{KeyChange, KeyVersion};
 use etcd_syncer_base::etcd::ids::{LeaseId, Revision};
 use etcd_syncer_base::etcd::lock_key::is_lock_key;
+use etcd_syncer_kubernetes::Category;
 use etcd_syncer_model::pipeline::resolve::Digest;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]
@@ -28,6 +29,11 @@ pub enum UndoState {
     /// The key may be a lock. An owner that has left it since would never release it.
     Lock,
     LeaseExpired,
+    /// These four are the Kubernetes objects of the [`Category`] with that name.
+    UnfinishedJob,
+    Hidden,
+    Rebuilt,
+    Transient,
     /// A client has changed the key since the preview.
     Conflict,
     /// The cluster refuses this key.
@@ -123,10 +129,24 @@ impl UndoItem {
 
     #[must_use]
     pub fn decide(&self, live: Option<LiveKey>, overwrite: Overwrite) -> UndoState {
+        if self.state == UndoState::Created {
+            return UndoState::Created;
+        }
+        if live.is_some_and(|live| self.is_wanted(live)) {
+            return UndoState::Unchanged;
+        }
+        match self.wanted.category {
+            Category::Data => self.decide_for_data(live, overwrite),
+            Category::UnfinishedJob => UndoState::UnfinishedJob,
+            Category::Hidden => UndoState::Hidden,
+            Category::Rebuilt => UndoState::Rebuilt,
+            Category::Transient => UndoState::Transient,
+        }
+    }
+
+    fn decide_for_data(&self, live: Option<LiveKey>, overwrite: Overwrite) -> UndoState {
         let is_forced = overwrite == Overwrite::All;
         match live {
-            _ if self.state == UndoState::Created => UndoState::Created,
-            Some(live) if self.is_wanted(live) => UndoState::Unchanged,
             _ if self.wanted.is_marked() => UndoState::Marked,
             Some(_) if overwrite == Overwrite::None => UndoState::Kept,
             Some(live) if is_forced && self.has_lease_by_accident(live) => UndoState::Differs,

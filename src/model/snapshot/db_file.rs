@@ -99,6 +99,12 @@ impl DbFile {
         let size = file.metadata()?.len();
         Ok(Self { file, size })
     }
+
+    /// The file keeps its lock.
+    #[must_use]
+    pub fn into_file(self) -> File {
+        self.file
+    }
 }
 
 /// The program that has compressed the file, by its first bytes. A database starts with zeros.

@@ -18,10 +18,7 @@ const ELSEWHERE: &[(&str, &str, &[&str])] = &[
     (
         "e2e/archive/undo_safety.rs",
         "the_printed_command_reverts_only_the_accident",
-        &[
-            "undo --deletions --prefix",
-            "undo --prefix --pattern --timeline --primary-version --archive --archive-key-file",
-        ],
+        &["undo --deletions --prefix", "undo --timeline"],
     ),
     (
         "e2e/archive/undo_safety.rs",
@@ -36,11 +33,21 @@ const ELSEWHERE: &[(&str, &str, &[&str])] = &[
     (
         "e2e/archive/undo.rs",
         "two_commands_bring_a_deleted_prefix_back",
+        &["history --prefix", "undo --prefix --until-time"],
+    ),
+    (
+        "e2e/archive/kubernetes_objects.rs",
+        "a_bad_release_is_readable_and_its_undo_starts_no_replaced_pod",
         &[
-            "history --prefix",
-            "history --pattern",
-            "undo --prefix --until-time",
+            "history --namespace",
+            "show",
+            "undo --namespace --until-revision --show-values",
         ],
+    ),
+    (
+        "e2e/archive/node_instances.rs",
+        "the_advice_after_a_loss_leads_to_the_data_and_ends_with_the_restore",
+        &["restore --initial-cluster", "restore --timeline"],
     ),
     (
         "e2e/archive/restore.rs",

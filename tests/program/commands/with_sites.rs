@@ -17,6 +17,7 @@ const USAGE: &str = "exit code 64";
 const VALUES: &[(&str, &str)] = &[
     ("--archive=VALUE", "--archive=file:///missing"),
     ("--archive-key-file=VALUE", "--archive-key-file=none"),
+    ("--initial-cluster=VALUE", "--initial-cluster=a=$UNUSED_URL"),
     ("--member=VALUE", "--member=$LEARNER"),
     ("--primary-cluster-id ID", "--primary-cluster-id 1"),
     ("--primary-cluster-id --", "--primary-cluster-id 1 --"),
@@ -33,7 +34,10 @@ const VALUES: &[(&str, &str)] = &[
     ("dump wal ", "dump wal missing "),
     ("rejoin --", "rejoin berlin --"),
     ("restore --", "restore archived.db --"),
-    ("undo --prefix=VALUE", "undo --deletions=2-3 --prefix=VALUE"),
+    (
+        "undo --timeline",
+        "undo --deletions=2-3 --prefix=VALUE --timeline",
+    ),
     // Only a command without a primary gets this placeholder.
     (" --primary-endpoints=VALUE", ""),
 ];

@@ -21,6 +21,10 @@ at_site paris put /app/a bad
 wait_archived 8
 run_block "--changes"
 wait_archived 9
+run_block "etcd-syncer show"
+at_site paris snapshot save nightly.db
+at_site paris del /app/c
+run_section "From a snapshot file"
 
 page deploy/runbooks/archive-stale.md
 # A running instance could create the directory again between two of these commands.
@@ -34,7 +38,7 @@ signal_syncer STOP
 rm /var/lib/archive
 mv moved-archive /var/lib/archive
 signal_syncer CONT
-wait_archived 10
+wait_archived 12
 run_block "etcd-syncer archive"
 
 page deploy/runbooks/restore.md
@@ -45,7 +49,8 @@ run_block "restore restored.db"
 eval "$(grep -o 'etcdutl snapshot restore .*' "$(grep -l 'restored.db: ' .steps/*.out)")"
 run_block "chown"
 site_user=etcd start_site paris --data-dir /var/lib/etcd
-run_page
+run_section "3. Restore the members"
+run_section "4. Protect the cluster again"
 prints later at_site paris get /app/b
 start_syncer
 etcd-syncer seed --to berlin seed.db

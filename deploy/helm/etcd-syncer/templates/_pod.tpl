@@ -60,8 +60,8 @@ image: "{{ .image.repository }}:{{ .image.tag }}"
 {{- with .image.pullPolicy }}
 imagePullPolicy: {{ . }}
 {{- end }}
-{{- if .sites }}
-{{- /* `rejoin` and `seed` write to the current directory. */}}
+{{- if or .sites (get .config "archive") }}
+{{- /* `rejoin`, `restore` and `seed` write to the current directory. */}}
 workingDir: /var/lib/etcd-syncer
 {{- end }}
 env:

@@ -141,8 +141,8 @@ The settings of the stream .key as JSON: its values over the defaults, and these
   {{- $required := list "standby-endpoints" (get $needs .source) -}}
   {{- if get .config "archive" -}}
     {{- $required = list "primary-endpoints" -}}
-    {{- if and (not (get .config "standby-endpoints")) (ne (int .instances) 1) -}}
-      {{- fail (printf "streams.%s: an archive without a standby has no lock; hint: set instances: 1" $s.key) -}}
+    {{- if and (not (get .config "standby-endpoints")) (eq .source "raft") (ne (int .instances) 1) -}}
+      {{- fail (printf "streams.%s: a learner without a standby has no lock; hint: set instances: 1, or source: watch" $s.key) -}}
     {{- end -}}
   {{- end -}}
   {{- range $required -}}

@@ -119,6 +119,8 @@ pub struct PrimaryState {
     keys: BTreeMap<Box<[u8]>, KeyMeta>,
     /// See [`Self::count_keys_in`].
     counted: Option<KeyCount>,
+    /// See [`Self::list_removed_keys`].
+    removed: Option<BTreeMap<Box<[u8]>, KeyMeta>>,
     leased_keys: usize,
     pub(super) leases: BTreeMap<LeaseId, Lease>,
     reputs: BTreeMap<Revision, BTreeSet<Box<[u8]>>>,
@@ -162,6 +164,7 @@ impl PrimaryState {
             position,
             keys: BTreeMap::new(),
             counted: None,
+            removed: None,
             leased_keys: 0,
             leases: BTreeMap::new(),
             reputs: BTreeMap::new(),
@@ -416,7 +419,21 @@ impl PrimaryState {
             if let Some(lease) = self.leases.get_mut(&meta.lease) {
                 lease.keys.remove(&key);
             }
+            if let Some(removed) = &mut self.removed {
+                removed.insert(key, meta);
+            }
         }
+    }
+
+    /// Starts a new list of the keys that are removed from now on. A change names only ranges.
+    pub fn list_removed_keys(&mut self) {
+        self.removed = Some(BTreeMap::new());
+    }
+
+    /// The listed keys, as they were before their removal.
+    pub fn removed_keys(&self) -> impl Iterator<Item = (&[u8], &KeyMeta)> {
+        let removed = self.removed.iter().flatten();
+        removed.map(|(key, meta)| (&**key, meta))
     }
 
     /// Records the remaining TTL of a lease. Like etcd, skips an unknown lease.

@@ -1,30 +1,33 @@
-//! Recognises Kubernetes objects, and finds those that would be left without an owner. Pure.
+//! Reads the fields of an object on which decisions depend, such as its owners. Pure.
 //!
 //! # Source
-//! `runtime.Unknown`, `meta.v1.ObjectMeta` and `meta.v1.OwnerReference` of `k8s.io/apimachinery`.
+//! `runtime.Unknown`, `meta.v1.ObjectMeta` and `meta.v1.OwnerReference` of `k8s.io/apimachinery`,
+//! and `batch.v1.Job` and `core.v1.PersistentVolume` of `k8s.io/api`.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 
 use bytes::Bytes;
-use etcd_syncer_archive::read::{as_json, as_protobuf};
 use prost::Message as _;
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
+
+use crate::formats::{as_json, as_protobuf};
 
 #[derive(prost::Message)]
-struct Envelope {
+pub(crate) struct Envelope {
     #[prost(message, required, tag = "1")]
-    type_meta: TypeMeta,
-    #[prost(message, required, tag = "2")]
-    body: Body,
+    pub(crate) type_meta: TypeMeta,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub(crate) body: Bytes,
 }
 
 #[derive(prost::Message, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct TypeMeta {
+pub(crate) struct TypeMeta {
     #[prost(string, tag = "1")]
-    api_version: String,
+    pub(crate) api_version: String,
     #[prost(string, tag = "2")]
-    kind: String,
+    pub(crate) kind: String,
 }
 
 #[derive(prost::Message, Deserialize)]
@@ -42,6 +45,10 @@ struct Metadata {
     namespace: String,
     #[prost(string, tag = "5")]
     uid: String,
+    #[prost(btree_map = "string, string", tag = "11")]
+    labels: BTreeMap<String, String>,
+    #[prost(btree_map = "string, string", tag = "12")]
+    annotations: BTreeMap<String, String>,
     #[prost(message, repeated, tag = "13")]
     owner_references: Vec<OwnerReference>,
 }
@@ -57,49 +64,127 @@ struct OwnerReference {
     uid: String,
     #[prost(string, tag = "5")]
     api_version: String,
+    #[prost(bool, tag = "6")]
+    #[serde(default)]
+    controller: bool,
 }
 
-pub(super) struct Object {
-    pub(super) key: Bytes,
+#[derive(prost::Message, Deserialize)]
+struct Job {
+    #[prost(message, required, tag = "3")]
+    status: JobStatus,
+}
+
+#[derive(prost::Message, Deserialize)]
+#[serde(default)]
+struct JobStatus {
+    #[prost(message, repeated, tag = "1")]
+    conditions: Vec<JobCondition>,
+}
+
+#[derive(prost::Message, Deserialize)]
+struct JobCondition {
+    #[prost(string, tag = "1")]
+    r#type: String,
+    #[prost(string, tag = "2")]
+    status: String,
+}
+
+#[derive(prost::Message, Deserialize)]
+struct Volume {
+    #[prost(message, required, tag = "2")]
+    spec: VolumeSpec,
+}
+
+#[derive(prost::Message, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct VolumeSpec {
+    #[prost(message, optional, tag = "4")]
+    claim_ref: Option<ClaimReference>,
+}
+
+#[derive(prost::Message, Deserialize)]
+struct ClaimReference {
+    #[prost(string, tag = "2")]
+    namespace: String,
+}
+
+/// Reads some fields of an unencrypted object in protobuf, JSON or CBOR.
+fn read<T: prost::Message + Default + DeserializeOwned>(value: &[u8]) -> Option<T> {
+    match as_protobuf(value) {
+        Some(envelope) => T::decode(Envelope::decode(envelope).ok()?.body).ok(),
+        None => serde_json::from_slice(&as_json(value)?).ok(),
+    }
+}
+
+pub(crate) fn is_finished_job(value: &[u8]) -> bool {
+    let is_final = |condition: &JobCondition| {
+        matches!(&*condition.r#type, "Complete" | "Failed") && condition.status == "True"
+    };
+    read::<Job>(value).is_some_and(|job| job.status.conditions.iter().any(is_final))
+}
+
+/// The namespace of the claim to which a PersistentVolume is bound, or was bound last.
+pub(crate) fn namespace_of_claim(volume: &[u8]) -> Option<String> {
+    Some(read::<Volume>(volume)?.spec.claim_ref?.namespace)
+}
+
+pub struct Object {
+    pub key: Bytes,
     type_meta: TypeMeta,
     metadata: Metadata,
 }
 
 impl Object {
     /// `None` unless the value is an unencrypted object in protobuf, JSON or CBOR.
-    pub(super) fn parse(key: &[u8], value: &[u8]) -> Option<Self> {
-        let Envelope { type_meta, body } = match as_protobuf(value) {
-            Some(envelope) => Envelope::decode(envelope).ok()?,
-            None => {
-                let json = as_json(value)?;
-                Envelope {
-                    type_meta: serde_json::from_slice(&json).ok()?,
-                    body: serde_json::from_slice(&json).ok()?,
-                }
-            }
+    #[must_use]
+    pub fn parse(key: &[u8], value: &[u8]) -> Option<Self> {
+        let type_meta = match as_protobuf(value) {
+            Some(envelope) => Envelope::decode(envelope).ok()?.type_meta,
+            None => read(value)?,
         };
         Some(Self {
             key: Bytes::copy_from_slice(key),
             type_meta,
-            metadata: body.metadata,
+            metadata: read::<Body>(value)?.metadata,
         })
     }
 
+    pub(crate) fn group(&self) -> &str {
+        group(&self.type_meta.api_version)
+    }
+
+    pub(crate) fn namespace(&self) -> &str {
+        &self.metadata.namespace
+    }
+
+    pub(crate) fn has_label_or_annotation(&self, name: &str) -> bool {
+        self.metadata.labels.contains_key(name) || self.metadata.annotations.contains_key(name)
+    }
+
+    /// The kind of the owner that manages this object.
+    pub(crate) fn controller_kind(&self) -> Option<&str> {
+        let mut owners = self.metadata.owner_references.iter();
+        Some(&owners.find(|owner| owner.controller)?.kind)
+    }
+
     /// The version in which the object is stored, without its group.
-    pub(super) fn version(&self) -> &str {
+    #[must_use]
+    pub fn version(&self) -> &str {
         let api_version = &self.type_meta.api_version;
         api_version
             .split_once('/')
             .map_or(api_version, |(_, version)| version)
     }
 
-    pub(super) fn owner_names(&self) -> impl Iterator<Item = &[u8]> {
+    pub fn owner_names(&self) -> impl Iterator<Item = &[u8]> {
         let owners = self.metadata.owner_references.iter();
         owners.map(|owner| owner.name.as_bytes())
     }
 
     /// True if this object has the place of one of the dependent's owners, but another UID.
-    pub(super) fn replaces_owner_of(&self, dependent: &Self) -> bool {
+    #[must_use]
+    pub fn replaces_owner_of(&self, dependent: &Self) -> bool {
         let namespace = &self.metadata.namespace;
         (namespace.is_empty() || *namespace == dependent.metadata.namespace)
             && dependent.metadata.owner_references.iter().any(|owner| {
@@ -112,7 +197,8 @@ impl Object {
 }
 
 /// The versions that a CustomResourceDefinition lists. `None` if the value cannot be read.
-pub(super) fn defined_versions(definition: &[u8]) -> Option<Vec<String>> {
+#[must_use]
+pub fn defined_versions(definition: &[u8]) -> Option<Vec<String>> {
     let definition: serde_json::Value = serde_json::from_slice(&as_json(definition)?).ok()?;
     let versions = definition["spec"]["versions"].as_array()?.iter();
     versions
@@ -125,7 +211,7 @@ fn group(api_version: &str) -> &str {
 }
 
 /// The dependents that have none of their owners among `existing`. One owner keeps an object alive.
-pub(super) fn without_owner<'a>(
+pub fn without_owner<'a>(
     dependents: impl IntoIterator<Item = &'a Object>,
     existing: &[Object],
 ) -> Vec<&'a Object> {

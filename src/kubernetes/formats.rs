@@ -6,16 +6,17 @@
 
 use std::borrow::Cow;
 
+use etcd_syncer_base::etcd::base64;
 use itertools::Itertools as _;
 use minicbor::Decoder;
 use minicbor::data::Type;
 use serde_json::{Map, Value};
 
 const PROTOBUF: &[u8] = b"k8s\0";
-pub(super) const ENCRYPTED: &[u8] = b"k8s:enc:";
+pub(crate) const ENCRYPTED: &[u8] = b"k8s:enc:";
 const CBOR: &[u8] = b"\xd9\xd9\xf7";
-/// Deep enough for `metadata.ownerReferences[].uid`.
-const DEPTH_MAX: u8 = 5;
+/// The limit of serde_json, which parses the result.
+const DEPTH_MAX: u8 = 128;
 
 /// The `runtime.Unknown` of an object that is stored as protobuf.
 #[must_use]
@@ -41,7 +42,7 @@ pub fn encryption_key_of(value: &[u8]) -> Option<String> {
     Some(fields.take(3).map(String::from_utf8_lossy).join(":"))
 }
 
-/// An object that is stored as JSON or CBOR. Of CBOR, only the text of the upper levels is kept.
+/// An object that is stored as JSON or CBOR. `None` also for damaged or too deeply nested CBOR.
 #[must_use]
 pub fn as_json(value: &[u8]) -> Option<Cow<'_, [u8]>> {
     let Some(cbor) = value.strip_prefix(CBOR) else {
@@ -51,24 +52,35 @@ pub fn as_json(value: &[u8]) -> Option<Cow<'_, [u8]>> {
     Some(Cow::Owned(json.to_string().into_bytes()))
 }
 
-/// The API server writes text as byte strings, and gives every map and array a length.
+/// The API server writes text as byte strings, tags only binary data, and gives every map and array
+/// a length.
 fn convert(decoder: &mut Decoder<'_>, depth: u8) -> Option<Value> {
     let kind = decoder.datatype().ok()?;
+    let inner_depth = depth.checked_sub(1)?;
     if kind == Type::Bytes {
         Some(String::from_utf8_lossy(decoder.bytes().ok()?).into())
     } else if kind == Type::String {
         Some(decoder.str().ok()?.into())
-    } else if kind == Type::Array && depth > 0 {
+    } else if kind == Type::Array {
         let length = decoder.array().ok()??;
-        (0..length).map(|_| convert(decoder, depth - 1)).collect()
-    } else if kind == Type::Map && depth > 0 {
+        (0..length).map(|_| convert(decoder, inner_depth)).collect()
+    } else if kind == Type::Map {
         let mut fields = Map::new();
         for _ in 0..decoder.map().ok()?? {
-            let name = convert(decoder, 0)?.as_str()?.to_owned();
-            fields.insert(name, convert(decoder, depth - 1)?);
+            let name = convert(decoder, 1)?.as_str()?.to_owned();
+            fields.insert(name, convert(decoder, inner_depth)?);
         }
         Some(fields.into())
+    } else if kind == Type::Tag {
+        decoder.tag().ok()?;
+        Some(base64::encode(decoder.bytes().ok()?).into())
+    } else if kind == Type::Bool {
+        Some(decoder.bool().ok()?.into())
+    } else if kind == Type::Null {
+        decoder.null().ok().map(|()| Value::Null)
+    } else if matches!(kind, Type::F16 | Type::F32 | Type::F64) {
+        Some(decoder.f64().ok()?.into())
     } else {
-        decoder.skip().ok().map(|()| Value::Null)
+        Some(decoder.i64().ok()?.into())
     }
 }

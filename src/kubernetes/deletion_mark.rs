@@ -13,9 +13,7 @@ use bytes::Bytes;
 use prost::Message as _;
 use serde::Deserialize;
 
-use super::kubernetes_formats::{ENCRYPTED, as_json, as_protobuf};
-
-const DEFINITIONS: &[u8] = b"/apiextensions.k8s.io/customresourcedefinitions/";
+use crate::formats::{ENCRYPTED, as_json, as_protobuf};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DeletionMark {
@@ -71,41 +69,6 @@ impl DeletionMark {
     }
 }
 
-/// A key as the API server's prefix, and the path below that prefix.
-struct Reading<'a> {
-    prefix: Vec<u8>,
-    path: Vec<&'a [u8]>,
-}
-
-/// The prefix is unknown, but the path of a namespaced or custom object has three or four parts.
-fn readings(key: &[u8]) -> impl Iterator<Item = Reading<'_>> {
-    [3, 4].into_iter().filter_map(move |length| {
-        let mut parts: Vec<&[u8]> = key.split(|byte| *byte == b'/').collect();
-        let start = parts.len().checked_sub(length).filter(|start| *start > 0)?;
-        let path = parts.split_off(start);
-        let prefix = parts.join(&b'/');
-        Some(Reading { prefix, path })
-    })
-}
-
-/// The keys at which the namespace of the object would be. They need not exist.
-pub(super) fn namespaces_of(key: &[u8]) -> impl Iterator<Item = Vec<u8>> {
-    readings(key).map(|Reading { prefix, path }| {
-        [&prefix[..], b"/namespaces/", path[path.len() - 2]].concat()
-    })
-}
-
-/// The keys at which the CustomResourceDefinition of the object would be. They need not exist.
-pub fn definitions_of(key: &[u8]) -> impl Iterator<Item = Vec<u8>> {
-    readings(key)
-        .map(|Reading { prefix, path }| [&prefix[..], DEFINITIONS, path[1], b".", path[0]].concat())
-}
-
-/// The keys whose deletion would make Kubernetes delete this object too. They need not exist.
-pub fn containers_of(key: &[u8]) -> impl Iterator<Item = Vec<u8>> {
-    namespaces_of(key).chain(definitions_of(key))
-}
-
 fn is_marked(value: &[u8]) -> Option<bool> {
     if let Some(envelope) = as_protobuf(value) {
         let metadata = Envelope::decode(envelope).ok()?.object?.metadata?;
@@ -130,21 +93,6 @@ fn is_uninstalled(labels: &BTreeMap<String, String>) -> bool {
 #[cfg(test)]
 mod tests {
     use super::DeletionMark::{self, Absent, Hidden, Present};
-
-    #[test]
-    fn containers_are_found_under_any_prefix() {
-        for prefix in ["/registry", "/clusters/a/kubernetes.io", "k8s", ""] {
-            let key = format!("{prefix}/example.com/widgets/shop/w");
-            let found = Vec::from_iter(super::containers_of(key.as_bytes()));
-            let definition = "apiextensions.k8s.io/customresourcedefinitions/widgets.example.com";
-            for path in ["namespaces/shop", definition] {
-                assert!(
-                    found.contains(&format!("{prefix}/{path}").into_bytes()),
-                    "{key}"
-                );
-            }
-        }
-    }
 
     /// Any client can write such a value. Only prost's recursion limit stops its decoding.
     #[test]

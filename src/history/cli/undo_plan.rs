@@ -1,0 +1,92 @@
+//! Reads what `undo` is to write, from an archive or from a snapshot file.
+
+use std::path::Path;
+
+use etcd_syncer_archive::read::{Reader, Selection};
+use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_base::text::message;
+use etcd_syncer_net::client::Cluster;
+
+use super::catch_up::{self, Coverage, Opened};
+use super::options::ReaderArgs;
+use super::progress::{while_reading_snapshot, with_progress};
+use crate::undo::{Extent, Undo, UndoItem};
+
+pub(super) struct Plan {
+    pub(super) undo: Undo,
+    /// `None` for a snapshot file.
+    pub(super) reader: Option<Reader>,
+    /// `None` if the plan does not depend on the latest writes.
+    pub(super) coverage: Option<Coverage>,
+}
+
+pub(super) async fn of_snapshot(file: &Path, selection: &Selection) -> Result<Plan, Fatal> {
+    let file = file.to_owned();
+    let selection = selection.clone();
+    Ok(Plan {
+        undo: while_reading_snapshot(move || Undo::of_snapshot(&file, &selection)).await?,
+        reader: None,
+        coverage: None,
+    })
+}
+
+/// Only a range and locks depend on what happened later.
+pub(super) async fn of_archive(
+    args: &ReaderArgs,
+    cluster: &Cluster,
+    selection: &Selection,
+    extent: Extent,
+) -> Result<Plan, Fatal> {
+    let since = extent.start();
+    let open_latest = async || {
+        let opened = catch_up::open(args, since, Some(cluster)).await?;
+        if let Some(doubt) = opened.coverage.doubt() {
+            tracing::warn!(
+                "WARNING: a later deletion of these keys may go unnoticed, because {doubt}"
+            );
+        }
+        Ok::<_, Fatal>(opened)
+    };
+    let mut undo;
+    let Opened {
+        reader, coverage, ..
+    } = if let Extent::Until(target) = extent {
+        let mut reader = args.open_for(since).await?;
+        if reader.catalog.choose(target).is_err() {
+            reader = open_latest().await?.reader;
+        }
+        undo = with_progress(&reader, Undo::plan(&reader, selection, extent, None)).await?;
+        if !undo.items.iter().any(UndoItem::may_be_lock) {
+            return Ok(Plan {
+                undo,
+                reader: Some(reader),
+                coverage: None,
+            });
+        }
+        let latest = open_latest().await?;
+        let releases = undo.find_releases(&latest.reader, selection, target, latest.timeline);
+        with_progress(&latest.reader, releases).await?;
+        latest
+    } else {
+        let latest = open_latest().await?;
+        undo = with_progress(
+            &latest.reader,
+            Undo::plan(&latest.reader, selection, extent, latest.timeline),
+        )
+        .await?;
+        undo.unseen
+            .extend(latest.coverage.doubt().map(|doubt| message!["{doubt}"]));
+        if let Coverage::OtherHistory(_) = latest.coverage {
+            undo.include_lost_repairs();
+        }
+        latest
+    };
+    if coverage.doubt().is_some() {
+        undo.assume_releases();
+    }
+    Ok(Plan {
+        undo,
+        reader: Some(reader),
+        coverage: Some(coverage),
+    })
+}

@@ -1,0 +1,48 @@
+//! Where a past state has come from. Pure.
+
+use std::path::Path;
+
+use etcd_syncer_archive::read::{PastState, Reached};
+use etcd_syncer_base::etcd::ids::Revision;
+
+#[derive(Clone, Debug, serde::Serialize)]
+#[serde(untagged)]
+pub enum PastPosition {
+    Archive(Reached),
+    /// A snapshot file records neither its time nor its cluster.
+    Snapshot {
+        snapshot: String,
+        revision: Revision,
+    },
+}
+
+impl PastPosition {
+    #[must_use]
+    pub fn of_snapshot(file: &Path, past: &PastState) -> Self {
+        Self::Snapshot {
+            snapshot: file.display().to_string(),
+            revision: past.state.position().revision,
+        }
+    }
+
+    #[must_use]
+    pub fn revision(&self) -> Revision {
+        match self {
+            Self::Archive(reached) => reached.revision,
+            Self::Snapshot { revision, .. } => *revision,
+        }
+    }
+
+    /// Completes a sentence such as "The keys ...".
+    #[must_use]
+    pub fn describe(&self) -> String {
+        match self {
+            Self::Archive(Reached { revision, time, .. }) => {
+                format!("at revision {revision}, as of {time}")
+            }
+            Self::Snapshot { snapshot, revision } => {
+                format!("at revision {revision}, in {snapshot}")
+            }
+        }
+    }
+}

@@ -1,0 +1,81 @@
+//! Where an API server stores its objects. It can use any `--etcd-prefix`, so a key is read from
+//! its end. Pure.
+
+const DEFINITIONS: &[u8] = b"/apiextensions.k8s.io/customresourcedefinitions/";
+const HELM_RECORD: &[u8] = b"sh.helm.release.";
+
+/// The part of the key that has `place` parts after it, so 0 is the object's name.
+pub(crate) fn part_from_end(key: &[u8], place: usize) -> Option<&[u8]> {
+    key.rsplit(|byte| *byte == b'/').nth(place)
+}
+
+#[must_use]
+pub fn is_namespace(key: &[u8]) -> bool {
+    part_from_end(key, 1) == Some(b"namespaces")
+}
+
+#[must_use]
+pub fn is_volume(key: &[u8]) -> bool {
+    part_from_end(key, 1) == Some(b"persistentvolumes")
+}
+
+/// The key of a Helm release's record, without its number.
+#[must_use]
+pub fn helm_release_of(key: &[u8]) -> Option<&[u8]> {
+    let end = key.iter().rposition(|byte| !byte.is_ascii_digit())?;
+    let name = part_from_end(key, 0)?;
+    name.starts_with(HELM_RECORD).then(|| &key[..end])
+}
+
+/// A key as the API server's prefix, and the path below that prefix.
+struct Reading<'a> {
+    prefix: Vec<u8>,
+    path: Vec<&'a [u8]>,
+}
+
+/// The prefix is unknown, but the path of a namespaced or custom object has three or four parts.
+fn readings(key: &[u8]) -> impl Iterator<Item = Reading<'_>> {
+    [3, 4].into_iter().filter_map(move |length| {
+        let mut parts: Vec<&[u8]> = key.split(|byte| *byte == b'/').collect();
+        let start = parts.len().checked_sub(length).filter(|start| *start > 0)?;
+        let path = parts.split_off(start);
+        let prefix = parts.join(&b'/');
+        Some(Reading { prefix, path })
+    })
+}
+
+/// The keys at which the namespace of the object would be. They need not exist.
+pub fn namespaces_of(key: &[u8]) -> impl Iterator<Item = Vec<u8>> {
+    readings(key).map(|Reading { prefix, path }| {
+        [&prefix[..], b"/namespaces/", path[path.len() - 2]].concat()
+    })
+}
+
+/// The keys at which the CustomResourceDefinition of the object would be. They need not exist.
+pub fn definitions_of(key: &[u8]) -> impl Iterator<Item = Vec<u8>> {
+    readings(key)
+        .map(|Reading { prefix, path }| [&prefix[..], DEFINITIONS, path[1], b".", path[0]].concat())
+}
+
+/// The keys whose deletion would make Kubernetes delete this object too. They need not exist.
+pub fn containers_of(key: &[u8]) -> impl Iterator<Item = Vec<u8>> {
+    namespaces_of(key).chain(definitions_of(key))
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn containers_are_found_under_any_prefix() {
+        for prefix in ["/registry", "/clusters/a/kubernetes.io", "k8s", ""] {
+            let key = format!("{prefix}/example.com/widgets/shop/w");
+            let found = Vec::from_iter(super::containers_of(key.as_bytes()));
+            let definition = "apiextensions.k8s.io/customresourcedefinitions/widgets.example.com";
+            for path in ["namespaces/shop", definition] {
+                assert!(
+                    found.contains(&format!("{prefix}/{path}").into_bytes()),
+                    "{key}"
+                );
+            }
+        }
+    }
+}

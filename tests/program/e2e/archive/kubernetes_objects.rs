@@ -1,0 +1,187 @@
+//! `history`, `show` and `undo` with the values that a real API server has stored.
+
+use anyhow::{Context, Result, ensure};
+use etcd_client::Client;
+use etcd_syncer_harness::program::assert_contains_all;
+use etcd_syncer_harness::{
+    Archive, Cluster, Keys, Syncer, Terminal, Version, assert_fails, flush_archive, read_keys,
+    repository,
+};
+use serde_json::{Value, json};
+
+const NAMESPACE: &str = "/registry/namespaces/shop";
+const DEPLOYMENT: &str = "/registry/deployments/shop/web";
+const POD: &str = "/registry/pods/shop/web-1";
+const LEASE: &str = "/registry/leases/shop/leader";
+const VOLUME: &str = "/registry/persistentvolumes/data";
+const OTHER_VOLUME: &str = "/registry/persistentvolumes/other";
+
+struct Scene {
+    syncer: Syncer,
+    archive: Archive,
+    client: Client,
+    primary: Cluster,
+    endpoints: String,
+}
+
+fn fixture(name: &str) -> Result<Vec<u8>> {
+    let path = repository().join(format!("fixtures/kubernetes/{name}.stored"));
+    Ok(std::fs::read(path)?)
+}
+
+fn object(metadata: &Value) -> String {
+    json!({"apiVersion": "v1", "kind": "Any", "metadata": metadata}).to_string()
+}
+
+fn marked() -> String {
+    object(&json!({"deletionTimestamp": "2026-01-01T00:00:00Z"}))
+}
+
+impl Scene {
+    async fn start() -> Result<Self> {
+        let primary = Cluster::builder(Version::V3_6).start().await?;
+        let mut client = primary.client().await?;
+        for key in [NAMESPACE, OTHER_VOLUME] {
+            client.put(key, object(&json!({})), None).await?;
+        }
+        for (key, name) in [
+            (VOLUME, "volume"),
+            (DEPLOYMENT, "deployment"),
+            (POD, "pod"),
+            (LEASE, "lease"),
+        ] {
+            client.put(key, fixture(name)?, None).await?;
+        }
+        let archive = Archive::in_directory()?;
+        Ok(Self {
+            syncer: archive.attach(&primary, None, &[]).await?,
+            archive,
+            client,
+            endpoints: format!("--primary-endpoints={}", primary.endpoints()),
+            primary,
+        })
+    }
+
+    async fn text(&self, line: &str) -> Result<String> {
+        let mut args = Vec::from_iter(line.split(' '));
+        args.push(&self.endpoints);
+        self.archive.text(&args).await
+    }
+
+    async fn exists(&mut self, key: &str) -> Result<bool> {
+        Ok(self.client.get(key, None).await?.count() == 1)
+    }
+
+    /// Runs the command that follows `introduction` in the output of `history`.
+    async fn follow(&self, shown: &str, introduction: &str) -> Result<String> {
+        let (_, rest) = shown.split_once(introduction).context(shown.to_owned())?;
+        let start = rest.find("etcd-syncer undo").context(shown.to_owned())?;
+        let command = rest[start..].split(['`', '\n']).next().unwrap_or_default();
+        Terminal::new(self.primary.binaries()?)?
+            .run(command, "yes\n")
+            .await
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_bad_release_is_readable_and_its_undo_starts_no_replaced_pod() -> Result<()> {
+    let mut scene = Scene::start().await?;
+    scene
+        .client
+        .put(DEPLOYMENT, fixture("bad-deployment")?, None)
+        .await?;
+    scene.client.delete(POD, None).await?;
+    scene.client.delete(OTHER_VOLUME, None).await?;
+    for _ in 0..70 {
+        scene.client.put(LEASE, fixture("lease")?, None).await?;
+    }
+    flush_archive(&mut scene.syncer, &scene.primary).await?;
+
+    let shown = scene.text("history --namespace=shop --show-values").await?;
+    assert_contains_all(
+        &shown,
+        &[
+            "-         image: web:good",
+            "+         image: web:bad",
+            "Omitted 71 ",
+        ],
+    )?;
+    ensure!(
+        !shown.contains("manage") && !shown.contains("To undo the deletion"),
+        "{shown}"
+    );
+    assert_contains_all(
+        &scene.text("history --until=1h").await?,
+        &["Listed 0 revisions"],
+    )?;
+    let yaml = scene
+        .archive
+        .text(&["show", DEPLOYMENT, "--until-revision=7"])
+        .await?;
+    assert_contains_all(&yaml, &["kind: Deployment\n", "image: web:good\n"])?;
+    let raw = scene.archive.run(&["show", DEPLOYMENT, "--raw"]).await?;
+    ensure!(raw.stdout == fixture("bad-deployment")?);
+    assert_fails(
+        &scene.archive.run(&["show", POD]).await?,
+        1,
+        "key-not-found",
+    )?;
+
+    let undo = "undo --namespace=shop --until-revision=7 --show-values --yes";
+    assert_contains_all(
+        &scene.text(undo).await?,
+        &[
+            "+         image: web:good",
+            "rebuild them: 1 key",
+            "Restored: 1 key",
+        ],
+    )?;
+    ensure!(!scene.exists(POD).await? && !scene.exists(OTHER_VOLUME).await?);
+    scene.text(&format!("{undo} --pattern={POD}")).await?;
+    ensure!(scene.exists(POD).await?);
+
+    let tenant = "/tenant/namespaces/shop";
+    scene.client.put(tenant, object(&json!({})), None).await?;
+    let until = format!(
+        "--until-revision={}",
+        scene.archive.wait_for(&scene.primary).await?
+    );
+    let args = [
+        "undo",
+        "--namespace=shop",
+        &until,
+        &scene.endpoints,
+        "--yes",
+    ];
+    assert_fails(&scene.archive.run(&args).await?, 1, "namespace-ambiguous")
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_printed_commands_reach_beyond_the_selection_and_the_end_of_the_archive() -> Result<()>
+{
+    let [deleted, stuck] = ["a", "b"].map(|team| format!("/registry/example.com/certs/{team}/www"));
+    let mut scene = Scene::start().await?;
+    for key in [&deleted, &stuck] {
+        scene.client.put(&**key, object(&json!({})), None).await?;
+    }
+    let (_, mut expected) = read_keys(&scene.client).await?;
+    scene.client.put(NAMESPACE, marked(), None).await?;
+    scene.client.put(&*stuck, marked(), None).await?;
+    for key in [&*deleted, DEPLOYMENT, POD] {
+        scene.client.delete(key, None).await?;
+    }
+    flush_archive(&mut scene.syncer, &scene.primary).await?;
+    let shown = scene.text("history --namespace=shop").await?;
+    assert_contains_all(&shown, &["LEAVES OUT 2 keys outside the selection"])?;
+    scene.follow(&shown, "outside the selection").await?;
+    scene.follow(&shown, "To undo the deletion").await?;
+
+    // The deletion has gone further than that command's range.
+    scene.client.delete(VOLUME, None).await?;
+    scene.follow(&shown, "may have continued").await?;
+    expected.remove(POD.as_bytes());
+    let (_, found) = read_keys(&scene.client).await?;
+    let values = |keys: &Keys| Vec::from_iter(keys.values().map(|key| key.value.clone()));
+    ensure!(values(&found) == values(&expected), "{:?}", found.keys());
+    Ok(())
+}
