@@ -120,11 +120,14 @@ impl Catalog {
         let history = self.lineage(link.predecessor);
         let groups = self.bases.iter().map(|base| self.group_of(base.timeline));
         let returned = groups.unique().filter(|group| {
+            let is_other_cluster = group.cluster != successor.cluster;
             let is_superseded = match link.relation {
-                Relation::Promoted => group.cluster != successor.cluster,
+                Relation::Promoted => is_other_cluster,
+                // Until it is examined, a timeline may be another watch of the restored cluster.
                 Relation::Restored => {
-                    self.origin(*group) == Some(Origin::Unrelated)
-                        && !self.are_joined(*group, successor)
+                    is_other_cluster
+                        || self.origin(*group) == Some(Origin::Unrelated)
+                            && !self.are_joined(*group, successor)
                 }
                 Relation::SameCluster => false,
             };

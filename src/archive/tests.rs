@@ -297,7 +297,13 @@ fn an_emptied_primary_loses_against_its_restore_unless_it_continues() {
     else {
         unreachable!()
     };
-    // Until it is examined, a timeline may be another instance's watch of the restored cluster.
+    let with_new_id = Timeline::parse("c2-3").unwrap();
+    assert_eq!(
+        catalog
+            .links_of_returned_primary(with_new_id, to_lost)
+            .len(),
+        1
+    );
     assert_eq!(catalog.links_of_returned_primary(restored, to_lost), []);
     catalog.notes.insert(Note::Link {
         timeline: emptied,

@@ -75,9 +75,8 @@ backup_continues() {
 
 # Arguments: COMMAND, which writes restored.db.
 restore_member() {
-  local printed
-  printed=$(on n1 "$1" | tee /dev/stderr | grep '^ *etcdutl')
-  on n1 "PATH=\$PATH:$ETCD; $printed"
+  on n1 "$1" | tee restored.txt
+  on n1 "PATH=\$PATH:$ETCD; $(grep '^ *etcdutl' restored.txt)"
   follow "Start etcd" "$restore"
   eventually 240 kubectl get nodes
 }
@@ -167,15 +166,17 @@ backup_continues after-the-loss
 
 step "restore a wiped control plane"
 writer=$(tail -n 1 volume/writers)
-# shellcheck disable=SC2016
 on n1 'systemctl kill --signal KILL etcd-syncer; systemctl disable --now etcd-syncer; systemctl stop kubelet
-  ctr -n k8s.io tasks delete --force $(ctr -n k8s.io tasks list --quiet)
+  pkill -KILL "^(etcd|kube-.*|busybox)$"
   dpkg --purge etcd-syncer
   rm -r /etc/kubernetes /etc/etcd-syncer /etc/systemd/system/etcd-syncer.service.d /var/lib/{etcd*,kubelet} ./*'
 cp -r backup packages/*.deb n1.tar.age "$home"
 follow Install "$guide"
 follow "Rebuild a node" "$restore"
 restore_member "etcd-syncer restore restored.db"
+follow "Finish a rebuilt node" "$restore"
+on n1 "grep kubelet-client-current.pem /etc/kubernetes/kubelet.conf"
+kubectl wait --for condition=Ready nodes --all --timeout 120s
 kubectl get configmap after-the-loss
 expect_recovered
 expect "the pod that writes" "$writer" "$(tail -n 1 volume/writers)"

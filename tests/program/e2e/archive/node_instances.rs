@@ -19,7 +19,13 @@ async fn recording_one(instances: &[Syncer]) -> Result<usize> {
         for (place, instance) in instances.iter().enumerate() {
             let status = instance.status().await?;
             ensure!(status["archive"]["problem"].is_null(), "{status}");
-            recording.extend(is_recording(&status).then_some(place));
+            ensure!(instance.get("/readyz").await?.status == 200, "{status}");
+            if is_recording(&status) {
+                recording.push(place);
+            } else {
+                let summary = status["archive"]["summary"].to_string();
+                ensure!(summary.contains("written by another instance"), "{summary}");
+            }
         }
         ensure!(recording.len() == 1, "{recording:?}");
         Ok(recording[0])
