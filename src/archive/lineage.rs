@@ -23,8 +23,7 @@ pub struct Gap {
 impl Catalog {
     /// True if the predecessor's cluster kept running beside the successor's.
     pub(super) fn is_fork(&self, link: &Link) -> bool {
-        let mut log = self.segments_of_group(link.predecessor);
-        link.course == Course::Forks || log.any(|segment| segment.content.time > link.time)
+        link.course == Course::Forks || self.goes_beyond(link.predecessor, link.time)
     }
 
     /// The links from a timeline back to the start of its history, the newest first.
@@ -35,7 +34,10 @@ impl Catalog {
 
     /// True if the cluster of `later` has taken over the clients of `earlier`.
     pub(super) fn replaces(&self, later: Timeline, earlier: Timeline) -> bool {
-        if self.outlasts_emptied(later, earlier) {
+        if self
+            .abandoned_at(earlier)
+            .is_some_and(|time| self.goes_beyond(later, time))
+        {
             return true;
         }
         let shared = self.lineage(earlier);
@@ -60,20 +62,17 @@ impl Catalog {
         }
     }
 
-    /// True if `earlier` is a primary that had returned without its data, and has ended before the
-    /// time of its link, while `later` goes beyond that time. A copy for a test does not outlast a
-    /// cluster that still has the clients.
-    fn outlasts_emptied(&self, later: Timeline, earlier: Timeline) -> bool {
-        self.link(earlier).is_some_and(|link| {
-            let goes_beyond = |timeline| {
-                let mut log = self.segments_of_group(timeline);
-                log.any(|segment| segment.content.time > link.time)
-            };
-            link.relation == Relation::SameCluster
-                && link.course == Course::Forks
-                && !goes_beyond(earlier)
-                && goes_beyond(later)
-        })
+    /// For a primary that had returned without its data, the time at which its successor took over.
+    /// `None` if that primary has continued, so that the successor may be only a copy for a test.
+    pub(super) fn abandoned_at(&self, timeline: Timeline) -> Option<Timestamp> {
+        let link = self.link(timeline)?;
+        let was_emptied = link.relation == Relation::SameCluster && link.course == Course::Forks;
+        (was_emptied && !self.goes_beyond(timeline, link.time)).then_some(link.time)
+    }
+
+    fn goes_beyond(&self, timeline: Timeline, time: Timestamp) -> bool {
+        let mut log = self.segments_of_group(timeline);
+        log.any(|segment| segment.content.time > time)
     }
 
     pub(super) fn has_promoted_successor(&self, predecessor: Timeline) -> bool {
@@ -295,13 +294,13 @@ impl Catalog {
             let related = earlier
                 .iter()
                 .rfind(|other| ancestry.contains(&other.timeline()));
-            let related = related.and_then(|related| {
+            let previous = related.or(earlier.last()).and_then(|related| {
                 let is_joined =
                     |other: &&Range<'_>| self.are_joined(other.timeline(), related.timeline());
                 let last_of_each = last_of_each_timeline(earlier.iter().filter(is_joined));
                 last_of_each.into_iter().max_by_key(|other| other.until)
             });
-            let previous = related.or(earlier.last()).filter(|previous| {
+            let previous = previous.filter(|previous| {
                 previous.until < until || previous.timeline() == range.timeline()
             });
             gaps.extend(previous.map(|previous| Gap {

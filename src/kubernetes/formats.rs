@@ -12,7 +12,7 @@ use minicbor::Decoder;
 use minicbor::data::Type;
 use serde_json::{Map, Value};
 
-const PROTOBUF: &[u8] = b"k8s\0";
+pub(crate) const PROTOBUF: &[u8] = b"k8s\0";
 pub(crate) const ENCRYPTED: &[u8] = b"k8s:enc:";
 const CBOR: &[u8] = b"\xd9\xd9\xf7";
 /// The limit of serde_json, which parses the result.

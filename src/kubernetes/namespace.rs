@@ -2,7 +2,7 @@
 
 use crate::formats::{ENCRYPTED, may_be_object};
 use crate::key_layout::{is_namespace, is_volume, part_from_end};
-use crate::object::{Object, namespace_of_claim};
+use crate::object::{Object, claim_of};
 
 const NAME_BYTES_MAX: usize = 63;
 
@@ -50,7 +50,9 @@ impl Namespace {
             return self.is_directory_of(key) || self.is_stored_at(key);
         }
         match Object::parse(key, value).as_ref().map(Object::namespace) {
-            Some("") if is_volume(key) => namespace_of_claim(value).as_ref() == Some(&self.0),
+            Some("") if is_volume(key) => {
+                claim_of(value).is_some_and(|claim| claim.namespace == self.0)
+            }
             Some("") => self.is_stored_at(key),
             Some(namespace) => namespace == self.0,
             None => self.is_directory_of(key),

@@ -103,10 +103,13 @@ struct VolumeSpec {
     claim_ref: Option<ClaimReference>,
 }
 
-#[derive(prost::Message, Deserialize)]
-struct ClaimReference {
+#[derive(PartialEq, prost::Message, Deserialize)]
+#[serde(default)]
+pub(crate) struct ClaimReference {
     #[prost(string, tag = "2")]
-    namespace: String,
+    pub(crate) namespace: String,
+    #[prost(string, tag = "3")]
+    name: String,
 }
 
 /// Reads some fields of an unencrypted object in protobuf, JSON or CBOR.
@@ -124,9 +127,9 @@ pub(crate) fn is_finished_job(value: &[u8]) -> bool {
     read::<Job>(value).is_some_and(|job| job.status.conditions.iter().any(is_final))
 }
 
-/// The namespace of the claim to which a PersistentVolume is bound, or was bound last.
-pub(crate) fn namespace_of_claim(volume: &[u8]) -> Option<String> {
-    Some(read::<Volume>(volume)?.spec.claim_ref?.namespace)
+/// The claim to which a PersistentVolume is bound, or was bound last.
+pub(crate) fn claim_of(volume: &[u8]) -> Option<ClaimReference> {
+    read::<Volume>(volume)?.spec.claim_ref
 }
 
 pub struct Object {

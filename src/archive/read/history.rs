@@ -58,7 +58,12 @@ pub async fn history(
 ) -> Result<Vec<Message>, Fatal> {
     let mut walk = Walk::new(reader, selection, observer);
     walk.reports_unselected = !selection.is_everything();
-    let ranges = reader.catalog.required_ranges()?;
+    let mut ranges = reader.catalog.required_ranges()?;
+    // The keys of an emptied cluster would seem to disappear with the restore of its data.
+    let is_abandoned = |range: &Range<'_>| reader.catalog.abandoned_at(range.timeline()).is_some();
+    if !ranges.iter().all(is_abandoned) {
+        ranges.retain(|range| !is_abandoned(range));
+    }
     // Only the state before a gap shows which keys have disappeared in it.
     let gaps = reader.catalog.gaps().into_iter();
     let since = gaps

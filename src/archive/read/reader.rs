@@ -231,6 +231,7 @@ impl Reader {
             !self.catalog.are_joined(other, chosen)
                 && !self.catalog.replaces(chosen, other)
                 && !self.catalog.replaces(other, chosen)
+                && self.catalog.abandoned_at(other).is_none()
         };
         if let Some(other) = ranges
             .iter()

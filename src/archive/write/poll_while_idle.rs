@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use etcd_syncer_base::etcd::ids::ClusterId;
 use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_base::text::message;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -13,7 +14,8 @@ use super::archiver::Archiver;
 use super::current_primary::CurrentPrimary;
 use super::other_instances::{OtherInstances, Sighting};
 use super::status::Task;
-use crate::object::Object;
+use crate::catalog::Catalog;
+use crate::object::{Object, Timeline};
 use crate::range::Head;
 use crate::run::Run;
 use crate::segment_timing::SEGMENT_STEP_MAX;
@@ -63,12 +65,14 @@ impl Lookout {
             let cluster = known.head.cluster;
             let is_overdue = known.is_overdue(Instant::now()) && !known.is_neglected;
             let sighting = self.last_sighting(cluster);
+            let mut is_listed = true;
             // Each listing is billed, so an instance that relies on another one waits until that
             // one's next segment is due.
             if is_overdue || known.recorded().is_none() || inventory.own_watch().is_some() {
-                let _is_listed = timeout(LISTED_WITHIN, self.list_news(cluster)).await;
+                is_listed = timeout(LISTED_WITHIN, self.list_news(cluster)).await == Ok(true);
             }
             is_due = is_overdue && self.last_sighting(cluster) == sighting;
+            self.report_doubt(is_due && !is_listed && known.recorded().is_some());
         }
         // The instance's other tasks report a store that fails.
         let is_complete = is_due && inventory.refresh().await.is_ok();
@@ -79,7 +83,8 @@ impl Lookout {
             .unwrap_or_else(|| OtherInstances::new(head, self.is_current(head.cluster), now));
         let sighting = self
             .last_sighting(head.cluster)
-            .filter(|sighting| sighting.at >= started);
+            .filter(|sighting| sighting.at >= started)
+            .filter(|sighting| !is_ahead(&inventory.catalog.borrow(), sighting.timeline, head));
         others.observe(sighting, head, self.is_stored(head), now);
         // An instance that has never reached the store knows of no other that records. It spares an
         // empty primary, which may have lost the data that the archive has.
@@ -88,17 +93,31 @@ impl Lookout {
         Ok(others)
     }
 
-    /// One request, for the timeline that another instance most likely records.
-    async fn list_news(&self, cluster: ClusterId) {
+    fn report_doubt(&self, is_in_doubt: bool) {
+        let doubt = message![
+            "it is unknown whether another instance still archives: its next segment is overdue, \
+             and the store cannot be listed"
+        ];
+        let finding = if is_in_doubt {
+            Err(doubt.with_id("archive-recorder-unknown"))
+        } else {
+            Ok(())
+        };
+        Task::OtherInstance.report(&self.archiver.inventory.status, finding);
+    }
+
+    /// One request, for the timeline that another instance most likely records. False if it fails.
+    async fn list_news(&self, cluster: ClusterId) -> bool {
         let inventory = &self.archiver.inventory;
         let Some(newest) = self.newest_foreign_segment(cluster) else {
-            return;
+            return true;
         };
         // A watch of this instance ends at the other's next base.
         let is_watching = inventory.own_watch().is_some();
-        if let Err(error) = inventory.list_news(newest, is_watching).await {
-            tracing::debug!(%error, "cannot look for other instances");
-        }
+        let listed = inventory.list_news(newest, is_watching).await;
+        listed
+            .inspect_err(|error| tracing::debug!(%error, "cannot look for other instances"))
+            .is_ok()
     }
 
     fn newest_foreign_segment(&self, cluster: ClusterId) -> Option<Object<Run>> {
@@ -138,7 +157,9 @@ impl Lookout {
             } else {
                 head.index.0
             };
-            segment.timeline.cluster == head.cluster && segment.content.last.0 >= position
+            segment.timeline.cluster == head.cluster
+                && segment.content.last.0 >= position
+                && !is_ahead(&catalog, segment.timeline, head)
         })
     }
 
@@ -149,8 +170,16 @@ impl Lookout {
     }
 }
 
+/// A watch that has later revisions than the primary is of the time before a loss of data.
+fn is_ahead(catalog: &Catalog, timeline: Timeline, head: Head) -> bool {
+    let last = catalog.segments_of(timeline).next_back();
+    timeline.is_watch()
+        && last.is_some_and(|last| last.content.last.0 > head.revision.0.unsigned_abs())
+}
+
 impl Drop for Lookout {
     fn drop(&mut self) {
         Task::Primary.clear(&self.archiver.inventory.status);
+        Task::OtherInstance.clear(&self.archiver.inventory.status);
     }
 }

@@ -23,6 +23,8 @@ pub enum Task {
     Link,
     Comparison,
     Users,
+    /// Finding out whether another instance archives.
+    OtherInstance,
 }
 
 /// What needs an operator, although the latest writes are archived.

@@ -27,6 +27,8 @@ pub(super) struct Listing {
     /// What Kubernetes has changed by itself. It is listed only if nothing else has changed.
     background: Changes,
     dropped_updates: Vec<String>,
+    /// A selected key has existed.
+    has_keys: bool,
     removals: Removals,
     pub(super) unselected: Unselected,
     pub(super) vanished: Vec<Vanished>,
@@ -73,6 +75,7 @@ fn is_background(change: &KeyChange, past: &PastState) -> Result<bool, Fatal> {
 
 impl Observer for Listing {
     fn observe(&mut self, changes: &KeyChanges) -> Result<(), Fatal> {
+        self.has_keys = true;
         if !self.format.as_json {
             self.removals.note(changes);
             self.unselected.note_selected(changes);
@@ -103,6 +106,7 @@ impl Observer for Listing {
     }
 
     fn resume(&mut self, resumption: &Resumption<'_>) {
+        self.has_keys |= !resumption.keys.is_empty();
         self.removals.resume(resumption);
         if self.covers(resumption.time) {
             self.vanished.extend(resumption.vanished);
@@ -185,6 +189,9 @@ impl Listing {
         } else {
             format!("Listed {count} from {from} to {until}.")
         })?;
+        if !self.has_keys {
+            print_wrapped("No selected key existed in that time. Check the selection.")?;
+        }
         if self.background.revisions > 0 {
             print_wrapped(&format!(
                 "Omitted {} of Events, Leases, statuses, and objects that controllers rebuild, \

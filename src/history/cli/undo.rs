@@ -21,6 +21,7 @@ use crate::PastPosition;
 use crate::undo::{
     Extent, Overwrite, Reverted, Undo, UndoState, check_containers, check_decodable,
     check_is_not_replaced, check_is_primary, check_owners, check_space, descends,
+    warn_of_running_controllers,
 };
 
 /// Options of `undo`.
@@ -106,12 +107,18 @@ impl Args {
         selection: &Selection,
         extent: Extent,
     ) -> Result<Plan, Fatal> {
-        let plan = match &self.file.snapshot {
+        let mut plan = match &self.file.snapshot {
             Some(file) => undo_plan::of_snapshot(file, selection).await?,
             None => undo_plan::of_archive(&self.reader, cluster, selection, extent).await?,
         };
         for namespace in &self.keys.namespace {
             check_is_unique(namespace, &plan.undo)?;
+        }
+        // What a bad release has added can keep the earlier one from working.
+        let is_reset = matches!(extent, Extent::Until(_)) && self.overwrite() != Overwrite::None;
+        let has_objects = plan.undo.items.iter().any(|item| item.wanted.is_kubernetes);
+        if is_reset && has_objects && plan.reader.is_some() {
+            undo_plan::add_created_keys(&mut plan.undo, &self.reader, cluster, selection).await;
         }
         Ok(plan)
     }
@@ -222,6 +229,8 @@ async fn run(
 /// Whether Kubernetes would keep the objects, and could read them.
 async fn check_objects(undo: &Undo, cluster: &Cluster, is_forced: bool) -> Result<(), Fatal> {
     check_start(undo)?;
+    warn_of_skipped_updates(undo);
+    warn_of_running_controllers(undo, cluster).await?;
     check_containers(undo, cluster, is_forced).await?;
     check_decodable(undo, cluster, is_forced).await?;
     check_owners(undo, cluster, is_forced).await
@@ -340,6 +349,26 @@ fn warn_of_later_deletions(undo: &Undo) {
              leave the key out, or delete it after the undo",
             key.in_quotes()
         );
+    }
+}
+
+fn warn_of_skipped_updates(undo: &Undo) {
+    for item in undo.pending() {
+        let Some(update) = item.skipped_update else {
+            continue;
+        };
+        let warning = message![
+            format!(
+                "WARNING: {} gets its value from before its update at revision {update}, because \
+                 encryption hides whether that update marked it for deletion",
+                item.key.in_quotes()
+            ),
+            hint = format!(
+                "if you changed it yourself, start the range at {}",
+                update.0 + 1
+            )
+        ];
+        tracing::warn!("{warning}");
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use etcd_syncer_archive::Target;
 use etcd_syncer_archive::read::{Reader, Selection};
 use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_base::text::message;
@@ -89,4 +90,28 @@ pub(super) async fn of_archive(
         reader: Some(reader),
         coverage: Some(coverage),
     })
+}
+
+/// These keys are only listed, so a latest state that cannot be read does not prevent the undo.
+pub(super) async fn add_created_keys(
+    undo: &mut Undo,
+    args: &ReaderArgs,
+    cluster: &Cluster,
+    selection: &Selection,
+) {
+    let adding = async {
+        let latest = catch_up::open(args, Target::Latest, Some(cluster)).await?;
+        if let Some(doubt) = latest.coverage.doubt() {
+            tracing::warn!("WARNING: the latest created keys may not be listed, because {doubt}");
+        }
+        with_progress(
+            &latest.reader,
+            undo.add_created_keys(&latest.reader, selection),
+        )
+        .await
+    };
+    if let Err(error) = Box::pin(adding).await {
+        let why = error.message.cause();
+        tracing::warn!("WARNING: the keys that were created later are not listed: {why}");
+    }
 }

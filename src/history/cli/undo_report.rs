@@ -150,7 +150,7 @@ impl Report {
 
 fn old_value(undo: &Undo, item: &UndoItem) -> Result<Option<Bytes>, Fatal> {
     (item.state != UndoState::Created)
-        .then(|| undo.past.value_of(&item.wanted))
+        .then(|| undo.value_to_write(item))
         .transpose()
 }
 
@@ -162,11 +162,13 @@ fn title(state: UndoState) -> &'static str {
         UndoState::Unchanged => "Already as they were",
         UndoState::Kept => "Kept with a later value",
         UndoState::Leased => "Kept, because a client holds the key under another lease",
-        UndoState::Created => "Created in these revisions, and kept, because undo deletes nothing",
+        UndoState::Created => "Created since, and kept, because undo deletes nothing",
         UndoState::DeletedLater => "Skipped, because deleted after these revisions",
         UndoState::Marked => "Skipped, because marked for deletion earlier",
         UndoState::Lock => "Skipped, because the key may be a lock that its owner has released",
         UndoState::LeaseExpired => "Skipped, because the lease has expired",
+        UndoState::Claimed => "Kept, because the volume now belongs to another claim",
+        UndoState::StatusOnly => "Kept, because only the status differs",
         UndoState::UnfinishedJob => "Skipped, because the Job may have finished since",
         UndoState::Hidden => "Skipped, because encryption hides whether a controller rebuilds it",
         UndoState::Rebuilt => "Left to the controllers that rebuild them",
@@ -194,7 +196,10 @@ fn print_keys(undo: &Undo, values: Option<&CurrentValues>) -> Result<(), Fatal> 
         ));
         if matches!(
             state,
-            UndoState::Restored | UndoState::Unchanged | UndoState::Transient
+            UndoState::Restored
+                | UndoState::Unchanged
+                | UndoState::StatusOnly
+                | UndoState::Transient
         ) {
             continue;
         }

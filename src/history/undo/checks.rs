@@ -7,9 +7,12 @@ use etcd_syncer_base::etcd::ids::ClusterId;
 use etcd_syncer_base::exit::{Cause, Fatal};
 use etcd_syncer_base::text::plural::pluralize;
 use etcd_syncer_base::text::{Command, Escape as _, Side, message};
+use etcd_syncer_base::time::Timestamp;
 use etcd_syncer_command::sites::Surveyor;
 use etcd_syncer_config::ClusterConfig;
-use etcd_syncer_kubernetes::{DeletionMark, Object, without_owner};
+use etcd_syncer_kubernetes::{
+    DeletionMark, Object, is_controller_manager_lease, is_namespace, renewal_time, without_owner,
+};
 use etcd_syncer_model::pipeline::freeze;
 use etcd_syncer_net::client::{Cluster, Failure, parse_alarm};
 use etcd_syncer_replica::find_checkpoint;
@@ -22,7 +25,7 @@ use tokio::time::timeout;
 
 use super::live_keys::look_up;
 use super::read_archive::Undo;
-use super::restore_or_skip::UndoItem;
+use super::restore_or_skip::{UndoItem, UndoState};
 use crate::key_path::name;
 
 /// What etcd stores with a key and its value.
@@ -30,6 +33,8 @@ const RECORD_BYTES: u64 = 64;
 const PAGE_BYTES: u64 = 4096;
 /// A CustomResourceDefinition can have a megabyte.
 const OBJECTS_PER_READ: usize = 16;
+/// A controller manager renews its lease every 2 s.
+const RENEWED_WITHIN_SECONDS: f64 = 10.0;
 const STATUS_WITHIN: Duration = Duration::from_secs(3);
 
 /// After a move, a configuration file still calls the old primary its primary. Returns false if the
@@ -146,6 +151,37 @@ pub async fn check_containers(
                 Err(reason) => tracing::warn!("WARNING: cannot check {key}: {reason}"),
             }
         }
+    }
+    Ok(())
+}
+
+/// A running controller manager remembers the deletion of a namespace or of a workload, and may
+/// then delete the restored objects again, or create no pods for them.
+pub async fn warn_of_running_controllers(undo: &Undo, cluster: &Cluster) -> Result<(), Fatal> {
+    let has_workload = undo.count(UndoState::Rebuilt) > 0 && undo.count(UndoState::Missing) > 0;
+    if !has_workload && !undo.pending().any(|item| is_namespace(&item.key)) {
+        return Ok(());
+    }
+    let mut keys = undo.past.state.keys().map(|(key, _)| key);
+    let Some(key) = keys.find(|key| is_controller_manager_lease(key)) else {
+        return Ok(());
+    };
+    // The user may have no permission for that key.
+    let lease = look_up(cluster, &[key])
+        .await?
+        .into_iter()
+        .flatten()
+        .flatten()
+        .next();
+    let renewed_at = lease.and_then(|lease| renewal_time(lease.value()));
+    let now = Timestamp::now().unix_seconds();
+    if renewed_at.is_some_and(|time| now - (time as f64) < RENEWED_WITHIN_SECONDS) {
+        let warning = message![
+            "WARNING: kube-controller-manager is running, so it may delete these objects again, or \
+             create no pods for them",
+            hint = "pause it first, or restart it afterwards: see the runbook undo.md"
+        ];
+        tracing::warn!("{warning}");
     }
     Ok(())
 }

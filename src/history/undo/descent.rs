@@ -13,6 +13,7 @@ use itertools::Itertools as _;
 
 use super::live_keys::look_up;
 use super::read_archive::Undo;
+use super::restore_or_skip::UndoState;
 use crate::past_position::PastPosition;
 
 const SAMPLE_KEYS: usize = 32;
@@ -98,7 +99,11 @@ pub async fn descends(
 
 /// After the deletion of all keys, only the cluster's earlier revisions are left as evidence.
 async fn had_wanted_values(undo: &Undo, cluster: &Cluster) -> Result<bool, Fatal> {
-    for item in undo.items.iter().take(SAMPLE_KEYS) {
+    let past = undo
+        .items
+        .iter()
+        .filter(|item| item.state != UndoState::Created);
+    for item in past.clone().take(SAMPLE_KEYS) {
         let revision = item.wanted.modified.max(undo.at.revision());
         let found = match cluster.read_at(&item.key, revision.0).await {
             Ok(found) => found,
@@ -115,7 +120,7 @@ async fn had_wanted_values(undo: &Undo, cluster: &Cluster) -> Result<bool, Fatal
             return Ok(false);
         }
     }
-    Ok(!undo.items.is_empty())
+    Ok(past.count() > 0)
 }
 
 /// Whether the sampled keys that have not changed since are as they were archived. `None` if there

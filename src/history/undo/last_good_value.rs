@@ -9,7 +9,7 @@ use etcd_syncer_archive::read::{
 };
 use etcd_syncer_base::etcd::ids::Revision;
 use etcd_syncer_base::exit::Fatal;
-use etcd_syncer_kubernetes::{Category, DeletionMark};
+use etcd_syncer_kubernetes::{Category, DeletionMark, helm_release_of};
 
 use super::restore_or_skip::{Replaces, UndoItem, UndoState};
 
@@ -139,9 +139,15 @@ impl Revert {
 
     fn note_deletion(&mut self, change: &KeyChange, request: RequestKind) {
         if change.after.is_none() || change.adds_mark() {
-            let good = self.unmarked.remove(&change.key).or(change.before);
-            if request != RequestKind::LeaseEnd {
-                self.add(change, good);
+            let unmarked = self.unmarked.remove(&change.key);
+            if request == RequestKind::LeaseEnd {
+                return;
+            }
+            self.add(change, unmarked.or(change.before));
+            // Helm always marks its record first.
+            let is_guess = unmarked.is_some() && helm_release_of(&change.key).is_none();
+            if let Some(index) = self.indexes.get(&change.key).filter(|_| is_guess) {
+                self.items[*index].skipped_update = change.before.map(|last| last.modified);
             }
         } else if let Some((before, after)) = change.before.zip(change.after)
             && after.mark == DeletionMark::Hidden

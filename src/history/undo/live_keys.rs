@@ -126,6 +126,10 @@ impl Undo {
                     Ok(Some(live)) => {
                         item.state = item.decide(Some(describe(&self.past, &live)), overwrite);
                         item.seen = live.mod_revision();
+                        if item.state == UndoState::Differs && item.wanted.is_kubernetes {
+                            let past = self.past.value_of(&item.wanted)?;
+                            item.spare_live_object(&past, live.value(), overwrite);
+                        }
                         visit(item, live.value());
                     }
                     Err(reason) => {
@@ -225,7 +229,7 @@ impl Undo {
             ));
             puts.push(TxnOp::put(
                 &*item.key,
-                self.past.value_of(&item.wanted)?,
+                self.value_to_write(item)?,
                 Some(lease),
             ));
         }
@@ -235,8 +239,13 @@ impl Undo {
     /// A comparison also fails if an earlier attempt, whose response was lost, has written the key.
     async fn settle(&mut self, cluster: &Cluster, index: usize) -> Result<(), Fatal> {
         let key: Bytes = self.items[index].key.clone();
+        let item = &self.items[index];
+        let is_written = |live: &KeyValue| {
+            item.is_wanted(describe(&self.past, live))
+                || item.merged.as_deref() == Some(live.value())
+        };
         match look_up(cluster, &[&key]).await?.pop() {
-            Some(Ok(Some(live))) if self.items[index].is_wanted(describe(&self.past, &live)) => {
+            Some(Ok(Some(live))) if is_written(&live) => {
                 self.note_restored(&[index], live.mod_revision());
             }
             Some(_) | None => self.items[index].state = UndoState::Conflict,

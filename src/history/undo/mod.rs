@@ -21,6 +21,7 @@ mod restore_or_skip;
 
 pub use checks::{
     check_containers, check_is_not_replaced, check_is_primary, check_owners, check_space,
+    warn_of_running_controllers,
 };
 pub use decodable::check_decodable;
 pub use descent::descends;

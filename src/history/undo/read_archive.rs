@@ -183,6 +183,35 @@ impl Undo {
         Ok(())
     }
 
+    /// Adds the selected keys that the latest state has in addition, which an undo only lists.
+    pub async fn add_created_keys(
+        &mut self,
+        latest: &Reader,
+        selection: &Selection,
+    ) -> Result<(), Fatal> {
+        let mut versions = latest
+            .state_at(Target::Latest)
+            .await?
+            .past
+            .versions(selection)?;
+        for item in &self.items {
+            versions.remove(&item.key);
+        }
+        self.items
+            .extend(versions.into_iter().map(|(key, version)| UndoItem {
+                state: UndoState::Created,
+                ..UndoItem::new(key, version, Replaces::Nothing)
+            }));
+        Ok(())
+    }
+
+    pub fn value_to_write(&self, item: &UndoItem) -> Result<Bytes, Fatal> {
+        match &item.merged {
+            Some(merged) => Ok(merged.clone()),
+            None => self.past.value_of(&item.wanted),
+        }
+    }
+
     /// Where requests are unknown, any holder may have released its lock, and kept its lease.
     pub fn assume_releases(&mut self) {
         for item in &mut self.items {
@@ -266,13 +295,16 @@ impl Undo {
     /// keys, or the marked namespace of others. A pod that happened to be stopping shows nothing.
     #[must_use]
     pub fn starts_too_late_for(&self) -> Option<&Bytes> {
-        let mut marked = self
+        let past = self
             .items
             .iter()
+            .filter(|item| item.state != UndoState::Created);
+        let mut marked = past
+            .clone()
             .filter(|item| item.wanted.is_marked())
             .peekable();
         let first = &marked.peek()?.key;
-        if marked.clone().count() == self.items.len() {
+        if marked.clone().count() == past.count() {
             return Some(first);
         }
         let parents: HashSet<_> = self

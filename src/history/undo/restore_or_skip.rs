@@ -4,7 +4,9 @@ use bytes::Bytes;
 use etcd_syncer_archive::read::{KeyChange, KeyVersion};
 use etcd_syncer_base::etcd::ids::{LeaseId, Revision};
 use etcd_syncer_base::etcd::lock_key::is_lock_key;
-use etcd_syncer_kubernetes::Category;
+use etcd_syncer_kubernetes::{
+    Category, differs_only_in_status, has_other_claim, with_live_schedule,
+};
 use etcd_syncer_model::pipeline::resolve::Digest;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]
@@ -20,7 +22,7 @@ pub enum UndoState {
     Kept,
     /// The key has a later value under another lease, whose owner may rely on it.
     Leased,
-    /// The reverted revisions created the key. Nothing is ever deleted.
+    /// The key is younger than the past state. Nothing is ever deleted.
     Created,
     /// The key was deleted, or deleted again, after the reverted revisions.
     DeletedLater,
@@ -29,6 +31,10 @@ pub enum UndoState {
     /// The key may be a lock. An owner that has left it since would never release it.
     Lock,
     LeaseExpired,
+    /// The PersistentVolume now belongs to another claim.
+    Claimed,
+    /// The object differs only in its status, which its controller owns.
+    StatusOnly,
     /// These four are the Kubernetes objects of the [`Category`] with that name.
     UnfinishedJob,
     Hidden,
@@ -95,6 +101,10 @@ pub struct UndoItem {
     pub(super) was_recreated: bool,
     /// The mod revision at the preview; 0 for a missing key.
     pub(super) seen: i64,
+    /// The value to write, if it has a part of the live one.
+    pub(super) merged: Option<Bytes>,
+    /// The update of an encrypted object that is reverted too, because it may have been a mark.
+    pub skipped_update: Option<Revision>,
 }
 
 impl UndoItem {
@@ -109,6 +119,8 @@ impl UndoItem {
             has_futile_deletion: false,
             was_recreated: false,
             seen: 0,
+            merged: None,
+            skipped_update: None,
         }
     }
 
@@ -161,6 +173,20 @@ impl UndoItem {
             }
             None if self.is_lock() => UndoState::Lock,
             None => UndoState::Missing,
+        }
+    }
+
+    /// Spares what the cluster has done with an object that is to be overwritten.
+    pub(super) fn spare_live_object(&mut self, past: &[u8], live: &[u8], overwrite: Overwrite) {
+        // A terminating namespace fails its Jobs, which shows only in their status.
+        let is_being_deleted = matches!(self.replaces, Replaces::MarkedValue(_));
+        let keeps_status = overwrite != Overwrite::All && !is_being_deleted;
+        if has_other_claim(&self.key, past, live) {
+            self.state = UndoState::Claimed;
+        } else if keeps_status && differs_only_in_status(past, live) {
+            self.state = UndoState::StatusOnly;
+        } else {
+            self.merged = with_live_schedule(past, live);
         }
     }
 

@@ -5,7 +5,7 @@ use std::path::Path;
 use serde_json::{Value, json};
 
 use super::{Decoded, differs_only_in_status};
-use crate::{Category, DeletionMark, Namespace};
+use crate::{Category, DeletionMark, Namespace, renewal_time};
 
 struct Sample {
     stored: Vec<u8>,
@@ -78,6 +78,14 @@ fn the_fields_that_decide_are_read_from_real_objects() {
         assert_eq!(Category::of(&key, &sample.stored), expected, "{directory}");
         assert!(shop.contains(&key, &sample.stored), "{directory}");
     }
+}
+
+#[test]
+fn the_renewal_of_a_real_lease_is_read() {
+    let times = samples()
+        .into_iter()
+        .filter_map(|sample| renewal_time(&sample.stored));
+    assert_eq!(Vec::from_iter(times), [1_767_225_600]);
 }
 
 #[test]

@@ -310,6 +310,21 @@ impl Pair {
 }
 
 #[tokio::test(start_paused = true)]
+async fn no_instance_relies_on_another_while_the_store_is_down() {
+    let mut pair = Pair::start(0, 3, false, HOUR).await;
+    pair.check_settled();
+    pair.settled_at = Instant::now() + 3 * MINUTE;
+    pair.set_health(Health::Down);
+    pair.pass(MINUTE / 2).await;
+    for site in &pair.instances {
+        assert!(!site.status().errors.is_empty(), "{:?}", site.status());
+    }
+    pair.set_health(Health::Up);
+    pair.pass(3 * MINUTE).await;
+    pair.check_settled();
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_watch_stands_in_for_the_log_without_a_gap() {
     for (instances, is_compacted) in [(1, false), (1, true), (2, false), (2, true)] {
         let mut pair = Pair::start(0, instances, true, HOUR).await;

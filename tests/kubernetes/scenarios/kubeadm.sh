@@ -54,14 +54,15 @@ expect_recovered() {
   expect "the runs of the Job" 1 "$(wc -l < volume/migrations)"
 }
 
-# Arguments: [SED-SCRIPT]. The accident must get one command, which leaves nothing out.
+last_undo() { grep '^ *etcd-syncer undo' | tail -n 1; }
+
+# Arguments: [SED-SCRIPT]. The last printed command must undo the whole accident.
 undo_deletion() {
-  local commands
   follow Pause "$undo"
   follow Find "$undo" "${1:-}" | tee history.txt
   ! grep "LEAVES OUT" history.txt || fail "the command is incomplete"
-  commands=$(grep '^ *etcd-syncer undo' history.txt | tail -n 1)
-  on n1 "$commands --yes"
+  on n1 "$(last_undo < history.txt) --yes" 2>&1 | tee undo.txt
+  ! grep "is running" undo.txt || fail "the controllers are not paused"
   follow Resume "$undo"
   expect_recovered
 }
@@ -73,9 +74,8 @@ backup_continues() {
   eventually 30 on n1 "etcd-syncer show /registry/configmaps/default/$1"
 }
 
-# Arguments: COMMAND, which writes restored.db.
+# Runs the command that `restore` has printed to restored.txt.
 restore_member() {
-  on n1 "$1" | tee restored.txt
   on n1 "PATH=\$PATH:$ETCD; $(grep '^ *etcdutl' restored.txt)"
   follow "Start etcd" "$restore"
   eventually 240 kubectl get nodes
@@ -104,7 +104,7 @@ step "set up the backup"
   "$(dpkg --print-architecture)" packages
 HOME=$PWD bash -euxo pipefail -c "$(manual_block Prepare "$guide" |
   sed 's|region=eu-central-1|endpoint=http://10.9.0.1:9000|')"
-cp -r backup packages/*.deb "$home"
+cp -r etcd-syncer-settings packages/*.deb "$home"
 follow Install "$guide"
 follow Start "$guide"
 follow Save "$guide"
@@ -112,6 +112,7 @@ mv "$home/n1.tar.age" .
 
 step "undo a deleted namespace"
 kubectl delete namespace shop --timeout 120s
+on n1 "$(follow Find "$undo" | last_undo) --dry-run" 2>&1 | grep "kube-controller-manager is running"
 undo_deletion
 
 step "undo a deleted CustomResourceDefinition"
@@ -156,10 +157,11 @@ step "restore after the kubelet has restarted etcd without its data"
 backup_continues before-the-loss
 on n1 "rm -r /var/lib/etcd/member; pkill -KILL -x etcd"
 eventually 180 on n1 "etcd-syncer archive --json | jq --exit-status '.latest | length == 2'"
-follow "Stop etcd" "$restore"
 ! on n1 "etcd-syncer restore restored.db" 2> candidates.txt || fail "restore has chosen a history"
 cat candidates.txt
-restore_member "$(grep -o 'etcd-syncer restore [^`]*' candidates.txt | head -n 1)"
+on n1 "$(grep -o 'etcd-syncer restore [^`]*' candidates.txt | head -n 1)" | tee restored.txt
+follow "Stop etcd" "$restore"
+restore_member
 kubectl get configmap before-the-loss
 expect_recovered
 backup_continues after-the-loss
@@ -170,10 +172,11 @@ on n1 'systemctl kill --signal KILL etcd-syncer; systemctl disable --now etcd-sy
   pkill -KILL "^(etcd|kube-.*|busybox)$"
   dpkg --purge etcd-syncer
   rm -r /etc/kubernetes /etc/etcd-syncer /etc/systemd/system/etcd-syncer.service.d /var/lib/{etcd*,kubelet} ./*'
-cp -r backup packages/*.deb n1.tar.age "$home"
+cp -r etcd-syncer-settings packages/*.deb n1.tar.age "$home"
 follow Install "$guide"
 follow "Rebuild a node" "$restore"
-restore_member "etcd-syncer restore restored.db"
+on n1 "etcd-syncer restore restored.db" | tee restored.txt
+restore_member
 follow "Finish a rebuilt node" "$restore"
 on n1 "grep kubelet-client-current.pem /etc/kubernetes/kubelet.conf"
 kubectl wait --for condition=Ready nodes --all --timeout 120s

@@ -41,6 +41,7 @@ const ELSEWHERE: &[(&str, &str, &[&str])] = &[
         &[
             "history --namespace",
             "show",
+            "show --until-time",
             "undo --namespace --until-revision --show-values",
         ],
     ),

@@ -96,6 +96,8 @@ async fn a_bad_release_is_readable_and_its_undo_starts_no_replaced_pod() -> Resu
         scene.client.put(LEASE, fixture("lease")?, None).await?;
     }
     flush_archive(&mut scene.syncer, &scene.primary).await?;
+    let flushed_at = scene.archive.json(&["archive"]).await?["ranges"][0]["until"].take();
+    let flushed_at = flushed_at.as_str().context("no range")?;
 
     let shown = scene.text("history --namespace=shop --show-values").await?;
     assert_contains_all(
@@ -119,6 +121,9 @@ async fn a_bad_release_is_readable_and_its_undo_starts_no_replaced_pod() -> Resu
         .text(&["show", DEPLOYMENT, "--until-revision=7"])
         .await?;
     assert_contains_all(&yaml, &["kind: Deployment\n", "image: web:good\n"])?;
+    let now = format!("--until-time={flushed_at}");
+    let yaml = scene.archive.text(&["show", DEPLOYMENT, &now]).await?;
+    assert_contains_all(&yaml, &["image: web:bad\n"])?;
     let raw = scene.archive.run(&["show", DEPLOYMENT, "--raw"]).await?;
     ensure!(raw.stdout == fixture("bad-deployment")?);
     assert_fails(
@@ -183,5 +188,75 @@ async fn the_printed_commands_reach_beyond_the_selection_and_the_end_of_the_arch
     let (_, found) = read_keys(&scene.client).await?;
     let values = |keys: &Keys| Vec::from_iter(keys.values().map(|key| key.value.clone()));
     ensure!(values(&found) == values(&expected), "{:?}", found.keys());
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_reset_spares_what_the_cluster_has_done_since_and_lists_new_objects() -> Result<()> {
+    let [idle, changed] = ["idle", "changed"].map(|name| format!("/registry/cronjobs/shop/{name}"));
+    let quota = "/registry/resourcequotas/shop/new";
+    let mut scene = Scene::start().await?;
+    for key in [&idle, &changed] {
+        scene.client.put(&**key, fixture("cron-job")?, None).await?;
+    }
+    let (good, _) = read_keys(&scene.client).await?;
+    let claim = json!({"claimRef": {"namespace": "other", "name": "data"}});
+    let rebound = json!({"apiVersion": "v1", "kind": "Any", "metadata": {}, "spec": claim});
+    for (key, value) in [
+        (&*idle, fixture("scheduled-cron-job")?),
+        (&changed, fixture("bad-cron-job")?),
+        (VOLUME, rebound.to_string().into()),
+        (quota, object(&json!({"namespace": "shop"})).into()),
+    ] {
+        scene.client.put(key, value, None).await?;
+    }
+    let undo = format!("undo --namespace=shop --until-revision={good} --yes --json");
+    let report: Value = serde_json::from_str(&scene.text(&undo).await?)?;
+    let keys = &report["keys"];
+    for (result, key) in [
+        ("restored", &*changed),
+        ("status_only", &idle),
+        ("claimed", VOLUME),
+        ("created", quota),
+    ] {
+        ensure!(keys[result] == json!([key]), "{keys}");
+    }
+    let revision = scene.archive.wait_for(&scene.primary).await?;
+    let yaml = scene.archive.text(&["show", &changed]).await?;
+    assert_contains_all(&yaml, &["image: web:good", "lastScheduleTime"])?;
+    scene.text(&undo).await?;
+    ensure!(
+        read_keys(&scene.client).await?.0 == revision,
+        "a repeated undo has written"
+    );
+    assert_contains_all(
+        &scene.text("history --namespace=shpo").await?,
+        &["No selected key"],
+    )
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_preview_warns_of_an_update_that_encryption_hides() -> Result<()> {
+    let secret = "/registry/secrets/shop/password";
+    let mut scene = Scene::start().await?;
+    for value in ["k8s:enc:old", "k8s:enc:new"] {
+        scene.client.put(secret, value, None).await?;
+    }
+    scene.client.delete(secret, None).await?;
+    let (last, _) = read_keys(&scene.client).await?;
+    let range = format!("--deletions={}-{last}", last - 1);
+    let args = [
+        "undo",
+        "--namespace=shop",
+        &range,
+        &scene.endpoints,
+        "--dry-run",
+    ];
+    let warnings = String::from_utf8(scene.archive.run(&args).await?.stderr)?;
+    assert_contains_all(&warnings, &[&format!("start the range at {last}")])?;
+    scene
+        .text(&format!("undo --namespace=shop --deletions={last} --yes"))
+        .await?;
+    ensure!(scene.client.get(secret, None).await?.kvs()[0].value() == b"k8s:enc:new");
     Ok(())
 }

@@ -77,16 +77,39 @@ async fn another_node_continues_the_backup_without_a_gap() -> Result<()> {
 async fn the_advice_after_a_loss_leads_to_the_data_and_ends_with_the_restore() -> Result<()> {
     let mut primary = Cluster::builder(Version::V3_6).start().await?;
     let mut client = primary.client().await?;
-    for number in 0..10 {
+    for number in 0..=10 {
         client.put(format!("data/{number}"), "", None).await?;
     }
-    let (_, lost) = read_keys(&client).await?;
     let archive = Archive::in_directory()?;
-    let mut syncer = archive.watch(&primary, None).await?;
+    let mut instances = vec![archive.watch(&primary, None).await?];
+    instances.push(
+        archive
+            .instance_of(Source::Watch, &primary, None)?
+            .spawn()?,
+    );
+    client.delete("data/10", None).await?;
+    let (_, lost) = read_keys(&client).await?;
+    archive.wait_for(&primary).await?;
+    instances.remove(recording_one(&instances).await?).kill()?;
+    let mut syncer = instances.remove(0);
+    primary.kill(0)?;
+    let has_problem = |status: &Value| status["archive"]["problem"].is_string();
+    syncer
+        .wait_status("the outage is reported", PATIENCE, has_problem)
+        .await?;
     primary.rebuild().await?;
     primary.wait_ready().await?;
     primary.client().await?.put("default", "", None).await?;
     let has_warning = |status: &Value| status["archive"]["warning"].is_string();
+    let is_settled = |status: &Value| has_warning(status) || !has_problem(status);
+    syncer
+        .wait_status("the outage has ended", PATIENCE, is_settled)
+        .await?;
+    let status = syncer.status().await?;
+    ensure!(
+        is_recording(&status),
+        "the lost instance is relied on: {status}"
+    );
     syncer
         .wait_status("the loss is reported", PATIENCE, has_warning)
         .await?;
@@ -127,6 +150,8 @@ async fn the_advice_after_a_loss_leads_to_the_data_and_ends_with_the_restore() -
         .await?;
     let status = syncer.status().await?;
     ensure!(!has_warning(&status), "{status}");
-    ensure!(archive.json(&["restore", "latest.db"]).await?["keys"] == 10);
+    ensure!(archive.json(&["restore", "final.db"]).await?["keys"] == 10);
+    let history = archive.text(&["history", "--pattern=*"]).await?;
+    ensure!(!history.contains("disappeared"), "{history}");
     Ok(())
 }
