@@ -1,4 +1,4 @@
-//! All that etcd-syncer knows about the keys and values of a Kubernetes API server. Pure.
+//! The keys and values of a Kubernetes API server, as a recovery needs to know them. Pure.
 //!
 //! Decisions read only a few fields of an object, by their numbers. `display` decodes whole
 //! objects by a generated table, and no value that is written comes from it.
