@@ -94,41 +94,6 @@ END
   rm -r "$image" "$image.tar"
 }
 
-up() {
-  local parent file
-  for parent in $(own_cgroups); do
-    mkdir -p "$parent/$1"
-    for file in cpuset.cpus cpuset.mems; do
-      [[ ! -f $parent/$file ]] || cat "$parent/$file" > "$parent/$1/$file"
-    done
-    echo $$ > "$parent/$1/cgroup.procs"
-  done
-}
-
-load() {
-  local socket
-  for socket in "$dir"/n*/containerd.sock; do
-    "$tools/deb/usr/bin/ctr" --address "$socket" -n k8s.io images import "$1" > /dev/null
-  done
-}
-
-# Every pod needs a sandbox container that only sleeps.
-load_sandbox_image() {
-  local image=$dir/sandbox digest
-  mkdir "$image"
-  tar -C "$tools/deb" -cf "$image/layer.tar" bin/busybox
-  digest=$(sha256sum < "$image/layer.tar" | cut -c-64)
-  cat > "$image/config.json" << END
-{"architecture": "$(dpkg --print-architecture)", "os": "linux",
- "config": {"Entrypoint": ["/bin/busybox", "sleep", "inf"], "User": "65535"},
- "rootfs": {"type": "layers", "diff_ids": ["sha256:$digest"]}}
-END
-  echo '[{"Config": "config.json", "RepoTags": ["sandbox:local"], "Layers": ["layer.tar"]}]' \
-    > "$image/manifest.json"
-  tar -C "$image" -cf "$image.tar" .
-  load "$image.tar"
-}
-
 # Arguments: NODES KIND, where KIND is `cluster` or `hosts`.
 start() {
   local nodes=$1 node path cgroup

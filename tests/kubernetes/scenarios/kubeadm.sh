@@ -82,7 +82,8 @@ restore_member() {
 }
 
 step "create the cluster"
-mkdir -p -m 777 volume bucket/backups
+mkdir -p bucket/backups
+mkdir -m 777 volume
 MINIO_ROOT_USER=$KEY_ID MINIO_ROOT_PASSWORD=$SECRET_KEY MINIO_BROWSER=off MINIO_UPDATE=off HOME=$PWD \
   "$MINIO" server --address 10.9.0.1:9000 bucket > minio.log 2>&1 &
 sed "s/VERSION/$(kubeadm version --output short)/" "$files/cluster.yaml" > "$home/cluster.yaml"
