@@ -128,6 +128,7 @@ async fn the_restore_runbook_works() -> Result<()> {
     let operator = &mut scene.operator;
     let directory = operator.terminal.directory().to_owned();
     operator.open("deploy/runbooks/restore.md")?;
+    operator.take_blocks_of("kubeadm")?;
     operator.run("etcd-syncer restore restored.db").await?;
     // The scenario `runbooks_losses` runs this block, because it has etcd's own user.
     operator.take("mv -T paris1.etcd /var/lib/etcd\nchown -R etcd: /var/lib/etcd")?;

@@ -49,6 +49,20 @@ impl Operator {
         Ok(())
     }
 
+    /// Takes the blocks that a scenario of `make soak-kubernetes` follows by their first comment.
+    pub(super) fn take_blocks_of(&mut self, scenario: &str) -> Result<()> {
+        let path = repository().join(format!("tests/kubernetes/scenarios/{scenario}.sh"));
+        let script = std::fs::read_to_string(path)?;
+        self.commands.retain(|block| {
+            let name = block
+                .lines()
+                .next()
+                .and_then(|line| line.strip_prefix("# "));
+            name.is_none_or(|name| !script.contains(&format!("follow \"{name}\"")))
+        });
+        Ok(())
+    }
+
     /// Runs a command that is in no code block of the page, and confirms its prompt.
     pub(super) async fn enter(&self, command: &str) -> Result<String> {
         self.terminal
