@@ -60,6 +60,12 @@ pub struct ArchiveSetup {
 }
 
 impl ArchivePage {
+    /// True if archiving has a problem. Starting is none: after a move, an instance waits to see
+    /// whether another one archives, and the newest restorable time shows if none does.
+    pub(super) fn is_failing(&self) -> bool {
+        self.problem.is_some() && !self.is_starting
+    }
+
     /// Everything that needs an operator, other than `problem`.
     pub fn warnings(&self) -> impl Iterator<Item = &Message> {
         self.warning

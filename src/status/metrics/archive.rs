@@ -1,7 +1,8 @@
 //! The rows of the metrics table that describe the archive. Pure.
 
-use super::row::Samples::Path;
+use super::row::Samples::{Computed, Path};
 use super::row::{Family, metric};
+use crate::archive::ArchivePage;
 
 pub(super) const FAMILIES: &[Family] = &[
     metric("archive_enabled", "1 with an archive.", Path("/archive")),
@@ -32,8 +33,13 @@ pub(super) const FAMILIES: &[Family] = &[
     ),
     metric(
         "archive_failing",
-        "1 while the status reports a problem.",
-        Path("/archive/problem"),
+        "1 while the status reports a problem, other than waiting for the first verification.",
+        Computed(|page| {
+            page.archive
+                .as_ref()
+                .is_some_and(ArchivePage::is_failing)
+                .into()
+        }),
     ),
     metric(
         "archive_other_history",

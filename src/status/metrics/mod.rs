@@ -252,6 +252,20 @@ mod tests {
     }
 
     #[test]
+    fn an_archive_that_is_only_starting_is_not_failing() {
+        let mut families = archive::FAMILIES.iter();
+        let failing = families.find(|family| family.name == "archive_failing");
+        for (is_starting, expected) in [(true, 0.0), (false, 1.0)] {
+            let mut page = full_page();
+            let archive = page.archive.as_mut().unwrap();
+            archive.problem = Some("the latest writes cannot be restored".into());
+            archive.is_starting = is_starting;
+            let samples = failing.unwrap().read(&page, &json!(page));
+            assert_eq!(samples[0].value, expected);
+        }
+    }
+
+    #[test]
     fn names_follow_the_conventions() {
         for (_, families) in table::ALL {
             for family in *families {
