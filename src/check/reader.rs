@@ -13,7 +13,7 @@ use etcd_syncer_base::etcd::range::KeyRange;
 use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_config::ClusterConfig;
 use etcd_syncer_model::pipeline::scope::Scope;
-use etcd_syncer_net::client::{Cluster, Failure, RetryTimer, Role, over};
+use etcd_syncer_net::client::{Cluster, Failure, KnownError, RetryTimer, Role, over};
 use etcd_syncer_replica::standby::KeyValue;
 use etcd_syncer_replica::standby::shared::Copies;
 use tokio::time::Instant;
@@ -113,7 +113,7 @@ impl Reader {
             if failure.is_compacted() {
                 return Err(PageError::Compacted);
             }
-            if failure.reason().contains("is a future revision") {
+            if failure.is(KnownError::FutureRevision) {
                 return Err(PageError::FutureRevision);
             }
             // Shrink after any failure: the response may have been too large for the network.

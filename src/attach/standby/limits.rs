@@ -15,7 +15,7 @@ use etcd_client::{Error, GetOptions};
 use etcd_syncer_base::etcd::ids::MemberId;
 use etcd_syncer_base::etcd::member::Member;
 use etcd_syncer_net::client::auth_session::AuthSession;
-use etcd_syncer_net::client::{Cluster, ClusterOptions, Role};
+use etcd_syncer_net::client::{Cluster, ClusterOptions, Role, exceeded_message_limit};
 use etcd_syncer_net::peer::member_flags::Flags;
 use etcd_syncer_replica::standby::Space;
 use futures_util::future::join_all;
@@ -139,7 +139,7 @@ async fn probe_request_limit(member: &Cluster, flag_bytes: u64) -> Option<u64> {
         let response = tokio::time::timeout(timeout, kv.get(name, Some(options))).await;
         match response.ok()? {
             Ok(_) => probe_bytes *= 2,
-            Err(Error::GRpcStatus(status)) => match limit(status.message()) {
+            Err(Error::GRpcStatus(status)) => match exceeded_message_limit(status.message()) {
                 Some(limit) => return Some(limit.saturating_sub(OVERHEAD_BYTES)),
                 // The member read the whole message, and rejected it for another reason such as
                 // auth.
@@ -150,26 +150,4 @@ async fn probe_request_limit(member: &Cluster, flag_bytes: u64) -> Option<u64> {
         }
     }
     Some(PROBE_BYTES_MAX)
-}
-
-/// Parses the limit from `received message larger than max (2097167 vs. 2097152)`.
-fn limit(refusal: &str) -> Option<u64> {
-    let (_, numbers) = refusal.split_once("larger than max (")?;
-    let (_, limit) = numbers.split_once(" vs. ")?;
-    let (limit, _) = limit.split_once(')')?;
-    limit.parse().ok()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn limit_is_parsed_from_the_grpc_error() {
-        let text = "grpc: received message larger than max (2097167 vs. 2097152)";
-        assert_eq!(limit(text), Some(2_097_152));
-        for other in ["", "etcdserver: request is too large", "larger than max (1"] {
-            assert_eq!(limit(other), None, "{other:?}");
-        }
-    }
 }

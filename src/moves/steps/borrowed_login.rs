@@ -5,7 +5,7 @@ use etcd_client::UserAddOptions;
 use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_base::text::Escape as _;
 use etcd_syncer_config::ClusterConfig;
-use etcd_syncer_net::client::{Failure, Role};
+use etcd_syncer_net::client::{Failure, KnownError, Role};
 
 use crate::context::clusters::Clusters;
 use crate::report::step_timings::StepLog;
@@ -85,7 +85,7 @@ impl BorrowedLogin {
         });
         let failed = |failure: &Failure| cluster.fatal("create --standby-user in", failure);
         match adding.await {
-            Err(failure) if !failure.reason().contains("already exists") => {
+            Err(failure) if !failure.is(KnownError::UserAlreadyExists) => {
                 return Err(failed(&failure));
             }
             Ok(_) | Err(_) => {}

@@ -3,6 +3,7 @@
 
 use etcd_syncer_base::text::{Command, Escape as _, Message, Side, message};
 
+use super::KnownError;
 use super::{Cluster, Failure, Role};
 
 /// The identifier of the message for a wrong password or an unknown user.
@@ -97,7 +98,8 @@ impl Cluster {
 
     /// Attributes a refused request to the rejected password, instead of to a missing role.
     pub(super) fn explain_by_rejected_password(&self, what: &str) -> Option<Message> {
-        let is_refusal = what.contains("permission denied") || what.contains("user name not found");
+        let is_refusal =
+            KnownError::PermissionDenied.is_in(what) || KnownError::UserNotFound.is_in(what);
         let warning = self.rejected_password_warning().filter(|_| is_refusal)?;
         Some(message!["{what}: ", warning])
     }

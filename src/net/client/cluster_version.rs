@@ -7,6 +7,7 @@ use etcd_syncer_base::etcd::pb::etcdpb;
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
+use super::KnownError;
 use super::{Cluster, Failure};
 
 /// How long to wait for a cluster version. A new cluster agrees on one about 4 s after it starts,
@@ -69,9 +70,9 @@ impl Cluster {
             let asked: Result<etcdpb::AuthDone, _> = self.send(DOWNGRADE, &request).await;
             let is_at_least_3_5 = match asked {
                 Ok(_) => minor > 4,
-                Err(why) if why.reason().contains("downgrade job in progress") => minor > 5,
-                Err(why) if why.reason().contains("invalid downgrade target version") => continue,
-                Err(why) if why.reason().contains("cluster version not found") => break,
+                Err(why) if why.is(KnownError::DowngradeInProgress) => minor > 5,
+                Err(why) if why.is(KnownError::InvalidDowngradeTarget) => continue,
+                Err(why) if why.is(KnownError::ClusterVersionNotFound) => break,
                 Err(other) => return Err(other),
             };
             self.endpoint_state().no_version_since = None;

@@ -2,11 +2,6 @@
 //!
 //! Callers use this to decide whether a retry is safe. Only an error that etcd returns before it
 //! proposes the request, or when it applies the request, proves that the write had no effect.
-//!
-//! # Source
-//! etcd `api/v3rpc/rpctypes/error.go` for the messages. They are matched as text because gRPC codes
-//! are ambiguous: `ResourceExhausted` stands for no space, too many requests and a message that is
-//! too large.
 
 use std::error::Error as _;
 
@@ -14,7 +9,7 @@ use etcd_syncer_base::exit::{Cause, Fatal};
 use etcd_syncer_base::text::{Command, Message, Side, ToMessage, message};
 use tonic::Code;
 
-use crate::client::auth_responses;
+use crate::client::{KnownError, auth_responses};
 use crate::error_chain::own_message;
 use crate::tls::is_caused_by_rejection;
 
@@ -65,8 +60,8 @@ impl Failure {
     #[must_use]
     pub fn from_status(code: Code, message: impl ToMessage) -> Self {
         let text = message.to_message();
-        for (part, meaning) in KNOWN_MESSAGES {
-            if text.contains(part) {
+        for (error, meaning) in MEANINGS {
+            if error.is_in(&text) {
                 return meaning(text);
             }
         }
@@ -118,6 +113,12 @@ impl Failure {
         self.bare_message().clone()
     }
 
+    /// True if etcd has responded with this error.
+    #[must_use]
+    pub fn is(&self, error: KnownError) -> bool {
+        error.is_in(self.reason())
+    }
+
     /// True if the cluster requires a login or a new token.
     #[must_use]
     pub fn requires_login(&self) -> bool {
@@ -127,26 +128,26 @@ impl Failure {
     /// True if the cluster rejected the credentials, or requires some and got none.
     #[must_use]
     pub fn is_login_rejected(&self) -> bool {
-        self.reason().contains("authentication failed") || self.requires_login()
+        self.is(KnownError::AuthenticationFailed) || self.requires_login()
     }
 
     /// True if the user is authenticated but does not have the required permission.
     #[must_use]
     pub fn is_permission_denied(&self) -> bool {
-        self.reason().contains("permission denied")
+        self.is(KnownError::PermissionDenied)
     }
 
     /// True if a read has failed because its revision is compacted.
     #[must_use]
     pub fn is_compacted(&self) -> bool {
-        self.reason().contains("has been compacted")
+        self.is(KnownError::Compacted)
     }
 
     /// True if the cluster responded, but does not serve this caller. etcd 3.6.11 rejects a status
     /// request with "user name not found" if the client certificate names no user.
     #[must_use]
     pub fn is_access_denied(&self) -> bool {
-        let is_unknown = self.reason().contains("user name not found");
+        let is_unknown = self.is(KnownError::UserNotFound);
         self.requires_login() || self.is_permission_denied() || is_unknown
     }
 
@@ -253,31 +254,28 @@ fn describe(status: &tonic::Status) -> Message {
 
 type MakeFailure = fn(Message) -> Failure;
 
-/// Substrings of etcd's error messages, each with the failure that it indicates.
-const KNOWN_MESSAGES: [(&str, MakeFailure); 22] = [
-    // For a user without a password, etcd returns this message without a specific gRPC code.
-    ("authentication failed", Failure::Refused),
-    ("database space exceeded", Failure::NoSpace),
-    ("request is too large", Failure::TooLarge),
-    ("larger than max", Failure::TooLarge),
-    ("message length too large", Failure::TooLarge),
-    ("too many operations in txn request", Failure::TooManyOps),
-    ("key not found", Failure::Diverged),
-    ("requested lease not found", Failure::LeaseNotFound),
-    ("lease already exists", Failure::AlreadyDone),
-    ("required revision has been compacted", Failure::AlreadyDone),
-    ("not a primary lessor", Failure::NotApplied),
-    ("waiting for the applied index", Failure::NotApplied),
-    ("too many requests", Failure::NotApplied),
-    ("invalid auth token", Failure::NotApplied),
-    ("revision of auth store is old", Failure::NotApplied),
-    ("revision in header is old", Failure::NotApplied),
-    ("user name is empty", Failure::NotApplied),
-    ("no leader", no_leader),
-    ("raft proposal dropped", Failure::NotApplied),
-    ("not capable", Failure::NotApplied),
-    ("rpc not supported for learner", Failure::NotApplied),
-    ("corrupt cluster", Failure::NotApplied),
+/// The errors whose gRPC code does not tell the failure.
+const MEANINGS: [(KnownError, MakeFailure); 19] = [
+    // For a user without a password, etcd returns this error without a specific gRPC code.
+    (KnownError::AuthenticationFailed, Failure::Refused),
+    (KnownError::NoSpace, Failure::NoSpace),
+    (KnownError::RequestTooLarge, Failure::TooLarge),
+    (KnownError::TooManyOps, Failure::TooManyOps),
+    (KnownError::KeyNotFound, Failure::Diverged),
+    (KnownError::LeaseNotFound, Failure::LeaseNotFound),
+    (KnownError::LeaseAlreadyExists, Failure::AlreadyDone),
+    (KnownError::Compacted, Failure::AlreadyDone),
+    (KnownError::NotPrimaryLessor, Failure::NotApplied),
+    (KnownError::AppliedIndexTimeout, Failure::NotApplied),
+    (KnownError::TooManyRequests, Failure::NotApplied),
+    (KnownError::InvalidAuthToken, Failure::NotApplied),
+    (KnownError::OldAuthRevision, Failure::NotApplied),
+    (KnownError::UserEmpty, Failure::NotApplied),
+    (KnownError::NoLeader, no_leader),
+    (KnownError::ProposalDropped, Failure::NotApplied),
+    (KnownError::NotCapable, Failure::NotApplied),
+    (KnownError::NotSupportedForLearner, Failure::NotApplied),
+    (KnownError::Corrupt, Failure::NotApplied),
 ];
 
 fn no_leader(text: Message) -> Failure {

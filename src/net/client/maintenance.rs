@@ -15,6 +15,7 @@ use etcd_syncer_base::text::message;
 use futures_util::future::{self, BoxFuture};
 use futures_util::stream::{self, StreamExt};
 
+use super::KnownError;
 use super::{Cluster, Failure, RetryTimer};
 use crate::client::auth_session::Connection;
 
@@ -161,7 +162,7 @@ impl Cluster {
             });
             match adding.await {
                 Err(failure)
-                    if failure.reason().contains("unhealthy cluster")
+                    if failure.is(KnownError::Unhealthy)
                         && retry.wait_for_retry("a healthy primary", &failure).await => {}
                 added => break added,
             }
@@ -188,7 +189,7 @@ impl Cluster {
         });
         match asked.await {
             Ok(_) => Ok(()),
-            Err(failure) if failure.reason().contains("member not found") => Ok(()),
+            Err(failure) if failure.is(KnownError::MemberNotFound) => Ok(()),
             Err(failure) => Err(self.fatal("remove a member of", &failure)),
         }
     }

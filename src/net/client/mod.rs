@@ -29,6 +29,7 @@ mod connection;
 mod failure;
 pub mod grpc_channel;
 mod grpc_codec;
+mod known_error;
 mod kv;
 mod lease_renewal;
 mod leases;
@@ -53,6 +54,7 @@ use tokio::time::Instant;
 pub use crate::client::auth_session::RESPONSE_BYTES_MAX;
 pub use auth_errors::is_access_error;
 pub use failure::Failure;
+pub use known_error::{KnownError, exceeded_message_limit};
 pub use kv::{ClusterHeader, StoredValue, over};
 pub use lease_renewal::NO_LEASE;
 pub use leases::{GrantedLease, RemainingTtl};
@@ -380,7 +382,7 @@ impl Cluster {
         if let Some(why) = self.explain_by_rejected_password(status.message()) {
             return Failure::Refused(why);
         }
-        if status.message().contains("permission denied") {
+        if KnownError::PermissionDenied.is_in(status.message()) {
             if self.session.may_be_denied_wrongly() {
                 let what = "a request was denied immediately after a change of users";
                 return Failure::NotApplied(what.into());

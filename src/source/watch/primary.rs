@@ -14,7 +14,7 @@ use etcd_syncer_base::text::{Message, message};
 use etcd_syncer_config::ClusterConfig;
 use etcd_syncer_model::pipeline::freeze;
 use etcd_syncer_model::pipeline::scope::Scope;
-use etcd_syncer_net::client::{Cluster, Failure, Role, Watch, over, parse_alarm};
+use etcd_syncer_net::client::{Cluster, Failure, KnownError, Role, Watch, over, parse_alarm};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -333,7 +333,7 @@ async fn try_reading(cluster: &Cluster, range: &KeyRange) -> Result<(), Failure>
         .with_count_only()
         .with_revision(i64::MAX);
     match cluster.get(range.start(), options).await {
-        Err(failure) if !failure.reason().contains("is a future revision") => Err(failure),
+        Err(failure) if !failure.is(KnownError::FutureRevision) => Err(failure),
         Ok(_) | Err(_) => Ok(()),
     }
 }

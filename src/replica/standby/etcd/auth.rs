@@ -2,8 +2,7 @@
 //! cannot send password hashes or permission types that it does not know.
 //!
 //! # Source
-//! etcd `api/etcdserverpb/rpc.proto`, service Auth; `api/v3rpc/rpctypes/error.go` for the error
-//! texts.
+//! etcd `api/etcdserverpb/rpc.proto`, service Auth.
 
 use bytes::Bytes;
 use etcd_syncer_base::etcd::base64;
@@ -11,6 +10,7 @@ use etcd_syncer_base::etcd::pb::etcdpb;
 use etcd_syncer_base::text::{Command, Side, message};
 use etcd_syncer_model::pipeline::plan::auth::{AuthCall, FirstPassword, NewPassword, ROOT};
 use etcd_syncer_model::pipeline::resolve::Permission;
+use etcd_syncer_net::client::KnownError;
 use etcd_syncer_net::client::auth_session::{Connection, LoginOutcome};
 use futures_util::future::{BoxFuture, FutureExt as _, TryFutureExt as _};
 use futures_util::stream::{self, StreamExt as _};
@@ -48,18 +48,18 @@ impl Auth for EtcdStandby {
             return Ok(self.cluster.log_in(&connection).await? == LoginOutcome::Done);
         }
         match self.log_in_without_password("-").await {
-            Err(Failure::Refused(what)) if what.contains("authentication is not enabled") => {
-                Ok(false)
+            Err(Failure::Refused(what)) if KnownError::AuthNotEnabled.is_in(&what) => Ok(false),
+            Err(Failure::Refused(what)) if KnownError::AuthenticationFailed.is_in(&what) => {
+                Ok(true)
             }
-            Err(Failure::Refused(what)) if what.contains("authentication failed") => Ok(true),
             response => response.map(|()| true),
         }
     }
 
     async fn root_has_password(&mut self) -> Result<bool, Failure> {
         match self.log_in_without_password(ROOT).await {
-            Err(Failure::Refused(what)) if what.contains("authentication failed") => {
-                Ok(!what.contains("no password user"))
+            Err(Failure::Refused(what)) if KnownError::AuthenticationFailed.is_in(&what) => {
+                Ok(!KnownError::NoPasswordUser.is_in(&what))
             }
             response => response.map(|()| true),
         }
@@ -151,21 +151,25 @@ impl Auth for EtcdStandby {
 
 /// Errors that mean that a change is already in effect, unless the change requires the missing user
 /// or role.
-const ALREADY_APPLIED_ERRORS: [&str; 6] = [
-    "user name already exists",
-    "role name already exists",
-    "user name not found",
-    "role name not found",
-    "role is not granted to the user",
-    "permission is not granted to the role",
+const ALREADY_APPLIED_ERRORS: [KnownError; 6] = [
+    KnownError::UserAlreadyExists,
+    KnownError::RoleAlreadyExists,
+    KnownError::UserNotFound,
+    KnownError::RoleNotFound,
+    KnownError::RoleNotGranted,
+    KnownError::PermissionNotGranted,
 ];
 
 /// Errors that mean that the cached auth store is out of date.
-const STALE_STORE_ERRORS: [&str; 3] = [
-    "root user does not exist",
-    "root user does not have root role",
-    "invalid auth management",
+const STALE_STORE_ERRORS: [KnownError; 3] = [
+    KnownError::RootUserMissing,
+    KnownError::RootRoleMissing,
+    KnownError::InvalidAuthManagement,
 ];
+
+fn is_name_unknown(failure: &Failure) -> bool {
+    failure.is(KnownError::UserNotFound) || failure.is(KnownError::RoleNotFound)
+}
 
 /// Interprets etcd's response to a change.
 fn interpret_response(call: &AuthCall, response: Result<(), Failure>) -> Result<(), Failure> {
@@ -178,13 +182,12 @@ fn interpret_response(call: &AuthCall, response: Result<(), Failure>) -> Result<
     else {
         return response;
     };
-    let text = failure.reason();
-    let is_reported = |part: &&str| text.contains(*part);
+    let is_reported = |error: &KnownError| failure.is(*error);
     // These calls require the user or role to exist.
     let is_prerequisite_missing = match call {
         AuthCall::GrantRole { .. }
         | AuthCall::GrantPermission { .. }
-        | AuthCall::SetPassword { .. } => text.contains("name not found"),
+        | AuthCall::SetPassword { .. } => is_name_unknown(failure),
         AuthCall::Enable
         | AuthCall::Disable
         | AuthCall::AddUser { .. }
@@ -232,7 +235,7 @@ impl EtcdStandby {
                 response => response,
             };
             found.push(match response {
-                Err(Failure::Refused(what)) if what.contains("name not found") => None,
+                Err(failure @ Failure::Refused(_)) if is_name_unknown(&failure) => None,
                 response => Some(response?),
             });
         }
