@@ -78,7 +78,7 @@ impl ToMessage for Interruption {
                  backup: ",
                 evidence,
                 "; the standby is left unchanged",
-                hint = "run ",
+                hint = "promote the standby, or run ",
                 Command::syncer("resync"),
                 " to overwrite the standby with the primary's new history"
             ],

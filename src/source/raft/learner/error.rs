@@ -72,7 +72,7 @@ impl ToMessage for LearnerError {
                 "the primary was restored from a backup or rebuilt, or a copy of it is connecting \
                  to this learner: {evidence}; the standby is left unchanged because it may have \
                  the only copy of the lost writes",
-                hint = "run ",
+                hint = "promote the standby, or run ",
                 Command::syncer("resync"),
                 " to overwrite the standby with the primary's new history"
             ]
