@@ -14,7 +14,7 @@ use etcd_syncer_replica::find_checkpoint;
 use etcd_syncer_replica::lock::{EarlyTakeover, Lock, LockRequest, Lost, WaitsFor};
 use etcd_syncer_replica::standby::EtcdStandby;
 use etcd_syncer_source::{Event, Identity, Outcome, Source};
-use etcd_syncer_status::{Board, Phase};
+use etcd_syncer_status::{InstanceFacts, Phase};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
@@ -39,7 +39,7 @@ impl Instance {
         is_first: bool,
     ) -> Result<Result<Box<Lock<EtcdStandby>>, Outcome>, Fatal> {
         let config = &self.context.config;
-        let board = self.context.board();
+        let facts = self.context.facts();
         let request = LockRequest {
             stream: config.replica.stream.clone(),
             replica: self.data_dir.instance_id(),
@@ -62,7 +62,7 @@ impl Instance {
         let identity = source.identity();
         // A passive instance starts over when the standby responds after a failure. If it returned
         // to the member that has failed, it would start over again and again.
-        let was_passive = matches!(*board.phase.borrow(), Phase::Waiting(_));
+        let was_passive = matches!(*facts.phase.borrow(), Phase::Waiting(_));
         let stop = &self.context.stop;
         let acquiring = async {
             if was_passive {
@@ -77,12 +77,12 @@ impl Instance {
             lock = Box::pin(acquiring) => {
                 lock.map(|lock| lock.map(Box::new).ok_or(Outcome::ShutDown))
             }
-            never = signals.as_passive(board, identity, &request.url) => match never {},
+            never = signals.as_passive(facts, identity, &request.url) => match never {},
             // The source must be opened again, which the caller also does after a lost lock.
             () = source.stand_by() => Ok(Err(Outcome::LockLost)),
         };
-        signals.withdraw(board).await;
-        board.takeover_blocker.send_replace(None);
+        signals.withdraw(facts).await;
+        facts.takeover_blocker.send_replace(None);
         // A login that has never worked is an error in the configuration.
         acquired.map_err(|fatal| {
             if has_login_worked && fatal.cause.is_refusal() {
@@ -116,10 +116,9 @@ impl Instance {
         mut replication: Pin<Box<impl Future<Output = Result<Outcome, Fatal>>>>,
     ) -> Result<Outcome, Fatal> {
         let mut signals = InstanceSignals::new(standby, &self.context.config.replica.stream);
-        let board = self.context.board();
         let mut interrupted = None;
         let finished = tokio::select! {
-            never = signals.as_active(board) => match never {},
+            never = signals.as_active(self.context.board()) => match never {},
             result = &mut replication => Some(result),
             lost = self.keep_lock(standby, lock, source) => {
                 tracing::warn!("lost the lock: {lost}");
@@ -156,7 +155,7 @@ impl Instance {
         if !matches!(result, Ok(Outcome::LockLost)) {
             lock.release().await;
         }
-        signals.withdraw(board).await;
+        signals.withdraw(self.context.facts()).await;
         result
     }
 
@@ -226,17 +225,17 @@ impl Instance {
     /// checks the client port and the peer port at different moments.
     async fn until_cut_off(&self) {
         let config = &self.context.config;
-        let board = self.context.board();
+        let facts = self.context.facts();
         let mut cut_off_since = Instant::now();
         loop {
             sleep(CHECK_EVERY).await;
-            if !waits_for_primary(board) || !board.checks.borrow().others.can_take_over {
+            if !waits_for_primary(facts) || !facts.checks.borrow().others.can_take_over {
                 cut_off_since = Instant::now();
             }
-            if let Some(heard) = board.last_heard() {
+            if let Some(heard) = facts.last_heard() {
                 cut_off_since = cut_off_since.max(heard + NORMAL_SILENCE);
             }
-            let grace_period = board
+            let grace_period = facts
                 .last_heard()
                 .map_or(Duration::ZERO, |_| PASSIVE_NOTICES_WITHIN);
             if cut_off_since.elapsed() > grace_period.max(config.lock_ttl * 2) {
@@ -244,15 +243,15 @@ impl Instance {
             }
         }
         // An instance that has never reached the primary has logged the reason.
-        if board.last_heard().is_some() {
+        if facts.last_heard().is_some() {
             tracing::warn!("releasing the lock, in case another instance can reach the primary");
         }
     }
 }
 
 /// True if the instance can do nothing without the primary, and would lose nothing by stopping.
-fn waits_for_primary(board: &Board) -> bool {
-    let needs_primary = match *board.phase.borrow() {
+fn waits_for_primary(facts: &InstanceFacts) -> bool {
+    let needs_primary = match *facts.phase.borrow() {
         Phase::Joining(_) | Phase::Streaming | Phase::Installing(Some(_)) => true,
         Phase::Installing(None)
         | Phase::Waiting(_)
@@ -261,7 +260,7 @@ fn waits_for_primary(board: &Board) -> bool {
         | Phase::Promoting
         | Phase::Promoted => false,
     };
-    needs_primary && board.unwritten().is_none()
+    needs_primary && facts.unwritten().is_none()
 }
 
 #[cfg(test)]
@@ -270,7 +269,7 @@ mod tests {
 
     #[test]
     fn the_lock_is_not_yielded_while_received_data_is_unwritten() {
-        let mut board = Board::new("test", String::new(), Vec::new());
+        let mut facts = InstanceFacts::new("test");
         for (phase, when_idle, when_busy) in [
             (Phase::Joining("x".into()), true, true),
             (Phase::Streaming, true, false),
@@ -278,10 +277,10 @@ mod tests {
             (Phase::Installing(None), false, false),
             (Phase::Contacting("x".into()), false, false),
         ] {
-            board.set_phase(phase.clone());
+            facts.set_phase(phase.clone());
             for (is_busy, waits) in [(false, when_idle), (true, when_busy)] {
-                board.replica.is_busy.send_replace(is_busy);
-                assert_eq!(waits_for_primary(&board), waits, "{phase:?}, {is_busy}");
+                facts.replica.is_busy.send_replace(is_busy);
+                assert_eq!(waits_for_primary(&facts), waits, "{phase:?}, {is_busy}");
             }
         }
     }

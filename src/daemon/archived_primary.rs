@@ -30,12 +30,12 @@ impl Instance {
         let Some(archiver) = self.context.control.archiver.get() else {
             return std::future::pending().await;
         };
-        let board = self.context.board();
+        let facts = self.context.facts();
         let started = Instant::now();
         let mut named = None;
         loop {
             let primary = if reverse.is_some() {
-                board.sites.borrow().as_ref().and_then(|survey| {
+                facts.sites.borrow().as_ref().and_then(|survey| {
                     // After a start, only the archive knows which site the last process recorded.
                     let resumed = || survey.archived(survey.end_of(archiver.last_cluster()?));
                     survey.archived(named).or_else(resumed)
@@ -43,7 +43,7 @@ impl Instance {
             } else {
                 let is_presumed = self.context.config.standby.is_none()
                     || started.elapsed() > STANDBY_READ_WITHIN;
-                by_phase(&board.phase.borrow())
+                by_phase(&facts.phase.borrow())
                     .or(named)
                     .or(is_presumed.then_some(End::Source))
             };
@@ -90,7 +90,7 @@ fn archived(cluster: ClusterConfig, current: &Current) -> Arc<dyn CurrentPrimary
     Arc::new(ArchivedCluster::new(move || {
         let control = current.borrow();
         // The source discovers the members of its own primary only.
-        if control.board().connections.primary == cluster.connection_flags {
+        if control.facts().connections.primary == cluster.connection_flags {
             control.with_discovered(cluster.clone())
         } else {
             cluster.clone()

@@ -16,8 +16,8 @@ const COUNT_EVERY: Duration = Duration::from_secs(30);
 
 /// Returns once there is a decision, or no such key is left. The next claim acts on that.
 pub(super) async fn until_decided(standby: &ClusterConfig, context: &Context) {
-    let mut undecided = context.board().replica.other_writers.undecided.subscribe();
-    // The board keeps the sender alive.
+    let mut undecided = context.facts().replica.other_writers.undecided.subscribe();
+    // The instance keeps the sender alive.
     drop(undecided.wait_for(Option::is_some).await);
     let cluster = standby.cluster(Role::STANDBY, Duration::ZERO);
     let mut counted_at = Instant::now();
@@ -53,7 +53,7 @@ async fn is_decided(
         return Ok(true);
     }
     let keys = KeySample::of(unknown.iter().map(|found| &found.key));
-    let undecided = &context.board().replica.other_writers.undecided;
+    let undecided = &context.facts().replica.other_writers.undecided;
     undecided.send_replace(Some(keys));
     Ok(false)
 }

@@ -51,12 +51,12 @@ impl ActiveInstance {
     }
 
     fn is_worth_waiting_for(&self) -> bool {
-        match self.context.board().unwritten() {
+        match self.context.facts().unwritten() {
             None => false,
             Some(Unwritten::Snapshot) => true,
             // A leader that still responds would never stop sending entries.
             Some(Unwritten::Entries) => {
-                let heard = self.context.board().last_heard();
+                let heard = self.context.facts().last_heard();
                 heard.is_none_or(|heard| heard.elapsed() > CHECK_EVERY)
             }
         }

@@ -8,7 +8,7 @@ use etcd_syncer_base::text::Side;
 use etcd_syncer_command::application_endpoint::RouteProbe;
 use etcd_syncer_config::{ClusterConfig, Config};
 use etcd_syncer_net::client::Cluster;
-use etcd_syncer_status::{Board, Destination, Route};
+use etcd_syncer_status::{Destination, InstanceFacts, Route};
 use tokio::time::sleep;
 
 const CHECK_EVERY: Duration = Duration::from_secs(3);
@@ -20,7 +20,7 @@ struct KnownCluster<'a> {
     id: Option<ClusterId>,
 }
 
-pub(super) async fn run(config: &Config, board: &Board) -> Infallible {
+pub(super) async fn run(config: &Config, facts: &InstanceFacts) -> Infallible {
     let Some(endpoint) = &config.application_endpoint else {
         return std::future::pending().await;
     };
@@ -37,7 +37,7 @@ pub(super) async fn run(config: &Config, board: &Board) -> Infallible {
         };
         let url = endpoint.url.clone();
         let route = Some(Route { url, destination });
-        let checks = &board.checks;
+        let checks = &facts.checks;
         checks.send_modify(|checks| checks.application_route = route);
         sleep(CHECK_EVERY).await;
     }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use etcd_syncer_config::Config;
 use etcd_syncer_net::client::{Cluster, Failure};
-use etcd_syncer_status::{Board, Upstream};
+use etcd_syncer_status::{InstanceFacts, Upstream};
 use tokio::time::Instant;
 
 /// The interval while the primary is no standby.
@@ -27,7 +27,12 @@ impl ChainCheck {
 
     /// Publishes a lost contact only if the previous check has seen that too, which an election
     /// does not cause.
-    pub(super) async fn run_if_due(&mut self, primary: &Cluster, config: &Config, board: &Board) {
+    pub(super) async fn run_if_due(
+        &mut self,
+        primary: &Cluster,
+        config: &Config,
+        facts: &InstanceFacts,
+    ) {
         if Instant::now() < self.due || config.standby.is_none() {
             return;
         }
@@ -54,6 +59,6 @@ impl ChainCheck {
             }
             None => self.due = Instant::now() + SEARCH_EVERY,
         }
-        board.checks.send_modify(|checks| checks.upstream = found);
+        facts.checks.send_modify(|checks| checks.upstream = found);
     }
 }

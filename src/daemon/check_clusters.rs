@@ -17,7 +17,7 @@ use etcd_syncer_net::client::{Cluster, Failure, MemberClients, Role, parse_alarm
 use etcd_syncer_replica::standby::Auth as _;
 use etcd_syncer_replica::{check_scope, find_checkpoint};
 use etcd_syncer_source::Control;
-use etcd_syncer_status::{Board, Checks, ClusterChecks, Phase, Reach};
+use etcd_syncer_status::{Checks, ClusterChecks, InstanceFacts, Phase, Reach};
 use tokio::time::{Instant, sleep};
 
 use super::check_chain::ChainCheck;
@@ -35,7 +35,7 @@ const ROLE_EVERY: Duration = Duration::from_secs(60);
 const MISSING_ROLE_EVERY: Duration = Duration::from_secs(6);
 
 pub(super) async fn run(config: &Config, control: &Control) -> Infallible {
-    let board = control.board();
+    let facts = control.facts();
     let of_primary = async {
         let Some(primary) = &config.primary else {
             return std::future::pending().await;
@@ -50,17 +50,17 @@ pub(super) async fn run(config: &Config, control: &Control) -> Infallible {
     };
     tokio::select! {
         never = of_primary => never,
-        never = standby_reach(standby, board) => never,
-        never = standby_access(standby, config, board) => never,
+        never = standby_reach(standby, facts) => never,
+        never = standby_access(standby, config, facts) => never,
         never = passive_scope(standby, config, control) => never,
     }
 }
 
 /// Waits for `period`, and then for as long as the standby is promoted.
-pub(super) async fn pause(board: &Board, period: Duration) {
+pub(super) async fn pause(facts: &InstanceFacts, period: Duration) {
     sleep(period).await;
-    while matches!(*board.phase.borrow(), Phase::Promoting | Phase::Promoted) {
-        board.checks.send_modify(|checks| {
+    while matches!(*facts.phase.borrow(), Phase::Promoting | Phase::Promoted) {
+        facts.checks.send_modify(|checks| {
             checks.primary = ClusterChecks::default();
             checks.standby = ClusterChecks::default();
         });
@@ -77,28 +77,28 @@ fn checks_of(checks: &mut Checks, side: Side) -> &mut ClusterChecks {
 
 /// Publishes an outage only if the previous check has seen one too, which an election does not
 /// cause.
-fn publish_reach(board: &Board, side: Side, reach: Reach, was_down: &mut bool) {
+fn publish_reach(facts: &InstanceFacts, side: Side, reach: Reach, was_down: &mut bool) {
     let is_down = reach.is_down();
     if std::mem::replace(was_down, is_down) || !is_down {
-        board
+        facts
             .checks
             .send_modify(|checks| checks_of(checks, side).reach = reach);
     }
 }
 
 async fn primary_reach(primary: &ClusterConfig, control: &Control) -> Infallible {
-    let board = control.board();
+    let facts = control.facts();
     let mut was_down = false;
     let mut endpoints = Vec::new();
     let mut members = MemberClients::new(Vec::new(), &primary.session);
     let mut probed_at = Instant::now();
     let is_heard = || {
-        board
+        facts
             .last_heard()
             .is_some_and(|at| at.elapsed() < HEARD_WITHIN)
     };
     loop {
-        pause(board, REACH_EVERY).await;
+        pause(facts, REACH_EVERY).await;
         let current = control.with_discovered(primary.clone()).endpoints;
         if current != endpoints {
             members = MemberClients::new(current.clone(), &primary.session);
@@ -108,12 +108,12 @@ async fn primary_reach(primary: &ClusterConfig, control: &Control) -> Infallible
         let is_due = has_discovered && probed_at.elapsed() >= ACCESS_EVERY;
         let mut reach = Reach::Unchecked;
         let mut is_emptied = false;
-        if !is_heard() || is_due || board.checks.borrow().are_primary_endpoints_outdated {
+        if !is_heard() || is_due || facts.checks.borrow().are_primary_endpoints_outdated {
             let archived = control
                 .archiver
                 .get()
                 .map_or(0, |archiver| archiver.last_index().0);
-            let known = board.committed().max(archived);
+            let known = facts.committed().max(archived);
             let mut responses = members.statuses().await;
             probed_at = Instant::now();
             if !is_heard() {
@@ -124,14 +124,14 @@ async fn primary_reach(primary: &ClusterConfig, control: &Control) -> Infallible
             // A command has only the configured URLs.
             responses.retain(|(url, _)| primary.endpoints.contains(url));
             let are_outdated = has_discovered && matches!(reach_of(&responses), Reach::Silent(_));
-            board
+            facts
                 .checks
                 .send_modify(|checks| checks.are_primary_endpoints_outdated = are_outdated);
         }
-        board
+        facts
             .checks
             .send_modify(|checks| checks.is_primary_emptied = is_emptied);
-        publish_reach(board, Side::Primary, reach, &mut was_down);
+        publish_reach(facts, Side::Primary, reach, &mut was_down);
     }
 }
 
@@ -144,20 +144,20 @@ fn leads_emptied_cluster(status: &StatusResponse, committed: u64) -> bool {
     })
 }
 
-async fn standby_reach(standby: &ClusterConfig, board: &Board) -> Infallible {
+async fn standby_reach(standby: &ClusterConfig, facts: &InstanceFacts) -> Infallible {
     let members = standby.members();
-    let written = || board.replica.follow.borrow().batches;
+    let written = || facts.replica.follow.borrow().batches;
     let mut batches = written();
     let mut was_down = false;
     loop {
-        pause(board, REACH_EVERY).await;
+        pause(facts, REACH_EVERY).await;
         let previous = std::mem::replace(&mut batches, written());
         let reach = if batches > previous {
             Reach::Serving
         } else {
             reach_of(&members.statuses().await)
         };
-        publish_reach(board, Side::Standby, reach, &mut was_down);
+        publish_reach(facts, Side::Standby, reach, &mut was_down);
     }
 }
 
@@ -174,7 +174,7 @@ async fn passive_scope(standby: &ClusterConfig, config: &Config, control: &Contr
                 let error = checkpoint
                     .and_then(|stored| check_scope(&stored, &options.stream, &options.scope).err())
                     .map(|error| error.to_message());
-                let checks = &control.board().checks;
+                let checks = &control.facts().checks;
                 checks.send_modify(|checks| checks.scope_error = error);
             }
             Err(failure) => {
@@ -272,7 +272,7 @@ impl PasswordFileCheck {
 
 /// The checks of one cluster's login.
 struct Access<'a> {
-    board: &'a Board,
+    facts: &'a InstanceFacts,
     side: Side,
     has_failed: bool,
     password_file: PasswordFileCheck,
@@ -281,9 +281,9 @@ struct Access<'a> {
 }
 
 impl<'a> Access<'a> {
-    fn new(board: &'a Board, side: Side) -> Self {
+    fn new(facts: &'a InstanceFacts, side: Side) -> Self {
         Self {
-            board,
+            facts,
             side,
             has_failed: false,
             password_file: PasswordFileCheck::default(),
@@ -296,9 +296,9 @@ impl<'a> Access<'a> {
     /// task has logged in with `session`.
     async fn pause(&self, session: &AuthSession) {
         let end = Instant::now() + self.wait;
-        pause(self.board, self.wait.min(ACCESS_EVERY)).await;
+        pause(self.facts, self.wait.min(ACCESS_EVERY)).await;
         while Instant::now() < end && session.is_password_rejected() {
-            pause(self.board, REACH_EVERY).await;
+            pause(self.facts, REACH_EVERY).await;
         }
     }
 
@@ -309,7 +309,7 @@ impl<'a> Access<'a> {
             cluster.check_password().await
         }
         .await;
-        let is_down = self.board.checks.borrow().is_down(self.side);
+        let is_down = self.facts.checks.borrow().is_down(self.side);
         let error: Option<Message> = match (cluster.rejected_password_warning(), found) {
             (Some(warning), _) => Some(warning),
             // The verdict reports the outage, and this error would outlast it until the next check.
@@ -331,21 +331,21 @@ impl<'a> Access<'a> {
             _ => ACCESS_EVERY,
         };
         if had_failed || !self.has_failed {
-            let checks = &self.board.checks;
+            let checks = &self.facts.checks;
             checks.send_modify(|checks| checks_of(checks, self.side).access_error = error);
         }
         if self.has_failed || is_down {
             return false;
         }
         let error = self.password_file.find_error(cluster).await;
-        let checks = &self.board.checks;
+        let checks = &self.facts.checks;
         checks.send_modify(|checks| checks_of(checks, self.side).password_file_error = error);
         self.role_due <= Instant::now()
     }
 
     fn publish_role(&mut self, error: Option<Message>) {
         self.role_due = Instant::now() + error.as_ref().map_or(ROLE_EVERY, |_| MISSING_ROLE_EVERY);
-        let checks = &self.board.checks;
+        let checks = &self.facts.checks;
         checks.send_modify(|checks| checks_of(checks, self.side).role_error = error);
     }
 }
@@ -356,7 +356,7 @@ async fn primary_access(primary: &ClusterConfig, config: &Config, control: &Cont
         session: primary.session.as_user(&primary.user),
         ..primary.clone()
     };
-    let mut access = Access::new(control.board(), Side::Primary);
+    let mut access = Access::new(control.facts(), Side::Primary);
     let mut chain = ChainCheck::new();
     loop {
         access.pause(&primary.session).await;
@@ -370,7 +370,7 @@ async fn primary_access(primary: &ClusterConfig, config: &Config, control: &Cont
             access.publish_role(denial.map(|denial| message!["{what}: ", denial.detail()]));
         }
         if !access.has_failed {
-            Box::pin(chain.run_if_due(&cluster, config, control.board())).await;
+            Box::pin(chain.run_if_due(&cluster, config, control.facts())).await;
         }
     }
 }
@@ -389,8 +389,12 @@ fn renamed_user(standby: &ClusterConfig) -> Option<Message> {
     })
 }
 
-async fn standby_access(standby: &ClusterConfig, config: &Config, board: &Board) -> Infallible {
-    let mut access = Access::new(board, Side::Standby);
+async fn standby_access(
+    standby: &ClusterConfig,
+    config: &Config,
+    facts: &InstanceFacts,
+) -> Infallible {
+    let mut access = Access::new(facts, Side::Standby);
     let options = &config.replica;
     let mut is_new = true;
     let compacts = options.compaction == CompactionPolicy::Follow && !options.scope.is_shared();
@@ -410,14 +414,14 @@ async fn standby_access(standby: &ClusterConfig, config: &Config, board: &Board)
         if renamed.is_some() && matches!(standby.is_auth_enabled().await, Ok(false)) {
             renamed = None;
         }
-        board
+        facts
             .checks
             .send_modify(|checks| checks.standby.renamed_user = renamed);
         client = client.starting_at(standby.endpoint());
         let key = reserved::checkpoint_key(&options.stream);
         if is_new && let Ok(found) = standby.cluster().read(&key).await {
             is_new = found.is_none();
-            board
+            facts
                 .checks
                 .send_modify(|checks| checks.is_standby_new = is_new);
         }

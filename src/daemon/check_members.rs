@@ -13,7 +13,7 @@ use etcd_syncer_command::standby_version::find_unsupported_version;
 use etcd_syncer_config::{ClusterConfig, Config};
 use etcd_syncer_net::client::{Failure, ForeignToken, MemberClients};
 use etcd_syncer_replica::standby::Auth as _;
-use etcd_syncer_status::Board;
+use etcd_syncer_status::InstanceFacts;
 
 use super::check_clusters::pause;
 
@@ -26,61 +26,69 @@ const CONFIRMED_AFTER: Duration = Duration::from_secs(3);
 const TOKENS_EVERY_MAX: Duration = Duration::from_secs(240);
 const HANDSHAKE_EVERY: Duration = Duration::from_secs(60);
 
-pub(super) async fn run(config: &Config, board: &Board) -> Infallible {
+pub(super) async fn run(config: &Config, facts: &InstanceFacts) -> Infallible {
     let Some(standby) = &config.standby else {
-        return refresh_certificates(config, board).await;
+        return refresh_certificates(config, facts).await;
     };
     tokio::select! {
-        never = refresh_certificates(config, board) => never,
-        never = standby_members(standby, config, board) => never,
-        never = login_tokens(standby, config, board) => never,
+        never = refresh_certificates(config, facts) => never,
+        never = standby_members(standby, config, facts) => never,
+        never = login_tokens(standby, config, facts) => never,
     }
 }
 
 /// Each new connection records its server's certificate, which an old connection cannot renew.
-async fn refresh_certificates(config: &Config, board: &Board) -> Infallible {
-    pause(board, FIRST_CHECK_AFTER).await;
+async fn refresh_certificates(config: &Config, facts: &InstanceFacts) -> Infallible {
+    pause(facts, FIRST_CHECK_AFTER).await;
     loop {
         for cluster in config.primary.iter().chain(&config.standby) {
             if cluster.session.tls().is_some() {
                 cluster.members().survey_identities().await;
             }
         }
-        pause(board, HANDSHAKE_EVERY).await;
+        pause(facts, HANDSHAKE_EVERY).await;
     }
 }
 
-async fn standby_members(standby: &ClusterConfig, config: &Config, board: &Board) -> Infallible {
+async fn standby_members(
+    standby: &ClusterConfig,
+    config: &Config,
+    facts: &InstanceFacts,
+) -> Infallible {
     let has_learner = config.source.learner().is_some();
     let members = standby.members();
-    pause(board, FIRST_CHECK_AFTER).await;
+    pause(facts, FIRST_CHECK_AFTER).await;
     loop {
         let divergence = find_divergence(&members).await;
         let unsupported = find_unsupported_version(&members).await;
         let renewal_error = find_blocked_renewals(&members).await;
-        board.checks.send_modify(|checks| {
+        facts.checks.send_modify(|checks| {
             checks.standby.divergence = divergence;
             checks.standby.unsupported_version = unsupported.filter(|_| has_learner);
             checks.standby.renewal_error = renewal_error;
         });
         let mut missing = find_missing(&members).await;
         if missing.is_some() {
-            pause(board, CONFIRMED_AFTER).await;
+            pause(facts, CONFIRMED_AFTER).await;
             missing = find_missing(&members).await;
         }
-        let checks = &board.checks;
+        let checks = &facts.checks;
         checks.send_modify(|checks| checks.standby.missing_members = missing);
-        pause(board, CHECK_EVERY).await;
+        pause(facts, CHECK_EVERY).await;
     }
 }
 
-async fn login_tokens(standby: &ClusterConfig, config: &Config, board: &Board) -> Infallible {
+async fn login_tokens(
+    standby: &ClusterConfig,
+    config: &Config,
+    facts: &InstanceFacts,
+) -> Infallible {
     let mut interval = FIRST_CHECK_AFTER;
     loop {
-        pause(board, interval).await;
-        match find_hanging_tokens(standby, config, board).await {
+        pause(facts, interval).await;
+        match find_hanging_tokens(standby, config, facts).await {
             Ok(found) => {
-                let checks = &board.checks;
+                let checks = &facts.checks;
                 checks.send_modify(|checks| checks.standby.hanging_tokens = found);
             }
             // Other checks report a cluster that does not respond.
@@ -93,10 +101,10 @@ async fn login_tokens(standby: &ClusterConfig, config: &Config, board: &Board) -
 async fn find_hanging_tokens(
     standby: &ClusterConfig,
     config: &Config,
-    board: &Board,
+    facts: &InstanceFacts,
 ) -> Result<Option<Message>, Failure> {
     // Only an active learner knows the primary's index without a request.
-    let primary_index = match (board.committed(), &config.primary) {
+    let primary_index = match (facts.committed(), &config.primary) {
         (0, Some(primary)) => index_of(&primary.members()).await?,
         (0, None) => return Ok(None),
         (committed, _) => RaftIndex(committed),

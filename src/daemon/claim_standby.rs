@@ -166,9 +166,9 @@ impl ActiveInstance {
         primary: &Primary,
     ) -> Result<Replica<EtcdStandby>, Stop> {
         let config = &self.context.config;
-        let board = self.context.board();
+        let facts = self.context.facts();
         let standby = claimable.cluster();
-        board.standby.send_replace(Some(standby));
+        facts.standby.send_replace(Some(standby));
         let timeout = if claimable.is_first() {
             FIRST_TIMEOUT
         } else {
@@ -176,7 +176,7 @@ impl ActiveInstance {
         };
         self.check_standby_endpoints(standby, timeout).await?;
         self.check_primary_endpoints(primary, timeout).await?;
-        let mut status = board.replica.clone();
+        let mut status = facts.replica.clone();
         status.metrics = Some(self.metrics.clone());
         status.addresses = config.status_addresses();
         self.measure_outages(claimable.checkpoint());
@@ -191,7 +191,7 @@ impl ActiveInstance {
     fn observe_other_writers(&self) {
         let standby = self.standby.open_without_retries();
         let options = self.context.config.replica.clone();
-        let other_writers = self.context.board().replica.other_writers.clone();
+        let other_writers = self.context.facts().replica.other_writers.clone();
         tokio::spawn(
             self.context
                 .stop

@@ -59,7 +59,11 @@ pub fn main(
     let Checked { config, hook } = Checked::of(sources)?;
     let reverse = reverse.map(Checked::of).transpose()?;
     let mut process = Board::new(&config.replica.stream, String::new(), Vec::new());
-    process.connections.config.clone_from(&sources.config_file);
+    process
+        .facts
+        .connections
+        .config
+        .clone_from(&sources.config_file);
     etcd_syncer_command::logging::start_log(
         config.log_format,
         config.log_level,
@@ -91,6 +95,7 @@ pub fn main(
                 ];
                 tracing::warn!(event = "hook-cannot-run", "{warning}");
                 process
+                    .facts
                     .checks
                     .send_modify(|checks| checks.hook_error = Some(warning));
             }

@@ -7,23 +7,23 @@ use etcd_syncer_base::exit::{Cause, Fatal};
 use etcd_syncer_config::ClusterConfig;
 use etcd_syncer_replica::standby::{EtcdStandby, Standby as _};
 use etcd_syncer_replica::{ContactError, check_not_promoted};
-use etcd_syncer_status::{Board, Phase};
+use etcd_syncer_status::{InstanceFacts, Phase};
 use tokio::time::sleep;
 
 const CHECK_EVERY: Duration = Duration::from_secs(2);
 
 /// Returns once the standby of an idle instance has been promoted, or refuses the instance.
-pub(super) async fn wait(config: &ClusterConfig, stream: &str, board: &Board) -> Fatal {
+pub(super) async fn wait(config: &ClusterConfig, stream: &str, facts: &InstanceFacts) -> Fatal {
     let mut standby = config.open_without_retries();
     loop {
         sleep(CHECK_EVERY).await;
         let is_idle = matches!(
-            *board.phase.borrow(),
+            *facts.phase.borrow(),
             Phase::Joining(_) | Phase::Halted(_) | Phase::Installing(Some(_))
         );
-        let is_in_doubt = is_idle || board.checks.borrow().standby.access_error.is_some();
+        let is_in_doubt = is_idle || facts.checks.borrow().standby.access_error.is_some();
         // A primary that counts this member as a voter still needs its acknowledgements.
-        if !is_in_doubt || board.learner.borrow().is_voter {
+        if !is_in_doubt || facts.learner.borrow().is_voter {
             continue;
         }
         match check_access(config, stream, &mut standby).await {

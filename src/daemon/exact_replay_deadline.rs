@@ -14,7 +14,7 @@ use etcd_syncer_net::service_files;
 use etcd_syncer_replica::install::Stage;
 use etcd_syncer_replica::unix_now;
 use etcd_syncer_source::Control;
-use etcd_syncer_status::{Board, Health, Phase};
+use etcd_syncer_status::{Health, InstanceFacts, Phase};
 use tokio::time::Instant;
 
 use super::instance::ActiveInstance;
@@ -82,12 +82,12 @@ impl ActiveInstance {
 }
 
 async fn measure(mut outage: Outage, control: Arc<Control>, path: PathBuf) {
-    let board = control.board();
+    let facts = control.facts();
     let mut recorded: Option<Instant> = None;
     loop {
         let now = Instant::now();
-        let is_working = is_working(board);
-        let is_in_sync = || Health::of(board, now).is_in_sync();
+        let is_working = is_working(facts);
+        let is_in_sync = || Health::of(facts, now).is_in_sync();
         let deadline = outage.note(now, is_working, is_in_sync);
         control.replica.replay_deadline.send_replace(deadline);
         if is_working && recorded.is_none_or(|recorded| now - recorded >= RECORD_EVERY) {
@@ -109,17 +109,17 @@ fn record(path: &Path) {
 }
 
 /// True if changes of the primary can be written to the standby now.
-fn is_working(board: &Board) -> bool {
+fn is_working(facts: &InstanceFacts) -> bool {
     let is_heard = || {
-        board
+        facts
             .last_heard()
             .is_some_and(|at| at.elapsed() < SILENT_AFTER)
     };
-    let phase = board.phase.borrow().clone();
+    let phase = facts.phase.borrow().clone();
     let has_changes = match phase {
         Phase::Streaming => is_heard(),
         Phase::Installing(_) => {
-            let install = board.replica.install.borrow();
+            let install = facts.replica.install.borrow();
             let stage = install.as_ref().map(|progress| progress.stage);
             matches!(stage, Some(Stage::Replaying | Stage::Writing))
         }
@@ -130,7 +130,7 @@ fn is_working(board: &Board) -> bool {
         | Phase::Promoting
         | Phase::Promoted => false,
     };
-    has_changes && board.replica.write_error.borrow().is_none()
+    has_changes && facts.replica.write_error.borrow().is_none()
 }
 
 #[cfg(test)]

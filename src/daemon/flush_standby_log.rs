@@ -9,15 +9,18 @@ use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_config::ClusterConfig;
 use etcd_syncer_net::client::Role;
 use etcd_syncer_replica::standby::EtcdStandby;
-use etcd_syncer_status::Board;
+use etcd_syncer_status::InstanceFacts;
 
 /// A smaller installation is not worth the entries that a flush writes.
 const INSTALLED_BYTES_MIN: u64 = 64 << 20;
 
-pub(super) async fn after_each_installation(standby: &ClusterConfig, board: &Board) -> Infallible {
-    let mut install = board.replica.install.subscribe();
+pub(super) async fn after_each_installation(
+    standby: &ClusterConfig,
+    facts: &InstanceFacts,
+) -> Infallible {
+    let mut install = facts.replica.install.subscribe();
     let mut flushed = None;
-    // The board keeps the sender alive.
+    // The instance keeps the sender alive.
     while install.changed().await.is_ok() {
         let progress = install.borrow_and_update().clone();
         let large = progress.filter(|progress| progress.tally.value_bytes >= INSTALLED_BYTES_MIN);

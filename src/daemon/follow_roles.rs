@@ -12,7 +12,7 @@ use etcd_syncer_command::sites::{ClaimKeeper, Surveyor, record_divergence};
 use etcd_syncer_config::{Config, OnNewHistory};
 use etcd_syncer_roles::{Contents, End, Roles, Survey};
 use etcd_syncer_source::{Control, Event};
-use etcd_syncer_status::{Board, Phase};
+use etcd_syncer_status::{InstanceFacts, Phase};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
@@ -87,8 +87,8 @@ impl Instance {
             return std::future::pending().await;
         };
         let surveyor = Surveyor::new(config.primary.as_ref(), standby, &config.replica.stream);
-        let phase = || current.borrow().board().phase.borrow().clone();
-        let published = &self.context.board().sites;
+        let phase = || current.borrow().facts().phase.borrow().clone();
+        let published = &self.context.facts().sites;
         let mut keepers = End::BOTH.map(ClaimKeeper::new);
         loop {
             let mut pause = READ_EVERY;
@@ -147,7 +147,7 @@ impl Instance {
 
     /// False at the first start, where an error is a mistake in the configuration.
     async fn must_keep_archiving(&self) -> bool {
-        let is_promoted = *self.context.board().phase.borrow() == Phase::Promoted;
+        let is_promoted = *self.context.facts().phase.borrow() == Phase::Promoted;
         match self.context.control.archiver.get() {
             Some(archiver) if self.context.config.standby.is_some() && !is_promoted => {
                 !archiver.is_known_to_be_empty().await
@@ -175,7 +175,7 @@ impl Instance {
                 tokio::select! {
                     biased;
                     () = self.wait_for(|survey| turn.is_ended_by(survey).then_some(())) => {}
-                    () = until_halted_learner_is_removed(instance.context.board()) => {}
+                    () = until_halted_learner_is_removed(instance.context.facts()) => {}
                 }
             };
             let exit = self
@@ -217,12 +217,12 @@ impl Instance {
     }
 
     async fn wait_for<T>(&self, mut find: impl FnMut(&Survey) -> Option<T>) -> T {
-        let mut surveys = self.context.board().sites.subscribe();
+        let mut surveys = self.context.facts().sites.subscribe();
         loop {
             if let Some(found) = surveys.borrow_and_update().as_ref().and_then(&mut find) {
                 return found;
             }
-            // The board keeps the sender alive.
+            // The instance keeps the sender alive.
             drop(surveys.changed().await);
         }
     }
@@ -235,7 +235,7 @@ impl Instance {
             Err(error) if matches!(error.cause, Cause::Listen | Cause::DataDir | Cause::Usage) => {
                 return Err(error);
             }
-            Err(error) => error.completed(&self.context.board().connections),
+            Err(error) => error.completed(&self.context.facts().connections),
             Ok(exit) => {
                 stop.run_until_cancelled(sleep(READ_EVERY)).await;
                 return Ok(exit);
@@ -271,11 +271,11 @@ async fn read_restoring_claims(surveyor: &Surveyor, keepers: &mut [ClaimKeeper])
 }
 
 /// Replacing the learner is the remedy for some halts, and a halted learner receives nothing more.
-async fn until_halted_learner_is_removed(board: &Board) {
+async fn until_halted_learner_is_removed(facts: &InstanceFacts) {
     loop {
         sleep(READ_EVERY).await;
-        let is_halted = matches!(*board.phase.borrow(), Phase::Halted(_));
-        let joined = board.joined.borrow();
+        let is_halted = matches!(*facts.phase.borrow(), Phase::Halted(_));
+        let joined = facts.joined.borrow();
         let is_removed = joined
             .as_ref()
             .is_some_and(|joined| joined.transport.removed_by().borrow().is_some());

@@ -11,7 +11,7 @@ pub(super) async fn halt(context: &Context, quit: &CancellationToken, mut halt: 
         tracing::warn!(event, "{}", halt.reason);
         return halt.cause;
     }
-    halt.reason = context.board().connections.complete(&halt.reason);
+    halt.reason = context.facts().connections.complete(&halt.reason);
     // The guard finds out whether the cause is a promotion, which is not an error.
     if halt.cause.is_fenced() {
         tracing::info!(event, reason = %halt.reason, "replication has stopped");

@@ -68,7 +68,7 @@ impl ActiveInstance {
             )));
         }
         // A primary that counts this member as a voter needs the session's acknowledgements.
-        let is_voter = self.context.board().learner.borrow().is_voter;
+        let is_voter = self.context.facts().learner.borrow().is_voter;
         if halt.cause.is_refusal() && is_access_error(&halt.reason) && !is_voter {
             return Err(Fatal::new(Cause::AccessLost, halt.reason));
         }
@@ -116,7 +116,7 @@ impl ActiveInstance {
     /// Writes `--dump-state`, unless an unfinished installation has left the state incomplete.
     fn dump(&self, replica: &Replica<EtcdStandby>) -> Result<(), Fatal> {
         let is_complete = replica.checkpoint().phase == checkpoint::Phase::Streaming
-            && self.context.board().unwritten() != Some(Unwritten::Snapshot);
+            && self.context.facts().unwritten() != Some(Unwritten::Snapshot);
         match &self.context.config.dump_state {
             Some(path) if is_complete => dump_state::write(path, replica.state()),
             Some(_) | None => Ok(()),
@@ -141,7 +141,7 @@ impl ActiveInstance {
         if !self.context.config.replica.scope.is_shared() {
             return false;
         }
-        let claimed = *self.context.board().standby.borrow();
+        let claimed = *self.context.facts().standby.borrow();
         let standby = self.standby.open();
         let header = standby.cluster().find_reachable_endpoint().await;
         header.is_ok_and(|header| Some(header.cluster) != claimed)
@@ -174,7 +174,7 @@ impl ActiveInstance {
             }
             standby.try_another_endpoint();
         };
-        let connections = &self.context.board().connections;
+        let connections = &self.context.facts().connections;
         let resync = connections.complete(&Command::syncer("resync"));
         let message = message![
             "cannot record in the standby that the primary's history has diverged",

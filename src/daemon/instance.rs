@@ -50,7 +50,7 @@ impl Instance {
                 has_learner: context.config.source.learner().is_some(),
                 has_standby: context.config.standby.is_some(),
             };
-            let status = context.board().archive.clone();
+            let status = context.facts().archive.clone();
             let archiver = Archiver::new(settings, &context.config.data_dir, setup, status)?;
             write::start(&archiver)?;
             context.control.archiver.get_or_init(|| archiver);
@@ -103,9 +103,9 @@ pub fn board_for(config: &Config, process: &Board) -> Board {
     let scope = config.replica.scope.prefixes().to_string();
     let mut board = Board::new(&config.replica.stream, scope, config.tls_configs());
     board.url = config.url();
-    board.source_name = config.source.name();
+    board.facts.source_name = config.source.name();
     board.peer_port = config.standby_peer_port().cloned();
-    board.archive_setup = config.archive.as_ref().map(|archive| ArchiveSetup {
+    board.facts.archive_setup = config.archive.as_ref().map(|archive| ArchiveSetup {
         url: archive.store.location.to_string(),
         has_standby: config.standby.is_some(),
     });
@@ -113,19 +113,21 @@ pub fn board_for(config: &Config, process: &Board) -> Board {
         .replica
         .check_every
         .filter(|_| config.standby.is_some());
-    board.connections = config.connections();
+    board.facts.connections = config.connections();
 
     board
+        .facts
         .connections
         .config
-        .clone_from(&process.connections.config);
-    board.started = process.started;
+        .clone_from(&process.facts.connections.config);
+    board.facts.started = process.facts.started;
     board.events = process.events.clone();
-    board.archive = process.archive.clone();
+    board.facts.archive = process.facts.archive.clone();
     board.changed_settings = process.changed_settings.clone();
-    board.sites = process.sites.clone();
-    let hook_error = process.checks.borrow().hook_error.clone();
+    board.facts.sites = process.facts.sites.clone();
+    let hook_error = process.facts.checks.borrow().hook_error.clone();
     board
+        .facts
         .checks
         .send_modify(|checks| checks.hook_error = hook_error);
     board

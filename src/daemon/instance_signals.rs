@@ -12,7 +12,7 @@ use etcd_syncer_config::ClusterConfig;
 use etcd_syncer_net::client::{Cluster, Failure, Role};
 use etcd_syncer_replica::standby::lock_lease_id;
 use etcd_syncer_source::Identity;
-use etcd_syncer_status::{Board, Health, Others, Page, Phase, State, waiting_lease};
+use etcd_syncer_status::{Board, Health, InstanceFacts, Others, Page, Phase, State, waiting_lease};
 use tokio::time::{Instant, sleep, timeout};
 
 const EXCHANGE_EVERY: Duration = Duration::from_secs(1);
@@ -64,7 +64,7 @@ impl InstanceSignals {
     /// Runs while the instance at `url` waits for the lock.
     pub(super) async fn as_passive(
         &mut self,
-        board: &Board,
+        facts: &InstanceFacts,
         identity: Identity,
         url: &str,
     ) -> Infallible {
@@ -81,16 +81,16 @@ impl InstanceSignals {
         loop {
             // Sleeps first, so that a short wait after a restart leaves no trace.
             sleep(EXCHANGE_EVERY).await;
-            if !matches!(*board.phase.borrow(), Phase::Waiting(_)) {
-                publish(board, Others::default());
+            if !matches!(*facts.phase.borrow(), Phase::Waiting(_)) {
+                publish(facts, Others::default());
                 continue;
             }
-            let ability = if Health::of(board, Instant::now()).is_ready() {
+            let ability = if Health::of(facts, Instant::now()).is_ready() {
                 CAN_TAKE_OVER
             } else {
                 CANNOT_TAKE_OVER
             };
-            let earlier = board.checks.borrow().others.state;
+            let earlier = facts.checks.borrow().others.state;
             let wanted = vec![waiting, self.signal(ability)];
             let exchange = async {
                 Exchange {
@@ -98,8 +98,8 @@ impl InstanceSignals {
                     report: self.read_current_report(earlier).await,
                 }
             };
-            let Exchange { sent, report } = forget_report_if_late(board, exchange).await;
-            publish(board, report.clone().unwrap_or_default());
+            let Exchange { sent, report } = forget_report_if_late(facts, exchange).await;
+            publish(facts, report.clone().unwrap_or_default());
             self.handle_failure(report.and(sent)).await;
         }
     }
@@ -110,7 +110,7 @@ impl InstanceSignals {
             sleep(EXCHANGE_EVERY).await;
             let found = self.are_raised([CAN_TAKE_OVER, CANNOT_TAKE_OVER]).await;
             let [can_take_over, cannot_take_over] = found.clone().unwrap_or_default();
-            let since = board.checks.borrow().others.alone_since;
+            let since = board.facts.checks.borrow().others.alone_since;
             let is_alone = found == Ok([false; 2]);
             let others = Others {
                 can_take_over,
@@ -118,7 +118,7 @@ impl InstanceSignals {
                 alone_since: is_alone.then(|| since.unwrap_or_else(Instant::now)),
                 ..Others::default()
             };
-            publish(board, others);
+            publish(&board.facts, others);
             let mut wanted = Vec::new();
             if can_take_over || cannot_take_over {
                 let page = Page::of(board, Instant::now());
@@ -132,8 +132,8 @@ impl InstanceSignals {
     }
 
     /// Must follow [`Self::as_passive`] and [`Self::as_active`].
-    pub(super) async fn withdraw(self, board: &Board) {
-        board
+    pub(super) async fn withdraw(self, facts: &InstanceFacts) {
+        facts
             .checks
             .send_modify(|checks| checks.others = Others::default());
         let revocation = self.standby.revoke(&self.raised);
@@ -238,19 +238,19 @@ impl InstanceSignals {
 /// A request can outlast an outage of the standby without failing. The previous report must not
 /// count as current meanwhile.
 async fn forget_report_if_late(
-    board: &Board,
+    facts: &InstanceFacts,
     exchange: impl Future<Output = Exchange>,
 ) -> Exchange {
     let mut exchange = std::pin::pin!(exchange);
     if let Ok(result) = timeout(LATE_AFTER, &mut exchange).await {
         return result;
     }
-    publish(board, Others::default());
+    publish(facts, Others::default());
     exchange.await
 }
 
-fn publish(board: &Board, others: Others) {
-    board.checks.send_modify(|checks| {
+fn publish(facts: &InstanceFacts, others: Others) {
+    facts.checks.send_modify(|checks| {
         let now = (others.state == Some(State::InSync)).then(Instant::now);
         checks.others = Others {
             last_in_sync: now.or(checks.others.last_in_sync),

@@ -64,12 +64,12 @@ impl ActiveInstance {
     }
 
     fn leader_signals(&self, silence_max: Duration, raised: &[LeaseSignal]) -> Vec<LeaseSignal> {
-        let board = self.context.board();
-        let Some(heard) = board.last_heard() else {
+        let facts = self.context.facts();
+        let Some(heard) = facts.last_heard() else {
             return Vec::new();
         };
         if heard.elapsed() > silence_max {
-            return if !board.is_drained() {
+            return if !facts.is_drained() {
                 Vec::new()
             } else if raised.contains(&LeaseSignal::Drained) {
                 raised.to_vec()
@@ -79,12 +79,12 @@ impl ActiveInstance {
                 vec![LeaseSignal::LastContact(time), LeaseSignal::Drained]
             };
         }
-        if board.replica.follow.borrow().frozen_by.is_some()
-            || board.source.borrow().frozen_by.is_some()
+        if facts.replica.follow.borrow().frozen_by.is_some()
+            || facts.source.borrow().frozen_by.is_some()
         {
             return Vec::new();
         }
-        let joined = board.joined.borrow();
+        let joined = facts.joined.borrow();
         let identity = joined
             .as_ref()
             .and_then(|joined| joined.transport.identity());

@@ -141,7 +141,7 @@ pub async fn run(
             tracing::warn!("NOTHING IS ARCHIVED once this process has exited");
         }
     }
-    result.map_err(|fatal| fatal.completed(&instance.context.board().connections))
+    result.map_err(|fatal| fatal.completed(&instance.context.facts().connections))
 }
 
 /// Completes `systemctl start`, which fails if the process exits earlier. The start does not wait
@@ -155,15 +155,15 @@ fn report_start_to_systemd() {
 /// The life cycle in one direction, with the checks that accompany it.
 async fn serve(instance: &Instance) -> Result<Exit, Fatal> {
     let config = &instance.context.config;
-    let board = instance.context.board();
+    let facts = instance.context.facts();
     tokio::select! {
         result = instance.run() => result,
         never = check_clusters::run(config, &instance.context.control) => match never {},
-        never = Box::pin(check_members::run(config, board)) => match never {},
-        never = Box::pin(check_application_endpoint::run(config, board)) => match never {},
+        never = Box::pin(check_members::run(config, facts)) => match never {},
+        never = Box::pin(check_application_endpoint::run(config, facts)) => match never {},
         never = known_members::record(&instance.context) => match never {},
-        never = return_memory::while_idle(board) => match never {},
-        never = maintain_standby(config, board) => match never {},
+        never = return_memory::while_idle(facts) => match never {},
+        never = maintain_standby(config, instance.context.board()) => match never {},
         Some(fatal) = zookeeper::name_clash(config) => Err(fatal),
     }
 }
@@ -175,6 +175,6 @@ async fn maintain_standby(config: &Config, board: &etcd_syncer_status::Board) ->
     let client = standby.open_without_retries();
     tokio::select! {
         never = etcd_syncer_status::poll_standby_space(board, client.cluster()) => never,
-        never = flush_standby_log::after_each_installation(standby, board) => never,
+        never = flush_standby_log::after_each_installation(standby, &board.facts) => never,
     }
 }

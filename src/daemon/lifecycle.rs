@@ -132,7 +132,7 @@ impl Instance {
         let mut task = tokio::spawn(async move { active.replicate(&*source).await });
         tokio::select! {
             result = &mut task => result.map_err(|_| Fatal::panicked())?,
-            promoted = detect_promotion::wait(standby, stream, self.context.board()) => {
+            promoted = detect_promotion::wait(standby, stream, self.context.facts()) => {
                 quit.cancel();
                 task.await.map_err(|_| Fatal::panicked())?.and(Err(promoted))
             }

@@ -6,15 +6,15 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use etcd_syncer_status::Board;
+use etcd_syncer_status::InstanceFacts;
 
 const CHECK_EVERY: Duration = Duration::from_secs(10);
 
 /// Waits until the instance has nothing to write, because a busy instance would reuse the pages.
-pub(super) async fn while_idle(board: &Board) -> Infallible {
+pub(super) async fn while_idle(facts: &InstanceFacts) -> Infallible {
     loop {
         tokio::time::sleep(CHECK_EVERY).await;
-        if board.unwritten().is_none() {
+        if facts.unwritten().is_none() {
             tokio::task::spawn_blocking(|| mimalloc::collect(true));
         }
     }

@@ -18,17 +18,17 @@ const WRITTEN_WITHIN: Duration = Duration::from_secs(15);
 pub async fn until_safe_to_stop(current: Current) {
     let control = Arc::clone(&current.borrow());
     until_backlog_is_safe(&control).await;
-    raft::until_not_needed_for_quorum(control.board()).await;
+    raft::until_not_needed_for_quorum(control.facts()).await;
 }
 
 /// Returns once the backlog is written, the standby rejects writes, or the primary responds and so
 /// can send the backlog again.
 async fn until_backlog_is_safe(control: &Control) {
-    let board = control.board();
+    let facts = control.facts();
     let signalled = Instant::now();
-    while (board.unwritten().is_some() || board.has_deferred_changes())
-        && board.replica.write_error.borrow().is_none()
-        && board.last_heard() < Some(signalled)
+    while (facts.unwritten().is_some() || facts.has_deferred_changes())
+        && facts.replica.write_error.borrow().is_none()
+        && facts.last_heard() < Some(signalled)
     {
         if signalled.elapsed() > WRITTEN_WITHIN {
             tracing::warn!(

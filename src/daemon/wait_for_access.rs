@@ -21,7 +21,7 @@ impl Instance {
     /// Returns once the instance should compete for the lock again.
     pub(super) async fn wait_for_access(&self, config: &ClusterConfig, refusal: &Fatal) {
         let control = &self.context.control;
-        let reason = self.context.board().connections.complete(&refusal.message);
+        let reason = self.context.facts().connections.complete(&refusal.message);
         let event = reason.id();
         tracing::error!(event, %reason, "replication has halted until the standby grants access");
         control.clear();

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use etcd_syncer_base::text::Message;
 use etcd_syncer_config::{ClusterConfig, Config};
 use etcd_syncer_net::client::MemberClients;
-use etcd_syncer_status::{Board, Phase};
+use etcd_syncer_status::{Board, InstanceFacts, Phase};
 use tokio_util::sync::CancellationToken;
 
 use super::control::Control;
@@ -41,6 +41,12 @@ impl Context {
     }
 
     #[must_use]
+    pub fn facts(&self) -> &InstanceFacts {
+        self.control.facts()
+    }
+
+    /// For displaying the status. Decisions read [`Self::facts`].
+    #[must_use]
     pub fn board(&self) -> &Arc<Board> {
         self.control.board()
     }
@@ -64,7 +70,7 @@ impl Context {
 
     /// Publishes why the primary cannot be joined yet, and logs the reason if it is new.
     pub fn cannot_join(&self, reason: &Message) {
-        if *self.board().phase.borrow() != Phase::Joining(reason.clone()) {
+        if *self.facts().phase.borrow() != Phase::Joining(reason.clone()) {
             tracing::warn!("{reason}");
         }
         self.control.report(Event::WaitsForPrimary(reason.clone()));

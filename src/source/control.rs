@@ -1,5 +1,5 @@
 //! The state through which the tasks of an instance steer each other. It owns the instance's phase,
-//! which the status board can only read.
+//! which the instance's facts only mirror.
 
 use std::sync::{Arc, OnceLock};
 
@@ -7,7 +7,7 @@ use etcd_syncer_archive::write::Archiver;
 use etcd_syncer_base::etcd::ids::ClusterId;
 use etcd_syncer_config::ClusterConfig;
 use etcd_syncer_replica::ReplicaControl;
-use etcd_syncer_status::{Board, Phase};
+use etcd_syncer_status::{Board, InstanceFacts, Phase};
 use itertools::Itertools as _;
 use tokio::sync::watch;
 
@@ -37,7 +37,7 @@ impl Control {
     #[must_use]
     pub fn new(mut board: Board) -> Arc<Self> {
         let phase = watch::Sender::new(Phase::starting());
-        board.phase = phase.subscribe();
+        board.facts.phase = phase.subscribe();
         Arc::new(Self {
             board: Arc::new(board),
             phase,
@@ -48,6 +48,12 @@ impl Control {
         })
     }
 
+    #[must_use]
+    pub fn facts(&self) -> &InstanceFacts {
+        &self.board.facts
+    }
+
+    /// For displaying the status. Decisions read [`Self::facts`].
     #[must_use]
     pub fn board(&self) -> &Arc<Board> {
         &self.board

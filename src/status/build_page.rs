@@ -17,9 +17,10 @@ use itertools::Itertools as _;
 use tokio::time::Instant;
 
 use super::application_endpoint::ApplicationEndpointPage;
-use super::board::{Board, Joined, latest};
+use super::board::Board;
 use super::certificates::CertificatesPage;
 use super::health::Health;
+use super::instance_facts::{Joined, latest};
 use super::json_schema::{
     BatchPage, BatchesPage, CheckPage, HaltedPage, LossPage, Page, ProofPage, RaftPage,
     RevisionPage, StatePage, TransportPage,
@@ -115,7 +116,7 @@ impl LeasesPage {
 impl Page {
     #[must_use]
     pub fn of(board: &Board, now: Instant) -> Self {
-        let readings = Readings::of(board, now);
+        let readings = Readings::of(&board.facts, now);
         let health = Health::decide(&readings);
         let mut page = Self::of_figures(board, &readings);
         page.add_health(&health, &readings);
@@ -148,7 +149,7 @@ impl Page {
             }
         }
         page.leases = LeasesPage::of(&page);
-        page.complete_commands(&board.connections);
+        page.complete_commands(&board.facts.connections);
         page
     }
 
@@ -172,15 +173,15 @@ impl Page {
         let peer_transport = joined.as_ref().map(|joined| &joined.transport);
         Self {
             version: env!("CARGO_PKG_VERSION").to_owned(),
-            stream: board.stream.clone(),
+            stream: board.facts.stream.clone(),
             verdict: Verdict::default(),
             failover_risks: Vec::new(),
             application_endpoint: None,
-            primary_host: board.connections.primary.host(),
-            standby_host: board.connections.standby.host(),
-            endpoints: board.connections.endpoints(),
+            primary_host: board.facts.connections.primary.host(),
+            standby_host: board.facts.connections.standby.host(),
+            endpoints: board.facts.connections.endpoints(),
             has_passive_instance: others.can_take_over || others.cannot_take_over,
-            source: SourcePage::of(board.source_name, &readings.source),
+            source: SourcePage::of(board.facts.source_name, &readings.source),
             scope: board.scope.clone(),
             scope_keys: KeysPage::of(progress.scope_keys, &phase.name()),
             phase: phase.name(),
@@ -196,9 +197,9 @@ impl Page {
             primary_login_error: readings.primary_login_error.clone(),
             certificates: board.tls_configs.iter().map(CertificatesPage::of).collect(),
             unix_time: readings.unix_time,
-            uptime_seconds: age(board.started, now),
+            uptime_seconds: age(board.facts.started, now),
             primary_cluster_id: joined.as_ref().map(|joined| joined.primary.to_string()),
-            standby_cluster_id: latest(&board.standby).map(|standby| standby.to_string()),
+            standby_cluster_id: latest(&board.facts.standby).map(|standby| standby.to_string()),
             primary_releases: joined.as_ref().map_or_else(Vec::new, primary_versions),
             member_id: joined.as_ref().map(|joined| joined.member.to_string()),
             url: board.url.clone(),
@@ -224,7 +225,7 @@ impl Page {
             standby_trouble: write_error.cloned(),
             standby_trouble_id: write_error.and_then(id_of),
             ordered_writes: board.peer_port.as_ref().map(PeerPort::status),
-            standby_users: latest(&board.replica.auth).map(UsersPage::from),
+            standby_users: latest(&board.facts.replica.auth).map(UsersPage::from),
             archive: readings.archive.clone(),
             changed_settings: latest(&board.changed_settings),
             commands: Vec::new(),
@@ -425,7 +426,7 @@ mod tests {
     #[test]
     fn the_guards_warnings_name_the_options_of_a_site() {
         let mut board = Board::new("test", String::new(), Vec::new());
-        board.connections.standby.site = Some(NamedSite {
+        board.facts.connections.standby.site = Some(NamedSite {
             topology: etcd_syncer_base::topology::Topology::SITES,
             name: "berlin".to_owned(),
             file: ConfigFile::default(),
@@ -435,7 +436,7 @@ mod tests {
             error: Some("check --standby-user".into()),
             ..PromotionPage::default()
         });
-        page.complete_commands(&board.connections);
+        page.complete_commands(&board.facts.connections);
         let warnings = page.promotion.unwrap().warnings;
         assert!(warnings[0].ends_with("sites.berlin.user"), "{warnings:?}");
     }
@@ -446,7 +447,7 @@ mod tests {
     fn a_page_is_built_while_the_board_is_written() {
         for source_name in ["raft", "watch"] {
             let mut board = Board::new("test", String::new(), Vec::new());
-            board.source_name = source_name;
+            board.facts.source_name = source_name;
             let board = Arc::new(board);
             let (done, is_done) = mpsc::channel();
             let written = Arc::downgrade(&board);
@@ -454,8 +455,8 @@ mod tests {
                 while let Some(board) = written.upgrade() {
                     board.clear();
                     board.sample(Instant::now());
-                    board.takeover_blocker.send_replace(None);
-                    board.primary_login_error.send_replace(None);
+                    board.facts.takeover_blocker.send_replace(None);
+                    board.facts.primary_login_error.send_replace(None);
                 }
             });
             thread::spawn(move || {

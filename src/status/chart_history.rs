@@ -142,7 +142,7 @@ mod tests {
     fn only_a_slow_start_counts_as_out_of_sync() {
         for (ready_after, expected) in [(1, true), (15, false)] {
             let board = Board::new("test", String::new(), Vec::new());
-            let at = |second| board.started + Duration::from_secs(second);
+            let at = |second| board.facts.started + Duration::from_secs(second);
             let mut history = ChartHistory::default();
             for second in 0..30 {
                 let mut page = Page::of(&board, at(second));
@@ -160,13 +160,13 @@ mod tests {
         let mut board = Board::new("test", String::new(), Vec::new());
         let mut history = ChartHistory::default();
         let mut note = |second: u64, phase: Phase| {
-            board.set_phase(phase);
-            board.learner.send_modify(|view| {
+            board.facts.set_phase(phase);
+            board.facts.learner.send_modify(|view| {
                 view.last_heard = Some(at(second));
                 view.behind_since = (second == 13).then(|| at(11));
                 view.leader_commit = RaftIndex(1);
             });
-            board.replica.follow.send_modify(|view| {
+            board.facts.replica.follow.send_modify(|view| {
                 view.durable = RaftIndex(1);
                 view.primary_revision = Revision(i64::try_from(second).unwrap() * 5);
             });

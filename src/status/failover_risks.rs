@@ -205,14 +205,15 @@ mod tests {
     fn a_risk_changes_the_headline_and_yields_to_the_outage_that_causes_it() {
         let now = Instant::now();
         let mut board = Board::new("test", String::new(), Vec::new());
-        board.set_phase(Phase::Streaming);
+        board.facts.set_phase(Phase::Streaming);
         board
+            .facts
             .learner
             .send_modify(|learner| learner.last_heard = Some(now));
-        let follow = &board.replica.follow;
+        let follow = &board.facts.replica.follow;
         follow.send_modify(|progress| progress.durable = RaftIndex(7));
         let shown = |change: fn(&mut Checks), seconds| {
-            board.checks.send_modify(change);
+            board.facts.checks.send_modify(change);
             let page = Page::of(&board, now + Duration::from_secs(seconds));
             let risks = page.failover_risks.iter().map(|risk| &risk.check).join(" ");
             format!("{}: {risks}", page.verdict.headline)

@@ -1,9 +1,10 @@
 //! The HTTP status server, for operators, Prometheus and health probes. It runs on its own thread,
-//! so that it responds even when replication is stuck. This directory contains the board that tasks
-//! publish to, the sections of the status page, the health rule, the metrics and the web page.
+//! so that it responds even when replication is stuck. This directory contains the facts that tasks
+//! publish, the sections of the status page, the health rule, the metrics and the web page.
 //!
 //! ```text
-//! tasks --> Board --> Readings --> Health --> Page --> JSON, metrics, probes, web page
+//! tasks --> InstanceFacts --> Readings --> Health --> Page --> JSON, metrics, probes, web page
+//!   +-----> Board ------------------------------------^
 //! ```
 //!
 //! | path | response |
@@ -29,6 +30,7 @@ mod event_sentence;
 mod events;
 mod failover_risks;
 mod health;
+mod instance_facts;
 mod json_schema;
 mod learner;
 mod legacy_leases;
@@ -63,10 +65,11 @@ mod write_rate;
 
 pub use application_endpoint::{Destination, Route};
 pub use archive::{ArchivePage, ArchiveSetup};
-pub use board::{Board, Joined, Unwritten};
+pub use board::Board;
 pub use checks::{Checks, ClusterChecks, Others, Reach};
 pub use events::{EventPage, Events};
 pub use health::{COMMIT_INDEX_KNOWN_AFTER, Health};
+pub use instance_facts::{InstanceFacts, Joined, Unwritten};
 pub use json_schema::{CheckPage, HeadroomPage, LossPage, Page, RevisionPage, RiskPage};
 pub use learner::{DiscardCounts, LearnerStatus};
 pub use members::MemberPage;

@@ -158,16 +158,16 @@ mod tests {
     fn board(now: Instant) -> Board {
         let mut board = Board::new("test", String::new(), Vec::new());
         let earlier = |seconds| now.checked_sub(Duration::from_secs(seconds)).unwrap();
-        board.set_phase(Phase::Streaming);
+        board.facts.set_phase(Phase::Streaming);
         for (seconds, index) in [(20, 800), (0, 1_000)] {
-            board.learner.send_modify(|view| {
+            board.facts.learner.send_modify(|view| {
                 view.last_heard = Some(now);
                 view.behind_since = Some(earlier(5));
                 view.leader_commit = RaftIndex(index);
             });
             board.sample(earlier(seconds));
         }
-        let follow = &board.replica.follow;
+        let follow = &board.facts.replica.follow;
         follow.send_modify(|view| view.durable = RaftIndex(950));
         board
     }
@@ -186,7 +186,7 @@ mod tests {
 
         // No member reports the primary's new writes, but the missing entries keep getting older.
         let halted = Halt::new(Cause::Halted, &"x");
-        board.set_phase(Phase::Halted(halted));
+        board.facts.set_phase(Phase::Halted(halted));
         let page = Page::of(&board, now + Duration::from_secs(60));
         assert_eq!((page.loss.entries, page.loss.seconds), (None, Some(65.0)));
         assert!(page.headroom.is_none() && page.loss.unknown.is_none());
@@ -196,7 +196,7 @@ mod tests {
     fn loss_is_everything_during_an_installation() {
         let now = Instant::now();
         let mut board = board(now);
-        board.set_phase(Phase::Installing(None));
+        board.facts.set_phase(Phase::Installing(None));
         let loss = Page::of(&board, now).loss;
         let why = loss.unknown.unwrap();
         assert!(loss.entries.is_none() && loss.is_everything && why.starts_with("everything"));

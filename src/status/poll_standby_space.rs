@@ -14,7 +14,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Polls while this instance replicates.
 pub async fn poll_standby_space(board: &Board, standby: &Cluster) -> Infallible {
-    let mut phase = board.phase.clone();
+    let mut phase = board.facts.phase.clone();
     while phase
         .wait_for(|phase| *phase == Phase::Streaming)
         .await
@@ -28,7 +28,7 @@ pub async fn poll_standby_space(board: &Board, standby: &Cluster) -> Infallible 
                 None
             }
         };
-        let page = space.map(|space| SpacePage::of(space, &board.replica.follow.borrow()));
+        let page = space.map(|space| SpacePage::of(space, &board.facts.replica.follow.borrow()));
         let warning = page.as_ref().and_then(|page| page.warning.clone());
         let before = board.standby_space.send_replace(page);
         if let Some(warning) =

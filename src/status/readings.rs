@@ -1,4 +1,4 @@
-//! Copies the board's values at one moment, so that the health rule and the figures on the status
+//! Copies the instance's facts at one moment, so that the health rule and the figures on the status
 //! page agree. Its only IO is reading the system clock.
 
 use std::time::{Duration, SystemTime};
@@ -11,8 +11,8 @@ use etcd_syncer_roles::Survey;
 use tokio::time::Instant;
 
 use super::archive::ArchivePage;
-use super::board::{Board, Joined, latest};
 use super::checks::Checks;
+use super::instance_facts::{InstanceFacts, Joined, latest};
 use super::learner::LearnerStatus;
 use super::phase::Phase;
 use super::promotion::PromotionPage;
@@ -20,7 +20,7 @@ use super::snapshot::SnapshotPage;
 use super::source::SourceView;
 use super::source_kinds::StatusTraits;
 
-/// [`Board`] describes the fields of the same names.
+/// [`InstanceFacts`] describes the fields of the same names.
 pub(super) struct Readings {
     pub(super) now: Instant,
     pub(super) unix_time: f64,
@@ -57,43 +57,43 @@ pub(super) struct Readings {
 }
 
 impl Readings {
-    pub(super) fn of(board: &Board, now: Instant) -> Self {
-        let joined = latest(&board.joined);
-        let progress = latest(&board.replica.follow);
-        let learner = latest(&board.learner);
-        let proof = latest(&board.proof);
-        let source = latest(&board.source);
-        let phase = board.phase.borrow().clone();
+    pub(super) fn of(facts: &InstanceFacts, now: Instant) -> Self {
+        let joined = latest(&facts.joined);
+        let progress = latest(&facts.replica.follow);
+        let learner = latest(&facts.learner);
+        let proof = latest(&facts.proof);
+        let source = latest(&facts.source);
+        let phase = facts.phase.borrow().clone();
         let unix_time = unix_now();
         let durable = learner.durable.0.max(progress.durable.0);
         let transport = joined.as_ref().map(|joined| &joined.transport);
         let has_promotion = matches!(phase, Phase::Promoting | Phase::Promoted);
         Self {
-            takeover_blocker: latest(&board.takeover_blocker),
-            primary_login_error: latest(&board.primary_login_error),
-            covered: durable.max(board.covered().0),
-            last_heard: board.last_heard(),
-            strays: latest(&board.replica.strays),
-            snapshot: SnapshotPage::of(transport, &board.replica, now),
-            write_error: latest(&board.replica.write_error),
-            archive: board.archive_setup.as_ref().map(|setup| {
+            takeover_blocker: latest(&facts.takeover_blocker),
+            primary_login_error: latest(&facts.primary_login_error),
+            covered: durable.max(facts.covered().0),
+            last_heard: facts.last_heard(),
+            strays: latest(&facts.replica.strays),
+            snapshot: SnapshotPage::of(transport, &facts.replica, now),
+            write_error: latest(&facts.replica.write_error),
+            archive: facts.archive_setup.as_ref().map(|setup| {
                 ArchivePage::of(
                     setup,
-                    &latest(&board.archive),
+                    &latest(&facts.archive),
                     phase.is_passive(),
                     unix_time,
                 )
             }),
-            promotion: has_promotion.then(|| latest(&board.promotion)),
-            committed: board.committed(),
-            other_writers: latest(&board.replica.other_writers.counted),
-            undecided_keys: latest(&board.replica.other_writers.undecided),
-            stream: board.stream.clone(),
-            standby: latest(&board.standby),
-            checks: latest(&board.checks),
-            sites: latest(&board.sites),
-            started: board.started,
-            traits: StatusTraits::of(board.source_name),
+            promotion: has_promotion.then(|| latest(&facts.promotion)),
+            committed: facts.committed(),
+            other_writers: latest(&facts.replica.other_writers.counted),
+            undecided_keys: latest(&facts.replica.other_writers.undecided),
+            stream: facts.stream.clone(),
+            standby: latest(&facts.standby),
+            checks: latest(&facts.checks),
+            sites: latest(&facts.sites),
+            started: facts.started,
+            traits: StatusTraits::of(facts.source_name),
             now,
             unix_time,
             phase,

@@ -99,8 +99,9 @@ mod tests {
     fn brief_losses_of_sync_are_not_logged() {
         let start = Instant::now();
         let mut board = Board::new("test", String::new(), Vec::new());
-        board.set_phase(Phase::Streaming);
+        board.facts.set_phase(Phase::Streaming);
         board
+            .facts
             .replica
             .follow
             .send_modify(|view| view.durable = RaftIndex(7));
@@ -108,9 +109,11 @@ mod tests {
         let mut sample = |second, write_error: Option<&str>| {
             let now = start + Duration::from_secs(second);
             board
+                .facts
                 .learner
                 .send_modify(|view| view.last_heard = Some(now));
             board
+                .facts
                 .replica
                 .write_error
                 .send_replace(write_error.map(|text| Message::plain(text).into()));

@@ -165,7 +165,7 @@ async fn run(process: &Process, name: Name, mut config: Config) -> Option<Cause>
 
 /// Records the locks that the status lists as expired.
 async fn read_status(world: &World, name: Name, board: &Board) -> Infallible {
-    let mut page = board.promotion.subscribe();
+    let mut page = board.facts.promotion.subscribe();
     loop {
         page.changed().await.unwrap();
         let page = page.borrow();

@@ -144,7 +144,7 @@ impl Instance {
         let guard = Box::pin(self.follow_promotion(standby.clone(), cause, ended));
         let next = self.context.stop.run_until_cancelled(guard).await;
         self.context
-            .board()
+            .facts()
             .promotion
             .send_replace(PromotionPage::default());
         next.unwrap_or(Next::End(Ok(Exit::Ok)))
@@ -233,7 +233,7 @@ impl Instance {
         loop {
             let read = new.read().await;
             let error = read.as_ref().err().map(ToMessage::to_message);
-            self.context.board().promotion.send_modify(|page| {
+            self.context.facts().promotion.send_modify(|page| {
                 if let Some(error) = error.as_deref().filter(|_| page.error.is_none()) {
                     tracing::info!(error, "cannot read the state of the promotion, retrying");
                 }
@@ -248,7 +248,7 @@ impl Instance {
                     if since.elapsed() > FIRST_RESPONSE_WITHIN {
                         if self.context.config.after_promotion == AfterPromotion::Exit {
                             tracing::warn!(
-                                reason = %self.context.board().connections.complete(&why),
+                                reason = %self.context.facts().connections.complete(&why),
                                 "cannot guard the old primary"
                             );
                             return None;
@@ -281,11 +281,11 @@ impl Instance {
             last: &promotion.checkpoint,
             stream: &self.context.config.replica.stream,
             default_policy: new.default_policy,
-            page: &self.context.board().promotion,
+            page: &self.context.facts().promotion,
             duties: watch::Sender::new(GuardDuties::new(is_planned, records.policy, has_endpoints)),
         };
         self.context
-            .board()
+            .facts()
             .standby
             .send_replace(Some(context.new_id));
         let standby = new.config.clone();

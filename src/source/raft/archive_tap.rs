@@ -11,11 +11,12 @@ use etcd_syncer_model::ledger::checkpoint::Checkpoint;
 use etcd_syncer_model::pipeline::VersionRange;
 use etcd_syncer_net::client::Role;
 use etcd_syncer_net::peer::Transport;
-use etcd_syncer_status::{Board, COMMIT_INDEX_KNOWN_AFTER};
+use etcd_syncer_status::{COMMIT_INDEX_KNOWN_AFTER, InstanceFacts};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::shared_state::ActiveLearner;
+use crate::control::Control;
 
 const CONFIRM_EVERY: Duration = Duration::from_millis(500);
 
@@ -37,8 +38,8 @@ impl ArchiveTap {
 }
 
 impl ActiveLearner<'_> {
-    /// Every instance derives the same timeline from the checkpoint, whose digest key is replaced
-    /// by a resync.
+    /// Starts archiving the entries after `checkpoint`. Every instance derives the same timeline
+    /// from the checkpoint, whose digest key is replaced by a resync.
     pub(super) fn tap_after(
         &self,
         checkpoint: &Checkpoint,
@@ -64,7 +65,6 @@ impl ActiveLearner<'_> {
             .into_iter()
             .chain(running(&self.transport))
             .reduce(VersionRange::union)?;
-        let board = Arc::clone(self.context.board());
         let connect = Box::new(move || {
             control
                 .with_discovered(primary.clone())
@@ -77,7 +77,11 @@ impl ActiveLearner<'_> {
             snapshots: Arc::new(LivePrimary { connect, identity }),
         };
         let recorder = Arc::new(Mutex::new(Recorder::new(archiver, source, end, versions)));
-        let confirm_loop = keep_confirming(Arc::clone(&recorder), board, self.transport.clone());
+        let confirm_loop = keep_confirming(
+            Arc::clone(&recorder),
+            Arc::clone(&self.context.control),
+            self.transport.clone(),
+        );
         let _confirm_task = AbortOnDropHandle::new(tokio::spawn(confirm_loop));
         Some(ArchiveTap {
             recorder,
@@ -94,11 +98,15 @@ fn running(transport: &Transport) -> Option<VersionRange> {
         .reduce(VersionRange::union)
 }
 
-async fn keep_confirming(recorder: Arc<Mutex<Recorder>>, board: Arc<Board>, transport: Transport) {
+async fn keep_confirming(
+    recorder: Arc<Mutex<Recorder>>,
+    control: Arc<Control>,
+    transport: Transport,
+) {
     let mut awaited = None;
     loop {
         tokio::time::sleep(CONFIRM_EVERY).await;
-        awaited = awaited.or_else(|| current_commit_index(&board));
+        awaited = awaited.or_else(|| current_commit_index(control.facts()));
         let running = running(&transport);
         let mut recorder = lock(&recorder);
         let running = running.unwrap_or(recorder.versions);
@@ -119,17 +127,17 @@ struct CommitIndex {
 }
 
 /// The primary's commit index with its time, if the leader has just been heard.
-fn current_commit_index(board: &Board) -> Option<CommitIndex> {
-    let learner = board.learner.borrow().clone();
+fn current_commit_index(facts: &InstanceFacts) -> Option<CommitIndex> {
+    let learner = facts.learner.borrow().clone();
     let (since, heard) = learner.following_since.zip(learner.last_heard)?;
     // A learner that waits for its standby gets heartbeats, but no new commit index.
-    let is_receiving = board.replica.write_error.borrow().is_none()
+    let is_receiving = facts.replica.write_error.borrow().is_none()
         && learner
             .behind_since
             .is_none_or(|since| since.elapsed() < 4 * CONFIRM_EVERY);
     let is_current = heard >= since + COMMIT_INDEX_KNOWN_AFTER && heard.elapsed() < CONFIRM_EVERY;
     (is_receiving && is_current).then(|| CommitIndex {
-        index: RaftIndex(board.committed()),
+        index: RaftIndex(facts.committed()),
         heard_at: heard,
     })
 }

@@ -70,7 +70,7 @@ impl ActiveLearner<'_> {
     /// Waits for a snapshot, because an installation was interrupted, or because a resync could not
     /// fetch one.
     pub(super) async fn await_snapshot(&self, channels: &mut LearnerChannels) -> Option<Delivery> {
-        let remedy = self.context.board().connections.snapshot_remedy();
+        let remedy = self.context.facts().connections.snapshot_remedy();
         let message = message![
             "waiting for a snapshot of the primary to compare with the standby: the leader sends \
              one only after compacting its raft log past the checkpoint",

@@ -103,7 +103,7 @@ impl ActiveLearner<'_> {
                 // No other cluster has the learner's id, not even a restored copy of the primary.
                 Ok(fetched) if fetched.target.learners.contains(&learner) => return Some(fetched),
                 Ok(_) => "the cluster at --primary-endpoints does not have this learner".into(),
-                Err(error) => self.context.board().connections.complete(&error),
+                Err(error) => self.context.facts().connections.complete(&error),
             };
             tracing::warn!(
                 event = "snapshot-not-fetched",

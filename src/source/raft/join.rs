@@ -16,7 +16,7 @@ use etcd_syncer_net::client::auth_session::AuthSession;
 use etcd_syncer_net::peer::member_lookup::{self, Enrollment, JoinError, Lookup};
 use etcd_syncer_net::peer::{Transport, member_queries};
 use etcd_syncer_replica::ContactError;
-use etcd_syncer_status::{Board, Reach};
+use etcd_syncer_status::{InstanceFacts, Reach};
 use tokio::time::sleep;
 
 use super::join_advice::NotListed;
@@ -34,10 +34,10 @@ const LONGEST_WAIT: Duration = Duration::from_secs(3);
 pub(super) async fn keep_identity_current(
     peers: &RaftSettings,
     transport: &Transport,
-    board: &Board,
+    facts: &InstanceFacts,
 ) -> Infallible {
     loop {
-        let found = match look_up_and_publish(peers, board).await {
+        let found = match look_up_and_publish(peers, facts).await {
             Ok(Lookup::Found(found)) => Some(found),
             Err(JoinError::Voter { found, .. }) => Some(*found),
             // The active instance reports the error.
@@ -75,7 +75,7 @@ impl ActiveLearner<'_> {
     pub(super) async fn join(&self) -> Result<Enrollment, Stop> {
         let mut backoff = Backoff::new(FIRST_WAIT, LONGEST_WAIT);
         loop {
-            let request = look_up_and_publish(self.peers, self.context.board());
+            let request = look_up_and_publish(self.peers, self.context.facts());
             let lookup = self
                 .context
                 .unless_stopped(request)
@@ -128,7 +128,7 @@ impl ActiveLearner<'_> {
                 },
             };
             self.context.cannot_join(&waiting_for);
-            if is_unlisted && self.context.board().checks.borrow().others.can_take_over {
+            if is_unlisted && self.context.facts().checks.borrow().others.can_take_over {
                 tracing::info!("releasing the lock, because a passive instance can take over");
                 return Err(Stop::Yield);
             }
@@ -277,7 +277,10 @@ pub async fn look_up(peers: &RaftSettings) -> Result<Lookup, JoinError> {
     found
 }
 
-async fn look_up_and_publish(peers: &RaftSettings, board: &Board) -> Result<Lookup, JoinError> {
+async fn look_up_and_publish(
+    peers: &RaftSettings,
+    facts: &InstanceFacts,
+) -> Result<Lookup, JoinError> {
     let found = look_up(peers).await;
     let reach = match &found {
         Err(JoinError::NoAnswer(causes)) if causes.has_rejection() => {
@@ -287,7 +290,7 @@ async fn look_up_and_publish(peers: &RaftSettings, board: &Board) -> Result<Look
         Err(JoinError::NotDiscovered(why)) => Reach::Silent(why.clone().without_id()),
         Ok(_) | Err(_) => Reach::Serving,
     };
-    board
+    facts
         .checks
         .send_modify(|checks| checks.primary_peers = reach);
     found

@@ -96,9 +96,9 @@ impl ActiveLearner<'_> {
             inbox,
             deliveries: deliveries_in,
             durable: durable_out,
-            standby_error: self.context.board().replica.write_error.subscribe(),
-            covered: self.context.board().replica.covered.subscribe(),
-            view: self.context.board().learner.clone(),
+            standby_error: self.context.facts().replica.write_error.subscribe(),
+            covered: self.context.facts().replica.covered.subscribe(),
+            view: self.context.facts().learner.clone(),
         };
         let limit = self.context.config.receive_bytes_max;
         let transport = self.transport.clone();
@@ -213,7 +213,7 @@ impl ActiveLearner<'_> {
     async fn request_flushes(&self, flush: &Notify) {
         loop {
             tokio::time::sleep(CHECK_EVERY).await;
-            let learner = self.context.board().learner.borrow();
+            let learner = self.context.facts().learner.borrow();
             let silent = learner.last_heard.map(|last| last.elapsed());
             if learner.is_waited_for || silent.is_some_and(|silent| silent > SILENT_AFTER) {
                 flush.notify_waiters();
@@ -236,19 +236,19 @@ impl ActiveLearner<'_> {
 
     /// Publishes the primary's commit index to the replica, once that index is known.
     async fn publish_commit_index(&self) -> Infallible {
-        let board = self.context.board();
+        let facts = self.context.facts();
         let current_from = &self.context.control.replica.current_from;
         loop {
-            let is_polled = (board.proof.borrow().as_ref())
+            let is_polled = (facts.proof.borrow().as_ref())
                 .is_some_and(|verifier| verifier.committed.is_some());
             let times = {
-                let learner = board.learner.borrow();
+                let learner = facts.learner.borrow();
                 learner.following_since.zip(learner.last_heard)
             };
             if is_polled
                 || times.is_some_and(|(since, heard)| heard >= since + COMMIT_INDEX_KNOWN_AFTER)
             {
-                let committed = RaftIndex(board.committed());
+                let committed = RaftIndex(facts.committed());
                 current_from.send_replace(committed);
             }
             tokio::time::sleep(CHECK_EVERY).await;

@@ -12,7 +12,7 @@ use etcd_syncer_config::ClusterConfig;
 use etcd_syncer_net::client::{Failure, MemberClients, StatusReading};
 use etcd_syncer_net::peer::Transport;
 use etcd_syncer_replica::RevisionVerifier;
-use etcd_syncer_status::Board;
+use etcd_syncer_status::InstanceFacts;
 use tokio::time::Instant;
 
 use super::discover_urls;
@@ -36,7 +36,7 @@ pub(super) async fn watch(
     transport: Transport,
     control: Arc<Control>,
 ) {
-    let board = control.board();
+    let facts = control.facts();
     let discovered = &control.discovered_endpoints;
     // An earlier session may have discovered the URLs.
     let connect = || control.with_discovered(client.clone()).members();
@@ -44,7 +44,7 @@ pub(super) async fn watch(
     let mut searched_at: Option<Instant> = None;
     let mut ticks = tokio::time::interval(PERIOD);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let mut history = board.replica.history.subscribe();
+    let mut history = facts.replica.history.subscribe();
     let mut phase = control.phase();
     let mut proof = RevisionVerifier::default();
     loop {
@@ -52,10 +52,10 @@ pub(super) async fn watch(
         publish_members(&transport, &client, primary, &control);
         let durable = history.borrow().last();
         let queried_at = Instant::now();
-        let readings = match read_status(&members, primary, board).await {
+        let readings = match read_status(&members, primary, facts).await {
             Ok(readings) => readings,
             Err(denied) => {
-                if board.proof.send_replace(None).is_some() {
+                if facts.proof.send_replace(None).is_some() {
                     tracing::warn!(
                         reason = denied.reason(),
                         "revisions are not compared with the primary: etcd 3.6.0 to 3.6.11 report \
@@ -92,10 +92,10 @@ pub(super) async fn watch(
             proof = RevisionVerifier::default();
         }
         if queried_at.elapsed() <= ROUND_MAX {
-            let followed = board.replica.history.borrow();
+            let followed = facts.replica.history.borrow();
             proof.note(Instant::now(), &followed, durable, &readings);
         }
-        board.proof.send_replace(Some(proof.clone()));
+        facts.proof.send_replace(Some(proof.clone()));
     }
 }
 
@@ -120,7 +120,7 @@ fn publish_members(
 async fn read_status(
     members: &MemberClients,
     primary: ClusterId,
-    board: &Board,
+    facts: &InstanceFacts,
 ) -> Result<Vec<StatusReading>, Failure> {
     let (result, rejection) = match members.read(primary).await {
         Err(failure) if failure.is_login_rejected() => {
@@ -129,14 +129,14 @@ async fn read_status(
         Ok(readings) if !readings.is_empty() => (Ok(readings), members.rejected_password_warning()),
         result => (result, None),
     };
-    board.primary_login_error.send_replace(rejection);
+    facts.primary_login_error.send_replace(rejection);
     result
 }
 
 impl ActiveLearner<'_> {
     /// Waits until the standby is known to have diverged from the primary.
     pub(super) async fn wait_for_divergence(&self) -> Halt {
-        let mut proof = self.context.board().proof.subscribe();
+        let mut proof = self.context.facts().proof.subscribe();
         let known = |proof: &Option<RevisionVerifier>| {
             let difference = proof.as_ref().and_then(RevisionVerifier::difference);
             difference.map(|difference| Halt::new(Cause::Halted, difference))

@@ -41,13 +41,13 @@ impl<'a> RaftSession<'a> {
         let transport = &learner.transport;
         transport.set_identity(joined.identity, joined.members.clone(), joined.versions);
         // From now on, the contact with the leader shows whether the peer URLs respond.
-        let checks = &learner.context.board().checks;
+        let checks = &learner.context.facts().checks;
         checks.send_modify(|checks| checks.primary_peers = Reach::Unchecked);
         learner.stay_if_voter(&joined).await?;
         let primary = joined.identity.cluster;
         let member = joined.identity.us;
         tracing::info!(cluster = %primary, %member, "joined the primary");
-        learner.context.board().joined.send_replace(Some(Joined {
+        learner.context.facts().joined.send_replace(Some(Joined {
             since: tokio::time::Instant::now(),
             primary,
             member,
@@ -87,10 +87,10 @@ impl<'a> RaftSession<'a> {
             self.version.initial_versions(),
         )));
         transport.join(joined.identity, joined.members.clone(), joined.versions);
-        let unknown = context.board().replica.unknown_versions.subscribe();
+        let unknown = context.facts().replica.unknown_versions.subscribe();
         let version_query = VersionQuery {
             transport: transport.clone(),
-            learner: context.board().learner.subscribe(),
+            learner: context.facts().learner.subscribe(),
         };
         self.tasks
             .spawn(self.version.follow(version_query, unknown, rules_sender));

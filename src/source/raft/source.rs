@@ -60,7 +60,7 @@ impl RaftSource {
         });
         let log_retention_poll = context.config.primary.as_ref().map(|primary| {
             context
-                .board()
+                .facts()
                 .proof
                 .send_replace(Some(RevisionVerifier::default()));
             let primary = primary.cluster(Role::PRIMARY, Duration::ZERO);
@@ -73,7 +73,7 @@ impl RaftSource {
             let context = context.clone();
             let transport = transport.clone();
             async move {
-                voter_removal::remove_when_voter(&context.config, context.board(), &transport).await
+                voter_removal::remove_when_voter(&context.config, context.facts(), &transport).await
             }
         });
         Ok(Self {
@@ -104,7 +104,7 @@ impl RaftSource {
             unknown = phase.wait_for(is_unknown) => drop(unknown),
             voter = is_voter.wait_for(|is_voter| *is_voter) => drop(voter),
         }
-        if is_held(&self.context.board().phase.borrow()) {
+        if is_held(&self.context.facts().phase.borrow()) {
             return std::future::pending().await;
         }
         if let Err(error) = self.listener.open(&self.peers, &self.transport) {
@@ -117,7 +117,7 @@ impl RaftSource {
     /// While another instance is active, reports if this one could not take over, for example
     /// because the learner does not have its URL.
     async fn check_could_take_over(&self) -> Infallible {
-        let board = self.context.board();
+        let facts = self.context.facts();
         let mut phase = self.context.control.phase();
         loop {
             // `self` keeps the sender alive, so the wait ends with a phase.
@@ -125,14 +125,14 @@ impl RaftSource {
             drop(phase.wait_for(is_waiting).await);
             let blocker = join::why_cannot_take_over(&self.context.config, &self.peers).await;
             if let Some(why) = &blocker
-                && board.takeover_blocker.borrow().is_none()
+                && facts.takeover_blocker.borrow().is_none()
             {
                 tracing::warn!("this passive instance would be unable to take over: {why}");
             }
             let period = blocker
                 .as_ref()
                 .map_or(CHECK_URL_EVERY, |_| CHECK_MISSING_URL_EVERY);
-            board.takeover_blocker.send_replace(blocker);
+            facts.takeover_blocker.send_replace(blocker);
             sleep(period).await;
         }
     }
@@ -159,7 +159,7 @@ impl Source for RaftSource {
     }
 
     fn identity(&self) -> Identity {
-        let joined = self.context.board().joined.borrow();
+        let joined = self.context.facts().joined.borrow();
         let is_only_instance = joined.as_ref().is_some_and(|joined| {
             let members = self.transport.members();
             let own = members.iter().find(|member| member.id == joined.member);
@@ -170,7 +170,7 @@ impl Source for RaftSource {
 
     async fn stand_by(&self) {
         let identity_updates =
-            join::keep_identity_current(&self.peers, &self.transport, self.context.board());
+            join::keep_identity_current(&self.peers, &self.transport, self.context.facts());
         tokio::select! {
             never = self.check_could_take_over() => match never {},
             never = identity_updates => match never {},

@@ -15,7 +15,7 @@ use etcd_syncer_config::Config;
 use etcd_syncer_net::client::Role;
 use etcd_syncer_net::peer::Transport;
 use etcd_syncer_net::peer::member_lookup::{self, Enrollment};
-use etcd_syncer_status::{Board, Joined};
+use etcd_syncer_status::{InstanceFacts, Joined};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -34,14 +34,14 @@ const REMOVE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Removes this member from the primary whenever it becomes a voter.
 pub(super) async fn remove_when_voter(
     config: &Config,
-    board: &Board,
+    facts: &InstanceFacts,
     transport: &Transport,
 ) -> Infallible {
     let mut is_voter = transport.is_voter();
     loop {
         // The borrowed transport keeps the sender alive, so the wait cannot fail.
         drop(is_voter.wait_for(|is_voter| *is_voter).await);
-        board.learner.send_modify(|view| view.is_voter = true);
+        facts.learner.send_modify(|view| view.is_voter = true);
         let Some(us) = transport.identity().map(|identity| identity.us) else {
             continue;
         };
@@ -177,7 +177,7 @@ impl ActiveLearner<'_> {
         if !*self.transport.is_voter().borrow() {
             return Ok(());
         }
-        self.context.board().joined.send_replace(Some(Joined {
+        self.context.facts().joined.send_replace(Some(Joined {
             since: tokio::time::Instant::now(),
             primary: found.identity.cluster,
             member: found.identity.us,

@@ -7,23 +7,23 @@
 use std::time::Duration;
 
 use etcd_syncer_base::text::{Command, Side, message};
-use etcd_syncer_status::{Board, Joined};
+use etcd_syncer_status::{InstanceFacts, Joined};
 use tokio::time::sleep;
 
 use super::voter_quorum::is_needed_for_quorum;
 
 const CHECK_EVERY: Duration = Duration::from_millis(200);
 
-pub async fn until_not_needed_for_quorum(board: &Board) {
+pub async fn until_not_needed_for_quorum(facts: &InstanceFacts) {
     let mut is_logged = false;
     loop {
-        let joined = board.joined.borrow().clone();
+        let joined = facts.joined.borrow().clone();
         let Some(joined) = joined.filter(is_needed) else {
             return;
         };
         if !is_logged {
             let remove = Command::etcdctl(Side::Primary, "member remove").arg(joined.member);
-            let remove = board.connections.complete(&remove);
+            let remove = facts.connections.complete(&remove);
             let message = message![
                 "delaying shutdown: the primary counts this instance as a voter and cannot accept \
                  writes without it; a second signal exits immediately and stalls the primary",

@@ -51,7 +51,7 @@ impl WatchSession<'_> {
     /// Signals the change of source. Returns false once the checkpoint records it.
     async fn announce(&self, standby: &mut EtcdStandby) -> Result<bool, Failure> {
         let stream = &self.context.config.replica.stream;
-        if self.context.board().replica.follow.borrow().batches > 0 {
+        if self.context.facts().replica.follow.borrow().batches > 0 {
             return LeaseSignal::Watching
                 .lower(standby, stream)
                 .await

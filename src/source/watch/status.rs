@@ -20,11 +20,11 @@ const FLUSH_AFTER: Duration = Duration::from_secs(4);
 impl WatchSession<'_> {
     /// Also frees the buffer of the revisions that the standby contains.
     pub(super) async fn publish_status(&self) -> Infallible {
-        let board = self.context.board();
+        let facts = self.context.facts();
         let progress = &self.primary.progress;
         loop {
             let (durable, may_defer) = {
-                let replica = board.replica.follow.borrow();
+                let replica = facts.replica.follow.borrow();
                 (replica.primary_revision, replica.may_defer)
             };
             if durable < progress.borrow().released {
@@ -47,7 +47,7 @@ impl WatchSession<'_> {
             {
                 self.flush.notify_waiters();
             }
-            board.source.send_replace(view);
+            facts.source.send_replace(view);
             let head = progress.borrow().head;
             self.context
                 .control
@@ -63,7 +63,7 @@ impl WatchSession<'_> {
         loop {
             let queried_at = Instant::now();
             match self.primary.head().await {
-                Ok(head) => drop(self.context.board().source.send_replace(SourceView {
+                Ok(head) => drop(self.context.facts().source.send_replace(SourceView {
                     primary: Some(self.primary.id),
                     last_heard: Some(queried_at),
                     evidence: format!("the primary is at revision {head}"),
@@ -117,7 +117,7 @@ impl WatchSession<'_> {
     }
 
     pub(super) fn lacks_users(&self, progress: &Progress) -> bool {
-        self.context.board().replica.follow.borrow().durable < progress.users_changed
+        self.context.facts().replica.follow.borrow().durable < progress.users_changed
     }
 
     /// The guarantees that differ from a learner's.

@@ -65,7 +65,7 @@ impl Session for ReplicationSession<'_> {
         let context = self.context;
         let copied = CancellationToken::new();
         let publish = |view: &ZooKeeperView| {
-            context.board().source.send_replace(SourceView::from(view));
+            context.facts().source.send_replace(SourceView::from(view));
             if view.is_copied {
                 copied.cancel();
             }

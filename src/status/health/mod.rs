@@ -20,8 +20,8 @@ use etcd_syncer_base::text::{Message, message};
 
 use self::in_sync_rule::Replication;
 use self::source_facts::SourceFacts;
-use super::board::Board;
 use super::checks::{Checks, Reach};
+use super::instance_facts::InstanceFacts;
 use super::json_schema::LagPage;
 use super::readings::Readings;
 use super::role_verdict::finding_by_roles;
@@ -40,8 +40,8 @@ pub struct Health {
 
 impl Health {
     #[must_use]
-    pub fn of(board: &Board, now: Instant) -> Self {
-        Self::decide(&Readings::of(board, now))
+    pub fn of(facts: &InstanceFacts, now: Instant) -> Self {
+        Self::decide(&Readings::of(facts, now))
     }
 
     #[must_use]

@@ -12,17 +12,18 @@ use tokio::time::Instant;
 use super::in_sync_limits::CONTACT_LOST_AFTER;
 use super::in_sync_rule::lag_message;
 use super::*;
+use crate::board::Board;
 use crate::{ArchiveSetup, Page, Phase, SourceView};
 
 /// A board that is streaming at index 12, revision 7.
 fn board(now: Instant) -> Board {
     let mut board = Board::new("test", String::new(), Vec::new());
-    board.set_phase(Phase::Streaming);
-    board.learner.send_modify(|view| {
+    board.facts.set_phase(Phase::Streaming);
+    board.facts.learner.send_modify(|view| {
         view.last_heard = Some(now);
         view.leader_commit = RaftIndex(12);
     });
-    let follow = &board.replica.follow;
+    let follow = &board.facts.replica.follow;
     follow.send_modify(|view| view.durable = RaftIndex(12));
     board
 }
@@ -51,6 +52,7 @@ fn not_in_sync_until_the_leader_had_time_to_send_its_commit_index() {
     let now = Instant::now();
     let board = board(now);
     board
+        .facts
         .learner
         .send_modify(|view| view.following_since = Some(now));
     let why = Page::of(&board, now).not_in_sync;
@@ -66,7 +68,7 @@ fn without_a_revision_check_a_small_lag_is_in_sync() {
     let board = board(start);
     // The learner has followed since `start`, and has been missing entries since `behind`.
     let is_in_sync = |now, behind: u64| {
-        board.learner.send_modify(|view| {
+        board.facts.learner.send_modify(|view| {
             view.last_heard = Some(at(now));
             view.following_since = Some(start);
             view.leader_commit = RaftIndex(1_000_012);
@@ -89,8 +91,8 @@ fn without_a_revision_check_a_small_lag_is_in_sync() {
 fn a_recent_revision_check_does_not_hide_a_lag_of_seconds() {
     let start = Instant::now();
     let board = board(start);
-    board.proof.send_replace(Some(proof_at(12, 7, start)));
-    board.learner.send_modify(|view| {
+    board.facts.proof.send_replace(Some(proof_at(12, 7, start)));
+    board.facts.learner.send_modify(|view| {
         view.leader_commit = RaftIndex(5_012);
         view.behind_since = Some(start);
     });
@@ -104,8 +106,11 @@ fn a_recent_revision_check_does_not_hide_a_lag_of_seconds() {
 fn no_snapshot_is_needed_for_entries_that_change_no_key() {
     let now = Instant::now();
     let board = board(now);
-    board.learner.send_modify(|view| view.leader_commit.0 = 14);
-    board.replica.install.send_replace(Some(Progress {
+    board
+        .facts
+        .learner
+        .send_modify(|view| view.leader_commit.0 = 14);
+    board.facts.replica.install.send_replace(Some(Progress {
         index: RaftIndex(14),
         bytes: 0,
         stage: Stage::Reading,
@@ -117,7 +122,7 @@ fn no_snapshot_is_needed_for_entries_that_change_no_key() {
     }));
     let why = Page::of(&board, now).not_in_sync;
     assert!(why.is_some_and(|why| why.contains("needs a snapshot")));
-    board.replica.covered.send_replace(RaftIndex(14));
+    board.facts.replica.covered.send_replace(RaftIndex(14));
     assert_eq!(Page::of(&board, now).not_in_sync, None);
 }
 
@@ -125,9 +130,9 @@ fn no_snapshot_is_needed_for_entries_that_change_no_key() {
 fn stray_writes_are_out_of_sync_until_they_are_repaired() {
     let now = Instant::now();
     let board = board(now);
-    board.proof.send_replace(Some(proof_at(12, 7, now)));
+    board.facts.proof.send_replace(Some(proof_at(12, 7, now)));
     let why = |unrepaired_keys, is_comparing, save_error: Option<&str>| {
-        board.replica.strays.send_replace(StrayStatus {
+        board.facts.replica.strays.send_replace(StrayStatus {
             total: 3,
             unrepaired_keys,
             is_comparing,
@@ -153,9 +158,9 @@ fn stray_writes_are_out_of_sync_until_they_are_repaired() {
 fn the_identifier_of_a_cause_reaches_every_reason_that_repeats_it() {
     let now = Instant::now();
     let mut board = board(now);
-    let write_error = board.replica.write_error.clone();
+    let write_error = board.facts.replica.write_error.clone();
     let mut ids = |phase| {
-        board.set_phase(phase);
+        board.facts.set_phase(phase);
         let page = Page::of(&board, now);
         let halted = page.halted.and_then(|halted| halted.id);
         let write_id = page.standby_trouble_id;
@@ -176,15 +181,15 @@ fn the_identifier_of_a_cause_reaches_every_reason_that_repeats_it() {
 fn a_voter_is_never_in_sync() {
     let now = Instant::now();
     let mut board = board(now);
-    board.proof.send_replace(Some(proof_at(12, 7, now)));
+    board.facts.proof.send_replace(Some(proof_at(12, 7, now)));
     assert_eq!(Page::of(&board, now).not_in_sync, None);
-    board.learner.send_modify(|view| view.is_voter = true);
+    board.facts.learner.send_modify(|view| view.is_voter = true);
     for phase in [
         Phase::Streaming,
         Phase::Contacting("x".into()),
         Phase::Halted(Halt::new(Cause::Halted, &"x")),
     ] {
-        board.set_phase(phase);
+        board.facts.set_phase(phase);
         let why = Page::of(&board, now).sync_summary();
         assert!(
             why.contains("as a voter") && why.contains("=PRIMARY member remove ID`"),
@@ -198,7 +203,7 @@ fn in_sync_follows_the_latest_revision_check() {
     let now = Instant::now();
     let board = board(now);
     let summary = |proof| {
-        board.proof.send_replace(proof);
+        board.facts.proof.send_replace(proof);
         Page::of(&board, now).sync_summary()
     };
     assert_eq!(
@@ -242,8 +247,8 @@ fn in_sync_follows_the_latest_revision_check() {
 fn an_old_reading_is_no_sign_of_a_restore() {
     let now = Instant::now();
     let board = board(now);
-    board.proof.send_replace(Some(proof_at(13, 8, now)));
-    let follow = &board.replica.follow;
+    board.facts.proof.send_replace(Some(proof_at(13, 8, now)));
+    let follow = &board.facts.replica.follow;
     follow.send_modify(|view| view.durable = RaftIndex(20));
     let id = Page::of(&board, now).not_in_sync_id;
     assert_eq!(id.as_deref(), Some("catching-up"));
@@ -255,9 +260,9 @@ fn a_rejected_login_is_reported_without_suggesting_a_failover() {
     let board = board(now);
     let mut unanswered = RevisionVerifier::default();
     unanswered.has_queried = true;
-    board.proof.send_replace(Some(unanswered));
+    board.facts.proof.send_replace(Some(unanswered));
     let error = Message::plain("authentication failed");
-    board.primary_login_error.send_replace(Some(error));
+    board.facts.primary_login_error.send_replace(Some(error));
     let why = Page::of(&board, now).sync_summary();
     assert!(why.starts_with("no: cannot log in to the primary"));
     for at in [now, now + CONTACT_LOST_AFTER * 2] {
@@ -272,7 +277,10 @@ fn a_lag_is_known_only_while_entries_are_replicated() {
     let mut board = board(now);
     let lag = || Page::of(&board, now).known_lag().map(|lag| lag.entries);
     assert_eq!(lag(), Some(0));
-    board.learner.send_modify(|view| view.leader_commit.0 = 15);
+    board
+        .facts
+        .learner
+        .send_modify(|view| view.leader_commit.0 = 15);
     assert_eq!(lag(), Some(3));
     for phase in [
         Phase::Joining("x".into()),
@@ -280,7 +288,7 @@ fn a_lag_is_known_only_while_entries_are_replicated() {
         Phase::Installing(None),
         Phase::Halted(Halt::new(Cause::Halted, &"x")),
     ] {
-        board.set_phase(phase);
+        board.facts.set_phase(phase);
         let page = Page::of(&board, now);
         assert!(page.known_lag().is_none(), "{page:?}");
         assert!(page.not_in_sync.is_some() && page.not_ready.is_some());
@@ -290,10 +298,10 @@ fn a_lag_is_known_only_while_entries_are_replicated() {
             "a number all the same"
         );
     }
-    board.set_phase(Phase::Streaming);
+    board.facts.set_phase(Phase::Streaming);
     let late = now + CONTACT_LOST_AFTER * 2;
     assert!(Page::of(&board, late).known_lag().is_none());
-    let follow = &board.replica.follow;
+    let follow = &board.facts.replica.follow;
     follow.send_modify(|view| view.durable = RaftIndex(0));
     let page = Page::of(&board, now);
     assert!(page.known_lag().is_none());
@@ -308,8 +316,8 @@ fn in_sync_requires_recent_contact_and_a_small_lag() {
     let start = Instant::now();
     let now = start + Duration::from_secs(6);
     let mut board = Board::new("test", String::new(), Vec::new());
-    board.source_name = "watch";
-    board.set_phase(Phase::Streaming);
+    board.facts.source_name = "watch";
+    board.facts.set_phase(Phase::Streaming);
     let summary = |change: &dyn Fn(&mut SourceView)| {
         let mut view = SourceView {
             last_heard: Some(now),
@@ -317,7 +325,7 @@ fn in_sync_requires_recent_contact_and_a_small_lag() {
             ..SourceView::default()
         };
         change(&mut view);
-        board.source.send_replace(view);
+        board.facts.source.send_replace(view);
         let page = Page::of(&board, now);
         (page.sync_summary(), page.not_ready.is_none())
     };
@@ -354,15 +362,15 @@ fn the_daemon_and_the_page_get_the_same_result() {
     let now = Instant::now();
     let mut board = board(now);
     for source_name in ["raft", "watch", "zookeeper"] {
-        board.source_name = source_name;
+        board.facts.source_name = source_name;
         for (phase, is_in_sync, is_ready) in [
             (Phase::Streaming, true, true),
             (Phase::Installing(None), false, false),
             (Phase::Waiting("x".into()), false, true),
             (Phase::Promoted, false, true),
         ] {
-            board.set_phase(phase);
-            let health = Health::of(&board, now);
+            board.facts.set_phase(phase);
+            let health = Health::of(&board.facts, now);
             let page = Page::of(&board, now);
             assert_eq!(health.is_in_sync(), is_in_sync, "{page:?}");
             assert_eq!(health.is_ready(), is_ready, "{page:?}");
@@ -376,12 +384,12 @@ fn the_daemon_and_the_page_get_the_same_result() {
 fn an_archive_without_a_restorable_state_is_starting() {
     let now = Instant::now();
     let mut board = board(now);
-    board.archive_setup = Some(ArchiveSetup {
+    board.facts.archive_setup = Some(ArchiveSetup {
         url: String::new(),
         has_standby: false,
     });
     for source_name in ["raft", "watch"] {
-        board.source_name = source_name;
+        board.facts.source_name = source_name;
         let page = Page::of(&board, now);
         assert_eq!(page.verdict.state, State::Starting);
         assert_eq!(page.not_in_sync_id.as_deref(), Some("archive-starting"));
@@ -396,7 +404,11 @@ fn a_full_standby_is_distinguished_from_an_unavailable_one() {
         (&Failure::NoSpace("x".into()), State::StandbyFull),
         (&Failure::Unknown("x".into()), State::StandbyUnavailable),
     ] {
-        board.replica.write_error.send_replace(Some(failure.into()));
+        board
+            .facts
+            .replica
+            .write_error
+            .send_replace(Some(failure.into()));
         assert_eq!(Page::of(&board, now).verdict.state, state);
     }
 }

@@ -50,7 +50,7 @@ pub(crate) fn settled(world: &World) {
     }
     for stream in world.streams() {
         for board in instances::boards(world, stream) {
-            let page = board.promotion.borrow().clone();
+            let page = board.facts.promotion.borrow().clone();
             shows_old_primary(world, &page);
             if world.primary().is_running {
                 shows_clients(world, stream, &page);

@@ -35,14 +35,15 @@ fn page(source: &'static str, phase: Phase, silent: u64) -> Page {
 fn page_with(source: &'static str, phase: Phase, silent: u64, change: fn(&Board)) -> Page {
     let now = Instant::now();
     let mut board = Board::new("orders", String::new(), Vec::new());
-    board.source_name = source;
+    board.facts.source_name = source;
     board.url = "https://10.1.0.8:2390".to_owned();
-    board.set_phase(phase);
-    board.standby.send_replace(Some(ClusterId(u64::MAX)));
+    board.facts.set_phase(phase);
+    board.facts.standby.send_replace(Some(ClusterId(u64::MAX)));
     board
+        .facts
         .learner
         .send_modify(|learner| learner.last_heard = Some(now));
-    let follow = &board.replica.follow;
+    let follow = &board.facts.replica.follow;
     follow.send_modify(|view| view.durable = RaftIndex(7));
     let mut view = SourceView::default();
     match source {
@@ -52,7 +53,7 @@ fn page_with(source: &'static str, phase: Phase, silent: u64, change: fn(&Board)
     }
     view.last_heard = Some(now);
     view.evidence = "the source's evidence".to_owned();
-    board.source.send_replace(view);
+    board.facts.source.send_replace(view);
     change(&board);
     let mut page = Page::of(&board, now + Duration::from_secs(silent));
     page.primary_host = Some("paris".to_owned());
@@ -154,22 +155,27 @@ fn status_in_each_phase() {
     case("passive", raft(waiting(), 60));
     let blocked = page_with("raft", waiting(), 60, |board| {
         board
+            .facts
             .takeover_blocker
             .send_replace(Some("the reason".into()));
     });
     case("passive, with an obstacle to a takeover", blocked);
     let in_sync = page_with("raft", waiting(), 60, |board| {
-        let checks = &board.checks;
+        let checks = &board.facts.checks;
         checks.send_modify(|checks| checks.others.state = Some(State::InSync));
     });
     case("passive; the active instance is in sync", in_sync);
     let voter = page_with("raft", Phase::Streaming, 0, |board| {
-        board.learner.send_modify(|learner| learner.is_voter = true);
+        board
+            .facts
+            .learner
+            .send_modify(|learner| learner.is_voter = true);
     });
     case("the learner is a voter", voter);
     case("promoting", raft(Phase::Promoting, 0));
     let promoted = page_with("raft", Phase::Promoted, 0, |board| {
         board
+            .facts
             .promotion
             .send_modify(|promotion| promotion.old_primary = OldPrimaryState::Writable);
     });
