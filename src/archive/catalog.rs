@@ -2,6 +2,17 @@
 //!
 //! Timelines that are joined form one *group*, which the least of them represents. Links connect
 //! groups, whichever of their timelines a note names.
+//!
+//! The rules that read a [`Catalog`] are its methods too, each in the file of its subject:
+//!
+//! | question | files |
+//! | --- | --- |
+//! | which states can be restored? | `range`, `holes`, `coverage`, `dispute` |
+//! | which history is the latest? | `lineage` |
+//! | what does a restore read? | `restore_point`, `needed_objects` |
+//! | what is due, or has expired? | `base_schedule`, `retention` |
+//! | how is the listing kept small? | `fold`, `summary` |
+//! | which keys encrypt the objects? | `key_use`, `store::key_checks` |
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -5,7 +5,7 @@
 //! restored with its mark is deleted again, and a namespace takes its content with it.
 //!
 //! # Source
-//! The messages `runtime.Unknown` and `meta.v1.ObjectMeta` of `k8s.io/apimachinery`.
+//! The message `meta.v1.ObjectMeta` of `k8s.io/apimachinery`.
 
 use std::collections::BTreeMap;
 
@@ -14,6 +14,7 @@ use prost::Message as _;
 use serde::Deserialize;
 
 use crate::formats::{ENCRYPTED, as_json, as_protobuf};
+use crate::object::Envelope;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DeletionMark {
@@ -21,12 +22,6 @@ pub enum DeletionMark {
     Present,
     /// The object is encrypted, so any update may have marked it.
     Hidden,
-}
-
-#[derive(prost::Message)]
-struct Envelope {
-    #[prost(message, tag = "2")]
-    object: Option<ProtobufObject>,
 }
 
 #[derive(prost::Message)]
@@ -71,7 +66,8 @@ impl DeletionMark {
 
 fn is_marked(value: &[u8]) -> Option<bool> {
     if let Some(envelope) = as_protobuf(value) {
-        let metadata = Envelope::decode(envelope).ok()?.object?.metadata?;
+        let body = Envelope::decode(envelope).ok()?.body;
+        let metadata = ProtobufObject::decode(body).ok()?.metadata?;
         return Some(metadata.deletion_timestamp.is_some() || is_uninstalled(&metadata.labels));
     }
     // Searching is much faster than parsing.

@@ -8,6 +8,7 @@ use etcd_syncer_base::etcd::revision_range::RevisionRange;
 use etcd_syncer_base::exit::{Cause, Fatal};
 use etcd_syncer_base::text::{Message, message};
 use etcd_syncer_base::time::Timestamp;
+use itertools::Itertools as _;
 
 use super::key_changes::{KeyChange, KeyChanges, KeyVersions, RequestKind, Resumption, Vanished};
 use super::past_state::PastState;
@@ -62,7 +63,14 @@ pub async fn history(
     // The keys of an emptied cluster would seem to disappear with the restore of its data.
     let is_abandoned = |range: &Range<'_>| reader.catalog.abandoned_at(range.timeline()).is_some();
     if !ranges.iter().all(is_abandoned) {
-        ranges.retain(|range| !is_abandoned(range));
+        let omitted = ranges.extract_if(.., |range| is_abandoned(range));
+        let recent = omitted.filter(|range| range.until >= since);
+        for timeline in recent.map(|range| range.timeline()).unique() {
+            tracing::warn!(
+                "NOTE: timeline {timeline} is omitted, because that cluster had lost its data and \
+                 was replaced. To list its changes, pass --timeline={timeline}"
+            );
+        }
     }
     // Only the state before a gap shows which keys have disappeared in it.
     let gaps = reader.catalog.gaps().into_iter();

@@ -139,6 +139,12 @@ impl KeyChanges {
         })
     }
 
+    /// True if deletions in this revision are routine: the end of a lease, or a lock's release.
+    #[must_use]
+    pub fn is_expected(&self) -> bool {
+        self.request == RequestKind::LeaseEnd || self.is_probable_release()
+    }
+
     /// The key, if the revision may be a holder's release of its lock.
     #[must_use]
     pub fn possible_release(&self) -> Option<&Bytes> {

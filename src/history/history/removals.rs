@@ -5,9 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use etcd_syncer_archive::read::{
-    KeyChange, KeyChanges, KeyVersion, KeyVersions, RequestKind, Resumption,
-};
+use etcd_syncer_archive::read::{KeyChange, KeyChanges, KeyVersion, KeyVersions, Resumption};
 use etcd_syncer_base::etcd::ids::Revision;
 use etcd_syncer_base::time::Timestamp;
 use etcd_syncer_model::pipeline::resolve::Digest;
@@ -157,7 +155,7 @@ impl Removals {
     pub fn note(&mut self, changes: &KeyChanges) {
         let request = Request::of(changes);
         self.clock.note(request.revision, request.time);
-        let is_expected = request.kind == RequestKind::LeaseEnd || changes.is_probable_release();
+        let is_expected = changes.is_expected();
         for change in &changes.keys {
             match (change.before, change.after) {
                 // An undo would leave these keys to Kubernetes.

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use etcd_syncer_archive::read::{KeyChanges, RequestKind};
+use etcd_syncer_archive::read::KeyChanges;
 use etcd_syncer_base::time::Timestamp;
 use itertools::Itertools as _;
 
@@ -41,14 +41,10 @@ pub struct Outside {
     pub prefixes: Vec<Bytes>,
 }
 
-fn is_expected(changes: &KeyChanges) -> bool {
-    changes.request == RequestKind::LeaseEnd || changes.is_probable_release()
-}
-
 impl Unselected {
     pub fn note_selected(&mut self, changes: &KeyChanges) {
         let keys = changes.keys.iter();
-        for change in keys.filter(|change| !is_expected(changes) && !change.is_background()) {
+        for change in keys.filter(|change| !changes.is_expected() && !change.is_background()) {
             let duration = match change.after {
                 None => PAUSE_MAX,
                 Some(_) if change.adds_mark() => FINALIZED_WITHIN,
@@ -67,7 +63,7 @@ impl Unselected {
     pub fn note_unselected(&mut self, changes: &KeyChanges) {
         let request = Request::of(changes);
         let keys = changes.keys.iter();
-        let keys = keys.filter(|change| !is_expected(changes) && !change.is_background());
+        let keys = keys.filter(|change| !changes.is_expected() && !change.is_background());
         let losses = keys.map(|change| Loss {
             key: change.key.clone(),
             request: Rc::clone(&request),

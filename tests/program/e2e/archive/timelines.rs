@@ -116,7 +116,20 @@ async fn a_promotion_replaces_an_unjoined_timeline_and_an_emptied_primary() -> R
 
     report("promote", &new, &["--yes"]).await?;
     let _syncer = archive.watch(&new, None).await?;
-    archive.wait_for(&new).await.map(drop)
+    archive.wait_for(&new).await?;
+
+    let history = archive.run(&["history"]).await?;
+    let notes = String::from_utf8(history.stderr)?;
+    let (_, rest) = notes
+        .split_once("pass --timeline=")
+        .context(notes.clone())?;
+    let omitted = rest.split_whitespace().next().context("no timeline")?;
+    let restore = ["restore", "omitted.db", "--timeline", omitted];
+    ensure!(archive.json(&restore).await?["keys"] == 1);
+    let own_history = archive.run(&["history", "--timeline", omitted]).await?;
+    ensure!(own_history.status.success(), "{own_history:?}");
+    ensure!(!String::from_utf8(own_history.stderr)?.contains("is omitted"));
+    Ok(())
 }
 
 async fn archived_sites(archive: &Archive) -> Result<NamedSites> {
