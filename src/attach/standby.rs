@@ -218,8 +218,8 @@ fn check_seed(config: &Config, contact: &Contact, is_far_below: bool, report: &m
         let found = "a part of the keys is replicated: expect clients to re-list after a move";
         return report_own_revisions(found);
     }
-    let found = "the standby has its own revisions: clients lose their watches and locks \
-                 when they move to it";
+    let found = "the standby is not seeded: clients may lose their watches and locks when they \
+                 move to it";
     let found = if is_far_below { restart } else { found };
     let seed = match config.source.learner() {
         Some(_) => Command::syncer("seed seed.db"),

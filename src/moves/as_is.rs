@@ -49,6 +49,14 @@ pub struct AsIsReport {
     pub steps: Vec<FinishedStep>,
 }
 
+/// An archived state that the chosen site may lack.
+#[derive(Clone, Copy, Debug)]
+pub struct LaterState {
+    pub until: Timestamp,
+    /// True if the site cannot have been restored from this state: a restore raises the revision.
+    pub has_higher_revision: bool,
+}
+
 impl AsIs {
     pub async fn check(clusters: Clusters) -> Result<Self, Fatal> {
         let mut survey = log_if_slow("querying both clusters", clusters.surveyor().read()).await;
@@ -90,7 +98,7 @@ impl AsIs {
     }
 
     /// When the archive last had a state that the chosen site may lack.
-    pub async fn later_state_in_archive(&self) -> Result<Option<Timestamp>, Fatal> {
+    pub async fn later_state_in_archive(&self) -> Result<Option<LaterState>, Fatal> {
         let Some(url) = self.clusters.recovery.archive.clone() else {
             return Ok(None);
         };
@@ -108,7 +116,11 @@ impl AsIs {
         let later = catalog.ends(&ranges).into_iter().filter(|end| {
             end.timeline().cluster != chosen.cluster || end.certain_revision().0 > chosen.revision
         });
-        Ok(later.map(|end| end.until).max())
+        let latest = later.max_by_key(|end| end.until);
+        Ok(latest.map(|end| LaterState {
+            until: end.until,
+            has_higher_revision: end.certain_revision().0 > chosen.revision,
+        }))
     }
 
     pub async fn execute(self, mut show: impl FnMut(&FinishedStep)) -> Result<AsIsReport, Fatal> {

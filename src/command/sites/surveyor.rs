@@ -183,6 +183,7 @@ impl Surveyor {
         })
     }
 
+    /// Searches the history of a site without records for its last choice, and updates `survey`.
     /// A primary whose keys were all deleted looks like one that was never chosen, so an outdated
     /// claim from a backup of the other site would get it frozen.
     async fn check_deleted_choice(&self, survey: &mut Survey) {

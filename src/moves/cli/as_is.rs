@@ -4,7 +4,6 @@ use std::io::{self, Write as _};
 
 use etcd_syncer_base::command_hints::Connections;
 use etcd_syncer_base::exit::{Exit, Fatal};
-use etcd_syncer_base::time::Timestamp;
 use etcd_syncer_command::confirm::confirm;
 use etcd_syncer_command::output::{self, output_error};
 use etcd_syncer_command::sites::table::site_table;
@@ -15,6 +14,7 @@ use super::Dialogue;
 use super::move_clients::{exit_after_hook, require_route, unless_interrupted};
 use super::progress::printer;
 use super::report_text::{REJOIN, print_hook, print_route};
+use crate::as_is::LaterState;
 use crate::{AsIs, Clusters};
 
 pub(super) fn main(
@@ -69,12 +69,18 @@ pub(super) fn main(
     exit_after_hook(report.on_open.and_then(|hook| hook.error), None)
 }
 
-fn describe_archive(later_state: Result<Option<Timestamp>, Fatal>, chosen: &str) -> String {
+fn describe_archive(later_state: Result<Option<LaterState>, Fatal>, chosen: &str) -> String {
     match later_state {
         Ok(None) => String::new(),
-        Ok(Some(time)) => format!(
-            "\nTHE ARCHIVE HAS THE PRIMARY'S DATA UP TO {time}. Unless {chosen} was restored from \
-             it, keep those writes by restoring it instead (runbook restore.md)."
+        Ok(Some(later)) if later.has_higher_revision => format!(
+            "\nTHE ARCHIVE HAS THE PRIMARY'S DATA UP TO {}. To keep those writes, restore it \
+             instead (runbook restore.md).",
+            later.until
+        ),
+        Ok(Some(later)) => format!(
+            "\nThe archive has the primary's data up to {}. Unless {chosen} was restored from it, \
+             keep those writes by restoring it instead (runbook restore.md).",
+            later.until
         ),
         Err(error) => format!(
             "\nThe archive may have those writes, but cannot be read: {}",
