@@ -40,8 +40,25 @@ pub fn check(members: &[InitialMember]) -> Result<(), Fatal> {
 pub const OWNER_ADVICE: &str =
     "If etcd runs as its own user, give each new directory to that user: chown -R etcd: DIRECTORY";
 
+/// Where etcd's packages keep a member's data.
+pub const SERVICE_DATA_DIR: &str = "/var/lib/etcd";
+
+/// The directory into which a member restores the file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Destination {
+    /// `NAME.etcd` in the current directory, which is etcd's default.
+    CurrentDirectory,
+    /// [`SERVICE_DATA_DIR`].
+    Service,
+}
+
 /// One command for each member.
-pub fn restore_commands(file: &Path, members: &[InitialMember], token: &str) -> Vec<Command> {
+pub fn restore_commands(
+    file: &Path,
+    members: &[InitialMember],
+    token: &str,
+    destination: Destination,
+) -> Vec<Command> {
     let list = members
         .iter()
         .map(|member| format!("{}={}", member.name, member.peer_url))
@@ -49,6 +66,10 @@ pub fn restore_commands(file: &Path, members: &[InitialMember], token: &str) -> 
     let names = members.iter().map(|member| &member.name).unique();
     let commands = names.map(|name| {
         let own = members.iter().filter(|member| member.name == *name);
+        let data_dir = match destination {
+            Destination::CurrentDirectory => format!("{name}.etcd"),
+            Destination::Service => SERVICE_DATA_DIR.to_owned(),
+        };
         Command::etcdutl("snapshot restore")
             .arg(file.display())
             .option("name", name)
@@ -58,7 +79,7 @@ pub fn restore_commands(file: &Path, members: &[InitialMember], token: &str) -> 
                 "initial-advertise-peer-urls",
                 own.map(|member| &member.peer_url).join(","),
             )
-            .option("data-dir", format!("{name}.etcd"))
+            .option("data-dir", data_dir)
     });
     commands.collect()
 }

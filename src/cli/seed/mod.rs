@@ -1,31 +1,31 @@
-//! The arguments and report of `etcd-syncer seed`, including the commands that it suggests next.
+//! The arguments and the entry point of `etcd-syncer seed`.
 
+mod next_steps;
+mod quota;
 pub mod write_seed;
 
-use std::io::{self, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use etcd_syncer_base::command_hints::{ConnectionFlags, Connections};
 use etcd_syncer_base::etcd::ids::ClusterId;
 use etcd_syncer_base::etcd::url::with_port_offset;
 use etcd_syncer_base::exit::{Cause, Exit, Fatal};
-use etcd_syncer_base::text::plural::pluralize;
 use etcd_syncer_base::text::{Command, Message, message};
-use etcd_syncer_command::initial_cluster::{self, InitialMember, member, restore_commands};
+use etcd_syncer_command::initial_cluster::{self, Destination, InitialMember, member};
 use etcd_syncer_command::option_sources::Sources;
 use etcd_syncer_command::output;
 use etcd_syncer_command::sites::direction::{Pair, ToSite};
 use etcd_syncer_command::value_parsers::cluster;
 use etcd_syncer_config::{
-    AUTO, CLIENT_URLS, PEER_URLS, PrimaryArgs, SourceKind, SourceName, StreamArgs, StreamName,
-    TlsArgs, Urls,
+    AUTO, CLIENT_URLS, PEER_URLS, PrimaryArgs, SourceName, StreamArgs, StreamName, TlsArgs, Urls,
 };
 use etcd_syncer_model::pipeline::plan::auth::UserSelection;
 use etcd_syncer_model::pipeline::scope::Scope;
 use etcd_syncer_net::client::log_if_slow;
-use itertools::Itertools as _;
 
-use crate::cli::seed::write_seed::{SeedOptions, SeedReport, SeedSource};
+use self::next_steps::{NextSteps, print};
+use self::write_seed::{SeedOptions, SeedSource};
+use super::default_file;
 
 /// Options of `seed`.
 #[derive(Debug, clap::Args)]
@@ -81,7 +81,7 @@ pub(super) struct Args {
 }
 
 /// The standby's members, with placeholders if no option describes them.
-fn members(args: &Args) -> Vec<InitialMember> {
+fn members(args: &Args, site: Option<&str>) -> Vec<InitialMember> {
     if !args.initial_cluster.is_empty() {
         return args.initial_cluster.clone();
     }
@@ -97,8 +97,9 @@ fn members(args: &Args) -> Vec<InitialMember> {
     if urls.is_empty() {
         urls.extend((1..=3).map(|number| format!("http://HOST{number}:2380")));
     }
+    let stem = site.unwrap_or("s");
     let named = |(number, url)| InitialMember {
-        name: format!("s{number}"),
+        name: format!("{stem}{number}"),
         peer_url: url,
     };
     (1..).zip(urls).map(named).collect()
@@ -165,7 +166,22 @@ pub(super) fn main(
     let roles = pair.as_mut().map(check_roles).transpose()?;
     let primary_chosen_at = roles.as_ref().and_then(|roles| roles.primary_chosen_at);
     let join_command = roles.map(|roles| roles.join_command);
-    let members = members(&args);
+    let site = sources
+        .file
+        .direction
+        .clone()
+        .map(|direction| direction.standby);
+    // Scripts rely on the names and directories in the JSON, so only the text adapts them.
+    let named_site = site.as_deref().filter(|_| !args.json);
+    let members = members(&args, named_site);
+    let is_installed = file
+        .as_ref()
+        .is_some_and(|file| file.path == Path::new(default_file::PATH));
+    let destination = if is_installed && !args.json {
+        Destination::Service
+    } else {
+        Destination::CurrentDirectory
+    };
     let no_cluster = || Fatal::new(Cause::Usage, missing_cluster_id());
     let from = match args.from {
         Some(file) => SeedSource::Saved {
@@ -184,11 +200,7 @@ pub(super) fn main(
         *connections = primary.primary_connections();
     }
     let options = SeedOptions {
-        site: sources
-            .file
-            .direction
-            .clone()
-            .map(|direction| direction.standby),
+        site,
         primary_chosen_at,
         scope,
         from,
@@ -205,6 +217,7 @@ pub(super) fn main(
         &report,
         options.source,
         &members,
+        destination,
         connections.primary.clone(),
     );
     if file.is_some() {
@@ -239,204 +252,4 @@ fn missing_cluster_id() -> Message {
         hint = "set --primary-cluster-id to the cluster_id in the header of `etcdctl endpoint \
                 status -w json`, in hexadecimal"
     ]
-}
-
-/// The report on the written file, and the commands that turn the file into a running standby.
-#[derive(serde::Serialize)]
-struct NextSteps<'a> {
-    #[serde(flatten)]
-    report: &'a SeedReport,
-    /// One command for each member.
-    restore: Vec<Command>,
-    /// `None` if the source needs no learner.
-    add_learner: Option<Command>,
-    /// Replaces `add_learner` if there is a configuration file.
-    attach: Option<Command>,
-    run: Command,
-    #[serde(skip)]
-    has_sites: bool,
-}
-
-impl<'a> NextSteps<'a> {
-    fn of(
-        report: &'a SeedReport,
-        source: SourceKind,
-        members: &[InitialMember],
-        primary: ConnectionFlags,
-    ) -> Self {
-        // etcd derives the cluster id from the token, so it must differ from the primary's and
-        // others'.
-        let token = format!("seed-{}-{}", report.primary, report.revision);
-        let is_tls = report
-            .primary_peer_urls
-            .iter()
-            .any(|url| url.starts_with("https:"));
-        let scheme = if is_tls { "https" } else { "http" };
-        let peer_urls = members
-            .iter()
-            .unique_by(|member| &member.name)
-            .map(|member| &member.peer_url)
-            .join(",");
-        let endpoints = report.primary_endpoints.join(",");
-        let run = if source.needs_learner() {
-            Command::syncer("run")
-                .option("stream", &report.stream)
-                .option("primary-peer-urls", report.primary_peer_urls.join(","))
-                .option("primary-endpoints", endpoints)
-                .option("advertise-peer-url", format!("{scheme}://THIS_HOST:2390"))
-        } else {
-            Command::syncer("run --source")
-                .arg(source.name())
-                .option("stream", &report.stream)
-                .option("primary-endpoints", endpoints)
-        };
-        let run = run
-            .option("standby-endpoints", "http://HOST1:2379")
-            .option("standby-peer-urls", peer_urls);
-        Self {
-            report,
-            restore: restore_commands(&report.file, members, &token),
-            attach: None,
-            has_sites: false,
-            add_learner: source.needs_learner().then(|| {
-                let primary = ConnectionFlags {
-                    endpoints: report.primary_endpoints.clone(),
-                    ..primary
-                };
-                primary.add_learner(&report.stream, &format!("{scheme}://THIS_HOST:2390"))
-            }),
-            run,
-        }
-    }
-}
-
-fn print(next: &NextSteps<'_>, out: &mut impl Write) -> io::Result<()> {
-    let report = next.report;
-    writeln!(
-        out,
-        "{}: {}, {} and {} of primary {} at revision {}, index {}",
-        report.file.display(),
-        pluralize(report.keys, "key"),
-        pluralize(report.leases, "lease"),
-        pluralize(report.users, "user"),
-        report.primary,
-        report.revision,
-        report.index,
-    )?;
-    let limit = if next.has_sites {
-        "Give them the primary's --max-request-bytes"
-    } else {
-        "If the primary has the default request limit, start them with \
-         --max-request-bytes=3211264, because each write also carries a checkpoint"
-    };
-    writeln!(
-        out,
-        "\nRestore the file on each member of the standby (for etcd 3.4, use `ETCDCTL_API=3 \
-         etcdctl` instead of `etcdutl`), and start the members with these data directories. \
-         {limit}:\n"
-    )?;
-    for restore in &next.restore {
-        writeln!(out, "    {restore}")?;
-    }
-    writeln!(out, "\n{}", initial_cluster::OWNER_ADVICE)?;
-    if let Some(attach) = &next.attach {
-        let run = &next.run;
-        return writeln!(out, "\nThen start replication:\n\n    {attach}\n    {run}");
-    }
-    if let Some(add) = &next.add_learner {
-        writeln!(
-            out,
-            "\nAdd the learner to the primary, unless it already exists:\n\n    {add}"
-        )?;
-    }
-    writeln!(
-        out,
-        "\nStart replication, adding any TLS and auth options that the clusters need:\n\n    {}",
-        next.run
-    )
-}
-
-#[cfg(test)]
-mod tests {
-    use etcd_syncer_base::etcd::ids::{RaftIndex, Revision, Term};
-    use etcd_syncer_harness::report_wording::{Cases, changed, printed, strings};
-
-    use super::*;
-
-    fn report() -> SeedReport {
-        SeedReport {
-            file: "my seed.db".into(),
-            bytes: 0,
-            stream: "default".to_owned(),
-            primary: ClusterId(0xc),
-            index: RaftIndex(9),
-            term: Term(2),
-            revision: Revision(7),
-            keys: 30,
-            leases: 1,
-            users: 0,
-            primary_peer_urls: strings(&["http://p:2380"]),
-            primary_endpoints: strings(&["http://p:2379"]),
-        }
-    }
-
-    #[test]
-    fn report_of_a_seed() {
-        let members = ["a=http://a:2380", "b=http://b:2380"].map(|text| member(text).unwrap());
-        let tls = changed(report(), |report| {
-            report.primary_peer_urls = strings(&["https://p:2380"])
-        });
-        let mut cases = Cases::default();
-        for (heading, report, source) in [
-            ("raft source", report(), SourceKind::Raft),
-            (
-                "raft source; the primary's peers use TLS",
-                tls,
-                SourceKind::Raft,
-            ),
-            ("watch source", report(), SourceKind::Watch),
-        ] {
-            let next = NextSteps::of(&report, source, &members, ConnectionFlags::default());
-            cases.add(heading, &printed(|out| print(&next, out)));
-        }
-        cases.assert("seed");
-    }
-
-    #[test]
-    fn each_member_gets_its_own_restore_command() {
-        let report = SeedReport {
-            primary_peer_urls: strings(&["http://p:2380;`x`'"]),
-            ..report()
-        };
-        let members = ["a=http://a:1", "b=http://b:1", "b=http://b:2"];
-        let next = NextSteps::of(
-            &report,
-            SourceKind::Raft,
-            &members.map(|text| member(text).unwrap()),
-            ConnectionFlags {
-                user: Some("us".to_owned()),
-                ..ConnectionFlags::default()
-            },
-        );
-        assert_eq!(
-            Vec::from_iter(next.restore.iter().map(Command::to_string)),
-            [("a", "http://a:1"), ("b", "http://b:1,http://b:2")].map(|(name, urls)| format!(
-                "etcdutl snapshot restore 'my seed.db' --name={name} \
-                 --initial-cluster=a=http://a:1,b=http://b:1,b=http://b:2 \
-                 --initial-cluster-token=seed-c-7 --initial-advertise-peer-urls={urls} \
-                 --data-dir={name}.etcd"
-            ))
-        );
-        let quoted = r"--primary-peer-urls=$'http://p:2380\073\140x\140\047' --primary-endpoints=http://p:2379";
-        let run = next.run.to_string();
-        assert!(run.contains(quoted), "{run}");
-        let add = "etcdctl --endpoints=http://p:2379 --user=root member add etcd-syncer-default \
-                   --learner --peer-urls=http://THIS_HOST:2390";
-        assert_eq!(next.add_learner.unwrap().to_string(), add);
-        let ordered = " --standby-peer-urls=http://a:1,http://b:1";
-        assert!(run.ends_with(ordered), "{run}");
-        for bad in ["", "a", "=http://a:1", "a="] {
-            assert!(member(bad).is_err(), "{bad}");
-        }
-    }
 }

@@ -27,9 +27,13 @@ use etcd_syncer_model::pipeline::resolve::{
 };
 use etcd_syncer_model::pipeline::scope::Scope;
 use etcd_syncer_model::snapshot::{self, Contents, DbFile, LiveKey};
+use etcd_syncer_net::client::Role;
+use etcd_syncer_replica::standby::Space;
 use etcd_syncer_replica::unix_now;
 use etcd_syncer_source::raft::fetch_snapshot::DatabaseOrigin;
 use etcd_syncer_source::seed;
+
+use super::quota::Usage;
 
 #[derive(Clone, Debug)]
 pub struct SeedOptions {
@@ -71,6 +75,8 @@ pub struct SeedReport {
     pub keys: usize,
     pub leases: usize,
     pub users: usize,
+    /// The `--quota-backend-bytes` that the standby needs.
+    pub quota_bytes: u64,
     /// The peer URLs and the client URLs of the primary's voters.
     pub primary_peer_urls: Vec<String>,
     pub primary_endpoints: Vec<String>,
@@ -102,11 +108,22 @@ impl SeedOptions {
                 (source, DatabaseOrigin::of(*cluster))
             }
         };
+        let primary_quota = self.primary_quota().await;
         // Another thread writes, so that the caller can report that the command is still working.
         let options = self.clone();
-        tokio::task::spawn_blocking(move || options.write(&source, &origin))
+        tokio::task::spawn_blocking(move || options.write(&source, &origin, primary_quota))
             .await
             .map_err(|_| Fatal::panicked())?
+    }
+
+    /// `None` if the quota is disabled, or cannot be read. The seed does not depend on it.
+    async fn primary_quota(&self) -> Option<u64> {
+        let SeedSource::Primary(primary) = &self.from else {
+            return None;
+        };
+        let cluster = primary.connect(Role::PRIMARY).await.ok()?;
+        let status = cluster.try_status().await.ok()?;
+        Some(Space::of(&cluster, &status).await?.quota)
     }
 
     /// A source without a learner keeps the configured endpoints, because a managed service may
@@ -118,7 +135,12 @@ impl SeedOptions {
         }
     }
 
-    fn write(&self, source: &DbFile, origin: &DatabaseOrigin) -> Result<SeedReport, Fatal> {
+    fn write(
+        &self,
+        source: &DbFile,
+        origin: &DatabaseOrigin,
+        primary_quota: Option<u64>,
+    ) -> Result<SeedReport, Fatal> {
         let unreadable = |error: snapshot::DatabaseError| {
             let message = message!["cannot read the primary's database: ", error];
             Fatal::new(Cause::Failed, message)
@@ -176,6 +198,7 @@ impl SeedOptions {
             keys: contents.keys.iter().filter(is_copied).count(),
             leases: contents.leases.len(),
             users,
+            quota_bytes: Usage::of(&contents, bytes).standby_quota(primary_quota),
             primary_peer_urls: voters().flat_map(|voter| voter.peer_urls.clone()).collect(),
             primary_endpoints: self.endpoints(
                 voters()

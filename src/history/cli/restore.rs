@@ -9,7 +9,7 @@ use etcd_syncer_base::exit::{Exit, Fatal};
 use etcd_syncer_base::text::plural::pluralize;
 use etcd_syncer_base::text::{Command, message};
 use etcd_syncer_base::time::Timestamp;
-use etcd_syncer_command::initial_cluster::{self, InitialMember, restore_commands};
+use etcd_syncer_command::initial_cluster::{self, Destination, InitialMember, restore_commands};
 use etcd_syncer_command::output;
 use etcd_syncer_net::client::log_if_slow;
 use itertools::Itertools as _;
@@ -131,7 +131,7 @@ pub fn main(
     };
     // Another token gives another cluster ID, which keeps surviving members out.
     let token = format!("restored-{}", Timestamp::now().0);
-    let mut restore = restore_commands(file, members, &token);
+    let mut restore = restore_commands(file, members, &token, Destination::CurrentDirectory);
     if !restored.has_etcdutl {
         restore = restore.into_iter().map(Command::without_etcdutl).collect();
     }

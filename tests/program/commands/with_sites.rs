@@ -45,7 +45,7 @@ const VALUES: &[(&str, &str)] = &[
 /// The places and starts of the commands that this test cannot run.
 const OTHERS: &[(&str, &str)] = &[
     // These are printed only without a file with `sites`.
-    ("src/cli/seed/mod.rs", "run --s"),
+    ("src/cli/seed/next_steps.rs", "run --s"),
     ("src/moves/cli/switch_back.rs", "switch"),
     ("src/moves/context/streams.rs", "switch --back"),
     ("src/moves/context/streams.rs", "replay"),
