@@ -9,6 +9,7 @@ use crate::text::{Message, ToMessage, message};
 
 /// The kind of an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(test, derive(strum::EnumIter))]
 pub enum Cause {
     /// A failure that nothing needs to distinguish.
     Failed,
@@ -271,5 +272,30 @@ impl Halt {
                 self.cause,
                 Cause::Removed | Cause::Emptied | Cause::TakenOver
             )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use strum::IntoEnumIterator as _;
+
+    use super::*;
+
+    #[test]
+    fn the_manual_lists_exactly_the_exit_codes_that_occur() {
+        let page = concat!(
+            env!("CARGO_MANIFEST_DIR"),
+            "/../../docs/reference/errors.md"
+        );
+        let page = std::fs::read_to_string(page).unwrap();
+        let first_cells = page.lines().filter_map(|row| row.split('|').nth(1));
+        let listed: BTreeSet<u8> = first_cells
+            .filter_map(|cell| cell.trim().parse().ok())
+            .collect();
+        let exits = [Exit::Ok, Exit::Negative, Exit::Unknown].into_iter();
+        let exits = exits.chain(Cause::iter().map(Exit::Stopped));
+        assert_eq!(listed, exits.map(Exit::code).collect());
     }
 }

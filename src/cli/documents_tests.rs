@@ -62,17 +62,12 @@ fn options(command: &Command) -> Vec<&Arg> {
     command.get_arguments().chain(inner).collect()
 }
 
+/// A test in `base::exit` verifies the manual's table against the code.
 #[test]
-fn the_manual_and_the_help_list_every_exit_code() {
+fn the_manual_and_the_help_list_the_same_exit_codes() {
     let rows = EXIT_CODES.map(|(code, meaning)| format!("| {code} | {meaning} |\n"));
     let table = format!("| --- |\n{}\n", rows.concat());
     assert!(read("docs/reference/errors.md").contains(&table), "{table}");
-    let source = read("src/base/exit.rs");
-    let arms = source.lines().filter_map(|line| line.split_once(" => "));
-    let codes: BTreeSet<u8> = arms
-        .filter_map(|(_, code)| code.trim_end_matches(',').parse().ok())
-        .collect();
-    assert_eq!(Vec::from_iter(codes), EXIT_CODES.map(|(code, _)| code));
 }
 
 #[test]

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use etcd_syncer_base::etcd::ids::{LeaseId, RaftIndex};
 use etcd_syncer_base::etcd::pb::etcdpb::InternalRaftRequest;
+use etcd_syncer_fakes::fake_standby::FakeStandby;
 use etcd_syncer_model::ledger::LedgerSizes;
 use etcd_syncer_model::pipeline::reserved;
 use etcd_syncer_replica::{FollowEnd, ReplayLimit, RevisionMode, resync};
@@ -13,7 +14,6 @@ use tokio::time::{Instant, sleep, timeout};
 use super::crash::connection::{Counted, Event, FaultyConnection};
 use super::crash::instance::{Process, STREAM, Setup};
 use super::crash::primary::Primary;
-use super::fake_standby::FakeStandby;
 use super::requests::{delete, grant, log, put, put_all};
 
 /// A timeout, in paused test time, that only a hang can reach.

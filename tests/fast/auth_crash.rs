@@ -6,16 +6,16 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use etcd_syncer_base::etcd::pb::etcdpb::InternalRaftRequest;
+use etcd_syncer_fakes::auth_model::StoredPassword;
+use etcd_syncer_fakes::fake_standby::FakeStandby;
 use etcd_syncer_model::ledger::LedgerSizes;
 use etcd_syncer_model::pipeline::resolve::{DigestKey, Password, Position, PrimaryState};
 use etcd_syncer_model::pipeline::{CommittedEntry, entry};
 use etcd_syncer_replica::RevisionMode;
 
-use crate::fast::auth_model::StoredPassword;
-use crate::fast::crash::connection::{Counted, Event, FaultyConnection};
-use crate::fast::crash::instance::{self, Process, Setup, settings};
-use crate::fast::fake_standby::FakeStandby;
-use crate::fast::requests::{
+use crate::crash::connection::{Counted, Event, FaultyConnection};
+use crate::crash::instance::{self, Process, Setup, settings};
+use crate::requests::{
     self, add_role, add_user, delete_user, enable_auth, grant_role, put, set_password,
 };
 

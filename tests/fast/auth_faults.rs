@@ -4,6 +4,8 @@
 use std::time::Duration;
 
 use etcd_syncer_base::etcd::secret::Secret;
+use etcd_syncer_fakes::auth_model::SYNCER_USER;
+use etcd_syncer_fakes::fake_auth::{FakeAuth, Fault};
 use etcd_syncer_model::pipeline::plan::auth::{KnownPasswords, StandbyLogin};
 use etcd_syncer_model::pipeline::resolve::{
     AuthState, DigestKey, Login, Password, Permission, Role, User,
@@ -11,9 +13,6 @@ use etcd_syncer_model::pipeline::resolve::{
 use etcd_syncer_replica::AuthReconciler;
 use tokio::sync::watch;
 use tokio::time::Instant;
-
-use crate::fast::auth_model::SYNCER_USER;
-use crate::fast::fake_auth::{FakeAuth, Fault};
 
 fn key() -> DigestKey {
     DigestKey::new(&[7; 32])

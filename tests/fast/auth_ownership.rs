@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use etcd_syncer_base::etcd::ids::ClusterId;
 use etcd_syncer_base::etcd::secret::Secret;
+use etcd_syncer_fakes::auth_model::{Model, SYNCER_USER, StoredPassword};
 use etcd_syncer_model::pipeline::plan::auth::{
     AuthCall, FirstPassword, KnownPasswords, Name, Names, Neighbour, Neighbours, NewPassword,
     Owners, ReconcileOptions, Share, StandbyLogin, Tenant, UserSelection, Version, reconcile,
@@ -17,7 +18,6 @@ use etcd_syncer_model::pipeline::scope::{Prefixes, Scope};
 use etcd_syncer_replica::StoredOptions;
 use fastrand::Rng;
 
-use super::auth_model::{Model, SYNCER_USER, StoredPassword};
 use super::auth_transitions::store_of;
 
 const RESIDENT: usize = usize::MAX;

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use etcd_syncer_base::etcd::secret::Secret;
+use etcd_syncer_fakes::auth_model::{Model, SYNCER_USER, StoredPassword};
 use etcd_syncer_model::pipeline::plan::auth::{
     AuthCall, FirstPassword, KnownPasswords, NewPassword, Plan, ReconcileOptions, StandbyLogin,
     Store, reconcile,
@@ -13,8 +14,6 @@ use etcd_syncer_model::pipeline::plan::auth::{
 use etcd_syncer_model::pipeline::resolve::{
     AuthState, DigestKey, Login, Password, Permission, Role, User,
 };
-
-use crate::fast::auth_model::{Model, SYNCER_USER, StoredPassword};
 
 fn key() -> DigestKey {
     DigestKey::new(&[7; 32])

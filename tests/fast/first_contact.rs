@@ -2,13 +2,12 @@
 //! another stream in the same standby.
 
 use etcd_syncer_base::etcd::ids::{ClusterId, MemberId, RaftIndex, Term};
+use etcd_syncer_fakes::fake_standby::FakeStandby;
 use etcd_syncer_model::ledger::checkpoint::Checkpoint;
 use etcd_syncer_model::pipeline::reserved;
 use etcd_syncer_model::pipeline::scope::{Prefixes, Rewrite, Scope, parse};
 use etcd_syncer_replica::standby::Guard;
 use etcd_syncer_replica::{Claim, Contact, ContactError, first_contact};
-
-use crate::fast::fake_standby::FakeStandby;
 
 const PRIMARY: ClusterId = ClusterId(1);
 

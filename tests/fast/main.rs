@@ -1,4 +1,6 @@
-//! The test binary for the fast tests, which run no etcd. It is separate so that it builds quickly.
+//! Tests of several modules together, without etcd: against a fake standby, scripted peers
+//! (`peer`), a simulation and stored fixtures. `crash` injects crashes and lost responses, and
+//! `tidy` checks the source code's conventions.
 
 #![allow(
     clippy::unwrap_used,
@@ -9,6 +11,25 @@
     clippy::wildcard_enum_match_arm
 )]
 
-// Files shared with `tests/real/main.rs` must be `crate::fast::..` in both binaries.
-#[path = "mod.rs"]
-mod fast;
+mod aligned;
+mod archive;
+mod archive_simulation;
+mod auth_crash;
+mod auth_faults;
+mod auth_ownership;
+mod auth_transitions;
+mod crash;
+mod first_contact;
+mod harness_checks;
+mod identifiers;
+mod import_graph;
+mod library_paths;
+mod peer;
+mod real_entries;
+mod requests;
+mod simulation;
+mod snapshot;
+mod summarised_archive;
+mod tidy;
+mod tls;
+mod writer_faults;

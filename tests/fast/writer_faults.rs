@@ -9,6 +9,7 @@ use bytes::Bytes;
 use etcd_syncer_base::etcd::ids::{ClusterId, LeaseId, MemberId, RaftIndex, Term};
 use etcd_syncer_base::etcd::range::KeyRange;
 use etcd_syncer_base::text::Message;
+use etcd_syncer_fakes::fake_standby::{CLUSTER, FOREIGN_CHECKPOINT, FakeStandby, Fault};
 use etcd_syncer_model::ledger::checkpoint::Checkpoint;
 use etcd_syncer_model::pipeline::plan::{Nested, Put, Write, nest};
 use etcd_syncer_model::pipeline::reserved;
@@ -19,8 +20,6 @@ use etcd_syncer_replica::{
     Claim, Contact, ContactError, StreamWriter, WriteError as Error, first_contact,
 };
 use tokio::sync::watch;
-
-use crate::fast::fake_standby::{CLUSTER, FOREIGN_CHECKPOINT, FakeStandby, Fault};
 
 const PRIMARY: ClusterId = ClusterId(1);
 const MEMBER: MemberId = MemberId(2);

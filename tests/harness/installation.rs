@@ -1,4 +1,4 @@
-//! Two clusters with the certificates and logins of `docs/start/production.md`, and one flat
+//! Two clusters with a CA each, a certificate login and a password login, and one flat
 //! configuration file, which commands and instances read with or without `--reverse`.
 
 use std::fmt::Write as _;

@@ -44,6 +44,7 @@ mod installation;
 mod interrupt;
 mod ledger;
 mod link;
+pub mod manual;
 mod member;
 mod membership;
 mod memory_s3;

@@ -183,7 +183,7 @@ impl Pair {
     }
 }
 
-/// Starts two clusters with the certificates, names and logins of `docs/start/production.md`, and
+/// Starts two clusters with a CA each, a certificate login and a password login, and
 /// an instance that is in sync. The primary has the key `before`.
 pub async fn secured_pair(version: Version, source: Source, args: &[&str]) -> Result<Pair> {
     let secured = |login| Cluster::builder(version).secured(login);

@@ -19,10 +19,10 @@ pub enum Login {
     Passwords,
     /// A certificate is needed to connect, and a password to log in.
     Both,
-    /// Cluster A of `docs/start/production.md`. etcd-syncer logs in with the certificate of
+    /// The primary of `docs/start/production.md`. etcd-syncer logs in with the certificate of
     /// [`HOST`], which it also uses on the peer ports.
     ProductionPrimary,
-    /// Cluster B of that guide. It starts without users or auth, and etcd-syncer has a certificate
+    /// A standby with its own CA. It starts without users or auth, and etcd-syncer has a certificate
     /// of [`HOST`] and the password of [`SYNCER`].
     ProductionStandby,
 }

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_syncer_base::text::Side;
+use etcd_syncer_fakes::fake_etcd::Renewal;
 use tokio::time::{Instant, sleep};
 
-use crate::fake_etcd::Renewal;
 use crate::world::{Site, World};
 
 /// The tenant without a stream, which never leaves its cluster.

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use etcd_client::{AlarmAction, AlarmType};
 use etcd_syncer_base::text::Side;
+use etcd_syncer_fakes::fake_etcd::MEMBER;
 use tokio::time::{Instant, sleep};
 
 use crate::clients;
-use crate::fake_etcd::MEMBER;
 use crate::process::Role;
 use crate::scenario::Verb;
 use crate::world::{Cut, Site, World};

@@ -4,9 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use etcd_syncer_fakes::fake_etcd::store::Keys;
 use tokio::time::Instant;
 
-use crate::fake_etcd::store::Keys;
 use crate::faults::Incident;
 use crate::scenario::{Afterwards, Verb};
 

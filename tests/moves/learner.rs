@@ -9,6 +9,8 @@ use async_trait::async_trait;
 use etcd_syncer_base::etcd::ids::{ClusterId, MemberId, RaftIndex, Term};
 use etcd_syncer_base::etcd::version::Version;
 use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_fakes::fake_etcd::FakeEtcd;
+use etcd_syncer_fakes::fake_etcd::grpc::Route as _;
 use etcd_syncer_model::ledger::checkpoint;
 use etcd_syncer_model::pipeline::entry::Committed;
 use etcd_syncer_model::pipeline::resolve::Rules;
@@ -23,8 +25,6 @@ use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::fake_etcd::FakeEtcd;
-use crate::fake_etcd::grpc::Route as _;
 use crate::process::Process;
 use crate::world::Site;
 
@@ -146,7 +146,7 @@ impl LearnerSession<'_> {
             changed.mark_unchanged();
             if let Some(entries) = self.entries_after(last) {
                 last = RaftIndex(last.0 + entries.len() as u64);
-                self.cx.board().learner.send_modify(|learner| {
+                self.cx.facts().learner.send_modify(|learner| {
                     (learner.last_heard, learner.leader_commit) = (Some(Instant::now()), last);
                 });
                 self.cx.control.replica.current_from.send_replace(last);

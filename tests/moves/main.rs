@@ -19,7 +19,6 @@ mod cases;
 mod clients;
 mod clock;
 mod commands;
-mod fake_etcd;
 mod faults;
 mod history;
 mod hook;

@@ -8,12 +8,12 @@ use std::time::Duration;
 use async_trait::async_trait;
 use etcd_syncer_base::text::Side;
 use etcd_syncer_config::ClusterConfig;
+use etcd_syncer_fakes::fake_etcd::grpc::{self, Call, Reply, Route};
 use etcd_syncer_net::client::grpc_channel::{GrpcService, Network};
 use fastrand::Rng;
 use tokio::time::sleep;
 
 use crate::checks;
-use crate::fake_etcd::grpc::{self, Call, Reply, Route};
 use crate::faults::{self, Fault, Incident, LONG_CUT_SECONDS};
 use crate::process::Process;
 use crate::scenario::Afterwards;
@@ -42,7 +42,7 @@ impl Process {
 
 impl Network for Process {
     fn metrics(&self, _endpoint: &str) -> Option<String> {
-        Some(crate::fake_etcd::metrics())
+        Some(etcd_syncer_fakes::fake_etcd::metrics())
     }
 
     fn connect(&self, endpoint: &str) -> GrpcService {

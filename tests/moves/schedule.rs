@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use etcd_syncer_base::text::Side;
+use etcd_syncer_fakes::fake_etcd::grpc::Call;
 
-use crate::fake_etcd::grpc::Call;
 use crate::faults::{Fault, Injection, Trigger};
 use crate::process::{Process, Role};
 

@@ -7,12 +7,12 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use etcd_syncer_base::text::Side;
+use etcd_syncer_fakes::fake_etcd::{FakeEtcd, Member};
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::clients::Lock;
 use crate::commands::Ending;
-use crate::fake_etcd::{FakeEtcd, Member};
 use crate::history::History;
 use crate::instances::Service;
 use crate::process::{Handle, Role};

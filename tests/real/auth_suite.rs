@@ -8,6 +8,8 @@ use anyhow::{Context, Result, anyhow, ensure};
 use etcd_client::{Client, ConnectOptions};
 use etcd_syncer_base::etcd::ids::LeaseId;
 use etcd_syncer_base::etcd::secret::{Credentials, Secret};
+use etcd_syncer_fakes::auth_model::{SYNCER_USER, StoredPassword};
+use etcd_syncer_fakes::fake_auth::FakeAuth;
 use etcd_syncer_harness::{Cluster, Login, PATIENCE, SYNCER, Version, eventually, on, standby};
 use etcd_syncer_model::pipeline::plan::auth::{AuthCall, FirstPassword, NewPassword};
 use etcd_syncer_model::pipeline::resolve::Permission;
@@ -15,9 +17,6 @@ use etcd_syncer_net::client::MemberClients;
 use etcd_syncer_net::client::auth_session::AuthSession;
 use etcd_syncer_net::tls::{KeyPairPaths, Link, Tls, TlsSettings};
 use etcd_syncer_replica::standby::{Auth, EtcdStandby, Failure, Leases, Standby, read_store};
-
-use crate::fast::auth_model::{SYNCER_USER, StoredPassword};
-use crate::fast::fake_auth::FakeAuth;
 
 /// The password of etcd-syncer's own user.
 const SYNCER_PASSWORD: &str = "the password of etcd-syncer";

@@ -13,12 +13,11 @@ use etcd_client::{
     AlarmAction, AlarmOptions, Channel, Client, Compare, CompareOp, GetOptions, LeaseGrantOptions,
     LeaseTimeToLiveOptions, MemberAddOptions, PutOptions, Txn, TxnOp, WatchOptions,
 };
+use etcd_syncer_fakes::fake_etcd::FakeEtcd;
+use etcd_syncer_fakes::fake_etcd::grpc::{self, Call, Reply, Route};
 use etcd_syncer_harness::{Cluster, PATIENCE, Version, eventually, free_port};
 use etcd_syncer_model::snapshot;
 use etcd_syncer_net::client::parse_alarm;
-
-use crate::fake_etcd::FakeEtcd;
-use crate::fake_etcd::grpc::{self, Call, Reply, Route};
 
 struct Direct;
 

@@ -1,5 +1,6 @@
-//! The test binary for the libraries against real etcd. `tests/README.md` explains which
-//! suite a new test belongs in.
+//! Tests of the libraries against real etcd. `histories` compares the evaluation of entries with
+//! etcd's, `offline` and `snapshot` read etcd's files, and `peer` and `tls` test connections. The
+//! three suites check that the fakes behave like etcd.
 
 #![allow(
     clippy::unwrap_used,
@@ -10,30 +11,18 @@
     clippy::wildcard_enum_match_arm
 )]
 
-#[allow(dead_code, reason = "the simulation of moves uses the rest")]
-#[path = "../moves/fake_etcd/mod.rs"]
-mod fake_etcd;
-#[path = "mod.rs"]
-mod real;
-
-/// Fakes and helpers that are shared with the fast tests. These files contain no tests.
-#[allow(dead_code, reason = "the fast tests use the rest")]
-#[path = "../fast"]
-mod fast {
-    pub(crate) mod auth_model;
-    pub(crate) mod fake_auth;
-    mod fake_leases;
-    pub(crate) mod fake_standby;
-
-    pub(crate) mod peer {
-        mod fake_member;
-        pub(crate) mod harness;
-        pub(crate) mod learner_task;
-        mod raw_client;
-    }
-
-    pub(crate) mod snapshot {
-        pub(crate) mod compare;
-        pub(crate) mod judge;
-    }
-}
+mod archive_stores;
+mod auth_suite;
+mod fake_etcd_suite;
+mod histories;
+mod offline;
+mod ordered_proposals;
+mod overtaken_rejoin;
+mod overtaken_undo;
+mod pagination;
+mod peer;
+mod slow_logins;
+mod slow_padding;
+mod snapshot;
+mod standby_suite;
+mod tls;

@@ -11,6 +11,8 @@ use etcd_client::{
     LeaseGrantOptions, Permission, PutOptions, RoleRevokePermissionOptions, Txn, TxnOp,
     UserAddOptions,
 };
+use etcd_syncer_fakes::snapshot::compare::{assert_equal, elements};
+use etcd_syncer_fakes::snapshot::judge::ReferenceReader;
 use etcd_syncer_harness::{
     Cluster, Keys, LeaseInfo, Version, Workload, on, read_keys, read_leases,
 };
@@ -21,9 +23,6 @@ use etcd_syncer_model::snapshot::bbolt::BboltError;
 use etcd_syncer_model::snapshot::{
     Contents, DatabaseError, DbFile, FileError, FileForm, check_hash, digests, read, value,
 };
-
-use crate::fast::snapshot::compare::{assert_equal, elements};
-use crate::fast::snapshot::judge::ReferenceReader;
 
 /// The type, key and range end of a permission.
 type Granted = (i32, Vec<u8>, Vec<u8>);

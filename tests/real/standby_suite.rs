@@ -8,6 +8,7 @@ use bytes::Bytes;
 use etcd_client::{Client, DeleteOptions, GetOptions};
 use etcd_syncer_base::etcd::ids::{ClusterId, LeaseId, Revision};
 use etcd_syncer_base::etcd::range::KeyRange;
+use etcd_syncer_fakes::fake_standby::{CLUSTER, FakeStandby};
 use etcd_syncer_harness::{Cluster, Version, read_keys, standby};
 use etcd_syncer_model::pipeline::plan::{Nested, Put, Write, nest};
 use etcd_syncer_model::pipeline::reserved;
@@ -18,8 +19,6 @@ use etcd_syncer_replica::standby::{
     EtcdStandby, Failure, Guard, Link, PeerPort, Standby, StoredValue, Transaction, TxnOutcome,
 };
 use etcd_syncer_replica::{StreamWriter, WriteError, Written};
-
-use crate::fast::fake_standby::{CLUSTER, FakeStandby};
 
 /// The value, mod revision and version of each key.
 pub(crate) type Contents = BTreeMap<Vec<u8>, (Vec<u8>, i64, i64)>;

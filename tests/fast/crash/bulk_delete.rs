@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use etcd_syncer_base::etcd::ids::RaftIndex;
+use etcd_syncer_fakes::fake_standby::{FakeStandby, StoredKey};
 use etcd_syncer_model::ledger::LedgerSizes;
 use etcd_syncer_model::ledger::checkpoint::{Checkpoint, Phase};
 use etcd_syncer_model::pipeline::reserved;
@@ -15,8 +16,7 @@ use super::connection::{Counted, EVENTS, Event, FaultyConnection};
 use super::instance::{self, Process, STREAM, Setup};
 use super::primary::{Content, Primary};
 use super::restart_until_done;
-use crate::fast::fake_standby::{FakeStandby, StoredKey};
-use crate::fast::requests::{grant, log, put, put_all, revoke};
+use crate::requests::{grant, log, put, put_all, revoke};
 
 const REQUEST_BYTES_MAX: usize = 1_500;
 /// The index of the entry that revokes the lease.

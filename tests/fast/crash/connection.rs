@@ -8,6 +8,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use etcd_syncer_base::etcd::ids::{LeaseId, MemberId};
 use etcd_syncer_base::etcd::pager::{BoundedRange, PageRequest};
+use etcd_syncer_fakes::fake_auth::FakeAuth;
+use etcd_syncer_fakes::fake_standby::FakeStandby;
 use etcd_syncer_model::pipeline::plan::auth::AuthCall;
 use etcd_syncer_model::pipeline::resolve::Permission;
 use etcd_syncer_replica::standby::{
@@ -16,9 +18,6 @@ use etcd_syncer_replica::standby::{
 };
 use futures_util::future::BoxFuture;
 use tokio_util::sync::CancellationToken;
-
-use crate::fast::fake_auth::FakeAuth;
-use crate::fast::fake_standby::FakeStandby;
 
 /// A fault injected at one call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

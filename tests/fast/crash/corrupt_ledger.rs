@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_fakes::fake_standby::{FakeStandby, RecordedState, StoredKey};
 use etcd_syncer_model::ledger::checkpoint::{Checkpoint, LedgerExtent, Phase};
 use etcd_syncer_model::pipeline::reserved;
 use etcd_syncer_replica::Replica;
@@ -12,7 +13,6 @@ use fastrand::Rng;
 
 use super::instance::{self, STREAM};
 use super::stream::{self, Run};
-use crate::fast::fake_standby::{FakeStandby, RecordedState, StoredKey};
 
 /// The number of randomly corrupted ledgers.
 const RANDOM: usize = 500;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use etcd_syncer_base::etcd::ids::RaftIndex;
 use etcd_syncer_base::etcd::pb::etcdpb::InternalRaftRequest;
+use etcd_syncer_fakes::fake_standby::FakeStandby;
 use etcd_syncer_model::ledger::LedgerSizes;
 use etcd_syncer_model::ledger::checkpoint::Checkpoint;
 use etcd_syncer_model::pipeline::reserved;
@@ -17,10 +18,7 @@ use super::instance::{Process, STREAM, Setup};
 use super::primary::Primary;
 use super::promotion::promote_after;
 use super::restart_until_done;
-use crate::fast::fake_standby::FakeStandby;
-use crate::fast::requests::{
-    add_role, compact, delete, grant, if_greater, log, put, put_all, revoke,
-};
+use crate::requests::{add_role, compact, delete, grant, if_greater, log, put, put_all, revoke};
 
 /// Initial revisions that no client sees. They offset the revisions used by the standby's first
 /// checkpoints.

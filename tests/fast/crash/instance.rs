@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use etcd_syncer_base::etcd::ids::{ClusterId, MemberId, RaftIndex};
 use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_fakes::auth_model::SYNCER_USER;
 use etcd_syncer_model::ledger::LedgerSizes;
 use etcd_syncer_model::ledger::checkpoint::Checkpoint;
 use etcd_syncer_model::pipeline::plan::CompactionPolicy;
@@ -23,7 +24,6 @@ use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::connection::FaultyConnection;
-use crate::fast::auth_model::SYNCER_USER;
 
 pub(crate) const STREAM: &str = "s";
 pub(crate) const PRIMARY: ClusterId = ClusterId(1);

@@ -4,6 +4,7 @@
 use std::path::Path;
 
 use etcd_syncer_base::etcd::ids::RaftIndex;
+use etcd_syncer_fakes::fake_standby::FakeStandby;
 use etcd_syncer_model::ledger::LedgerSizes;
 use etcd_syncer_model::pipeline::reserved;
 use etcd_syncer_replica::{LedgerCache, LedgerParts, RevisionMode, read_recorded_state};
@@ -13,8 +14,7 @@ use super::instance::{Process, STREAM, Setup};
 use super::primary::Primary;
 use super::released::{checkpoint, stored, text_of};
 use super::{restart_until_done, stream};
-use crate::fast::fake_standby::FakeStandby;
-use crate::fast::requests::{delete, grant, log, put, revoke};
+use crate::requests::{delete, grant, log, put, revoke};
 
 /// The number of keys on a lease whose revocation is too large for one transaction of
 /// [`stream::limited`].

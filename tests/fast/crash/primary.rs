@@ -15,8 +15,8 @@ use prost::Message;
 use raft::eraftpb::ConfState;
 
 use super::instance::settings;
-use crate::fast::snapshot::build::{Bucket, Shape, build};
-use crate::fast::snapshot::history::{History, bucket_key};
+use crate::snapshot::build::{Bucket, Shape, build};
+use crate::snapshot::history::{History, bucket_key};
 
 /// Keys with their values.
 pub(crate) type Content = BTreeMap<Bytes, Bytes>;

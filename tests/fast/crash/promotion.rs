@@ -6,6 +6,8 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use etcd_syncer_base::etcd::ids::LeaseId;
 use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_fakes::auth_model::SYNCER_USER;
+use etcd_syncer_fakes::fake_standby::FakeStandby;
 use etcd_syncer_model::ledger::LedgerSizes;
 use etcd_syncer_model::ledger::checkpoint::{Phase, Promotion, PromotionStep, StreamRecord};
 use etcd_syncer_model::pipeline::reserved;
@@ -18,9 +20,7 @@ use etcd_syncer_replica::{Promoting, RevisionMode, promoted_user, read_record};
 use super::connection::{Counted, EVENTS, Event, FaultyConnection};
 use super::instance::{self, Process, STREAM, Setup};
 use super::restart_until_done;
-use crate::fast::auth_model::SYNCER_USER;
-use crate::fast::fake_standby::FakeStandby;
-use crate::fast::requests::{
+use crate::requests::{
     add_user, delete, enable_auth, grant, grant_role, log, put, put_all, revoke,
 };
 

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use etcd_syncer_base::etcd::ids::{LeaseId, RaftIndex, Revision, Term};
 use etcd_syncer_base::etcd::range::KeyRange;
 use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_fakes::fake_standby::{FakeStandby, StoredKey};
 use etcd_syncer_model::ledger::checkpoint::{Basis, Checkpoint, Phase};
 use etcd_syncer_model::pipeline::reserved;
 use etcd_syncer_model::pipeline::resolve::{Change, DigestKey, KeyMeta, Position, PrimaryState};
@@ -14,7 +15,6 @@ use etcd_syncer_replica::Rejoining;
 use super::connection::{Counted, EVENTS, Event, FaultyConnection};
 use super::instance::{self, PRIMARY, STREAM};
 use super::restart_until_done;
-use crate::fast::fake_standby::{FakeStandby, StoredKey};
 
 const KEYS: i64 = 40;
 /// A key that expired with its lease just before the rejoin.

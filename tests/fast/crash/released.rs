@@ -9,6 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use etcd_syncer_base::etcd::ids::{LeaseId, RaftIndex};
 use etcd_syncer_base::exit::Halt;
+use etcd_syncer_fakes::fake_standby::{FakeStandby, StoredKey};
 use etcd_syncer_model::ledger::LedgerSizes;
 use etcd_syncer_model::ledger::checkpoint::{Checkpoint, Holder, PromotionStep};
 use etcd_syncer_model::pipeline::reserved;
@@ -23,8 +24,7 @@ use super::connection::{Counted, FaultyConnection};
 use super::instance::{self, Process, STREAM, Setup};
 use super::primary::Primary;
 use super::{promotion, stream};
-use crate::fast::fake_standby::{FakeStandby, StoredKey};
-use crate::fast::requests::{log, put};
+use crate::requests::{log, put};
 
 const WITH_LEASES: &str = "released/61993ad/stored";
 const LEASELESS: &str = "released/39c31c0/stored";

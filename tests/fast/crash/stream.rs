@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use etcd_syncer_base::etcd::ids::LeaseId;
+use etcd_syncer_fakes::fake_standby::{FakeStandby, RecordedState, StoredKey};
 use etcd_syncer_model::ledger::LedgerSizes;
 use etcd_syncer_model::ledger::checkpoint::{Checkpoint, Phase};
 use etcd_syncer_model::pipeline::resolve::{AuthState, Login, PrimaryState};
@@ -17,8 +18,7 @@ use super::connection::{Counted, EVENTS, Event, FaultyConnection};
 use super::instance::{self, MEMBER, PRIMARY, Process, STREAM, Setup};
 use super::primary::{Content, Primary, with_members};
 use super::restart_until_done;
-use crate::fast::fake_standby::{FakeStandby, RecordedState, StoredKey};
-use crate::fast::requests::{
+use crate::requests::{
     add_role, add_user, compact, delete, delete_user, enable_auth, grant, grant_role, if_greater,
     log as log_of, put, put_all, put_and_delete, revoke, set_password,
 };

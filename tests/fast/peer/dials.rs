@@ -4,6 +4,11 @@
 use std::time::{Duration, Instant};
 
 use etcd_syncer_base::etcd::ids::{ClusterId, MemberId};
+use etcd_syncer_fakes::peer::fake_member::{FakeMember, Reply};
+use etcd_syncer_fakes::peer::harness::{
+    CLUSTER, IDENTITY, Learner, NEVER, VERSIONS, append, config, entry, eventually, outgoing, skip,
+    without_timers,
+};
 use etcd_syncer_harness::PATIENCE;
 use etcd_syncer_net::peer::codec::encode_message;
 use etcd_syncer_net::peer::member_lookup::{Enrollment, JoinError, Lookup, find_self};
@@ -14,12 +19,6 @@ use etcd_syncer_net::peer::{Inbound, Refused, TransportConfig};
 use etcd_syncer_net::tls::http_client::HttpError;
 use prost::Message as _;
 use tokio::time::timeout;
-
-use crate::fast::peer::fake_member::{FakeMember, Reply};
-use crate::fast::peer::harness::{
-    CLUSTER, IDENTITY, Learner, NEVER, VERSIONS, append, config, entry, eventually, outgoing, skip,
-    without_timers,
-};
 
 fn refusal(status: u16, cluster: Option<ClusterId>, body: &str) -> Reply {
     let header = cluster.map(|id| format!("X-Etcd-Cluster-Id: {id}\r\n"));

@@ -8,18 +8,17 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use etcd_syncer_base::etcd::ids::{RaftIndex, Term};
 use etcd_syncer_base::etcd::pb::raftpb::Message;
+use etcd_syncer_fakes::peer::fake_member::{FakeMember, Reply, version};
+use etcd_syncer_fakes::peer::harness::{
+    Learner, append, borrowed, config, entry, eventually, heartbeat, outgoing, raft_headers,
+};
+use etcd_syncer_fakes::peer::raw_client::{RawResponse, call, get, header};
 use etcd_syncer_net::peer::codec::encode_message;
 use etcd_syncer_net::peer::message_kind::MessageKind;
 use etcd_syncer_net::peer::version::Version;
 use etcd_syncer_net::peer::{Inbound, Refused};
 use prost::Message as _;
 use tokio::time::timeout;
-
-use crate::fast::peer::fake_member::{FakeMember, Reply, version};
-use crate::fast::peer::harness::{
-    Learner, append, borrowed, config, entry, eventually, heartbeat, outgoing, raft_headers,
-};
-use crate::fast::peer::raw_client::{RawResponse, call, get, header};
 
 /// Every status that the peer port may return.
 const STATUSES: [u16; 9] = [200, 204, 400, 404, 405, 412, 413, 500, 503];

@@ -6,6 +6,12 @@ use std::time::Duration;
 use etcd_syncer_base::etcd::ids::{RaftIndex, Term};
 use etcd_syncer_base::etcd::log_position::{LogPosition, MemberIds};
 use etcd_syncer_base::etcd::pb::raftpb::{ConfState, Message};
+use etcd_syncer_fakes::peer::fake_member::FakeMember;
+use etcd_syncer_fakes::peer::harness::{
+    Learner, US, append, entry, eventually, heartbeat, outgoing, snapshot_message,
+};
+use etcd_syncer_fakes::peer::learner_task::LearnerTask;
+use etcd_syncer_fakes::peer::raw_client::{Dialled, Upload};
 use etcd_syncer_harness::PATIENCE;
 use etcd_syncer_net::peer::Refused;
 use etcd_syncer_net::peer::message_kind::MessageKind;
@@ -13,43 +19,7 @@ use etcd_syncer_source::raft::learner::{Delivery, LearnerEnd, LearnerError, conf
 use prost::Message as _;
 use tokio::time::timeout;
 
-use crate::fast::peer::fake_member::FakeMember;
-use crate::fast::peer::harness::{
-    Learner, US, append, entry, eventually, heartbeat, outgoing, snapshot_message,
-};
-use crate::fast::peer::learner_task::{Delivered, LearnerTask};
-use crate::fast::peer::raw_client::{Dialled, Upload};
-use crate::fast::peer::snapshots::{A_WHILE, database};
-
-impl LearnerTask {
-    /// Waits for the task to exit.
-    async fn end(&mut self) -> LearnerEnd {
-        let end = timeout(PATIENCE, &mut self.end).await;
-        end.expect("the task exits").unwrap()
-    }
-
-    async fn deliver(&mut self) -> Delivery {
-        let delivery = timeout(PATIENCE, self.deliveries.recv()).await;
-        delivery
-            .expect("an event arrives")
-            .expect("the task is running")
-    }
-
-    async fn snapshot(&mut self) -> Delivered {
-        match self.deliver().await {
-            Delivery::Snapshot {
-                database,
-                at,
-                installed,
-            } => Delivered {
-                database,
-                at,
-                installed,
-            },
-            other => panic!("{other:?}"),
-        }
-    }
-}
+use crate::peer::snapshots::{A_WHILE, database};
 
 fn is_unlisted(end: &LearnerEnd) -> bool {
     matches!(
@@ -382,9 +352,10 @@ async fn lost_snapshot_ack_does_not_cause_another_snapshot() {
     let snapshot = setup.running.snapshot().await;
     // The msgapp stream is down when the learner resumes, so its first acknowledgement is withheld.
     let transport = setup.learner.transport.clone();
-    setup
-        .leader
-        .set_reply("/raft/stream/", crate::fast::peer::fake_member::Reply::Hang);
+    setup.leader.set_reply(
+        "/raft/stream/",
+        etcd_syncer_fakes::peer::fake_member::Reply::Hang,
+    );
     setup.leader.hang_up("msgapp");
     eventually(|| !transport.streams()[0].msgapp_dialled).await;
     snapshot.installed.notify();

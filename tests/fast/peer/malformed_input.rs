@@ -4,6 +4,12 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+use etcd_syncer_fakes::peer::fake_member::{FakeMember, Reply};
+use etcd_syncer_fakes::peer::harness::{
+    CLUSTER, CONNECTIONS_MAX, Learner, append, borrowed, config, entry, eventually, heartbeat,
+    raft_headers, snapshot_message,
+};
+use etcd_syncer_fakes::peer::raw_client::{get, request};
 use etcd_syncer_harness::PATIENCE;
 use etcd_syncer_net::peer::TransportConfig;
 use etcd_syncer_net::peer::codec::encode_message;
@@ -12,13 +18,6 @@ use prost::Message as _;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
-
-use crate::fast::peer::fake_member::{FakeMember, Reply};
-use crate::fast::peer::harness::{
-    CLUSTER, CONNECTIONS_MAX, Learner, append, borrowed, config, entry, eventually, heartbeat,
-    raft_headers, snapshot_message,
-};
-use crate::fast::peer::raw_client::{get, request};
 
 /// The allowed growth of resident memory, in bytes. Generous, because other tests may share the
 /// process.
@@ -210,7 +209,7 @@ async fn member_that_stops_reading_is_disconnected() {
     member.write("message", &encode_message(&beat)).await;
     learner.recv_message().await;
     let kind = etcd_syncer_net::peer::message_kind::MessageKind::HeartbeatResp;
-    let mut response = crate::fast::peer::harness::outgoing(member.id, kind, 2, 0);
+    let mut response = etcd_syncer_fakes::peer::harness::outgoing(member.id, kind, 2, 0);
     response.context = beat.context;
     let started = Instant::now();
     let served = || learner.transport.streams()[0].message_served;

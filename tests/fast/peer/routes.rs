@@ -2,19 +2,18 @@
 
 use std::time::{Duration, SystemTime};
 
+use etcd_syncer_fakes::peer::fake_member::{FakeMember, Reply};
+use etcd_syncer_fakes::peer::harness::{
+    CLUSTER, Learner, NEVER, append, borrowed, config, entry, eventually, heartbeat, outgoing,
+    raft_headers, without_timers,
+};
+use etcd_syncer_fakes::peer::raw_client::{Upload, call, exchange, get, header, parse, request};
 use etcd_syncer_harness::PATIENCE;
 use etcd_syncer_net::peer::codec::encode_message;
 use etcd_syncer_net::peer::message_kind::MessageKind;
 use etcd_syncer_net::peer::{Inbound, TransportConfig};
 use prost::Message as _;
 use tokio::time::timeout;
-
-use crate::fast::peer::fake_member::{FakeMember, Reply};
-use crate::fast::peer::harness::{
-    CLUSTER, Learner, NEVER, append, borrowed, config, entry, eventually, heartbeat, outgoing,
-    raft_headers, without_timers,
-};
-use crate::fast::peer::raw_client::{Upload, call, exchange, get, header, parse, request};
 
 #[tokio::test]
 async fn stream_starts_immediately_and_sends_link_heartbeats() {

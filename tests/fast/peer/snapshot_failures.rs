@@ -5,18 +5,18 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use etcd_syncer_base::etcd::pb::raftpb::Message;
+use etcd_syncer_fakes::peer::fake_member::FakeMember;
+use etcd_syncer_fakes::peer::harness::{
+    CLUSTER, Learner, borrowed, config, eventually, raft_headers, snapshot_message,
+};
+use etcd_syncer_fakes::peer::raw_client::{RawResponse, Upload, call, exchange, parse, request};
 use etcd_syncer_harness::PATIENCE;
 use etcd_syncer_net::peer::codec::encode_message;
 use etcd_syncer_net::peer::snapshot::TransferPhase;
 use etcd_syncer_net::peer::{Inbound, TransportConfig};
 use prost::Message as _;
 
-use crate::fast::peer::fake_member::FakeMember;
-use crate::fast::peer::harness::{
-    CLUSTER, Learner, borrowed, config, eventually, raft_headers, snapshot_message,
-};
-use crate::fast::peer::raw_client::{RawResponse, Upload, call, exchange, parse, request};
-use crate::fast::peer::snapshots::{begin, body, database, patient};
+use crate::peer::snapshots::{begin, body, database, patient};
 
 type Posted = (Option<RawResponse>, Duration);
 
@@ -156,13 +156,13 @@ async fn without_a_spool_every_snapshot_fails() {
         let ended = ended.clone();
         tokio::spawn(async move {
             transport
-                .run(crate::fast::peer::harness::port(listener), ended)
+                .run(etcd_syncer_fakes::peer::harness::port(listener), ended)
                 .await
         })
     };
-    let versions = Some(crate::fast::peer::harness::VERSIONS);
+    let versions = Some(etcd_syncer_fakes::peer::harness::VERSIONS);
     transport.join(
-        crate::fast::peer::harness::IDENTITY,
+        etcd_syncer_fakes::peer::harness::IDENTITY,
         vec![leader.member()],
         versions,
     );

@@ -3,18 +3,17 @@
 use std::time::{Duration, Instant};
 
 use etcd_syncer_base::etcd::ids::{RaftIndex, Term};
+use etcd_syncer_fakes::peer::fake_member::{FakeMember, Reply};
+use etcd_syncer_fakes::peer::harness::{
+    Learner, NEVER, append, config, eventually, heartbeat, outgoing, skip, snapshot_message,
+};
+use etcd_syncer_fakes::peer::raw_client::Upload;
 use etcd_syncer_harness::PATIENCE;
 use etcd_syncer_net::peer::codec::encode_message;
 use etcd_syncer_net::peer::message_kind::MessageKind;
 use etcd_syncer_net::peer::snapshot::{Cancelled, TransferPhase};
 use etcd_syncer_net::peer::{Inbound, ReceivedSnapshot, TransportConfig};
 use prost::Message as _;
-
-use crate::fast::peer::fake_member::{FakeMember, Reply};
-use crate::fast::peer::harness::{
-    Learner, NEVER, append, config, eventually, heartbeat, outgoing, skip, snapshot_message,
-};
-use crate::fast::peer::raw_client::Upload;
 
 /// How long a test waits to check that nothing happens. A slow machine cannot fail the check.
 pub(crate) const A_WHILE: Duration = Duration::from_millis(300);

@@ -1,15 +1,15 @@
 //! Tests of the transport without a learner: before it has joined, and when it counts as a voter.
 
 use etcd_syncer_base::etcd::pb::raftpb::Message;
+use etcd_syncer_fakes::peer::fake_member::FakeMember;
+use etcd_syncer_fakes::peer::harness::{
+    IDENTITY, Learner, VERSIONS, append, borrowed, config, eventually, heartbeat, raft_headers,
+};
+use etcd_syncer_fakes::peer::raw_client::{get, header};
 use etcd_syncer_net::peer::message_kind::MessageKind;
 use prost::Message as _;
 
-use crate::fast::peer::fake_member::FakeMember;
-use crate::fast::peer::harness::{
-    IDENTITY, Learner, VERSIONS, append, borrowed, config, eventually, heartbeat, raft_headers,
-};
-use crate::fast::peer::raw_client::{get, header};
-use crate::fast::peer::snapshots::{body, database};
+use crate::peer::snapshots::{body, database};
 
 /// The messages POSTed to a member, as type, term and index.
 fn posted_messages(member: &FakeMember) -> Vec<(u32, u64, u64)> {

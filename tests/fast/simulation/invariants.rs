@@ -2,14 +2,14 @@
 
 use anyhow::{Context, Result, ensure};
 use etcd_syncer_base::etcd::pb::raftpb::Message;
+use etcd_syncer_fakes::fake_standby::RecordedState;
 use etcd_syncer_model::ledger::checkpoint::Checkpoint;
 use etcd_syncer_model::pipeline::resolve::PrimaryState;
 use etcd_syncer_model::pipeline::{CommittedEntry, reserved};
 
-use crate::fast::crash::connection::{Counted, FaultyConnection};
-use crate::fast::crash::instance::claim_standby;
-use crate::fast::crash::primary::{Primary, StateAfterEntry};
-use crate::fast::fake_standby::RecordedState;
+use crate::crash::connection::{Counted, FaultyConnection};
+use crate::crash::instance::claim_standby;
+use crate::crash::primary::{Primary, StateAfterEntry};
 
 fn stored(connection: &FaultyConnection) -> Result<Checkpoint> {
     let standby = connection.keys.state();

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use etcd_syncer_base::etcd::log_position::{LogPosition, MemberIds};
 use etcd_syncer_base::etcd::pb::etcdpb::InternalRaftRequest;
+use etcd_syncer_fakes::fake_standby::FakeStandby;
 use etcd_syncer_model::ledger::LedgerSizes;
 use etcd_syncer_model::pipeline::{ApplyRules, CommittedEntry, reserved};
 use etcd_syncer_replica::{Input, RevisionMode};
@@ -24,7 +25,6 @@ use tokio_util::sync::CancellationToken;
 use self::voters::{Voters, members};
 use super::crash::connection::{Counted, EVENTS, FaultyConnection};
 use super::crash::instance::{MEMBER, Process, Setup, rules};
-use super::fake_standby::FakeStandby;
 use super::requests::{add_role, delete, grant, if_greater, log, put, put_all, revoke};
 
 const SCHEDULES: u64 = 100;

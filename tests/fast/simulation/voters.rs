@@ -13,7 +13,7 @@ use raft::eraftpb::{ConfState, Entry, Message, MessageType};
 use raft::storage::MemStorage;
 use raft::{CAMPAIGN_TRANSFER, Config, RawNode, StateRole};
 
-use crate::fast::crash::instance::MEMBER;
+use crate::crash::instance::MEMBER;
 
 const VOTERS: [u64; 3] = [1, 2, 3];
 /// Each client waits for its response, so uncommitted entries alone never fill the learner's

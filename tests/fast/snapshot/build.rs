@@ -1,9 +1,8 @@
 //! Builds bbolt files with configurable page sizes and layouts, independently of etcd-syncer's
 //! writer.
 
+use etcd_syncer_fakes::snapshot::judge::Pair;
 use fastrand::Rng;
-
-use super::judge::Pair;
 
 /// The layout of a file.
 #[derive(Clone, Debug)]

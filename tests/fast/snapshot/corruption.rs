@@ -3,14 +3,14 @@
 
 use std::io;
 
+use etcd_syncer_fakes::snapshot::compare::{assert_equal, elements};
+use etcd_syncer_fakes::snapshot::judge::ReferenceReader;
 use etcd_syncer_model::snapshot::bbolt::{BboltError, Database, PageCorruption, PageSource};
 use etcd_syncer_model::snapshot::{DatabaseError, read};
 use fastrand::Rng;
 
 use super::build::{Bucket, Built, Meta, Page, Shape, build};
-use super::compare::{assert_equal, elements};
 use super::history::{History, bucket_key};
-use super::judge::ReferenceReader;
 use super::layouts::Counted;
 use super::seed;
 

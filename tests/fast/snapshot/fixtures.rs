@@ -2,12 +2,12 @@
 
 use std::path::Path;
 
+use etcd_syncer_fakes::snapshot::compare::{assert_equal, elements};
+use etcd_syncer_fakes::snapshot::judge::ReferenceReader;
 use etcd_syncer_model::snapshot::bbolt::PageCorruption;
 use etcd_syncer_model::snapshot::read;
 
-use super::compare::{assert_equal, elements};
 use super::corruption::page_flaw;
-use super::judge::ReferenceReader;
 
 pub(super) fn file(name: &str) -> Vec<u8> {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/bbolt");

@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use etcd_syncer_fakes::snapshot::judge::KeyValue;
 use fastrand::Rng;
 use prost::Message;
 
 use super::build::Bucket;
-use super::judge::KeyValue;
 
 /// A keyspace with all of its stored records.
 #[derive(Clone, Debug, Default)]

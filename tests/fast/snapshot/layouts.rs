@@ -3,15 +3,15 @@
 use std::cell::Cell;
 use std::io;
 
+use etcd_syncer_fakes::snapshot::compare::{assert_equal, elements};
+use etcd_syncer_fakes::snapshot::judge::{Keyspace, ReferenceReader};
 use etcd_syncer_model::pipeline::resolve::DigestKey;
 use etcd_syncer_model::snapshot::bbolt::PageSource;
 use etcd_syncer_model::snapshot::{Contents, ValueReader, digests, read};
 use fastrand::Rng;
 
 use super::build::{Shape, build};
-use super::compare::{assert_equal, elements};
 use super::history::History;
-use super::judge::{Keyspace, ReferenceReader};
 
 /// Asserts that values are read in file order and belong to the right keys, and that their digests
 /// match.

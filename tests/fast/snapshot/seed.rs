@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::io::Cursor;
 
 use bytes::Bytes;
+use etcd_syncer_fakes::snapshot::judge::{KeyValue, Pair, ReferenceReader};
 use etcd_syncer_model::pipeline::reserved;
 use etcd_syncer_model::pipeline::scope::Scope;
 use etcd_syncer_model::snapshot::{Contents, read, write_seed};
@@ -13,7 +14,6 @@ use prost::Message as _;
 
 use super::build::{Shape, build};
 use super::history::{History, bucket_key};
-use super::judge::{KeyValue, Pair, ReferenceReader};
 
 fn own() -> Vec<(Bytes, Bytes)> {
     let chunks = (0..3).map(|number| {

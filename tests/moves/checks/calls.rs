@@ -4,13 +4,13 @@
 use etcd_client::AlarmType;
 use etcd_client::proto::PbKeyValue;
 use etcd_syncer_base::text::Side;
+use etcd_syncer_fakes::fake_etcd::grpc::{Call, Reply};
+use etcd_syncer_fakes::fake_etcd::{MEMBER, Member};
 use etcd_syncer_model::pipeline::reserved;
 use tokio::time::Instant;
 
 use super::contents::{has_checkpoint, tenant_of};
 use super::opening;
-use crate::fake_etcd::grpc::{Call, Reply};
-use crate::fake_etcd::{MEMBER, Member};
 use crate::process::Process;
 use crate::scenario::{Afterwards, Verb};
 use crate::world::Site;

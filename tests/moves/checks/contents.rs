@@ -3,11 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use etcd_client::proto::PbKeyValue;
+use etcd_syncer_fakes::fake_etcd::Member;
+use etcd_syncer_fakes::fake_etcd::store::Keys;
 use etcd_syncer_model::ledger::checkpoint::StreamRecord;
 use etcd_syncer_model::pipeline::reserved;
-
-use crate::fake_etcd::Member;
-use crate::fake_etcd::store::Keys;
 
 pub(super) type TenantKeys = BTreeMap<String, PbKeyValue>;
 

@@ -5,13 +5,13 @@ use std::path::PathBuf;
 
 use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_base::text::Side;
+use etcd_syncer_fakes::fake_etcd::MEMBER;
 use etcd_syncer_model::pipeline::reserved;
 use etcd_syncer_model::snapshot;
 use etcd_syncer_moves::rejoin::RejoinReport;
 
 use super::contents::{differences, flaw_as_standby, has_checkpoint, has_key, is_lock, of_tenant};
 use crate::clients::{self, Habit};
-use crate::fake_etcd::MEMBER;
 use crate::process::Process;
 use crate::scenario::Verb;
 use crate::world::World;

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use etcd_syncer_fakes::fake_etcd::grpc::{Call, Reply};
 use etcd_syncer_model::pipeline::reserved;
 use etcd_syncer_status::{Page, Severity, State};
 use tokio::time::{Instant, sleep};
@@ -10,8 +11,7 @@ use tokio::time::{Instant, sleep};
 use super::commands::{Order, Verb};
 use super::network::Process;
 use super::service::pages;
-use super::world::{STREAM, World};
-use crate::fake_etcd::grpc::{Call, Reply};
+use super::world::{STREAM, World, is_standby_at};
 use crate::world::Site;
 
 /// After the last fault: an instance's retry, the expiry of a lock, and a reading of the roles.
@@ -137,13 +137,13 @@ pub(super) async fn eventually(holds: impl Fn() -> bool) -> bool {
 pub(super) async fn status_is_true(world: &World) {
     let chosen = world.chosen();
     let other = chosen.other();
-    if world.cluster(other).is_standby_at(other) {
+    if is_standby_at(&world.cluster(other), other) {
         return;
     }
     let is_readable = [chosen, other]
         .iter()
         .all(|site| world.cluster(*site).is_running);
-    let is_moving = world.cluster(chosen).is_standby_at(chosen);
+    let is_moving = is_standby_at(&world.cluster(chosen), chosen);
     let is_true = |page: &Page| {
         let stale = world.cluster(other);
         let is_split = stale.accepts_writes() && stale.store.revision > 1;

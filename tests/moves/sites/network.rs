@@ -6,6 +6,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use etcd_syncer_base::command_hints::{ConfigFile, NamedSite};
 use etcd_syncer_config::{ClusterConfig, Config, RunArgs, SourceConfig};
+use etcd_syncer_fakes::fake_etcd::grpc::{self, Call, Reply, Route};
 use etcd_syncer_net::client::grpc_channel::{GrpcService, Network};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
@@ -14,7 +15,6 @@ use super::checks;
 use super::commands::Order;
 use super::service::reboot;
 use super::world::{BOTH, World, name};
-use crate::fake_etcd::grpc::{self, Call, Reply, Route};
 use crate::instances::parse;
 use crate::world::Site;
 
@@ -112,7 +112,7 @@ impl std::fmt::Debug for Process {
 
 impl Network for Process {
     fn metrics(&self, _endpoint: &str) -> Option<String> {
-        Some(crate::fake_etcd::metrics())
+        Some(etcd_syncer_fakes::fake_etcd::metrics())
     }
 
     fn connect(&self, endpoint: &str) -> GrpcService {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_client::AlarmAction;
+use etcd_syncer_fakes::fake_etcd::Member;
 use etcd_syncer_model::pipeline::reserved;
 use fastrand::Rng;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -12,8 +13,7 @@ use super::checks;
 use super::commands::{Order, Verb, advice};
 use super::network::{Fault, Injection};
 use super::service::reboot;
-use super::world::{BOTH, STREAM, World};
-use crate::fake_etcd::Member;
+use super::world::{BOTH, STREAM, World, is_standby_at};
 use crate::random::pick;
 use crate::world::Site;
 
@@ -149,7 +149,7 @@ impl<'a> Play<'a> {
             let mut cluster = self.world.cluster(site);
             if cluster.accepts_writes()
                 && cluster.store.revision > 1
-                && !cluster.is_standby_at(site)
+                && !is_standby_at(&cluster, site)
             {
                 cluster
                     .put(
@@ -193,8 +193,8 @@ impl<'a> Play<'a> {
             .backups
             .get(self.rng.usize(..self.backups.len() * 3 / 2));
         let other = world.cluster(site.other());
-        let is_unaware = !other.is_frozen() && !other.is_standby_at(site.other());
-        let would_win = backup.is_some_and(|backup| backup.is_standby_at(site))
+        let is_unaware = !other.is_frozen() && !is_standby_at(&other, site.other());
+        let would_win = backup.is_some_and(|backup| is_standby_at(backup, site))
             || other.value(&reserved::guard_key(STREAM)).is_some();
         let erases_choice = site == world.chosen() && is_unaware && would_win;
         if erases_choice || world.state().damaged.is_some() || !world.state().has_rejoined {

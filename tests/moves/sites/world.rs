@@ -6,13 +6,13 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use etcd_syncer_daemon::Current;
+use etcd_syncer_fakes::fake_etcd::{FakeEtcd, Member};
 use etcd_syncer_model::ledger::checkpoint::StreamRecord;
 use etcd_syncer_model::pipeline::reserved;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::network::{Cut, Injection};
-use crate::fake_etcd::{FakeEtcd, Member};
 use crate::world::Site;
 
 pub(super) const STREAM: &str = "default";
@@ -103,20 +103,14 @@ pub(super) fn name(site: Site) -> &'static str {
     ["paris", "berlin"][site as usize]
 }
 
-impl Member {
-    pub(super) fn value(&self, key: &[u8]) -> Option<Vec<u8>> {
-        Some(self.store.keys.get(key)?.value.clone())
-    }
-
-    /// True for a standby that was set up at `site`, also during its promotion.
-    pub(super) fn is_standby_at(&self, site: Site) -> bool {
-        let record = self.value(&reserved::checkpoint_key(STREAM));
-        let record = record.map(|bytes| StreamRecord::decode(&bytes).unwrap());
-        self.value(&reserved::site_key(STREAM)) == Some(name(site).into())
-            && record.is_some_and(|record| {
-                !record
-                    .promotion()
-                    .is_some_and(|promotion| promotion.is_open())
-            })
-    }
+/// True for a standby that was set up at `site`, also during its promotion.
+pub(super) fn is_standby_at(cluster: &Member, site: Site) -> bool {
+    let record = cluster.value(&reserved::checkpoint_key(STREAM));
+    let record = record.map(|bytes| StreamRecord::decode(&bytes).unwrap());
+    cluster.value(&reserved::site_key(STREAM)) == Some(name(site).into())
+        && record.is_some_and(|record| {
+            !record
+                .promotion()
+                .is_some_and(|promotion| promotion.is_open())
+        })
 }

@@ -167,28 +167,7 @@ const ELSEWHERE: &[(&str, &str, &[&str])] = &[
         &["replay --data-dir --until-revision"],
     ),
     (
-        "e2e/runbooks.rs",
-        "the_failover_and_rebuild_runbooks_work",
-        &["drill", "promote", "promote --abort"],
-    ),
-    (
-        "e2e/runbooks.rs",
-        "the_switchover_and_rejoin_runbooks_work",
-        &[
-            "switch",
-            "switch --abort",
-            "switch --dry-run",
-            "rejoin",
-            "rejoin --dry-run",
-        ],
-    ),
-    (
-        "e2e/runbooks.rs",
-        "the_runbook_for_undecided_roles_works",
-        &["promote --as-is"],
-    ),
-    (
-        "e2e/runbooks.rs",
+        "e2e/flat_failback.rs",
         "a_flat_file_fails_back_as_the_reference_says",
         &[
             "switch --back --reverse",
@@ -222,6 +201,19 @@ const ELSEWHERE: &[(&str, &str, &[&str])] = &[
         "a_switchover_of_all_streams_loses_no_write",
         &["switch --all-streams"],
     ),
+];
+
+/// Commands in messages that the manual's scenarios run in the situation for which they are printed.
+const IN_SCENARIOS: [&str; 9] = [
+    "drill",
+    "promote",
+    "promote --abort",
+    "promote --as-is",
+    "rejoin",
+    "rejoin --dry-run",
+    "switch",
+    "switch --abort",
+    "switch --dry-run",
 ];
 
 /// Returns the shapes of the commands in `ELSEWHERE`.
@@ -434,6 +426,11 @@ async fn commands_of_etcd_syncer_are_executed() -> Result<()> {
         .filter(|documented| documented.shape.program == SYNCER);
     let in_scenarios = manual_steps::commands_run()?;
     let shapes = Vec::from_iter(in_scenarios.iter().filter_map(|text| Shape::of(text)));
+    for command in IN_SCENARIOS {
+        let shape = Shape::of(&format!("{SYNCER} {command}")).context(command)?;
+        ensure!(shapes.contains(&shape), "no scenario runs {shape}");
+        scene.operator.covered.insert(shape);
+    }
     // A command in a message must be run in the situation for which it is printed.
     let expected = expected.filter(|documented| {
         documented.place.starts_with("src/") || !shapes.contains(&documented.shape)

@@ -51,12 +51,14 @@ run_block "chown"
 site_user=etcd start_site paris --data-dir /var/lib/etcd
 run_section "3. Restore the members"
 run_section "4. Protect the cluster again"
+if grep "THE ARCHIVE HAS" .steps/*.out >&2; then exit 1; fi
 prints later at_site paris get /app/b
 start_syncer
 etcd-syncer seed --to berlin seed.db
 restore_site berlin seed.db
 etcd-syncer rejoin berlin 2>&1
-wait_in_sync
+replicates paris berlin
+prints later at_site berlin get /app/b
 
 page deploy/runbooks/roles-undecided.md
 etcd-syncer switch --to berlin 2>&1
@@ -64,12 +66,17 @@ kill_site berlin
 rm -r berlin.etcd
 start_site berlin
 run_block "status" until_prints "^berlin +undecided +empty"
+add_hook
 run_block "--as-is"
+hook_has_moved berlin paris
 run_block "rejoin"
-wait_in_sync
+replicates paris berlin
+prints later at_site berlin get /app/b
 
 page deploy/runbooks/remove.md
 stop_syncer
 replace STREAM default
 run_page
 test -z "$(at_site paris get --prefix --keys-only -- -etcd-syncer)"
+test "$(at_site paris member list | wc -l)" = 1
+prints later at_site paris get /app/b

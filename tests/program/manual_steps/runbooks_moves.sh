@@ -4,22 +4,46 @@
 export ETCD_SYNCER_TEST_MARGIN=200
 start_site paris
 for key in a b c; do at_site paris put "/app/$key" good; done
+lease=$(at_site paris lease grant 3600 | cut -d ' ' -f 2)
+at_site paris put --lease "$lease" /app/held "by a client"
 start_pair
+add_hook
+stop_syncer
+start_syncer
+wait_in_sync
+
+has_lease() {
+  prints 'granted with TTL\(3600s\), remaining\(35..s\), attached keys\(\[/app/held\]\)' \
+    at_site "$1" lease timetolive --keys "$lease"
+}
 
 page deploy/runbooks/switch.md
 run_section "1. Run the preflight checks"
+run_block "switch --abort"
+at_site paris put /app/a "last write"
 run_section "3. Switch over"
+hook_has_moved paris berlin
+prints "last write" at_site berlin get /app/a
+has_lease berlin
+prints "corrupt cluster" at_site paris put /app/a stale
 etcd-syncer rejoin paris 2>&1
-wait_in_sync
+replicates berlin paris
 prints "the standby is paris, so pass --to=paris" etcd-syncer switch
 etcd-syncer switchover paris 2>&1
+hook_has_moved berlin paris
 etcd-syncer rejoin --to berlin 2>&1
-wait_in_sync
 
 page deploy/runbooks/promote.md
+run_block "promote --abort"
+replicates paris berlin
+seen=$(at_site paris get /probe --write-out json | jq .header.revision)
 kill_site paris
 run_block "status" until_prints "^paris +primary +unreachable"
 run_block "promote --to berlin"
+hook_has_moved paris berlin
+has_lease berlin
+# A watch that resumes after the primary's last revision is cancelled.
+prints compacted timeout 10 etcdctl --endpoints http://10.1.0.1:2379 watch /probe --rev $((seen + 1))
 
 # A running instance would freeze paris as soon as it returns.
 page deploy/runbooks/split-brain.md
@@ -33,8 +57,11 @@ run_block "status" until_prints "^paris +replaced +frozen"
 
 page deploy/runbooks/rejoin.md
 run_section "1. List the unreplicated writes"
+prints "corrupt cluster" at_site paris put /app/a stale
 run_section "2. Rejoin"
 run_block "status --wait"
+replicates berlin paris
+test -z "$(at_site paris get /app/late)"
 
 page deploy/runbooks/rebuild-site.md
 kill_site paris
@@ -42,6 +69,7 @@ run_section "2. Copy the primary"
 restore_site paris seed.db
 run_block "rejoin"
 run_block "check"
+replicates berlin paris
 
 # The learner is replaced while the instance runs, as in the production setup. The archive has no gap.
 stop_syncer

@@ -205,6 +205,28 @@ start_pair() {
   wait_in_sync
 }
 
+# Fails unless a write to the site $1 reaches the site $2, and stays: a standby would revert it.
+replicates() {
+  local value=$RANDOM$RANDOM
+  at_site "$1" put /probe "$value"
+  eventually prints "^$value\$" at_site "$2" get /probe
+  wait_in_sync
+  prints "^$value\$" at_site "$1" get /probe
+}
+
+# Gives both sites the manual's hook, with a kubectl that records its arguments.
+add_hook() {
+  echo "kubectl() { echo \"\$@\" >> $top/kubectl.log; }" > "$top/on-open.sh"
+  sed -n '/^#!\/bin\/sh/,/^```/p' "$REPOSITORY/docs/guides/moving-clients.md" | sed '$d' >> "$top/on-open.sh"
+  sed -i "/^    endpoints:/a\\    on-open: sh -e $top/on-open.sh" /etc/etcd-syncer.yaml
+}
+
+# Fails unless the last hook has moved the clients from the site $1 to the site $2.
+hook_has_moved() {
+  printf '%s\n' "patch service etcd --patch {\"spec\": {\"selector\": {\"site\": \"$2\"}}}" \
+    "scale statefulset etcd-$1 --replicas 0" | diff - <(tail -n 2 "$top/kubectl.log") >&2
+}
+
 # Starts a ZooKeeper server at 127.0.0.1:2181.
 start_zookeeper() {
   zookeeper_jars=$("$REPOSITORY/tests/zookeeper/install.sh" 3.9)

@@ -8,15 +8,15 @@ use anyhow::{Context, Result, bail, ensure};
 use etcd_syncer_base::etcd::pb::etcdpb::InternalRaftRequest as Request;
 use etcd_syncer_harness::{Cluster, Version, on};
 
-use crate::real::histories::catalogue_rows::{Part, Row, Who, parts};
-use crate::real::histories::client_history::jwt_flag;
-use crate::real::histories::compare;
-use crate::real::histories::inject::{LEASE_TTL_MIN, cluster_builder};
-use crate::real::histories::log_resolver::{LogResolver, View};
-use crate::real::histories::member_contents::MemberContents;
-use crate::real::histories::member_metrics::{Gauges, wait_cluster_version, wait_idle};
-use crate::real::histories::rpc::{self, Connection, Response};
-use crate::real::histories::wal::Log;
+use crate::histories::catalogue_rows::{Part, Row, Who, parts};
+use crate::histories::client_history::jwt_flag;
+use crate::histories::compare;
+use crate::histories::inject::{LEASE_TTL_MIN, cluster_builder};
+use crate::histories::log_resolver::{LogResolver, View};
+use crate::histories::member_contents::MemberContents;
+use crate::histories::member_metrics::{Gauges, wait_cluster_version, wait_idle};
+use crate::histories::rpc::{self, Connection, Response};
+use crate::histories::wal::Log;
 
 /// A member's metrics before and after a row.
 struct Seen {
@@ -64,7 +64,7 @@ impl Session {
             Who::Stale(user) => (user, false),
         };
         if is_fresh {
-            let request = crate::real::histories::requests::login(user, "p");
+            let request = crate::histories::requests::login(user, "p");
             let Response::Done(done) = self.connection.send(&request, None).await? else {
                 bail!("{user} cannot log in");
             };

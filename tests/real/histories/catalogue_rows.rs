@@ -4,7 +4,7 @@
 use etcd_syncer_base::etcd::pb::etcdpb::InternalRaftRequest as Request;
 use etcd_syncer_harness::Version;
 
-use crate::real::histories::requests::*;
+use crate::histories::requests::*;
 
 /// The token that a request is sent with.
 #[derive(Clone, Copy, Debug)]

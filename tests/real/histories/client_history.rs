@@ -11,14 +11,14 @@ use etcd_syncer_harness::{Cluster, PATIENCE, Version, eventually};
 use fastrand::Rng;
 use tokio::task::JoinSet;
 
-use crate::real::histories::clients::{self, Shared};
-use crate::real::histories::generate::{Generator, Style};
-use crate::real::histories::inject::cluster_builder;
-use crate::real::histories::injected_log;
-use crate::real::histories::member_check::{HistoryCheck, Report};
-use crate::real::histories::member_metrics::{Gauges, wait_cluster_version, wait_idle};
-use crate::real::histories::requests::{IntoRequest as _, put};
-use crate::real::histories::rpc::Response;
+use crate::histories::clients::{self, Shared};
+use crate::histories::generate::{Generator, Style};
+use crate::histories::inject::cluster_builder;
+use crate::histories::injected_log;
+use crate::histories::member_check::{HistoryCheck, Report};
+use crate::histories::member_metrics::{Gauges, wait_cluster_version, wait_idle};
+use crate::histories::requests::{IntoRequest as _, put};
+use crate::histories::rpc::Response;
 
 /// The setup of one history, derived entirely from its seed.
 #[derive(Clone, Debug)]

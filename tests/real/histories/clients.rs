@@ -10,9 +10,9 @@ use etcd_syncer_base::etcd::pb::etcdpb::{self, InternalRaftRequest as Request, r
 use etcd_syncer_harness::{PATIENCE, eventually};
 use tokio::sync::RwLock;
 
-use crate::real::histories::generate::{Generator, PASSWORDS, Seen, USERS};
-use crate::real::histories::requests::enable;
-use crate::real::histories::rpc::{self, Connection, Response};
+use crate::histories::generate::{Generator, PASSWORDS, Seen, USERS};
+use crate::histories::requests::enable;
+use crate::histories::rpc::{self, Connection, Response};
 
 /// The state shared by all clients.
 pub(crate) struct Shared {

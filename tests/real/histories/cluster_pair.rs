@@ -12,18 +12,18 @@ use etcd_syncer_model::pipeline::reserved;
 use fastrand::Rng;
 use serde_json::Value;
 
-use crate::real::histories::client_history::{Plan, jwt_flag};
-use crate::real::histories::clients::Shared;
-use crate::real::histories::generate::PASSWORDS;
-use crate::real::histories::inject::{LEASE_TTL_MIN, cluster_builder};
-use crate::real::histories::log_resolver::{LogResolver, View};
-use crate::real::histories::member_check::{HistoryCheck, Report};
-use crate::real::histories::member_contents::MemberContents;
-use crate::real::histories::member_metrics::{wait_cluster_version, wait_idle};
-use crate::real::histories::requests::{enable, give_role, password, permit, role_add, user_add};
-use crate::real::histories::secret_leaks::{self, SYNCER_PASSWORD, SYNCER_USER};
-use crate::real::histories::standby_check::{self, AuthReport};
-use crate::real::histories::{injected_log, logins};
+use crate::histories::client_history::{Plan, jwt_flag};
+use crate::histories::clients::Shared;
+use crate::histories::generate::PASSWORDS;
+use crate::histories::inject::{LEASE_TTL_MIN, cluster_builder};
+use crate::histories::log_resolver::{LogResolver, View};
+use crate::histories::member_check::{HistoryCheck, Report};
+use crate::histories::member_contents::MemberContents;
+use crate::histories::member_metrics::{wait_cluster_version, wait_idle};
+use crate::histories::requests::{enable, give_role, password, permit, role_add, user_add};
+use crate::histories::secret_leaks::{self, SYNCER_PASSWORD, SYNCER_USER};
+use crate::histories::standby_check::{self, AuthReport};
+use crate::histories::{injected_log, logins};
 
 /// The setup of one run, derived entirely from a seed.
 #[derive(Clone, Debug)]

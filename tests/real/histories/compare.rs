@@ -5,8 +5,8 @@ use std::fmt::Debug;
 
 use bytes::Bytes;
 
-use crate::real::histories::log_resolver::LogResolver;
-use crate::real::histories::member_contents::{Kv, MemberContents, Permission, Secret};
+use crate::histories::log_resolver::LogResolver;
+use crate::histories::member_contents::{Kv, MemberContents, Permission, Secret};
 
 /// The maximum number of differences to report.
 const SHOWN_MAX: usize = 25;

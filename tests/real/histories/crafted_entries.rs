@@ -8,10 +8,10 @@ use etcd_syncer_harness::{Version, on};
 use etcd_syncer_model::pipeline::resolve::EntryOutcome::Effect;
 use etcd_syncer_model::pipeline::resolve::{Cause, ResolveProblem};
 
-use crate::real::histories::inject::{Injector, LEASE_TTL_MIN, Outcome};
-use crate::real::histories::injected_log;
-use crate::real::histories::log_resolver::{FeedResult, LogResolver, View};
-use crate::real::histories::requests::*;
+use crate::histories::inject::{Injector, LEASE_TTL_MIN, Outcome};
+use crate::histories::injected_log;
+use crate::histories::log_resolver::{FeedResult, LogResolver, View};
+use crate::histories::requests::*;
 
 /// The auth revision of a header.
 #[derive(Clone, Copy)]

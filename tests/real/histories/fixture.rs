@@ -27,9 +27,9 @@ use bytes::Bytes;
 use etcd_syncer_base::etcd::ids::{RaftIndex, Term};
 use etcd_syncer_model::pipeline::entry::Committed;
 
-use crate::real::histories::compare;
-use crate::real::histories::log_resolver::{LogResolver, View};
-use crate::real::histories::member_contents::{Kv, MemberContents, Secret, User};
+use crate::histories::compare;
+use crate::histories::log_resolver::{LogResolver, View};
+use crate::histories::member_contents::{Kv, MemberContents, Secret, User};
 
 /// A log and its expected result.
 #[derive(Clone, Debug)]

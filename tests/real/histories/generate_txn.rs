@@ -5,7 +5,7 @@ use etcd_syncer_base::etcd::pb::etcdpb::compare::TargetUnion;
 use etcd_syncer_base::etcd::pb::etcdpb::request_op::Request as Inner;
 use etcd_syncer_base::etcd::pb::etcdpb::{Compare, DeleteRangeRequest, RequestOp, TxnRequest};
 
-use crate::real::histories::generate::{Generator, KEYS};
+use crate::histories::generate::{Generator, KEYS};
 
 const LEVELS: usize = 3;
 

@@ -11,10 +11,10 @@ use etcd_syncer_harness::{Cluster, ClusterBuilder, PATIENCE, Version, eventually
 use etcd_syncer_model::pipeline::entry::Committed;
 use prost::Message as _;
 
-use crate::real::histories::bbolt::Database;
-use crate::real::histories::member_contents::MemberContents;
-use crate::real::histories::member_metrics::{Gauges, wait_cluster_version};
-use crate::real::histories::wal::Log;
+use crate::histories::bbolt::Database;
+use crate::histories::member_contents::MemberContents;
+use crate::histories::member_metrics::{Gauges, wait_cluster_version};
+use crate::histories::wal::Log;
 
 /// The entries that a member adds when it starts: an empty one for its term, and its attributes.
 const STARTUP_ENTRIES: u64 = 2;

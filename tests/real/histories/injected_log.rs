@@ -8,10 +8,10 @@ use etcd_syncer_model::pipeline::entry::Committed;
 use etcd_syncer_model::pipeline::resolve::{Cause, ResolveProblem, Resolved};
 use prost::Message as _;
 
-use crate::real::histories::compare;
-use crate::real::histories::generate::{Generator, PASSWORDS, Seen, Style};
-use crate::real::histories::inject::{Injector, LEASE_TTL_MIN, Outcome};
-use crate::real::histories::log_resolver::{FeedResult, LogResolver, Tally, View};
+use crate::histories::compare;
+use crate::histories::generate::{Generator, PASSWORDS, Seen, Style};
+use crate::histories::inject::{Injector, LEASE_TTL_MIN, Outcome};
+use crate::histories::log_resolver::{FeedResult, LogResolver, Tally, View};
 
 /// A random log, and the entries that were dropped while generating it.
 pub(crate) struct Made {

@@ -11,7 +11,7 @@ use etcd_syncer_model::pipeline::resolve::{
     ResolverSettings, Rules, Value, Values, Version,
 };
 
-use crate::real::histories::member_contents::{Kv, MemberContents};
+use crate::histories::member_contents::{Kv, MemberContents};
 
 /// Whose view of the entries is resolved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -7,8 +7,8 @@ use anyhow::{Result, bail};
 use etcd_syncer_base::etcd::pb::etcdpb::{self, InternalRaftRequest as Request};
 use etcd_syncer_harness::PATIENCE;
 
-use crate::real::histories::generate::{PASSWORDS, USERS};
-use crate::real::histories::rpc::{Connection, Response};
+use crate::histories::generate::{PASSWORDS, USERS};
+use crate::histories::rpc::{Connection, Response};
 
 /// For each user and password, whether the login succeeds.
 pub(crate) type Logins = BTreeMap<(&'static str, &'static str), bool>;

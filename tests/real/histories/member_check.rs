@@ -8,11 +8,11 @@ use anyhow::{Context, Result, ensure};
 use etcd_syncer_harness::Cluster;
 use etcd_syncer_model::pipeline::entry::Committed;
 
-use crate::real::histories::inject::LEASE_TTL_MIN;
-use crate::real::histories::log_resolver::{LogResolver, Tally, View};
-use crate::real::histories::member_contents::MemberContents;
-use crate::real::histories::wal::Log;
-use crate::real::histories::{compare, reader_check};
+use crate::histories::inject::LEASE_TTL_MIN;
+use crate::histories::log_resolver::{LogResolver, Tally, View};
+use crate::histories::member_contents::MemberContents;
+use crate::histories::wal::Log;
+use crate::histories::{compare, reader_check};
 
 /// The result of checking a history.
 pub(crate) struct Report {

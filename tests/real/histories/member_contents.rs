@@ -9,7 +9,7 @@ use bytes::Bytes;
 use etcd_syncer_model::pipeline::resolve::{Login, Password, PrimaryState};
 use prost::Message as _;
 
-use crate::real::histories::bbolt::Database;
+use crate::histories::bbolt::Database;
 
 /// A key's value and metadata, as etcd stores them.
 #[derive(Clone, PartialEq, Eq)]

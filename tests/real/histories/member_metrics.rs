@@ -3,8 +3,8 @@
 use anyhow::{Context, Result, ensure};
 use etcd_syncer_harness::{Cluster, PATIENCE, Version, eventually, http_get};
 
-use crate::real::histories::requests::{IntoRequest as _, range};
-use crate::real::histories::rpc::{Connection, Response};
+use crate::histories::requests::{IntoRequest as _, range};
+use crate::histories::rpc::{Connection, Response};
 
 const COMPACTIONS: &str = "etcd_debugging_mvcc_db_compaction_total_duration_milliseconds_count";
 

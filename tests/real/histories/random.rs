@@ -9,13 +9,13 @@ use etcd_syncer_harness::{Version, on};
 use etcd_syncer_model::pipeline::entry::Committed;
 use prost::Message as _;
 
-use crate::real::histories::client_history::Plan;
-use crate::real::histories::fixture::Fixture;
-use crate::real::histories::inject::{Injector, LEASE_TTL_MIN, Outcome};
-use crate::real::histories::injected_log;
-use crate::real::histories::log_resolver::Tally;
-use crate::real::histories::seeds::{Budget, setting};
-use crate::real::histories::shrink::shrink;
+use crate::histories::client_history::Plan;
+use crate::histories::fixture::Fixture;
+use crate::histories::inject::{Injector, LEASE_TTL_MIN, Outcome};
+use crate::histories::injected_log;
+use crate::histories::log_resolver::Tally;
+use crate::histories::seeds::{Budget, setting};
+use crate::histories::shrink::shrink;
 
 /// The length of an injected log. `REQUESTS` is the length of a client history.
 const ENTRIES: u64 = 500;

@@ -6,12 +6,12 @@ use std::path::Path;
 use anyhow::{Context, Result, bail, ensure};
 use etcd_syncer_harness::{Version, on};
 
-use crate::real::histories::cluster_pair::PairPlan;
-use crate::real::histories::fixture::Fixture;
-use crate::real::histories::inject::LEASE_TTL_MIN;
-use crate::real::histories::random::failure_path;
-use crate::real::histories::replicate_log;
-use crate::real::histories::seeds::{Budget, setting};
+use crate::histories::cluster_pair::PairPlan;
+use crate::histories::fixture::Fixture;
+use crate::histories::inject::LEASE_TTL_MIN;
+use crate::histories::random::failure_path;
+use crate::histories::replicate_log;
+use crate::histories::seeds::{Budget, setting};
 
 const REQUESTS: u64 = 300;
 

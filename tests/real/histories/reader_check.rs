@@ -11,10 +11,10 @@ use etcd_syncer_model::pipeline::entry::Committed;
 use etcd_syncer_model::pipeline::resolve::{DigestKey, ResolverSettings};
 use etcd_syncer_model::snapshot::{self, DbFile};
 
-use crate::real::histories::compare;
-use crate::real::histories::log_resolver::{LogResolver, rules};
-use crate::real::histories::member_contents::MemberContents;
-use crate::real::histories::wal::Log;
+use crate::histories::compare;
+use crate::histories::log_resolver::{LogResolver, rules};
+use crate::histories::member_contents::MemberContents;
+use crate::histories::wal::Log;
 
 /// Reads a stopped member's WAL and database with etcd-syncer's readers, and returns the
 /// differences from `log` and `resolver`.

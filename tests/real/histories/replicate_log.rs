@@ -9,17 +9,17 @@ use etcd_syncer_harness::{PATIENCE, Syncer, Version};
 use etcd_syncer_model::pipeline::entry::Committed;
 use prost::Message as _;
 
-use crate::real::histories::cluster_pair::wait_replicated;
-use crate::real::histories::fixture::Fixture;
-use crate::real::histories::inject::{Injector, LEASE_TTL_MIN, cluster_builder};
-use crate::real::histories::log_resolver::{LogResolver, View};
-use crate::real::histories::member_contents::MemberContents;
-use crate::real::histories::member_metrics::wait_cluster_version;
-use crate::real::histories::random::failure_path;
-use crate::real::histories::secret_leaks::SYNCER_PASSWORD;
-use crate::real::histories::shrink::shrink;
-use crate::real::histories::standby_check::{self, AuthReport};
-use crate::real::histories::wal::Log;
+use crate::histories::cluster_pair::wait_replicated;
+use crate::histories::fixture::Fixture;
+use crate::histories::inject::{Injector, LEASE_TTL_MIN, cluster_builder};
+use crate::histories::log_resolver::{LogResolver, View};
+use crate::histories::member_contents::MemberContents;
+use crate::histories::member_metrics::wait_cluster_version;
+use crate::histories::random::failure_path;
+use crate::histories::secret_leaks::SYNCER_PASSWORD;
+use crate::histories::shrink::shrink;
+use crate::histories::standby_check::{self, AuthReport};
+use crate::histories::wal::Log;
 
 /// The time limit for minimizing a log.
 const MINIMIZE_TIME_MAX: Duration = Duration::from_secs(300);

@@ -7,7 +7,7 @@ use anyhow::Result;
 use etcd_syncer_base::etcd::base64;
 use etcd_syncer_model::pipeline::reserved;
 
-use crate::real::histories::bbolt::Database;
+use crate::histories::bbolt::Database;
 
 /// etcd-syncer's user on the standby.
 pub(crate) const SYNCER_USER: &str = "etcd-syncer";

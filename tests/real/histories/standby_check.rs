@@ -13,9 +13,9 @@ use etcd_syncer_model::pipeline::reserved;
 use etcd_syncer_model::pipeline::resolve::DEFAULT_LEASE_TTL_MIN;
 use serde_json::Value;
 
-use crate::real::histories::log_resolver::LogResolver;
-use crate::real::histories::member_contents::{Kv, MemberContents, Permission, Secret, User};
-use crate::real::histories::secret_leaks::SYNCER_USER;
+use crate::histories::log_resolver::LogResolver;
+use crate::histories::member_contents::{Kv, MemberContents, Permission, Secret, User};
+use crate::histories::secret_leaks::SYNCER_USER;
 
 /// The `standby_users` section of etcd-syncer's status.
 #[derive(Clone, Debug)]

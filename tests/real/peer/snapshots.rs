@@ -254,7 +254,7 @@ async fn acknowledges_snapshot_late(version: Version) -> Result<()> {
     for is_up in [false, true] {
         // The stream is down only briefly, so this polls at a fixed, short interval.
         let is_reached = || us.transport.streams()[0].msgapp_dialled == is_up;
-        crate::fast::peer::harness::eventually(is_reached).await;
+        etcd_syncer_fakes::peer::harness::eventually(is_reached).await;
     }
     learning.resume_from(snapshot);
     put(&primary, "late", 5).await?;

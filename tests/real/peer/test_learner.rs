@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail, ensure};
 use etcd_syncer_base::etcd::log_position::{LogPosition, MemberIds};
+use etcd_syncer_fakes::peer::learner_task::{Delivered, LearnerTask};
 use etcd_syncer_harness::{Cluster, PATIENCE, Version, eventually, free_port};
 use etcd_syncer_net::peer::member_lookup::{Enrollment, Lookup, find_self};
 use etcd_syncer_net::peer::{Inbound, Transport, TransportConfig};
@@ -14,8 +15,6 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
-
-use crate::fast::peer::learner_task::{Delivered, LearnerTask};
 
 /// Puts `count` keys under the prefix `name` from concurrent clients, one entry per key. Failed
 /// puts are retried, so there may be more entries.
@@ -89,7 +88,7 @@ impl JoinedTransport {
             let ended = ended.clone();
             tokio::spawn(async move {
                 transport
-                    .run(crate::fast::peer::harness::port(listener), ended)
+                    .run(etcd_syncer_fakes::peer::harness::port(listener), ended)
                     .await
             })
         };

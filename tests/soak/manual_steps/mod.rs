@@ -1,15 +1,7 @@
 //! The manual's procedures that are too slow for `tests/program/manual_steps`, run in the same way.
 
-#[path = "../../program/manual_steps/output.rs"]
-mod output;
-#[path = "../../program/manual_steps/page.rs"]
-mod page;
-#[path = "../../program/manual_steps/scenario.rs"]
-mod scenario;
-
 use anyhow::Result;
-
-use self::scenario::Scenario;
+use etcd_syncer_harness::manual::Scenario;
 
 #[tokio::test]
 async fn rotate_ca() -> Result<()> {

@@ -22,7 +22,7 @@ use futures_util::future::BoxFuture;
 
 /// A fault injected at one call. On a read, each has the closest effect that makes sense.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Fault {
+pub enum Fault {
     /// The request is silently lost.
     LostRequest,
     /// The request is applied, and the response is lost.
@@ -55,39 +55,39 @@ pub(crate) enum Fault {
 
 /// The value and metadata of one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct StoredKey {
-    pub(crate) value: Bytes,
-    pub(crate) created: i64,
-    pub(crate) modified: i64,
-    pub(crate) version: i64,
-    pub(crate) lease: LeaseId,
+pub struct StoredKey {
+    pub value: Bytes,
+    pub created: i64,
+    pub modified: i64,
+    pub version: i64,
+    pub lease: LeaseId,
 }
 
 /// The standby's contents at one revision.
 #[derive(Clone, Debug)]
-pub(crate) struct RecordedState {
+pub struct RecordedState {
     /// The last checkpoint that was written.
-    pub(crate) checkpoint: Bytes,
-    pub(crate) revision: i64,
-    pub(crate) keys: BTreeMap<Bytes, StoredKey>,
+    pub checkpoint: Bytes,
+    pub revision: i64,
+    pub keys: BTreeMap<Bytes, StoredKey>,
 }
 
 /// The standby's true state, regardless of the responses that its callers received.
 #[derive(Debug)]
-pub(crate) struct State {
-    pub(crate) revision: i64,
-    pub(crate) keys: BTreeMap<Bytes, StoredKey>,
+pub struct State {
+    pub revision: i64,
+    pub keys: BTreeMap<Bytes, StoredKey>,
     /// The checkpoint of each applied transaction, in order.
-    pub(crate) history: Vec<Bytes>,
+    pub history: Vec<Bytes>,
     /// The contents after each of a stream's changes, in order. Needs `recording_states`.
-    pub(crate) moments: Option<Vec<RecordedState>>,
+    pub moments: Option<Vec<RecordedState>>,
     /// The number of calls so far.
-    pub(crate) calls: usize,
+    pub calls: usize,
     /// How often the caller has switched to another endpoint.
-    pub(crate) endpoint_changes: usize,
+    pub endpoint_changes: usize,
     /// The existing leases with their TTLs. They never expire by themselves.
-    pub(crate) leases: BTreeMap<LeaseId, i64>,
-    pub(crate) compacted: i64,
+    pub leases: BTreeMap<LeaseId, i64>,
+    pub compacted: i64,
     faults: BTreeMap<usize, Fault>,
     in_flight: Vec<(usize, Transaction)>,
     scope: Scope,
@@ -96,13 +96,13 @@ pub(crate) struct State {
 }
 
 /// The value that another client writes to the checkpoint key.
-pub(crate) const FOREIGN_CHECKPOINT: &[u8] = b"theirs";
+pub const FOREIGN_CHECKPOINT: &[u8] = b"theirs";
 /// The fake's cluster id.
-pub(crate) const CLUSTER: ClusterId = ClusterId(0xfa4e);
+pub const CLUSTER: ClusterId = ClusterId(0xfa4e);
 
 /// A handle to the fake. Clones share one standby.
 #[derive(Clone, Debug)]
-pub(crate) struct FakeStandby(Arc<Mutex<State>>);
+pub struct FakeStandby(Arc<Mutex<State>>);
 
 /// What the caller experiences, whether or not its request was applied.
 enum Delivery {
@@ -111,13 +111,19 @@ enum Delivery {
     Crashed,
 }
 
+impl Default for FakeStandby {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
 impl FakeStandby {
     /// An empty standby with etcd's default limits.
-    pub(crate) fn new() -> Self {
+    pub fn new() -> Self {
         Self::with_faults([])
     }
 
-    pub(crate) fn with_faults(faults: impl IntoIterator<Item = (usize, Fault)>) -> Self {
+    pub fn with_faults(faults: impl IntoIterator<Item = (usize, Fault)>) -> Self {
         Self(Arc::new(Mutex::new(State {
             revision: 1,
             keys: BTreeMap::new(),
@@ -136,40 +142,40 @@ impl FakeStandby {
     }
 
     /// Records the contents after every change from now on.
-    pub(crate) fn recording_states(self) -> Self {
+    pub fn recording_states(self) -> Self {
         self.state().moments = Some(Vec::new());
         self
     }
 
-    pub(crate) fn request_bytes(self, max: usize) -> Self {
+    pub fn request_bytes(self, max: usize) -> Self {
         self.state().request_bytes_max = max;
         self
     }
 
-    pub(crate) fn txn_ops(self, max: usize) -> Self {
+    pub fn txn_ops(self, max: usize) -> Self {
         self.state().txn_ops_max = max;
         self
     }
 
     /// Sets which of the standby's keys belong to the stream.
-    pub(crate) fn scope(self, scope: Scope) -> Self {
+    pub fn scope(self, scope: Scope) -> Self {
         self.state().scope = scope;
         self
     }
 
-    pub(crate) fn state(&self) -> MutexGuard<'_, State> {
+    pub fn state(&self) -> MutexGuard<'_, State> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Applies all delayed requests that are still in flight.
-    pub(crate) fn deliver_delayed(&self) {
+    pub fn deliver_delayed(&self) {
         self.state().arrive(usize::MAX);
     }
 }
 
 impl State {
     /// Puts a key as another client.
-    pub(crate) fn put(&mut self, key: &[u8], value: &[u8]) {
+    pub fn put(&mut self, key: &[u8], value: &[u8]) {
         self.revision += 1;
         let put = Put {
             key: Bytes::copy_from_slice(key),
@@ -180,13 +186,13 @@ impl State {
     }
 
     /// Deletes a key as another client.
-    pub(crate) fn delete(&mut self, key: &[u8]) {
+    pub fn delete(&mut self, key: &[u8]) {
         self.revision += 1;
         self.keys.remove(key);
     }
 
     /// Deletes all keys as another client.
-    pub(crate) fn clear(&mut self) {
+    pub fn clear(&mut self) {
         self.revision += 1;
         self.keys.clear();
     }
@@ -306,7 +312,7 @@ impl State {
     }
 
     /// Revokes a lease, and deletes its keys in one revision.
-    pub(crate) fn end_lease(&mut self, lease: LeaseId) {
+    pub fn end_lease(&mut self, lease: LeaseId) {
         let had = self.keys.len();
         if self.leases.remove(&lease).is_some() {
             self.keys.retain(|_, kept| kept.lease != lease);

@@ -13,12 +13,12 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-use crate::fast::peer::harness::{CLUSTER, US};
-use crate::fast::peer::raw_client::header;
+use crate::peer::harness::{CLUSTER, US};
+use crate::peer::raw_client::header;
 
 /// The scripted response for a path.
 #[derive(Clone, Debug)]
-pub(crate) enum Reply {
+pub enum Reply {
     /// A status, headers (each line ending in CR LF) and a body.
     Text(u16, String, String),
     /// Exactly these bytes, then the connection is closed.
@@ -31,15 +31,15 @@ pub(crate) enum Reply {
 
 /// A recorded request.
 #[derive(Clone, Debug)]
-pub(crate) struct RecordedRequest {
-    pub(crate) method: String,
-    pub(crate) path: String,
-    pub(crate) head: String,
-    pub(crate) body: Vec<u8>,
+pub struct RecordedRequest {
+    pub method: String,
+    pub path: String,
+    pub head: String,
+    pub body: Vec<u8>,
 }
 
 impl RecordedRequest {
-    pub(crate) fn header(&self, name: &str) -> Option<&str> {
+    pub fn header(&self, name: &str) -> Option<&str> {
         header(&self.head, name)
     }
 }
@@ -53,10 +53,10 @@ struct State {
 }
 
 /// The peer port of a fake member.
-pub(crate) struct FakeMember {
-    pub(crate) id: MemberId,
-    pub(crate) address: SocketAddr,
-    pub(crate) is_learner: bool,
+pub struct FakeMember {
+    pub id: MemberId,
+    pub address: SocketAddr,
+    pub is_learner: bool,
     state: Arc<Mutex<State>>,
     task: JoinHandle<()>,
 }
@@ -70,7 +70,7 @@ impl Drop for FakeMember {
 impl FakeMember {
     /// Starts a member that accepts streams and messages, reports version 3.5.1, and returns 404
     /// for `/members`.
-    pub(crate) async fn start(id: u64) -> Self {
+    pub async fn start(id: u64) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let state = Arc::new(Mutex::new(State::default()));
@@ -88,11 +88,11 @@ impl FakeMember {
         member
     }
 
-    pub(crate) fn url(&self) -> String {
+    pub fn url(&self) -> String {
         format!("http://{}", self.address)
     }
 
-    pub(crate) fn member(&self) -> Member {
+    pub fn member(&self) -> Member {
         Member {
             id: self.id,
             peer_urls: vec![self.url()],
@@ -104,7 +104,7 @@ impl FakeMember {
 
     /// Sets the response for paths with this prefix, replacing any earlier one. The longest
     /// matching prefix wins.
-    pub(crate) fn set_reply(&self, path: &str, reply: Reply) {
+    pub fn set_reply(&self, path: &str, reply: Reply) {
         let replies = &mut self.state.lock().unwrap().replies;
         replies.retain(|(known, _)| known != path);
         replies.push((path.into(), reply));
@@ -112,15 +112,15 @@ impl FakeMember {
     }
 
     /// Makes `/members` list these members and the learner.
-    pub(crate) fn list(&self, members: &[&FakeMember], our_url: &str) {
+    pub fn list(&self, members: &[&FakeMember], our_url: &str) {
         let listed: Vec<Member> = members.iter().map(|member| member.member()).collect();
         self.set_reply("/members", listing(&listed, our_url));
     }
 
     /// Writes to the latest stream of this kind, waiting until there is one.
-    pub(crate) async fn write(&self, kind: &str, bytes: &[u8]) {
+    pub async fn write(&self, kind: &str, bytes: &[u8]) {
         let stream = || self.state.lock().unwrap().streams.get(kind).cloned();
-        crate::fast::peer::harness::eventually(|| stream().is_some()).await;
+        crate::peer::harness::eventually(|| stream().is_some()).await;
         if let Some(stream) = stream() {
             // The tests check whether the bytes arrive.
             let _ = stream.send(bytes.to_vec());
@@ -128,22 +128,22 @@ impl FakeMember {
     }
 
     /// Closes the latest stream of this kind.
-    pub(crate) fn hang_up(&self, kind: &str) {
+    pub fn hang_up(&self, kind: &str) {
         self.state.lock().unwrap().streams.remove(kind);
     }
 
-    pub(crate) fn streams_begun(&self, kind: &str) -> usize {
+    pub fn streams_begun(&self, kind: &str) -> usize {
         let state = self.state.lock().unwrap();
         state.streams_begun.get(kind).copied().unwrap_or(0)
     }
 
     /// Waits until `count` streams of this kind have been opened in total.
-    pub(crate) async fn await_streams(&self, kind: &str, count: usize) {
-        crate::fast::peer::harness::eventually(|| self.streams_begun(kind) >= count).await;
+    pub async fn await_streams(&self, kind: &str, count: usize) {
+        crate::peer::harness::eventually(|| self.streams_begun(kind) >= count).await;
     }
 
     /// The recorded requests whose path has this prefix.
-    pub(crate) fn requests(&self, path: &str) -> Vec<RecordedRequest> {
+    pub fn requests(&self, path: &str) -> Vec<RecordedRequest> {
         let state = self.state.lock().unwrap();
         let matching = state.seen.iter().filter(|seen| seen.path.starts_with(path));
         matching.cloned().collect()
@@ -151,13 +151,13 @@ impl FakeMember {
 }
 
 /// A response to `GET /version`.
-pub(crate) fn version(server: &str, cluster: &str) -> Reply {
+pub fn version(server: &str, cluster: &str) -> Reply {
     let body = format!(r#"{{"etcdserver":"{server}","etcdcluster":"{cluster}"}}"#);
     Reply::Text(200, String::new(), body)
 }
 
 /// A response to `GET /members` with these members and the learner.
-pub(crate) fn listing(members: &[Member], our_url: &str) -> Reply {
+pub fn listing(members: &[Member], our_url: &str) -> Reply {
     let us = format!(
         r#"{{"id":{},"peerURLs":["{our_url}"],"isLearner":true}}"#,
         US.0

@@ -2,10 +2,10 @@
 //! snapshots, restarts, a learner. It serves gRPC, so etcd-syncer's own client talks to it.
 //! `tests/real/fake_etcd_suite.rs` holds it to real etcd.
 
-pub(crate) mod grpc;
+pub mod grpc;
 mod membership;
 mod snapshot;
-pub(crate) mod store;
+pub mod store;
 mod watch;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,8 +26,8 @@ use tonic::Status;
 
 use self::store::Store;
 
-pub(crate) const MEMBER: u64 = 1;
-pub(crate) const LEARNER: u64 = 2;
+pub const MEMBER: u64 = 1;
+pub const LEARNER: u64 = 2;
 /// Follows from etcd's default election timeout.
 const TTL_MIN: i64 = 2;
 /// A new leader adds its election timeout to every lease.
@@ -37,30 +37,30 @@ const EXPIRE_EVERY: Duration = Duration::from_millis(500);
 
 /// A handle to the cluster.
 #[derive(Clone)]
-pub(crate) struct FakeEtcd(Arc<Mutex<Member>>);
+pub struct FakeEtcd(Arc<Mutex<Member>>);
 
 /// A clone serves as a backup.
 #[derive(Clone)]
-pub(crate) struct Member {
-    pub(crate) cluster_id: u64,
-    pub(crate) version: &'static str,
-    pub(crate) is_running: bool,
+pub struct Member {
+    pub cluster_id: u64,
+    pub version: &'static str,
+    pub is_running: bool,
     /// Counts the starts, each of which ends all streams.
     starts: u64,
-    pub(crate) term: u64,
+    pub term: u64,
     /// The term and the data of each entry, from index 1 on.
-    pub(crate) log: Vec<(u64, Bytes)>,
-    pub(crate) store: Store,
+    pub log: Vec<(u64, Bytes)>,
+    pub store: Store,
     /// When each revision was created.
-    pub(crate) times: BTreeMap<i64, Instant>,
+    pub times: BTreeMap<i64, Instant>,
     leases: BTreeMap<i64, Lease>,
-    pub(crate) alarms: BTreeSet<(u64, AlarmType)>,
+    pub alarms: BTreeSet<(u64, AlarmType)>,
     /// The types of alarm that reject requests. Up to etcd 3.5, these can differ from `alarms`.
     effective: BTreeSet<AlarmType>,
     /// The peer URLs of the one learner that etcd admits. Its id is `LEARNER`.
-    pub(crate) learner: Option<Vec<String>>,
+    pub learner: Option<Vec<String>>,
     /// Notified of each entry, stop and start.
-    pub(crate) changed: tokio::sync::watch::Sender<()>,
+    pub changed: tokio::sync::watch::Sender<()>,
 }
 
 #[derive(Clone, Copy)]
@@ -69,7 +69,7 @@ struct Lease {
     expires_at: Instant,
 }
 
-pub(crate) enum Renewal {
+pub enum Renewal {
     Renewed {
         ttl: i64,
     },
@@ -87,7 +87,7 @@ impl Lease {
 
 impl FakeEtcd {
     /// Starts an empty cluster, and the task that revokes its expired leases.
-    pub(crate) fn start(cluster_id: u64, version: &'static str) -> Self {
+    pub fn start(cluster_id: u64, version: &'static str) -> Self {
         let etcd = Self(Arc::new(Mutex::new(Member::empty(cluster_id, version))));
         etcd.lock().start();
         let expiring = etcd.clone();
@@ -100,12 +100,16 @@ impl FakeEtcd {
         etcd
     }
 
-    pub(crate) fn lock(&self) -> MutexGuard<'_, Member> {
+    pub fn lock(&self) -> MutexGuard<'_, Member> {
         self.0.try_lock().expect("only one thread uses the cluster")
     }
 }
 
 impl Member {
+    pub fn value(&self, key: &[u8]) -> Option<Vec<u8>> {
+        Some(self.store.keys.get(key)?.value.clone())
+    }
+
     fn empty(cluster_id: u64, version: &'static str) -> Self {
         Self {
             cluster_id,
@@ -124,13 +128,13 @@ impl Member {
         }
     }
 
-    pub(crate) fn stop(&mut self) {
+    pub fn stop(&mut self) {
         self.is_running = false;
         self.changed.send_replace(());
     }
 
     /// Starts the member, or restarts it.
-    pub(crate) fn start(&mut self) {
+    pub fn start(&mut self) {
         (self.is_running, self.starts, self.term) = (true, self.starts + 1, self.term + 1);
         self.log.push((self.term, Bytes::new()));
         for lease in self.leases.values_mut() {
@@ -141,7 +145,7 @@ impl Member {
     }
 
     /// Deletes the data directory and starts the member with its old flags, which keeps its ids.
-    pub(crate) fn rebuild(&mut self) {
+    pub fn rebuild(&mut self) {
         *self = Self {
             starts: self.starts,
             changed: self.changed.clone(),
@@ -151,7 +155,7 @@ impl Member {
     }
 
     /// Like `rebuild`, from a snapshot: the log starts again, and the alarms return too.
-    pub(crate) fn restore(&mut self, backup: &Self) {
+    pub fn restore(&mut self, backup: &Self) {
         self.rebuild();
         self.store = backup.store.clone();
         self.leases = backup.leases.clone();
@@ -160,16 +164,16 @@ impl Member {
     }
 
     /// True if no key can change.
-    pub(crate) fn is_frozen(&self) -> bool {
+    pub fn is_frozen(&self) -> bool {
         self.effective.contains(&AlarmType::Corrupt)
     }
 
-    pub(crate) fn accepts_writes(&self) -> bool {
+    pub fn accepts_writes(&self) -> bool {
         self.is_running && self.effective.is_empty()
     }
 
     /// `None` if the lease does not exist.
-    pub(crate) fn granted_ttl(&self, lease: i64) -> Option<i64> {
+    pub fn granted_ttl(&self, lease: i64) -> Option<i64> {
         self.leases.get(&lease).map(|lease| lease.ttl)
     }
 
@@ -216,7 +220,7 @@ impl Member {
         revision.or_insert_with(Instant::now);
     }
 
-    pub(crate) fn txn(&mut self, txn: &TxnRequest) -> Result<PbTxnResponse, Status> {
+    pub fn txn(&mut self, txn: &TxnRequest) -> Result<PbTxnResponse, Status> {
         store::check_size(txn)?;
         if !store::is_read_only(txn) {
             self.append(|entry| entry.txn = Some(txn.clone()));
@@ -240,7 +244,7 @@ impl Member {
         })
     }
 
-    pub(crate) fn put(&mut self, key: &str, value: &str, lease: i64) -> Result<(), Status> {
+    pub fn put(&mut self, key: &str, value: &str, lease: i64) -> Result<(), Status> {
         let put = PutRequest {
             key: key.to_owned().into(),
             value: value.to_owned().into(),
@@ -250,7 +254,7 @@ impl Member {
         self.apply(Request::RequestPut(put)).map(drop)
     }
 
-    pub(crate) fn delete(&mut self, key: &str) -> Result<(), Status> {
+    pub fn delete(&mut self, key: &str) -> Result<(), Status> {
         let delete = DeleteRangeRequest {
             key: key.to_owned().into(),
             ..DeleteRangeRequest::default()
@@ -258,7 +262,7 @@ impl Member {
         self.apply(Request::RequestDeleteRange(delete)).map(drop)
     }
 
-    pub(crate) fn compact(&mut self, revision: i64) -> Result<(), Status> {
+    pub fn compact(&mut self, revision: i64) -> Result<(), Status> {
         let physical = false;
         self.append(|entry| entry.compaction = Some(CompactionRequest { revision, physical }));
         self.check_alarms(false)?;
@@ -266,7 +270,7 @@ impl Member {
     }
 
     /// Returns the granted TTL.
-    pub(crate) fn grant(&mut self, id: i64, ttl: i64) -> Result<i64, Status> {
+    pub fn grant(&mut self, id: i64, ttl: i64) -> Result<i64, Status> {
         assert_ne!(id, 0, "the fake chooses no lease id");
         self.append(|entry| entry.lease_grant = Some(LeaseGrantRequest { ttl, id }));
         self.check_alarms(true)?;
@@ -288,7 +292,7 @@ impl Member {
         Ok(())
     }
 
-    pub(crate) fn renew(&mut self, id: i64) -> Renewal {
+    pub fn renew(&mut self, id: i64) -> Renewal {
         let is_frozen = self.is_frozen();
         match self.leases.get_mut(&id) {
             Some(lease) if lease.expires_at > Instant::now() => {
@@ -317,7 +321,7 @@ impl Member {
     }
 
     /// Returns the alarms that the response lists.
-    pub(crate) fn alarm(
+    pub fn alarm(
         &mut self,
         action: AlarmAction,
         member_id: u64,
@@ -350,6 +354,6 @@ impl Member {
 }
 
 /// The metrics of a member that counts no rejected writes. Tests on real etcd cover the counters.
-pub(crate) fn metrics() -> String {
+pub fn metrics() -> String {
     format!("etcd_server_id{{server_id=\"{MEMBER:x}\"}} 1\n")
 }

@@ -3,7 +3,7 @@
 use itertools::Itertools as _;
 
 /// Stands for omitted words or lines in the output that a page shows.
-pub(super) const OMISSION: &str = "...";
+pub const OMISSION: &str = "...";
 /// The unit of a duration or a size depends on its value.
 const UNITS: [&str; 10] = [
     "ms", "s", "min", "h", "B", "bytes", "kB", "KiB", "MB", "MiB",
@@ -48,7 +48,7 @@ fn is_number(word: &str) -> bool {
 }
 
 /// Whether the printed text equals the shown text, apart from numbers and omissions.
-pub(super) fn is_shown(printed: &str, shown: &str) -> bool {
+pub fn is_shown(printed: &str, shown: &str) -> bool {
     let printed = without_numbers(printed);
     let parts: Vec<String> = shown.split(OMISSION).map(without_numbers).collect();
     let [first, middle @ .., last] = parts.as_slice() else {
@@ -59,22 +59,4 @@ pub(super) fn is_shown(printed: &str, shown: &str) -> bool {
         rest = rest.and_then(|rest| Some(rest.split_once(part.as_str())?.1));
     }
     rest.is_some_and(|rest| rest.ends_with(last.as_str()))
-}
-
-#[test]
-fn shown_output_may_omit_lines_and_differ_in_numbers() {
-    let printed = "one 12\ntwo\nthree\n";
-    for shown in ["one 7\ntwo\nthree\n", "one 7\n...\n", "...\ntwo\n...\n"] {
-        assert!(is_shown(printed, shown), "{shown}");
-    }
-    for shown in ["one 7\n", "two\n...\n", "...\ntwo\n", "...\nfour\n...\n"] {
-        assert!(!is_shown(printed, shown), "{shown}");
-    }
-    let printed = "id=b71f at 2026-03-01T14:05:00Z: 5,010 keys in 40 ms.";
-    assert!(is_shown(
-        printed,
-        "id=1c at 2027-01-01T00:00:00Z: 7 keys in 1.2 s."
-    ));
-    assert!(!is_shown("at http://a:2379", "at http://a:2380"));
-    assert!(!is_shown(printed, "... 7 leases in 1.2 s."));
 }

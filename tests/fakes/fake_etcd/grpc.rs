@@ -26,19 +26,19 @@ use super::{FakeEtcd, MEMBER, Member, Renewal, snapshot, store, watch};
 const MESSAGES_IN_FLIGHT: usize = 64;
 
 /// An encoded response or an error. `None` if etcd never responds.
-pub(crate) type Reply = Option<Result<Bytes, Status>>;
+pub type Reply = Option<Result<Bytes, Status>>;
 
 /// One request, or one message of a stream.
-pub(crate) struct Call {
+pub struct Call {
     etcd: FakeEtcd,
     /// The gRPC method, such as `Txn`.
-    pub(crate) method: String,
-    pub(crate) request: Bytes,
+    pub method: String,
+    pub request: Bytes,
 }
 
 /// The way between a client and the cluster.
 #[async_trait]
-pub(crate) trait Route: Send + Sync {
+pub trait Route: Send + Sync {
     async fn carry(&self, call: Call) -> Reply;
 
     /// Waits until a response of a watch has reached the client.
@@ -69,7 +69,7 @@ pub(super) fn not_running() -> Status {
     Status::unavailable("tcp connect error: Connection refused")
 }
 
-pub(crate) fn service(etcd: FakeEtcd, route: Arc<dyn Route>) -> GrpcService {
+pub fn service(etcd: FakeEtcd, route: Arc<dyn Route>) -> GrpcService {
     GrpcService::new(tower::service_fn(move |request: http::Request<Body>| {
         let etcd = etcd.clone();
         let route = Arc::clone(&route);
@@ -134,7 +134,7 @@ fn encode(response: &impl Message) -> Bytes {
 }
 
 impl Call {
-    pub(crate) fn can_change(&self) -> bool {
+    pub fn can_change(&self) -> bool {
         match self.method.as_str() {
             "Txn" => !store::is_read_only(&self.decode()),
             "Alarm" => self.decode::<etcdpb::AlarmRequest>().action != AlarmAction::Get as i32,
@@ -144,7 +144,7 @@ impl Call {
     }
 
     /// Lets the request arrive at the cluster.
-    pub(crate) fn apply(&self) -> Reply {
+    pub fn apply(&self) -> Reply {
         let mut member = self.etcd.lock();
         if !member.is_running {
             return Some(Err(not_running()));

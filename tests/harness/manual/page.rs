@@ -1,26 +1,27 @@
 //! Splits a page of the manual into steps: blocks of commands, with the output that they show.
 
 use anyhow::{Context, Result};
-use etcd_syncer_harness::repository;
+
+use crate::repository;
 
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct Step {
+pub struct Step {
     /// The page's path and the block's line.
-    pub(super) place: String,
-    pub(super) heading: String,
+    pub place: String,
+    pub heading: String,
     /// An `sh` block. Empty for output that follows no commands in its section.
-    pub(super) commands: String,
+    pub commands: String,
     /// The `text` block that follows the commands.
-    pub(super) shown: Option<String>,
+    pub shown: Option<String>,
 }
 
 /// Reads a file of the repository at run time, so that editing it needs no compilation.
-pub(super) fn read(path: &str) -> Result<String> {
+pub fn read(path: &str) -> Result<String> {
     let root = repository();
     std::fs::read_to_string(root.join(path)).with_context(|| format!("cannot read {path}"))
 }
 
-pub(super) fn steps(path: &str, text: &str) -> Vec<Step> {
+pub fn steps(path: &str, text: &str) -> Vec<Step> {
     let mut steps: Vec<Step> = Vec::new();
     let mut heading = "";
     let mut lines = text.lines().zip(1..);
@@ -58,16 +59,4 @@ pub(super) fn steps(path: &str, text: &str) -> Vec<Step> {
         }
     }
     steps
-}
-
-#[test]
-fn output_belongs_to_the_preceding_commands_of_its_section() {
-    let text = "# A\n  ```sh\n  # one\n  ```\n```text\n1\n```\n```sh\ntwo\n```\n\
-                # B\n```yaml\na: b\n```\n```text\n3\n```\n";
-    let found = steps("page.md", text);
-    let found = found
-        .iter()
-        .map(|step| (step.commands.as_str(), step.shown.as_deref()));
-    let expected = [("# one\n", Some("1\n")), ("two\n", None), ("", Some("3\n"))];
-    assert_eq!(Vec::from_iter(found), expected);
 }

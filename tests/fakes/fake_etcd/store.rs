@@ -16,15 +16,15 @@ use tonic::Status;
 /// etcd's default `--max-txn-ops`.
 const TXN_OPS_MAX: usize = 128;
 
-pub(crate) type Keys = BTreeMap<Vec<u8>, PbKeyValue>;
+pub type Keys = BTreeMap<Vec<u8>, PbKeyValue>;
 
 #[derive(Clone)]
-pub(crate) struct Store {
-    pub(crate) revision: i64,
-    pub(crate) compacted: i64,
-    pub(crate) keys: Keys,
+pub struct Store {
+    pub revision: i64,
+    pub compacted: i64,
+    pub keys: Keys,
     /// Every change in order, compacted or not. A deletion has version 0.
-    pub(crate) changes: Vec<PbKeyValue>,
+    pub changes: Vec<PbKeyValue>,
 }
 
 /// The branches that a transaction takes. etcd evaluates all comparisons before the first write.
@@ -90,7 +90,7 @@ impl Store {
     }
 
     /// The keys at a revision, even a compacted one.
-    pub(crate) fn keys_at(&self, revision: i64) -> Keys {
+    pub fn keys_at(&self, revision: i64) -> Keys {
         let mut keys = Keys::new();
         for change in self.changes.iter() {
             match change.version {

@@ -1,5 +1,5 @@
 //! A scenario is a shell script that sets up what some pages assume, and runs their steps.
-//! `shared.sh` describes how to write one.
+//! `tests/program/manual_steps/shared.sh` describes how to write one.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -7,19 +7,19 @@ use std::path::Path;
 use std::process::Stdio;
 
 use anyhow::{Context, Result, ensure};
-use etcd_syncer_harness::{PATIENCE, Version, binary, repository, tools};
 
 use super::output::is_shown;
 use super::page::{self, Step};
+use crate::{PATIENCE, Version, binary, repository, tools};
 
-pub(super) struct Scenario {
+pub struct Scenario {
     /// The script, in which each `run_*` line has become calls of the shell function `step`.
     script: String,
-    pub(super) steps: Vec<Step>,
+    pub steps: Vec<Step>,
 }
 
 impl Scenario {
-    pub(super) fn read(suite: &str, name: &str) -> Result<Self> {
+    pub fn read(suite: &str, name: &str) -> Result<Self> {
         let source = page::read(&format!("tests/{suite}/manual_steps/{name}.sh"))?;
         let mut script = String::from(". \"$REPOSITORY/tests/program/manual_steps/shared.sh\"; ");
         let mut steps = Vec::new();
@@ -64,7 +64,7 @@ impl Scenario {
     }
 
     /// Runs the script, and reports every step whose output is not the one that its page shows.
-    pub(super) async fn follow(&self) -> Result<()> {
+    pub async fn follow(&self) -> Result<()> {
         ensure!(!self.steps.is_empty(), "the scenario runs no step");
         let directory = tempfile::tempdir()?;
         let files = directory.path().join(".steps");

@@ -22,29 +22,29 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use crate::fast::peer::fake_member::FakeMember;
-use crate::fast::peer::raw_client::{Dialled, RawResponse, Upload, call};
+use crate::peer::fake_member::FakeMember;
+use crate::peer::raw_client::{Dialled, RawResponse, Upload, call};
 
-pub(crate) const CLUSTER: ClusterId = ClusterId(0x1db5_8371_7a90_2f9c);
-pub(crate) const US: MemberId = MemberId(0x0535_bc51_9408_92e3);
-pub(crate) const IDENTITY: Identity = Identity {
+pub const CLUSTER: ClusterId = ClusterId(0x1db5_8371_7a90_2f9c);
+pub const US: MemberId = MemberId(0x0535_bc51_9408_92e3);
+pub const IDENTITY: Identity = Identity {
     cluster: CLUSTER,
     us: US,
 };
-pub(crate) const VERSIONS: Versions = Versions {
+pub const VERSIONS: Versions = Versions {
     server: Version::new(3, 5, 1),
     cluster: ClusterVersion::Decided(Version::new(3, 5, 0)),
     storage: None,
 };
 
 /// A running transport.
-pub(crate) struct Learner {
-    pub(crate) port: Arc<HttpServer>,
-    pub(crate) transport: Transport,
-    pub(crate) inbox: mpsc::Receiver<Inbound>,
-    pub(crate) address: SocketAddr,
+pub struct Learner {
+    pub port: Arc<HttpServer>,
+    pub transport: Transport,
+    pub inbox: mpsc::Receiver<Inbound>,
+    pub address: SocketAddr,
     /// The spool directory, by default inside `_directory`.
-    pub(crate) spool: PathBuf,
+    pub spool: PathBuf,
     _directory: tempfile::TempDir,
     ended: CancellationToken,
     run: JoinHandle<()>,
@@ -57,10 +57,10 @@ impl Drop for Learner {
 }
 
 /// A timeout that no test outlasts. A test of a timeout sets a shorter one, or calls [`skip`].
-pub(crate) const NEVER: Duration = Duration::from_secs(3600);
+pub const NEVER: Duration = Duration::from_secs(3600);
 
 /// A configuration with short intervals, and with timeouts that a starved process cannot trip.
-pub(crate) fn config() -> TransportConfig {
+pub fn config() -> TransportConfig {
     TransportConfig {
         link_heartbeat: Duration::from_millis(100),
         poll_interval: Duration::from_millis(100),
@@ -75,16 +75,16 @@ pub(crate) fn config() -> TransportConfig {
 }
 
 /// The limit on concurrent connections. One address may use half of them.
-pub(crate) const CONNECTIONS_MAX: usize = 80;
+pub const CONNECTIONS_MAX: usize = 80;
 
-pub(crate) fn port(listener: TcpListener) -> Arc<HttpServer> {
+pub fn port(listener: TcpListener) -> Arc<HttpServer> {
     let port = HttpServer::new("the peer port", listener, None, CONNECTIONS_MAX);
     Arc::new(port)
 }
 
 impl Learner {
     /// Starts a transport that has not joined. Uses a temporary spool unless `config` has one.
-    pub(crate) async fn start(mut config: TransportConfig) -> Self {
+    pub async fn start(mut config: TransportConfig) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let own = || directory.path().join("spool");
         let spool = config.spool.get_or_insert_with(own).clone();
@@ -112,17 +112,17 @@ impl Learner {
     }
 
     /// Starts a transport and joins these members.
-    pub(crate) async fn joined(members: &[&FakeMember]) -> Self {
+    pub async fn joined(members: &[&FakeMember]) -> Self {
         Self::joined_with(config(), members).await
     }
 
-    pub(crate) async fn joined_with(config: TransportConfig, members: &[&FakeMember]) -> Self {
+    pub async fn joined_with(config: TransportConfig, members: &[&FakeMember]) -> Self {
         let learner = Self::start(config).await;
         learner.join(members);
         learner
     }
 
-    pub(crate) fn join(&self, members: &[&FakeMember]) {
+    pub fn join(&self, members: &[&FakeMember]) {
         for member in members {
             member.list(members, &self.url());
         }
@@ -131,7 +131,7 @@ impl Learner {
     }
 
     /// These members and the learner.
-    pub(crate) fn roster(&self, members: &[&FakeMember]) -> Vec<Member> {
+    pub fn roster(&self, members: &[&FakeMember]) -> Vec<Member> {
         let us = Member {
             id: US,
             peer_urls: vec![self.url()],
@@ -142,12 +142,12 @@ impl Learner {
         members.iter().map(|m| m.member()).chain([us]).collect()
     }
 
-    pub(crate) fn url(&self) -> String {
+    pub fn url(&self) -> String {
         format!("http://{}", self.address)
     }
 
     /// Receives the next event for the learner.
-    pub(crate) async fn recv(&mut self) -> Inbound {
+    pub async fn recv(&mut self) -> Inbound {
         let received = timeout(PATIENCE, self.inbox.recv()).await;
         received
             .expect("an event arrives")
@@ -155,12 +155,12 @@ impl Learner {
     }
 
     /// Takes the inbox for a real learner task. The test receives no more events itself.
-    pub(crate) fn take_inbox(&mut self) -> mpsc::Receiver<Inbound> {
+    pub fn take_inbox(&mut self) -> mpsc::Receiver<Inbound> {
         std::mem::replace(&mut self.inbox, Transport::new(config()).1)
     }
 
     /// Receives the next event, which must be a snapshot.
-    pub(crate) async fn recv_snapshot(&mut self) -> ReceivedSnapshot {
+    pub async fn recv_snapshot(&mut self) -> ReceivedSnapshot {
         match self.recv().await {
             Inbound::Snapshot(received) => received,
             other => panic!("{other:?}"),
@@ -168,7 +168,7 @@ impl Learner {
     }
 
     /// The names of the files in the spool, sorted.
-    pub(crate) fn spooled(&self) -> Vec<String> {
+    pub fn spooled(&self) -> Vec<String> {
         let Ok(entries) = std::fs::read_dir(&self.spool) else {
             return Vec::new();
         };
@@ -181,12 +181,12 @@ impl Learner {
     }
 
     /// Waits until the spool contains exactly these files.
-    pub(crate) async fn await_spooled(&self, names: &[&str]) {
+    pub async fn await_spooled(&self, names: &[&str]) {
         eventually(|| self.spooled() == names).await;
     }
 
     /// Whether responses to this member are being withheld after a failed snapshot.
-    pub(crate) fn is_paused(&self, member: &FakeMember) -> bool {
+    pub fn is_paused(&self, member: &FakeMember) -> bool {
         let response = outgoing(member.id, MessageKind::HeartbeatResp, 1, 0);
         match self.transport.send(member.id, &response) {
             Err(Refused::Paused { to }) => to == member.id,
@@ -195,13 +195,13 @@ impl Learner {
     }
 
     /// Starts a snapshot POST from this member.
-    pub(crate) async fn upload_by(&self, member: &FakeMember) -> Upload {
+    pub async fn upload_by(&self, member: &FakeMember) -> Upload {
         let headers = raft_headers(member.id);
         Upload::begin(self.address, "/raft/snapshot", &borrowed(&headers)).await
     }
 
     /// Receives the next event, which must be a message.
-    pub(crate) async fn recv_message(&mut self) -> Message {
+    pub async fn recv_message(&mut self) -> Message {
         match self.recv().await {
             Inbound::Message(message) => message,
             other => panic!("{other:?}"),
@@ -209,14 +209,14 @@ impl Learner {
     }
 
     /// Dials the transport's stream of this kind as this member.
-    pub(crate) async fn dialled_by(&self, member: &FakeMember, kind: &str) -> Dialled {
+    pub async fn dialled_by(&self, member: &FakeMember, kind: &str) -> Dialled {
         let headers = raft_headers(member.id);
         let path = format!("/raft/stream/{kind}/{}", member.id);
         Dialled::open(self.address, &path, &borrowed(&headers)).await
     }
 
     /// POSTs to the transport as this member.
-    pub(crate) async fn posted_by(
+    pub async fn posted_by(
         &self,
         member: &FakeMember,
         path: &str,
@@ -227,7 +227,7 @@ impl Learner {
     }
 
     /// Delivers an append from a leader with this term and last index, and marks the index durable.
-    pub(crate) async fn receive_append_from(&mut self, leader: &FakeMember, term: u64, index: u64) {
+    pub async fn receive_append_from(&mut self, leader: &FakeMember, term: u64, index: u64) {
         let message = append(leader.id, term, index);
         let bytes = prost::Message::encode_to_vec(&message);
         let response = self.posted_by(leader, "/raft", &bytes).await.unwrap();
@@ -237,7 +237,7 @@ impl Learner {
     }
 
     /// Stops the transport, and waits for its task.
-    pub(crate) async fn stop(mut self) {
+    pub async fn stop(mut self) {
         self.ended.cancel();
         let run = std::mem::replace(&mut self.run, tokio::spawn(async {}));
         timeout(PATIENCE, run)
@@ -248,7 +248,7 @@ impl Learner {
 }
 
 /// The headers of a member's request.
-pub(crate) fn raft_headers(from: MemberId) -> Vec<(&'static str, String)> {
+pub fn raft_headers(from: MemberId) -> Vec<(&'static str, String)> {
     vec![
         ("X-Server-From", from.to_string()),
         ("X-Server-Version", "3.5.1".into()),
@@ -259,12 +259,12 @@ pub(crate) fn raft_headers(from: MemberId) -> Vec<(&'static str, String)> {
     ]
 }
 
-pub(crate) fn borrowed<'a>(headers: &'a [(&'static str, String)]) -> Vec<(&'a str, &'a str)> {
+pub fn borrowed<'a>(headers: &'a [(&'static str, String)]) -> Vec<(&'a str, &'a str)> {
     headers.iter().map(|(n, v)| (*n, v.as_str())).collect()
 }
 
 /// An empty `MsgApp` for the learner.
-pub(crate) fn append(from: MemberId, term: u64, index: u64) -> Message {
+pub fn append(from: MemberId, term: u64, index: u64) -> Message {
     Message {
         r#type: MessageKind::App.number(),
         from: from.0,
@@ -278,7 +278,7 @@ pub(crate) fn append(from: MemberId, term: u64, index: u64) -> Message {
 }
 
 /// The `MsgSnap` that precedes the database of a snapshot at this index.
-pub(crate) fn snapshot_message(from: MemberId, term: u64, index: u64) -> Message {
+pub fn snapshot_message(from: MemberId, term: u64, index: u64) -> Message {
     Message {
         r#type: MessageKind::Snap.number(),
         from: from.0,
@@ -305,7 +305,7 @@ pub(crate) fn snapshot_message(from: MemberId, term: u64, index: u64) -> Message
     }
 }
 
-pub(crate) fn entry(term: u64, index: u64, data: &[u8]) -> Entry {
+pub fn entry(term: u64, index: u64, data: &[u8]) -> Entry {
     Entry {
         term,
         index,
@@ -315,7 +315,7 @@ pub(crate) fn entry(term: u64, index: u64, data: &[u8]) -> Entry {
 }
 
 /// A heartbeat for the learner.
-pub(crate) fn heartbeat(from: MemberId, term: u64, context: &[u8]) -> Message {
+pub fn heartbeat(from: MemberId, term: u64, context: &[u8]) -> Message {
     Message {
         r#type: MessageKind::Heartbeat.number(),
         from: from.0,
@@ -327,7 +327,7 @@ pub(crate) fn heartbeat(from: MemberId, term: u64, context: &[u8]) -> Message {
 }
 
 /// A message from the learner.
-pub(crate) fn outgoing(to: MemberId, kind: MessageKind, term: u64, index: u64) -> Message {
+pub fn outgoing(to: MemberId, kind: MessageKind, term: u64, index: u64) -> Message {
     Message {
         r#type: kind.number(),
         from: US.0,
@@ -339,7 +339,7 @@ pub(crate) fn outgoing(to: MemberId, kind: MessageKind, term: u64, index: u64) -
 }
 
 /// Polls until the condition holds, and panics after `PATIENCE`.
-pub(crate) async fn eventually(mut holds: impl FnMut() -> bool) {
+pub async fn eventually(mut holds: impl FnMut() -> bool) {
     let begun = Instant::now();
     while !holds() {
         assert!(
@@ -351,14 +351,14 @@ pub(crate) async fn eventually(mut holds: impl FnMut() -> bool) {
 }
 
 /// Moves tokio's clock forward, and lets it continue from there in real time.
-pub(crate) async fn skip(duration: Duration) {
+pub async fn skip(duration: Duration) {
     tokio::time::pause();
     tokio::time::advance(duration).await;
     tokio::time::resume();
 }
 
 /// Runs `work` while tokio's clock stands still, so that no timeout can expire meanwhile.
-pub(crate) async fn without_timers<T>(work: impl Future<Output = T>) -> T {
+pub async fn without_timers<T>(work: impl Future<Output = T>) -> T {
     tokio::time::pause();
     // A paused clock does not advance by itself while a blocking task runs.
     let (_running, finished) = std::sync::mpsc::channel::<()>();

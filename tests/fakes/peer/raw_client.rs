@@ -10,20 +10,20 @@ use tokio::time::timeout;
 
 /// A complete HTTP response.
 #[derive(Debug)]
-pub(crate) struct RawResponse {
-    pub(crate) status: u16,
-    pub(crate) head: String,
-    pub(crate) body: String,
+pub struct RawResponse {
+    pub status: u16,
+    pub head: String,
+    pub body: String,
 }
 
 impl RawResponse {
-    pub(crate) fn header(&self, name: &str) -> Option<&str> {
+    pub fn header(&self, name: &str) -> Option<&str> {
         header(&self.head, name)
     }
 }
 
 /// Finds a header in the head of a request or response.
-pub(crate) fn header<'a>(head: &'a str, name: &str) -> Option<&'a str> {
+pub fn header<'a>(head: &'a str, name: &str) -> Option<&'a str> {
     head.lines().skip(1).find_map(|line| {
         let (found, value) = line.split_once(':')?;
         found.eq_ignore_ascii_case(name).then(|| value.trim())
@@ -31,7 +31,7 @@ pub(crate) fn header<'a>(head: &'a str, name: &str) -> Option<&'a str> {
 }
 
 /// Serializes a request.
-pub(crate) fn request(method: &str, path: &str, headers: &[(&str, &str)], body: &[u8]) -> Vec<u8> {
+pub fn request(method: &str, path: &str, headers: &[(&str, &str)], body: &[u8]) -> Vec<u8> {
     let mut head = format!("{method} {path} HTTP/1.1\r\nHost: us\r\n");
     for (name, value) in headers {
         head.push_str(&format!("{name}: {value}\r\n"));
@@ -44,7 +44,7 @@ pub(crate) fn request(method: &str, path: &str, headers: &[(&str, &str)], body: 
 }
 
 /// Sends bytes, and reads until the connection closes.
-pub(crate) async fn exchange(address: SocketAddr, bytes: &[u8]) -> Vec<u8> {
+pub async fn exchange(address: SocketAddr, bytes: &[u8]) -> Vec<u8> {
     let mut tcp = TcpStream::connect(address).await.unwrap();
     let _ = tcp.write_all(bytes).await;
     let mut reply = Vec::new();
@@ -54,7 +54,7 @@ pub(crate) async fn exchange(address: SocketAddr, bytes: &[u8]) -> Vec<u8> {
 }
 
 /// Sends a request and reads the response; `None` if the connection closes without one.
-pub(crate) async fn call(
+pub async fn call(
     address: SocketAddr,
     method: &str,
     path: &str,
@@ -65,11 +65,11 @@ pub(crate) async fn call(
 }
 
 /// Sends a GET, which must get a response.
-pub(crate) async fn get(address: SocketAddr, path: &str, headers: &[(&str, &str)]) -> RawResponse {
+pub async fn get(address: SocketAddr, path: &str, headers: &[(&str, &str)]) -> RawResponse {
     call(address, "GET", path, headers, b"").await.expect(path)
 }
 
-pub(crate) fn parse(bytes: &[u8]) -> Option<RawResponse> {
+pub fn parse(bytes: &[u8]) -> Option<RawResponse> {
     let text = String::from_utf8_lossy(bytes);
     let (head, body) = text.split_once("\r\n\r\n")?;
     let status = head.split(' ').nth(1)?.parse().ok()?;
@@ -81,8 +81,8 @@ pub(crate) fn parse(bytes: &[u8]) -> Option<RawResponse> {
 }
 
 /// A stream that the test dialled as a member.
-pub(crate) struct Dialled {
-    pub(crate) head: String,
+pub struct Dialled {
+    pub head: String,
     tcp: TcpStream,
     raw: Vec<u8>,
     payload: Vec<u8>,
@@ -90,7 +90,7 @@ pub(crate) struct Dialled {
 
 impl Dialled {
     /// Dials and reads the response head, which must have status 200.
-    pub(crate) async fn open(address: SocketAddr, path: &str, headers: &[(&str, &str)]) -> Self {
+    pub async fn open(address: SocketAddr, path: &str, headers: &[(&str, &str)]) -> Self {
         let mut tcp = TcpStream::connect(address).await.unwrap();
         let bytes = request("GET", path, headers, b"");
         tcp.write_all(&bytes).await.unwrap();
@@ -116,7 +116,7 @@ impl Dialled {
     }
 
     /// Reads the payload of the next HTTP chunk; `None` at the end of the stream.
-    pub(crate) async fn read(&mut self) -> Option<Vec<u8>> {
+    pub async fn read(&mut self) -> Option<Vec<u8>> {
         loop {
             if let Some(chunk) = self.take_chunk() {
                 return (!chunk.is_empty()).then_some(chunk);
@@ -129,7 +129,7 @@ impl Dialled {
     }
 
     /// Reads exactly `length` bytes.
-    pub(crate) async fn take(&mut self, length: usize) -> Vec<u8> {
+    pub async fn take(&mut self, length: usize) -> Vec<u8> {
         while self.payload.len() < length {
             let chunk = timeout(PATIENCE, self.read())
                 .await
@@ -140,7 +140,7 @@ impl Dialled {
     }
 
     /// Reads the next encoded message from a message stream, skipping link heartbeats.
-    pub(crate) async fn take_message(&mut self) -> Vec<u8> {
+    pub async fn take_message(&mut self) -> Vec<u8> {
         loop {
             let length = self.take(8).await;
             let length = u64::from_be_bytes(length.try_into().unwrap());
@@ -166,11 +166,11 @@ impl Dialled {
 }
 
 /// A POST whose body is written chunk by chunk.
-pub(crate) struct Upload(TcpStream);
+pub struct Upload(TcpStream);
 
 impl Upload {
     /// Writes the request head, announcing a chunked body.
-    pub(crate) async fn begin(address: SocketAddr, path: &str, headers: &[(&str, &str)]) -> Self {
+    pub async fn begin(address: SocketAddr, path: &str, headers: &[(&str, &str)]) -> Self {
         let mut tcp = TcpStream::connect(address).await.unwrap();
         let mut head = format!("POST {path} HTTP/1.1\r\nHost: us\r\n");
         for (name, value) in headers {
@@ -182,19 +182,19 @@ impl Upload {
     }
 
     /// Writes one chunk; false if the connection has closed.
-    pub(crate) async fn chunk(&mut self, bytes: &[u8]) -> bool {
+    pub async fn chunk(&mut self, bytes: &[u8]) -> bool {
         let length = format!("{:x}\r\n", bytes.len());
         let chunk = [length.as_bytes(), bytes, b"\r\n"].concat();
         self.0.write_all(&chunk).await.is_ok()
     }
 
     /// Writes the final chunk, which completes the body.
-    pub(crate) async fn end(&mut self) {
+    pub async fn end(&mut self) {
         self.0.write_all(b"0\r\n\r\n").await.unwrap();
     }
 
     /// Waits for the connection to close, and returns the response if there was one.
-    pub(crate) async fn response(mut self) -> Option<RawResponse> {
+    pub async fn response(mut self) -> Option<RawResponse> {
         let mut bytes = Vec::new();
         let read = async { while let Ok(1..) = self.0.read_buf(&mut bytes).await {} };
         timeout(PATIENCE, read).await.expect("the connection ends");
@@ -202,7 +202,7 @@ impl Upload {
     }
 
     /// Whether the connection stays open without a response for this long.
-    pub(crate) async fn is_held(&mut self, within: Duration) -> bool {
+    pub async fn is_held(&mut self, within: Duration) -> bool {
         let mut byte = [0];
         timeout(within, self.0.peek(&mut byte)).await.is_err()
     }

@@ -10,11 +10,11 @@ use etcd_syncer_model::pipeline::plan::auth::AuthCall;
 use etcd_syncer_model::pipeline::resolve::Permission;
 use etcd_syncer_replica::standby::{Auth, Failure};
 
-use crate::fast::auth_model::Model;
+use crate::auth_model::Model;
 
 /// A fault injected at one call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Fault {
+pub enum Fault {
     /// The request is silently lost.
     LostRequest,
     /// The request is applied, and the response is lost.
@@ -28,19 +28,19 @@ pub(crate) enum Fault {
 }
 
 #[derive(Debug)]
-pub(crate) struct State {
-    pub(crate) model: Model,
-    pub(crate) calls: usize,
-    pub(crate) faults: BTreeMap<usize, Fault>,
+pub struct State {
+    pub model: Model,
+    pub calls: usize,
+    pub faults: BTreeMap<usize, Fault>,
     late: Option<AuthCall>,
 }
 
 /// A handle to the fake. Clones share one auth store.
 #[derive(Clone, Debug)]
-pub(crate) struct FakeAuth(Arc<Mutex<State>>);
+pub struct FakeAuth(Arc<Mutex<State>>);
 
 impl FakeAuth {
-    pub(crate) fn new(supports_hashes: bool) -> Self {
+    pub fn new(supports_hashes: bool) -> Self {
         Self(Arc::new(Mutex::new(State {
             model: Model::new(supports_hashes),
             calls: 0,
@@ -49,7 +49,7 @@ impl FakeAuth {
         })))
     }
 
-    pub(crate) fn state(&self) -> MutexGuard<'_, State> {
+    pub fn state(&self) -> MutexGuard<'_, State> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -78,7 +78,7 @@ impl State {
         let fault = self.faults.remove(&self.calls);
         self.calls += 1;
         if fault == Some(Fault::UsersDeleted) {
-            let keeps = ["root", crate::fast::auth_model::SYNCER_USER];
+            let keeps = ["root", crate::auth_model::SYNCER_USER];
             self.model
                 .users
                 .retain(|name, _| keeps.contains(&name.as_str()));

@@ -8,44 +8,44 @@ use prost::Message;
 
 /// etcd's `KeyValue` record.
 #[derive(Clone, PartialEq, Message)]
-pub(crate) struct KeyValue {
+pub struct KeyValue {
     #[prost(bytes = "vec", tag = "1")]
-    pub(crate) key: Vec<u8>,
+    pub key: Vec<u8>,
     #[prost(int64, tag = "2")]
-    pub(crate) create_revision: i64,
+    pub create_revision: i64,
     #[prost(int64, tag = "3")]
-    pub(crate) mod_revision: i64,
+    pub mod_revision: i64,
     #[prost(int64, tag = "4")]
-    pub(crate) version: i64,
+    pub version: i64,
     #[prost(bytes = "vec", tag = "5")]
-    pub(crate) value: Vec<u8>,
+    pub value: Vec<u8>,
     #[prost(int64, tag = "6")]
-    pub(crate) lease: i64,
+    pub lease: i64,
 }
 
 /// Create revision, mod revision, version, lease, value.
-pub(crate) type Stored = (i64, i64, i64, i64, Vec<u8>);
+pub type Stored = (i64, i64, i64, i64, Vec<u8>);
 
 /// A key and a value of a bucket.
-pub(crate) type Pair = (Vec<u8>, Vec<u8>);
+pub type Pair = (Vec<u8>, Vec<u8>);
 
 /// All elements of all buckets, in key order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct ReferenceReader {
-    pub(crate) buckets: BTreeMap<Vec<u8>, Vec<Pair>>,
+pub struct ReferenceReader {
+    pub buckets: BTreeMap<Vec<u8>, Vec<Pair>>,
 }
 
 /// The state that results from all records of bucket `key`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Keyspace {
-    pub(crate) keys: BTreeMap<Vec<u8>, Stored>,
-    pub(crate) revision: i64,
-    pub(crate) compact_revision: i64,
-    pub(crate) reputs: BTreeSet<(i64, Vec<u8>)>,
+pub struct Keyspace {
+    pub keys: BTreeMap<Vec<u8>, Stored>,
+    pub revision: i64,
+    pub compact_revision: i64,
+    pub reputs: BTreeSet<(i64, Vec<u8>)>,
 }
 
 /// Parses a record's key into its main revision, sub revision and tombstone flag.
-pub(crate) fn revision(key: &[u8]) -> (i64, i64, bool) {
+pub fn revision(key: &[u8]) -> (i64, i64, bool) {
     let number = |at: usize| i64::from_be_bytes(key[at..at + 8].try_into().unwrap());
     (number(0), number(9), key.len() == 18)
 }
@@ -64,7 +64,7 @@ fn u64_at(bytes: &[u8], at: usize) -> usize {
 
 impl ReferenceReader {
     /// Reads a file whose meta pages are valid.
-    pub(crate) fn read(file: &[u8]) -> Self {
+    pub fn read(file: &[u8]) -> Self {
         let page_bytes = u32_at(file, 24);
         let metas = [file, &file[page_bytes..]];
         let newer = metas.into_iter().max_by_key(|meta| u64_at(meta, 64));
@@ -72,7 +72,7 @@ impl ReferenceReader {
     }
 
     /// Reads a file with the given page size and root page, ignoring its meta pages.
-    pub(crate) fn read_from(file: &[u8], page_bytes: usize, root: usize) -> Self {
+    pub fn read_from(file: &[u8], page_bytes: usize, root: usize) -> Self {
         let mut reference = Self::default();
         let mut roots = Vec::new();
         walk(file, page_bytes, &file[root * page_bytes..], &mut roots);
@@ -87,7 +87,7 @@ impl ReferenceReader {
         reference
     }
 
-    pub(crate) fn bucket(&self, name: &str) -> &[Pair] {
+    pub fn bucket(&self, name: &str) -> &[Pair] {
         &self.buckets[name.as_bytes()]
     }
 
@@ -97,7 +97,7 @@ impl ReferenceReader {
         found.map(|(_, value)| revision(value).0)
     }
 
-    pub(crate) fn keyspace(&self) -> Keyspace {
+    pub fn keyspace(&self) -> Keyspace {
         let scheduled = self.compaction("scheduledCompactRev");
         let compact_revision = scheduled.max(self.compaction("finishedCompactRev"));
         let mut space = Keyspace {
@@ -139,15 +139,14 @@ impl ReferenceReader {
     }
 
     /// The `HashKV` result that a member returns for its current revision.
-    #[allow(dead_code, reason = "only the tests on real etcd use it")]
-    pub(crate) fn hash_kv(&self) -> u32 {
+    pub fn hash_kv(&self) -> u32 {
         let compact_revision = self.keyspace().compact_revision;
         hash_kv(self.bucket("key"), compact_revision)
     }
 }
 
 /// Computes etcd's `HashKV` over the elements of bucket `key`, in order.
-pub(crate) fn hash_kv(elements: &[Pair], compact_revision: i64) -> u32 {
+pub fn hash_kv(elements: &[Pair], compact_revision: i64) -> u32 {
     let mut newest = BTreeMap::new();
     for (key, value) in elements {
         let name = KeyValue::decode(value.as_slice()).unwrap().key;

@@ -8,7 +8,7 @@ use etcd_syncer_model::snapshot::{Contents, value};
 use super::judge::{Keyspace, ReferenceReader};
 
 /// Asserts that the revisions, keys, metadata and values in `contents` match `expected`.
-pub(crate) fn assert_equal(contents: &Contents, file: &[u8], expected: &Keyspace) {
+pub fn assert_equal(contents: &Contents, file: &[u8], expected: &Keyspace) {
     assert_eq!(contents.revision.0, expected.revision);
     assert_eq!(contents.compaction.revision().0, expected.compact_revision);
     let reputs = contents.reputs.iter().map(|(at, key)| (at.0, key.to_vec()));
@@ -26,7 +26,7 @@ pub(crate) fn assert_equal(contents: &Contents, file: &[u8], expected: &Keyspace
 }
 
 /// Returns all elements in key order, as etcd-syncer's reader finds them.
-pub(crate) fn elements(file: &[u8]) -> ReferenceReader {
+pub fn elements(file: &[u8]) -> ReferenceReader {
     let database = Database::open(file).unwrap();
     let (mut walker, buckets) = database.buckets().unwrap();
     let mut found = ReferenceReader::default();

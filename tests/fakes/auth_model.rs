@@ -8,11 +8,11 @@ use etcd_syncer_model::pipeline::plan::auth::{AuthCall, FirstPassword, NewPasswo
 use etcd_syncer_model::pipeline::resolve::{AuthState, Login, Password, Permission};
 
 /// The user that etcd-syncer logs in as.
-pub(crate) const SYNCER_USER: &str = "etcd-syncer";
+pub const SYNCER_USER: &str = "etcd-syncer";
 
 /// A user's password.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum StoredPassword {
+pub enum StoredPassword {
     /// A password that no one knows.
     Random,
     /// etcd-syncer's own password.
@@ -24,24 +24,24 @@ pub(crate) enum StoredPassword {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct User {
+pub struct User {
     /// `None` for a user created without a password, which can never log in with one.
-    pub(crate) password: Option<StoredPassword>,
-    pub(crate) roles: BTreeSet<String>,
+    pub password: Option<StoredPassword>,
+    pub roles: BTreeSet<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Model {
+pub struct Model {
     /// The user that etcd-syncer is logged in as.
-    pub(crate) ours: &'static str,
-    pub(crate) enabled: bool,
-    pub(crate) supports_hashes: bool,
-    pub(crate) users: BTreeMap<String, User>,
-    pub(crate) roles: BTreeMap<String, Vec<Permission>>,
+    pub ours: &'static str,
+    pub enabled: bool,
+    pub supports_hashes: bool,
+    pub users: BTreeMap<String, User>,
+    pub roles: BTreeMap<String, Vec<Permission>>,
 }
 
 impl Model {
-    pub(crate) fn new(supports_hashes: bool) -> Self {
+    pub fn new(supports_hashes: bool) -> Self {
         Self {
             ours: SYNCER_USER,
             enabled: false,
@@ -52,7 +52,7 @@ impl Model {
     }
 
     /// Whether etcd-syncer's user can log in and has all permissions.
-    pub(crate) fn allows_syncer(&self) -> bool {
+    pub fn allows_syncer(&self) -> bool {
         !self.enabled || self.is_root_with(self.ours, &StoredPassword::Ours)
     }
 
@@ -63,7 +63,7 @@ impl Model {
     }
 
     /// Applies a call as etcd would, or returns etcd's error message.
-    pub(crate) fn change(&mut self, call: &AuthCall) -> Result<(), &'static str> {
+    pub fn change(&mut self, call: &AuthCall) -> Result<(), &'static str> {
         if !self.allows_syncer() {
             return Err("authentication failed, invalid user ID or password");
         }
@@ -196,7 +196,7 @@ impl Model {
     }
 
     /// Describes each difference from the primary's auth state, ignoring etcd-syncer's own user.
-    pub(crate) fn differences(&self, wanted: &AuthState) -> Vec<String> {
+    pub fn differences(&self, wanted: &AuthState) -> Vec<String> {
         let mut found = Vec::new();
         if self.enabled != wanted.is_enabled() {
             found.push(format!("enabled: {}", self.enabled));
