@@ -23,9 +23,9 @@ mkdir -p "$out"
 name=etcd-syncer-$version-linux-$architecture
 tree=$scratch/$name
 doc=share/doc/etcd-syncer
-unit=lib/systemd/system/etcd-syncer.service
+units=lib/systemd/system
 install -D "$binary" "$tree/bin/etcd-syncer"
-install -D -m 644 "$deploy/etcd-syncer.service" "$tree/$unit"
+install -D -m 644 -t "$tree/$units" "$deploy"/etcd-syncer{.service,-drill.service,-drill.timer}
 # The manual keeps the repository's layout, so that its links resolve.
 examples=(runbooks monitoring kubernetes helm haproxy kubeadm etcd-syncer.yaml etcd-syncer.service)
 install -D -m 644 -t "$tree/$doc" "$deploy"/../{LICENSE,README.md,CHANGELOG.md,SECURITY.md,deny.toml}
@@ -66,7 +66,7 @@ mv "$root/usr/$doc"/{LICENSE,copyright}
 sed -i 's|](LICENSE)|](copyright)|' "$root/usr/$doc/README.md"
 mv "$root"/usr/share/zsh/{site-functions,vendor-completions}
 # The comment above [Unit] explains how to create the user, which postinst does here.
-sed -i -e 's|/usr/local/bin/|/usr/bin/|' -e '/^\[Unit\]/,$!d' "$root/usr/$unit"
+sed -i -e 's|/usr/local/bin/|/usr/bin/|' -e '/^\[Unit\]/,$!d' "$root/usr/$units"/*.service
 sed -e "s/@VERSION@/$version/" -e "s/@ARCHITECTURE@/$architecture/" \
   -e "s/@SIZE@/$(du -sk "$root" | cut -f1)/" "$deploy/debian/control" > "$root/DEBIAN/control"
 dpkg-deb --root-owner-group -Zgzip -z6 --build "$root" "$out" > /dev/null

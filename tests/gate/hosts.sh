@@ -41,7 +41,7 @@ done
 
 # The older systemd boots with either version of cgroups.
 echo "Debian $suite, under systemd"
-cp deploy/etcd-syncer.service "$root/etc/systemd/system"
+cp deploy/etcd-syncer{.service,-drill.service,-drill.timer} "$root/etc/systemd/system"
 cat > "$root/etc/systemd/system/test.service" << 'END'
 [Unit]
 SuccessAction=exit-force

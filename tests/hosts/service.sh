@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Runs the shipped unit under systemd: with a misspelt file, and with an archive outside its sandbox.
+# Runs the shipped units under systemd: with a misspelt file, with an archive outside the sandbox,
+# and with a standby for the weekly drill.
 # shellcheck source=shared.sh
 source "$(dirname "$0")/shared.sh"
 
@@ -32,4 +33,20 @@ printf '[Service]\nReadWritePaths=/var/backups/etcd\n' > /etc/systemd/system/etc
 systemctl daemon-reload
 systemctl restart etcd-syncer
 eventually etcd-syncer restore --force restored.db
-echo "ok: a bad file fails the start, the journal has priorities, and the hint repairs the archive"
+
+cat > /etc/etcd-syncer.yaml << 'END'
+source: watch
+primary-endpoints: http://127.0.0.1:2379
+standby-endpoints: http://127.0.0.2:2379
+END
+systemctl enable --now etcd-syncer-drill.timer
+prints etcd-syncer-drill.service systemctl list-timers
+start_etcd 127.0.0.2 127.0.0.2
+! systemctl start etcd-syncer-drill 2> drill.log || fail "the drill succeeds without a stream"
+etcdctl put key value
+systemctl restart etcd-syncer
+etcd-syncer status --wait
+systemctl start etcd-syncer-drill || fail "$(journal info)"
+eventually prints "A copy of the standby was promoted" journal info
+[[ -z $(ls -A /var/cache/etcd-syncer) ]] || fail "the drill has left its copy"
+echo "ok: a bad file fails the start, the journal has priorities, the hint repairs the archive, and the drill runs"

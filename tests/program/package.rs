@@ -47,9 +47,12 @@ fn packages_contain_all_files_of_an_installation() -> Result<()> {
     for (prefix, licence) in [("usr", "copyright"), ("usr/local", "LICENSE")] {
         let start =
             format!("ExecStart=/{prefix}/bin/etcd-syncer run --config /etc/etcd-syncer.yaml");
+        let drill = format!("ExecStart=/{prefix}/bin/etcd-syncer drill");
         for (file, text) in [
             ("bin/etcd-syncer", "for arm64"),
             ("lib/systemd/system/etcd-syncer.service", &start),
+            ("lib/systemd/system/etcd-syncer-drill.service", &drill),
+            ("lib/systemd/system/etcd-syncer-drill.timer", "OnCalendar="),
             (&format!("share/doc/etcd-syncer/{licence}"), "Apache"),
             (
                 "share/doc/etcd-syncer/third-party-notices.txt",
