@@ -8,6 +8,9 @@ use std::process::ExitCode;
 use etcd_syncer_base::exit::{Exit, Fatal};
 use etcd_syncer_command::standard_error;
 
+/// mimalloc restores a long log in two thirds of the time that glibc's allocator takes. jemalloc is
+/// about as fast, but takes eight times as long to compile, and fixes the page size at build time,
+/// which differs between Arm systems.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

@@ -22,7 +22,7 @@ pub(crate) struct Args {
                          archive-age,undo,feed-change,lease-turnover"
     )]
     pub(crate) parts: Vec<Part>,
-    #[arg(long, value_delimiter = ',', default_value = "full,paced")]
+    #[arg(long, value_delimiter = ',', default_value = "full,paced,light")]
     pub(crate) loads: Vec<Load>,
     #[arg(
         long,

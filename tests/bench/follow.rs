@@ -14,6 +14,8 @@ use crate::tool::{Kind, Tool};
 
 /// Writes per second of [`Load::Paced`].
 pub(crate) const RATE: u32 = 2_000;
+/// Writes per second of [`Load::Light`].
+pub(crate) const LIGHT_RATE: u32 = 500;
 
 const PREFIX: &str = "load/";
 /// Marker keys: the first shows that the tool is replicating before the load starts, and the last
@@ -32,12 +34,15 @@ pub(crate) enum Load {
     Full,
     /// 2,000 writes a second, and a standby of three members.
     Paced,
+    /// 500 writes a second, which leave a standby of three members spare CPU.
+    Light,
 }
 
 pub(crate) async fn run(setup: &Setup, load: Load, kind: Kind) -> Result<Follow> {
     let (members, until) = match load {
         Load::Full => (1, Until::Time(setup.load_for)),
         Load::Paced => (3, Until::Paced(setup.load_for, RATE)),
+        Load::Light => (3, Until::Paced(setup.load_for, LIGHT_RATE)),
     };
     let (primary, standby) = setup.pair(kind, Log::Whole, members).await?;
     let from = primary.client().await?;

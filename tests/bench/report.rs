@@ -1,6 +1,6 @@
 //! Formats the benchmark's results as Markdown tables.
 
-use crate::follow::{Load, RATE};
+use crate::follow::{LIGHT_RATE, Load, RATE};
 use crate::results::{Conditions, Copy, Figures, Follow, Large, Recover};
 use crate::tool::Kind;
 
@@ -142,6 +142,7 @@ fn follow(row: &Follow, all: &[Follow]) -> String {
     let load = match row.load {
         Load::Full => "full speed, standby of 1".to_owned(),
         Load::Paced => format!("{RATE}/s, standby of 3"),
+        Load::Light => format!("{LIGHT_RATE}/s, standby of 3"),
     };
     let any = all
         .iter()
