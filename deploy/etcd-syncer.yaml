@@ -19,9 +19,9 @@ sites:
     peer-urls: auto
 
     # For https:// URLs. The peer connections use the same files.
-    #cacert: /etc/etcd-syncer/paris-ca.crt
-    #cert: /etc/etcd-syncer/paris.crt
-    #key: /etc/etcd-syncer/paris.key
+    #cacert: /etc/etcd-syncer/ca.crt
+    #cert: /etc/etcd-syncer/host.crt
+    #key: /etc/etcd-syncer/host.key
 
     # With TLS on the peer port, reject a member whose certificate does not include its address.
     # Turn this off behind NAT.
@@ -41,9 +41,9 @@ sites:
       - http://10.1.0.2:2379
       - http://10.1.0.3:2379
     peer-urls: auto
-    #cacert: /etc/etcd-syncer/berlin-ca.crt
-    #cert: /etc/etcd-syncer/berlin.crt
-    #key: /etc/etcd-syncer/berlin.key
+    #cacert: /etc/etcd-syncer/ca.crt
+    #cert: /etc/etcd-syncer/host.crt
+    #key: /etc/etcd-syncer/host.key
     peer-verify-client-san: true
     #user: etcd-syncer
     #password-file: /etc/etcd-syncer/berlin-password

@@ -25,7 +25,7 @@ wait_in_sync
 # The second instance shares this host, so it needs its own addresses and directory.
 page docs/guides/high-availability.md
 first_instance=$syncer_pid
-install -D /dev/null /etc/etcd-syncer/berlin-password
+mkdir /etc/etcd-syncer
 export ETCD_SYNCER_LISTEN_PEER_URL=http://10.0.0.9:2390
 export ETCD_SYNCER_LISTEN_STATUS=127.0.0.2:2391 ETCD_SYNCER_DATA_DIR=$top/second
 run_block "sed -i"

@@ -7,11 +7,11 @@ has_old_primary=yes
 . "$REPOSITORY/tests/program/manual_steps/production_hosts.sh"
 
 in_paris() {
-  admin paris 10.0.0 --user "root:$ROOT_PASSWORD" "$@"
+  as_root 10.0.0.1 "$@"
 }
 
 application() {
-  etcdctl --endpoints https://etcd.example.com:2379 --cacert both-ca.crt \
+  etcdctl --endpoints https://etcd.example.com:2379 --cacert ca.crt \
     --cert app.crt --key app.key "$@"
 }
 
@@ -35,28 +35,25 @@ start_haproxy() {
 check_application() {
   eventually application put greeting "from $1"
   prints "from $1" application get greeting
-  prints "from $1" admin "$1" "$2" --user "root:$ROOT_PASSWORD" get greeting
+  prints "from $1" as_root "$2.1" get greeting
   eventually grep "from $1" watched
 }
 
-issue_client app
-in_paris user add app --no-password
-in_paris role add app
-in_paris role grant-permission app readwrite greeting
-in_paris user grant-role app app
+create_application
 
 page docs/start/production.md
-run_section "1. Issue certificates"
-run_section "2. Let both sites accept your applications"
-for number in 1 2 3; do
-  stop "paris$number"
-  start_member paris 10.0.0 "$number" --data-dir "$top/members/paris$number"
-  eventually admin paris 10.0.0 endpoint health --cluster --user "root:$ROOT_PASSWORD"
-done
-run_section "3. Create the logins"
-run_section "4. Write the configuration"
-run_section "5. Seed the standby"
+run_section "1. Issue a certificate"
+run_section "2. Create the login"
+run_section "3. Write the configuration"
+run_section "4. Seed the standby"
+run_section "5. Start the standby's members"
 run_section "6. Attach and start"
+# The loop has the quota and the restore commands that `seed` has printed, apart from their token.
+printed=$(grep -l "^seed.db: " .steps/*.out)
+quota=$(sed -n 's/^ETCD_QUOTA_BACKEND_BYTES=//p' hosts/10.1.0.1/etc/default/etcd)
+grep -- "--quota-backend-bytes=$quota " "$printed"
+grep -F -- "--name=berlin3 --initial-cluster=$(members_of berlin 10.1.0) " "$printed"
+grep -x "    systemctl enable --now etcd-syncer" "$printed"
 run_section "7. Verify"
 
 page docs/guides/moving-clients.md
@@ -86,7 +83,7 @@ run_section "Replacing a member of the primary"
 
 # paris is the primary again, and berlin has its revisions and users.
 in_paris put greeting again
-eventually prints again admin berlin 10.1.0 --user "root:$ROOT_PASSWORD" get greeting
+eventually prints again as_root 10.1.0.1 get greeting
 status=$(etcd-syncer status --wait)
 echo "$status" >&2
 grep "with ordered writes" <<< "$status"
@@ -94,9 +91,9 @@ grep "^revisions  *aligned" <<< "$status"
 grep "^paris  *primary" <<< "$status"
 if grep -ri "with a password" .steps --include='*.out' - <<< "$status" >&2; then exit 1; fi
 etcd-syncer check >&2
-# The old primary does not trust the other site's peer certificate, which is no fault of the rejoin.
-if grep -rE 'BadCertificate|cannot log in' .steps --include='*.out' >&2; then exit 1; fi
-test "$(stat -c %a /etc/etcd-syncer/berlin-password)" = 600
+if grep -r 'cannot log in' .steps --include='*.out' >&2; then exit 1; fi
+test "$(stat -c %a /etc/etcd-syncer/host.key hosts/*/etc/etcd/*.key | uniq)" = 600
+test -z "$(find hosts/*/home -type f)"
 
 # The checklist's file is valid, and the instance reports that it has not read that file.
 sed -n '/^advertise-peer-url/,/^```/p' "$REPOSITORY/docs/start/checklist.md" | sed '$d' \

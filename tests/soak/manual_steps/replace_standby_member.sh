@@ -6,15 +6,16 @@
 . "$REPOSITORY/tests/soak/manual_steps/shared.sh"
 
 page docs/start/production.md
-run_section "1. Issue certificates"
-run_section "3. Create the logins"
-run_section "4. Write the configuration"
-run_section "5. Seed the standby"
+run_section "1. Issue a certificate"
+run_section "2. Create the login"
+run_section "3. Write the configuration"
+run_section "4. Seed the standby"
+run_section "5. Start the standby's members"
 run_section "6. Attach and start"
 verify_replication
 
 in_berlin() {
-  as_root berlin 10.1.0.2 "$@"
+  as_root 10.1.0.2 "$@"
 }
 
 id_of() {
@@ -26,7 +27,13 @@ stop berlin1
 eventually in_berlin member remove "$old"
 eventually in_berlin member add berlin4 --learner --peer-urls https://10.1.0.4:2380
 members=$(members_of berlin 10.1.0)
-start_member berlin 10.1.0 4 --data-dir members/berlin4 --initial-cluster-state existing \
+issue berlin 10.1.0 ca
+cp -a hosts/10.1.0.1/etc hosts/10.1.0.4
+cp members/berlin.crt hosts/10.1.0.4/etc/etcd/member.crt
+cp members/berlin.key hosts/10.1.0.4/etc/etcd/member.key
+sed -i 's/10.1.0.1/10.1.0.4/; s/berlin1/berlin4/' hosts/10.1.0.4/etc/default/etcd
+chown etcd: hosts/10.1.0.4/var/lib/etcd
+start_in_berlin 4 --initial-cluster-state existing --initial-advertise-peer-urls https://10.1.0.4:2380 \
   --initial-cluster "${members#*,},berlin4=https://10.1.0.4:2380"
 eventually in_berlin member promote "$(id_of 10.1.0.4)"
 verify_replication

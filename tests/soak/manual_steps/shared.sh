@@ -4,12 +4,6 @@
 # shellcheck source=/dev/null
 . "$REPOSITORY/tests/program/manual_steps/production_hosts.sh"
 
-# Runs etcdctl as root on the member of the cluster $1 that has the address $2.
-as_root() {
-  etcdctl --endpoints "https://$2:2379" --user "root:$ROOT_PASSWORD" --cacert "$1-ca.crt" \
-    --cert "members/$1.crt" --key "members/$1.key" "${@:3}"
-}
-
 has_no_warning() {
   local status
   status=$(etcd-syncer status) || { echo "$status" && return 1; }
@@ -18,7 +12,7 @@ has_no_warning() {
 }
 
 verify_replication() {
-  eventually as_root paris 10.0.0.1 put greeting "write $((++writes))"
-  eventually prints "^write $writes\$" as_root berlin 10.1.0.2 get greeting
+  eventually as_root 10.0.0.1 put greeting "write $((++writes))"
+  eventually prints "^write $writes\$" as_root 10.1.0.2 get greeting
   eventually has_no_warning
 }
