@@ -133,7 +133,7 @@ const OTHER_OPTIONS: &str = "\
     --initial-advertise-peer-urls --initial-cluster-state --initial-cluster-token \
     --listen-client-urls --listen-peer-urls --max-learners --max-request-bytes --max-txn-ops \
     --peer-auto-tls --peer-client-cert-auth --peer-urls --snapshot-catchup-entries \
-    --listen-addr --listen-client-http-urls --snapshot-count --values";
+    --listen-addr --listen-client-http-urls --snapshot-count --values --cert-file --key-file";
 
 #[test]
 fn options_and_variables_exist() {

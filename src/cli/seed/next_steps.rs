@@ -131,7 +131,7 @@ fn print_members(next: &NextSteps<'_>, out: &mut impl Write) -> io::Result<()> {
         out,
         "\nThe standby's members need --quota-backend-bytes={}{limit}.\n\n\
          Restore the file on each member while etcd is stopped (for etcd 3.4, use `ETCDCTL_API=3 \
-         etcdctl` instead of `etcdutl`):\n",
+         etcdctl` instead of `etcdutl`, and a directory that does not exist yet):\n",
         next.report.quota_bytes
     )?;
     for restore in &next.restore {
@@ -140,8 +140,8 @@ fn print_members(next: &NextSteps<'_>, out: &mut impl Write) -> io::Result<()> {
     match next.destination {
         Destination::Service => writeln!(
             out,
-            "\nStart each member:\n\n    chown -R etcd: {SERVICE_DATA_DIR}\n    \
-             systemctl start --no-block etcd"
+            "\nConfigure each member with that directory and quota, and start it:\n\n    \
+             chown -R etcd: {SERVICE_DATA_DIR}\n    systemctl restart --no-block etcd"
         ),
         Destination::CurrentDirectory => writeln!(
             out,

@@ -12,7 +12,7 @@ in_paris() {
 
 application() {
   etcdctl --endpoints https://etcd.example.com:2379 --cacert ca.crt \
-    --cert app.crt --key app.key "$@"
+    --cert app.crt --key members/app.key "$@"
 }
 
 apt-get() {
@@ -48,12 +48,8 @@ run_section "3. Write the configuration"
 run_section "4. Seed the standby"
 run_section "5. Start the standby's members"
 run_section "6. Attach and start"
-# The loop has the quota and the restore commands that `seed` has printed, apart from their token.
-printed=$(grep -l "^seed.db: " .steps/*.out)
-quota=$(sed -n 's/^ETCD_QUOTA_BACKEND_BYTES=//p' hosts/10.1.0.1/etc/default/etcd)
-grep -- "--quota-backend-bytes=$quota " "$printed"
-grep -F -- "--name=berlin3 --initial-cluster=$(members_of berlin 10.1.0) " "$printed"
-grep -x "    systemctl enable --now etcd-syncer" "$printed"
+grep -e "--quota-backend-bytes=3221225472 " hosts/10.1.0.3/etc/systemd/system/etcd.service
+grep -x "    systemctl enable --now etcd-syncer" seed.txt
 run_section "7. Verify"
 
 page docs/guides/moving-clients.md

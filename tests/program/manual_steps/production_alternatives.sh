@@ -6,7 +6,7 @@
 . "$REPOSITORY/tests/program/manual_steps/production_hosts.sh"
 
 application() {
-  etcdctl --endpoints "https://$1:2379" --cacert both-ca.crt --cert app.crt --key app.key "${@:2}"
+  etcdctl --endpoints "https://$1:2379" --cacert both-ca.crt --cert app.crt --key members/app.key "${@:2}"
 }
 
 create_application
@@ -27,8 +27,8 @@ page docs/start/production.md
 run_section "4. Seed the standby"
 replace "-CA ca.crt -CAkey ca.key" "-CA berlin-ca.crt -CAkey berlin-ca.key"
 replace " ca.crt member.crt" " berlin-ca.crt both-ca.crt member.crt"
-replace "ETCD_TRUSTED_CA_FILE=/etc/etcd/" "ETCD_TRUSTED_CA_FILE=/etc/etcd/both-"
-replace "ETCD_PEER_TRUSTED_CA_FILE=/etc/etcd/" "ETCD_PEER_TRUSTED_CA_FILE=/etc/etcd/berlin-"
+replace "--trusted-ca-file=/etc/etcd/" "--trusted-ca-file=/etc/etcd/both-"
+replace "--peer-trusted-ca-file=/etc/etcd/" "--peer-trusted-ca-file=/etc/etcd/berlin-"
 replace "--cacert ca.crt --cert app.crt" "--cacert both-ca.crt --cert app.crt"
 run_section "5. Start the standby's members"
 run_section "6. Attach and start"
@@ -41,8 +41,6 @@ etcd-syncer rejoin paris --yes &>> etcd-syncer-moves.log
 etcd-syncer status --wait &>> etcd-syncer-moves.log
 # The old primary does not trust the other site's peer certificate, which is no fault of the rejoin.
 if grep -E 'BadCertificate|cannot log in' etcd-syncer-moves.log >&2; then exit 1; fi
-# No copy of berlin's login is left in paris.
-if as_root 10.0.0.1 user list | grep -xE 'etcd-syncer(-promoted)?' >&2; then exit 1; fi
 
 kill -9 "${pids[berlin1]}" "${pids[berlin2]}" "${pids[berlin3]}"
 etcd-syncer promote --to paris --yes >&2

@@ -10,7 +10,7 @@ ip address add 10.1.0.2/32 dev lo
 ip route add local 10.0.0.0/8 dev lo src 10.1.0.9
 ip route replace local 10.1.0.2 dev lo src 10.1.0.9
 ip route add local 10.0.0.0/8 dev lo src 10.1.0.2 table 100
-ip rule add priority 10 uidrange "$(id -u etcd)-$(id -u etcd)" to 10.1.0.0/29 lookup 100
+ip rule add priority 10 uidrange "$(id -u etcd)-$(id -u etcd)" to 10.1.0.0/28 lookup 100
 ip rule add priority 20 lookup local
 ip rule delete priority 0
 mkdir members
@@ -98,13 +98,13 @@ has_old_index() {
   false
 }
 
-# Each host in berlin has its own home, /etc/etcd, /etc/default and /var/lib/etcd under hosts/ADDRESS.
-mkdir -p /etc/etcd /etc/default /var/lib/etcd hosts/10.1.0.{1,2,3,4}/{home,etc/etcd,etc/default,var/lib/etcd}
+# Each host in berlin has its own home, /etc/etcd, units and /var/lib/etcd under hosts/ADDRESS.
+mkdir -p {/,hosts/10.1.0.{1,2,3,4}/}{etc/etcd,etc/systemd/system,var/lib/etcd} hosts/10.1.0.{1,2,3,4}/home
 cat > hosts/enter << 'END'
 cd "$1"
-for path in etc/etcd etc/default var/lib/etcd; do mount --bind "$path" "/$path"; done
+for path in etc/etcd etc/systemd/system var/lib/etcd; do mount --bind "$path" "/$path"; done
 cd home
-systemctl() { [ "$*" = "enable --now --no-block etcd" ] && touch ../start; }
+systemctl() { [ "$*" = "enable etcd" ] || { [ "$*" = "restart etcd" ] && touch ../start; }; }
 export -f systemctl
 exec "${@:2}"
 END
@@ -115,8 +115,8 @@ scp() {
 }
 
 ssh() {
-  unshare --mount bash -e "$top/hosts/enter" "$top/hosts/$1" "${@:2}"
-  rm "$top/hosts/$1/start"
+  unshare --mount bash -e "$top/hosts/enter" "$top/hosts/$1" "${@:2}" || return
+  rm "$top/hosts/$1/start" || return
   start_in_berlin "${1##*.}"
   # A person takes longer to type the next command than the members take to start.
   [ "$1" != 10.1.0.3 ] || eventually admin "$1" endpoint health --cluster
@@ -124,11 +124,11 @@ ssh() {
 
 # Starts member $1 of berlin as its unit would. Further arguments go to etcd.
 start_in_berlin() {
-  local host=$top/hosts/10.1.0.$1 prefix variables
+  local host=$top/hosts/10.1.0.$1 prefix command
   read -ra prefix < <(as_user etcd)
-  mapfile -t variables < "$host/etc/default/etcd"
-  unshare --mount bash -e "$top/hosts/enter" "$host" "${prefix[@]}" "${variables[@]}" \
-    etcd --unsafe-no-fsync --bcrypt-cost 4 "${@:2}" >> "$top/berlin$1.log" 2>&1 &
+  read -ra command < <(sed -n 's/^ExecStart=//p' "$host/etc/systemd/system/etcd.service")
+  unshare --mount bash -e "$top/hosts/enter" "$host" "${prefix[@]}" "${command[@]}" \
+    --unsafe-no-fsync --bcrypt-cost 4 "${@:2}" >> "$top/berlin$1.log" 2>&1 &
   pids[berlin$1]=$!
 }
 
@@ -170,9 +170,10 @@ admin 10.0.0.1 user add "root:$ROOT_PASSWORD"
 admin 10.0.0.1 user grant-role root root
 admin 10.0.0.1 auth enable
 
-# An application that may use one key.
+# An application that may use one key. The page deletes its copy of app.key.
 create_application() {
   issue_client app
+  cp app.key members
   as_root 10.0.0.1 user add app --no-password
   as_root 10.0.0.1 role add app
   as_root 10.0.0.1 role grant-permission app readwrite greeting
