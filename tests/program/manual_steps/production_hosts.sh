@@ -104,7 +104,7 @@ cat > hosts/enter << 'END'
 cd "$1"
 for path in etc/etcd etc/systemd/system var/lib/etcd; do mount --bind "$path" "/$path"; done
 cd home
-systemctl() { [ "$*" = "enable etcd" ] || { [ "$*" = "restart etcd" ] && touch ../start; }; }
+systemctl() { [ "$*" = "enable etcd" ] || { [ "$*" = "restart --no-block etcd" ] && touch ../start; }; }
 export -f systemctl
 exec "${@:2}"
 END
