@@ -71,6 +71,7 @@ check_application paris 10.0.0
 page docs/start/production.md
 replace "rejoin paris --yes" "rejoin paris --yes; check_application berlin 10.1.0 > /dev/null"
 run_section "9. Rehearse a round trip"
+grep "^Route: .* https://etcd.example.com:2379 leads to this cluster" .steps/*.out
 : > watched
 check_application paris 10.0.0
 
