@@ -31,7 +31,7 @@ issue berlin 10.1.0 ca
 cp -a hosts/10.1.0.1/etc hosts/10.1.0.4
 cp members/berlin.crt hosts/10.1.0.4/etc/etcd/member.crt
 cp members/berlin.key hosts/10.1.0.4/etc/etcd/member.key
-sed -i 's/10.1.0.1/10.1.0.4/; s/berlin1/berlin4/' hosts/10.1.0.4/etc/systemd/system/etcd.service
+sed -i 's/10.1.0.1/10.1.0.4/g; s/berlin1/berlin4/' hosts/10.1.0.4/etc/systemd/system/etcd.service
 chown etcd: hosts/10.1.0.4/var/lib/etcd
 start_in_berlin 4 --initial-cluster-state existing --initial-advertise-peer-urls https://10.1.0.4:2380 \
   --initial-cluster "${members#*,},berlin4=https://10.1.0.4:2380"
