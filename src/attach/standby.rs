@@ -20,7 +20,7 @@ use etcd_syncer_replica::standby::Space;
 use etcd_syncer_replica::{Claim, Contact, ContactError, RevisionMode, first_contact};
 use itertools::Itertools as _;
 
-use self::limits::RequestLimits;
+use self::limits::{ClusterLimits, RequestLimits};
 use super::check_rules::{self, Fit, QUOTA_BYTES, TXN_OPS};
 use super::checklist::Checklist;
 use super::learner_checks::check_acknowledged;
@@ -110,7 +110,7 @@ fn report_contents(config: &Config, contact: &Contact, report: &mut Checklist<'_
         }
         None => "is empty and writable",
         Some(checkpoint) => &format!(
-            "has replicated this primary up to index {}; replication resumes from there",
+            "has this primary's data up to index {}; replication resumes from there",
             checkpoint.index
         ),
     };
@@ -266,7 +266,16 @@ async fn check_limits(
     let earlier_checks = report.count();
     warn_unreachable("standby", &limits.unreachable, report);
     check_quota(&limits.members, used_bytes, report);
-    check_requests(config, primary, &limits.members, report).await;
+    let primary_limits = primary_limits(config, primary).await;
+    warn_unreachable("primary", &primary_limits.unreachable, report);
+    if config.replica.scope.is_whole() && !config.is_failback {
+        compare_quotas(&primary_limits.members, &limits.members, report);
+    }
+    let primary_limit = (primary_limits.members.iter())
+        .map(|member| member.request_bytes)
+        .max()
+        .unwrap_or_else(|| primary.request_bytes_max());
+    check_requests(config, primary_limit, &limits.members, report);
     if contact.txn_ops_max < TXN_OPS {
         let found = format!("--max-txn-ops of the standby is {}", contact.txn_ops_max);
         let remedy = format!(
@@ -295,11 +304,12 @@ fn warn_unreachable(side: &str, unreachable: &[String], report: &mut Checklist<'
 }
 
 fn check_quota(standby: &[RequestLimits], used_bytes: Option<u64>, report: &mut Checklist<'_>) {
-    let smallest = standby.iter().min_by_key(|member| member.quota_bytes);
+    let assumed_quota = |member: &RequestLimits| member.quota_bytes.unwrap_or(QUOTA_BYTES);
+    let smallest = standby.iter().min_by_key(|member| assumed_quota(member));
     let (Some(smallest), Some(used)) = (smallest, used_bytes) else {
         return;
     };
-    let quota = smallest.quota_bytes;
+    let quota = assumed_quota(smallest);
     let space = Space { used, quota };
     // An aligned standby also needs more space than the primary for its history.
     if space.has_room_for(used) {
@@ -309,7 +319,7 @@ fn check_quota(standby: &[RequestLimits], used_bytes: Option<u64>, report: &mut 
         "the primary's database uses {}, but member {} of the standby has a quota of {}",
         size(used),
         smallest.name.in_quotes(),
-        size(smallest.quota_bytes)
+        size(quota)
     );
     let quota = used.saturating_mul(4).max(QUOTA_BYTES);
     let remedy = format!("start the standby's members with --quota-backend-bytes={quota}");
@@ -321,23 +331,46 @@ fn check_quota(standby: &[RequestLimits], used_bytes: Option<u64>, report: &mut 
     }
 }
 
-async fn check_requests(
-    config: &Config,
-    primary: &PrimaryMembers,
+/// Warns if the primary may grow beyond the standby's quota. A cluster is full as soon as one of
+/// its members is.
+fn compare_quotas(
+    primary: &[RequestLimits],
     standby: &[RequestLimits],
     report: &mut Checklist<'_>,
 ) {
+    let smallest = |members: &[RequestLimits]| {
+        let quotas = members.iter().filter_map(|member| member.quota_bytes);
+        quotas.min()
+    };
+    if let (Some(primary), Some(standby)) = (smallest(primary), smallest(standby))
+        && standby < primary
+    {
+        let found = format!(
+            "the primary has a quota of {}, but the standby only {}, so the standby would be full \
+             first",
+            size(primary),
+            size(standby)
+        );
+        let remedy =
+            format!("start the standby's members with --quota-backend-bytes={primary} or more");
+        report.warning("limits", found, Some(remedy.into()));
+    }
+}
+
+async fn primary_limits(config: &Config, primary: &PrimaryMembers) -> ClusterLimits {
     let client = config.primary.as_ref();
     let endpoints = client.map_or(&[][..], |client| &client.endpoints);
     let session = client.map_or_else(|| AuthSession::new(None), |client| client.session.clone());
-    let limits = limits::of(&primary.members, endpoints, &session).await;
-    warn_unreachable("primary", &limits.unreachable, report);
-    let primary_limit = limits
-        .members
-        .iter()
-        .map(|member| member.request_bytes)
-        .max()
-        .unwrap_or_else(|| primary.request_bytes_max());
+    limits::of(&primary.members, endpoints, &session).await
+}
+
+/// `primary_limit` is the size of the largest request that a member of the primary accepts.
+fn check_requests(
+    config: &Config,
+    primary_limit: u64,
+    standby: &[RequestLimits],
+    report: &mut Checklist<'_>,
+) {
     let Some(smallest) = standby.iter().min_by_key(|member| member.request_bytes) else {
         return;
     };
@@ -396,7 +429,7 @@ mod tests {
         let member = RequestLimits {
             name,
             request_bytes: 1,
-            quota_bytes: 1,
+            quota_bytes: Some(1),
         };
         check_quota(&[member], Some(2), &mut report);
         let checks = report.into_checks();

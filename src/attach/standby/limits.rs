@@ -21,7 +21,7 @@ use etcd_syncer_replica::standby::Space;
 use futures_util::future::join_all;
 use itertools::Itertools as _;
 
-use crate::check_rules::{QUOTA_BYTES, REQUEST_BYTES};
+use crate::check_rules::REQUEST_BYTES;
 use crate::primary::RESPONSE_TIMEOUT;
 
 /// etcd's `grpcOverheadBytes`: how much a message may exceed `--max-request-bytes`.
@@ -34,8 +34,8 @@ pub(super) struct RequestLimits {
     pub(super) name: String,
     /// The member's `--max-request-bytes`.
     pub(super) request_bytes: u64,
-    /// The member's `--quota-backend-bytes`.
-    pub(super) quota_bytes: u64,
+    /// The member's `--quota-backend-bytes`, unless the quota is disabled or cannot be read.
+    pub(super) quota_bytes: Option<u64>,
 }
 
 pub(super) struct ClusterLimits {
@@ -122,7 +122,7 @@ async fn query_limits(reachable: &ReachableMember, name: &str) -> Option<Request
     Some(RequestLimits {
         name: name.to_owned(),
         request_bytes: probe_request_limit(member, flag_bytes).await?,
-        quota_bytes: reachable.quota_bytes.unwrap_or(QUOTA_BYTES),
+        quota_bytes: reachable.quota_bytes,
     })
 }
 

@@ -302,6 +302,23 @@ async fn limits_that_are_too_low_for_the_primary_are_found() -> Result<()> {
 }
 
 #[tokio::test]
+async fn a_smaller_quota_than_the_primarys_gets_a_warning() -> Result<()> {
+    let quota = "--quota-backend-bytes=8589934592";
+    let large = || single_member().extra_args([quota]);
+    let ((primary, small), large) =
+        tokio::try_join!(clusters(large(), single_member()), large().start())?;
+    let directory = tempfile::tempdir()?;
+    for (standby, expects_warning) in [(&small, true), (&large, false)] {
+        let options = valid_options(&primary, standby, &directory)?;
+        let (checks, has_passed) = checks(&options).await?;
+        let mut remedies = checks.iter().filter_map(|check| check["remedy"].as_str());
+        let has_warning = remedies.any(|remedy| remedy.contains(quota));
+        ensure!(has_passed && has_warning == expects_warning, "{checks:#?}");
+    }
+    Ok(())
+}
+
+#[tokio::test]
 async fn mistakes_are_found_before_anything_is_changed() -> Result<()> {
     let (primary, standby) = clusters(single_member(), single_member()).await?;
     let directory = tempfile::tempdir()?;
