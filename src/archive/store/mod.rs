@@ -289,10 +289,13 @@ impl Store {
         roots.flat_map(|root| [OBJECTS, NOTES, WATCHED, LONG_TERM].map(|name| root.join(name)))
     }
 
-    /// Deletes the bases first, so that an interruption leaves no range with a part of its log.
-    pub(super) async fn delete(&self, expired: &Catalog) -> Result<(), Fatal> {
+    /// Deletes the bases of `expired`, including the long-term ones.
+    pub(super) async fn delete_bases(&self, expired: &Catalog) -> Result<(), Fatal> {
         let bases = expired.bases.iter().chain(&expired.long_term);
-        self.delete_paths(bases.map(object_path).collect()).await?;
+        self.delete_paths(bases.map(object_path).collect()).await
+    }
+
+    pub(super) async fn delete_log_and_notes(&self, expired: &Catalog) -> Result<(), Fatal> {
         let mut paths = Vec::new();
         for run in &expired.segments {
             paths.extend(self.list_run(run).await?.iter().map(object_path));

@@ -182,18 +182,18 @@ impl Inventory {
         self.delete_notes([verdict].into()).await
     }
 
+    /// Deletes the bases first, so that an interruption leaves no range with a part of its log.
     pub(super) async fn delete(&self, objects: &Catalog) -> Result<(), Fatal> {
+        self.store.delete_bases(objects).await?;
         // Deleting a long log takes a while, in which a listing would report its bases as lost.
-        let mut rest = objects.clone();
         let bases = Catalog {
-            bases: std::mem::take(&mut rest.bases),
-            long_term: std::mem::take(&mut rest.long_term),
+            bases: objects.bases.clone(),
+            long_term: objects.long_term.clone(),
             ..Catalog::default()
         };
-        for part in [bases, rest] {
-            self.store.delete(&part).await?;
-            self.catalog.send_modify(|catalog| catalog.remove(&part));
-        }
+        self.catalog.send_modify(|catalog| catalog.remove(&bases));
+        self.store.delete_log_and_notes(objects).await?;
+        self.catalog.send_modify(|catalog| catalog.remove(objects));
         Ok(())
     }
 
