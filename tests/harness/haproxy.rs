@@ -76,7 +76,7 @@ impl Haproxy {
             ensure!(config.contains(old), "haproxy.cfg has no {old:?}");
             config = config.replace(old, &new);
         }
-        std::fs::write(haproxy.directory.path().join("haproxy.cfg"), config)?;
+        std::fs::write(haproxy.config_file(), config)?;
         Ok(haproxy)
     }
 
@@ -88,13 +88,10 @@ impl Haproxy {
         let path = self.etcdctl.parent().map(Path::to_owned).into_iter();
         let path = path.chain(std::env::split_paths(&inherited));
         let mut command = Command::new("haproxy");
-        command
-            .arg("-f")
-            .arg(self.directory.path().join("haproxy.cfg"))
-            .env(
-                "PATH",
-                std::env::join_paths(path.chain(["/usr/sbin".into()]))?,
-            );
+        command.arg("-f").arg(self.config_file()).env(
+            "PATH",
+            std::env::join_paths(path.chain(["/usr/sbin".into()]))?,
+        );
         let process = Process::spawn("haproxy", command, &self.directory.path().join("log"));
         self.process = Some(process?);
         Ok(())
@@ -124,6 +121,10 @@ impl Haproxy {
 
     pub fn url(&self) -> String {
         format!("https://{}", self.address)
+    }
+
+    pub fn config_file(&self) -> PathBuf {
+        self.directory.path().join("haproxy.cfg")
     }
 
     pub fn state_file(&self) -> PathBuf {

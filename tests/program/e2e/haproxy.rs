@@ -287,3 +287,37 @@ async fn clients_do_not_follow_a_standby_that_has_a_copy_of_the_opening() -> Res
     ensure!(!is_closed, "{}", sites.haproxy.log());
     Ok(())
 }
+
+/// Edits the configuration as `deploy/runbooks/remove.md` says, with cluster `a` as the primary.
+fn fix_route(haproxy: &Haproxy) -> Result<()> {
+    let config = std::fs::read_to_string(haproxy.config_file())?;
+    let (before, program) = config
+        .split_once("program etcd-route")
+        .context("no program")?;
+    let section_end = program.find(".endif").context("the section has no end")?;
+    let config = [before, &program[section_end..]].concat();
+    let config = config.replace("default-server disabled", "default-server");
+    let lines = config.split_inclusive('\n');
+    let kept: String = lines
+        .filter(|line| !line.trim_start().starts_with("server b"))
+        .collect();
+    Ok(std::fs::write(haproxy.config_file(), kept)?)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_fixed_route_needs_nothing_of_etcd_syncer() -> Result<()> {
+    let mut sites = Box::pin(Sites::start(Version::V3_6, &[])).await?;
+    fix_route(&sites.haproxy)?;
+    restart_reaches(&mut sites.haproxy, &sites.primary).await?;
+
+    sites.syncer.kill()?;
+    let mut root = sites.primary.client_of(0).await?;
+    let records = DeleteOptions::new().with_prefix();
+    root.delete(META_PREFIX, Some(records)).await?;
+    root.user_delete("haproxy").await?;
+    restart_reaches(&mut sites.haproxy, &sites.primary).await?;
+
+    let logged = sites.haproxy.log().len();
+    sites.primary.kill_all()?;
+    refuses_until(&sites.haproxy, logged, "has no server available").await
+}
