@@ -145,9 +145,9 @@ pub fn attach(
             Some(Replacement::AheadOfStandby | Replacement::BlocksResync) | None => "",
         };
         let text = format!(
-            "\nLearner {member} is attached.{restart} Start `etcd-syncer run` with the same \
-             options, unless it is already running, and monitor it with `etcd-syncer status \
-             --watch`."
+            "\nLearner {member} is attached.{restart} Start the service, or `etcd-syncer run` with \
+             the same options, unless it is already running, and monitor it with `etcd-syncer \
+             status --watch`."
         );
         print_wrapped(&text)?;
     }
@@ -235,8 +235,8 @@ fn check_watch(
     }
     if !flags.json {
         print_wrapped(
-            "\nA watch source needs no learner, so the primary was not changed. Start \
-             `etcd-syncer run` with the same options.",
+            "\nA watch source needs no learner, so the primary was not changed. Start the \
+             service, or `etcd-syncer run` with the same options.",
         )?;
     }
     Ok(Exit::Ok)
