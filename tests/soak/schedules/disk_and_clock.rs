@@ -3,7 +3,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read as _};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, bail, ensure};
@@ -14,16 +14,33 @@ use tempfile::TempDir;
 const DISK_BYTES: u64 = 1 << 30;
 /// The disk shrinks to this size before it is filled.
 const FULL_BYTES: u64 = 16 << 20;
+/// Cargo's own build. The binary under test may be static, and then ignores `LD_PRELOAD`.
+const DYNAMIC_BINARY: &str = env!("CARGO_BIN_EXE_etcd-syncer");
 
 pub(super) struct Host(TempDir);
 
-pub(super) fn faketime_library() -> Result<PathBuf> {
+fn faketime_library() -> Result<PathBuf> {
     let multiarch = format!("/usr/lib/{}-linux-gnu", std::env::consts::ARCH);
     let directories = [&multiarch, "/usr/lib64", "/usr/lib", "/usr/local/lib"];
     let files =
         directories.map(|directory| PathBuf::from(directory).join("faketime/libfaketimeMT.so.1"));
     let found = files.into_iter().find(|file| file.exists());
     found.context("fault schedules set clocks with libfaketime: install that package")
+}
+
+/// The loader ignores a library that it cannot preload, which would leave the clock unchanged.
+fn ensure_preloaded(library: &Path) -> Result<()> {
+    let output = Command::new(DYNAMIC_BINARY)
+        .arg("--version")
+        .env("LD_PRELOAD", library)
+        .env("LD_TRACE_LOADED_OBJECTS", "1")
+        .output()?;
+    ensure!(
+        String::from_utf8_lossy(&output.stdout).contains("libfaketime"),
+        "{DYNAMIC_BINARY} does not load {}: {output:?}",
+        library.display()
+    );
+    Ok(())
 }
 
 /// Kills the instance, and deletes the shared memory that libfaketime then leaves behind.
@@ -59,11 +76,17 @@ impl Host {
         self.0.path().join(name)
     }
 
-    /// Configures the instance to use this disk and this clock.
-    pub(super) fn equip(&self, syncer: SyncerBuilder) -> Result<SyncerBuilder> {
+    pub(super) fn provide_disk(&self, syncer: SyncerBuilder) -> SyncerBuilder {
+        syncer.data_dir(&self.path("disk/data"))
+    }
+
+    /// The instance then runs [`DYNAMIC_BINARY`], in place of the binary under test.
+    pub(super) fn provide_clock(&self, syncer: SyncerBuilder) -> Result<SyncerBuilder> {
+        let library = faketime_library()?;
+        ensure_preloaded(&library)?;
         Ok(syncer
-            .data_dir(&self.path("disk/data"))
-            .env("LD_PRELOAD", faketime_library()?)
+            .program(DYNAMIC_BINARY.to_owned())
+            .env("LD_PRELOAD", library)
             .env("FAKETIME_TIMESTAMP_FILE", self.path("clock"))
             .env("FAKETIME_CACHE_DURATION", "1")
             .env("FAKETIME_DONT_FAKE_MONOTONIC", "1"))

@@ -4,7 +4,7 @@
 //! throughout.
 //!
 //! The `deployed_` tests add load balancers, grpc-proxy, TLS with auth, and rolling member
-//! replacement. All tests require root, for a tmpfs, and libfaketime.
+//! replacement. All tests require root, for a tmpfs. `with_shifted_clocks` also needs libfaketime.
 //!
 //! Each etcd version runs new seeds for `ETCD_SYNCER_TEST_MINUTES`. `ETCD_SYNCER_TEST_SEED` replays
 //! one schedule, with the same faults and requests but not the same interleaving.
@@ -117,7 +117,6 @@ async fn play(version: Version, schedule: &Schedule, tally: &Tally) -> Result<()
 async fn play_seeds(version: Version, draw: fn(u64) -> Schedule) -> Result<()> {
     let replayed = optional_setting::<u64>("SEED")?;
     let minutes = setting("MINUTES", sized(MINUTES, 0))?;
-    disk_and_clock::faketime_library()?;
     let started = Instant::now();
     let tally = Tally::default();
     let mut failed = Vec::new();
@@ -167,6 +166,14 @@ async fn on_3_7() -> Result<()> {
 async fn with_ordered_writes() -> Result<()> {
     on(sized(&Version::ALL, &[Version::V3_6]), async |version| {
         play_seeds(version, Schedule::draw_ordered).await
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn with_shifted_clocks() -> Result<()> {
+    on(sized(&Version::ALL, &[Version::V3_6]), async |version| {
+        play_seeds(version, Schedule::draw_with_shifted_clocks).await
     })
     .await
 }

@@ -200,6 +200,23 @@ impl Schedule {
         Self::of(setup, ROUNDS, rng)
     }
 
+    /// Every round also shifts the wall clock of an instance.
+    pub(super) fn draw_with_shifted_clocks(seed: u64) -> Self {
+        let rng = &mut Rng::with_seed(!seed);
+        let setup = Self::draw(seed).setup;
+        let mut schedule = Self::of(setup, ROUNDS / 2, rng);
+        for round in &mut schedule.rounds {
+            let offset = pick(rng, [-86_400, -30, 30, 86_400]);
+            round.add(Fault::Clock(rng.usize(..setup.syncers), offset));
+        }
+        schedule
+    }
+
+    pub(super) fn shifts_clocks(&self) -> bool {
+        let mut faults = self.rounds.iter().flat_map(|round| &round.faults);
+        faults.any(|fault| matches!(fault, Fault::Clock(..)))
+    }
+
     /// The primary has one member, because with TLS a proxy cannot distinguish voters from
     /// etcd-syncer.
     pub(super) fn draw_ordered(seed: u64) -> Self {
@@ -343,9 +360,8 @@ impl Setup {
             42..45 => Fault::Upgrade(side),
             45..49 => Fault::Quota(side),
             49..54 => Fault::DiskFull(syncer),
-            54..59 => Fault::Clock(syncer, pick(rng, [-86_400, -30, 30, 86_400])),
-            59..63 => Fault::Burst(rng.usize(BURST)),
-            63..68 => Fault::Compact,
+            54..58 => Fault::Burst(rng.usize(BURST)),
+            58..63 => Fault::Compact,
             _ => self.link_fault(rng, syncer),
         }
     }

@@ -151,11 +151,11 @@ impl Stage {
             let backlog = workload(!setup.seed).operations(KEPT_BY_3_4 * 6 / 5);
             backlog.run(&stage.primary).await?;
         }
-        stage.start_syncers().await?;
+        stage.start_syncers(schedule).await?;
         Ok(stage)
     }
 
-    async fn start_syncers(&mut self) -> Result<()> {
+    async fn start_syncers(&mut self, schedule: &Schedule) -> Result<()> {
         let mut peer_urls = Vec::new();
         for (member, url) in self.primary.peer_urls().iter().enumerate() {
             peer_urls.push(self.advertise_proxy(member, url).await?);
@@ -175,7 +175,10 @@ impl Stage {
         }
         for number in 0..self.setup.syncers {
             let host = Host::new()?;
-            let syncer = host.equip(Syncer::builder(&self.primary, &self.standby)?)?;
+            let mut syncer = host.provide_disk(Syncer::builder(&self.primary, &self.standby)?);
+            if schedule.shifts_clocks() {
+                syncer = host.provide_clock(syncer)?;
+            }
             self.hosts.push(host);
             let own = syncer.listen_url();
             let standby = self.endpoints(Side::Standby);
