@@ -20,7 +20,7 @@ use super::preflight::assess::{Promotable, assess};
 use super::preflight::differences::caveats;
 use super::preflight::elevated_user::elevated_user;
 use super::preflight::incoming_streams;
-use super::preflight::pause_and_space::{RewrittenSize, SAMPLE_KEYS};
+use super::preflight::pause_and_space::{RewrittenSize, SAMPLE_KEYS, pause_for_locks};
 use super::preflight::stranded_clients::{
     check_hook, check_renewals, check_route, check_tokens, check_version,
 };
@@ -66,6 +66,8 @@ pub struct Preflight {
     rewritten_keys: Vec<Bytes>,
     /// The keys from merged revisions whose version or create revision no write can correct.
     keys_with_other_history: u64,
+    /// The transactions with which a switchover restores the order of locks while clients wait.
+    lock_rounds: usize,
 }
 
 impl Preflight {
@@ -262,6 +264,7 @@ async fn preflight(streams: &Streams, kind: MoveKind) -> Result<Vec<Preflight>, 
                 locked_out: findings.locked_out,
                 rewritten_keys: findings.rewritten_keys,
                 keys_with_other_history: findings.keys_with_other_history,
+                lock_rounds: findings.lock_rounds,
             })
         })
         .await?;
@@ -388,11 +391,12 @@ async fn check_leased_keys(
         (MoveKind::Failover, Err(why)) => Some(message!["could not check for free space: ", why]),
     };
     let mut puts = puts.into_iter();
+    let pause = size.pause() + pause_for_locks(checks.iter().map(|check| check.lock_rounds).sum());
     for Preflight { forecast, .. } in checks.iter_mut().filter(|check| check.is_new()) {
         let caveat = warning.clone().map(|text| Caveat::new("space", text));
         forecast.caveats.extend(caveat);
         if kind == MoveKind::Switchover {
-            forecast.pause_seconds = Some(size.pause().as_secs_f64());
+            forecast.pause_seconds = Some(pause.as_secs_f64());
             forecast.repeated_puts = puts.next();
         }
         if forecast

@@ -18,7 +18,8 @@ use crate::standby::{Auth, Leases, Standby};
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl<S: Standby + Auth + Leases> Replica<S> {
-    /// Writes a batch. If it is the standby's next revision, queued revisions are chained to it.
+    /// Writes a batch. Queued revisions that need transactions of their own are chained to it: all
+    /// of them if the batch is the standby's next revision, and otherwise the candidates of locks.
     pub(super) async fn write_next(
         &mut self,
         batch: Batch,
@@ -30,19 +31,15 @@ impl<S: Standby + Auth + Leases> Replica<S> {
             self.reconcile_auth_or_stop(stop).await?;
         }
         let started = Instant::now();
-        let exact = batch
+        let is_exact = batch
             .revision()
-            .filter(|revision| alignment == Some(Alignment::Next(*revision)));
+            .is_some_and(|revision| alignment == Some(Alignment::Next(revision)));
         let mut chain = Chain::default();
         chain.push(batch);
-        for revision in exact.into_iter().flat_map(|first| first.0 + 1..) {
-            if chain.is_full(self.writer.standby()) {
-                break;
-            }
-            match self.pipeline.poll_revision(Revision(revision)) {
-                Some(batch) => chain.push(batch),
-                None => break,
-            }
+        while !chain.is_full(self.writer.standby())
+            && let Some(next) = self.poll_link(&chain, is_exact)
+        {
+            chain.push(next);
         }
         let entries = chain
             .batches
@@ -61,6 +58,16 @@ impl<S: Standby + Auth + Leases> Replica<S> {
             }
         }
         Ok(())
+    }
+
+    fn poll_link(&mut self, chain: &Chain, is_exact: bool) -> Option<Batch> {
+        let last = chain.batches.last()?;
+        if is_exact {
+            let next = Revision(last.revision()?.0 + 1);
+            self.pipeline.poll_revision(next)
+        } else {
+            self.pipeline.poll_next_candidate(last)
+        }
     }
 
     /// Writes the deferred updates before stopping, unless that would cost the standby a revision.

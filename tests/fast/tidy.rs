@@ -176,6 +176,10 @@ fn reads_span_few_keys() {
         ("replica/inherit/unclaimed", "the keys' owners are unknown"),
         ("replica/inspect/overlap", "the streams are unknown"),
         ("replica/install/standby_keys", "there is no ledger"),
+        (
+            "replica/promotion/restore_lock_order",
+            "one transaction's keys",
+        ),
         ("replica/standby/etcd/mod", "the standby should be empty"),
         (
             "replica/standby/shared/mod",

@@ -20,7 +20,7 @@ pub enum Alignment {
     /// being padded to their create revision.
     FarBehind,
     /// Merged batches are still too slow, so a key that is deleted and recreated no longer ends a
-    /// batch.
+    /// batch, unless it belongs to a lock.
     MergeAll,
 }
 
@@ -86,13 +86,28 @@ impl Pipeline {
     /// [`Pipeline::poll`].
     pub fn poll_revision(&mut self, revision: Revision) -> Option<Batch> {
         self.align(Some(Alignment::Next(revision)));
+        if self.fill_for_chain()? != revision {
+            return None;
+        }
+        self.take_batch()
+    }
+
+    /// Like [`Pipeline::poll_revision`], for the batch after `previous`, if that one has ended to
+    /// keep the order of a lock's candidates.
+    pub fn poll_next_candidate(&mut self, previous: &Batch) -> Option<Batch> {
+        if !previous.reorders_a_lock(&self.deferred_update()?.change) {
+            return None;
+        }
+        self.fill_for_chain()?;
+        self.take_batch()
+    }
+
+    /// Fills the open batch, and returns its revision if the batch can be part of a chain.
+    fn fill_for_chain(&mut self) -> Option<Revision> {
         // The next `poll` returns the same error.
         self.fill().ok()?;
         let open = self.planner.open();
         let is_plain = open.iter().all(|update| !update.change.has_auth_changes());
-        if !is_plain || open.last()?.position.revision != revision {
-            return None;
-        }
-        self.take_batch()
+        is_plain.then_some(open.last()?.position.revision)
     }
 }

@@ -137,6 +137,13 @@ pub fn sample_key(stream: &str) -> Bytes {
     format!("{PREFIX}{stream}/ledger/sample").into()
 }
 
+/// The range in which a promotion keeps the value of a lock's candidate, between deleting the key
+/// and creating it again. Deleted with the ledger.
+#[must_use]
+pub fn saved_candidates(stream: &str) -> KeyRange {
+    KeyRange::prefix(&format!("{PREFIX}{stream}/ledger/candidate/").into())
+}
+
 /// The base chunks of all generations.
 #[must_use]
 pub fn ledger_bases(stream: &str) -> KeyRange {

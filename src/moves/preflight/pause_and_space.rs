@@ -26,6 +26,8 @@ const RECORD_BYTES: u64 = 64;
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 const MICROS_PER_KEY: u64 = 45;
 const MICROS_PER_KIB: u64 = 12;
+/// A transaction that waits for the previous one.
+const ROUND_DURATION: Duration = Duration::from_millis(1);
 
 /// The largest message that a gRPC client accepts by default.
 const MESSAGE_BYTES_MAX: u64 = 4 << 20;
@@ -120,6 +122,11 @@ impl RewrittenSize {
         ];
         Err(Fatal::new(Cause::StandbyRefuses, message).with_id("standby-too-small"))
     }
+}
+
+/// How much longer a switchover pauses writes to restore the order of locks in this many rounds.
+pub(crate) fn pause_for_locks(rounds: usize) -> Duration {
+    ROUND_DURATION * u32::try_from(rounds).unwrap_or(u32::MAX)
 }
 
 struct SampledKeys {

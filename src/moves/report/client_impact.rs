@@ -69,6 +69,8 @@ const SOME_LOCKS: &str = "some locks and elections are lost: restart the clients
 const TWO_OWNERS: &str = "a lock that changed owner during the lost writes may have two owners: \
                           make both acquire it again";
 const ALL_LOCKS: &str = "locks and elections may be lost: their holders must acquire them again";
+const OTHER_REVISIONS: &str = "a comparison with a revision from before the move can fail, or succeed \
+                               by coincidence: clients must read their keys again";
 const TOO_LOW: &str = "the new cluster's revision cannot be raised above those that clients may \
                        have seen";
 const NOT_CANCELLED: &str = "--compaction=none keeps the history, so no watch is cancelled";
@@ -174,7 +176,7 @@ impl ClientImpact {
             Self::Merged => &[ONLY_COMPACTED],
             Self::MergedButLocks => &[ONLY_COMPACTED, SOME_LOCKS],
             Self::Beyond => &[TWO_OWNERS],
-            Self::Ahead => &[ALL_LOCKS],
+            Self::Ahead => &[ALL_LOCKS, OTHER_REVISIONS],
             Self::Below => &[TOO_LOW],
             Self::Uncompacted => &[NOT_CANCELLED],
         }

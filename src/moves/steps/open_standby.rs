@@ -45,7 +45,7 @@ pub struct Opening {
     until: Option<WatermarkReading>,
 }
 
-/// Raises the revision, grants the leases and attaches their keys.
+/// Orders the locks, raises the revision, grants the leases and attaches their keys.
 pub async fn attach<S: Standby + Leases>(
     promoting: &mut Promoting<S>,
     primary: OutgoingPrimary,
@@ -58,6 +58,12 @@ pub async fn attach<S: Standby + Leases>(
     // The slow steps come before the grants, because a lease's TTL runs from its grant.
     if is_aligned {
         pad_and_rewrite_merged(promoting, seen, steps).await?;
+    }
+    let count = log_if_slow("ordering locks", promoting.restore_lock_order()).await?;
+    if count > 0 {
+        let keys = pluralize(count, "key");
+        let what = format!("created {keys} of locks and elections again, in the primary's order");
+        steps.progress("lock-order-restored", what);
     }
     if !(is_aligned && is_whole) {
         raise_revision(promoting, seen, steps).await?;

@@ -264,8 +264,7 @@ impl Aligner {
         self.merge_policy.end();
     }
 
-    /// Writes the padding that precedes a batch which must get its exact revision, unless too much
-    /// is owed.
+    /// Writes the padding that precedes a batch which must get its exact revision.
     pub(crate) async fn pad_before(
         &mut self,
         writer: &mut StreamWriter<impl Standby>,
@@ -273,12 +272,9 @@ impl Aligner {
         checkpoint: &Checkpoint,
         batch: &Batch,
     ) -> Result<(), WriteError> {
-        let needed = batch.needs_revision().filter(|_| checkpoint.is_aligned());
-        match needed.map(|revision| revision.0 - 1) {
-            Some(to) if to - self.standby_revision <= PADDED_FOR_LEASE_MAX => {
-                self.pad(writer, stream, to).await
-            }
-            Some(_) | None => Ok(()),
+        match padding_target(checkpoint, batch, self.standby_revision) {
+            Some(to) => self.pad(writer, stream, to).await,
+            None => Ok(()),
         }
     }
 
@@ -315,6 +311,20 @@ impl Aligner {
         tracing::debug!(before, now, ?took, "padded the revision");
         Ok(())
     }
+}
+
+/// The revision to which a standby at `standby_revision` is padded before `batch`. `None` if the
+/// batch needs no padding, or too much.
+pub(super) fn padding_target(
+    checkpoint: &Checkpoint,
+    batch: &Batch,
+    standby_revision: i64,
+) -> Option<i64> {
+    let needed = batch.needs_revision().filter(|_| checkpoint.is_aligned())?;
+    let missing = needed.0 - 1 - standby_revision;
+    (1..=PADDED_FOR_LEASE_MAX)
+        .contains(&missing)
+        .then_some(needed.0 - 1)
 }
 
 fn log_too_far_below(checkpoint: &Checkpoint, standby_revision: i64) {

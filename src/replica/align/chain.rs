@@ -1,5 +1,6 @@
-//! Builds chains: consecutive revisions that are sent to an aligned standby together, each as its
-//! own transaction. The commit path uses them while ordered writes are available.
+//! Builds chains: consecutive batches that are sent together, each as its own transaction. The
+//! commit path uses them while ordered writes are available, for the revisions of an aligned
+//! standby and for the candidates of a lock.
 //!
 //! ```text
 //! if the checkpoint is unchanged:         write revision 11 and checkpoint 11
@@ -15,6 +16,7 @@ use etcd_syncer_model::ledger::LedgerWrites;
 use etcd_syncer_model::ledger::checkpoint::Checkpoint;
 use etcd_syncer_model::pipeline::plan::Batch;
 
+use super::aligner::padding_target;
 use crate::standby::{Failure, GROUP_BYTES_MAX, Leases, Link, Standby};
 use crate::{Replica, WriteError, Written};
 
@@ -38,7 +40,7 @@ pub(crate) struct TxnEffect {
     pub(crate) checkpoint: Checkpoint,
 }
 
-/// Batches of consecutive revisions, collected for one chain.
+/// Consecutive batches, collected for one chain.
 #[derive(Debug, Default)]
 pub(crate) struct Chain {
     pub(crate) batches: Vec<Batch>,
@@ -64,9 +66,7 @@ impl<S: Standby + Leases> Replica<S> {
         batches: &mut Vec<Batch>,
     ) -> Result<Option<Written>, WriteError> {
         let len_max = self.writer.standby().chain_len_max();
-        if batches.len().min(len_max) < 2
-            || self.aligner.owed_revisions(&self.checkpoint) != Some(0)
-        {
+        if batches.len().min(len_max) < 2 {
             return Ok(None);
         }
         // A long chain means that the standby is behind, and folding the ledger would slow it
@@ -81,6 +81,9 @@ impl<S: Standby + Leases> Replica<S> {
         let chained: Vec<&Batch> = batches.iter().rev().take(len_max).collect();
         let mut group = None;
         for (number, batch) in chained.iter().enumerate() {
+            if padding_target(&self.checkpoint, batch, standby_revision).is_some() {
+                break;
+            }
             if !ledger.is_in_group() {
                 // The last link is in no group, so that a complete chain ends with a journal.
                 let changes = chained[number..chained.len() - 1]
@@ -106,9 +109,6 @@ impl<S: Standby + Leases> Replica<S> {
             ) else {
                 break;
             };
-            if effect.checkpoint.revision.0 != standby_revision + 1 {
-                break;
-            }
             standby_revision += 1;
             ledger.mark_written(effect.ledger_writes.clone());
             links.push(link);
@@ -127,13 +127,10 @@ impl<S: Standby + Leases> Replica<S> {
         effects.truncate(count);
         // Assume that all writes of other clients preceded the chain. That gives an upper bound on
         // each link's revision.
-        let planned = effects
-            .last()
-            .map_or(standby_revision, |last| last.checkpoint.revision.0);
-        let foreign = written.revision - planned;
+        let first_revision = written.revision - i64::try_from(count - 1).unwrap_or(0);
         let done = batches.split_off(batches.len() - count);
-        for (batch, effect) in done.iter().rev().zip(effects) {
-            let standby_revision = effect.checkpoint.revision.0 + foreign;
+        let links = done.iter().rev().zip(effects);
+        for (standby_revision, (batch, effect)) in (first_revision..).zip(links) {
             self.ledger.mark_written(effect.ledger_writes);
             self.advance(batch, effect.checkpoint, standby_revision);
         }

@@ -1,12 +1,12 @@
 //! Computes the difference between a snapshot and the standby, in parts of bounded size and in key
-//! order. New locks come first, one by one in the order of their creation: with equal create
+//! order. New candidates of locks come first, in the order of their creation: with equal create
 //! revisions, a waiter would take itself for the holder. It reads through a [`PageSource`]. Pure.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use etcd_syncer_base::etcd::ids::Revision;
-use etcd_syncer_base::etcd::lock_key::is_lock_key;
+use etcd_syncer_base::etcd::lock_key::{in_rounds, is_lock_key, lock_of};
 use etcd_syncer_base::etcd::range::KeyRange;
 use etcd_syncer_model::pipeline::resolve::{
     AuthChange, Change, Digest, KeyMeta, Lease, PrimaryState, ResolverSettings, Row, Value,
@@ -22,8 +22,11 @@ const OPS_MAX: usize = 1_000;
 /// Keys compared per part, so that progress is reported even if nothing differs.
 const COMPARED_MAX: usize = 50_000;
 const LEASES_MAX: usize = 20_000;
-/// Each lock costs a transaction. Further ones are written like other keys.
-const LOCKS_MAX: usize = 1_000;
+/// This many candidates get the primary's create revisions in an aligned standby, at the cost of a
+/// transaction and its padding each. Further ones keep only their order.
+const EXACT_LOCKS_MAX: usize = 1_000;
+/// The revision of a part that needs no padding.
+pub(super) const ANY_REVISION: Revision = Revision(0);
 /// Encoding overhead of a row in a request, in addition to its key (twice) and its value.
 const ROW_BYTES: usize = 64;
 
@@ -49,6 +52,13 @@ pub(super) struct Diff<'a, S> {
     pub(super) replicated: Option<Revision>,
     pub(super) scope: &'a Scope,
     pub(super) bytes_max: usize,
+    pub(super) is_aligned: bool,
+}
+
+/// A new candidate of a lock, with its position among the snapshot's keys.
+struct Candidate<'a> {
+    position: usize,
+    live: LiveKey<'a>,
 }
 
 /// Placeholder for a digest until the value is read.
@@ -68,7 +78,7 @@ impl<S: PageSource> Diff<'_, S> {
         let first_revision = if locks.is_empty() {
             self.contents.revision
         } else {
-            Revision(0)
+            ANY_REVISION
         };
         let leases = new_leases(self.contents, self.before);
         for part in leases.split_until(&|part| part.leases.len() <= LEASES_MAX) {
@@ -98,9 +108,7 @@ impl<S: PageSource> Diff<'_, S> {
                     }
                     Both(..) | Left(_) if locks.contains(&position) => {}
                     Both(live, _) | Left(live) => {
-                        let value_bytes =
-                            usize::try_from(live.value.bytes).unwrap_or(self.bytes_max);
-                        bytes += ROW_BYTES + 2 * live.key.len() + value_bytes;
+                        bytes += self.put_bytes(&live);
                         wanted.push((live.value, position));
                     }
                 }
@@ -121,12 +129,8 @@ impl<S: PageSource> Diff<'_, S> {
 
     /// The positions of the new locks among the snapshot's keys.
     fn new_locks(&self) -> BTreeSet<usize> {
-        let positions = self
-            .contents
-            .keys
-            .iter()
-            .positions(|live| self.is_new_lock(&live));
-        positions.take(LOCKS_MAX).collect()
+        let keys = self.contents.keys.iter();
+        keys.positions(|live| self.is_new_lock(&live)).collect()
     }
 
     fn send_locks(
@@ -136,27 +140,47 @@ impl<S: PageSource> Diff<'_, S> {
         tally: &mut InstallCounts,
         send: &mut impl FnMut(Change, Revision, InstallCounts),
     ) -> Result<(), bbolt::BboltError> {
-        let mut released = Change::default();
-        let mut by_revision = BTreeMap::<Revision, Vec<_>>::new();
-        for &position in positions {
-            let Some(live) = self.contents.keys.get(position) else {
-                continue;
-            };
-            if self.before.key(live.key).is_some() {
-                released.delete(KeyRange::single(&Bytes::copy_from_slice(live.key)));
-            }
-            by_revision
-                .entry(live.created)
-                .or_default()
-                .push((live.value, position));
+        let candidates = positions.iter().filter_map(|&position| {
+            let live = self.contents.keys.get(position)?;
+            Some(Candidate { position, live })
+        });
+        let mut candidates = Vec::from_iter(candidates);
+        candidates.sort_by_key(|candidate| candidate.live.created);
+        let released = candidates
+            .iter()
+            .map(|candidate| candidate.live.key)
+            .filter(|key| self.before.key(key).is_some())
+            .map(|key| KeyRange::single(&Bytes::copy_from_slice(key)));
+        for part in Change::deleting(released).split_until(&|part| part.deletes.len() <= OPS_MAX) {
+            send(part, ANY_REVISION, *tally);
         }
-        send(released, Revision(0), *tally);
-        for (created, wanted) in by_revision {
+
+        let mut send_part = |part: &[Candidate<'_>], revision| {
+            let wanted = part.iter().map(|new| (new.live.value, new.position));
             let mut change = Change::default();
-            self.read(wanted, &mut change, digests, tally)?;
-            send(change, created, *tally);
+            self.read(wanted.collect(), &mut change, digests, tally)?;
+            send(change, revision, *tally);
+            Ok::<_, bbolt::BboltError>(())
+        };
+        let exact_max = if self.is_aligned { EXACT_LOCKS_MAX } else { 0 };
+        let later = candidates.split_off(exact_max.min(candidates.len()));
+        for part in candidates.chunk_by(|one, next| one.live.created == next.live.created) {
+            send_part(part, part[0].live.created)?;
+        }
+        for round in in_rounds(later, |new| lock_of(new.live.key, new.live.lease)) {
+            let largest = round.iter().map(|new| self.put_bytes(&new.live)).max();
+            let part_len = self.bytes_max / largest.unwrap_or(ROW_BYTES);
+            for part in round.chunks(part_len.clamp(1, OPS_MAX)) {
+                send_part(part, ANY_REVISION)?;
+            }
         }
         Ok(())
+    }
+
+    /// The size of a key's put and ledger row in a request.
+    fn put_bytes(&self, live: &LiveKey<'_>) -> usize {
+        let value_bytes = usize::try_from(live.value.bytes).unwrap_or(self.bytes_max);
+        ROW_BYTES + 2 * live.key.len() + value_bytes
     }
 
     /// True if the lock was created since the standby's state. A session that takes a lock again

@@ -46,6 +46,7 @@ pub(super) struct Baseline {
     pub(super) is_followed: bool,
     /// Users and leases without keys were polled, so they may be newer than the snapshot's.
     pub(super) is_polled: bool,
+    pub(super) is_aligned: bool,
     /// The snapshot's history is replayed while this is true.
     pub(super) replays: Arc<AtomicBool>,
     pub(super) scope: Arc<Scope>,
@@ -153,6 +154,7 @@ fn read(
         replicated: baseline.replicated_revision,
         scope: &baseline.scope,
         bytes_max,
+        is_aligned: baseline.is_aligned,
     };
     let state = diff.walk(settings, &mut tally, |change, revision, tally| {
         let update = Update::new(UpdateOrigin::Difference, at(revision), change);

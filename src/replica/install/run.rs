@@ -7,11 +7,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use etcd_syncer_base::etcd::ids::{RaftIndex, Revision};
 use etcd_syncer_model::ledger::checkpoint::{Basis, Numbering, Phase};
 use etcd_syncer_model::pipeline::Alignment;
-use etcd_syncer_model::pipeline::plan::{Update, UpdateOrigin};
+use etcd_syncer_model::pipeline::plan::{Batch, Update, UpdateOrigin};
 use etcd_syncer_model::pipeline::resolve::{ResolverSettings, Rules};
+use etcd_syncer_model::pipeline::scope::Scope;
 use tokio::time::Instant;
 
-use super::diff::{InstallCounts, revision_of_locks};
+use super::diff::{ANY_REVISION, InstallCounts, revision_of_locks};
 use super::error::InstallError;
 use super::progress::{Progress, Stage};
 use super::reader::{Baseline, FinalUpdate, ReaderEvent, SnapshotFile, start};
@@ -36,6 +37,8 @@ struct Pending {
     revision: Revision,
     /// Revisions of the snapshot's history, collected for the next chain.
     chain: Chain,
+    /// Parts of the difference that need no padding, such as the rounds of a lock's candidates.
+    parts: Chain,
     /// Revisions that the standby's own revision has already passed, and differences that only
     /// change the ledger. They are merged into the next update.
     merged: Vec<Update>,
@@ -44,8 +47,9 @@ struct Pending {
 }
 
 impl Pending {
-    fn with(&mut self, update: Update) -> Vec<Update> {
-        self.merged.drain(..).chain([update]).collect()
+    /// The batches for the merged updates and `update`.
+    fn with(&mut self, update: Update, scope: &Arc<Scope>) -> Vec<Batch> {
+        Batch::in_lock_order(scope, self.merged.drain(..).chain([update]).collect())
     }
 
     fn difference_rows(&self) -> usize {
@@ -113,6 +117,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
                         tally,
                     } = *end;
                     self.replay_chain(&mut pending).await?;
+                    self.commit_parts(&mut pending).await?;
                     self.publish_install(|progress| progress.tally = tally);
                     self.set_state(state);
                     // Auth must be applied before the final commit. The ledger stores no password
@@ -120,7 +125,8 @@ impl<S: Standby + Auth + Leases> Replica<S> {
                     if had_auth || self.state().auth().is_used() {
                         self.reconcile_auth().await?;
                     }
-                    self.commit(vec![self.batch(pending.with(update))]).await?;
+                    self.commit(pending.with(update, &self.options.scope))
+                        .await?;
                     self.reset_compactor();
                     is_complete = true;
                 }
@@ -190,6 +196,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
                 replicated_revision: Some(self.checkpoint.revision),
                 is_followed: is_followed || is_empty_watch,
                 is_polled: is_followed && source.polls_users_and_leases,
+                is_aligned: self.checkpoint.is_aligned(),
                 // Do not replay history over a half-written diff, where it would overwrite later
                 // states, or while much padding is owed, when it would get the wrong revisions.
                 replays: Arc::new(AtomicBool::new(
@@ -207,6 +214,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
                 replicated_revision: None,
                 is_followed: false,
                 is_polled: false,
+                is_aligned: self.checkpoint.is_aligned(),
                 replays: Arc::default(),
                 scope,
                 ledger_scope,
@@ -233,20 +241,44 @@ impl<S: Standby + Auth + Leases> Replica<S> {
             if can_wait {
                 pending.merged.push(update);
             } else {
-                self.publish_install(|progress| progress.stage = Stage::Writing);
-                self.pad_for_locks(&update).await?;
-                self.commit(vec![self.batch(pending.with(update))]).await?;
+                self.write_difference(update, pending).await?;
             }
         } else if update.position.revision.0 <= self.aligner.standby_revision() {
             pending.merged.push(update);
         } else {
-            let batch = self.batch(pending.with(update));
-            pending.chain.push(batch);
+            for batch in pending.with(update, &self.options.scope) {
+                pending.chain.push(batch);
+            }
             if pending.chain.is_full(self.writer.standby()) {
                 self.replay_chain(pending).await?;
             }
         }
         Ok(())
+    }
+
+    async fn write_difference(
+        &mut self,
+        update: Update,
+        pending: &mut Pending,
+    ) -> Result<(), CommitError> {
+        self.publish_install(|progress| progress.stage = Stage::Writing);
+        let can_chain = update.position.revision == ANY_REVISION;
+        if !can_chain {
+            self.commit_parts(pending).await?;
+            self.pad_for_locks(&update).await?;
+        }
+        for batch in pending.with(update, &self.options.scope) {
+            pending.parts.push(batch);
+        }
+        if !can_chain || pending.parts.is_full(self.writer.standby()) {
+            self.commit_parts(pending).await?;
+        }
+        Ok(())
+    }
+
+    async fn commit_parts(&mut self, pending: &mut Pending) -> Result<(), CommitError> {
+        let parts = std::mem::take(&mut pending.parts);
+        self.commit(parts.batches).await.map(drop)
     }
 
     async fn pad_for_locks(&mut self, update: &Update) -> Result<(), CommitError> {

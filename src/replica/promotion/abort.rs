@@ -16,6 +16,7 @@ impl<S: Standby + Auth> Promoting<S> {
     /// If another process has resumed the promotion, or the standby rejects a request. The
     /// promotion can then be aborted again, or finished.
     pub async fn abort(mut self, own_user: Option<&str>) -> Result<bool, Fatal> {
+        self.restore_saved_candidates().await?;
         // No instance has written this checkpoint.
         let mut checkpoint = Checkpoint {
             holder: None,

@@ -116,7 +116,7 @@ impl<S: Standby + Leases> Promoting<S> {
     /// Ensures that each of the primary's shared keys exists and is not owned by another stream.
     /// The promotion deletes the private copies, so nothing could restore a key later. Keys that
     /// clients wrote in the standby are left unchanged.
-    async fn reclaim_keys(&mut self) -> Result<(), WriteError> {
+    pub(super) async fn reclaim_keys(&mut self) -> Result<(), WriteError> {
         if !self.scope.is_shared() {
             return Ok(());
         }
@@ -218,23 +218,23 @@ impl<S: Standby + Leases> Promoting<S> {
         let mut keys = keys.to_vec();
         // Attaching a shared key also takes it over from other streams.
         if self.is_resumed && !self.scope.is_shared() {
-            let names = keys.iter().map(|(key, _)| key.clone()).collect();
-            let found = self.read_leases(names).await?;
-            keys.retain(|(key, lease)| found.get(key) != Some(lease));
+            let names = Vec::from_iter(keys.iter().map(|(key, _)| key.clone()));
+            let found = self.read_by_name(&names).await?;
+            keys.retain(|(key, lease)| found.get(key).is_none_or(|kv| kv.lease != *lease));
         }
         Ok(keys)
     }
 
-    /// The lease of each of these keys that exists.
-    async fn read_leases(
+    /// Those of these keys that exist.
+    pub(super) async fn read_by_name(
         &mut self,
-        keys: Vec<Bytes>,
-    ) -> Result<BTreeMap<Bytes, LeaseId>, WriteError> {
+        keys: &[Bytes],
+    ) -> Result<BTreeMap<Bytes, KeyValue>, WriteError> {
         self.retry(async |this| {
-            let mut leases = BTreeMap::new();
-            let note = |kv: KeyValue, _| leases.extend([(kv.key, kv.lease)]);
-            this.standby().read_each(keys.clone(), note).await?;
-            Ok(leases)
+            let mut found = BTreeMap::new();
+            let note = |kv: KeyValue, _| found.extend([(kv.key.clone(), kv)]);
+            this.standby().read_each(keys.to_vec(), note).await?;
+            Ok(found)
         })
         .await
     }
@@ -261,7 +261,7 @@ impl<S: Standby + Leases> Promoting<S> {
             .into_iter()
             .flat_map(|lease| self.keys_of(lease))
             .collect();
-        let found = self.read_leases(keys.clone()).await?;
+        let found = self.read_by_name(&keys).await?;
         let lost = keys.into_iter().filter(|key| !found.contains_key(key));
         self.missing.extend(lost);
         Ok(())

@@ -1,6 +1,6 @@
 //! Promotes a standby, so that clients can write to it. The `promote` and `switch` commands call
 //! these steps. The directory also contains the checks before a switchover, lease handling, the
-//! treatment of users, merged revisions and stray writes, and rejoining the old primary.
+//! treatment of users, locks, merged revisions and stray writes, and rejoining the old primary.
 //!
 //! ```text
 //! Replica --fence--> Promoting: grant leases --> attach keys --> open
@@ -13,11 +13,13 @@
 mod abort;
 pub(super) mod grant_and_attach_leases;
 pub(super) mod lease_keeper;
+mod lock_order;
 mod merged_revisions;
 mod open;
 mod raise_revision;
 pub(super) mod rejoin;
 mod repair_stray_writes;
+mod restore_lock_order;
 mod revision_diff;
 pub(super) mod revision_scan;
 pub(super) mod switchover_precheck;

@@ -119,7 +119,11 @@ impl<S: Standby> Promoting<S> {
         .await
     }
 
-    async fn write_repairs(&mut self, writes: Vec<Write>) -> Result<(), WriteError> {
+    /// Commits writes that the primary does not have, in one transaction or else in their order.
+    pub(super) async fn write_repairs(&mut self, writes: Vec<Write>) -> Result<(), WriteError> {
+        if writes.is_empty() {
+            return Ok(());
+        }
         let mut parts = vec![writes];
         while let Some(mut part) = parts.pop() {
             // Mark the revisions as merged: clients of an aligned standby must see neither the

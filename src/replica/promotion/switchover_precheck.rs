@@ -12,7 +12,9 @@ use etcd_syncer_model::pipeline::reserved;
 use etcd_syncer_model::pipeline::scope::Scope;
 use etcd_syncer_net::client::over;
 
+use super::lock_order::LockOrder;
 use super::merged_revisions::ONE_BY_ONE_MAX;
+use super::restore_lock_order::read_lock_order;
 use super::revision_diff::RevisionDiff;
 use super::revision_scan::{Expected, RevisionScan};
 use crate::inspect::read_ledger_unclaimed::RecordedState;
@@ -31,6 +33,8 @@ pub struct ClientImpact {
     pub rewritten_keys: Vec<Bytes>,
     /// How many further keys have another version or create revision than on the primary.
     pub keys_with_other_history: u64,
+    /// The transactions with which the promotion would restore the order of locks.
+    pub lock_rounds: usize,
     /// Users whose passwords could not be replicated.
     pub locked_out: BTreeSet<String>,
 }
@@ -45,21 +49,22 @@ pub async fn client_impact(
     let scope = recorded.checkpoint.checked_scope()?;
     check_count(standby, stream, recorded, &scope).await?;
     let locked_out = locked_out_users(recorded.state.auth(), recorded.unreplicated_passwords());
-    if !recorded.checkpoint.is_aligned() {
-        return Ok(ClientImpact {
-            misaligned_leased_keys: None,
-            is_merged: false,
-            keys_with_other_history: 0,
-            rewritten_keys: Vec::new(),
-            locked_out,
-        });
-    }
     let diff = revision_diff(standby, stream, recorded, scan).await?;
+    let is_aligned = recorded.checkpoint.is_aligned();
+    let mut locks = LockOrder::default();
+    if !is_aligned || !diff.misaligned_leased_keys.is_empty() {
+        locks = read_lock_order(standby, &recorded.state, &scope).await?;
+    }
+    let is_merged = recorded.checkpoint.has_uncompacted_merges()
+        || diff.keys.len() > ONE_BY_ONE_MAX
+        || locks.misleads_waiters;
+    let lock_rounds = locks.misplaced.len();
     Ok(ClientImpact {
-        misaligned_leased_keys: Some(diff.misaligned_leased_keys),
-        is_merged: recorded.checkpoint.has_uncompacted_merges() || diff.keys.len() > ONE_BY_ONE_MAX,
+        misaligned_leased_keys: is_aligned.then(|| locks.lost_with(diff.misaligned_leased_keys)),
+        is_merged: is_aligned && is_merged,
         keys_with_other_history: diff.with_other_history,
         rewritten_keys: diff.keys,
+        lock_rounds,
         locked_out,
     })
 }

@@ -184,6 +184,15 @@ pub trait Standby: Send {
         limit: usize,
     ) -> impl Future<Output = Result<Vec<(Bytes, KeyRevisions)>, Failure>> + Send;
 
+    /// Like [`Standby::read_revisions`], for all keys of the range as clients see them. In a shared
+    /// scope, the other reads return the stream's private copies.
+    fn read_public_revisions(
+        &mut self,
+        range: &BoundedRange,
+    ) -> impl Future<Output = Result<Vec<(Bytes, KeyRevisions)>, Failure>> + Send {
+        self.read_revisions(range, usize::MAX)
+    }
+
     /// Visits those of `keys` that exist, in any order.
     fn read_each(
         &mut self,

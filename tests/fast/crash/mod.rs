@@ -8,6 +8,7 @@ mod corrupt_ledger;
 mod history;
 pub(crate) mod instance;
 mod ledger_groups;
+mod lock_order;
 pub(crate) mod primary;
 mod promotion;
 mod rejoin;

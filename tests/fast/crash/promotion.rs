@@ -303,7 +303,7 @@ async fn lease_in_use_by_other_clients_is_shared() {
     assert_eq!(held, [LeaseId(1); 3]);
 }
 
-async fn abort(connection: &FaultyConnection) -> Result<(), Fatal> {
+pub(super) async fn abort(connection: &FaultyConnection) -> Result<(), Fatal> {
     fence(connection)
         .await?
         .abort(Some(SYNCER_USER))

@@ -31,6 +31,7 @@ mod peer_port;
 mod primary_impact;
 mod primary_in_doubt;
 mod primary_upgrade;
+mod promises_by_mode;
 mod promote;
 mod promote_safety;
 mod recover_writes;

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use etcd_syncer_base::etcd::ids::{LeaseId, Revision};
 use etcd_syncer_base::etcd::range::KeyRange;
 
+use super::new_candidates::NewCandidates;
 use super::{Size, Update, UpdateOrigin, Write};
 use crate::pipeline::VersionRange;
 use crate::pipeline::resolve::{Change, Value};
@@ -18,6 +19,7 @@ pub struct Batch {
     updates: Vec<Update>,
     change: Change,
     size: Size,
+    new_candidates: NewCandidates,
     /// Keys with a lease do not have to keep their create revisions.
     pub(super) merges_leased: bool,
     /// The etcd versions that may apply the entry after this batch, if known.
@@ -34,12 +36,26 @@ impl Batch {
             updates: Vec::new(),
             change: Change::default(),
             size: Size::default(),
+            new_candidates: NewCandidates::default(),
             merges_leased: false,
             versions: None,
             repairs: Vec::new(),
         };
         updates.into_iter().for_each(|update| batch.add(update));
         batch
+    }
+
+    /// The fewest batches for `updates` that keep the order of each lock's candidates.
+    #[must_use]
+    pub fn in_lock_order(scope: &Arc<Scope>, updates: Vec<Update>) -> Vec<Self> {
+        let mut batches: Vec<Self> = Vec::new();
+        for update in updates {
+            match batches.last_mut() {
+                Some(last) if !last.reorders_a_lock(&update.change) => last.add(update),
+                Some(_) | None => batches.push(Self::new(scope, [update])),
+            }
+        }
+        batches
     }
 
     #[must_use]
@@ -88,6 +104,12 @@ impl Batch {
         recreated.chain(deleted).any(|key| self.scope.contains(key))
     }
 
+    /// True if merging `later` would change the order of a lock's candidates in the standby.
+    pub(in crate::pipeline) fn reorders_a_lock(&self, later: &Change) -> bool {
+        self.new_candidates
+            .conflict_with(&self.change, later, &self.scope)
+    }
+
     /// The revision at which an aligned standby must write the batch, if that matters. For log
     /// entries it matters if the last revision created a key with a lease, because locks are
     /// ordered by create revision.
@@ -117,6 +139,7 @@ impl Batch {
             assert!(follows, "{next:?} follows {last:?}");
         }
         self.size = self.size_with(&update.change);
+        self.new_candidates.add(&update.change, &self.scope);
         self.change.merge(&update.change);
         self.updates.push(update);
     }
@@ -162,6 +185,7 @@ impl Batch {
         self.updates = rest.updates;
         self.change = rest.change;
         self.size = rest.size;
+        self.new_candidates = rest.new_candidates;
         Some(Self {
             merges_leased: self.merges_leased,
             versions: self.versions,

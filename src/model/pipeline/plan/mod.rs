@@ -1,7 +1,8 @@
 //! The last stage of the pipeline: groups updates into batches that fit one transaction on the
 //! standby. `update`, `batch` and `write` contain the data types, `batch_limits` decides when a
-//! batch is full, `txn_nesting` fits writes into `--max-txn-ops`, `compaction` maps compactions to
-//! the standby, and `auth` plans auth calls. Pure.
+//! batch is full, `new_candidates` keeps the order of locks, `txn_nesting` fits writes into
+//! `--max-txn-ops`, `compaction` maps compactions to the standby, and `auth` plans auth
+//! calls. Pure.
 //!
 //! Users and roles cannot be changed in a transaction, so consecutive auth changes form a batch of
 //! their own. They are applied after all earlier batches, and before their own batch is written. On
@@ -16,6 +17,7 @@ pub mod auth;
 mod batch;
 mod batch_limits;
 mod compaction;
+mod new_candidates;
 mod txn_nesting;
 mod update;
 mod write;
@@ -92,7 +94,7 @@ impl Planner {
     /// in order to merge revisions. Even then, the creation and the deletion of one key never share
     /// a batch, which keeps create revisions distinct. Creating a key with a lease also ends a
     /// merged batch, because locks and elections depend on its create revision. `merges_leased`
-    /// disables that when it would be too slow.
+    /// disables that when it would be too slow; a lock's candidates then keep only their order.
     pub fn align(&mut self, end: Option<Revision>, merges_leased: bool) {
         self.end = end;
         self.open.merges_leased = merges_leased;
@@ -137,5 +139,7 @@ impl Planner {
     }
 }
 
+#[cfg(test)]
+mod lock_order_tests;
 #[cfg(test)]
 mod tests;

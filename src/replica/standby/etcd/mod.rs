@@ -166,7 +166,8 @@ impl Standby for EtcdStandby {
     }
 
     fn chain_len_max(&self) -> usize {
-        if self.ordered.is_available() {
+        // The conditions on shared keys are read before each transaction.
+        if self.ordered.is_available() && self.copies.is_none() {
             GROUP_LEN_MAX
         } else {
             1
@@ -226,6 +227,17 @@ impl Standby for EtcdStandby {
         limit: usize,
     ) -> Result<Vec<(Bytes, KeyRevisions)>, Failure> {
         self.keys().revisions(range, limit).await
+    }
+
+    async fn read_public_revisions(
+        &mut self,
+        range: &BoundedRange,
+    ) -> Result<Vec<(Bytes, KeyRevisions)>, Failure> {
+        let public = KeyReader {
+            cluster: &self.cluster,
+            copies: None,
+        };
+        public.revisions(range, usize::MAX).await
     }
 
     async fn read_each(
