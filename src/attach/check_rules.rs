@@ -6,6 +6,7 @@ use std::time::Duration;
 use etcd_client::AlarmType;
 use etcd_syncer_base::etcd::version::Version;
 use etcd_syncer_base::text::{Command, Message, Side, message};
+use etcd_syncer_replica::standby::OVERSIZED_BYTES_MAX;
 
 /// etcd's defaults for `--max-request-bytes`, `--quota-backend-bytes` and `--max-txn-ops`.
 pub(super) const REQUEST_BYTES: u64 = 3 << 19;
@@ -129,18 +130,18 @@ pub(super) fn required_request_bytes(primary_bytes: u64) -> u64 {
 }
 
 /// The limit to advise for a standby. Clusters that exchange their roles get equal limits, because
-/// each cannot have twice the limit of the other.
-pub(super) fn advised_request_bytes(primary_bytes: u64, exchanges_roles: bool) -> u64 {
-    if exchanges_roles {
+/// each cannot have twice the limit of the other. With ordered writes, equal limits are enough too.
+pub(super) fn advised_request_bytes(primary_bytes: u64, is_equal_enough: bool) -> u64 {
+    if is_equal_enough {
         primary_bytes
     } else {
         required_request_bytes(primary_bytes)
     }
 }
 
-/// The largest client request that is certain to fit into a standby with this limit.
-pub(super) fn safe_request_bytes(standby_bytes: u64) -> u64 {
-    standby_bytes.saturating_sub(RECORD_BYTES) / 2
+/// True if ordered writes can propose every request of this size, with its metadata.
+pub(super) fn fits_a_proposal(primary_bytes: u64) -> bool {
+    required_request_bytes(primary_bytes) <= OVERSIZED_BYTES_MAX as u64
 }
 
 pub(super) fn fit(primary_bytes: u64, standby_bytes: u64) -> Fit {
@@ -220,7 +221,13 @@ mod tests {
         let second_site = advised_request_bytes(REQUEST_BYTES, false);
         let first_site = advised_request_bytes(second_site, true);
         assert_eq!(first_site, second_site);
-        assert_eq!(safe_request_bytes(first_site), REQUEST_BYTES);
+    }
+
+    #[test]
+    fn ordered_writes_take_the_default_limit_but_not_any() {
+        assert!(fits_a_proposal(REQUEST_BYTES));
+        assert!(fits_a_proposal(4_161_536));
+        assert!(!fits_a_proposal(4_161_537));
     }
 
     #[test]

@@ -261,7 +261,8 @@ async fn check_limits(
         report.warning("limits", found, None);
     }
     let members = listed.unwrap_or_default();
-    ordered_writes::check(config, standby, contact, &members, report).await?;
+    let has_ordered_writes =
+        ordered_writes::check(config, standby, contact, &members, report).await?;
     let limits = limits::of(&members, &standby.endpoints, &standby.session).await;
     let earlier_checks = report.count();
     warn_unreachable("standby", &limits.unreachable, report);
@@ -275,7 +276,13 @@ async fn check_limits(
         .map(|member| member.request_bytes)
         .max()
         .unwrap_or_else(|| primary.request_bytes_max());
-    check_requests(config, primary_limit, &limits.members, report);
+    check_requests(
+        config,
+        primary_limit,
+        &limits.members,
+        has_ordered_writes,
+        report,
+    );
     if contact.txn_ops_max < TXN_OPS {
         let found = format!("--max-txn-ops of the standby is {}", contact.txn_ops_max);
         let remedy = format!(
@@ -369,26 +376,20 @@ fn check_requests(
     config: &Config,
     primary_limit: u64,
     standby: &[RequestLimits],
+    has_ordered_writes: bool,
     report: &mut Checklist<'_>,
 ) {
     let Some(smallest) = standby.iter().min_by_key(|member| member.request_bytes) else {
         return;
     };
     let exchanges_roles = config.topology().follows_roles || config.is_failback;
-    let enough = check_rules::advised_request_bytes(primary_limit, exchanges_roles);
-    let remedy = format!("start the standby's members with --max-request-bytes={enough}");
+    let can_exceed = has_ordered_writes && check_rules::fits_a_proposal(primary_limit);
+    let remedy = |bytes| format!("start the standby's members with --max-request-bytes={bytes}");
     let primary_size = size(primary_limit);
     let standby_size = size(smallest.request_bytes);
     match check_rules::fit(primary_limit, smallest.request_bytes) {
         Fit::All => {}
-        Fit::AlmostAll if exchanges_roles => {
-            let safe = size(check_rules::safe_request_bytes(smallest.request_bytes));
-            let found = format!(
-                "keep client requests below {safe}: each write to the standby also carries a \
-                 checkpoint and the key names"
-            );
-            report.ok("limits", found);
-        }
+        Fit::AlmostAll if can_exceed => {}
         Fit::AlmostAll => {
             let found = format!(
                 "the primary accepts requests of {primary_size}, and member {} of the standby \
@@ -396,14 +397,28 @@ fn check_requests(
                  replication halts at a write that then exceeds the limit",
                 smallest.name.in_quotes()
             );
+            let mut remedy = remedy(check_rules::required_request_bytes(primary_limit));
+            if exchanges_roles && check_rules::fits_a_proposal(primary_limit) {
+                remedy = format!("use ordered writes, which can exceed the limit, or {remedy}");
+            }
             report.warning("limits", found, Some(remedy.into()));
         }
         Fit::NotAll => {
+            let effect = if can_exceed {
+                "after a move, it rejects the larger ones"
+            } else {
+                "replication halts at the first entry that exceeds the limit"
+            };
             let found = format!(
                 "the primary accepts requests of {primary_size}, but {} of the standby only \
-                 {standby_size}: replication halts at the first entry that exceeds the limit",
+                 {standby_size}: {effect}",
                 smallest.name.escaped()
             );
+            let is_equal_enough = exchanges_roles || can_exceed;
+            let remedy = remedy(check_rules::advised_request_bytes(
+                primary_limit,
+                is_equal_enough,
+            ));
             if config.is_failback {
                 report.warning("limits", found, Some(remedy.into()))
             } else {

@@ -156,13 +156,12 @@ impl<S: Standby + Leases> BulkDelete<'_, S> {
 }
 
 impl<S: Standby + Leases> Replica<S> {
-    /// Applies an entry that the standby has `refused` as too large. Fails unless the entry only
-    /// deletes.
+    /// Applies an entry that the standby has refused as too large. Returns `None`, and writes
+    /// nothing, unless the entry only deletes.
     pub(super) async fn delete_by_lease(
         &mut self,
         batch: &Batch,
-        refused: Failure,
-    ) -> Result<Written, CommitError> {
+    ) -> Result<Option<Written>, CommitError> {
         let change = batch.change();
         let scope = &self.options.scope;
         let only_deletes = change.has_writes(scope) && !change.has_puts(scope);
@@ -170,7 +169,7 @@ impl<S: Standby + Leases> Replica<S> {
         let Some((UpdateOrigin::Entry(term, fingerprint), position)) =
             entry.map(|entry| (entry.origin, entry.position))
         else {
-            return Err(CommitError::TooLarge(refused));
+            return Ok(None);
         };
         let digest_key = self.pipeline.state().digest_key();
         let mut record = self
@@ -213,6 +212,6 @@ impl<S: Standby + Leases> Replica<S> {
         let before = std::mem::replace(&mut self.checkpoint, checkpoint);
         self.aligner
             .note_bulk_delete(&before, &mut self.checkpoint, written.revision);
-        Ok(written)
+        Ok(Some(written))
     }
 }

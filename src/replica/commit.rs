@@ -12,7 +12,7 @@ use etcd_syncer_model::pipeline::plan::{
 use super::align::aligner::Aligner;
 use super::align::chain::{PreparedTxn, TxnEffect};
 use super::align::detect_inexact_batch::is_exact;
-use super::exactly_once_writer::Written;
+use super::exactly_once_writer::{Oversized, Written};
 use super::{CommitError, Replica, WriteError, unix_now};
 use crate::standby::{Failure, Leases, Link, Standby};
 
@@ -37,7 +37,7 @@ impl<S: Standby + Leases> Replica<S> {
             self.aligner
                 .pad_before(writer, stream, &self.checkpoint, &batch)
                 .await?;
-            match self.commit_unsplit(&batch).await? {
+            match self.commit_unsplit(&batch, Oversized::Refuse).await? {
                 Ok(written) => total.add(written),
                 Err(failure) => match batch.split_first() {
                     Some(first) => {
@@ -53,7 +53,7 @@ impl<S: Standby + Leases> Replica<S> {
                     None if self.ledger.is_in_group() && !batch.updates().is_empty() => {
                         batches.extend([batch, self.batch(None)]);
                     }
-                    None => total.add(self.delete_by_lease(&batch, failure).await?),
+                    None => total.add(self.commit_oversized(&batch).await?),
                 },
             }
         }
@@ -71,10 +71,20 @@ impl<S: Standby + Leases> Replica<S> {
         Batch::new(&self.options.scope, updates)
     }
 
+    /// Writes a single revision or key that the client API has refused.
+    async fn commit_oversized(&mut self, batch: &Batch) -> Result<Written, CommitError> {
+        if let Some(written) = self.delete_by_lease(batch).await? {
+            return Ok(written);
+        }
+        let proposed = self.commit_unsplit(batch, Oversized::Propose).await?;
+        proposed.map_err(CommitError::TooLarge)
+    }
+
     /// Writes a batch as one transaction. The inner error means that the batch is too large.
     async fn commit_unsplit(
         &mut self,
         batch: &Batch,
+        oversized: Oversized,
     ) -> Result<Result<Written, Failure>, CommitError> {
         // The ledger is folded only while streaming, when the primary state is consistent.
         let mut folds_ledger = self.is_streaming();
@@ -92,8 +102,14 @@ impl<S: Standby + Leases> Replica<S> {
                 Ok(prepared) => prepared,
                 Err(failure) => return Ok(Err(failure)),
             };
-            match self.writer.write_chain(link, Vec::new()).await {
-                Ok((written, _)) => {
+            // A chunk of the smallest size can still be too large, because of a single long key.
+            let oversized = if effect.ledger_writes.has_chunk() && !self.ledger.can_shrink() {
+                Oversized::Propose
+            } else {
+                oversized
+            };
+            match self.writer.write_one(link, oversized).await {
+                Ok(written) => {
                     self.ledger.mark_written(effect.ledger_writes);
                     self.advance(batch, effect.checkpoint, written.revision);
                     return match chunk_refused {

@@ -20,7 +20,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use etcd_syncer_base::etcd::ids::LeaseId;
 use etcd_syncer_base::etcd::pager::BoundedRange;
-use etcd_syncer_base::text::message;
+use etcd_syncer_base::text::{Message, message};
 use etcd_syncer_model::ledger::checkpoint::{self, Checkpoint};
 use etcd_syncer_model::pipeline::plan::{Nested, Write};
 use etcd_syncer_model::pipeline::reserved;
@@ -29,8 +29,8 @@ use tokio::sync::watch;
 
 use super::write_error::{WriteError, WriteFailure};
 use crate::standby::{
-    Failure, Guard, KeyRevisions, KeyValue, Leases, Link, Pages, Standby, StoredValue, Transaction,
-    TxnOutcome, request,
+    Failure, Guard, KeyRevisions, KeyValue, Leases, Link, OversizedProposal, Pages, Standby,
+    StoredValue, Transaction, TxnOutcome, request,
 };
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -55,6 +55,15 @@ struct Progress {
     revision: i64,
 }
 
+/// What to do with a transaction that exceeds the standby's `--max-request-bytes`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Oversized {
+    /// Return the refusal, so that the caller can split the transaction.
+    Refuse,
+    /// The transaction cannot be split, so it goes to the peer port if that is possible.
+    Propose,
+}
+
 /// Sends a stream's guarded transactions, and tracks the guard for the next one.
 #[derive(Debug)]
 pub struct StreamWriter<S> {
@@ -67,6 +76,8 @@ pub struct StreamWriter<S> {
     write_error: watch::Sender<Option<WriteFailure>>,
 }
 
+/// The proposals of one oversized transaction. With their waits, they outlast a leader election.
+const PROPOSALS_MAX: u32 = 20;
 const FIRST_WAIT: Duration = Duration::from_millis(20);
 /// A promotion considers a stream idle after twice this time without a write.
 const LONGEST_WAIT: Duration = Duration::from_millis(500);
@@ -124,10 +135,21 @@ impl<S: Standby> StreamWriter<S> {
         writes: Vec<Nested<Write>>,
         record: Vec<u8>,
     ) -> Result<Written, WriteError> {
+        let oversized = match writes.as_slice() {
+            [Nested::Op(_)] => Oversized::Propose,
+            _ => Oversized::Refuse,
+        };
         let checkpoint = record.into();
-        let (written, _) = self
-            .write_chain(Link { checkpoint, writes }, Vec::new())
-            .await?;
+        self.write_one(Link { checkpoint, writes }, oversized).await
+    }
+
+    /// Like `write`, for a caller that knows whether it could split the transaction.
+    pub(super) async fn write_one(
+        &mut self,
+        link: Link,
+        oversized: Oversized,
+    ) -> Result<Written, WriteError> {
+        let (written, _) = self.send(link, Vec::new(), oversized).await?;
         Ok(written)
     }
 
@@ -140,6 +162,15 @@ impl<S: Standby> StreamWriter<S> {
         &mut self,
         first: Link,
         links: Vec<Link>,
+    ) -> Result<(Written, usize), WriteError> {
+        self.send(first, links, Oversized::Refuse).await
+    }
+
+    async fn send(
+        &mut self,
+        first: Link,
+        links: Vec<Link>,
+        oversized: Oversized,
     ) -> Result<(Written, usize), WriteError> {
         let mut chain = Transaction {
             guard: self.guard,
@@ -158,6 +189,11 @@ impl<S: Standby> StreamWriter<S> {
                     if applied > 0 =>
                 {
                     return Ok((written, applied));
+                }
+                Err(WriteError::Refused(Failure::TooLarge(refusal)))
+                    if oversized == Oversized::Propose =>
+                {
+                    self.propose(&chain, refusal).await?
                 }
                 progress => progress?,
             };
@@ -227,6 +263,37 @@ impl<S: Standby> StreamWriter<S> {
                 | Failure::Refused(_)),
             ) => Err(WriteError::Refused(failure)),
         }
+    }
+
+    /// Proposes a transaction for which the client API has returned `refusal`. `None` if the
+    /// standby has failed in a way that the next attempt through the client API must handle.
+    async fn propose(
+        &mut self,
+        transaction: &Transaction,
+        refusal: Message,
+    ) -> Result<Option<Progress>, WriteError> {
+        let mut failure = Failure::TooLarge(refusal.clone());
+        for _ in 0..PROPOSALS_MAX {
+            let why = match self.standby.propose_oversized(transaction).await {
+                Ok(OversizedProposal::Impossible) => break,
+                Ok(OversizedProposal::Processed) => "the proposal was not applied".into(),
+                Ok(OversizedProposal::Failed(why)) => why,
+                Err(failure) => {
+                    self.retry_or_fail(failure).await?;
+                    return self.resolve_outcome(Some(transaction)).await;
+                }
+            };
+            if let Some(progress) = self.resolve_outcome(Some(transaction)).await? {
+                return Ok(Some(progress));
+            }
+            let hint = message![
+                "or repair ordered writes, which can exceed that limit: ",
+                why
+            ];
+            failure = Failure::TooLarge(refusal.clone().with_hint(hint));
+            self.wait(&failure).await;
+        }
+        Err(WriteError::Refused(failure))
     }
 
     /// Reads the checkpoint's value, so that the first transaction can compare it too. That

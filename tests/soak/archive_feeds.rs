@@ -67,7 +67,8 @@ impl Scene {
                 .snapshot_count(500)
                 .catch_up_entries(500)
         };
-        let options = format!("archive: {}", archive.url);
+        // With ordered writes, the largest value would not halt replication.
+        let options = format!("archive: {}\nordered-writes: off", archive.url);
         let mut sites =
             NamedSites::configure(clusters(site(), site()).await?, Source::Raft, &options)?;
         for _ in 1..instances {

@@ -18,14 +18,15 @@ const REACH_PEER_PORT: &str = "open the standby's peer port to this host. With T
                                contain this host's address, and have a common name that the \
                                members' --peer-cert-allowed-cn accepts";
 
-/// Reports at most a warning, because the client API is always enough.
+/// Reports at most a warning, because the client API is enough. Returns true if ordered writes work
+/// with every leader.
 pub(super) async fn check(
     config: &Config,
     standby: &ClusterConfig,
     contact: &Contact,
     members: &[Member],
     report: &mut Checklist<'_>,
-) -> Result<(), Fatal> {
+) -> Result<bool, Fatal> {
     let voters = members.iter().filter(|member| !member.is_learner);
     let advertised: Vec<&String> = voters.filter_map(|voter| voter.peer_urls.first()).collect();
     let option = format!(
@@ -40,7 +41,7 @@ pub(super) async fn check(
         {
             suggest(report);
         }
-        return Ok(());
+        return Ok(false);
     };
     let unreachable = port.unreachable(contact.cluster).await;
     let urls = port.urls().known();
@@ -66,8 +67,9 @@ pub(super) async fn check(
             WHAT,
             "the standby's leader accepts ordered writes on its peer port",
         );
+        return Ok(true);
     }
-    Ok(())
+    Ok(false)
 }
 
 /// Sends test proposals, and returns the reason if they fail.

@@ -319,6 +319,12 @@ impl Ledger {
         }
     }
 
+    /// False if the chunk size is at its minimum.
+    #[must_use]
+    pub fn can_shrink(&self) -> bool {
+        self.sizes.chunk_bytes / 2 >= CHUNK_BYTES_MIN
+    }
+
     /// Halves the chunk size after the standby rejected a chunk as too large. False if the size is
     /// now below the minimum.
     #[must_use]

@@ -62,6 +62,10 @@ impl OversizedPut {
         Ok(largest)
     }
 
+    pub(super) fn request_bytes(&self) -> usize {
+        usize::try_from(self.request_bytes).unwrap_or(usize::MAX)
+    }
+
     pub(super) fn into_error(self, old_limit: u64, new_limit: u64) -> Fatal {
         let advised = new_limit.max((self.request_bytes + SPARE_BYTES).next_multiple_of(1 << 10));
         let key = DisplayKey(self.key);

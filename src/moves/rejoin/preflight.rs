@@ -269,7 +269,12 @@ impl Rejoin {
             });
             largest = largest.max(finding.await?);
         }
-        largest.map_or(Ok(()), |put| Err(put.into_error(limit, new_limit)))
+        match largest {
+            Some(put) if !self.both.old_keys.can_propose(put.request_bytes()).await => {
+                Err(put.into_error(limit, new_limit))
+            }
+            Some(_) | None => Ok(()),
+        }
     }
 
     fn can_replay(&self, records: &Records, comparison: &Comparison) -> bool {

@@ -55,7 +55,7 @@ struct Recovery<'a> {
     was_restored: bool,
     /// What has stopped the recovery at the standby's present position. Later attempts fail too,
     /// but only as a consequence.
-    obstacle: Option<String>,
+    obstacle: Option<Message>,
     /// The preflight checks have warned of a missing key, which does not stop a failover.
     lacks_key: bool,
     /// The watches that reach the revision at which the log has ended.
@@ -133,7 +133,7 @@ pub(crate) async fn recover_from_archive(
             unchecked_warning(clusters, &before, &error),
         );
         if forecast.is_some_and(|end| end.last > index_in(end.timeline, &reached)) {
-            result.shortfall = Some(shortfall(&reached, error.message.cause()));
+            result.shortfall = Some(shortfall(&reached, &error.message.cause().into()));
         }
     }
     // A standby that cannot be promoted at all has a more important error.
@@ -143,12 +143,19 @@ pub(crate) async fn recover_from_archive(
     Ok(result)
 }
 
-fn shortfall(reached: &Checkpoint, obstacle: &str) -> Message {
+fn shortfall(reached: &Checkpoint, obstacle: &Message) -> Message {
     let revision = reached.revision;
     message![
-        "the archive's writes after revision {revision} were not recovered: {obstacle}",
+        "the archive's writes after revision {revision} were not recovered: ",
+        obstacle,
         hint = "if you can remove the cause, run this command again"
     ]
+}
+
+/// Keeps only the hints that name a limit of the standby. The others are meant for replication.
+fn obstacle_of(error: &Fatal) -> Message {
+    let limits = error.message.hints().filter(|hint| hint.contains("--max-"));
+    limits.fold(error.message.cause().into(), Message::with_hint)
 }
 
 async fn read_checkpoint(clusters: &Clusters) -> Result<Checkpoint, Fatal> {
@@ -242,7 +249,9 @@ impl<'a> Recovery<'a> {
             Some(state) if state.revision_bound <= before => return Ok(None),
             Some(state) if may_install && candidate.is_related || may_compare => {
                 let installed = self.install(state, last, &mut attempt).await;
-                self.obstacle.take_if(|_| installed.is_err());
+                // The later failure is the better explanation, unless the first has a remedy.
+                self.obstacle
+                    .take_if(|first| installed.is_err() && first.hints().next().is_none());
                 self.record_attempt(installed).await?;
                 self.result.recovered += self.checkpoint.revision.0.abs_diff(before.0);
             }
@@ -253,7 +262,7 @@ impl<'a> Recovery<'a> {
                     GAP
                 };
                 let why = self.why_not_writable().unwrap_or(why);
-                self.obstacle.get_or_insert_with(|| why.to_owned());
+                self.obstacle.get_or_insert_with(|| why.into());
             }
         }
         let lacks_entries = !timeline.is_watch() && attempt.index < last;
@@ -387,7 +396,7 @@ impl<'a> Recovery<'a> {
         let Some(obstacle) = self.why_not_writable().or(gap) else {
             return true;
         };
-        self.obstacle.get_or_insert_with(|| obstacle.to_owned());
+        self.obstacle.get_or_insert_with(|| obstacle.into());
         false
     }
 
@@ -401,8 +410,7 @@ impl<'a> Recovery<'a> {
         self.checkpoint = reached;
         if let Err(error) = written {
             self.lacks_key |= error.message.id() == Some(KEY_MISSING);
-            self.obstacle
-                .get_or_insert_with(|| error.message.cause().to_string());
+            self.obstacle.get_or_insert_with(|| obstacle_of(&error));
         }
         Ok(())
     }

@@ -9,10 +9,12 @@ use etcd_syncer_archive::read::{LastState, LaterWrites, PastState, Reached, Rema
 use etcd_syncer_archive::{ArchivedUsers, Timeline};
 use etcd_syncer_base::etcd::ids::{RaftIndex, Revision};
 use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::message;
 use etcd_syncer_command::temporary_database::TemporaryDatabase;
 use etcd_syncer_model::ledger::checkpoint::Checkpoint;
 use etcd_syncer_model::pipeline::reserved;
 use etcd_syncer_model::pipeline::scope::Scope;
+use etcd_syncer_net::client::Failure;
 use etcd_syncer_source::watch::{adopt_checkpoint, install_saved};
 
 use super::recovery_room::Room;
@@ -141,22 +143,34 @@ pub(super) async fn install(
         .await
         .map_err(|_| Fatal::panicked())??;
 
+    room.make_for(&[saved.changed_bytes], compacted).await?;
+    require_request_fits(clusters, saved.largest_bytes + TRANSACTION_BYTES).await?;
+
+    let mut replica = clusters.continue_stream().await?;
+    adopt_checkpoint(&mut replica);
+    install_saved(*replica, saved.database.path()).await
+}
+
+async fn require_request_fits(clusters: &Clusters, bytes: usize) -> Result<(), Fatal> {
     let standby = clusters.standby().await?;
     let key = reserved::checkpoint_key(&clusters.stream);
     // etcd checks a request's size before its condition, and this condition never holds.
     let probe = Txn::new()
         .when([Compare::version(key.clone(), CompareOp::Less, 0)])
-        .and_then([TxnOp::put(
-            key,
-            vec![0; saved.largest_bytes + TRANSACTION_BYTES],
-            None,
-        )]);
-    room.make_for(&[saved.changed_bytes], compacted).await?;
-    standby.cluster().txn(&probe).await?;
-
-    let mut replica = clusters.continue_stream().await?;
-    adopt_checkpoint(&mut replica);
-    install_saved(*replica, saved.database.path()).await
+        .and_then([TxnOp::put(key, vec![0; bytes], None)]);
+    match standby.cluster().txn(&probe).await {
+        Ok(_) => Ok(()),
+        Err(Failure::TooLarge(_)) if standby.can_propose(bytes).await => Ok(()),
+        Err(Failure::TooLarge(why)) => {
+            let enough = (bytes + TRANSACTION_BYTES).next_multiple_of(1 << 10);
+            let why = message![
+                why,
+                hint = "set --max-request-bytes={enough} on the standby"
+            ];
+            Err(Failure::TooLarge(why).into())
+        }
+        Err(failure) => Err(failure.into()),
+    }
 }
 
 struct SavedState {

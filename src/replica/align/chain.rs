@@ -75,12 +75,12 @@ impl<S: Standby + Leases> Replica<S> {
         let may_fold = self.is_streaming() && !is_deferred;
         let step_every = i64::try_from(len_max.div_ceil(STEPS_PER_CHAIN)).unwrap_or(1);
         let mut ledger = self.ledger.clone();
-        let mut standby_revision = self.aligner.standby_revision();
+        let revisions = self.aligner.standby_revision()..;
         let mut links = Vec::new();
         let mut effects: Vec<TxnEffect> = Vec::new();
         let chained: Vec<&Batch> = batches.iter().rev().take(len_max).collect();
         let mut group = None;
-        for (number, batch) in chained.iter().enumerate() {
+        for (standby_revision, (number, batch)) in revisions.zip(chained.iter().enumerate()) {
             if padding_target(&self.checkpoint, batch, standby_revision).is_some() {
                 break;
             }
@@ -109,7 +109,6 @@ impl<S: Standby + Leases> Replica<S> {
             ) else {
                 break;
             };
-            standby_revision += 1;
             ledger.mark_written(effect.ledger_writes.clone());
             links.push(link);
             effects.push(effect);

@@ -28,7 +28,9 @@ use futures_util::future::BoxFuture;
 pub use lease_ids::{lock_lease_id, thaw_lease_id};
 pub use leases::Leases;
 pub use member_metric::member_metrics;
-pub use ordered::{GROUP_BYTES_MAX, OrderedStatus, PeerPort};
+pub use ordered::{
+    GROUP_BYTES_MAX, OVERSIZED_BYTES_MAX, OrderedStatus, OversizedProposal, PeerPort,
+};
 pub use pages::{Pages, read_all_revisions};
 pub use space::Space;
 
@@ -142,6 +144,15 @@ pub trait Standby: Send {
         &mut self,
         transaction: &Transaction,
     ) -> impl Future<Output = Result<TxnOutcome, Failure>> + Send;
+
+    /// Makes one attempt to get a transaction past the request limit that [`Standby::write`] has
+    /// just reported.
+    fn propose_oversized(
+        &mut self,
+        _refused: &Transaction,
+    ) -> impl Future<Output = Result<OversizedProposal, Failure>> + Send {
+        async { Ok(OversizedProposal::Impossible) }
+    }
 
     /// A `--max-request-bytes` that would admit the transaction just refused as too large.
     fn required_request_bytes(&self, refused: &Transaction) -> usize {

@@ -72,22 +72,26 @@ pub(super) fn padding(key: &Bytes, record: Option<&(Bytes, i64)>, to: i64) -> Tx
     }
 }
 
-/// A transaction that succeeds and creates a raft entry, but no revision. etcd sends a transaction
-/// with a put through raft even if the put is never executed.
+/// A transaction that succeeds and creates a raft entry, but no revision.
 pub(super) fn no_op() -> TxnRequest {
-    let key = Bytes::from_static(b"-");
-    let never = Compare {
-        result: LESS,
-        ..equal(&key, TargetUnion::Version(0))
-    };
-    let inner = TxnRequest {
-        compare: vec![never],
-        success: operations(&key, &Bytes::new(), &[]),
-        failure: Vec::new(),
-    };
+    let inner = unexecuted_put(&Bytes::from_static(b"-"));
     TxnRequest {
         success: vec![of(Request::RequestTxn(inner))],
         ..TxnRequest::default()
+    }
+}
+
+/// A put whose condition never holds. etcd still sends it through raft, and checks its permission
+/// and the quota.
+pub(super) fn unexecuted_put(key: &Bytes) -> TxnRequest {
+    let never = Compare {
+        result: LESS,
+        ..equal(key, TargetUnion::Version(0))
+    };
+    TxnRequest {
+        compare: vec![never],
+        success: operations(key, &Bytes::new(), &[]),
+        failure: Vec::new(),
     }
 }
 

@@ -19,6 +19,7 @@ mod haproxy;
 mod in_sync;
 mod interrupted_moves;
 mod large_databases;
+mod largest_requests;
 mod leases;
 mod lost_backlog;
 mod main_promises;

@@ -47,6 +47,9 @@ run_block "status" until_prints "^in sync +no: no response from the standby.*can
 start_site berlin --max-request-bytes 100000
 run_block "status --wait"
 
+# Ordered writes would exceed the standby's limit.
+stop_syncer
+start_syncer --ordered-writes off
 head -c 200000 /dev/zero | at_site paris put /app/large
 run_section "Replication has halted" until_prints "^in sync +no: halted"
 stop_syncer

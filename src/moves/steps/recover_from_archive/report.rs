@@ -28,10 +28,10 @@ impl Recovery<'_> {
     }
 
     pub(super) fn report_missing(&mut self, steps: &mut StepLog<'_>) {
-        let obstacle = self.obstacle.as_deref().unwrap_or(GAP);
+        let obstacle = self.obstacle.clone().unwrap_or_else(|| GAP.into());
         let is_short = self.lacks_entries || self.checkpoint.revision < self.expected;
         if is_short && !self.lacks_key {
-            self.result.shortfall = Some(shortfall(&self.checkpoint, obstacle));
+            self.result.shortfall = Some(shortfall(&self.checkpoint, &obstacle));
         }
         let Some(missing) = self.missing else {
             return;
@@ -45,7 +45,8 @@ impl Recovery<'_> {
         let until = intact.map(|state| state.revision);
         let hint = restore_hint(self.clusters, missing.restorable, until);
         let text = message![
-            "THE STANDBY LACKS {amount} that the archive has, because {obstacle}",
+            "THE STANDBY LACKS {amount} that the archive has, because ",
+            obstacle.cause(),
             hint
         ];
         steps.warning("archived-writes-missing", text);

@@ -22,7 +22,7 @@ use etcd_syncer_model::pipeline::scope::Scope;
 use etcd_syncer_net::client::Cluster;
 use futures_util::future::BoxFuture;
 
-use super::ordered::{GROUP_LEN_MAX, OrderedWriter, PeerPort};
+use super::ordered::{GROUP_LEN_MAX, OrderedWriter, OversizedProposal, PeerPort};
 use super::shared::{Adoption, Copies};
 use super::{
     ClusterHeader, Failure, GrantedLease, KeyRevisions, KeyValue, Leases, Standby, StoredValue,
@@ -84,6 +84,15 @@ impl EtcdStandby {
     #[must_use]
     pub fn cluster(&self) -> &Cluster {
         &self.cluster
+    }
+
+    /// True if ordered writes could now take a transaction of this size, whatever the standby's
+    /// `--max-request-bytes`.
+    pub async fn can_propose(&self, bytes: usize) -> bool {
+        match self.ordered.port() {
+            Some(port) => port.can_propose(&self.cluster, bytes).await,
+            None => false,
+        }
     }
 
     async fn request(&mut self, transaction: &Transaction) -> Result<TxnRequest, Failure> {
@@ -188,6 +197,17 @@ impl Standby for EtcdStandby {
             false if sent.proposed > 0 => TxnOutcome::Unconfirmed,
             false => TxnOutcome::GuardFailed,
         })
+    }
+
+    async fn propose_oversized(
+        &mut self,
+        refused: &Transaction,
+    ) -> Result<OversizedProposal, Failure> {
+        let Some(port) = self.ordered.port().cloned() else {
+            return Ok(OversizedProposal::Impossible);
+        };
+        let txn = self.request(refused).await?;
+        Box::pin(port.propose_oversized(&self.cluster, txn, &refused.checkpoint_key)).await
     }
 
     async fn read(&mut self, key: &Bytes) -> Result<Option<StoredValue>, Failure> {

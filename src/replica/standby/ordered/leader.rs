@@ -31,7 +31,7 @@ use super::validation::Limits;
 use crate::standby::member_metric::member_metric;
 
 /// The longest that a write waits before it falls back to the client API.
-const TIMEOUT: Duration = Duration::from_secs(1);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(1);
 /// etcd closes a peer connection after five idle seconds.
 const IDLE_MAX: Duration = Duration::from_secs(3);
 /// A round trip below this is shorter than applying one proposal.
@@ -182,7 +182,7 @@ impl Member {
             method: Method::POST,
             ..HttpCall::get("/leases")
         };
-        let reply = self.send(renewal).await?;
+        let reply = self.send(renewal, TIMEOUT).await?;
         if reply.status == StatusCode::NOT_FOUND && reply.body.starts_with(b"lease not found") {
             Ok(self)
         } else {
@@ -190,11 +190,11 @@ impl Member {
         }
     }
 
-    async fn send(&mut self, call: HttpCall) -> Result<Reply, LeaderError> {
+    async fn send(&mut self, call: HttpCall, timeout: Duration) -> Result<Reply, LeaderError> {
         let began = Instant::now();
         let sent = self
             .connection
-            .send(call, TIMEOUT, RESPONSE_BYTES_MAX)
+            .send(call, timeout, RESPONSE_BYTES_MAX)
             .await;
         self.round_trip = self.round_trip.min(began.elapsed());
         sent.map_err(|error| http_error(&self.url, error))
@@ -286,10 +286,14 @@ impl Leader {
     }
 
     /// Returns once raft has accepted the message, which does not guarantee that it is applied.
-    pub(super) fn propose(&mut self, message: Bytes) -> BoxFuture<'_, Result<(), LeaderError>> {
+    pub(super) fn propose(
+        &mut self,
+        message: Bytes,
+        timeout: Duration,
+    ) -> BoxFuture<'_, Result<(), LeaderError>> {
         Box::pin(async move {
             let call = handshake::post_as_outsider(self.cluster, self.version, message);
-            let status = self.member.send(call).await?.status;
+            let status = self.member.send(call, timeout).await?.status;
             self.used = Instant::now();
             if status == StatusCode::NO_CONTENT {
                 return Ok(());

@@ -1,6 +1,6 @@
 //! Ordered writes: the fast path that sends several transactions to the standby's leader in one
-//! raft proposal. The directory contains leader discovery, proposal encoding and validation, and
-//! the fallback to the client API.
+//! raft proposal. The directory contains leader discovery, proposal encoding and validation, the
+//! fallback to the client API, and the proposal of a revision that the client API would refuse.
 //!
 //! etcd's client API reorders concurrent requests, and sequential requests cost one fsync each. A
 //! `MsgProp` on the leader's peer port carries any number of entries, which are appended in order:
@@ -17,10 +17,12 @@
 
 mod fallback;
 mod leader;
+mod oversized;
 mod proposal;
 mod send_group;
 mod validation;
 
 pub use fallback::{OrderedStatus, PeerPort};
+pub use oversized::{OVERSIZED_BYTES_MAX, OversizedProposal};
 pub use send_group::GROUP_BYTES_MAX;
 pub(super) use send_group::{GROUP_LEN_MAX, OrderedWriter, Sent};

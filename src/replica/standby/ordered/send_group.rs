@@ -7,7 +7,7 @@ use etcd_syncer_net::client::Cluster;
 use futures_util::future::BoxFuture;
 
 use super::fallback::PeerPort;
-use super::leader::{Leader, LeaderError};
+use super::leader::{Leader, LeaderError, TIMEOUT};
 use super::proposal::{Proposal, REQUEST_IDS};
 use crate::standby::Failure;
 use crate::standby::request::TXN;
@@ -60,6 +60,10 @@ impl OrderedWriter {
             port,
             ..Self::default()
         }
+    }
+
+    pub(in crate::standby) fn port(&self) -> Option<&PeerPort> {
+        self.port.as_ref()
     }
 
     pub(in crate::standby) fn is_available(&self) -> bool {
@@ -162,7 +166,7 @@ impl OrderedWriter {
                     last,
                 };
             };
-            if let Err(error) = leader.propose(message).await {
+            if let Err(error) = leader.propose(message, TIMEOUT).await {
                 self.note_failure(&error);
                 return ProposedGroup {
                     proposed: 0,

@@ -1,7 +1,7 @@
 //! Decides whether a transaction is safe to propose through the peer port. Pure.
 //!
 //! The peer port bypasses the client API's validation, and a malformed entry makes every member
-//! panic, again at each restart. So a transaction is proposed only if the client API would
+//! panic, again at each restart. So a transaction joins a group only if the client API would
 //! certainly accept it. Any other transaction goes through the client API, which validates it.
 //!
 //! No call reports `--max-request-bytes` or `--max-txn-ops`. The largest request that the client
@@ -46,7 +46,7 @@ fn txn_ops(txn: &TxnRequest) -> usize {
     longest.max(txn.failure.len()) + nested.max().unwrap_or(0)
 }
 
-fn is_valid(txn: &TxnRequest) -> bool {
+pub(super) fn is_valid(txn: &TxnRequest) -> bool {
     let mut keys = Keys::default();
     if !keys.collect(txn) {
         return false;

@@ -421,8 +421,17 @@ async fn lose_store_and_standby(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_entry_that_stops_a_recovery_is_reported_as_its_cause() -> Result<()> {
+    Box::pin(fail_over_after_an_oversized_put(false)).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_limit_that_a_stopped_recovery_names_recovers_everything() -> Result<()> {
+    Box::pin(fail_over_after_an_oversized_put(true)).await
+}
+
+async fn fail_over_after_an_oversized_put(raises_limit: bool) -> Result<()> {
     let standby = Cluster::builder(Version::V3_6).extra_args(["--max-request-bytes=200000"]);
-    let (mut primary, standby) = clusters(Version::V3_6, standby).await?;
+    let (mut primary, mut standby) = clusters(Version::V3_6, standby).await?;
     let archive = Archive::in_directory()?;
     let mut syncer = archive.attach(&primary, Some(&standby), &[]).await?;
     wait_in_sync(&mut syncer, &primary).await?;
@@ -439,11 +448,20 @@ async fn the_entry_that_stops_a_recovery_is_reported_as_its_cause() -> Result<()
         warning.contains("too large") && !warning.contains("gap"),
         "{warning}"
     );
-    step(
-        &accept_loss(&standby, &archive).await?,
-        "archived-writes-missing",
-    )
-    .map(drop)
+    if !raises_limit {
+        let report = accept_loss(&standby, &archive).await?;
+        return step(&report, "archived-writes-missing").map(drop);
+    }
+    let mut words = stderr.split_whitespace();
+    let limit = words.find(|word| word.starts_with("--max-request-bytes="));
+    standby.stop(0).await?;
+    standby.add_arg(limit.context(stderr.clone())?);
+    standby.restart(0).await?;
+    let url = format!("--archive={}", archive.url);
+    report("promote", &standby, &["--yes", &url]).await?;
+    let (_, keys) = read_keys(&standby.client().await?).await?;
+    ensure!(keys.contains_key(&b"large"[..]) && keys.contains_key(&b"later"[..]));
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
