@@ -275,6 +275,7 @@ impl<S: Standby + Leases> Claimable<S> {
             ledger: stored.ledger,
             auditor: Auditor::new(&options),
             ttl_checks: TtlChecks::default(),
+            has_warned_of_former_record: false,
             legacy_leases: LegacyLeases::default(),
             pipeline: pipeline(&options, txn_ops_max, stored.state),
             auth,

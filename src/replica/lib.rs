@@ -181,6 +181,8 @@ pub struct Replica<S> {
     legacy_leases: legacy::revoke_leases::LegacyLeases,
     /// Replication has halted at an entry, and the checkpoint can still be written.
     is_halted: bool,
+    /// Each write of the affected user would repeat that warning.
+    has_warned_of_former_record: bool,
     options: ReplicaOptions,
     /// The standby's `--max-txn-ops`.
     txn_ops_max: usize,

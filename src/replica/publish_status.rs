@@ -1,17 +1,31 @@
 //! Publishes a replica's progress to its status channels, the metrics and the log.
 
+use etcd_syncer_model::pipeline::resolve::Cause;
+
 use super::{BatchStats, Replica, Written};
 
 impl<S> Replica<S> {
     pub(super) fn report_disagreements(&mut self) {
         for (index, disagreement) in self.pipeline.take_disagreements() {
-            tracing::error!(
-                %index,
-                cause = ?disagreement.cause,
-                keys = ?disagreement.keys,
-                "members of the primary may have applied this entry differently: replicating the \
-                 majority's result"
-            );
+            match disagreement.cause {
+                Cause::FormerRecord if self.has_warned_of_former_record => {}
+                Cause::FormerRecord => {
+                    self.has_warned_of_former_record = true;
+                    tracing::warn!(
+                        %index,
+                        "a user who recently got role root is writing, and a member of etcd 3.5 \
+                         may still deny that user's requests: replicating them as accepted. \
+                         Further such entries are only counted"
+                    );
+                }
+                Cause::TopLevelRange | Cause::AlarmLayers => tracing::error!(
+                    %index,
+                    cause = ?disagreement.cause,
+                    keys = ?disagreement.keys,
+                    "members of the primary may have applied this entry differently: replicating \
+                     the majority's result"
+                ),
+            }
             self.status
                 .follow
                 .send_modify(|view| view.disagreements.push(index));

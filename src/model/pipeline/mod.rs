@@ -40,7 +40,7 @@ use version_tracking::VersionTracker;
 pub use deferred_batches::Alignment;
 pub use error::PipelineError;
 pub use input::{CommittedEntry, Feed};
-pub use primary_lookup::{Query, Response, RoleReading};
+pub use primary_lookup::{Query, Response, RoleReading, members_differ};
 pub use resolver::Tally;
 pub use version_range::VersionRange;
 pub use version_tracking::{ApplyRules, MemberVersions, PendingVersion, VersionResponse};

@@ -6,20 +6,23 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 use etcd_syncer_base::etcd::ids::RaftIndex;
 use etcd_syncer_base::etcd::pb::etcdpb::AuthRoleGrantPermissionRequest;
-use etcd_syncer_base::text::Message;
+use etcd_syncer_base::text::{Command, Message, message};
 
 use super::entry::{self, Entry, Op};
 use super::resolve::{
-    Change, DisplayKey, Evidence, LookupVerdict, Permission, PrimaryState, Resolution,
-    ResolveError, Values,
+    DisplayKey, Evidence, LookupVerdict, Permission, PrimaryState, Question, Reading, Resolution,
+    ResolveError, ResolveProblem, Values, WriteReport,
 };
 use super::version_tracking::LOOK_AHEAD_BYTES_MAX;
 use super::{CommittedEntry, PipelineError};
 
 #[derive(Clone, Debug)]
 pub enum Query {
-    /// Whether the primary contains this write at the state's next revision.
-    Write(Box<Change>),
+    /// A question for every member, to which at least `members_min` must respond.
+    Members {
+        question: Question,
+        members_min: usize,
+    },
     /// The values that these keys have in the state. They are outside the stream's scope.
     Values(Vec<Bytes>),
     /// The current permissions of this role.
@@ -28,7 +31,8 @@ pub enum Query {
 
 #[derive(Clone, Debug)]
 pub enum Response {
-    Write(Box<Evidence>),
+    Write(Box<WriteReport>),
+    Current(Vec<Reading>),
     /// Each requested key with its value.
     Values(BTreeMap<Bytes, Bytes>),
     Role(RoleReading),
@@ -47,7 +51,7 @@ pub(super) struct PrimaryLookup {
     /// Why the primary cannot be queried.
     failure: Option<Message>,
     pub(super) pending: Option<Query>,
-    evidence: Vec<Evidence>,
+    evidence: Evidence,
     role: Option<RoleReading>,
 }
 
@@ -55,7 +59,8 @@ impl PrimaryLookup {
     pub(super) fn provide(&mut self, response: Result<Response, Message>, values: &mut Values) {
         self.pending = None;
         match response {
-            Ok(Response::Write(evidence)) => self.evidence.push(*evidence),
+            Ok(Response::Write(report)) => self.evidence.writes.push(*report),
+            Ok(Response::Current(readings)) => self.evidence.readings = readings,
             Ok(Response::Values(found)) => {
                 for (key, value) in found {
                     values.insert(key, Some(value));
@@ -121,7 +126,7 @@ impl PrimaryLookup {
         Ok(has_all.then(|| reading.permissions.clone()))
     }
 
-    /// Resolves `entry`, the first of `queue`, which the possible etcd versions apply differently.
+    /// Resolves `entry`, the first of `queue`, which the primary may have applied in several ways.
     /// Returns `None` while waiting for a lookup or for later entries.
     pub(super) fn resolve(
         &mut self,
@@ -129,34 +134,52 @@ impl PrimaryLookup {
         entry: &Entry,
         queue: &VecDeque<CommittedEntry>,
         values: &Values,
-        halt: ResolveError,
+        error: ResolveError,
     ) -> Result<Option<Resolution>, PipelineError> {
-        let halt = |why: Message| Err(PipelineError::Ambiguous(halt, Box::new(why)));
+        let members_min = if matches!(error.problem, ResolveProblem::MembersDisagree(_)) {
+            state.settings().voters / 2 + 1
+        } else {
+            1
+        };
+        let halt = |why: Message| Err(PipelineError::Ambiguous(error, Box::new(why)));
         if let Some(why) = &self.failure {
             return halt(why.clone());
         }
         let mut bytes = 0;
-        let later = queue.iter().skip(1).map(|next| {
+        let later = queue.iter().skip(1).map(move |next| {
             bytes += next.entry.data.len();
             let decoded = entry::decode(&next.entry).ok()?;
             let keeps_rules = next.members.is_none() && decoded.op.started_member().is_none();
             (keeps_rules && bytes <= LOOK_AHEAD_BYTES_MAX).then_some(decoded)
         });
-        Ok(
-            match state.infer_rules(entry, later, values, &self.evidence) {
-                LookupVerdict::By(rules) => Some(state.resolve_by(rules, entry, values)?),
-                LookupVerdict::NeedsValues(keys) => Some(Resolution::NeedsValues(keys)),
-                LookupVerdict::NeedsEvidence(write) => {
-                    self.pending = Some(Query::Write(write));
-                    None
-                }
-                LookupVerdict::NeedsEntries => None,
-                LookupVerdict::Inconclusive => {
-                    return halt("its history does not distinguish this entry from others".into());
-                }
-            },
-        )
+        match state.find_outcome(entry, later, values, &self.evidence) {
+            LookupVerdict::Settled(outcome) => Ok(Some(state.resolve_as(*outcome, entry, values)?)),
+            LookupVerdict::NeedsValues(keys) => Ok(Some(Resolution::NeedsValues(keys))),
+            LookupVerdict::NeedsEvidence(question) => {
+                self.pending = Some(Query::Members {
+                    question,
+                    members_min,
+                });
+                Ok(None)
+            }
+            LookupVerdict::NeedsEntries => Ok(None),
+            LookupVerdict::Inconclusive => {
+                halt("neither its history nor its current state shows the result".into())
+            }
+            LookupVerdict::Contradictory => halt(members_differ("no result fits all its members")),
+        }
     }
+}
+
+/// The reason for a halt if the members' reports contradict each other.
+#[must_use]
+pub fn members_differ(finding: &str) -> Message {
+    message![
+        finding,
+        hint = "first compare the members with ",
+        Command::syncer("check --members"),
+        ", and replace the incorrect ones"
+    ]
 }
 
 /// True if `op` may change the permissions for the role and range of `grant`.

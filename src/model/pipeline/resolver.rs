@@ -121,6 +121,12 @@ impl Resolver {
             }
             let error = match state.resolve_with(entry, &self.values) {
                 Err(error) if error.is_version_ambiguity() => error,
+                Err(error) if error.has_several_outcomes() => {
+                    let queue = &self.queue;
+                    return self
+                        .lookup
+                        .resolve(state, entry, queue, &self.values, error);
+                }
                 Err(error) if error.problem == ResolveProblem::PermissionOrder => {
                     self.values.permissions =
                         self.lookup.permissions_after(entry, &self.queue, error)?;

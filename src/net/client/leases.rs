@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use etcd_client::LeaseGrantOptions;
 use etcd_client::proto::{PbLeaseLeasesResponse, PbLeaseTimeToLiveResponse};
-use etcd_syncer_base::etcd::ids::{LeaseId, Term};
+use etcd_syncer_base::etcd::ids::{LeaseId, MemberId, Term};
 use etcd_syncer_base::etcd::pb::etcdpb;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
@@ -76,6 +76,18 @@ impl Cluster {
         let request = etcdpb::LeaseLeasesRequest {};
         let answer: PbLeaseLeasesResponse = self.send_with_retry(LEASES, &request).await?;
         let leases = answer.leases.into_iter();
+        Ok(leases.map(|lease| LeaseId(lease.id)).collect())
+    }
+
+    /// Lists the leases that `member` has. The request is not linearizable, so the response of
+    /// another member, as through grpc-proxy, is an error.
+    pub async fn leases_of(&self, member: MemberId) -> Result<Vec<LeaseId>, Failure> {
+        let request = etcdpb::LeaseLeasesRequest {};
+        let response: PbLeaseLeasesResponse = self.send(LEASES, &request).await?;
+        if response.header.map(|header| MemberId(header.member_id)) != Some(member) {
+            return Err(Failure::Unknown("another member has responded".into()));
+        }
+        let leases = response.leases.into_iter();
         Ok(leases.map(|lease| LeaseId(lease.id)).collect())
     }
 

@@ -31,7 +31,12 @@ pub struct FromMember<T> {
     pub value: T,
 }
 
-pub type Question<T> = fn(&Cluster) -> BoxFuture<'_, Result<FromMember<T>, Failure>>;
+type Asked<'a, T> = BoxFuture<'a, Result<FromMember<T>, Failure>>;
+
+/// Queries the member that a client leads to.
+pub trait Question<T>: Fn(&Cluster) -> Asked<'_, T> + Send + Sync {}
+
+impl<T, F: Fn(&Cluster) -> Asked<'_, T> + Send + Sync> Question<T> for F {}
 
 #[derive(Clone, Debug)]
 pub struct AtEndpoint<T> {
@@ -85,7 +90,7 @@ impl<T> MemberSurvey<T> {
     async fn add_round<'a>(
         &mut self,
         clients: Vec<&'a Cluster>,
-        question: Question<T>,
+        question: &impl Question<T>,
     ) -> Vec<&'a Cluster> {
         let requests = Vec::from_iter(clients.iter().map(|client| question(client)));
         let mut responding = Vec::new();
@@ -128,11 +133,12 @@ pub fn member_names<'a>(members: impl IntoIterator<Item = &'a Member>) -> String
 impl MemberClients {
     /// Queries each endpoint. While a voter is missing, repeats the question on new connections to
     /// the endpoints that may lead to several members.
-    pub fn survey<T: Send + Sync + 'static>(
-        &self,
-        question: Question<T>,
-    ) -> BoxFuture<'_, MemberSurvey<T>> {
+    pub fn survey<'a, T: Send + Sync + 'static>(
+        &'a self,
+        question: impl Question<T> + 'a,
+    ) -> BoxFuture<'a, MemberSurvey<T>> {
         Box::pin(async move {
+            let question = &question;
             let mut survey = MemberSurvey::default();
             let mut shared = survey.add_round(self.each().collect(), question).await;
             survey.voters = list_voters(&shared).await;

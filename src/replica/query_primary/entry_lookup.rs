@@ -11,7 +11,7 @@ use etcd_syncer_model::pipeline::resolve::PrimaryState;
 use etcd_syncer_model::pipeline::{Query, Response, RoleReading};
 use etcd_syncer_net::client::{Cluster, Failure, MemberClients, RetryTimer};
 
-use super::ambiguous_write::look_up_write;
+use super::entry_outcome::MemberQuery;
 use crate::standby::{Auth as _, EtcdStandby};
 
 /// Long enough for a leader election.
@@ -27,7 +27,18 @@ pub(crate) async fn look_up(
     let mut wait = RetryTimer::new(RETRY_FOR);
     loop {
         let attempt = match &query {
-            Query::Write(write) => look_up_write(members, primary, state, write).await,
+            Query::Members {
+                question,
+                members_min,
+            } => {
+                let query = MemberQuery {
+                    members,
+                    members_min: *members_min,
+                    primary,
+                    state,
+                };
+                query.ask(question).await
+            }
             Query::Values(keys) => read_values(members, state, keys).await,
             Query::Role(name) => read_role(members, primary, name).await,
         };
@@ -41,7 +52,7 @@ pub(crate) async fn look_up(
             return Err(message![
                 "the query failed: ",
                 failure.detail(),
-                hint = "once the primary permits the query, restart etcd-syncer to retry it"
+                hint = "once the query can succeed, restart etcd-syncer to retry it"
             ]);
         }
         members.each().for_each(Cluster::switch_endpoint);

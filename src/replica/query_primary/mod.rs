@@ -1,6 +1,6 @@
 //! Queries to the primary for facts that the raft log does not show.
 
-mod ambiguous_write;
 pub(super) mod entry_lookup;
+mod entry_outcome;
 mod lease_ttl;
 pub(super) mod ttl_checks;

@@ -30,6 +30,8 @@ use etcd_syncer_replica::install::SnapshotFile;
 use futures_util::future::join_all;
 use itertools::Itertools as _;
 
+use super::diverged_members::DivergedMembers;
+
 /// The metadata that a database file does not contain, as far as it is known.
 #[derive(Clone, Debug)]
 pub struct DatabaseOrigin {
@@ -76,18 +78,18 @@ struct MemberStatus {
 
 /// Which entries a snapshot must contain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Freshness {
+pub(crate) enum Freshness<'a> {
     /// Those that its member has applied. This needs no quorum.
     Applied,
-    /// All that were committed before the fetch.
-    Committed,
+    /// All that were committed before the fetch, as the majority has applied them.
+    Committed(&'a DivergedMembers),
 }
 
 /// Fetches a snapshot from the first member that serves one.
 pub(crate) async fn fetch(
     primary: &ClusterConfig,
     file: &File,
-    freshness: Freshness,
+    freshness: Freshness<'_>,
     bytes_max: u64,
 ) -> Result<DatabaseOrigin, Fatal> {
     let mut causes = Vec::new();
@@ -134,7 +136,19 @@ pub async fn fetch_target(
     path: &Path,
     bytes_max: u64,
 ) -> Result<SnapshotFile, Fatal> {
-    let origin = fetch(primary, file, Freshness::Committed, bytes_max).await?;
+    let diverged = DivergedMembers::find(primary).await;
+    fetch_target_avoiding(primary, &diverged, file, path, bytes_max).await
+}
+
+/// Like [`fetch_target`], for a caller that has compared the members.
+pub(super) async fn fetch_target_avoiding(
+    primary: &ClusterConfig,
+    diverged: &DivergedMembers,
+    file: &File,
+    path: &Path,
+    bytes_max: u64,
+) -> Result<SnapshotFile, Fatal> {
+    let origin = fetch(primary, file, Freshness::Committed(diverged), bytes_max).await?;
     let unreadable = |error: &dyn ToMessage| {
         let message = message!["cannot read the primary's database: ", error];
         Fatal::new(Cause::Failed, message)
@@ -147,11 +161,16 @@ pub async fn fetch_target(
 async fn fetch_from(
     member: &ClusterConfig,
     file: &File,
-    freshness: Freshness,
+    freshness: Freshness<'_>,
     bytes_max: u64,
 ) -> Result<DatabaseOrigin, Fatal> {
     let cluster = member.connect(Role::PRIMARY).await?;
     let before = MemberStatus::of(&cluster, freshness).await?;
+    if let Freshness::Committed(diverged) = freshness
+        && let Some(refusal) = diverged.refusal(&before.responders)
+    {
+        return Err(Fatal::new(Cause::Failed, refusal));
+    }
     let copy = truncated(file).map_err(|error| {
         let message = format!("cannot write the primary's snapshot to a file: {error}");
         Fatal::new(Cause::Failed, message)
@@ -190,7 +209,7 @@ fn truncated(file: &File) -> io::Result<File> {
 }
 
 impl MemberStatus {
-    async fn of(cluster: &Cluster, freshness: Freshness) -> Result<Self, Fatal> {
+    async fn of(cluster: &Cluster, freshness: Freshness<'_>) -> Result<Self, Fatal> {
         let failed = |failure| cluster.fatal("query the members of", &failure);
         let members = cluster.try_member_list().await.map_err(failed)?;
         let voters = members.iter().flatten().filter(|member| !member.is_learner);
@@ -198,7 +217,7 @@ impl MemberStatus {
             1 => 1,
             _ => SAMPLES_OF_SEVERAL_MEMBERS,
         };
-        if freshness == Freshness::Committed {
+        if freshness != Freshness::Applied {
             // A linearizable read makes a lagging member catch up.
             for _ in 0..samples {
                 cluster.revision().await?;

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use etcd_syncer_base::etcd::ids::MemberId;
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, Halt};
 use etcd_syncer_base::text::{Command, Message, message};
 use etcd_syncer_config::ClusterConfig;
 use etcd_syncer_model::pipeline::resolve::Rules;
@@ -15,7 +15,8 @@ use etcd_syncer_replica::standby::EtcdStandby;
 use tempfile::NamedTempFile;
 use tokio::time::sleep;
 
-use super::fetch_snapshot::{fetch_target, with_root_hint};
+use super::diverged_members::DivergedMembers;
+use super::fetch_snapshot::{fetch_target_avoiding, with_root_hint};
 use super::shared_state::ActiveLearner;
 use super::unfinished_snapshot;
 use crate::watch::WatchedPrimary;
@@ -55,7 +56,8 @@ impl ActiveLearner<'_> {
         let watched = WatchedPrimary::discover(primary, &config.replica.scope).await?;
         watched.expect_history_of(replica.checkpoint());
         watched.check_history().await?;
-        let fetched = self.fetch(primary).await?;
+        let diverged = DivergedMembers::find(primary).await;
+        let fetched = self.fetch(primary, &diverged).await?;
         self.context.control.report(Event::InstallsSnapshot);
         replica
             .install(fetched.target, rules)
@@ -64,7 +66,7 @@ impl ActiveLearner<'_> {
     }
 
     /// Compares a current snapshot with the standby's keys. If none can be fetched, leaves the
-    /// standby as it is, and the learner waits for the leader's snapshot.
+    /// standby as it is, and the learner waits for the leader's snapshot, unless members differ.
     pub(super) async fn resync(
         &self,
         replica: &mut Replica<EtcdStandby>,
@@ -81,8 +83,18 @@ impl ActiveLearner<'_> {
             .report(Event::WaitsForSnapshot(step.into()));
         let data_dir = &self.context.config.data_dir;
         unfinished_snapshot::discard(data_dir).await;
-        let Some(fetched) = self.fetch_with_retries(&primary, learner).await else {
-            return Ok(());
+        let diverged = DivergedMembers::find(&primary).await;
+        let Some(fetched) = self.fetch_with_retries(&primary, &diverged, learner).await else {
+            if diverged.is_empty() {
+                return Ok(());
+            }
+            // The leader may be an incorrect member.
+            let reason = message![
+                "no snapshot was copied, because ",
+                diverged.describe(),
+                hint = self.resync_hint()
+            ];
+            return Err(Stop::Halt(Halt::new(Cause::Failed, &reason)));
         };
         self.context.control.report(Event::InstallsSnapshot);
         unfinished_snapshot::keep(data_dir, &fetched.target.path).await;
@@ -93,13 +105,14 @@ impl ActiveLearner<'_> {
     async fn fetch_with_retries(
         &self,
         primary: &ClusterConfig,
+        diverged: &DivergedMembers,
         learner: MemberId,
     ) -> Option<Fetched> {
         for attempt in 1..=ATTEMPTS_MAX {
             if attempt > 1 {
                 sleep(RETRY_AFTER).await;
             }
-            let why = match self.fetch(primary).await {
+            let why = match self.fetch(primary, diverged).await {
                 // No other cluster has the learner's id, not even a restored copy of the primary.
                 Ok(fetched) if fetched.target.learners.contains(&learner) => return Some(fetched),
                 Ok(_) => "the cluster at --primary-endpoints does not have this learner".into(),
@@ -113,15 +126,20 @@ impl ActiveLearner<'_> {
         None
     }
 
-    async fn fetch(&self, primary: &ClusterConfig) -> Result<Fetched, Fatal> {
+    async fn fetch(
+        &self,
+        primary: &ClusterConfig,
+        diverged: &DivergedMembers,
+    ) -> Result<Fetched, Fatal> {
         let config = &self.context.config;
         let file = snapshot_file::create(&config.data_dir).map_err(|error| {
             let message = format!("cannot write to --data-dir: {error}");
             Fatal::new(Cause::DataDir, message)
         })?;
         let bytes_max = config.snapshot_bytes_max;
-        let fetched = Box::pin(fetch_target(
+        let fetched = Box::pin(fetch_target_avoiding(
             primary,
+            diverged,
             file.as_file(),
             file.path(),
             bytes_max,

@@ -11,6 +11,7 @@ mod archive_tap;
 pub mod capture;
 mod capture_tap;
 mod discover_urls;
+mod diverged_members;
 pub mod fetch_snapshot;
 mod install;
 mod install_fetched;

@@ -15,7 +15,7 @@ use etcd_syncer_harness::{
 };
 
 /// Lets the instance query the primary. The standby is aligned, because both clusters are new.
-async fn start(primary: impl Into<ClusterBuilder>, args: &[&str]) -> Result<Pair> {
+pub(super) async fn start(primary: impl Into<ClusterBuilder>, args: &[&str]) -> Result<Pair> {
     let pair = Pair::builder(primary, Version::V3_6).with_primary_endpoints();
     let mut pair = Box::pin(pair.args(args).start()).await?;
     pair.primary
@@ -27,20 +27,20 @@ async fn start(primary: impl Into<ClusterBuilder>, args: &[&str]) -> Result<Pair
     Ok(pair)
 }
 
-async fn stop_instance(pair: &mut Pair) -> Result<()> {
+pub(super) async fn stop_instance(pair: &mut Pair) -> Result<()> {
     pair.wait_in_sync().await?;
     pair.syncer.terminate()?;
     pair.syncer.wait_exit(PATIENCE).await.map(drop)
 }
 
 /// Waits for a halt whose message contains `cause`, and returns the `resync` command in it.
-async fn wait_for_halt(pair: &mut Pair, cause: &str) -> Result<String> {
-    let halted = pair
-        .syncer
-        .wait_status("a halt", PATIENCE, |status| status["phase"] == "halted");
+pub(super) async fn wait_for_halt(pair: &mut Pair, cause: &str) -> Result<String> {
+    let halted = pair.syncer.wait_status(cause, PATIENCE, |status| {
+        let reason = status["halted"]["reason"].as_str();
+        status["phase"] == "halted" && reason.is_some_and(|reason| reason.contains(cause))
+    });
     let status = halted.await?;
     let reason = status["halted"]["reason"].as_str().context("no reason")?;
-    ensure!(reason.contains(cause), "{reason}");
     let mut quoted = reason.split('`');
     let resync = quoted.find(|text| text.starts_with("etcd-syncer resync"));
     Ok(format!("`{}`", resync.context(reason.to_owned())?))
@@ -65,7 +65,7 @@ async fn resync_past(pair: &mut Pair, cause: &str) -> Result<()> {
 }
 
 /// Replication continues, and `check` finds equal keys, leases, users and roles.
-async fn assert_equal(pair: &mut Pair) -> Result<()> {
+pub(super) async fn assert_equal(pair: &mut Pair) -> Result<()> {
     pair.primary
         .client()
         .await?
@@ -142,8 +142,11 @@ async fn revision_with_more_keys_than_the_standby_accepts() -> Result<()> {
 async fn long_password_on_an_idle_etcd_3_4() -> Result<()> {
     let mut pair = start(Version::V3_4, &[]).await?;
     let mut client = pair.primary.client().await?;
-    // Either response is right, which is why replication halts.
+    // Either response is right. The primary shows whether a user was added.
     let _outcome = client.user_add("long", "p".repeat(73), None).await;
+    client.user_add("short", "p", None).await?;
+    assert_equal(&mut pair).await?;
+    let _outcome = client.user_change_password("short", "p".repeat(73)).await;
     resync_past(&mut pair, "72 bytes").await
 }
 
@@ -173,6 +176,9 @@ async fn entry_on_which_the_members_disagree() -> Result<()> {
     let txn = Txn::new().and_then([future, TxnOp::put("a", "", None)]);
     ensure!(pair.primary.client_of(0).await?.txn(txn).await.is_err());
     let printed = wait_for_halt(&mut pair, "check --members").await?;
+    run_quoted_commands(&printed).await?;
+    let printed = wait_for_halt(&mut pair, "no majority agrees").await?;
+    ensure!(pair.syncer.installations()?.is_empty());
     pair.primary.move_leader(0).await?;
     pair.primary
         .remove_member(pair.primary.member_id(1)?)
@@ -292,7 +298,7 @@ async fn repeated_grant_halts_only_if_a_later_grant_hides_its_outcome() -> Resul
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn inverted_range_of_a_user_whose_permissions_have_an_unknown_order() -> Result<()> {
+async fn inverted_range_against_permissions_in_an_unknown_order_does_not_halt() -> Result<()> {
     let primary = Cluster::builder(Version::V3_6).secured(Login::Certificates);
     let standby = Cluster::builder(Version::V3_6).secured(Login::Certificates);
     let mut pair = Pair::builder(primary, standby)
@@ -312,17 +318,17 @@ async fn inverted_range_of_a_user_whose_permissions_have_an_unknown_order() -> R
         Some(options),
     ))
     .await?;
-    // The request is in the log whether or not the primary permits it.
+    // The request is in the log whether or not the primary permits it, and deletes nothing.
     let _outcome = app
         .delete("/s5/", Some(DeleteOptions::new().with_range("/s1/")))
         .await;
-    resync_past(&mut pair, "inverted range").await
+    assert_equal(&mut pair).await
 }
 
 /// After one of two alarms is cleared, etcd 3.5 grants leases again, but later versions do not. A
-/// grant creates no revision that a query could find.
+/// grant creates no revision, so a revocation removes its only trace.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn entry_that_an_unknown_patch_version_may_have_rejected() -> Result<()> {
+async fn uncertain_grant_halts_only_once_the_lease_is_gone() -> Result<()> {
     let directory = tempfile::tempdir()?;
     let binaries = Version::V3_5
         .binaries()?
@@ -345,7 +351,12 @@ async fn entry_that_an_unknown_patch_version_may_have_rejected() -> Result<()> {
     alarm(AlarmAction::Activate, AlarmType::Corrupt).await?;
     alarm(AlarmAction::Deactivate, AlarmType::Corrupt).await?;
     client.lease_client().grant(600, None).await?;
+    client.kv_client().put("in/between", "", None).await?;
+    stop_instance(&mut pair).await?;
+    let lease = client.lease_client().grant(600, None).await?;
+    client.lease_client().revoke(lease.id()).await?;
     alarm(AlarmAction::Deactivate, AlarmType::Nospace).await?;
+    pair.syncer.respawn()?;
     put_last(&client).await?;
     client.put("in/last", "", None).await?;
     resync_past(&mut pair, "3.5.99").await

@@ -51,6 +51,7 @@ mod suggested_commands;
 mod switch;
 mod tenants;
 mod two_instances;
+mod uncertain_entries;
 mod unknown_patch;
 mod unusual_input;
 mod unusual_layouts;

@@ -118,6 +118,18 @@ impl Alarms {
         self.restarts_seen = true;
     }
 
+    /// Records that most members have one of these layers, so that the next entry needs no lookup.
+    pub(super) fn narrow_to(&mut self, possible: &[Layers]) {
+        let by_set = self.layers_by_set();
+        let mut others = possible.iter().filter(|layers| **layers != by_set);
+        let online = others.next().unwrap_or(&by_set);
+        if others.all(|layers| layers == online) {
+            let was_uncertain = self.online.is_none() || self.restarts_seen;
+            self.restarts_seen = was_uncertain && possible.contains(&by_set);
+            self.online = Some(*online);
+        }
+    }
+
     /// The layers that members may currently have.
     pub(super) fn candidates(&self, rules: &Rules) -> Candidates {
         let by_set = self.layers_by_set();
@@ -147,7 +159,7 @@ impl Alarms {
         }
     }
 
-    fn layers_by_set(&self) -> Layers {
+    pub(super) fn layers_by_set(&self) -> Layers {
         Layers {
             auth: true,
             capped: self.is_raised(NO_SPACE),

@@ -9,13 +9,11 @@ use etcd_syncer_base::etcd::ids::LeaseId;
 use etcd_syncer_base::etcd::pb::etcdpb::request_op::Request;
 use etcd_syncer_base::etcd::pb::etcdpb::{DeleteRangeRequest, PutRequest, RequestOp, TxnRequest};
 
-use super::alarm::Layers;
 use super::auth::{KeyAccess, PermissionCheck};
 use super::error::NoEffect::{self, Because};
 use super::request_class::RequestClass;
 use super::state::PrimaryState;
-use super::txn::Applier;
-use super::version_rules::Rules;
+use super::way::{Applier, Way};
 use crate::pipeline::entry::Header;
 
 type Checked = Result<(), NoEffect>;
@@ -24,11 +22,7 @@ type Checked = Result<(), NoEffect>;
 pub(super) struct ApplyChecks<'a> {
     /// The state before the entry.
     pub(super) state: &'a PrimaryState,
-    pub(super) rules: &'a Rules,
-    pub(super) layers: Layers,
-    pub(super) view: Applier,
-    /// Overrides whether the user has the root role, for a member that reads a stale user record.
-    pub(super) root: Option<bool>,
+    pub(super) way: &'a Way,
 }
 
 impl ApplyChecks<'_> {
@@ -37,20 +31,21 @@ impl ApplyChecks<'_> {
     pub(super) fn check(&self, request: RequestClass<'_>, header: &Header) -> Checked {
         let access = PermissionCheck {
             auth: &self.state.auth,
-            rules: self.rules,
+            rules: &self.way.rules,
             header,
-            root: self.root,
+            root: self.way.root,
+            passes: self.way.passes,
         };
-        if self.layers.auth && matches!(request, RequestClass::Admin(_)) {
+        if self.way.layers.auth && matches!(request, RequestClass::Admin(_)) {
             access.admin()?;
         }
-        if self.layers.corrupt && is_stopped_when_corrupt(request) {
+        if self.way.layers.corrupt && is_stopped_when_corrupt(request) {
             return Err(Because("corrupt alarm"));
         }
-        if self.layers.capped && self.takes_space(request) {
+        if self.way.layers.capped && self.takes_space(request) {
             return Err(Because("no space alarm"));
         }
-        if self.layers.auth {
+        if self.way.layers.auth {
             return self.permit(access, request);
         }
         Ok(())
@@ -76,7 +71,7 @@ impl ApplyChecks<'_> {
     /// True if either branch has a put, no matter which one would run. Every put has a nonzero
     /// quota cost.
     fn has_put(&self, txn: &TxnRequest) -> bool {
-        let nested_cost = self.rules.nested_puts_cost;
+        let nested_cost = self.way.rules.nested_puts_cost;
         let mut ops = txn.success.iter().chain(&txn.failure);
         ops.any(|op| match &op.request {
             Some(Request::RequestPut(_)) => true,
@@ -89,7 +84,7 @@ impl ApplyChecks<'_> {
         match request {
             RequestClass::Put(put) => self.permit_put(access, put),
             RequestClass::DeleteRange(delete) => permit_delete(access, delete),
-            RequestClass::Txn(txn) => self.permit_txn(access, txn, self.view),
+            RequestClass::Txn(txn) => self.permit_txn(access, txn, self.way.view),
             RequestClass::LeaseRevoke(revoke) => self.permit_lease(access, LeaseId(revoke.id)),
             // A Range has no effect anyway, and auth changes have passed the admin check. etcd
             // checks no permission for the others when it applies them.

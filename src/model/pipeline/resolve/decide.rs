@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 
 use etcd_syncer_base::etcd::pb::etcdpb::request_op::Request;
+use itertools::iproduct;
 
 use super::apply_checks::ApplyChecks;
 use super::auth::{AdminRequest, User};
@@ -16,9 +17,9 @@ use super::error::{NoEffect, ResolveProblem};
 use super::request_class::RequestClass;
 use super::resolved::{Cause, Disagreement};
 use super::state::{CandidateVersions, PrimaryState};
-use super::txn::Applier;
 use super::values::Values;
 use super::version_rules::Rules;
+use super::way::{Applier, Way};
 use crate::pipeline::entry::Entry;
 
 /// The decision of the majority of members, and whether other members may have decided differently.
@@ -26,6 +27,37 @@ use crate::pipeline::entry::Entry;
 pub(super) struct Decided {
     pub(super) decision: Decision,
     pub(super) disagreement: Option<Disagreement>,
+}
+
+/// Every way that may be the majority's for this entry.
+pub(super) fn possible_ways(state: &PrimaryState, entry: &Entry) -> Vec<Way> {
+    let candidates = state.candidate_versions.iter();
+    let others = candidates.flat_map(|candidates| &candidates.others);
+    let mut ways = Vec::new();
+    for rules in others
+        .map(|(_, rules)| *rules)
+        .chain([state.settings.rules])
+    {
+        let mut alarms = state.alarms.candidates(&rules);
+        if alarms.is_decidable {
+            alarms.layers.truncate(1);
+        }
+        let views = views(state, &rules, RequestClass::of(&entry.op));
+        let other_view = views.other.filter(|_| !views.is_decidable);
+        let views = [views.reference].into_iter().chain(other_view);
+        let lost_root = stale_root_role(state, &rules, entry).filter(|root| *root);
+        let roots = [None].into_iter().chain(lost_root.map(Some));
+        for (layers, view, root, passes) in iproduct!(alarms.layers, views, roots, [true, false]) {
+            ways.push(Way {
+                rules,
+                layers,
+                view,
+                root,
+                passes: Some(passes),
+            });
+        }
+    }
+    ways
 }
 
 /// Decides an entry under every candidate version. Fails if the versions disagree.
@@ -88,26 +120,24 @@ impl PrimaryState {
 }
 
 /// Decides an entry under the rules of one version.
-pub(super) fn decide_by_rules(
+fn decide_by_rules(
     state: &PrimaryState,
     rules: &Rules,
     values: &Values,
     entry: &Entry,
 ) -> Result<Decided, ResolveProblem> {
-    if entry.left_out.fields && !rules.unknown_fields_ignored {
-        return Err(FIELD_UNKNOWN);
-    }
     let views = views(state, rules, RequestClass::of(&entry.op));
     let candidates = state.alarms.candidates(rules);
     let (reference, others) = candidates.layers.split_first().ok_or(NO_LAYERS)?;
-    let way = |view, layers, root| ApplyChecks {
-        state,
-        rules,
+    let way = |view, layers, root| Way {
+        rules: *rules,
         layers,
         view,
         root,
+        passes: None,
     };
-    let decision = decide_one(way(views.reference, *reference, None), values, entry)?;
+    let usual = way(views.reference, *reference, None);
+    let decision = decide_one(state, &usual, values, entry)?;
 
     // The other ways in which members may apply the entry, each with the error to return if it
     // could be the majority's.
@@ -134,7 +164,7 @@ pub(super) fn decide_by_rules(
 
     let mut disagreement = None;
     for (way, cause, halt) in by_layers.chain(by_view).chain(by_record) {
-        let other = decide_one(way, values, entry)?;
+        let other = decide_one(state, &way, values, entry)?;
         if needs_more(&decision, &other) {
             return Ok(needs(decision, other));
         }
@@ -164,17 +194,22 @@ fn stale_root_role(state: &PrimaryState, rules: &Rules, entry: &Entry) -> Option
     Some(!user.is_some_and(User::is_root))
 }
 
-fn decide_one(
-    way: ApplyChecks<'_>,
+pub(super) fn decide_one(
+    state: &PrimaryState,
+    way: &Way,
     values: &Values,
     entry: &Entry,
 ) -> Result<Decision, ResolveProblem> {
+    if entry.left_out.fields && !way.rules.unknown_fields_ignored {
+        return Err(FIELD_UNKNOWN);
+    }
     let request = RequestClass::of(&entry.op);
-    let effect = way.check(request, &entry.header).and_then(|()| {
+    let checks = ApplyChecks { state, way };
+    let effect = checks.check(request, &entry.header).and_then(|()| {
         if entry.left_out.text && sets_text(request) {
             return Err(NoEffect::Problem(INVALID_UTF8));
         }
-        dispatch::decide(way.state, way.rules, values, request, way.view)
+        dispatch::decide(state, way, values, request)
     });
     match effect {
         Ok(effect) => Ok(Decision::Effect(effect)),
@@ -270,7 +305,8 @@ const NO_LAYERS: ResolveProblem = ResolveProblem::Undecided {
 };
 
 const LAYERS_UNKNOWN: ResolveProblem = ResolveProblem::MembersDisagree(
-    "alarms are active (disarm them first) and members may have restarted",
+    "during an alarm, etcd 3.4 and 3.5 reject different requests depending on earlier alarms and \
+     restarts",
 );
 const RECORD_UNKNOWN: ResolveProblem = ResolveProblem::MembersDisagree(
     "the requesting user lost role root, which etcd 3.5 may not notice immediately",

@@ -8,19 +8,21 @@ use super::error::NoEffect::{self, Because, Problem};
 use super::error::{DisplayKey, READ_ONLY, ResolveProblem};
 use super::request_class::RequestClass;
 use super::state::PrimaryState;
-use super::txn::{self, Applier, Step};
+use super::txn::{self, Step};
 use super::values::Values;
 use super::version_rules::Rules;
+use super::way::Way;
 use super::{auth, lease};
 
-/// Decides the effect of a request on `state`, for a member with the given view.
+/// Decides the effect of a request on `state`, for a member that applies it in this way.
 pub(super) fn decide(
     state: &PrimaryState,
-    rules: &Rules,
+    way: &Way,
     values: &Values,
     request: RequestClass<'_>,
-    view: Applier,
 ) -> Result<Effect, NoEffect> {
+    let rules = &way.rules;
+    let view = way.view;
     match request {
         RequestClass::Put(put) => txn::run(state, rules, &[Step::Put(put)], view),
         RequestClass::DeleteRange(delete) => txn::run(state, rules, &[Step::Delete(delete)], view),
@@ -40,7 +42,7 @@ pub(super) fn decide(
         RequestClass::Alarm(alarm) => state.alarms.decide(rules, alarm).map(Effect::Alarm),
         RequestClass::Admin(admin) => {
             let reported = values.permissions.as_deref();
-            auth::decide(&state.auth, rules, admin, reported).map(Effect::Auth)
+            auth::decide(&state.auth, way, admin, reported).map(Effect::Auth)
         }
         RequestClass::MemberStarted => Ok(Effect::MemberStarted),
         RequestClass::Range => Err(Because(READ_ONLY)),

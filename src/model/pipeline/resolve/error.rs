@@ -7,7 +7,7 @@ use std::fmt;
 use bytes::Bytes;
 use etcd_syncer_base::etcd::ids::{RaftIndex, Revision};
 use etcd_syncer_base::etcd::version::Version;
-use etcd_syncer_base::text::{Command, Escape as _, Message, ToMessage, message};
+use etcd_syncer_base::text::{Escape as _, Message, ToMessage, message};
 
 /// The reason why a read has no effect.
 pub(super) const READ_ONLY: &str = "read only";
@@ -28,6 +28,17 @@ impl ResolveError {
     #[must_use]
     pub fn is_version_ambiguity(&self) -> bool {
         matches!(self.problem, ResolveProblem::VersionsDiffer { .. })
+    }
+
+    /// True if the possible outcomes are known, so that the primary may show the right one.
+    #[must_use]
+    pub fn has_several_outcomes(&self) -> bool {
+        matches!(
+            self.problem,
+            ResolveProblem::VersionsDiffer { .. }
+                | ResolveProblem::MembersDisagree(_)
+                | ResolveProblem::Unpredictable(_)
+        )
     }
 }
 
@@ -59,14 +70,16 @@ pub enum ResolveProblem {
     },
     /// The primary's own members crash when they apply the entry.
     Poison(&'static str),
-    /// Members apply the entry differently, and the majority's result is unknown.
+    /// Members may apply the entry differently, and the majority's result is unknown.
     MembersDisagree(&'static str),
     /// Two candidate versions apply the entry differently.
     VersionsDiffer {
         first: Version,
         other: Version,
     },
-    /// The effect depends on something that is not in the log.
+    /// A check passes or fails depending on something that is not in the log.
+    Unpredictable(&'static str),
+    /// The effect is unknown, or cannot be replicated.
     Undecided {
         reason: &'static str,
         /// How to keep the next such entry from halting the stream too.
@@ -100,11 +113,9 @@ impl ToMessage for ResolveProblem {
                 hint = "repair the primary first"
             ],
             Self::MembersDisagree(reason) => message![
-                "{reason}, so members of the primary apply this entry differently, and the \
-                 majority's result is unknown",
-                hint = "first compare them with ",
-                Command::syncer("check --members")
+                "{reason}, so the log does not show how the primary's members applied this entry"
             ],
+            Self::Unpredictable(reason) => message![reason],
             Self::VersionsDiffer { first, other } => versions_differ(*first, *other),
             Self::Undecided { reason, hint } => match hint {
                 Some(remedy) => message![reason, hint = remedy],

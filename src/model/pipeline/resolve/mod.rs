@@ -20,7 +20,7 @@
 //!
 //! # Where to find etcd's rules
 //! - `version_rules`: every difference between etcd versions.
-//! - `decide`, `ambiguous`: entries that members or versions may apply differently.
+//! - `decide`, `ambiguous`, `evidence`: entries that members or versions may apply differently.
 //! - `apply_checks`, `alarm`: the apply layers, the permissions that each request needs, and
 //!   alarms.
 //! - `dispatch`: dispatch by request kind, and compaction.
@@ -44,6 +44,7 @@ mod digest;
 mod dispatch;
 mod effect;
 mod error;
+mod evidence;
 mod lease;
 mod mvcc_writes;
 mod request_class;
@@ -54,12 +55,13 @@ mod txn;
 mod unknown_users;
 mod values;
 mod version_rules;
+mod way;
 
 #[cfg(test)]
 mod tests;
 
 pub use alarm::{Alarms, CLEAR as CLEAR_ALARM, Layers};
-pub use ambiguous::{Evidence, LookupVerdict};
+pub use ambiguous::{LookupVerdict, Outcome};
 pub use auth::{
     AuthChange, AuthState, Login, Password, Permission, ROOT, Role, StaleUser, StaleUsers, User,
 };
@@ -67,6 +69,9 @@ pub use change::{Change, Row, Value};
 pub use digest::{Digest, DigestKey};
 pub use error::{DisplayKey, ResolveError, ResolveProblem};
 pub use etcd_syncer_base::etcd::version::Version;
+pub use evidence::{
+    Evidence, Fact, PredictedWrite, Presence, Question, Reading, Subject, WriteReport,
+};
 pub use request_class::may_change_data;
 pub use resolved::{Cause, Disagreement, EntryOutcome, Resolved};
 pub use state::{

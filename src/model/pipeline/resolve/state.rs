@@ -128,8 +128,8 @@ pub struct PrimaryState {
     pub(super) stale_users: StaleUserTracker,
     pub(super) alarms: Alarms,
     pub(super) candidate_versions: Option<CandidateVersions>,
-    /// The side state as the ledger has it. Set when a change of rules alters the alarms, so that
-    /// the next entry reports the difference.
+    /// The side state as the ledger has it. Set when new rules or a lookup alter the alarms, so
+    /// that the next entry reports the difference.
     pub(super) side_in_ledger: Option<SideState>,
 }
 
@@ -250,9 +250,7 @@ impl PrimaryState {
     /// its lowest version.
     pub fn set_rules(&mut self, rules: Rules) {
         if self.settings.rules != rules {
-            if self.side_in_ledger.is_none() {
-                self.side_in_ledger = Some(self.side_state());
-            }
+            self.remember_side_in_ledger();
             self.settings.rules = rules;
             // A change of version implies that members restarted.
             self.alarms.member_started();
@@ -458,6 +456,13 @@ impl PrimaryState {
         SideState {
             stale_user_changes: self.stale_users.changes(),
             alarms: self.alarms.clone(),
+        }
+    }
+
+    /// Call this before the side state changes between two entries.
+    pub(super) fn remember_side_in_ledger(&mut self) {
+        if self.side_in_ledger.is_none() {
+            self.side_in_ledger = Some(self.side_state());
         }
     }
 

@@ -28,14 +28,7 @@ use super::mvcc_writes::EntryWriter;
 use super::state::PrimaryState;
 use super::values::Values;
 use super::version_rules::Rules;
-
-/// Which member applies an entry. Up to 3.6, members that did not propose a Txn drop its top-level
-/// Ranges before any check.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Applier {
-    Proposer,
-    Others,
-}
+use super::way::Applier;
 
 /// One request that a Txn runs. A plain put or delete is the only step of its entry.
 #[derive(Clone, Copy, Debug)]

@@ -40,6 +40,8 @@ pub(in crate::pipeline::resolve) struct PermissionCheck<'a> {
     pub(in crate::pipeline::resolve) header: &'a Header,
     /// Overrides whether the user has the root role, for a member that reads a stale user record.
     pub(in crate::pipeline::resolve) root: Option<bool>,
+    /// The result to assume for a check that depends on an unknown order of permissions.
+    pub(in crate::pipeline::resolve) passes: Option<bool>,
 }
 
 impl PermissionCheck<'_> {
@@ -113,10 +115,9 @@ impl PermissionCheck<'_> {
             return Ok(interval::cover(&intervals, &wanted));
         }
         if roles().any(|role| !role.unordered.is_empty()) {
-            return Err(ResolveProblem::Undecided {
-                reason: "an inverted range is checked against permissions in an unknown order",
-                hint: None,
-            });
+            return self.passes.ok_or(ResolveProblem::Unpredictable(
+                "an inverted range is checked against permissions in an unknown order",
+            ));
         }
         let ties = if self.rules.permission_ties_by_end {
             Ties::ByEnd

@@ -19,6 +19,7 @@ use super::{ROOT, permission_order};
 use crate::pipeline::resolve::error::NoEffect::{self, Because, Problem};
 use crate::pipeline::resolve::error::ResolveProblem;
 use crate::pipeline::resolve::version_rules::Rules;
+use crate::pipeline::resolve::way::Way;
 
 /// A request that changes the auth store. Requires the root role while auth is enabled.
 #[derive(Clone, Copy, Debug)]
@@ -41,7 +42,7 @@ type Decided = Result<AuthChange, NoEffect>;
 /// `reported` is the result of a lookup, for a grant that needs one.
 pub(in crate::pipeline::resolve) fn decide(
     auth: &AuthState,
-    rules: &Rules,
+    way: &Way,
     request: AdminRequest<'_>,
     reported: Option<&[Permission]>,
 ) -> Decided {
@@ -51,14 +52,14 @@ pub(in crate::pipeline::resolve) fn decide(
     match request {
         AdminRequest::Enable => enable(auth),
         AdminRequest::Disable => disable(auth),
-        AdminRequest::AddUser(r) => add_user(auth, rules, r),
+        AdminRequest::AddUser(r) => add_user(auth, way, r),
         AdminRequest::DeleteUser(r) => delete_user(auth, &r.name),
-        AdminRequest::ChangePassword(r) => change_password(auth, rules, r),
+        AdminRequest::ChangePassword(r) => change_password(auth, way, r),
         AdminRequest::GrantRole(r) => grant_role(auth, &r.user, &r.role),
         AdminRequest::RevokeRole(r) => revoke_role(auth, &r.name, &r.role),
         AdminRequest::AddRole(r) => add_role(auth, &r.name),
         AdminRequest::DeleteRole(r) => delete_role(auth, &r.role),
-        AdminRequest::GrantPermission(r) => grant_permission(auth, rules, r, reported),
+        AdminRequest::GrantPermission(r) => grant_permission(auth, &way.rules, r, reported),
         AdminRequest::RevokePermission(r) => revoke_permission(auth, r),
     }
 }
@@ -114,7 +115,7 @@ fn disable(auth: &AuthState) -> Decided {
     })
 }
 
-fn add_user(auth: &AuthState, rules: &Rules, request: &etcdpb::AuthUserAddRequest) -> Decided {
+fn add_user(auth: &AuthState, way: &Way, request: &etcdpb::AuthUserAddRequest) -> Decided {
     let name = &request.name;
     if name.is_empty() {
         return Err(Because("user name is empty"));
@@ -128,10 +129,10 @@ fn add_user(auth: &AuthState, rules: &Rules, request: &etcdpb::AuthUserAddReques
     };
     let password = if login == Login::NoPassword {
         Password::None
-    } else if request.options.is_none() && !rules.optionless_user_gets_password {
+    } else if request.options.is_none() && !way.rules.optionless_user_gets_password {
         Password::Hash(Secret::new(""))
     } else {
-        password(rules, &request.password, &request.hashed_password)?
+        password(way, &request.password, &request.hashed_password)?
     };
     let user = User {
         password,
@@ -145,20 +146,20 @@ fn add_user(auth: &AuthState, rules: &Rules, request: &etcdpb::AuthUserAddReques
 /// gets no password, although the request succeeds.
 fn change_password(
     auth: &AuthState,
-    rules: &Rules,
+    way: &Way,
     request: &etcdpb::AuthUserChangePasswordRequest,
 ) -> Decided {
     let name = &request.name;
     let user = auth.users.get(name).ok_or(NO_USER)?;
-    if user.login == Login::Unspecified && rules.optionless_change_crashes {
+    if user.login == Login::Unspecified && way.rules.optionless_change_crashes {
         return Err(Problem(ResolveProblem::Poison(
             "the entry changes the password of a user created by etcd 3.3",
         )));
     }
-    let password = if rules.passwords_come_hashed && user.login == Login::NoPassword {
+    let password = if way.rules.passwords_come_hashed && user.login == Login::NoPassword {
         Password::None
     } else {
-        password(rules, &request.password, &request.hashed_password)?
+        password(way, &request.password, &request.hashed_password)?
     };
     let user = User {
         password,
@@ -169,17 +170,22 @@ fn change_password(
 
 /// The password that a request sets. etcd 3.4 ignores `hashed`. From 3.5, `hashed` is a base64
 /// bcrypt hash, and `clear` is only used if it is the only one set, as in an entry proposed by 3.4.
-fn password(rules: &Rules, clear: &str, hashed: &str) -> Result<Password, NoEffect> {
-    if rules.passwords_come_hashed && (clear.is_empty() || !hashed.is_empty()) {
+fn password(way: &Way, clear: &str, hashed: &str) -> Result<Password, NoEffect> {
+    if way.rules.passwords_come_hashed && (clear.is_empty() || !hashed.is_empty()) {
         let hash = base64::decode(hashed).ok_or(NO_HASH)?;
         return Ok(Password::Hash(Secret::new(hash)));
     }
-    if clear.len() > HASHED_BYTES_MAX {
-        return Err(Problem(ResolveProblem::Undecided {
-            reason: "whether etcd rejects a password of more than 72 bytes depends on its build",
-            hint: None,
-        }));
-    }
+    let clear = match (clear.get(..HASHED_BYTES_MAX), way.passes) {
+        _ if clear.len() <= HASHED_BYTES_MAX => clear,
+        (_, Some(false)) => return Err(Because("password is too long")),
+        // The standby accepts the hashed part, and then the whole password at a login.
+        (Some(hashed_part), Some(true)) => hashed_part,
+        (None, Some(true)) | (_, None) => {
+            return Err(Problem(ResolveProblem::Unpredictable(
+                "whether etcd rejects a password of more than 72 bytes depends on its build",
+            )));
+        }
+    };
     let clear = Bytes::copy_from_slice(clear.as_bytes());
     Ok(Password::Clear(Secret::new(clear)))
 }

@@ -733,7 +733,7 @@ fn passwords_come_in_three_forms() {
     f.auth_changes(add(&"p".repeat(72), "", None));
     let problem = f.halts(change_password("u", &"p".repeat(73), ""));
     assert!(
-        matches!(problem, ResolveProblem::Undecided { .. }),
+        matches!(problem, ResolveProblem::Unpredictable(_)),
         "{problem}"
     );
 }

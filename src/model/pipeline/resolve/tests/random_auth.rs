@@ -283,7 +283,7 @@ impl Run {
                 return false;
             }
             // A role has more than six permissions, several of them for the same key.
-            Err(ResolveProblem::Undecided { .. } | ResolveProblem::PermissionOrder) => {
+            Err(ResolveProblem::Unpredictable(_) | ResolveProblem::PermissionOrder) => {
                 let rights = self.model.roles.values();
                 assert!(rights.into_iter().any(|rights| rights.len() > 6), "{op:?}");
                 return false;
