@@ -212,8 +212,8 @@ struct ProcessArgs {
     dump_state: Option<PathBuf>,
 
     /// Capture the primary's raft log, including values and passwords, in this directory for
-    /// `etcd-syncer replay --data-dir`. The directory grows without limit. If it cannot be written,
-    /// replication continues.
+    /// `etcd-syncer replay --data-dir`. With sites, each learner has a subdirectory. The directory
+    /// grows without limit. If it cannot be written, replication continues.
     #[arg(long, env = "ETCD_SYNCER_CAPTURE", value_name = "DIR")]
     capture: Option<PathBuf>,
 }

@@ -22,13 +22,8 @@ const LEARNER_OPTIONS: [&str; 3] = [
 ];
 const HOOK: &str = "on-open";
 /// A freeze affects a whole cluster, and a replaced primary must be able to take its keys back.
-const NEED_FIXED_DIRECTION: [&str; 5] = [
-    "include-prefix",
-    "rewrite-prefix",
-    "shared",
-    "all-streams",
-    "capture",
-];
+const NEED_FIXED_DIRECTION: [&str; 4] =
+    ["include-prefix", "rewrite-prefix", "shared", "all-streams"];
 /// With this option, the file describes a stream into the primary.
 pub(super) const ZOOKEEPER: &str = "zookeeper-servers";
 

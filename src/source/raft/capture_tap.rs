@@ -26,7 +26,14 @@ impl ActiveLearner<'_> {
                 member: state.member,
                 cluster: checkpoint.primary,
             };
-            let capture = Capture::start(path.clone(), us).map_err(|error| {
+            // A log belongs to one learner, and each move between sites brings a new one.
+            let directory = if self.context.config.topology().follows_roles {
+                path.join(us.member.to_string())
+            } else {
+                path.clone()
+            };
+            tracing::info!(directory = %directory.display(), "capturing the log");
+            let capture = Capture::start(directory, us).map_err(|error| {
                 Fatal::new(
                     Cause::Failed,
                     format!("cannot start the capture thread: {error}"),

@@ -14,6 +14,14 @@ run_block "etcd-syncer attach"
 test "$(at_site paris member list)" = "$members"
 prints blue at_site berlin get /app/color
 
+# The harness runs in the same shell, on a value that only just fits into a request.
+head -c 1572800 /dev/zero | tr '\0' x | at_site paris put /large
+at_site paris snapshot save backup.db
+page docs/guides/replay-harness.md
+run_block "replay_into_scratch()"
+run_section "A snapshot alone"
+
+page docs/guides/add-learner.md
 at_site paris member add paris2 --peer-urls http://10.0.0.2:2380
 prints "member count is unequal" etcd --name paris2 --initial-cluster-state existing \
   --initial-cluster paris1=http://10.0.0.1:2380,paris2=http://10.0.0.2:2380 \

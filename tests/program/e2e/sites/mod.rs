@@ -3,6 +3,7 @@
 
 mod advice;
 mod application_endpoint;
+mod capture;
 mod client_outcomes;
 mod endpoints;
 mod flat_files;
