@@ -6,7 +6,9 @@ use etcd_syncer_base::etcd::fingerprint::Fingerprint;
 use etcd_syncer_base::etcd::ids::MemberId;
 use etcd_syncer_base::etcd::log_position::LogPosition;
 use etcd_syncer_base::etcd::pb::{archivepb, raftpb};
+use etcd_syncer_base::text::{Message, message};
 use etcd_syncer_base::time::Timestamp;
+use etcd_syncer_model::pipeline::resolve::Rules;
 use etcd_syncer_model::pipeline::{CommittedEntry, VersionRange};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -16,8 +18,19 @@ use super::fetch_base::Snapshots;
 use super::login_token::without_token;
 use super::recording::{Progress, Recording};
 use super::spool_file::Origin;
+use super::status::Concern;
 use crate::object::{Timeline, are_known};
 use crate::read::CONFIRMED_WITHIN;
+
+fn version_warning(versions: VersionRange) -> Option<Message> {
+    let both = [versions.lowest, versions.highest].into_iter();
+    let unknown = both.map(Rules::of).find_map(Result::err)?;
+    let warning = message![
+        "the archive records a watch instead of the raft log, because ",
+        unknown
+    ];
+    Some(warning.with_id("archive-etcd-version-unknown"))
+}
 
 /// Where a log comes from.
 pub struct LogSource {
@@ -77,6 +90,8 @@ impl Recorder {
             confirmed_at: Some(time),
             has_unknown_version: !are_known(self.versions),
         });
+        let status = &self.archiver.inventory.status;
+        Concern::UnknownVersion.report(status, version_warning(self.versions));
         // The first segment shows whether a base is needed. After a delay, the stored entries count
         // as current only with this record.
         if previous.confirmed_at.is_none_or(|previous| {

@@ -37,6 +37,7 @@ pub enum Concern {
     LongTermCopy,
     KeyFile,
     PlainObjects,
+    UnknownVersion,
 }
 
 impl Concern {

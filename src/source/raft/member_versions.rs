@@ -45,13 +45,18 @@ const GONE_AFTER: Duration = Duration::from_secs(5);
 const RESPONSES_MAX: usize = 1_000;
 
 impl PrimaryVersion {
-    pub(super) fn of(found: &Enrollment) -> Result<Self, Fatal> {
+    /// Without a standby, no entry is evaluated, so any version will do.
+    pub(super) fn of(found: &Enrollment, has_standby: bool) -> Result<Self, Fatal> {
         let Some(versions) = found.versions else {
             let message = "no member of the primary reports its etcd version";
             return Err(Fatal::new(Cause::Failed, message));
         };
         let version = versions.server;
-        let rules = Rules::of(version).map_err(|error| Fatal::new(Cause::Failed, error))?;
+        let rules = match Rules::of(version) {
+            Ok(rules) => rules,
+            Err(unknown) if has_standby => return Err(Fatal::new(Cause::Failed, unknown)),
+            Err(_) => Rules::newest(),
+        };
         tracing::info!(%version, "detected the primary's version");
         warn_if_newer(version);
         Ok(Self { version, rules })

@@ -53,7 +53,8 @@ impl<'a> RaftSession<'a> {
             member,
             transport: transport.clone(),
         }));
-        let version = match PrimaryVersion::of(&joined) {
+        let has_standby = learner.context.config.standby.is_some();
+        let version = match PrimaryVersion::of(&joined, has_standby) {
             Ok(version) => version,
             // The process must keep running, because the archive's watch needs no rules.
             Err(unknown) if learner.context.config.archive.is_some() => {

@@ -111,12 +111,20 @@ async fn an_unknown_etcd_version_is_archived_through_a_watch() -> Result<()> {
     let builder = archive.instance(&primary, None)?;
     primary.add_learner(&builder.peer_url()).await?;
     let mut syncer = builder.spawn()?;
-    let status = syncer
-        .wait_status("a watch is archived", PATIENCE, is_watching)
-        .await?;
-    assert_contains_all(&status["halted"]["reason"].to_string(), &["3.9."])?;
-    work(&primary, 1).await?;
-    archive.wait_for(&primary).await.map(drop)
+    let is_warned = |status: &Value| {
+        is_watching(status)
+            && status["verdict"]["headline"] == "Archiving"
+            && status["archive"]["notices"][0].is_string()
+    };
+    for round in 0..2 {
+        let status = syncer.wait_status("a warning", PATIENCE, is_warned).await?;
+        assert_contains_all(&status["archive"]["notices"].to_string(), &["3.9."])?;
+        work(&primary, round).await?;
+        archive.wait_for(&primary).await?;
+        syncer.kill()?;
+        syncer.respawn()?;
+    }
+    Ok(())
 }
 
 async fn time_of_change(archive: &Archive, revision: i64) -> Result<Value> {
