@@ -31,6 +31,7 @@ mod primary;
 mod reachability;
 mod sites;
 mod standby;
+mod v2_api;
 mod watch_source;
 
 pub use add_learner::Added;
@@ -95,6 +96,7 @@ impl AttachOptions {
             if let Some(connection) = &connection {
                 platform::check(&connection.cluster, &primary.members, &mut report).await;
                 chain::check(&connection.cluster, &mut report).await;
+                v2_api::check(&connection.cluster, &mut report).await;
             }
             // Reachability is tested only if the learner has not been added yet.
             if primary.learner_id.is_none() {

@@ -57,6 +57,7 @@ async fn check(
     let used_bytes = status.ok().map(|status| status.db_size().unsigned_abs());
     let members = members.unwrap_or_default();
     chain::check(cluster, report).await;
+    super::v2_api::check(cluster, report).await;
     data_dir::check(config, used_bytes, report);
     if config.archive.is_some() {
         check_snapshot_permission(cluster, report).await;

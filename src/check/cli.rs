@@ -262,11 +262,16 @@ fn print(report: &CheckReport, connections: &Connections, out: &mut impl Write) 
             why.with_hint_lines()
         )?;
     }
+    if let Some(warning) = &report.v2_keys {
+        writeln!(out, "WARNING: {}", warning.with_hint_lines())?;
+    }
     if report.is_equal() {
-        let what = if report.is_complete() {
-            "equal"
-        } else {
+        let what = if !report.is_complete() {
             "INCOMPLETE: all keys are equal, but not everything was compared"
+        } else if report.v2_keys.is_some() {
+            "equal, except for the v2 keys"
+        } else {
+            "equal"
         };
         return writeln!(out, "{what}");
     }

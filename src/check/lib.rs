@@ -37,6 +37,7 @@ use etcd_syncer_command::diverged_history::diverged_history_message;
 use etcd_syncer_command::primary_status::require_one_cluster;
 use etcd_syncer_command::stray_users::{ReplicatedUsers, StrayPasswords};
 use etcd_syncer_command::user_differences::Finding;
+use etcd_syncer_command::v2_keys;
 use etcd_syncer_command::wait_for_stream::with_direction_hint;
 use etcd_syncer_config::ClusterConfig;
 use etcd_syncer_model::ledger::checkpoint::{Checkpoint, Phase};
@@ -86,6 +87,8 @@ pub struct CheckReport {
     pub not_compared: Option<Message>,
     /// The reason why the comparison of passwords failed, if it did.
     pub passwords_not_compared: Option<Message>,
+    /// The warning about keys of the v2 API, which are neither replicated nor compared.
+    pub v2_keys: Option<Message>,
     /// The differences from before the repair, if a repair ran.
     pub repaired: Option<Repaired>,
     pub seconds: f64,
@@ -174,6 +177,7 @@ impl CheckOptions {
         }
         comparison.compare_copies(&mut report).await?;
         drop(comparison);
+        report.v2_keys = v2_keys::find(self.primary.session.tls(), &self.primary.endpoints).await;
         match self.compare_leases_and_users(quiet).await {
             Ok(state) => {
                 report.quiet = state.quiet;

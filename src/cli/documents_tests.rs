@@ -132,7 +132,7 @@ const OTHER_OPTIONS: &str = "\
     --advertise-client-urls --etcd --etcd-prefix --exclude --force-new-cluster --from-key \
     --initial-advertise-peer-urls --initial-cluster-state --initial-cluster-token \
     --listen-client-urls --listen-peer-urls --max-learners --max-request-bytes --max-txn-ops \
-    --peer-auto-tls --peer-client-cert-auth --peer-urls --snapshot-catchup-entries \
+    --peer-auto-tls --peer-client-cert-auth --peer-urls --snapshot-catchup-entries --enable-v2 \
     --listen-addr --listen-client-http-urls --snapshot-count --values --cert-file --key-file";
 
 #[test]

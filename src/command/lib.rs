@@ -31,6 +31,7 @@ pub mod stray_users;
 pub mod temporary_database;
 pub mod terminal;
 pub mod user_differences;
+pub mod v2_keys;
 pub mod value_parsers;
 pub mod wait_for_stream;
 

@@ -22,6 +22,7 @@ mod check_application_endpoint;
 mod check_chain;
 mod check_clusters;
 mod check_members;
+mod check_v2_keys;
 mod claim_standby;
 pub mod cli;
 mod data_dir;
@@ -160,6 +161,7 @@ async fn serve(instance: &Instance) -> Result<Exit, Fatal> {
         result = instance.run() => result,
         never = check_clusters::run(config, &instance.context.control) => match never {},
         never = Box::pin(check_members::run(config, facts)) => match never {},
+        never = Box::pin(check_v2_keys::run(config, facts)) => match never {},
         never = Box::pin(check_application_endpoint::run(config, facts)) => match never {},
         never = known_members::record(&instance.context) => match never {},
         never = return_memory::while_idle(facts) => match never {},

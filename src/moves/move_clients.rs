@@ -295,8 +295,11 @@ async fn check_together(
     let clusters = &streams.selected[representative];
     let is_new = checks[representative].is_new();
     let mut caveats = Vec::from_iter(check_hook(clusters, is_new, kind).await?);
+    let is_new_switchover = is_new && kind == MoveKind::Switchover;
+    let assessment = &checks[representative].assessment;
+    let v2_keys = unreplicated_keys::check_v2_keys(clusters, assessment, is_new_switchover);
+    caveats.extend(log_if_slow("looking for v2 keys", v2_keys).await?);
     if is_new {
-        let assessment = &checks[representative].assessment;
         let checking = async {
             caveats.extend(check_version(clusters, assessment, kind).await?);
             caveats.extend(check_renewals(clusters, kind).await?);

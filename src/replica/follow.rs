@@ -396,6 +396,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         self.pipeline.align(alignment);
         let polled = self.pipeline.poll();
         self.report_disagreements();
+        self.report_v2_writes();
         self.publish_unknown_versions();
         let is_busy = matches!(polled, Ok(Polled::Batch(_) | Polled::Read(_)));
         self.status.is_busy.send_replace(is_busy);

@@ -50,6 +50,8 @@ pub enum LeaseSignal {
     Choosing,
     /// From `promote --forget`, which deletes the stream's records on purpose.
     Forgetting,
+    /// From an instance that has found keys in the primary's v2 API.
+    V2Keys,
 }
 
 impl LeaseSignal {
@@ -71,6 +73,7 @@ impl LeaseSignal {
             Self::Choosing => format!("{stream}\0choosing"),
             Self::Guard => format!("{stream}\0guard"),
             Self::Forgetting => format!("{stream}\0forgetting"),
+            Self::V2Keys => format!("{stream}\0v2-keys"),
         })
     }
 
@@ -111,6 +114,7 @@ impl LeaseSignal {
             | Self::Rejoining
             | Self::Choosing
             | Self::Forgetting
+            | Self::V2Keys
             | Self::Guard => TTL,
         };
         match standby.grant(&[(self.lease(stream), ttl)]).await.pop() {

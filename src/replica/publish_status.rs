@@ -32,6 +32,14 @@ impl<S> Replica<S> {
         }
     }
 
+    pub(super) fn report_v2_writes(&self) {
+        if self.pipeline.has_v2_writes() && !self.status.follow.borrow().has_v2_writes {
+            tracing::warn!("the log has writes to keys of the v2 API, which are NOT REPLICATED");
+            let progress = &self.status.follow;
+            progress.send_modify(|view| view.has_v2_writes = true);
+        }
+    }
+
     /// True if changes of leases, users or roles wait for the next revision to enter the ledger.
     pub(super) fn has_deferred_changes(&self) -> bool {
         self.pipeline

@@ -116,6 +116,8 @@ pub struct ReplicationProgress {
     pub largest_batch: BatchStats,
     /// Entries that members of the primary may have applied differently.
     pub disagreements: Vec<RaftIndex>,
+    /// True once the log has had a write to the v2 keyspace.
+    pub has_v2_writes: bool,
     pub tallies: Vec<(&'static str, Tally)>,
 }
 

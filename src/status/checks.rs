@@ -53,6 +53,8 @@ pub struct ClusterChecks {
     pub unsupported_version: Option<Message>,
     /// The warning that a renewed certificate is for another user. Checked only in the standby.
     pub renamed_user: Option<Message>,
+    /// The warning that clients use the v2 API. Checked only in the primary.
+    pub v2_keys: Option<Message>,
 }
 
 impl ClusterChecks {

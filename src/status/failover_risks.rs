@@ -23,7 +23,7 @@ const ALONE_MAX: Duration = Duration::from_secs(60);
 pub(super) const PEER_PORT: &str = "peer_port";
 
 /// The names in JSON and in metrics.
-pub(super) const CHECKS: [&str; 15] = [
+pub(super) const CHECKS: [&str; 16] = [
     PEER_PORT,
     "takeover",
     "primary_endpoints",
@@ -39,6 +39,7 @@ pub(super) const CHECKS: [&str; 15] = [
     "certificate",
     "space",
     "hook",
+    "v2_keys",
 ];
 
 impl Page {
@@ -87,6 +88,7 @@ impl Page {
                 .or_else(|| checks.standby.renamed_user.clone()),
             space,
             checks.hook_error.clone(),
+            checks.primary.v2_keys.clone(),
         ];
         CHECKS
             .into_iter()

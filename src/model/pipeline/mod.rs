@@ -240,6 +240,12 @@ impl Pipeline {
         &self.resolver.tallies
     }
 
+    /// True if a resolved entry has written to the v2 keyspace, which is not replicated.
+    #[must_use]
+    pub fn has_v2_writes(&self) -> bool {
+        self.resolver.has_v2_writes
+    }
+
     /// Takes the liveness probes of a switchover that must be acknowledged on an aligned standby.
     pub fn take_liveness_probes(&mut self) -> Vec<MemberId> {
         std::mem::take(&mut self.resolver.liveness_probes)

@@ -43,6 +43,7 @@ pub(super) struct Resolver {
     pub(super) open_bytes: usize,
     /// The liveness probes of a switchover that must be acknowledged on an aligned standby.
     pub(super) liveness_probes: Vec<MemberId>,
+    pub(super) has_v2_writes: bool,
     pub(super) tallies: BTreeMap<&'static str, Tally>,
     /// Disagreements between members that have not been reported yet.
     pub(super) disagreements: Vec<(RaftIndex, Disagreement)>,
@@ -100,6 +101,7 @@ impl Resolver {
             Some(Resolution::Done(resolved)) => {
                 self.liveness_probes
                     .extend(liveness_probe::probe_in(&entry.op));
+                self.has_v2_writes |= entry.op.writes_v2_key();
                 return Ok(self.finish(state, resolved, frozen));
             }
             Some(Resolution::NeedsValues(wanted)) => self.request_values(&entry, &wanted)?,

@@ -110,8 +110,9 @@ pub struct Switch {
     /// the old primary are listed and saved first. With --reverse, also runs `attach`.
     #[arg(long, conflicts_with_all = ["abort", "hold"])]
     back: bool,
-    /// Continue although etcd-syncer could not replicate from the standby's etcd version. With
-    /// --back: although clients may still use the old primary. They lose their locks and writes.
+    /// Continue although the primary has v2 keys, or etcd-syncer could not replicate from the
+    /// standby's etcd version. With --back: although clients may still use the old primary. They
+    /// lose their locks and writes.
     #[arg(long)]
     force: bool,
     /// Directory for the snapshots of --back: a temporary one of the new primary, and one of the
@@ -259,6 +260,7 @@ pub fn switch(
         ..options(&args.common)?
     };
     options.handover.accepts_any_version = args.force;
+    options.handover.abandons_v2_keys = args.force;
     *connections = args
         .common
         .connections(&options, sources.config_file.clone());
@@ -280,6 +282,7 @@ fn options(args: &Common) -> Result<Clusters, Fatal> {
             application_endpoint: args.hook.application_endpoint(),
             fences_primary: false,
             accepts_any_version: false,
+            abandons_v2_keys: false,
         },
         ..Clusters::of_standby(standby, args.stream.name.clone())
     })

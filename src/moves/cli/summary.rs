@@ -171,16 +171,13 @@ impl Summary<'_> {
     fn data_loss(&self) -> String {
         let Assessment {
             checkpoint,
-            primary,
             promotion,
             ..
         } = self.assessment;
         if checkpoint.frozen.is_some() || (self.is_switchover && promotion.is_none()) {
             let is_granted = |promotion: &Promotion| promotion.step > PromotionStep::Fenced;
             return match promotion {
-                _ if self.forecast.caveats.iter().any(|caveat| caveat.is_loss) => {
-                    "the keys in the warnings below"
-                }
+                _ if self.has_loss_warnings() => "the keys in the warnings below",
                 Some(stored) if is_granted(&stored.record) => {
                     "only keys whose leases have expired since"
                 }
@@ -194,6 +191,24 @@ impl Summary<'_> {
                 None => "unknown".to_owned(),
             };
         }
+        if self.has_loss_warnings() {
+            let writes = self.lost_writes();
+            return format!("the keys in the warnings below; of the others, {writes}");
+        }
+        self.lost_writes()
+    }
+
+    fn has_loss_warnings(&self) -> bool {
+        self.forecast.caveats.iter().any(|caveat| caveat.is_loss)
+    }
+
+    /// The writes that a new failover loses.
+    fn lost_writes(&self) -> String {
+        let Assessment {
+            checkpoint,
+            primary,
+            ..
+        } = self.assessment;
         let denies_access = |member: &MemberResponse| member.status.is_none();
         let intact = primary.furthest_intact();
         let recoverable = intact.and_then(|member| member.status.ahead_of(checkpoint));

@@ -24,6 +24,8 @@ pub struct Handover {
     pub fences_primary: bool,
     /// Switch over even if the standby's etcd version rules out a rejoin.
     pub accepts_any_version: bool,
+    /// Switch over even if the primary has keys in the v2 API.
+    pub abandons_v2_keys: bool,
 }
 
 impl Handover {

@@ -1,5 +1,5 @@
-//! Finds the keys of the primary that no stream replicates. A move leaves them in the old primary,
-//! which clients can then no longer write to.
+//! Finds the keys of the primary that no stream replicates: those outside every scope, and those of
+//! the v2 API. A move leaves them in the old primary.
 
 use std::time::Duration;
 
@@ -10,13 +10,15 @@ use etcd_syncer_base::etcd::range_set::RangeSet;
 use etcd_syncer_base::exit::{Cause, Fatal};
 use etcd_syncer_base::text::{Message, message};
 use etcd_syncer_command::primary_status::ReportedStatus;
+use etcd_syncer_command::v2_keys;
 use etcd_syncer_model::pipeline::reserved;
 use etcd_syncer_net::client::{Failure, Role, log_if_slow, over};
-use etcd_syncer_replica::read_record;
 use etcd_syncer_replica::standby::shared::{KeySample, stream_names};
+use etcd_syncer_replica::{LeaseSignal, read_record};
 
 use crate::context::assessment::Assessment;
 use crate::context::clusters::Clusters;
+use crate::report::caveat::Caveat;
 
 /// The warning about such keys, if there are any.
 pub(crate) async fn warning(
@@ -34,6 +36,33 @@ pub(crate) async fn warning(
             hint = "copy any that clients need, for example with another stream"
         ]
     }))
+}
+
+/// Refuses a new switchover that would leave v2 keys behind, unless the operator accepts that.
+pub(crate) async fn check_v2_keys(
+    clusters: &Clusters,
+    assessment: &Assessment,
+    is_new_switchover: bool,
+) -> Result<Option<Caveat>, Fatal> {
+    let mut listing = None;
+    if let Some(primary) = &clusters.primary {
+        let members = assessment.primary.members.iter();
+        let responding = members.filter(|member| member.response.is_ok());
+        let endpoints = Vec::from_iter(responding.map(|member| member.endpoint.clone()));
+        listing = v2_keys::list(primary.session.tls(), &endpoints).await;
+    }
+    let mut standby = clusters.standby().await?;
+    let signal = LeaseSignal::V2Keys.is_raised(&mut standby, &clusters.stream);
+    // Like any other warning, this one must not stop a failover.
+    let log = |failure: &Failure| tracing::warn!(%failure, "cannot read the signal for v2 keys");
+    let were_seen = signal.await.inspect_err(log).unwrap_or_default();
+    match v2_keys::warning(listing.as_ref(), were_seen) {
+        Some(found) if is_new_switchover && !clusters.handover.abandons_v2_keys => {
+            let error = Fatal::new(Cause::Failed, found);
+            Err(error.with_hint("to switch over without these keys, pass --force"))
+        }
+        found => Ok(found.map(|text| Caveat::loss("v2", text))),
+    }
 }
 
 async fn find(clusters: &Clusters, assessment: &Assessment) -> Result<KeySample, Fatal> {

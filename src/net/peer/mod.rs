@@ -49,6 +49,7 @@ mod snapshot_backoff;
 mod state;
 pub mod stats;
 mod transport;
+pub mod v2_listing;
 pub mod version;
 mod voter_acks;
 

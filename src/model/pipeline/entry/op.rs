@@ -104,8 +104,17 @@ impl Op {
         let Self::V2 { path, .. } = self else {
             return None;
         };
-        let (_, id) = path.strip_suffix("/attributes")?.rsplit_once('/')?;
+        let id = path
+            .strip_prefix("/0/members/")?
+            .strip_suffix("/attributes")?;
         u64::from_str_radix(id, 16).ok().map(MemberId)
+    }
+
+    /// True if a client sets a key with the v2 API. etcd's own keys lie under `/0`.
+    #[must_use]
+    pub fn writes_v2_key(&self) -> bool {
+        matches!(self, Self::V2 { method, path, .. }
+            if path.starts_with("/1/") && (method == "PUT" || method == "POST"))
     }
 
     /// The name of [`Self::started_member`].

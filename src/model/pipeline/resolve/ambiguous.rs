@@ -141,6 +141,9 @@ impl<L: Iterator<Item = Option<Entry>> + Clone> Search<'_, L> {
     fn run(&self) -> Result<Outcome, LookupVerdict> {
         let ways = possible_ways(self.state, self.entry);
         let mut left = outcomes(self.state, self.values, self.entry, ways)?;
+        if left.len() > 1 && self.leaves_no_trace(&left) {
+            return Err(LookupVerdict::Inconclusive);
+        }
         if left.len() > 1 {
             left = self.rule_out(left, Depth::FirstEffect)?;
         }
@@ -152,6 +155,12 @@ impl<L: Iterator<Item = Option<Entry>> + Clone> Search<'_, L> {
             Some(_) => Err(LookupVerdict::Inconclusive),
             None => Err(LookupVerdict::Contradictory),
         }
+    }
+
+    /// True if no outcome changes anything that the members report.
+    fn leaves_no_trace(&self, all: &[Outcome]) -> bool {
+        let writes = |outcome: &Outcome| outcome.decision.write().is_some();
+        !all.iter().any(writes) && Subject::of(&self.entry.op).is_empty()
     }
 
     fn depth_of_readings(&self) -> Result<Depth, LookupVerdict> {
@@ -259,12 +268,9 @@ struct History<'a> {
 
 impl History<'_> {
     fn write_of(&self, decision: &Decision) -> Option<PredictedWrite> {
-        let Decision::Effect(effect) = decision else {
-            return None;
-        };
         Some(PredictedWrite {
             revision: Revision(self.state.position.revision.0 + 1),
-            change: effect.write()?.clone(),
+            change: decision.write()?.clone(),
         })
     }
 

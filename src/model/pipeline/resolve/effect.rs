@@ -54,12 +54,17 @@ impl Decision {
         }
     }
 
+    /// The change of keys, if the decision creates a revision.
+    pub(super) fn write(&self) -> Option<&Change> {
+        let Self::Effect(effect) = self else {
+            return None;
+        };
+        effect.write()
+    }
+
     /// The keys that are put or deleted.
     pub(super) fn touched(&self) -> Vec<KeyRange> {
-        let Self::Effect(effect) = self else {
-            return Vec::new();
-        };
-        effect.write().map_or_else(Vec::new, |write| {
+        self.write().map_or_else(Vec::new, |write| {
             let puts = write.puts.keys().map(KeyRange::single);
             puts.chain(write.deletes.iter().cloned()).collect()
         })

@@ -17,6 +17,7 @@ mod replaced_members;
 mod round_trips;
 mod second_accidents;
 mod setup_mistakes;
+mod v2_keys;
 
 use anyhow::{Context, Result, ensure};
 use etcd_syncer_harness::{Cluster, NamedSites, Source, Version, clusters};

@@ -119,8 +119,8 @@ impl Primary {
     fn revision_after(&self, halted: &PrimaryState) -> Revision {
         let mut state = halted.clone();
         let done = self.states.iter();
-        let done = done.filter(|done| done.position.index <= halted.position.index);
-        let ours = done.last().unwrap_or(&self.first);
+        let mut done = done.filter(|done| done.position.index <= halted.position.index);
+        let ours = done.next_back().unwrap_or(&self.first);
         state.candidate_versions = None;
         state.settings = ours.settings.clone();
         state.alarms = ours.alarms.clone();
