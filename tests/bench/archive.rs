@@ -14,6 +14,7 @@ use serde::Serialize;
 use crate::load::Until;
 use crate::restore::{PREFIX, Restore, extend_log, measure};
 use crate::setup::Setup;
+use crate::tool::{Program, programs};
 
 pub(crate) const PUTS_PER_SEGMENT: u64 = 10;
 const LATENCY: Duration = Duration::from_millis(30);
@@ -28,12 +29,6 @@ pub(crate) struct InstanceCost {
     pub(crate) steady_bytes: u64,
     /// Includes a second base, and its comparison with the log.
     pub(crate) peak_rss_bytes: u64,
-}
-
-fn programs(baseline: Option<&str>) -> impl Iterator<Item = (&'static str, &str)> {
-    [("this version", binary())]
-        .into_iter()
-        .chain(baseline.map(|path| ("baseline", path)))
 }
 
 pub(crate) async fn restore_day(setup: &Setup, baseline: Option<&str>) -> Result<Vec<Restore>> {
@@ -51,7 +46,11 @@ pub(crate) async fn restore_day(setup: &Setup, baseline: Option<&str>) -> Result
     };
     let front = S3Front::start(&s3, quirks).await?;
     let mut rows = Vec::new();
-    for (name, program) in programs(baseline) {
+    for Program {
+        name,
+        path: program,
+    } in programs(baseline)
+    {
         let mut command = Command::new(program);
         command.args(["restore", "--force", "--stream", STREAM, "--archive"]);
         command
@@ -70,7 +69,11 @@ pub(crate) async fn instance_costs(
     let mut rows = Vec::new();
     for keys in [setup.conditions.keys, 10 * setup.conditions.keys] {
         setup.write(&primary, PREFIX, Until::Keys(keys)).await?;
-        for (program, path) in programs(baseline) {
+        for Program {
+            name: program,
+            path,
+        } in programs(baseline)
+        {
             let archive = Archive::in_directory()?;
             let builder = archive.instance(&primary, None)?.program(path.to_owned());
             let learner = primary.add_learner(&builder.peer_url()).await?;

@@ -19,7 +19,7 @@ pub(crate) struct Args {
         long,
         value_delimiter = ',',
         default_value = "copy,follow,recover,large,restore,restore-day,archive-costs,\
-                         archive-age,undo,feed-change,lease-turnover"
+                         archive-age,undo,feed-change,lease-turnover,registrations"
     )]
     pub(crate) parts: Vec<Part>,
     #[arg(long, value_delimiter = ',', default_value = "full,paced,light")]
@@ -54,7 +54,8 @@ pub(crate) struct Args {
     /// The absolute path of Gardener's etcdbrctl, for the part `restore`.
     #[arg(long, value_name = "FILE")]
     pub(crate) etcdbrctl: Option<PathBuf>,
-    /// The absolute path of another etcd-syncer, for `restore`, `restore-day` and `archive-costs`.
+    /// The absolute path of another etcd-syncer, for `follow`, `registrations`, `restore`,
+    /// `restore-day` and `archive-costs`.
     #[arg(long, value_name = "FILE")]
     pub(crate) baseline: Option<String>,
     /// Write all figures to this file as JSON.
@@ -79,4 +80,5 @@ pub(crate) enum Part {
     Undo,
     FeedChange,
     LeaseTurnover,
+    Registrations,
 }

@@ -6,7 +6,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
-use etcd_syncer_harness::Cluster;
+use etcd_syncer_harness::{Cluster, binary};
 
 use crate::load::{self, Until};
 use crate::results::Copy;
@@ -32,7 +32,7 @@ pub(crate) async fn run(setup: &Setup) -> Result<Vec<Copy>> {
 async fn copy(setup: &Setup, kind: Kind, primary: &Cluster) -> Result<Copy> {
     let standby = setup.standby().start().await?;
     let started = Instant::now();
-    let mut tool = Tool::start(kind, setup, primary, &standby).await?;
+    let mut tool = Tool::start(kind, binary(), setup, primary, &standby).await?;
     let copy = measure(setup, kind, &mut tool, &standby, started).await?;
     drop(tool);
     // Remove the learner, so that it does not affect the next tool.

@@ -10,7 +10,7 @@ use crate::load::{self, Until};
 use crate::markers::Markers;
 use crate::results::Follow;
 use crate::setup::{Log, Setup};
-use crate::tool::{Kind, Tool};
+use crate::tool::{Kind, Program, Tool};
 
 /// Writes per second of [`Load::Paced`].
 pub(crate) const RATE: u32 = 2_000;
@@ -38,7 +38,12 @@ pub(crate) enum Load {
     Light,
 }
 
-pub(crate) async fn run(setup: &Setup, load: Load, kind: Kind) -> Result<Follow> {
+pub(crate) async fn run(
+    setup: &Setup,
+    load: Load,
+    kind: Kind,
+    program: Program<'_>,
+) -> Result<Follow> {
     let (members, until) = match load {
         Load::Full => (1, Until::Time(setup.load_for)),
         Load::Paced => (3, Until::Paced(setup.load_for, RATE)),
@@ -47,7 +52,7 @@ pub(crate) async fn run(setup: &Setup, load: Load, kind: Kind) -> Result<Follow>
     let (primary, standby) = setup.pair(kind, Log::Whole, members).await?;
     let from = primary.client().await?;
     let to = standby.client().await?;
-    let mut tool = Tool::start(kind, setup, &primary, &standby).await?;
+    let mut tool = Tool::start(kind, program.path, setup, &primary, &standby).await?;
     from.kv_client().put(FIRST, "", None).await?;
     let follows = load::wait_for(&to, FIRST, FOLLOWS_WITHIN).await?;
     follows.with_context(|| format!("{} does not follow", kind.name()))?;
@@ -71,6 +76,7 @@ pub(crate) async fn run(setup: &Setup, load: Load, kind: Kind) -> Result<Follow>
     let follow = Follow {
         load,
         tool: kind,
+        program: program.name,
         primary_writes_per_second: written.per_second(),
         standby_writes_per_second: load::per_second(arrived, written.took),
         lag,

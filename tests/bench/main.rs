@@ -15,6 +15,7 @@
 //! 9. **Lease turnover** (`lease_turnover`). The pause of a switchover while leases end and begin.
 //! 10. **Encryption** (`encryption`). A restore with encryption, beside one without.
 //! 11. **Archive age** (`archive_age`). The costs of an archive of 70 days, beside one of a day.
+//! 12. **Registrations** (`registrations`). The time for many keys that look like one lock's.
 //!
 //! The primary, the standby, the tool and the writers share one machine's CPUs.
 
@@ -32,6 +33,7 @@ mod lease_turnover;
 mod load;
 mod markers;
 mod recover;
+mod registrations;
 mod report;
 mod restore;
 mod results;
@@ -45,8 +47,9 @@ use anyhow::{Context, Result};
 use clap::Parser;
 
 use args::{Args, Part};
-use results::Figures;
+use results::{Figures, Follow};
 use setup::Setup;
+use tool::{Kind, programs};
 
 fn main() -> ExitCode {
     let args = Args::parse();
@@ -77,6 +80,19 @@ fn main() -> ExitCode {
     }
 }
 
+async fn follow_all(args: &Args, setup: &Setup) -> Result<Vec<Follow>> {
+    let mut rows = Vec::new();
+    for load in &args.loads {
+        for kind in &args.modes {
+            let baseline = args.baseline.as_deref().filter(|_| *kind != Kind::Mirror);
+            for program in programs(baseline) {
+                rows.push(Box::pin(follow::run(setup, *load, *kind, program)).await?);
+            }
+        }
+    }
+    Ok(rows)
+}
+
 /// Prints progress to stderr and results to stdout.
 async fn run(args: &Args) -> Result<()> {
     let setup = Setup::new(args).await?;
@@ -87,11 +103,7 @@ async fn run(args: &Args) -> Result<()> {
         copy = Box::pin(copy::run(&setup)).await?;
     }
     if args.parts.contains(&Part::Follow) {
-        for load in &args.loads {
-            for kind in &args.modes {
-                follow.push(Box::pin(follow::run(&setup, *load, *kind)).await?);
-            }
-        }
+        follow = Box::pin(follow_all(args, &setup)).await?;
     }
     if args.parts.contains(&Part::Recover) {
         recover = Some(Box::pin(recover::run(&setup)).await?);
@@ -135,7 +147,12 @@ async fn run(args: &Args) -> Result<()> {
     if args.parts.contains(&Part::LeaseTurnover) {
         lease_turnover = Box::pin(lease_turnover::run(&setup)).await?;
     }
+    let mut registrations = Vec::new();
+    if args.parts.contains(&Part::Registrations) {
+        registrations = Box::pin(registrations::run(&setup, args.baseline.as_deref())).await?;
+    }
     let figures = Figures {
+        registrations,
         lease_turnover,
         feed_change,
         undo,

@@ -1,6 +1,7 @@
 //! Formats the benchmark's results as Markdown tables.
 
 use crate::follow::{LIGHT_RATE, Load, RATE};
+use crate::registrations::REGISTRATIONS;
 use crate::results::{Conditions, Copy, Figures, Follow, Large, Recover};
 use crate::tool::Kind;
 
@@ -11,7 +12,7 @@ pub(crate) fn tables(figures: &Figures) -> String {
         parts.push(table(head, figures.copy.iter().map(copy)));
     }
     if !figures.follow.is_empty() {
-        let head = "load | mode | writes/s on the primary | arriving in the standby | \
+        let head = "load | mode | program | writes/s on the primary | arriving in the standby | \
                     lag p50 / p99 | merged | CPU per write | peak MiB | p99 and CPU, times `any`";
         let rows = figures.follow.iter();
         parts.push(table(head, rows.map(|row| follow(row, &figures.follow))));
@@ -88,6 +89,12 @@ pub(crate) fn tables(figures: &Figures) -> String {
         let head = "keys | slowest put, ms: without etcd-syncer | during a change of feed";
         parts.push(table(head, [row].into_iter()));
     }
+    parts.extend(lease_tables(figures));
+    parts.join("\n\n")
+}
+
+fn lease_tables(figures: &Figures) -> Vec<String> {
+    let mut parts = Vec::new();
     if !figures.lease_turnover.is_empty() {
         let rows = figures.lease_turnover.iter().map(|pause| {
             format!(
@@ -98,7 +105,18 @@ pub(crate) fn tables(figures: &Figures) -> String {
         let head = "leases | ending and beginning per second | pause forecast, s | pause, s";
         parts.push(table(head, rows));
     }
-    parts.join("\n\n")
+    if !figures.registrations.is_empty() {
+        let rows = figures.registrations.iter().map(|row| {
+            let mode = row.tool.name();
+            format!(
+                "{} | {mode} | {} | {:.1}",
+                row.source, row.program, row.seconds
+            )
+        });
+        let head = format!("{REGISTRATIONS} registrations from | mode | program | seconds");
+        parts.push(table(&head, rows));
+    }
+    parts
 }
 
 fn conditions(conditions: &Conditions) -> String {
@@ -144,18 +162,19 @@ fn follow(row: &Follow, all: &[Follow]) -> String {
         Load::Paced => format!("{RATE}/s, standby of 3"),
         Load::Light => format!("{LIGHT_RATE}/s, standby of 3"),
     };
-    let any = all
-        .iter()
-        .find(|other| other.load == row.load && other.tool == Kind::Any);
+    let any = all.iter().find(|other| {
+        other.load == row.load && other.program == row.program && other.tool == Kind::Any
+    });
     let ratios = any.map_or_else(String::new, |any| {
         let lag = row.lag.p99_seconds / any.lag.p99_seconds;
         let cpu = row.cpu_microseconds_per_write / any.cpu_microseconds_per_write;
         format!("{lag:.1}, {cpu:.2}")
     });
     format!(
-        "{load} | {} | {:.0} | {:.0} ({:.1} %) | {}{:.0} / {:.0} ms | {} | {:.0} µs | {} | \
+        "{load} | {} | {} | {:.0} | {:.0} ({:.1} %) | {}{:.0} / {:.0} ms | {} | {:.0} µs | {} | \
          {ratios}",
         row.tool.name(),
+        row.program,
         row.primary_writes_per_second,
         row.standby_writes_per_second,
         100.0 * row.standby_writes_per_second / row.primary_writes_per_second,

@@ -16,6 +16,7 @@ pub(crate) struct Figures {
     pub(crate) large: Vec<Large>,
     pub(crate) feed_change: Option<crate::feed_change::FeedChange>,
     pub(crate) lease_turnover: Vec<crate::lease_turnover::Pause>,
+    pub(crate) registrations: Vec<crate::registrations::CatchUp>,
     pub(crate) undo: Vec<crate::restore::Restore>,
     pub(crate) restore_day: Vec<crate::restore::Restore>,
     pub(crate) encryption: Vec<crate::encryption::Comparison>,
@@ -54,6 +55,7 @@ pub(crate) struct Copy {
 pub(crate) struct Follow {
     pub(crate) load: Load,
     pub(crate) tool: Kind,
+    pub(crate) program: &'static str,
     pub(crate) primary_writes_per_second: f64,
     /// The writes that had reached the standby when the load ended, divided by the load's duration.
     pub(crate) standby_writes_per_second: f64,

@@ -4,7 +4,7 @@
 use std::process::Command;
 
 use anyhow::{Context, Result, bail};
-use etcd_syncer_harness::{Cluster, Process, Source, Syncer, SyncerBuilder, primary_args};
+use etcd_syncer_harness::{Cluster, Process, Source, Syncer, SyncerBuilder, binary, primary_args};
 use serde::Serialize;
 
 use crate::setup::Setup;
@@ -39,6 +39,24 @@ impl Kind {
             Self::Mirror => "`etcdctl make-mirror`",
         }
     }
+}
+
+/// A binary of etcd-syncer, and its name in the results.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Program<'a> {
+    pub(crate) name: &'static str,
+    pub(crate) path: &'a str,
+}
+
+pub(crate) fn programs(baseline: Option<&str>) -> impl Iterator<Item = Program<'_>> {
+    let own = Program {
+        name: "this version",
+        path: binary(),
+    };
+    let name = "baseline";
+    [own]
+        .into_iter()
+        .chain(baseline.map(|path| Program { name, path }))
 }
 
 pub(crate) fn builder(
@@ -89,6 +107,7 @@ impl Tool {
     /// Starts a tool between two clusters, without waiting until it is ready.
     pub(crate) async fn start(
         kind: Kind,
+        program: &str,
         setup: &Setup,
         primary: &Cluster,
         standby: &Cluster,
@@ -100,7 +119,7 @@ impl Tool {
             | Kind::Any
             | Kind::ClientApi
             | Kind::Watch => {
-                let builder = builder(kind, setup, primary, standby)?;
+                let builder = builder(kind, setup, primary, standby)?.program(program.to_owned());
                 if kind != Kind::Watch {
                     primary.add_learner(&builder.peer_url()).await?;
                 }
