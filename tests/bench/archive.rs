@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use etcd_syncer_harness::{
-    Archive, Cluster, PATIENCE, Quirks, S3, S3Front, SEGMENTS_PER_DAY, STREAM, Syncer, binary,
-    eventually, flush_archive,
+    Archive, Cluster, PATIENCE, Quirks, S3, S3Front, SEGMENTS_PER_DAY, STREAM, Syncer, eventually,
+    flush_archive,
 };
 use serde::Serialize;
 

@@ -23,4 +23,4 @@ if [ -n "$unformatted" ]; then
 fi
 CGO_ENABLED=0 go vet -trimpath src/kubernetes/display/generate.go
 # `make soak` vets the clients of Kubernetes, whose libraries take minutes to compile.
-CGO_ENABLED=0 go -C tests/soak/clients vet -trimpath .
+CGO_ENABLED=0 go -C tests/soak/clients vet -trimpath ./...
