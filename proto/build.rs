@@ -69,8 +69,5 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
 
 /// The name of a message's table: `.raftpb.Entry` is `RAFTPB_ENTRY`.
 fn table_name(message: &str) -> String {
-    message
-        .trim_start_matches('.')
-        .replace('.', "_")
-        .to_uppercase()
+    message.trim_start_matches('.').replace('.', "_").to_uppercase()
 }

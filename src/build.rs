@@ -28,11 +28,7 @@ fn main() {
 fn checked_out() -> Option<String> {
     let commit = git(&["rev-parse", "--short", "HEAD"])?;
     let changes = git(&[&["status", "--porcelain", "--"], &SOURCES[..]].concat())?;
-    Some(if changes.is_empty() {
-        commit
-    } else {
-        commit + "-changed"
-    })
+    Some(if changes.is_empty() { commit } else { commit + "-changed" })
 }
 
 /// Reads the commit id from `.git` directly, as cargo can clone without git being installed.

@@ -18,10 +18,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 const PURGE_DELAY_MILLISECONDS: std::ffi::c_long = 10;
 
 fn main() -> ExitCode {
-    mimalloc::option_set(
-        mimalloc::sys::mi_option_purge_delay,
-        PURGE_DELAY_MILLISECONDS,
-    );
+    mimalloc::option_set(mimalloc::sys::mi_option_purge_delay, PURGE_DELAY_MILLISECONDS);
     let code = match run() {
         Ok(exit) => exit.code(),
         Err(fatal) => {

@@ -37,11 +37,7 @@ pub(crate) fn use_built_in_services() -> Result<(), String> {
         return Ok(());
     }
     for database in DATABASES {
-        let services = if database == c"hosts" {
-            c"files dns"
-        } else {
-            c"files"
-        };
+        let services = if database == c"hosts" { c"files dns" } else { c"files" };
         // SAFETY: both arguments are static, NUL-terminated strings, which glibc only reads.
         let status = unsafe { __nss_configure_lookup(database.as_ptr(), services.as_ptr()) };
         if status != 0 {

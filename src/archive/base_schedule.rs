@@ -56,11 +56,7 @@ impl Catalog {
         retention: Duration,
         now: Timestamp,
     ) -> Option<BaseReason> {
-        let newest = self
-            .segments
-            .iter()
-            .rfind(|base| base.timeline == timeline)?
-            .content;
+        let newest = self.segments.iter().rfind(|base| base.timeline == timeline)?.content;
         let range = self.last_usable_range(timeline);
         let Some(range) = range.filter(|range| self.reaches_end_of_log(range)) else {
             return Some(BaseReason::Gap);
@@ -71,21 +67,15 @@ impl Catalog {
         });
         let bases = Vec::from_iter(bases);
         let base = *bases.last()?;
-        let log = || {
-            range
-                .segments
-                .iter()
-                .filter(|segment| segment.content.last > base.content.index)
-        };
+        let log =
+            || range.segments.iter().filter(|segment| segment.content.last > base.content.index);
         // A run that was folded before the base was stored may have most of its bytes before it.
         let later = log().filter(|run| first_time_after(run, base.content.index).is_some());
         let bytes: u64 = later.map(|run| run.bytes).sum();
         let bytes_max = base.bytes.saturating_mul(LOG_TO_BASE_MAX);
         let is_long = base.content.index.distance_to(range.last) > ENTRIES_MAX
             || bytes > bytes_max.clamp(LOG_BYTES_MIN, LOG_BYTES_MAX);
-        let has_one_version = newest
-            .versions
-            .is_some_and(|range| range.lowest == range.highest);
+        let has_one_version = newest.versions.is_some_and(|range| range.lowest == range.highest);
         // A base with a date in the future was taken with a wrong clock, and has an unknown age.
         let has_recent_base = bases.iter().any(|other| {
             other.content.index == base.content.index
@@ -109,9 +99,7 @@ impl Catalog {
             return false;
         };
         let newest = range.last_base().content.index;
-        let mut bases = self
-            .bases_of(timeline)
-            .filter(|base| base.content.index >= newest);
+        let mut bases = self.bases_of(timeline).filter(|base| base.content.index >= newest);
         !bases.any(|base| base.key == Some(key))
     }
 

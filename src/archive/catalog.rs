@@ -116,18 +116,14 @@ impl Catalog {
         &self,
         timeline: Timeline,
     ) -> impl DoubleEndedIterator<Item = &Object<Base>> {
-        self.bases
-            .iter()
-            .filter(move |base| base.timeline == timeline)
+        self.bases.iter().filter(move |base| base.timeline == timeline)
     }
 
     pub(super) fn segments_of(
         &self,
         timeline: Timeline,
     ) -> impl DoubleEndedIterator<Item = &Object<Run>> {
-        self.segments
-            .iter()
-            .filter(move |segment| segment.timeline == timeline)
+        self.segments.iter().filter(move |segment| segment.timeline == timeline)
     }
 
     pub(super) fn has_verdict(&self, object: ObjectId, verdict: Verdict) -> bool {
@@ -136,10 +132,7 @@ impl Catalog {
 
     /// The verdict that the object, as it is stored now, is damaged.
     pub(super) fn damage_of(&self, object: ObjectId) -> Note {
-        Note::Verdict {
-            object,
-            verdict: Verdict::Damaged(self.tag_of(object)),
-        }
+        Note::Verdict { object, verdict: Verdict::Damaged(self.tag_of(object)) }
     }
 
     pub(super) fn tag_of(&self, object: ObjectId) -> Tag {
@@ -195,10 +188,7 @@ impl Catalog {
 
     /// The notes that join timelines, from those of `first` on.
     fn joins_from(&self, first: Timeline) -> impl Iterator<Item = (Timeline, Timeline)> {
-        let start = Note::Join {
-            timeline: first,
-            lesser: Timeline::LEAST,
-        };
+        let start = Note::Join { timeline: first, lesser: Timeline::LEAST };
         self.notes.range(start..).map_while(|note| match note {
             Note::Join { timeline, lesser } => Some((*timeline, *lesser)),
             Note::Link { .. }
@@ -235,10 +225,7 @@ impl Catalog {
     /// The note that joins the groups of two timelines.
     pub(super) fn join_of(&self, one: Timeline, other: Timeline) -> Note {
         let groups = [self.group_of(one), self.group_of(other)];
-        Note::Join {
-            timeline: groups[0].max(groups[1]),
-            lesser: groups[0].min(groups[1]),
-        }
+        Note::Join { timeline: groups[0].max(groups[1]), lesser: groups[0].min(groups[1]) }
     }
 
     /// Where the timeline's group comes from. `None` for a timeline of version 0.3.0 that no later
@@ -246,25 +233,19 @@ impl Catalog {
     #[must_use]
     pub fn origin(&self, of: Timeline) -> Option<Origin> {
         let members = self.members_of(of);
-        let noted = members
-            .iter()
-            .flat_map(|member| self.noted_origins(*member));
+        let noted = members.iter().flat_map(|member| self.noted_origins(*member));
         let origins = noted.map(|origin| match origin {
             Origin::Follows(link) if members.contains(&link.predecessor) => Origin::Pending,
-            Origin::Follows(link) => Origin::Follows(Link {
-                predecessor: self.group_of(link.predecessor),
-                ..link
-            }),
+            Origin::Follows(link) => {
+                Origin::Follows(Link { predecessor: self.group_of(link.predecessor), ..link })
+            }
             Origin::Pending | Origin::Unrelated => origin,
         });
         origins.max()
     }
 
     fn noted_origins(&self, of: Timeline) -> impl Iterator<Item = Origin> {
-        let first = Note::Link {
-            timeline: of,
-            origin: Origin::Pending,
-        };
+        let first = Note::Link { timeline: of, origin: Origin::Pending };
         self.notes.range(first..).map_while(move |note| match note {
             Note::Link { timeline, origin } if *timeline == of => Some(*origin),
             Note::Link { .. }

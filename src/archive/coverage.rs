@@ -31,18 +31,12 @@ impl Catalog {
         let ancestry = self.ancestry(own);
         let mut ranges = self.ranges_without(unusable);
         ranges.retain(|range| ancestry.contains(&range.timeline()));
-        let periods = ranges.iter().map(|range| Period {
-            from: range.from(),
-            until: range.until,
-        });
+        let periods = ranges.iter().map(|range| Period { from: range.from(), until: range.until });
         let long_term = self
             .long_term
             .iter()
             .filter(|base| ancestry.contains(&base.timeline) && !unusable.contains(&base.id()));
-        Coverage {
-            periods: periods.collect(),
-            long_term: long_term.copied().collect(),
-        }
+        Coverage { periods: periods.collect(), long_term: long_term.copied().collect() }
     }
 
     /// The losses that one listing shows without any earlier one: the holes, and the states that
@@ -56,10 +50,9 @@ impl Catalog {
         ranges.retain(|range| ancestry.contains(&range.timeline()));
         for range in &ranges {
             let hole = self.hole_before(&ranges, range);
-            expected.periods.extend(hole.map(|hole| Period {
-                from: hole.from,
-                until: range.from(),
-            }));
+            expected
+                .periods
+                .extend(hole.map(|hole| Period { from: hole.from, until: range.from() }));
         }
         expected.without(&self.coverage(own))
     }
@@ -84,21 +77,14 @@ impl Coverage {
         for covered in &other.periods {
             self.remove_period(*covered);
         }
-        self.long_term
-            .retain(|base| !other.long_term.contains(base));
+        self.long_term.retain(|base| !other.long_term.contains(base));
         self
     }
 
     fn remove_period(&mut self, removed: Period) {
         let rests = self.periods.iter().flat_map(|period| {
-            let before = Period {
-                from: period.from,
-                until: period.until.min(removed.from),
-            };
-            let after = Period {
-                from: period.from.max(removed.until),
-                until: period.until,
-            };
+            let before = Period { from: period.from, until: period.until.min(removed.from) };
+            let after = Period { from: period.from.max(removed.until), until: period.until };
             [before, after]
         });
         self.periods = rests.filter(|rest| rest.from < rest.until).collect();
@@ -109,19 +95,11 @@ impl Coverage {
         let mut lost = self.without(remaining);
         // Without a retention, the store expires the oldest states, but no others.
         let expired_until = if policy.period == Policy::OFF {
-            remaining
-                .periods
-                .iter()
-                .map(|period| period.from)
-                .min()
-                .unwrap_or_default()
+            remaining.periods.iter().map(|period| period.from).min().unwrap_or_default()
         } else {
             now.minus(policy.period)
         };
-        lost.remove_period(Period {
-            from: Timestamp(0),
-            until: expired_until,
-        });
+        lost.remove_period(Period { from: Timestamp(0), until: expired_until });
         let all = remaining.long_term.iter().chain(&lost.long_term);
         lost.long_term = &lost.long_term & &policy.keep.select(all, now);
         lost

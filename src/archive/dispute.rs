@@ -40,15 +40,13 @@ struct Contradiction<'a> {
 impl Catalog {
     /// `None` for a base of a version before 0.5.0.
     pub(super) fn member_of(&self, base: &Object<Base>) -> Option<MemberId> {
-        let first = Note::Verdict {
-            object: base.id(),
-            verdict: Verdict::TakenFrom(MemberId(0)),
-        };
+        let first = Note::Verdict { object: base.id(), verdict: Verdict::TakenFrom(MemberId(0)) };
         match self.notes.range(first..).next()? {
-            Note::Verdict {
-                object,
-                verdict: Verdict::TakenFrom(member),
-            } if *object == base.id() => Some(*member),
+            Note::Verdict { object, verdict: Verdict::TakenFrom(member) }
+                if *object == base.id() =>
+            {
+                Some(*member)
+            }
             Note::Link { .. }
             | Note::Join { .. }
             | Note::Verdict { .. }
@@ -65,10 +63,7 @@ impl Catalog {
     fn dispute_at(&self, timeline: Timeline, last: RaftIndex) -> Option<Dispute> {
         let mut agreed: Option<&Object<Base>> = None;
         let mut open: Option<Dispute> = None;
-        for base in self
-            .bases_of(timeline)
-            .filter(|base| base.content.index <= last)
-        {
+        for base in self.bases_of(timeline).filter(|base| base.content.index <= last) {
             let member = self.member_of(base);
             let is_match = self.has_verdict(base.id(), Verdict::Matches);
             let is_doubted = self.is_doubted(base.id());
@@ -158,9 +153,7 @@ impl Catalog {
     }
 
     fn contradiction(&self, timeline: Timeline) -> Option<Contradiction<'_>> {
-        let agreed = self
-            .bases_of(timeline)
-            .filter(|base| !self.is_doubted(base.id()));
+        let agreed = self.bases_of(timeline).filter(|base| !self.is_doubted(base.id()));
         self.first_contradiction(agreed)
     }
 
@@ -169,9 +162,8 @@ impl Catalog {
         bases: impl Iterator<Item = &'a Object<Base>>,
     ) -> Option<Contradiction<'a>> {
         let is_confirmed = |base: &Object<Base>| self.has_verdict(base.id(), Verdict::Confirmed);
-        let (last, confirmed) = bases
-            .tuple_windows()
-            .find(|(last, next)| !is_confirmed(last) && is_confirmed(next))?;
+        let (last, confirmed) =
+            bases.tuple_windows().find(|(last, next)| !is_confirmed(last) && is_confirmed(next))?;
         Some(Contradiction { last, confirmed })
     }
 
@@ -186,14 +178,9 @@ impl Catalog {
 
     /// The verdicts that the long-term bases need, because they outlast the evidence.
     pub(super) fn missing_contradictions(&self) -> Vec<Note> {
-        let contradicted = self
-            .long_term
-            .iter()
-            .filter(|copy| self.is_contradicted(copy));
-        let notes = contradicted.map(|copy| Note::Verdict {
-            object: copy.id(),
-            verdict: Verdict::Contradicted,
-        });
+        let contradicted = self.long_term.iter().filter(|copy| self.is_contradicted(copy));
+        let notes = contradicted
+            .map(|copy| Note::Verdict { object: copy.id(), verdict: Verdict::Contradicted });
         notes.filter(|note| !self.notes.contains(note)).collect()
     }
 

@@ -44,10 +44,7 @@ impl Encoder {
     ) -> io::Result<StoredSegment> {
         let mut stored = Vec::new();
         let segment = self.encode(timeline, content, frames, &mut stored)?;
-        Ok(StoredSegment {
-            segment,
-            content: stored.into(),
-        })
+        Ok(StoredSegment { segment, content: stored.into() })
     }
 
     pub(super) fn encode<C: Content>(
@@ -57,11 +54,7 @@ impl Encoder {
         input: impl Read,
         output: impl Write,
     ) -> io::Result<Object<C>> {
-        let mut output = Measuring {
-            output,
-            hash: Box::default(),
-            bytes: 0,
-        };
+        let mut output = Measuring { output, hash: Box::default(), bytes: 0 };
         if let Some(key) = &self.key {
             let mut encrypting = key.encrypt(&mut output)?;
             encrypting.write_all(&name_frame(timeline, content)?)?;
@@ -70,11 +63,7 @@ impl Encoder {
         } else {
             compress(input, &mut output)?;
         }
-        let stored = Stored {
-            hash: output.hash.digest(),
-            bytes: output.bytes,
-            key: self.key_id(),
-        };
+        let stored = Stored { hash: output.hash.digest(), bytes: output.bytes, key: self.key_id() };
         Ok(Object::new(timeline, content, stored))
     }
 }

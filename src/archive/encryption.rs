@@ -70,17 +70,11 @@ impl Key {
         input: R,
     ) -> io::Result<StreamReader<R>> {
         let failed = |error| {
-            if let DecryptError::Io(error) = error {
-                error
-            } else {
-                io::Error::other(error)
-            }
+            if let DecryptError::Io(error) = error { error } else { io::Error::other(error) }
         };
         let decryptor = Decryptor::new_async_buffered(input).await.map_err(failed)?;
         let identities = self.identities.iter();
-        decryptor
-            .decrypt_async(identities.map(|boxed| &**boxed as &dyn Identity))
-            .map_err(failed)
+        decryptor.decrypt_async(identities.map(|boxed| &**boxed as &dyn Identity)).map_err(failed)
     }
 }
 
@@ -115,10 +109,7 @@ impl Keys {
                 hint = "for a new archive, create the file with age-keygen"
             ]);
         }
-        Ok(Self {
-            encrypting: keys.remove(0),
-            others: keys,
-        })
+        Ok(Self { encrypting: keys.remove(0), others: keys })
     }
 
     fn all(&self) -> impl Iterator<Item = &Arc<Key>> {

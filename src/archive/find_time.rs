@@ -57,10 +57,7 @@ impl Range<'_> {
             }
             clock = clock.max(next);
             if (clock..segment.content.time).contains(&time) {
-                moments.push(Moment {
-                    segments_needed: place + 1,
-                    ..at(place, true)
-                });
+                moments.push(Moment { segments_needed: place + 1, ..at(place, true) });
             }
             clock = clock.max(segment.content.time);
         }

@@ -137,10 +137,7 @@ impl Catalog {
     /// Like `extend`, but omits the segments that a folded run already describes.
     pub(super) fn extend_around_runs(&mut self, mut more: Self) {
         let folded = FoldedRuns::of(self);
-        for run in more
-            .segments
-            .extract_if(.., |run| folded.containing(run).is_some())
-        {
+        for run in more.segments.extract_if(.., |run| folded.containing(run).is_some()) {
             more.tags.remove(&run.id());
         }
         self.extend(more);

@@ -122,11 +122,7 @@ impl Recording {
 
     /// The folded catalog, which is relisted only if new segments may sort within its runs.
     fn settled(&self) -> Catalog {
-        if self.steps_back {
-            self.relisted()
-        } else {
-            self.folded.clone()
-        }
+        if self.steps_back { self.relisted() } else { self.folded.clone() }
     }
 
     fn segments_in(&self, span: Span) -> impl Iterator<Item = Object<Segment>> {
@@ -155,12 +151,7 @@ fn describe_ranges(catalog: &Catalog) -> Vec<String> {
     let ranges = catalog.usable_ranges().into_iter();
     let described = ranges.map(|range| {
         let bases = range.bases.iter().join(" ");
-        format!(
-            "{bases}: {} to {} at {}",
-            range.from(),
-            range.until,
-            range.last
-        )
+        format!("{bases}: {} to {} at {}", range.from(), range.until, range.last)
     });
     described.collect()
 }
@@ -172,11 +163,8 @@ fn folding_changes_no_range_gap_choice_or_schedule() {
         let recording = Recording::random(&mut random, 500, 250);
         let exact = &recording.exact;
         let relisted = recording.relisted();
-        for (by_runs, by_segments) in recording
-            .folded
-            .usable_ranges()
-            .iter()
-            .zip_eq(exact.usable_ranges())
+        for (by_runs, by_segments) in
+            recording.folded.usable_ranges().iter().zip_eq(exact.usable_ranges())
         {
             assert_eq!(by_runs.bases, by_segments.bases, "seed {seed}");
             assert_eq!(by_runs.last, by_segments.last, "seed {seed}");
@@ -185,10 +173,7 @@ fn folding_changes_no_range_gap_choice_or_schedule() {
             assert!(recording.steps_back || !starts_earlier, "seed {seed}");
         }
         let folded = &relisted;
-        assert!(
-            recording.steps_back || folded.segments.len() < 150,
-            "seed {seed}"
-        );
+        assert!(recording.steps_back || folded.segments.len() < 150, "seed {seed}");
         assert_eq!(folded.segments_of_changed_runs(exact), [], "seed {seed}");
         for run in folded.segments.iter().filter(|run| run.is_folded()) {
             assert_eq!(
@@ -198,11 +183,7 @@ fn folding_changes_no_range_gap_choice_or_schedule() {
             );
         }
         assert_eq!(folded.count_objects(), exact.count_objects(), "seed {seed}");
-        assert_eq!(
-            describe_ranges(folded),
-            describe_ranges(exact),
-            "seed {seed}"
-        );
+        assert_eq!(describe_ranges(folded), describe_ranges(exact), "seed {seed}");
         for (by_runs, by_segments) in folded.gaps().into_iter().zip_eq(exact.gaps()) {
             // After a step back of the clock, a gap may begin within a run, and then includes it.
             let may_be_wider = recording.steps_back;
@@ -248,11 +229,7 @@ fn folding_expires_the_same_bases_and_no_further_segment() {
                 kept.next().map(|base| base.content.index)
             };
             let by_relisted = recording.expired(&relisted, period);
-            assert_eq!(
-                oldest_kept(&by_relisted),
-                oldest_kept(&by_segments),
-                "seed {seed}"
-            );
+            assert_eq!(oldest_kept(&by_relisted), oldest_kept(&by_segments), "seed {seed}");
             for run in &by_runs.segments {
                 let has_expired = |segment| by_segments.segments.contains(segment);
                 let members = recording.members_of(run, folded);
@@ -268,9 +245,7 @@ fn a_summary_and_the_listing_around_it_have_each_segment_once() {
     for seed in 0..20 {
         let mut random = Rng::with_seed(seed);
         let recording = Recording::random(&mut random, 4000, 3000);
-        let Recording {
-            exact, timeline, ..
-        } = &recording;
+        let Recording { exact, timeline, .. } = &recording;
         let folded = &recording.settled();
         let chains = folded.chains_to_store(*timeline, random.bool());
         let content = folded.encode_summary(*timeline, &chains).unwrap();
@@ -283,10 +258,7 @@ fn a_summary_and_the_listing_around_it_have_each_segment_once() {
         };
         let spans = listed.take_chains(*timeline, &summary, |_| false);
         summarised += count_segments(&listed.segments);
-        for segment in spans
-            .into_iter()
-            .flat_map(|span| recording.segments_in(span))
-        {
+        for segment in spans.into_iter().flat_map(|span| recording.segments_in(span)) {
             listed.add(&segment.to_string(), 10, exact.tag_of(segment.id()));
         }
         assert_eq!(listed.count_objects(), exact.count_objects(), "seed {seed}");
@@ -332,30 +304,16 @@ fn a_run_across_a_base_neither_extends_its_range_nor_calls_for_another_base() {
     recording.folded.fold();
     let mut catalog = recording.folded;
     let first = catalog.bases.pop_first().unwrap();
-    let content = Base {
-        index: RaftIndex(300),
-        time: Timestamp(START + 290 * 4000 + 1),
-        ..first.content
-    };
+    let content =
+        Base { index: RaftIndex(300), time: Timestamp(START + 290 * 4000 + 1), ..first.content };
     catalog.bases.insert(first.with_content(content));
-    let mut long = catalog
-        .segments
-        .extract_if(.., Object::is_folded)
-        .next()
-        .unwrap();
+    let mut long = catalog.segments.extract_if(.., Object::is_folded).next().unwrap();
     long.bytes = 1 << 40;
     catalog.segments.insert(long);
     assert_eq!(catalog.ranges()[0].from(), content.time);
     let now = Timestamp(recording.time);
-    assert_eq!(
-        catalog.why_base_is_due(first.timeline, Policy::OFF, now),
-        None
-    );
-    assert!(
-        catalog
-            .choose(Target::Time(Timestamp(content.time.0 - 1)))
-            .is_err()
-    );
+    assert_eq!(catalog.why_base_is_due(first.timeline, Policy::OFF, now), None);
+    assert!(catalog.choose(Target::Time(Timestamp(content.time.0 - 1))).is_err());
     let later = catalog.choose(Target::Time(Timestamp(content.time.0 + 9000)));
     assert!(!later.unwrap().is_time_ambiguous);
 }

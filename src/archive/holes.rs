@@ -29,20 +29,14 @@ impl Catalog {
     /// `ranges` is the result of [`Catalog::ranges`], and includes `range`.
     pub(super) fn hole_before(&self, ranges: &[Range<'_>], range: &Range<'_>) -> Option<Hole> {
         let base = Some(range.first).filter(|base| !base.content.is_first)?;
-        let earlier = ranges
-            .iter()
-            .filter(|other| other.timeline() == base.timeline && other.first < base);
+        let earlier =
+            ranges.iter().filter(|other| other.timeline() == base.timeline && other.first < base);
         if let Some(previous) = earlier.max_by_key(|other| other.last) {
             let entry = previous.last.next();
-            return Some(Hole {
-                from: previous.until,
-                missing: Missing::Segment { entry },
-            });
+            return Some(Hole { from: previous.until, missing: Missing::Segment { entry } });
         }
         let oldest = self.segments_of(base.timeline).next()?.content;
-        (oldest.last < base.content.index).then_some(Hole {
-            from: oldest.first_time,
-            missing: Missing::Base,
-        })
+        (oldest.last < base.content.index)
+            .then_some(Hole { from: oldest.first_time, missing: Missing::Base })
     }
 }

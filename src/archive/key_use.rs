@@ -39,10 +39,7 @@ impl Catalog {
             })
         });
         for found in of_bases.chain(of_runs) {
-            let known = uses.entry(found.key).or_insert(KeyUse {
-                objects: 0,
-                ..found
-            });
+            let known = uses.entry(found.key).or_insert(KeyUse { objects: 0, ..found });
             known.objects += found.objects;
             known.from = known.from.min(found.from);
             known.until = known.until.max(found.until);

@@ -27,10 +27,7 @@ pub struct RecordedLeases {
 impl RecordedLeases {
     #[must_use]
     pub fn of(record: &Record) -> Self {
-        let ttls = record
-            .leases
-            .iter()
-            .map(|lease| (LeaseId(lease.id), lease.seconds));
+        let ttls = record.leases.iter().map(|lease| (LeaseId(lease.id), lease.seconds));
         let listed = record.listed_leases.as_ref();
         Self {
             ttls: ttls.collect(),

@@ -34,26 +34,20 @@ impl Catalog {
 
     /// True if the cluster of `later` has taken over the clients of `earlier`.
     pub(super) fn replaces(&self, later: Timeline, earlier: Timeline) -> bool {
-        if self
-            .abandoned_at(earlier)
-            .is_some_and(|time| self.goes_beyond(later, time))
-        {
+        if self.abandoned_at(earlier).is_some_and(|time| self.goes_beyond(later, time)) {
             return true;
         }
         let shared = self.lineage(earlier);
         if shared.contains(&self.group_of(later)) {
             return false;
         }
-        let Some(branch) = self
-            .links_before(later)
-            .find(|link| shared.contains(&link.predecessor))
+        let Some(branch) = self.links_before(later).find(|link| shared.contains(&link.predecessor))
         else {
             return false;
         };
         // If both branches were promoted, neither wins.
-        let other_branch = self
-            .links_before(earlier)
-            .find(|link| link.predecessor == branch.predecessor);
+        let other_branch =
+            self.links_before(earlier).find(|link| link.predecessor == branch.predecessor);
         match other_branch {
             Some(other) => {
                 branch.relation == Relation::Promoted && other.relation != Relation::Promoted
@@ -77,10 +71,8 @@ impl Catalog {
 
     pub(super) fn has_promoted_successor(&self, predecessor: Timeline) -> bool {
         let members = self.members_of(predecessor);
-        let mut links = self
-            .timelines()
-            .into_iter()
-            .flat_map(|timeline| self.links_before(timeline));
+        let mut links =
+            self.timelines().into_iter().flat_map(|timeline| self.links_before(timeline));
         links.any(|link| members.contains(&link.predecessor) && link.relation == Relation::Promoted)
     }
 
@@ -97,10 +89,7 @@ impl Catalog {
             let is_outdated = opened > start
                 && link.relation != Relation::Promoted
                 && self.has_promoted_successor(link.predecessor);
-            let origin = Origin::Follows(Link {
-                relation: Relation::Promoted,
-                ..link
-            });
+            let origin = Origin::Follows(Link { relation: Relation::Promoted, ..link });
             is_outdated.then_some(Note::Link { timeline, origin })
         })
     }
@@ -109,10 +98,7 @@ impl Catalog {
     /// its data is restored. These links make such timelines forks, which lose against that
     /// successor and never expire.
     pub(super) fn links_of_returned_primary(&self, successor: Timeline, link: Link) -> Vec<Note> {
-        let times = |group| {
-            self.segments_of_group(group)
-                .map(|segment| segment.content.time)
-        };
+        let times = |group| self.segments_of_group(group).map(|segment| segment.content.time);
         let Some(lost_at) = times(link.predecessor).max() else {
             return Vec::new();
         };
@@ -134,18 +120,14 @@ impl Catalog {
                 && group.cluster == link.predecessor.cluster
                 && !history.contains(group)
                 && self.link(*group).is_none()
-                && times(*group)
-                    .min()
-                    .is_some_and(|start| lost_at < start && start <= link.time)
+                && times(*group).min().is_some_and(|start| lost_at < start && start <= link.time)
         });
         let origin = Origin::Follows(Link {
             relation: Relation::SameCluster,
             course: Course::Forks,
             ..link
         });
-        returned
-            .map(|timeline| Note::Link { timeline, origin })
-            .collect()
+        returned.map(|timeline| Note::Link { timeline, origin }).collect()
     }
 
     /// The last range of each history. There are several if the archive has unrelated clusters, or
@@ -153,9 +135,8 @@ impl Catalog {
     #[must_use]
     pub fn ends<'r, 'a>(&self, ranges: &'r [Range<'a>]) -> Vec<&'r Range<'a>> {
         let groups = ranges.chunk_by(|one, next| self.are_joined(one.timeline(), next.timeline()));
-        let last_ranges: Vec<&Range<'_>> = groups
-            .filter_map(|group| latest_of(group.iter()).first().copied())
-            .collect();
+        let last_ranges: Vec<&Range<'_>> =
+            groups.filter_map(|group| latest_of(group.iter()).first().copied()).collect();
         let is_replaced = |earlier: &Range<'_>| {
             last_ranges.iter().any(|later| {
                 // Version 0.3.0 wrote no links, so only the clock orders its timelines.
@@ -165,21 +146,14 @@ impl Catalog {
                     || is_unexamined && earlier.until < later.from()
             })
         };
-        last_ranges
-            .iter()
-            .copied()
-            .filter(|range| !is_replaced(range))
-            .collect()
+        last_ranges.iter().copied().filter(|range| !is_replaced(range)).collect()
     }
 
     /// The last timeline of each history, among the ranges that had begun by `time`.
     pub(super) fn ends_at(&self, time: Timestamp) -> Vec<Timeline> {
         let mut ranges = self.usable_ranges();
         ranges.retain(|range| range.start_time() <= time);
-        self.ends(&ranges)
-            .into_iter()
-            .map(Range::timeline)
-            .collect()
+        self.ends(&ranges).into_iter().map(Range::timeline).collect()
     }
 
     /// A timeline of the newest group in the lineage that had begun by `time`.
@@ -196,10 +170,7 @@ impl Catalog {
     /// Another cluster's later base does not have the watch's writes, so it counts only if the
     /// watch has no timeline to join. The watch would then be linked as the latest promotion.
     pub(super) fn has_superseded(&self, watch: Timeline, time: Timestamp) -> bool {
-        let can_join = self
-            .ends_at(time)
-            .iter()
-            .any(|end| end.cluster == watch.cluster);
+        let can_join = self.ends_at(time).iter().any(|end| end.cluster == watch.cluster);
         let mut later = self.bases.iter().filter(|base| base.content.time > time);
         later.any(|base| base.timeline.cluster == watch.cluster || !can_join)
     }
@@ -207,9 +178,7 @@ impl Catalog {
     /// The segments that follow the end of a history, and that no base leads to.
     pub(super) fn stranded(&self, end: &Range<'_>) -> Vec<&Object<Run>> {
         let own = self.segments_of(end.timeline());
-        let mut stranded: Vec<_> = own
-            .filter(|segment| segment.content.last > end.last)
-            .collect();
+        let mut stranded: Vec<_> = own.filter(|segment| segment.content.last > end.last).collect();
         let ranges = self.ranges();
         for joined in self.members_of(end.timeline()) {
             if joined == end.timeline() {
@@ -250,9 +219,7 @@ impl Catalog {
     /// True if a timeline without a base was recorded beside the end, by the other feed. Their last
     /// segments then differ only by the delay of an upload.
     fn accompanies(&self, timeline: Timeline, end: &Range<'_>) -> bool {
-        let times = self
-            .segments_of(timeline)
-            .map(|segment| segment.content.time);
+        let times = self.segments_of(timeline).map(|segment| segment.content.time);
         timeline.cluster == end.timeline().cluster
             && (timeline.is_watch() || end.timeline().is_watch())
             && times.minmax().into_option().is_some_and(|(first, last)| {
@@ -291,9 +258,7 @@ impl Catalog {
             let ancestry = self.ancestry(range.timeline());
             let earlier = &ranges[..place];
             let until = range.start_time();
-            let related = earlier
-                .iter()
-                .rfind(|other| ancestry.contains(&other.timeline()));
+            let related = earlier.iter().rfind(|other| ancestry.contains(&other.timeline()));
             let previous = related.or(earlier.last()).and_then(|related| {
                 let is_joined =
                     |other: &&Range<'_>| self.are_joined(other.timeline(), related.timeline());
@@ -303,20 +268,13 @@ impl Catalog {
             let previous = previous.filter(|previous| {
                 previous.until < until || previous.timeline() == range.timeline()
             });
-            gaps.extend(previous.map(|previous| Gap {
-                from: start_of_gap(previous, until),
-                until,
-            }));
+            gaps.extend(
+                previous.map(|previous| Gap { from: start_of_gap(previous, until), until }),
+            );
         }
         for end in self.ends(&ranges) {
-            let times = self
-                .stranded(end)
-                .into_iter()
-                .map(|segment| segment.content.time);
-            gaps.extend(times.max().map(|until| Gap {
-                from: end.until,
-                until,
-            }));
+            let times = self.stranded(end).into_iter().map(|segment| segment.content.time);
+            gaps.extend(times.max().map(|until| Gap { from: end.until, until }));
         }
         gaps
     }
@@ -326,9 +284,7 @@ impl Catalog {
 /// also has entries without a revision, during which a watch is idle, unless the log has taken
 /// over. `before` is the last range of the segment's timeline.
 fn is_after_end(segment: &Object<Run>, before: Option<&Range<'_>>, end: &Range<'_>) -> bool {
-    let Run {
-        after, last, time, ..
-    } = segment.content;
+    let Run { after, last, time, .. } = segment.content;
     let is_watch = segment.timeline.is_watch();
     if is_watch && last.0 <= end.certain_revision().0.unsigned_abs() {
         return false;
@@ -364,15 +320,8 @@ pub(super) fn latest_of<'r, 'a>(
 
 /// An idle primary's last segments are sorted by time, so one from a fast clock may end the range.
 fn start_of_gap(before: &Range<'_>, end_of_gap: Timestamp) -> Timestamp {
-    let idle = before
-        .segments
-        .iter()
-        .rev()
-        .take_while(|segment| segment.content.last == before.last);
-    let mut times = [before.until]
-        .into_iter()
-        .chain(idle.map(|segment| segment.content.time));
-    times
-        .find(|time| *time <= end_of_gap)
-        .unwrap_or(before.until)
+    let idle =
+        before.segments.iter().rev().take_while(|segment| segment.content.last == before.last);
+    let mut times = [before.until].into_iter().chain(idle.map(|segment| segment.content.time));
+    times.find(|time| *time <= end_of_gap).unwrap_or(before.until)
 }

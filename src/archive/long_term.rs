@@ -98,12 +98,9 @@ impl fmt::Display for Keep {
         if self.is_none() {
             return f.write_str("none");
         }
-        let rules = ["daily", "weekly", "monthly"]
-            .into_iter()
-            .zip(self.counts());
-        let mut rules = rules
-            .filter(|(_, count)| *count > 0)
-            .map(|(name, count)| format!("{name}={count}"));
+        let rules = ["daily", "weekly", "monthly"].into_iter().zip(self.counts());
+        let mut rules =
+            rules.filter(|(_, count)| *count > 0).map(|(name, count)| format!("{name}={count}"));
         f.write_str(&rules.join(","))
     }
 }
@@ -120,25 +117,15 @@ mod tests {
     }
 
     fn base(date: &str) -> Object<Base> {
-        let content = Base {
-            index: RaftIndex(1),
-            time: time(date),
-            revision: Revision(1),
-            is_first: false,
-        };
+        let content =
+            Base { index: RaftIndex(1), time: time(date), revision: Revision(1), is_first: false };
         Object::of(Timeline::LEAST, content, b"")
     }
 
     #[test]
     fn the_first_base_of_each_recent_period_is_selected() {
         // February 1 is a Monday.
-        let dates = [
-            "2026-11-30",
-            "2027-01-30",
-            "2027-01-31",
-            "2027-02-01",
-            "2027-02-02",
-        ];
+        let dates = ["2026-11-30", "2027-01-30", "2027-01-31", "2027-02-01", "2027-02-02"];
         let bases = dates.map(base);
         for (rules, now, expected) in [
             ("none", "2027-02-02", &[][..]),
@@ -157,14 +144,7 @@ mod tests {
 
     #[test]
     fn unclear_rules_are_refused() {
-        for text in [
-            "",
-            "12m",
-            "daily",
-            "yearly=1",
-            "daily=-1",
-            "daily=1,daily=2",
-        ] {
+        for text in ["", "12m", "daily", "yearly=1", "daily=-1", "daily=1,daily=2"] {
             assert!(Keep::parse(text).is_err(), "{text}");
         }
     }

@@ -35,9 +35,6 @@ impl Catalog {
         let [.., earlier, spare, _last] = Vec::from_iter(usable)[..] else {
             return None;
         };
-        has_one_history.then_some(Needed {
-            first_base: *spare,
-            list_after: earlier.content.index,
-        })
+        has_one_history.then_some(Needed { first_base: *spare, list_after: earlier.content.index })
     }
 }

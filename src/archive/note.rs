@@ -64,10 +64,7 @@ impl SummaryName {
     }
 
     pub(super) fn successor(self, content: &[u8]) -> Self {
-        Self {
-            number: self.number.saturating_add(1),
-            checksum: xxh3_64(content),
-        }
+        Self { number: self.number.saturating_add(1), checksum: xxh3_64(content) }
     }
 }
 
@@ -135,21 +132,13 @@ impl Note {
         let (timeline, fields) = fields.split_first()?;
         let timeline = Timeline::parse(timeline).ok()?;
         let note = match fields {
-            ["link", origin @ ..] => Self::Link {
-                timeline,
-                origin: Origin::parse(origin)?,
-            },
+            ["link", origin @ ..] => Self::Link { timeline, origin: Origin::parse(origin)? },
             ["joins", other] => Self::Join {
                 timeline,
-                lesser: Timeline::parse(other)
-                    .ok()
-                    .filter(|other| *other < timeline)?,
+                lesser: Timeline::parse(other).ok().filter(|other| *other < timeline)?,
             },
             ["verdict", checksum, verdict @ ..] => Self::Verdict {
-                object: ObjectId {
-                    timeline,
-                    checksum: hexadecimal(checksum)?,
-                },
+                object: ObjectId { timeline, checksum: hexadecimal(checksum)? },
                 verdict: Verdict::parse(verdict)?,
             },
             ["retention", seconds, daily, weekly, monthly] => Self::Retention {
@@ -192,13 +181,9 @@ impl Origin {
             ["pending"] => Some(Self::Pending),
             ["unrelated"] => Some(Self::Unrelated),
             [relation, predecessor, time, course] => Some(Self::Follows(Link {
-                relation: [
-                    Relation::Restored,
-                    Relation::SameCluster,
-                    Relation::Promoted,
-                ]
-                .into_iter()
-                .find(|known| known.name() == *relation)?,
+                relation: [Relation::Restored, Relation::SameCluster, Relation::Promoted]
+                    .into_iter()
+                    .find(|known| known.name() == *relation)?,
                 predecessor: Timeline::parse(predecessor).ok()?,
                 time: Timestamp(time.parse().ok()?),
                 course: [Course::Continues, Course::Diverges, Course::Forks]
@@ -256,15 +241,8 @@ impl fmt::Display for Note {
             }
             Self::Retention { timeline, policy } => {
                 let seconds = policy.period.as_secs();
-                let Keep {
-                    daily,
-                    weekly,
-                    monthly,
-                } = policy.keep;
-                write!(
-                    f,
-                    "{timeline}/retention/{seconds}_{daily}_{weekly}_{monthly}"
-                )
+                let Keep { daily, weekly, monthly } = policy.keep;
+                write!(f, "{timeline}/retention/{seconds}_{daily}_{weekly}_{monthly}")
             }
             Self::Summary { timeline, name } => {
                 let SummaryName { number, checksum } = name;
@@ -282,11 +260,7 @@ impl fmt::Display for Origin {
             Self::Follows(link) => {
                 let relation = link.relation.name();
                 let course = link.course.name();
-                write!(
-                    f,
-                    "{relation}_{}_{}_{course}",
-                    link.predecessor, link.time.0
-                )
+                write!(f, "{relation}_{}_{}_{course}", link.predecessor, link.time.0)
             }
         }
     }

@@ -50,11 +50,7 @@ pub struct Timeline {
 const WATCH_MARK: &str = "w";
 
 impl Timeline {
-    pub(super) const LEAST: Self = Self {
-        cluster: ClusterId(0),
-        feed: Feed::Log,
-        id: 0,
-    };
+    pub(super) const LEAST: Self = Self { cluster: ClusterId(0), feed: Feed::Log, id: 0 };
 
     /// A restored cluster may keep its ID, and even its learner. `history` must be random bytes
     /// that are replaced whenever replication starts over.
@@ -154,10 +150,7 @@ impl Content for Base {
 
     fn fields(&self) -> String {
         let kind = if self.is_first { "first" } else { "next" };
-        format!(
-            "{:016}-{}-{}-{kind}",
-            self.index.0, self.revision, self.time.0
-        )
+        format!("{:016}-{}-{}-{kind}", self.index.0, self.revision, self.time.0)
     }
 
     fn parse(fields: &[&str]) -> Option<Self> {
@@ -183,13 +176,8 @@ impl Content for Segment {
         let after = self.after.0;
         let last = self.last.0;
         let time = self.time.0;
-        let versions = self
-            .versions
-            .map(|range| format!("-{}-{}", range.lowest, range.highest));
-        format!(
-            "{after:016}-{last:016}-{time}{}",
-            versions.unwrap_or_default()
-        )
+        let versions = self.versions.map(|range| format!("-{}-{}", range.lowest, range.highest));
+        format!("{after:016}-{last:016}-{time}{}", versions.unwrap_or_default())
     }
 
     fn parse(fields: &[&str]) -> Option<Self> {
@@ -254,10 +242,7 @@ impl Tag {
 
 impl<C> Object<C> {
     pub(super) fn id(&self) -> ObjectId {
-        ObjectId {
-            timeline: self.timeline,
-            checksum: self.checksum,
-        }
+        ObjectId { timeline: self.timeline, checksum: self.checksum }
     }
 
     pub(super) fn with_content<D>(&self, content: D) -> Object<D> {
@@ -286,10 +271,7 @@ impl<C: Content> Object<C> {
     }
 
     pub(super) fn long_term_copy(self, hash: u64) -> Self {
-        let copy = Self {
-            is_long_term: true,
-            ..self
-        };
+        let copy = Self { is_long_term: true, ..self };
         copy.with_hash(hash)
     }
 
@@ -348,18 +330,10 @@ impl<C: Content> fmt::Display for Object<C> {
         let timeline = self.timeline;
         let fields = self.content.fields();
         let checksum = self.checksum;
-        let directory = if self.is_long_term {
-            LONG_TERM
-        } else {
-            C::DIRECTORY
-        };
+        let directory = if self.is_long_term { LONG_TERM } else { C::DIRECTORY };
         let extension = C::EXTENSION;
-        write!(
-            f,
-            "{timeline}/{directory}/{fields}-{checksum:016x}{extension}"
-        )?;
-        self.key
-            .map_or(Ok(()), |key| write!(f, ".{key}{ENCRYPTED_EXTENSION}"))
+        write!(f, "{timeline}/{directory}/{fields}-{checksum:016x}{extension}")?;
+        self.key.map_or(Ok(()), |key| write!(f, ".{key}{ENCRYPTED_EXTENSION}"))
     }
 }
 

@@ -102,20 +102,13 @@ mod tests {
             ("1m", "none", "1 minute"),
             ("90s", "none", "90 seconds"),
             ("36h", "none", "36 hours"),
-            (
-                "7d",
-                "weekly=1,monthly=24",
-                "7 days, and a base for each of 1 week, 24 months",
-            ),
+            ("7d", "weekly=1,monthly=24", "7 days, and a base for each of 1 week, 24 months"),
         ] {
             let policy = Policy {
                 period: humantime::parse_duration(period).unwrap(),
                 keep: Keep::parse(keep).unwrap(),
             };
-            assert_eq!(
-                policy.describe(),
-                format!("keeps every state for {expected}")
-            );
+            assert_eq!(policy.describe(), format!("keeps every state for {expected}"));
         }
     }
 }

@@ -139,9 +139,7 @@ impl Catalog {
         let mut ranges = join(self.bases.iter(), self.segments.iter(), &self.unusable());
         for range in &mut ranges {
             let first = range.first;
-            range
-                .bases
-                .retain(|base| *base == first || !self.is_doubted(base.id()));
+            range.bases.retain(|base| *base == first || !self.is_doubted(base.id()));
         }
         self.in_order(ranges)
     }
@@ -153,14 +151,8 @@ impl Catalog {
     }
 
     pub(super) fn ranges_without(&self, unusable: &BTreeSet<ObjectId>) -> Vec<Range<'_>> {
-        let bases = self
-            .bases
-            .iter()
-            .filter(|base| !unusable.contains(&base.id()));
-        let segments = self
-            .segments
-            .iter()
-            .filter(|segment| !unusable.contains(&segment.id()));
+        let bases = self.bases.iter().filter(|base| !unusable.contains(&base.id()));
+        let segments = self.segments.iter().filter(|segment| !unusable.contains(&segment.id()));
         self.in_order(join(bases, segments, unusable))
     }
 
@@ -178,16 +170,11 @@ impl Catalog {
     /// Sorts by revision within a group, and by links between groups. The clock orders only the
     /// groups that have no link between them, and timelines that start at the same revision.
     fn in_order<'a>(&self, mut ranges: Vec<Range<'a>>) -> Vec<Range<'a>> {
-        let ends: BTreeMap<Timeline, Timestamp> = ranges
-            .iter()
-            .map(|range| (range.timeline(), range.until))
-            .collect();
+        let ends: BTreeMap<Timeline, Timestamp> =
+            ranges.iter().map(|range| (range.timeline(), range.until)).collect();
         ranges.sort_by_cached_key(|range| {
             let ancestry = self.ancestry(range.timeline());
-            let end = ancestry
-                .iter()
-                .filter_map(|timeline| ends.get(timeline))
-                .max();
+            let end = ancestry.iter().filter_map(|timeline| ends.get(timeline)).max();
             let lineage = self.lineage(range.timeline());
             let revision = range.first.content.revision;
             let first_base = self.first_base_of(range.timeline());

@@ -38,11 +38,7 @@ pub(super) enum Obstacle {
 
 impl ReadError {
     pub(super) fn new(obstacle: Obstacle, error: Fatal) -> Self {
-        Self {
-            obstacle: Box::new(obstacle),
-            error,
-            span: None,
-        }
+        Self { obstacle: Box::new(obstacle), error, span: None }
     }
 
     pub(super) fn obstacle(&self) -> Obstacle {
@@ -50,10 +46,7 @@ impl ReadError {
     }
 
     pub(super) fn in_run(self, run: &Object<Run>) -> Self {
-        Self {
-            span: Some(Box::new(run.span())),
-            ..self
-        }
+        Self { span: Some(Box::new(run.span())), ..self }
     }
 
     pub(super) fn in_segment(self, segment: Object<Segment>) -> Self {

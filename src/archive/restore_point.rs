@@ -61,10 +61,7 @@ impl Catalog {
             )
         });
         let list = choices.join(", ");
-        let text = message![
-            "several timelines match: {list}",
-            hint = "choose one with --timeline"
-        ];
+        let text = message!["several timelines match: {list}", hint = "choose one with --timeline"];
         Err(refusal("timeline-ambiguous", text))
     }
 
@@ -75,19 +72,14 @@ impl Catalog {
         known.extend(self.long_term.iter().map(|base| base.timeline));
         if !known.contains(&timeline) {
             let known = known.iter().join(", ");
-            let text = message![
-                "the archive has no timeline {timeline}",
-                hint = "it has {known}"
-            ];
+            let text = message!["the archive has no timeline {timeline}", hint = "it has {known}"];
             return Err(refusal("timeline-unknown", text));
         }
         let ancestry = self.ancestry(timeline);
-        self.long_term
-            .retain(|base| ancestry.contains(&base.timeline));
+        self.long_term.retain(|base| ancestry.contains(&base.timeline));
         let kept = self.members_of(timeline);
         self.bases.retain(|base| kept.contains(&base.timeline));
-        self.segments
-            .retain(|segment| kept.contains(&segment.timeline));
+        self.segments.retain(|segment| kept.contains(&segment.timeline));
         Ok(())
     }
 
@@ -108,11 +100,8 @@ impl Catalog {
     }
 
     pub(super) fn choices(&self, target: Target) -> Result<Choices<'_>, Fatal> {
-        let ranges = if self.long_term.is_empty() {
-            self.required_ranges()?
-        } else {
-            self.ranges()
-        };
+        let ranges =
+            if self.long_term.is_empty() { self.required_ranges()? } else { self.ranges() };
         let mut found = match target {
             Target::Latest => self.choose_latest(&ranges)?,
             Target::Time(time) => self.choose_time(&ranges, time)?,
@@ -136,10 +125,7 @@ impl Catalog {
         });
         let ranges = matching.rev().map(Range::of_base).collect_vec();
         self.require_one_group(&ranges.iter().collect_vec())?;
-        Ok(ranges
-            .iter()
-            .map(|range| self.last_base_of(range, |_| true))
-            .collect())
+        Ok(ranges.iter().map(|range| self.last_base_of(range, |_| true)).collect())
     }
 
     /// The long-term bases whose states no range contains, the oldest first.
@@ -152,10 +138,8 @@ impl Catalog {
                     && (range.from()..=range.until).contains(&base.content.time)
             })
         };
-        let points = self
-            .long_term
-            .iter()
-            .filter(|base| self.is_readable(base.id()) && !is_in_range(base));
+        let points =
+            self.long_term.iter().filter(|base| self.is_readable(base.id()) && !is_in_range(base));
         points.sorted_by_key(|base| base.content.time).collect()
     }
 
@@ -166,13 +150,9 @@ impl Catalog {
             return Ok(Vec::new());
         };
         self.check_is_end(end)?;
-        let group = ranges
-            .iter()
-            .filter(|range| self.are_joined(range.timeline(), end.timeline()));
+        let group = ranges.iter().filter(|range| self.are_joined(range.timeline(), end.timeline()));
         let latest = latest_of(group).into_iter();
-        Ok(latest
-            .map(|range| self.last_base_of(range, |_| true))
-            .collect())
+        Ok(latest.map(|range| self.last_base_of(range, |_| true)).collect())
     }
 
     /// Prefers a recorded moment, and then the later one, since most steps correct the clock.
@@ -183,17 +163,10 @@ impl Catalog {
     ) -> Result<Vec<Choice<'a>>, Fatal> {
         let mut found: Vec<(&Range<'_>, Moment)> = Vec::new();
         for range in ranges {
-            found.extend(
-                range
-                    .moments(time)
-                    .into_iter()
-                    .map(|moment| (range, moment)),
-            );
+            found.extend(range.moments(time).into_iter().map(|moment| (range, moment)));
         }
         let is_current = |range: &&Range<'_>| {
-            !found
-                .iter()
-                .any(|(later, _)| self.replaces(later.timeline(), range.timeline()))
+            !found.iter().any(|(later, _)| self.replaces(later.timeline(), range.timeline()))
         };
         let matching = found.iter().map(|(range, _)| *range);
         self.require_one_group(&matching.filter(is_current).collect_vec())?;
@@ -201,9 +174,7 @@ impl Catalog {
             found.retain(|(_, moment)| moment.is_recorded);
         }
         let current = found.iter().rev().filter(|(range, _)| {
-            !found
-                .iter()
-                .any(|(later, _)| self.replaces(later.timeline(), range.timeline()))
+            !found.iter().any(|(later, _)| self.replaces(later.timeline(), range.timeline()))
         });
         // Timelines that are joined agree about a time, but one may have been held up.
         let current = current.unique_by(|(range, _)| range.timeline());
@@ -265,11 +236,7 @@ impl Catalog {
             return Ok(());
         };
         let missing = if next.timeline == newest.first.timeline {
-            format!(
-                "segment for entries {} to {}",
-                newest.last.next(),
-                next.content.after
-            )
+            format!("segment for entries {} to {}", newest.last.next(), next.content.after)
         } else if self.bases_of(next.timeline).next().is_some() {
             "segment".to_owned()
         } else {
@@ -277,10 +244,7 @@ impl Catalog {
         };
         let text = message![
             "the archive has no {missing} before {next}, so its latest state cannot be restored",
-            hint = format!(
-                "the newest restorable state is at --until-time={}",
-                newest.until
-            )
+            hint = format!("the newest restorable state is at --until-time={}", newest.until)
         ];
         Err(refusal("archive-object-missing", text))
     }
@@ -295,9 +259,7 @@ impl Catalog {
         let log_begins = ranges.iter().map(Range::from).min();
         let points = self.long_term_points();
         for point in &points {
-            let place = ranges
-                .iter()
-                .position(|range| range.from() > point.content.time);
+            let place = ranges.iter().position(|range| range.from() > point.content.time);
             ranges.insert(place.unwrap_or(ranges.len()), Range::of_base(point));
         }
         let (earlier, later): (Vec<_>, Vec<_>) = ranges.into_iter().partition(starts_earlier);
@@ -307,9 +269,7 @@ impl Catalog {
                 other.timeline() != last.timeline()
                     && self.are_joined(other.timeline(), last.timeline())
             });
-            let until = overlapping
-                .map(|other| other.until)
-                .fold(last.until, Ord::max);
+            let until = overlapping.map(|other| other.until).fold(last.until, Ord::max);
             format!("{until} (earlier)")
         });
         let after = later.iter().map(Range::from).min();
@@ -330,9 +290,7 @@ impl Catalog {
             text = text.with_hint(format!("the next revision that it contains is {revision}"));
         }
         if let Some(begins) = log_begins
-            && earlier
-                .last()
-                .is_some_and(|range| range.first.is_long_term && range.until < begins)
+            && earlier.last().is_some_and(|range| range.first.is_long_term && range.until < begins)
         {
             text = text.with_hint(format!(
                 "before {begins}, it has only the states of its long-term bases"

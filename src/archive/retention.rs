@@ -51,26 +51,13 @@ impl<'r, 'a> Point<'r, 'a> {
     /// The state after this many runs. A folded run adds an earlier point, for its start.
     fn all_at(range: &'r Range<'a>, segments: usize) -> impl Iterator<Item = Self> {
         let place = segments.checked_sub(1);
-        let time = place.map_or(range.start_time(), |place| {
-            range.segments[place].content.time
+        let time = place.map_or(range.start_time(), |place| range.segments[place].content.time);
+        let start = place.filter(|place| range.segments[*place].is_folded()).and_then(|place| {
+            let time = first_time_after(range.segments[place], range.index_after(place))?;
+            Some(Self { range, segments: place, time, recorded_since: time })
         });
-        let start = place
-            .filter(|place| range.segments[*place].is_folded())
-            .and_then(|place| {
-                let time = first_time_after(range.segments[place], range.index_after(place))?;
-                Some(Self {
-                    range,
-                    segments: place,
-                    time,
-                    recorded_since: time,
-                })
-            });
-        let end = Self {
-            range,
-            segments,
-            time,
-            recorded_since: start.map_or(time, |start| start.time),
-        };
+        let end =
+            Self { range, segments, time, recorded_since: start.map_or(time, |start| start.time) };
         [end].into_iter().chain(start)
     }
 
@@ -121,10 +108,7 @@ impl Retention {
 fn points_of<'r, 'a>(group: &'r [Range<'a>]) -> impl Iterator<Item = Point<'r, 'a>> {
     let timelines = group.iter().map(Range::timeline).unique();
     let of_each = timelines.map(move |timeline| {
-        let ranges = group
-            .iter()
-            .rev()
-            .filter(move |range| range.timeline() == timeline);
+        let ranges = group.iter().rev().filter(move |range| range.timeline() == timeline);
         ranges.flat_map(|range| {
             let counts = (0..=range.segments.len()).rev();
             counts.flat_map(move |segments| Point::all_at(range, segments))
@@ -136,14 +120,10 @@ fn points_of<'r, 'a>(group: &'r [Range<'a>]) -> impl Iterator<Item = Point<'r, '
 impl Catalog {
     /// Follows the history backwards, until another cluster may still need the objects.
     fn owned_groups(&self, own: Timeline, now: Timestamp) -> Vec<Timeline> {
-        let links = self
-            .links_before(own)
-            .take_while(|link| self.may_expire_predecessor(link, now));
+        let links =
+            self.links_before(own).take_while(|link| self.may_expire_predecessor(link, now));
         let predecessors = links.map(|link| link.predecessor);
-        [self.group_of(own)]
-            .into_iter()
-            .chain(predecessors)
-            .collect()
+        [self.group_of(own)].into_iter().chain(predecessors).collect()
     }
 
     fn owned_timelines(&self, own: Timeline, now: Timestamp) -> Vec<Timeline> {
@@ -170,10 +150,7 @@ impl Catalog {
         let noted = self.noted_policies(own, now).into_values();
         noted.reduce(Policy::union).or_else(|| {
             let owned = self.owned_timelines(own, now);
-            let bases = self
-                .bases
-                .iter()
-                .filter(|base| owned.contains(&base.timeline));
+            let bases = self.bases.iter().filter(|base| owned.contains(&base.timeline));
             let (oldest, newest) = bases.map(|base| base.content.time).minmax().into_option()?;
             let span = newest.since(oldest).saturating_sub(BASE_EVERY);
             Some(Policy::of_period(Duration::from_secs(span.as_secs())))
@@ -211,10 +188,7 @@ impl Catalog {
         }
         let mut expired = self.expired_ranges(own, retention);
         let owned = self.owned_timelines(own, retention.now);
-        let copies = self
-            .long_term
-            .iter()
-            .filter(|base| owned.contains(&base.timeline));
+        let copies = self.long_term.iter().filter(|base| owned.contains(&base.timeline));
         // A damaged or contradicted copy neither displaces an intact one, nor expires early.
         let intact = copies
             .clone()
@@ -222,24 +196,15 @@ impl Catalog {
         let keep = retention.policy.keep;
         let kept =
             &keep.select(copies.clone(), retention.now) | &keep.select(intact, retention.now);
-        expired.long_term = copies
-            .filter(|base| !kept.contains(base))
-            .copied()
-            .collect();
+        expired.long_term = copies.filter(|base| !kept.contains(base)).copied().collect();
         self.with_notes(expired)
     }
 
     /// Adds the verdicts about the objects, and the summaries of the timelines that lose their last
     /// base with them.
     fn with_notes(&self, mut objects: Self) -> Self {
-        let bases = objects
-            .bases
-            .iter()
-            .chain(&objects.long_term)
-            .map(Object::id);
-        let ids: BTreeSet<_> = bases
-            .chain(objects.segments.iter().map(Object::id))
-            .collect();
+        let bases = objects.bases.iter().chain(&objects.long_term).map(Object::id);
+        let ids: BTreeSet<_> = bases.chain(objects.segments.iter().map(Object::id)).collect();
         let ended: BTreeSet<Timeline> = objects
             .bases
             .iter()
@@ -309,9 +274,7 @@ impl Catalog {
         // segments therefore expire by their date.
         let abandoned_before = since.min(oldest.start_time().max(horizon.point.base().time));
         for timeline in self.timelines() {
-            if owned_groups
-                .iter()
-                .any(|group| group.cluster == timeline.cluster)
+            if owned_groups.iter().any(|group| group.cluster == timeline.cluster)
                 && self.origin(timeline) <= Some(Origin::Pending)
                 && self.bases_of(timeline).next().is_none()
             {
@@ -348,27 +311,19 @@ impl Catalog {
             return expired;
         }
         let kept = own.rfind(|range| range.first.content.revision <= oldest);
-        let kept = kept.and_then(|range| {
-            range
-                .bases
-                .iter()
-                .rfind(|base| base.content.revision <= oldest)
-        });
+        let kept =
+            kept.and_then(|range| range.bases.iter().rfind(|base| base.content.revision <= oldest));
         let index = kept.map(|base| base.content.index).unwrap_or_default();
         expired.bases.retain(|base| base.content.index < index);
-        expired
-            .segments
-            .retain(|segment| segment.content.last < index);
+        expired.segments.retain(|segment| segment.content.last < index);
         expired
     }
 
     /// True if no cluster but the successor's can need the predecessor's objects.
     fn may_expire_predecessor(&self, link: &Link, now: Timestamp) -> bool {
         let is_sole_successor = || {
-            let mut links = self
-                .timelines()
-                .into_iter()
-                .flat_map(|timeline| self.links_before(timeline));
+            let mut links =
+                self.timelines().into_iter().flat_map(|timeline| self.links_before(timeline));
             links.all(|other| other.predecessor != link.predecessor || other == *link)
         };
         !self.is_fork(link)
@@ -390,9 +345,7 @@ impl Catalog {
         });
         let earlier = self.segments_of(range.timeline());
         let earlier = earlier.filter(|segment| segment.content.last < kept.index);
-        let idle = range.segments[..horizon.segments.saturating_sub(1)]
-            .iter()
-            .copied();
+        let idle = range.segments[..horizon.segments.saturating_sub(1)].iter().copied();
         let idle = idle
             .filter(|segment| segment.content.last == kept.index && segment.content.time < since);
         Self {

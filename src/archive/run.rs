@@ -32,31 +32,14 @@ pub struct Run {
 impl Run {
     /// The segment that would have all of the run's entries.
     pub(super) fn as_one_segment(self) -> Segment {
-        Segment {
-            after: self.after,
-            time: self.time,
-            last: self.last,
-            versions: self.versions,
-        }
+        Segment { after: self.after, time: self.time, last: self.last, versions: self.versions }
     }
 }
 
 impl From<Object<Segment>> for Object<Run> {
     fn from(segment: Object<Segment>) -> Self {
-        let Segment {
-            after,
-            time,
-            last,
-            versions,
-        } = segment.content;
-        segment.with_content(Run {
-            after,
-            time,
-            last,
-            versions,
-            first_time: time,
-            segments: 1,
-        })
+        let Segment { after, time, last, versions } = segment.content;
+        segment.with_content(Run { after, time, last, versions, first_time: time, segments: 1 })
     }
 }
 
@@ -73,21 +56,11 @@ impl Object<Run> {
 
     /// Contains the names of the run's segments.
     pub(super) fn span(&self) -> Span {
-        let Run {
-            after,
-            last,
-            first_time,
-            time,
-            ..
-        } = self.content;
+        let Run { after, last, first_time, time, .. } = self.content;
         let is_folded = self.is_folded();
         Span {
             timeline: self.timeline,
-            from: Place {
-                after,
-                last: if is_folded { after } else { last },
-                time: first_time,
-            },
+            from: Place { after, last: if is_folded { after } else { last }, time: first_time },
             until: Some(Place {
                 after: if is_folded { last } else { after },
                 last,
@@ -98,10 +71,7 @@ impl Object<Run> {
 
     /// Contains the names of the segments from this run up to `last`.
     pub(super) fn span_through(&self, last: &Self) -> Span {
-        Span {
-            until: last.span().until,
-            ..self.span()
-        }
+        Span { until: last.span().until, ..self.span() }
     }
 
     pub(super) fn ends_before(&self, base: Base) -> bool {
@@ -150,7 +120,5 @@ impl fmt::Display for Object<Run> {
 }
 
 pub(super) fn count_segments<'a>(runs: impl IntoIterator<Item = &'a Object<Run>>) -> usize {
-    runs.into_iter()
-        .map(|run| run.content.segments as usize)
-        .sum()
+    runs.into_iter().map(|run| run.content.segments as usize).sum()
 }

@@ -41,10 +41,7 @@ impl Scratch {
 
     pub(super) fn failed(&self, error: &io::Error) -> Fatal {
         let text = message![
-            format!(
-                "cannot use a temporary file in {}: {error}",
-                self.directory.display()
-            ),
+            format!("cannot use a temporary file in {}: {error}", self.directory.display()),
             hint = self.remedy
         ];
         Fatal::new(Cause::Failed, text).with_id("archive-scratch-unusable")
@@ -58,10 +55,7 @@ pub fn check_space(file: &File, bytes: u64) -> io::Result<()> {
     let free = disk.f_bavail.saturating_mul(disk.f_frsize);
     // Some network file systems report no size.
     if size > 0 && free < bytes.saturating_add(RESERVE_BYTES_MAX.min(size / 8)) {
-        return Err(io::Error::new(
-            ErrorKind::StorageFull,
-            "not enough free space",
-        ));
+        return Err(io::Error::new(ErrorKind::StorageFull, "not enough free space"));
     }
     Ok(())
 }

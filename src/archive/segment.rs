@@ -12,10 +12,7 @@ const HEADER_BYTES: usize = 12;
 
 /// The index at which the log ends with the record.
 pub(super) fn last_index(record: &Record) -> u64 {
-    let of_events = record
-        .events
-        .last()
-        .map(|event| event.mod_revision.unsigned_abs());
+    let of_events = record.events.last().map(|event| event.mod_revision.unsigned_abs());
     let of_entries = record.entries.last().map(|entry| entry.index);
     of_entries.or(of_events).unwrap_or(record.after)
 }

@@ -18,11 +18,7 @@ pub(super) struct Place {
 
 impl Place {
     pub(super) fn of(segment: Segment) -> Self {
-        Self {
-            after: segment.after,
-            last: segment.last,
-            time: segment.time,
-        }
+        Self { after: segment.after, last: segment.last, time: segment.time }
     }
 }
 
@@ -64,16 +60,8 @@ impl Span {
 
     /// The segments that begin after `index` or later.
     pub(super) fn after_index(timeline: Timeline, index: RaftIndex) -> Self {
-        let from = Place {
-            after: index,
-            last: RaftIndex(0),
-            time: Timestamp(0),
-        };
-        Self {
-            timeline,
-            from,
-            until: None,
-        }
+        let from = Place { after: index, last: RaftIndex(0), time: Timestamp(0) };
+        Self { timeline, from, until: None }
     }
 
     pub(super) fn contains(&self, segment: &Object<Segment>) -> bool {
@@ -102,11 +90,7 @@ impl Span {
         let mut from = self.from;
         for span in omitted {
             let until = Some(span.from);
-            parts.push(Self {
-                from,
-                until,
-                ..self
-            });
+            parts.push(Self { from, until, ..self });
             let Some(end) = span.until else {
                 return parts;
             };

@@ -76,9 +76,7 @@ impl Catalog {
         source: &Self,
         must_be_listed: impl Fn(&Object<Run>) -> bool,
     ) -> Vec<Span> {
-        let runs = source
-            .segments_of(timeline)
-            .filter(|run| !must_be_listed(run));
+        let runs = source.segments_of(timeline).filter(|run| !must_be_listed(run));
         let chains = chains(runs, self.first_base_of(timeline));
         for run in source.runs_within(timeline, &chains) {
             self.segments.insert(*run);
@@ -112,9 +110,7 @@ impl Catalog {
     pub(super) fn chains_to_store(&self, timeline: Timeline, is_recorded: bool) -> Vec<Chain> {
         let last_base = self.bases_of(timeline).next_back().map(|base| base.content);
         let is_settled = |run: &&Object<Run>| {
-            last_base
-                .filter(|_| is_recorded)
-                .is_none_or(|base| run.ends_before(base))
+            last_base.filter(|_| is_recorded).is_none_or(|base| run.ends_before(base))
         };
         let settled = self.segments_of(timeline).take_while(is_settled);
         chains(settled, self.first_base_of(timeline))
@@ -135,8 +131,7 @@ impl Catalog {
     pub(super) fn unread_summary(&self, timeline: Timeline, known: &Self) -> Option<SummaryName> {
         let newest = self.summaries_of(timeline).last()?;
         let read = known.read_summaries.get(&timeline);
-        read.is_none_or(|read| read.name != newest)
-            .then_some(newest)
+        read.is_none_or(|read| read.name != newest).then_some(newest)
     }
 
     pub(super) fn encode_summary(
@@ -151,9 +146,7 @@ impl Catalog {
             bytes: run.bytes,
             tag: format!("{:016x}", self.tag_of(run.id()).0),
         });
-        serde_json::to_vec(&Stored {
-            runs: runs.collect(),
-        })
+        serde_json::to_vec(&Stored { runs: runs.collect() })
     }
 
     /// `None` if the content is damaged.
@@ -177,9 +170,7 @@ impl Catalog {
                 return None;
             }
             summary.segments.insert(run);
-            summary
-                .tags
-                .insert(run.id(), Tag(hexadecimal(&stored.tag)?));
+            summary.tags.insert(run.id(), Tag(hexadecimal(&stored.tag)?));
         }
         name.is_of(content).then_some(summary)
     }

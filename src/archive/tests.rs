@@ -49,10 +49,7 @@ fn link(line: u64, relation: Relation, predecessor: u64) -> Note {
         time: Timestamp(line * 100),
         course: Course::Continues,
     };
-    Note::Link {
-        timeline: timeline(line),
-        origin: Origin::Follows(link),
-    }
+    Note::Link { timeline: timeline(line), origin: Origin::Follows(link) }
 }
 
 /// A listing with gaps and overlaps, and the times that it can restore.
@@ -82,9 +79,7 @@ fn random_catalog(random: &mut fastrand::Rng) -> (Catalog, BTreeSet<u64>) {
 
 fn restorable(catalog: &Catalog) -> BTreeSet<u64> {
     let times = (0..50).chain(100..150);
-    times
-        .filter(|time| catalog.choose(Target::Time(Timestamp(*time))).is_ok())
-        .collect()
+    times.filter(|time| catalog.choose(Target::Time(Timestamp(*time))).is_ok()).collect()
 }
 
 #[test]
@@ -96,20 +91,11 @@ fn a_time_is_restorable_or_in_a_gap_and_retention_keeps_its_window() {
         let gaps = catalog.gaps();
         let newest = *times.last().unwrap();
         for time in *times.first().unwrap()..=newest {
-            let is_gap = gaps
-                .iter()
-                .any(|gap| gap.from.0 < time && time < gap.until.0);
+            let is_gap = gaps.iter().any(|gap| gap.from.0 < time && time < gap.until.0);
             assert_ne!(is_gap, times.contains(&time), "seed {seed} at {time}");
         }
-        let has_later = catalog
-            .segments
-            .iter()
-            .any(|segment| segment.content.time.0 > newest);
-        assert_eq!(
-            catalog.choose(Target::Latest).is_err(),
-            has_later,
-            "seed {seed}"
-        );
+        let has_later = catalog.segments.iter().any(|segment| segment.content.time.0 > newest);
+        assert_eq!(catalog.choose(Target::Latest).is_err(), has_later, "seed {seed}");
 
         let since = random.u64(..200);
         catalog.notes.insert(link(1, Relation::SameCluster, 0));
@@ -120,20 +106,12 @@ fn a_time_is_restorable_or_in_a_gap_and_retention_keeps_its_window() {
         };
         catalog.remove(&catalog.expired(timeline(1), retention));
         assert!(
-            times
-                .split_off(&since.min(newest))
-                .is_subset(&restorable(&catalog)),
+            times.split_off(&since.min(newest)).is_subset(&restorable(&catalog)),
             "seed {seed}"
         );
-        let old = catalog
-            .bases
-            .iter()
-            .filter(|base| base.content.time.0 < since);
+        let old = catalog.bases.iter().filter(|base| base.content.time.0 < since);
         // The horizon is the end of a segment, which has up to eight entries.
-        assert!(
-            old.filter(|base| base.content.time.0 + 8 < since).count() <= 1,
-            "seed {seed}"
-        );
+        assert!(old.filter(|base| base.content.time.0 + 8 < since).count() <= 1, "seed {seed}");
     }
 }
 
@@ -176,22 +154,15 @@ fn a_base_is_due_after_a_gap_an_upgrade_a_day_or_a_long_log() {
             segments: [log(0, 5, 20, 0), next].into(),
             ..Catalog::default()
         };
-        let due = catalog.why_base_is_due(
-            next.timeline,
-            Duration::from_millis(7 * day),
-            Timestamp(now),
-        );
+        let due =
+            catalog.why_base_is_due(next.timeline, Duration::from_millis(7 * day), Timestamp(now));
         assert_eq!(due, expected, "{next}");
     }
 }
 
 #[test]
 fn a_torn_or_changed_frame_is_no_record() {
-    let frame = segment::framed(&Record {
-        time: 5,
-        after: 7,
-        ..Record::default()
-    });
+    let frame = segment::framed(&Record { time: 5, after: 7, ..Record::default() });
     let take = |bytes: &[u8]| segment::take_frame(&mut Bytes::copy_from_slice(bytes));
     assert!(take(&frame).is_some() && take(&[0; 64]).is_none());
     for place in 0..frame.len() {
@@ -207,14 +178,7 @@ fn a_time_needs_its_zone() {
     for text in ["2026-03-01T14:05:00Z", "2026-03-01 15:05:00.0+01:00"] {
         assert_eq!(parsed(text).unwrap(), "2026-03-01T14:05:00.000Z");
     }
-    for text in [
-        "2026-03-01T14:05:00",
-        "14:05",
-        "1772373900",
-        "5M",
-        "1960-01-01T00:00:00Z",
-        "",
-    ] {
+    for text in ["2026-03-01T14:05:00", "14:05", "1772373900", "5M", "1960-01-01T00:00:00Z", ""] {
         assert_eq!(parsed(text), None, "{text}");
     }
     let earlier = Timestamp::parse("10m ago").unwrap();
@@ -243,10 +207,7 @@ fn a_promoted_branch_wins_and_any_other_fork_is_ambiguous() {
             catalog.bases.insert(base(line, 1));
             catalog.notes.insert(link(line, *relation, *predecessor));
         }
-        let chosen = catalog
-            .choose(Target::Latest)
-            .ok()
-            .map(|choice| choice.range.timeline());
+        let chosen = catalog.choose(Target::Latest).ok().map(|choice| choice.range.timeline());
         assert_eq!(chosen, expected.map(timeline), "{links:?} {last}");
     }
 }
@@ -255,11 +216,7 @@ fn a_promoted_branch_wins_and_any_other_fork_is_ambiguous() {
 fn a_replaced_branch_stops_losing_once_it_is_chosen() {
     let mut catalog = Catalog {
         bases: [base(0, 1), base(2, 5), base(3, 9)].into(),
-        notes: [
-            link(2, Relation::SameCluster, 0),
-            link(3, Relation::SameCluster, 2),
-        ]
-        .into(),
+        notes: [link(2, Relation::SameCluster, 0), link(3, Relation::SameCluster, 2)].into(),
         ..Catalog::default()
     };
     let correction =
@@ -290,25 +247,11 @@ fn an_emptied_primary_loses_against_its_restore_unless_it_continues() {
         catalog.segments.insert(log(line, 0, 5, 0));
     }
     let restore = link(3, Relation::Restored, 1);
-    let Note::Link {
-        origin: Origin::Follows(to_lost),
-        ..
-    } = restore
-    else {
-        unreachable!()
-    };
+    let Note::Link { origin: Origin::Follows(to_lost), .. } = restore else { unreachable!() };
     let with_new_id = Timeline::parse("c2-3").unwrap();
-    assert_eq!(
-        catalog
-            .links_of_returned_primary(with_new_id, to_lost)
-            .len(),
-        1
-    );
+    assert_eq!(catalog.links_of_returned_primary(with_new_id, to_lost).len(), 1);
     assert_eq!(catalog.links_of_returned_primary(restored, to_lost), []);
-    catalog.notes.insert(Note::Link {
-        timeline: emptied,
-        origin: Origin::Unrelated,
-    });
+    catalog.notes.insert(Note::Link { timeline: emptied, origin: Origin::Unrelated });
     let forks = catalog.links_of_returned_primary(restored, to_lost);
     catalog.notes.extend(forks.into_iter().chain([restore]));
     assert_eq!(ends(&catalog), [restored]);
@@ -334,18 +277,12 @@ fn joined_timelines_that_start_at_one_revision_show_no_false_gap() {
             let join = catalog.join_of(timeline(line), timeline(1));
             catalog.notes.insert(join);
         }
-        assert!(
-            catalog.gaps().iter().all(|gap| gap.until.0 <= 12),
-            "{lines:?}"
-        );
+        assert!(catalog.gaps().iter().all(|gap| gap.until.0 <= 12), "{lines:?}");
     }
 }
 
 fn watch_base(revision: u64, time: u64) -> Object<Base> {
-    let content = Base {
-        time: Timestamp(time),
-        ..base(0, revision).content
-    };
+    let content = Base { time: Timestamp(time), ..base(0, revision).content };
     Object::of(Timeline::parse("c1-w1").unwrap(), content, b"base")
 }
 
@@ -373,12 +310,7 @@ fn log_and_watch(segment: Object<Run>) -> Catalog {
 fn the_fast_clock_of_a_log_does_not_hide_a_watch() {
     let catalog = log_and_watch(log_at(0, 1, 50, 600_000));
     let choices = catalog.choices(Target::Latest).unwrap();
-    assert!(
-        choices
-            .others
-            .iter()
-            .any(|other| other.base.timeline.is_watch())
-    );
+    assert!(choices.others.iter().any(|other| other.base.timeline.is_watch()));
 }
 
 #[test]
@@ -448,17 +380,9 @@ fn times_are_accepted_as_people_and_tools_write_them() {
         "Sun 2026-03-01 14:05:00 UTC",
         "Sun, 01 Mar 2026 09:05:00 -0500",
     ] {
-        assert_eq!(
-            Timestamp::parse(text),
-            Timestamp::parse("2026-03-01T14:05:00Z"),
-            "{text}"
-        );
+        assert_eq!(Timestamp::parse(text), Timestamp::parse("2026-03-01T14:05:00Z"), "{text}");
     }
-    for text in [
-        "2026-03-01 14:05:00 CST",
-        "2026-03-01 14:05:00 UTC+1",
-        "2026-03-01 14:05",
-    ] {
+    for text in ["2026-03-01 14:05:00 CST", "2026-03-01 14:05:00 UTC+1", "2026-03-01 14:05"] {
         assert!(Timestamp::parse(text).is_err(), "{text}");
     }
 }
@@ -472,18 +396,13 @@ async fn a_command_lists_the_same_segments_however_long_the_history_is() {
         let bases = (0..days).map(|day| base(0, day * 100 + 1).to_string());
         let segments = (0..days * 50).map(|step| log(0, step * 2, step * 2 + 2, 0).to_string());
         for name in bases.chain(segments) {
-            objects
-                .put(&format!("v1/{name}").into(), "x".into())
-                .await
-                .unwrap();
+            objects.put(&format!("v1/{name}").into(), "x".into()).await.unwrap();
         }
         let store = Store::of_objects(objects, &Location::parse("/memory").unwrap(), "default");
         let whole = store.list().await.unwrap();
-        for target in [
-            Target::Latest,
-            Target::Time(Timestamp(350)),
-            Target::Revision(Revision(401)),
-        ] {
+        for target in
+            [Target::Latest, Target::Time(Timestamp(350)), Target::Revision(Revision(401))]
+        {
             let part = store.list_for(target).await.unwrap().catalog;
             let [whole, part] = [&whole, &part].map(|catalog| catalog.choose(target).unwrap());
             assert_eq!((whole.base, whole.range.last), (part.base, part.range.last));
@@ -524,9 +443,7 @@ fn only_a_further_member_settles_a_dispute() {
             };
             let verdicts = verdicts.iter().copied().chain([Verdict::TakenFrom(member)]);
             let object = base.id();
-            catalog
-                .notes
-                .extend(verdicts.map(|verdict| Note::Verdict { object, verdict }));
+            catalog.notes.extend(verdicts.map(|verdict| Note::Verdict { object, verdict }));
             catalog.bases.insert(base);
         }
         assert_eq!(catalog.dispute(timeline(0)).is_some(), is_open, "{bases}");

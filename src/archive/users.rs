@@ -69,11 +69,7 @@ mod tests {
     use super::*;
 
     fn archived(auth: AuthState) -> ArchivedUsers {
-        ArchivedUsers {
-            auth,
-            polled_at: Timestamp(20),
-            complete_at: Timestamp(10),
-        }
+        ArchivedUsers { auth, polled_at: Timestamp(20), complete_at: Timestamp(10) }
     }
 
     #[test]
@@ -81,14 +77,7 @@ mod tests {
         let with = |password, login| {
             let mut auth = AuthState::new(true, 7);
             let roles = vec!["root".to_owned()];
-            auth.insert_user(
-                "root".to_owned(),
-                User {
-                    password,
-                    login,
-                    roles,
-                },
-            );
+            auth.insert_user("root".to_owned(), User { password, login, roles });
             archived(auth)
         };
         for users in [
@@ -96,16 +85,9 @@ mod tests {
             with(Password::Hash(Secret::new("hash")), Login::Unspecified),
             with(Password::None, Login::NoPassword),
         ] {
-            assert_eq!(
-                ArchivedUsers::decode(&users.encode().unwrap()).unwrap(),
-                users
-            );
+            assert_eq!(ArchivedUsers::decode(&users.encode().unwrap()).unwrap(), users);
         }
-        assert!(
-            with(Password::Digest([1; 16]), Login::Password)
-                .encode()
-                .is_none()
-        );
+        assert!(with(Password::Digest([1; 16]), Login::Password).encode().is_none());
     }
 
     #[test]

@@ -13,10 +13,7 @@ use super::checklist::Checklist;
 
 /// With a directory on each host, each instance would keep an archive of its own.
 pub(super) fn check_is_shared(config: &Config, instances: usize, report: &mut Checklist<'_>) {
-    let location = config
-        .archive
-        .as_ref()
-        .map(|archive| &archive.store.location);
+    let location = config.archive.as_ref().map(|archive| &archive.store.location);
     if let Some(url) = location.filter(|url| url.is_directory() && instances > 1) {
         let found = format!("{url} is a directory, and several instances write to it");
         let remedy = "mount the same directory on each host, or use a bucket. Otherwise each host \
@@ -29,10 +26,7 @@ pub(super) async fn check(config: &Config, primary: Option<&Cluster>, report: &m
     let Some(archive) = &config.archive else {
         return;
     };
-    let Access {
-        catalog,
-        refused_deletion,
-    } = match archive.store.check_access().await {
+    let Access { catalog, refused_deletion } = match archive.store.check_access().await {
         Ok(access) => access,
         Err(error) => return report.error("archive", error, None),
     };

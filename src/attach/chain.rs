@@ -13,11 +13,7 @@ pub(super) async fn check(primary: &Cluster, report: &mut Checklist<'_>) {
         // The user of a watch may have permissions for a prefix only.
         Err(failure) if failure.is_permission_denied() => return,
         Err(failure) => {
-            return report.warning(
-                "chain",
-                primary.fatal("read the streams of", &failure),
-                None,
-            );
+            return report.warning("chain", primary.fatal("read the streams of", &failure), None);
         }
     };
     let incoming = streams.iter().find(|stream| {

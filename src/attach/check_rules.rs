@@ -80,9 +80,7 @@ pub(super) fn voters_needed_to_add(voters: usize) -> usize {
 /// Returns why etcd would reject a peer URL, if it would: nothing may follow the port.
 pub(super) fn malformed(url: &str) -> Option<&'static str> {
     let (_, authority) = url.split_once("://")?;
-    authority
-        .contains(['/', '?', '#'])
-        .then_some("a peer URL must not have a path")
+    authority.contains(['/', '?', '#']).then_some("a peer URL must not have a path")
 }
 
 /// The remedy for a standby's alarms. The alarms of a switchover must not be cleared, because they
@@ -132,11 +130,7 @@ pub(super) fn required_request_bytes(primary_bytes: u64) -> u64 {
 /// The limit to advise for a standby. Clusters that exchange their roles get equal limits, because
 /// each cannot have twice the limit of the other. With ordered writes, equal limits are enough too.
 pub(super) fn advised_request_bytes(primary_bytes: u64, is_equal_enough: bool) -> u64 {
-    if is_equal_enough {
-        primary_bytes
-    } else {
-        required_request_bytes(primary_bytes)
-    }
+    if is_equal_enough { primary_bytes } else { required_request_bytes(primary_bytes) }
 }
 
 /// True if ordered writes can propose every request of this size, with its metadata.
@@ -171,11 +165,7 @@ mod tests {
             (u64::MAX, MB, Fit::NotAll),
         ] {
             assert_eq!(fit(primary, standby), expected, "{primary} {standby}");
-            assert_eq!(
-                fit(primary, required_request_bytes(primary)),
-                Fit::All,
-                "{primary}"
-            );
+            assert_eq!(fit(primary, required_request_bytes(primary)), Fit::All, "{primary}");
         }
     }
 

@@ -30,12 +30,7 @@ impl Check {
         found: impl ToMessage,
         remedy: Option<Message>,
     ) -> Self {
-        Self {
-            what,
-            outcome,
-            found: found.to_message(),
-            remedy,
-        }
+        Self { what, outcome, found: found.to_message(), remedy }
     }
 
     pub(super) fn error(
@@ -71,11 +66,7 @@ impl<'a> Checklist<'a> {
     /// Creates an empty list. `show` is called with each check as it is added.
     pub(super) fn new(connections: Connections, show: &'a mut dyn FnMut(&Check)) -> Self {
         let checks = Vec::new();
-        Self {
-            checks,
-            connections,
-            show,
-        }
+        Self { checks, connections, show }
     }
 
     pub(super) fn ok(&mut self, what: &'static str, found: impl ToMessage) {
@@ -108,9 +99,7 @@ impl<'a> Checklist<'a> {
 
     fn note(&mut self, mut check: Check) {
         check.found = self.connections.complete(&check.found);
-        check.remedy = check
-            .remedy
-            .map(|remedy| self.connections.complete(&remedy));
+        check.remedy = check.remedy.map(|remedy| self.connections.complete(&remedy));
         (self.show)(&check);
         self.checks.push(check);
     }

@@ -89,10 +89,8 @@ pub fn attach(
     let mut config = args.run.check()?;
     *connections = config.connections();
     check_logins(&config)?;
-    let survey = etcd_syncer_command::runtime()?.block_on(log_if_slow(
-        "reading the roles of the sites",
-        check_roles(&config),
-    ))?;
+    let survey = etcd_syncer_command::runtime()?
+        .block_on(log_if_slow("reading the roles of the sites", check_roles(&config)))?;
     config.is_failback = file.is_some_and(|file| file.is_reversed)
         || survey.is_some_and(|survey| survey.contents(End::Source) == Some(Contents::Promoted));
     let Some(peers) = config.source.learner().cloned() else {
@@ -101,24 +99,15 @@ pub fn attach(
         }
         return Err(Fatal::new(
             Cause::Usage,
-            message![
-                "this source needs no learner",
-                hint = "start `etcd-syncer run`"
-            ],
+            message!["this source needs no learner", hint = "start `etcd-syncer run`"],
         ));
     };
-    let options = AttachOptions {
-        config,
-        peers,
-        checks_archive: true,
-    };
+    let options = AttachOptions { config, peers, checks_archive: true };
     let flags = args.flags;
     let runtime = etcd_syncer_command::runtime()?;
     let mut show = check_printer(&flags);
-    let preflight = runtime.block_on(log_if_slow(
-        "running the checks",
-        options.preflight(&mut show),
-    ));
+    let preflight =
+        runtime.block_on(log_if_slow("running the checks", options.preflight(&mut show)));
     let result = runtime.block_on(change(&options, &preflight, &flags));
     if flags.json {
         let added = result.as_ref().ok().cloned().flatten();
@@ -134,11 +123,7 @@ pub fn attach(
     if !flags.json
         && let Some(member) = member
     {
-        let restart = match preflight
-            .extension
-            .as_ref()
-            .and_then(|change| change.replacement)
-        {
+        let restart = match preflight.extension.as_ref().and_then(|change| change.replacement) {
             _ if options.config.topology().keeps_service_running => "",
             Some(Replacement::UpdateMakesVoter) => " RESTART THE OTHER INSTANCES.",
             Some(Replacement::RanWithoutStandby) => " An instance of the old learner now exits.",
@@ -172,23 +157,9 @@ pub async fn for_rejoin(
     let Some(mut peers) = config.source.learner().cloned() else {
         return Ok(());
     };
-    peers.learner_urls = peers
-        .learner_urls
-        .iter()
-        .chain(other_urls)
-        .unique()
-        .cloned()
-        .collect();
-    let options = AttachOptions {
-        config,
-        peers,
-        checks_archive: false,
-    };
-    let flags = ChangeFlags {
-        dry_run,
-        yes: true,
-        json: false,
-    };
+    peers.learner_urls = peers.learner_urls.iter().chain(other_urls).unique().cloned().collect();
+    let options = AttachOptions { config, peers, checks_archive: false };
+    let flags = ChangeFlags { dry_run, yes: true, json: false };
     let mut show = |check: &Check| {
         if check.is_error() || !dry_run && !matches!(check.outcome, CheckOutcome::Ok) {
             // The terminal may be closed; the exit code still reports the outcome.
@@ -217,15 +188,10 @@ fn check_watch(
 ) -> Result<Exit, Fatal> {
     let mut show = check_printer(flags);
     let runtime = etcd_syncer_command::runtime()?;
-    let checks = &runtime.block_on(log_if_slow(
-        "running the checks",
-        watch_preflight(config, client, &mut show),
-    ));
+    let checks = &runtime
+        .block_on(log_if_slow("running the checks", watch_preflight(config, client, &mut show)));
     if flags.json {
-        print_json(&Attached {
-            checks,
-            added: None,
-        })?;
+        print_json(&Attached { checks, added: None })?;
     }
     if checks.iter().any(Check::is_error) {
         return Err(Fatal::new(Cause::Failed, "not ready: see the errors above"));
@@ -257,10 +223,7 @@ async fn change(
         return Ok(None);
     }
     let primary = options.config.connections().primary;
-    let cluster = preflight
-        .cluster()
-        .map(|id| primary.name(id))
-        .unwrap_or_default();
+    let cluster = preflight.cluster().map(|id| primary.name(id)).unwrap_or_default();
     let action = match &preflight.extension {
         Some(extension) if extension.replacement.is_some() => "Replace the learner by one with",
         Some(_) => "Set the learner's URLs to",
@@ -272,10 +235,7 @@ async fn change(
     };
     let question = format!("\n{action} {} in the primary {cluster}?", urls.join(","));
     if !flags.yes {
-        confirm(
-            &question,
-            "not attached: nothing was changed in the primary",
-        )?;
+        confirm(&question, "not attached: nothing was changed in the primary")?;
     }
     if let Some(extension) = &preflight.extension {
         return options.extend(preflight, extension).await.map(Some);
@@ -404,11 +364,7 @@ fn describe_learner(found: &FoundLearner) -> String {
     } else {
         "nothing listens at its URL, so no instance is replicating"
     };
-    format!(
-        "Learner {} with {}: {state}.",
-        found.member,
-        found.peer_urls.join(",")
-    )
+    format!("Learner {} with {}: {state}.", found.member, found.peer_urls.join(","))
 }
 
 fn confirm_removal(found: &FoundLearner, flags: &ChangeFlags) -> Result<(), Fatal> {
@@ -420,10 +376,7 @@ fn confirm_removal(found: &FoundLearner, flags: &ChangeFlags) -> Result<(), Fata
         return Err(Fatal::new(Cause::Failed, message));
     }
     if !flags.yes {
-        confirm(
-            "Remove it from the primary?",
-            "not removed: nothing was changed",
-        )?;
+        confirm("Remove it from the primary?", "not removed: nothing was changed")?;
     }
     Ok(())
 }
@@ -437,37 +390,15 @@ mod tests {
     #[test]
     fn output_of_attach_and_detach() {
         use CheckOutcome::{Error, Ok, Warning};
-        let long = format!(
-            "{}`a command stays on one line`",
-            "a long finding, ".repeat(8)
-        );
+        let long = format!("{}`a command stays on one line`", "a long finding, ".repeat(8));
         let checks = [
             ("members", Ok, "passed".into(), None),
-            (
-                "release",
-                Warning,
-                "a risk".into(),
-                Some("its remedy".into()),
-            ),
-            (
-                "our URL",
-                Error,
-                message!["an error", hint = "its own remedy"],
-                None,
-            ),
-            (
-                "members reach us",
-                Error,
-                long.into(),
-                Some(message!["one", hint = "another"]),
-            ),
+            ("release", Warning, "a risk".into(), Some("its remedy".into())),
+            ("our URL", Error, message!["an error", hint = "its own remedy"], None),
+            ("members reach us", Error, long.into(), Some(message!["one", hint = "another"])),
         ];
-        let checks = checks.map(|(what, outcome, found, remedy)| Check {
-            what,
-            outcome,
-            found,
-            remedy,
-        });
+        let checks =
+            checks.map(|(what, outcome, found, remedy)| Check { what, outcome, found, remedy });
         let rows = checks.map(|check| printed(|out| row(&check, Screen::default(), out)));
         let mut cases = Cases::default();
         cases.add("attach: a check with each outcome", &rows.concat());

@@ -24,10 +24,7 @@ pub(super) fn check(config: &Config, used_bytes: Option<u64>, report: &mut Check
     let mut existing = directory.as_path();
     while !existing.is_dir() {
         if existing.exists() {
-            let found = format!(
-                "--data-dir {shown}: {} is not a directory",
-                existing.display()
-            );
+            let found = format!("--data-dir {shown}: {} is not a directory", existing.display());
             return report.error("data directory", found, None);
         }
         existing = match existing.parent() {
@@ -36,10 +33,7 @@ pub(super) fn check(config: &Config, used_bytes: Option<u64>, report: &mut Check
         };
     }
     if let Err(error) = tempfile::tempfile_in(existing) {
-        let found = format!(
-            "--data-dir {shown}: cannot write to {}: {error}",
-            existing.display()
-        );
+        let found = format!("--data-dir {shown}: cannot write to {}: {error}", existing.display());
         let remedy = "make the directory writable for the user that runs etcd-syncer, or specify \
                       another directory";
         return report.error("data directory", found, Some(remedy.into()));
@@ -49,10 +43,7 @@ pub(super) fn check(config: &Config, used_bytes: Option<u64>, report: &mut Check
         report.warning("files", found, None);
     }
     if is_in_use(directory) {
-        report.ok(
-            "data directory",
-            format!("{shown} is in use by a running instance"),
-        );
+        report.ok("data directory", format!("{shown} is in use by a running instance"));
     }
     let Some(used_bytes) = used_bytes else {
         return;
@@ -63,11 +54,7 @@ pub(super) fn check(config: &Config, used_bytes: Option<u64>, report: &mut Check
             size(used_bytes),
             size(config.snapshot_bytes_max)
         );
-        return report.error(
-            "data directory",
-            found,
-            Some("raise --snapshot-bytes-max".into()),
-        );
+        return report.error("data directory", found, Some("raise --snapshot-bytes-max".into()));
     }
     let free = match rustix::fs::statvfs(existing) {
         Ok(disk) => disk.f_bavail.saturating_mul(disk.f_frsize),
@@ -117,11 +104,7 @@ fn credential_files(config: &Config) -> impl Iterator<Item = &PathBuf> {
     let clusters = config.primary.iter().chain(&config.standby);
     let of_clients = clusters.clone().flat_map(|cluster| {
         let flags = &cluster.connection_flags;
-        flags
-            .files
-            .iter()
-            .map(|(_, path)| path)
-            .chain(&flags.password_file)
+        flags.files.iter().map(|(_, path)| path).chain(&flags.password_file)
     });
     let other_links = clusters
         .filter_map(|cluster| cluster.peer_port.as_ref()?.tls())
@@ -129,9 +112,7 @@ fn credential_files(config: &Config) -> impl Iterator<Item = &PathBuf> {
         .chain(&config.status_tls);
     let archive = config.archive.as_ref();
     let of_archive = archive.and_then(|archive| Some(&archive.store.key_file()?.path));
-    of_clients
-        .chain(other_links.flat_map(Tls::files))
-        .chain(of_archive)
+    of_clients.chain(other_links.flat_map(Tls::files)).chain(of_archive)
 }
 
 pub(super) fn is_in_use(directory: &Path) -> bool {

@@ -106,27 +106,16 @@ fn choose<'a>(
                         mistake, see the runbook promoted-to-voter.md"
             ]);
         }
-        return Ok(Some(Selected {
-            member,
-            is_certain: true,
-        }));
+        return Ok(Some(Selected { member, is_certain: true }));
     }
     // etcd-syncer's learner never has a name. Nor does a new etcd member before its first start.
-    let mut learners = members
-        .iter()
-        .filter(|member| member.is_learner && member.name.is_empty());
+    let mut learners = members.iter().filter(|member| member.is_learner && member.name.is_empty());
     match (learners.next(), learners.next()) {
         (Some(first), Some(second)) => Err(message![
-            format!(
-                "the primary has several learners, such as {} and {}",
-                first.id, second.id
-            ),
+            format!("the primary has several learners, such as {} and {}", first.id, second.id),
             hint = "select one with --member"
         ]),
-        (only, _) => Ok(only.map(|member| Selected {
-            member,
-            is_certain: false,
-        })),
+        (only, _) => Ok(only.map(|member| Selected { member, is_certain: false })),
     }
 }
 

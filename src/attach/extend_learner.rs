@@ -46,16 +46,9 @@ impl Extension {
         let missing = urls.iter().filter(|url| !learner.has_peer_url(url));
         let urls: Vec<String> = learner.peer_urls.iter().chain(missing).cloned().collect();
         // Every member applies the update, so every member's version must be known.
-        let voters = primary
-            .members
-            .iter()
-            .filter(|member| !member.is_learner)
-            .count();
-        let safe = primary
-            .voters
-            .iter()
-            .filter(|voter| update_keeps_learner(voter.version))
-            .count();
+        let voters = primary.members.iter().filter(|member| !member.is_learner).count();
+        let safe =
+            primary.voters.iter().filter(|voter| update_keeps_learner(voter.version)).count();
         let replacement = if learner_use::ran_without_standby(config, primary, learner.id).await {
             Some(Replacement::RanWithoutStandby)
         } else if let Some(replacement) = replacement_for_site(config, primary, learner.id).await {
@@ -65,11 +58,7 @@ impl Extension {
         } else {
             return None;
         };
-        Some(Self {
-            member: learner.id,
-            urls,
-            replacement,
-        })
+        Some(Self { member: learner.id, urls, replacement })
     }
 }
 
@@ -140,10 +129,6 @@ impl AttachOptions {
         } else {
             cluster.set_peer_urls(member, &urls).await?;
         }
-        Ok(Added {
-            member,
-            urls,
-            unreached_by: Vec::new(),
-        })
+        Ok(Added { member, urls, unreached_by: Vec::new() })
     }
 }

@@ -78,15 +78,9 @@ pub(super) fn check_acknowledged(
     let Some(learner) = primary.members.iter().find(|member| member.id == id) else {
         return;
     };
-    let configured = config
-        .source
-        .learner()
-        .map_or(&[][..], |peers| &peers.learner_urls);
-    let remedy = replacement_remedy(
-        detach_command(config, primary, id),
-        &learner.peer_urls,
-        configured,
-    );
+    let configured = config.source.learner().map_or(&[][..], |peers| &peers.learner_urls);
+    let remedy =
+        replacement_remedy(detach_command(config, primary, id), &learner.peer_urls, configured);
     match primary.acknowledged_by(id) {
         Some(acknowledged) if acknowledged > replicated => {
             let found = format!(
@@ -110,18 +104,11 @@ pub(super) fn check_acknowledged(
 /// The new learner must also get those of the `registered` URLs that are not `configured`, because
 /// they belong to other instances.
 fn replacement_remedy(detach: Command, registered: &[String], configured: &[String]) -> Message {
-    let mut remedy = message![
-        "remove the learner with ",
-        detach,
-        ", and then run this command again"
-    ];
+    let mut remedy =
+        message!["remove the learner with ", detach, ", and then run this command again"];
     let others = registered
         .iter()
-        .filter(|url| {
-            configured
-                .iter()
-                .all(|own| canonical(own) != canonical(url))
-        })
+        .filter(|url| configured.iter().all(|own| canonical(own) != canonical(url)))
         .collect_vec();
     if !others.is_empty() {
         // The first configured URL is that of this instance.
@@ -137,20 +124,13 @@ fn detach_command(config: &Config, primary: &PrimaryMembers, id: MemberId) -> Co
     if config.primary.is_some() {
         return detach;
     }
-    let urls = primary
-        .members
-        .iter()
-        .flat_map(|member| &member.client_urls)
-        .join(",");
+    let urls = primary.members.iter().flat_map(|member| &member.client_urls).join(",");
     detach.connected(vec![format!("--primary-endpoints={urls}")])
 }
 
 fn check_free_slot(primary: &PrimaryMembers, report: &mut Checklist<'_>) {
-    let learners: Vec<&Member> = primary
-        .members
-        .iter()
-        .filter(|member| member.is_learner)
-        .collect();
+    let learners: Vec<&Member> =
+        primary.members.iter().filter(|member| member.is_learner).collect();
     let slots = usize::try_from(primary.lowest_flag("max-learners", 1)).unwrap_or(usize::MAX);
     let Some(other) = learners.last().filter(|_| learners.len() >= slots) else {
         return report.ok("learner", "a learner slot is free");
@@ -186,10 +166,7 @@ mod tests {
         let remedy = |configured| replacement_remedy(Command::syncer("detach"), &urls, configured);
         assert!(remedy(&urls[..]).ends_with("run this command again"));
         for configured in [&urls[..1], &urls[..2]] {
-            let option = format!(
-                "--replica-peer-urls={}",
-                shell_word("http://b:1,http://c:1")
-            );
+            let option = format!("--replica-peer-urls={}", shell_word("http://b:1,http://c:1"));
             assert!(remedy(configured).ends_with(&option));
         }
     }

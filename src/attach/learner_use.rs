@@ -27,27 +27,16 @@ impl StandbyStream {
         let stream = &config.replica.stream;
         standby.cluster().find_reachable_endpoint().await.ok()?;
         let Some(stored) = read_record(&mut standby, stream).await.ok()? else {
-            return Some(Self {
-                checkpoint: None,
-                is_connected: false,
-            });
+            return Some(Self { checkpoint: None, is_connected: false });
         };
         let Ok(StreamRecord::Following(checkpoint)) = stored.record else {
             return None;
         };
         let is_connected = checkpoint.source.traits().has_raft_index
-            && LeaseSignal::LeaderContact
-                .is_raised(&mut standby, stream)
-                .await
-                .ok()?
-            && !LeaseSignal::Watching
-                .is_raised(&mut standby, stream)
-                .await
-                .ok()?;
-        (checkpoint.primary == primary).then_some(Self {
-            checkpoint: Some(checkpoint),
-            is_connected,
-        })
+            && LeaseSignal::LeaderContact.is_raised(&mut standby, stream).await.ok()?
+            && !LeaseSignal::Watching.is_raised(&mut standby, stream).await.ok()?;
+        (checkpoint.primary == primary)
+            .then_some(Self { checkpoint: Some(checkpoint), is_connected })
     }
 }
 
@@ -145,10 +134,7 @@ fn newest_log(catalog: &Catalog, cluster: ClusterId) -> Option<ArchivedLog> {
     let mut ranges = catalog.ranges().into_iter();
     let range = ranges
         .rfind(|range| range.timeline().cluster == cluster && !range.timeline().is_watch())?;
-    Some(ArchivedLog {
-        timeline: range.timeline(),
-        last: range.last,
-    })
+    Some(ArchivedLog { timeline: range.timeline(), last: range.last })
 }
 
 #[cfg(test)]
@@ -170,10 +156,7 @@ mod tests {
             ("an earlier role", Some(other), 90, Some(50), false),
         ] {
             let evidence = ArchiveEvidence {
-                newest: ArchivedLog {
-                    timeline: archived,
-                    last: RaftIndex(50),
-                },
+                newest: ArchivedLog { timeline: archived, last: RaftIndex(50) },
                 of_standby,
                 replicated: RaftIndex(replicated),
                 acknowledged: acknowledged.map(RaftIndex),

@@ -86,10 +86,7 @@ impl AttachOptions {
                 extension = Extension::plan(config, primary, learner, urls).await;
             }
             // A rejoin first checks the primary alone.
-            let topology = config
-                .primary
-                .as_ref()
-                .map_or(Topology::FLAT, ClusterConfig::topology);
+            let topology = config.primary.as_ref().map_or(Topology::FLAT, ClusterConfig::topology);
             learner_checks::check(primary, learner, extension.as_ref(), topology, &mut report);
             let connected = PrimaryConnection::connect(config, primary, &mut report).await;
             connection = report.passed(connected);
@@ -130,13 +127,7 @@ impl AttachOptions {
                 connection.check_log(primary, &mut report).await;
             }
         }
-        Preflight {
-            checks: report.into_checks(),
-            extension,
-            primary,
-            connection,
-            listener,
-        }
+        Preflight { checks: report.into_checks(), extension, primary, connection, listener }
     }
 
     fn check_other_urls(&self, report: &mut Checklist<'_>) {

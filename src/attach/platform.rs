@@ -21,10 +21,8 @@ pub(super) async fn check(cluster: &Cluster, members: &[Member], report: &mut Ch
         }
     }
     for platform in platform_markers::recognise(members, &stored) {
-        let found = format!(
-            "the primary appears to belong to {}, which {}",
-            platform.name, platform.harm
-        );
+        let found =
+            format!("the primary appears to belong to {}, which {}", platform.name, platform.harm);
         let remedy = Some("use --source watch, which needs no learner".into());
         if platform.promotes_learners && members.iter().any(is_named_by_k3s) {
             report.error("learner", found, remedy);

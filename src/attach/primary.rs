@@ -70,9 +70,8 @@ impl PrimaryMembers {
         peers: &RaftSettings,
         report: &mut Checklist<'_>,
     ) -> Result<Self, Check> {
-        let lookup = find_own_learner(peers)
-            .await
-            .map_err(|error| Check::error("primary", error, None))?;
+        let lookup =
+            find_own_learner(peers).await.map_err(|error| Check::error("primary", error, None))?;
         let mut primary = match lookup {
             Lookup::Found(found) => Self {
                 cluster: found.identity.cluster,
@@ -80,21 +79,14 @@ impl PrimaryMembers {
                 learner_id: Some(found.identity.us),
                 voters: Vec::new(),
             },
-            Lookup::NotListed { cluster, members } => Self {
-                cluster,
-                members,
-                learner_id: None,
-                voters: Vec::new(),
-            },
+            Lookup::NotListed { cluster, members } => {
+                Self { cluster, members, learner_id: None, voters: Vec::new() }
+            }
         };
         let listed = primary.members.iter().filter(|member| !member.is_learner);
         // A configured URL does not tell which member responds at it, unless there is only one.
         let has_one_voter = listed.clone().count() == 1;
-        let configured = if has_one_voter {
-            peers.urls.known()
-        } else {
-            Vec::new()
-        };
+        let configured = if has_one_voter { peers.urls.known() } else { Vec::new() };
         let queries = listed.map(|member| query_voter(config, peers, member, &configured));
         let (voters, unreachable): (_, Vec<_>) =
             join_all(queries).await.into_iter().partition_result();
@@ -118,10 +110,8 @@ impl PrimaryMembers {
         let count = self.voters.len();
         if unreachable.is_empty() {
             let voters = pluralize(count, "voter");
-            return report.ok(
-                "members",
-                format!("reached {voters} of cluster {cluster}; none is missing"),
-            );
+            return report
+                .ok("members", format!("reached {voters} of cluster {cluster}; none is missing"));
         }
         let found = message![
             "some members of cluster {cluster} do not respond at the peer URLs that they \
@@ -131,9 +121,7 @@ impl PrimaryMembers {
         let remedy = "restore these members first: changing the membership of a degraded cluster \
                       is unsafe. If they are running, make their advertised peer URLs reachable \
                       from this host";
-        let needs_all = self
-            .lowest_version()
-            .is_none_or(check_rules::needs_all_voters);
+        let needs_all = self.lowest_version().is_none_or(check_rules::needs_all_voters);
         let is_strict = |voter: &Voter| voter.flags.value("strict-reconfig-check") != Some("false");
         let refuses_learner = self.learner_id.is_none()
             && self.voters.iter().any(is_strict)
@@ -148,9 +136,7 @@ impl PrimaryMembers {
     fn check_versions(&self, report: &mut Checklist<'_>) {
         let versions: BTreeSet<Version> = self.voters.iter().map(|voter| voter.version).collect();
         let names = format!("etcd {}", versions.iter().join(", "));
-        let unknown = versions
-            .iter()
-            .find_map(|version| Rules::of(*version).err());
+        let unknown = versions.iter().find_map(|version| Rules::of(*version).err());
         if let Some(unknown) = unknown {
             report.error("release", unknown, None);
         } else if versions.len() > 1 {
@@ -188,26 +174,17 @@ impl PrimaryMembers {
     /// The lowest value of a flag among the voters.
     pub(super) fn lowest_flag(&self, flag: &str, default: u64) -> u64 {
         let values = self.voters.iter().map(|voter| voter.flags.number(flag));
-        values
-            .map(|value| value.unwrap_or(default))
-            .min()
-            .unwrap_or(default)
+        values.map(|value| value.unwrap_or(default)).min().unwrap_or(default)
     }
 
     /// The last index that a member has acknowledged, if the leader reports it.
     pub(super) fn acknowledged_by(&self, member: MemberId) -> Option<RaftIndex> {
-        self.voters
-            .iter()
-            .filter_map(|voter| voter.flags.acknowledged_by(member))
-            .max()
+        self.voters.iter().filter_map(|voter| voter.flags.acknowledged_by(member)).max()
     }
 
     /// The largest request that any voter accepts.
     pub(super) fn request_bytes_max(&self) -> u64 {
-        let values = self
-            .voters
-            .iter()
-            .filter_map(|voter| voter.flags.number("max-request-bytes"));
+        let values = self.voters.iter().filter_map(|voter| voter.flags.number("max-request-bytes"));
         values.max().unwrap_or(check_rules::REQUEST_BYTES)
     }
 }
@@ -231,18 +208,16 @@ async fn query_voter(
                 let client = config.primary.as_ref();
                 let client = client.and_then(|client| client.session.tls());
                 let flags = match member.client_urls.first() {
-                    Some(url) => Flags::fetch(client, url, RESPONSE_TIMEOUT)
-                        .await
-                        .unwrap_or_default(),
+                    Some(url) => {
+                        Flags::fetch(client, url, RESPONSE_TIMEOUT).await.unwrap_or_default()
+                    }
                     None => Flags::default(),
                 };
                 let skew =
-                    clock
-                        .ok()
-                        .map(|member_time| match member_time.duration_since(local_time) {
-                            Ok(ahead) => ahead,
-                            Err(behind) => behind.duration(),
-                        });
+                    clock.ok().map(|member_time| match member_time.duration_since(local_time) {
+                        Ok(ahead) => ahead,
+                        Err(behind) => behind.duration(),
+                    });
                 return Ok(Voter {
                     member: member.clone(),
                     url: url.clone(),
@@ -302,14 +277,8 @@ impl PrimaryConnection {
         }
         let user = cluster.session().user();
         let login = user.map(|user| format!(" as {}", user.escaped()));
-        report.ok(
-            "client URLs",
-            format!("connected{}", login.unwrap_or_default()),
-        );
-        let status = cluster
-            .status()
-            .await
-            .map_err(|fatal| refused(fatal, None))?;
+        report.ok("client URLs", format!("connected{}", login.unwrap_or_default()));
+        let status = cluster.status().await.map_err(|fatal| refused(fatal, None))?;
         let connection = Self {
             cluster,
             used_bytes: u64::try_from(status.raft_used_db_size()).unwrap_or(0),
@@ -364,10 +333,7 @@ impl PrimaryConnection {
         let window = check_rules::log_retention(version, kept, written, within);
         let kept = HumanCount(kept);
         let Some(lasts) = window.lasts else {
-            return report.ok(
-                "log",
-                format!("retains {kept} entries; the primary is idle"),
-            );
+            return report.ok("log", format!("retains {kept} entries; the primary is idle"));
         };
         let found = format!(
             "retains {kept} entries ({} at the current write rate); a longer outage requires a \
@@ -391,10 +357,7 @@ fn client(
     if let Some(client) = &config.primary {
         return Ok(client.clone());
     }
-    let urls = primary
-        .voters
-        .iter()
-        .flat_map(|voter| &voter.member.client_urls);
+    let urls = primary.voters.iter().flat_map(|voter| &voter.member.client_urls);
     let endpoints: Vec<String> = urls.cloned().collect();
     let option = format!("--primary-endpoints={}", endpoints.join(","));
     if endpoints.is_empty() || endpoints.iter().any(|url| !url.starts_with("http:")) {
@@ -406,10 +369,7 @@ fn client(
         "--primary-endpoints is missing, so the standby cannot be verified against the primary";
     let remedy = format!("set {option}, for this command and for `run`");
     report.warning("proof", found, Some(remedy.into()));
-    let flags = ConnectionFlags {
-        endpoints: endpoints.clone(),
-        ..ConnectionFlags::default()
-    };
+    let flags = ConnectionFlags { endpoints: endpoints.clone(), ..ConnectionFlags::default() };
     Ok(ClusterConfig {
         endpoints,
         connection_flags: flags,

@@ -53,11 +53,7 @@ impl TestListener {
             let stop = stop.clone();
             async move { transport.run(port, stop).await }
         });
-        Self {
-            transport,
-            port,
-            _stop_on_drop: stop.drop_guard(),
-        }
+        Self { transport, port, _stop_on_drop: stop.drop_guard() }
     }
 
     /// Waits until each member in `wanted` has connected after `since`. Returns those that have
@@ -150,11 +146,7 @@ pub(super) async fn check(
 async fn check_url(peers: &RaftSettings, primary: &PrimaryMembers) -> Result<(), Check> {
     let url = &peers.advertise;
     let malformed = |why: &dyn ToMessage| {
-        Check::error(
-            "our URL",
-            message!["--advertise-peer-url {url}: ", why],
-            None,
-        )
+        Check::error("our URL", message!["--advertise-peer-url {url}: ", why], None)
     };
     if let Some(why) = check_rules::malformed(url) {
         return Err(malformed(&why));
@@ -184,10 +176,7 @@ async fn check_url(peers: &RaftSettings, primary: &PrimaryMembers) -> Result<(),
         let remedy = "specify the address at which the members reach this host";
         return Err(Check::error("our URL", found, Some(remedy.into())));
     }
-    let is_protected = primary
-        .voters
-        .iter()
-        .any(|voter| voter.url.starts_with("https:"));
+    let is_protected = primary.voters.iter().any(|voter| voter.url.starts_with("https:"));
     if is_protected && !url.starts_with("https:") {
         let found = format!(
             "the members use TLS between each other, but --advertise-peer-url {url} does not: \
@@ -213,12 +202,7 @@ async fn check_self_reachable(
     let probe_id = MemberId(fastrand::u64(1..));
     let now = Instant::now();
     let connected = probe.connect_to_self(probe_id).await;
-    if listener
-        .transport
-        .last_request_times()
-        .get(&probe_id)
-        .is_some_and(|at| *at >= now)
-    {
+    if listener.transport.last_request_times().get(&probe_id).is_some_and(|at| *at >= now) {
         report.ok("peer port", format!("{} reaches this host", probe.url));
         return Ok(true);
     }
@@ -232,12 +216,8 @@ async fn check_self_reachable(
             Err(Check::error("peer port", found, Some(remedy.into())))
         }
         Err(error) => {
-            let found = message![
-                "cannot reach ",
-                probe.url,
-                " from this host: ",
-                error.with_causes()
-            ];
+            let found =
+                message!["cannot reach ", probe.url, " from this host: ", error.with_causes()];
             let remedy = "unless the instance runs on another host, check the address, and that \
                           its port is the port of --listen-peer-url or is forwarded to it";
             report.warning("peer port", found, Some(remedy.into()));
@@ -258,31 +238,19 @@ async fn probe_voters(
     let mut reached = 0;
     for voter in &primary.voters {
         let since = Instant::now();
-        let Voter {
-            member,
-            url,
-            version,
-            ..
-        } = voter;
+        let Voter { member, url, version, .. } = voter;
         let callback = probe.request_callback(member.id, url, *version).await;
         let why = match callback {
-            Err(error) => message![
-                "the request for a test connection failed: ",
-                error.with_causes()
-            ],
+            Err(error) => {
+                message!["the request for a test connection failed: ", error.with_causes()]
+            }
             Ok(()) if listener.wait_for(&[member.id], since).await.is_empty() => {
                 reached += 1;
                 continue;
             }
             Ok(()) => listener.refusals(),
         };
-        let found = message![
-            member.name.escaped(),
-            " cannot reach ",
-            probe.url,
-            ": ",
-            why
-        ];
+        let found = message![member.name.escaped(), " cannot reach ", probe.url, ": ", why];
         let remedy = "check firewalls, how the member resolves the host name, and the member's log";
         report.error("members reach us", found, Some(remedy.into()));
         if !is_own_url {

@@ -14,9 +14,7 @@ use tokio_util::sync::CancellationToken;
 /// so that an operator who has lost the usual login can still move the clients and rejoin.
 pub fn check_logins(config: &Config) -> Result<(), Fatal> {
     let clusters = config.primary.iter().chain(&config.standby);
-    let site = clusters
-        .filter(|cluster| cluster.user == ROOT)
-        .find_map(ClusterConfig::site);
+    let site = clusters.filter(|cluster| cluster.user == ROOT).find_map(ClusterConfig::site);
     let Some(site) = site.filter(|_| config.replica.has_users()) else {
         return Ok(());
     };
@@ -32,9 +30,8 @@ pub async fn check_roles(config: &Config) -> Result<Option<Survey>, Fatal> {
     let Some(standby) = config.standby_site() else {
         return Ok(None);
     };
-    let survey = Surveyor::new(config.primary.as_ref(), standby, &config.replica.stream)
-        .read()
-        .await;
+    let survey =
+        Surveyor::new(config.primary.as_ref(), standby, &config.replica.stream).read().await;
     survey.permit_attach()?;
     Ok(Some(survey))
 }
@@ -45,27 +42,16 @@ pub async fn mark_standby(config: &Config) -> Result<(), Fatal> {
     let Some((survey, standby)) = check_roles(config).await?.zip(config.standby_site()) else {
         return Ok(());
     };
-    let Some(primary) = survey
-        .state(End::Source)
-        .filter(|_| survey.target.reading.is_ok())
-    else {
+    let Some(primary) = survey.state(End::Source).filter(|_| survey.target.reading.is_ok()) else {
         return survey.require(false, "write the first checkpoint");
     };
     if survey.contents(End::Target) == Some(Contents::Checkpoint) {
         return Ok(());
     }
     let never = CancellationToken::new();
-    let expected = ClaimedPrimary {
-        cluster: primary.cluster,
-        rules: Rules::newest(),
-    };
-    let inspecting = Claimable::inspect(
-        standby.open(),
-        config.replica.clone(),
-        expected,
-        &never,
-        |_| {},
-    );
+    let expected = ClaimedPrimary { cluster: primary.cluster, rules: Rules::newest() };
+    let inspecting =
+        Claimable::inspect(standby.open(), config.replica.clone(), expected, &never, |_| {});
     if let Some(claimable) = inspecting.await? {
         claimable.take(ReplicaStatus::default(), &never).await?;
     }

@@ -81,19 +81,10 @@ pub(super) async fn check(
     if let Some(found) = find_unsupported_version(&client.members()).await {
         report.warning("standby", found, None);
     }
-    let checking = users_and_history::check(
-        config,
-        client,
-        primary.cluster,
-        checkpoint.is_none(),
-        report,
-    );
+    let checking =
+        users_and_history::check(config, client, primary.cluster, checkpoint.is_none(), report);
     if let Err(failure) = checking.await {
-        report.error(
-            "standby",
-            message!["cannot look for other clients: ", failure],
-            None,
-        );
+        report.error("standby", message!["cannot look for other clients: ", failure], None);
     }
     if let Err(fatal) = check_limits(config, client, &contact, primary, used_bytes, report).await {
         report.error("standby", fatal.message, None);
@@ -124,11 +115,7 @@ const SWAP_REMEDY: &str = "swap the URLs of --standby-endpoints and --primary-en
 /// standby for that cluster, the options are probably swapped, and this returns the explanation.
 async fn swapped_reason(config: &Config, standby: ClusterId) -> Option<&'static str> {
     let scope = &config.replica.scope;
-    let claim = Claim {
-        stream: &config.replica.stream,
-        primary: standby,
-        scope,
-    };
+    let claim = Claim { stream: &config.replica.stream, primary: standby, scope };
     let mut primary = config.primary.as_ref()?.open();
     let contact = first_contact(&mut primary, &claim).await.ok()?;
     Some(match contact.checkpoint {
@@ -149,29 +136,19 @@ async fn check_endpoints(
     contact: &Contact,
     report: &mut Checklist<'_>,
 ) -> bool {
-    if let Err(failure) = client
-        .cluster(Role::STANDBY, client.timeout)
-        .check_password()
-        .await
-    {
+    if let Err(failure) = client.cluster(Role::STANDBY, client.timeout).check_password().await {
         report.warning("standby", failure.detail(), None);
     }
     let members = client.members();
     let clusters = members.clusters(RESPONSE_TIMEOUT).await;
-    let other = clusters
-        .iter()
-        .find(|(_, cluster)| *cluster != contact.cluster);
+    let other = clusters.iter().find(|(_, cluster)| *cluster != contact.cluster);
     if let Some((endpoint, cluster)) = other {
         let found = format!(
             "--standby-endpoints belong to different clusters: {endpoint} to {cluster}, and \
              another endpoint to {}",
             contact.cluster
         );
-        report.error(
-            "standby",
-            found,
-            Some("list the members of one cluster only".into()),
-        );
+        report.error("standby", found, Some("list the members of one cluster only".into()));
         return false;
     }
     if let Some(found) = find_divergence(&members).await {
@@ -276,13 +253,7 @@ async fn check_limits(
         .map(|member| member.request_bytes)
         .max()
         .unwrap_or_else(|| primary.request_bytes_max());
-    check_requests(
-        config,
-        primary_limit,
-        &limits.members,
-        has_ordered_writes,
-        report,
-    );
+    check_requests(config, primary_limit, &limits.members, has_ordered_writes, report);
     if contact.txn_ops_max < TXN_OPS {
         let found = format!("--max-txn-ops of the standby is {}", contact.txn_ops_max);
         let remedy = format!(
@@ -415,10 +386,7 @@ fn check_requests(
                 smallest.name.escaped()
             );
             let is_equal_enough = exchanges_roles || can_exceed;
-            let remedy = remedy(check_rules::advised_request_bytes(
-                primary_limit,
-                is_equal_enough,
-            ));
+            let remedy = remedy(check_rules::advised_request_bytes(primary_limit, is_equal_enough));
             if config.is_failback {
                 report.warning("limits", found, Some(remedy.into()))
             } else {
@@ -441,11 +409,7 @@ mod tests {
         let mut show = |_: &Check| ();
         let mut report = Checklist::new(Connections::default(), &mut show);
         warn_unreachable("standby", std::slice::from_ref(&name), &mut report);
-        let member = RequestLimits {
-            name,
-            request_bytes: 1,
-            quota_bytes: Some(1),
-        };
+        let member = RequestLimits { name, request_bytes: 1, quota_bytes: Some(1) };
         check_quota(&[member], Some(2), &mut report);
         let checks = report.into_checks();
         assert_eq!(checks.len(), 2);

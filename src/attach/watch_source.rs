@@ -35,13 +35,7 @@ async fn check(
     require_one_cluster(client, None).await?;
     let cluster = &watched.cluster;
     let revision = watched.try_watch().await?;
-    report.ok(
-        "primary",
-        format!(
-            "{} can be watched, and is at revision {revision}",
-            watched.id
-        ),
-    );
+    report.ok("primary", format!("{} can be watched, and is at revision {revision}", watched.id));
     match watched.limitations() {
         Some(limits) => report.warning("keys", limits, None),
         None => report.ok("keys", "all keys can be read"),
@@ -65,12 +59,8 @@ async fn check(
     archive::check(config, Some(cluster), report).await;
     if let Some(standby) = &config.standby {
         check_learners(&members, report);
-        let primary = PrimaryMembers {
-            cluster: watched.id,
-            members,
-            learner_id: None,
-            voters: Vec::new(),
-        };
+        let primary =
+            PrimaryMembers { cluster: watched.id, members, learner_id: None, voters: Vec::new() };
         standby::check(config, standby, &primary, None, used_bytes, report).await;
     }
     Ok(())
@@ -130,16 +120,9 @@ async fn check_snapshot_permission(primary: &Cluster, report: &mut Checklist<'_>
 }
 
 fn check_learners(members: &[Member], report: &mut Checklist<'_>) {
-    for learner in members
-        .iter()
-        .filter(|member| member.is_learner && member.name.is_empty())
-    {
+    for learner in members.iter().filter(|member| member.is_learner && member.name.is_empty()) {
         let detach = Command::syncer("detach").option("member", learner.id);
-        let remedy = message![
-            "if this stream used the learner, run ",
-            detach,
-            " to remove it"
-        ];
+        let remedy = message!["if this stream used the learner, run ", detach, " to remove it"];
         report.warning(
             "learner",
             "the primary has a learner, which a watch source does not need",

@@ -83,13 +83,8 @@ impl ConfigFile {
     /// Adds this file to the command, and those of `options` that the file does not supply.
     #[must_use]
     pub fn complete(&self, mut command: Command, mut options: Vec<String>) -> Command {
-        let name = |option: &str| {
-            option
-                .trim_start_matches('-')
-                .split('=')
-                .next()
-                .map(str::to_owned)
-        };
+        let name =
+            |option: &str| option.trim_start_matches('-').split('=').next().map(str::to_owned);
         let names: Vec<String> = options.iter().filter_map(|option| name(option)).collect();
         // A user without a password file shows that the command needs the password's variable.
         let needs_variable = |name: &str| {
@@ -113,9 +108,7 @@ impl ConfigFile {
 impl ConnectionFlags {
     #[must_use]
     pub fn topology(&self) -> Topology {
-        self.site
-            .as_ref()
-            .map_or(Topology::FLAT, |site| site.topology)
+        self.site.as_ref().map_or(Topology::FLAT, |site| site.topology)
     }
 
     /// The path that an option of etcdctl, such as `cacert`, is set to.
@@ -191,10 +184,7 @@ impl ConnectionFlags {
         if version.is_some_and(update_keeps_learner) {
             return steps;
         }
-        message![
-            steps,
-            ", and restart the instance that exits when the learner is removed"
-        ]
+        message![steps, ", and restart the instance that exits when the learner is removed"]
     }
 
     /// Adds this cluster's options to an etcdctl command. If a user is configured, the command logs
@@ -221,18 +211,13 @@ impl ConnectionFlags {
             .password_file
             .iter()
             .map(|file| format!("--{side}password-file={}", file.display()));
-        user.chain(file)
-            .chain(self.extra_options.iter().cloned())
-            .collect()
+        user.chain(file).chain(self.extra_options.iter().cloned()).collect()
     }
 
     /// The options for endpoints and TLS. A placeholder stands in for unknown endpoints.
     fn options(&self, side: &str) -> Vec<String> {
-        let endpoints = if self.endpoints.is_empty() {
-            "URL".to_owned()
-        } else {
-            self.endpoints.join(",")
-        };
+        let endpoints =
+            if self.endpoints.is_empty() { "URL".to_owned() } else { self.endpoints.join(",") };
         let mut options = vec![format!("--{side}endpoints={endpoints}")];
         let files = self.files.iter();
         options.extend(files.map(|(name, file)| format!("--{side}{name}={}", file.display())));
@@ -254,8 +239,7 @@ impl Connections {
     /// options that the text mentions, which such a file rejects.
     #[must_use]
     pub fn complete(&self, message: &(impl ToMessage + ?Sized)) -> Message {
-        self.rename_options(&message.to_message())
-            .map_commands(|command| self.connect(command))
+        self.rename_options(&message.to_message()).map_commands(|command| self.connect(command))
     }
 
     /// The part of `complete` that is the same for all streams: it leaves the commands unchanged.
@@ -304,13 +288,8 @@ impl Connections {
 
     #[must_use]
     pub fn connect(&self, command: Command) -> Command {
-        let primary = || {
-            [
-                self.primary.options("primary-"),
-                self.primary.login("primary-"),
-            ]
-            .concat()
-        };
+        let primary =
+            || [self.primary.options("primary-"), self.primary.login("primary-")].concat();
         let stream = || {
             let mut options = self.standby.options("standby-");
             options.push(format!("--stream={}", self.stream));
@@ -369,10 +348,8 @@ impl Connections {
         let is_connection =
             |name: &String| name.starts_with("primary-") || name.starts_with("standby-");
         let mut reversed = self.clone();
-        let file = reversed
-            .config
-            .as_mut()
-            .filter(|file| !file.overridden.iter().any(is_connection))?;
+        let file =
+            reversed.config.as_mut().filter(|file| !file.overridden.iter().any(is_connection))?;
         file.is_reversed = !file.is_reversed;
         let command = reversed.connect(Command::syncer("switch --back"));
         Some(command).filter(|_| !self.is_for_all_streams && !self.primary.endpoints.is_empty())
@@ -425,10 +402,7 @@ mod tests {
         let standby =
             "etcdctl --endpoints=https://a:2379,https://b:2379 --cacert='/etc/my ca' --user=root";
         for (command, typed) in [
-            (
-                Command::syncer("resync"),
-                format!("etcd-syncer resync {stream}"),
-            ),
+            (Command::syncer("resync"), format!("etcd-syncer resync {stream}")),
             (
                 Command::syncer("switch --abort"),
                 format!("etcd-syncer switch --abort {stream} --primary-endpoints=http://p:2379"),
@@ -437,14 +411,8 @@ mod tests {
                 Command::etcdctl(Side::Primary, "auth disable").as_root(),
                 format!("{primary} --user=root auth disable"),
             ),
-            (
-                Command::etcdctl(Side::Standby, "alarm disarm"),
-                format!("{standby} alarm disarm"),
-            ),
-            (
-                Command::etcdctl(Side::Primary, "alarm disarm"),
-                format!("{primary} alarm disarm"),
-            ),
+            (Command::etcdctl(Side::Standby, "alarm disarm"), format!("{standby} alarm disarm")),
+            (Command::etcdctl(Side::Primary, "alarm disarm"), format!("{primary} alarm disarm")),
             (
                 Command::add_learner(),
                 format!("{primary} member add etcd-syncer-s --learner --peer-urls=http://us:2390"),
@@ -459,15 +427,9 @@ mod tests {
     #[test]
     fn a_configuration_file_replaces_the_options_that_it_has() {
         let with = |change: fn(&mut ConfigFile)| {
-            let mut file = ConfigFile {
-                path: "/c".into(),
-                ..ConfigFile::default()
-            };
+            let mut file = ConfigFile { path: "/c".into(), ..ConfigFile::default() };
             change(&mut file);
-            let connections = Connections {
-                config: Some(file),
-                ..connections()
-            };
+            let connections = Connections { config: Some(file), ..connections() };
             let promote = connections.connect(Command::syncer("promote --fence-primary"));
             let back = connections.failback().map(|command| format!("; {command}"));
             format!("{promote}{}", back.unwrap_or_default()).replace("etcd-syncer ", "")
@@ -514,15 +476,9 @@ mod tests {
 
     #[test]
     fn etcdctl_never_defaults_to_the_local_member() {
-        let connections = Connections {
-            primary: ConnectionFlags::default(),
-            ..connections()
-        };
+        let connections = Connections { primary: ConnectionFlags::default(), ..connections() };
         let command = Command::etcdctl(Side::Primary, "alarm disarm");
-        assert_eq!(
-            command.to_string(),
-            "etcdctl --endpoints=PRIMARY alarm disarm"
-        );
+        assert_eq!(command.to_string(), "etcdctl --endpoints=PRIMARY alarm disarm");
         let command = connections.connect(command);
         assert_eq!(command.to_string(), "etcdctl --endpoints=URL alarm disarm");
     }

@@ -67,10 +67,7 @@ impl Cause {
     /// True if a command, or an instance without the lock, now writes the stream.
     #[must_use]
     pub fn is_fenced(self) -> bool {
-        matches!(
-            self,
-            Self::Promoted | Self::Overwritten | Self::ConcurrentMove
-        )
+        matches!(self, Self::Promoted | Self::Overwritten | Self::ConcurrentMove)
     }
 
     /// True if the standby rejects etcd-syncer, which is also how a promotion may first appear.
@@ -165,12 +162,7 @@ pub enum Aftermath {
 
 impl Fatal {
     pub fn new(cause: Cause, message: impl ToMessage) -> Self {
-        Self {
-            cause,
-            message: message.to_message(),
-            aftermath: None,
-            option: None,
-        }
+        Self { cause, message: message.to_message(), aftermath: None, option: None }
     }
 
     /// Lets the error show the line of the configuration file that sets `option`.
@@ -257,10 +249,7 @@ fn code<S: serde::Serializer>(cause: &Cause, serializer: S) -> Result<S::Ok, S::
 
 impl Halt {
     pub fn new(cause: Cause, reason: &impl ToMessage) -> Self {
-        Self {
-            reason: reason.to_message(),
-            cause,
-        }
+        Self { reason: reason.to_message(), cause }
     }
 
     /// True if the process should exit immediately, because no manual intervention could make this
@@ -268,10 +257,7 @@ impl Halt {
     #[must_use]
     pub fn ends_process(&self) -> bool {
         self.cause.is_fenced()
-            || matches!(
-                self.cause,
-                Cause::Removed | Cause::Emptied | Cause::TakenOver
-            )
+            || matches!(self.cause, Cause::Removed | Cause::Emptied | Cause::TakenOver)
     }
 }
 
@@ -285,15 +271,11 @@ mod tests {
 
     #[test]
     fn the_manual_lists_exactly_the_exit_codes_that_occur() {
-        let page = concat!(
-            env!("CARGO_MANIFEST_DIR"),
-            "/../../docs/reference/errors.md"
-        );
+        let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/errors.md");
         let page = std::fs::read_to_string(page).unwrap();
         let first_cells = page.lines().filter_map(|row| row.split('|').nth(1));
-        let listed: BTreeSet<u8> = first_cells
-            .filter_map(|cell| cell.trim().parse().ok())
-            .collect();
+        let listed: BTreeSet<u8> =
+            first_cells.filter_map(|cell| cell.trim().parse().ok()).collect();
         let exits = [Exit::Ok, Exit::Negative, Exit::Unknown].into_iter();
         let exits = exits.chain(Cause::iter().map(Exit::Stopped));
         assert_eq!(listed, exits.map(Exit::code).collect());

@@ -57,13 +57,8 @@ fn parse_with_zone(text: &str) -> Option<DateTime<FixedOffset>> {
         "%a %F %T %#z",
         "%a, %d %b %Y %T %#z",
     ];
-    let text = text
-        .to_ascii_uppercase()
-        .replace("UTC", "Z")
-        .replace("GMT", "Z");
-    FORMATS
-        .iter()
-        .find_map(|format| DateTime::parse_from_str(&text, format).ok())
+    let text = text.to_ascii_uppercase().replace("UTC", "Z").replace("GMT", "Z");
+    FORMATS.iter().find_map(|format| DateTime::parse_from_str(&text, format).ok())
 }
 
 impl Timestamp {

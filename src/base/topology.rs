@@ -57,10 +57,7 @@ impl Topology {
     };
 
     /// A file with `sites` and `zookeeper-servers`. In each site, it is a flat configuration.
-    pub const INTO_PRIMARY: Self = Self {
-        writes_to_primary: true,
-        ..Self::FLAT
-    };
+    pub const INTO_PRIMARY: Self = Self { writes_to_primary: true, ..Self::FLAT };
 
     /// The topology of a cluster with this site name.
     #[must_use]

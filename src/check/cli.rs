@@ -68,19 +68,14 @@ pub fn cannot_tell(mut fatal: Fatal) -> Fatal {
 
 fn check_zookeeper(args: Args) -> Result<Exit, Fatal> {
     if args.quick || args.members || args.max_rate.is_some() {
-        return Err(usage(
-            "--quick, --members and --max-rate apply only to an etcd primary",
-        ));
+        return Err(usage("--quick, --members and --max-rate apply only to an etcd primary"));
     }
     let ensemble = args.zookeeper.check(args.standby.min_version())?;
     let scope = args.zookeeper.scope(&ensemble.chroot)?;
     let standby = args.standby.check()?.with_promoted_fallback();
     let runtime = etcd_syncer_command::runtime()?;
     etcd_syncer_command::logging::warn_of_retired();
-    let requests = [
-        args.repair.then_some(Request::Compare),
-        args.take.then_some(Request::Take),
-    ];
+    let requests = [args.repair.then_some(Request::Compare), args.take.then_some(Request::Take)];
     let requests: Vec<Request> = requests.into_iter().flatten().collect();
     let comparison = super::zookeeper::check(
         &ensemble,
@@ -90,9 +85,7 @@ fn check_zookeeper(args: Args) -> Result<Exit, Fatal> {
         &requests,
         args.json,
     );
-    runtime
-        .block_on(log_if_slow("comparing", comparison))
-        .map_err(cannot_tell)
+    runtime.block_on(log_if_slow("comparing", comparison)).map_err(cannot_tell)
 }
 
 pub fn main(args: Args, connections: &mut Connections) -> Result<Exit, Fatal> {
@@ -122,9 +115,7 @@ pub fn main(args: Args, connections: &mut Connections) -> Result<Exit, Fatal> {
         quick: args.quick,
         bytes_per_second_max: args.max_rate,
     };
-    *connections = options
-        .standby
-        .connections(Some(&options.primary), &options.stream);
+    *connections = options.standby.connections(Some(&options.primary), &options.stream);
 
     let runtime = etcd_syncer_command::runtime()?;
     let standby = options.standby.members();
@@ -141,29 +132,20 @@ pub fn main(args: Args, connections: &mut Connections) -> Result<Exit, Fatal> {
         bar.set_position(report.keys);
     };
     bar.set_message("comparing");
-    let mut report = runtime
-        .block_on(log_if_slow("comparing", options.check(show)))
-        .map_err(cannot_tell)?;
+    let mut report =
+        runtime.block_on(log_if_slow("comparing", options.check(show))).map_err(cannot_tell)?;
     if args.repair && report.is_repairable() {
         bar.set_message("repairing and comparing again");
         report = runtime
-            .block_on(log_if_slow(
-                "repairing and comparing again",
-                options.repair(report, show),
-            ))
+            .block_on(log_if_slow("repairing and comparing again", options.repair(report, show)))
             .map_err(cannot_tell)?;
     }
     bar.finish_and_clear();
-    let omissions = report
-        .not_compared
-        .iter_mut()
-        .chain(&mut report.passwords_not_compared);
+    let omissions = report.not_compared.iter_mut().chain(&mut report.passwords_not_compared);
     for problem in omissions.chain(&mut report.ledger) {
         *problem = connections.complete(problem);
     }
-    output::print(&report, args.json, |report, out| {
-        print(report, connections, out)
-    })?;
+    output::print(&report, args.json, |report, out| print(report, connections, out))?;
     Ok(match (report.is_equal(), report.is_complete()) {
         (true, true) => Exit::Ok,
         (true, false) => Exit::Unknown,
@@ -173,10 +155,8 @@ pub fn main(args: Args, connections: &mut Connections) -> Result<Exit, Fatal> {
 
 fn check_members(primary: &etcd_syncer_config::ClusterConfig, json: bool) -> Result<Exit, Fatal> {
     let runtime = etcd_syncer_command::runtime()?;
-    let report = runtime.block_on(log_if_slow(
-        "comparing the members",
-        members::compare(primary),
-    ))?;
+    let report =
+        runtime.block_on(log_if_slow("comparing the members", members::compare(primary)))?;
     output::print(&report, json, |report, out| {
         print_members(report, &primary.connection_flags, out)
     })?;
@@ -207,10 +187,7 @@ fn remedy(report: &CheckReport) -> Message {
             resync
         ]
     } else {
-        message![
-            "the standby does not match the primary",
-            hint = "repair it with --repair"
-        ]
+        message!["the standby does not match the primary", hint = "repair it with --repair"]
     }
 }
 
@@ -232,11 +209,7 @@ fn print(report: &CheckReport, connections: &Connections, out: &mut impl Write) 
     )?;
     let missing = report.latest_revision.saturating_sub(report.revision);
     if missing > 0 {
-        writeln!(
-            out,
-            "{} had not reached the standby yet",
-            pluralize(missing, "later revision")
-        )?;
+        writeln!(out, "{} had not reached the standby yet", pluralize(missing, "later revision"))?;
     }
     print_differences(&report.differences, out)?;
     print_all(&report.users, out)?;
@@ -249,18 +222,10 @@ fn print(report: &CheckReport, connections: &Connections, out: &mut impl Write) 
         )?;
     }
     if let Some(why) = &report.not_compared {
-        writeln!(
-            out,
-            "LEASES AND USERS WERE NOT COMPARED: {}",
-            why.with_hint_lines()
-        )?;
+        writeln!(out, "LEASES AND USERS WERE NOT COMPARED: {}", why.with_hint_lines())?;
     }
     if let Some(why) = &report.passwords_not_compared {
-        writeln!(
-            out,
-            "PASSWORDS WERE NOT COMPARED: {}",
-            why.with_hint_lines()
-        )?;
+        writeln!(out, "PASSWORDS WERE NOT COMPARED: {}", why.with_hint_lines())?;
     }
     if let Some(warning) = &report.v2_keys {
         writeln!(out, "WARNING: {}", warning.with_hint_lines())?;
@@ -280,12 +245,7 @@ fn print(report: &CheckReport, connections: &Connections, out: &mut impl Write) 
 }
 
 fn print_differences(differences: &Differences, out: &mut impl Write) -> io::Result<()> {
-    for DifferenceGroup {
-        kind,
-        count,
-        examples,
-    } in differences.iter()
-    {
+    for DifferenceGroup { kind, count, examples } in differences.iter() {
         let kind = match kind {
             Kind::Missing => "missing in the standby",
             Kind::Extra => "only in the standby",
@@ -293,12 +253,7 @@ fn print_differences(differences: &Differences, out: &mut impl Write) -> io::Res
             Kind::Leased => "attached to a lease of the standby",
             Kind::Ledger => "with a different revision, version or lease in the ledger",
         };
-        writeln!(
-            out,
-            "{} {kind}, such as {}",
-            pluralize(count, "key"),
-            examples.join(", ")
-        )?;
+        writeln!(out, "{} {kind}, such as {}", pluralize(count, "key"), examples.join(", "))?;
     }
     Ok(())
 }
@@ -336,10 +291,9 @@ fn print_members(
         Verdict::Same if report.unreachable.is_empty() => {
             writeln!(out, "all members have the same data at revision {revision}")
         }
-        Verdict::Same => writeln!(
-            out,
-            "all reachable members have the same data at revision {revision}"
-        ),
+        Verdict::Same => {
+            writeln!(out, "all reachable members have the same data at revision {revision}")
+        }
         Verdict::Off(ids) => {
             for id in ids {
                 let remove = Command::etcdctl(Side::Primary, "member remove").arg(id);
@@ -374,10 +328,7 @@ mod tests {
     const USER: &str = "user \"alice\" is missing in the standby";
 
     fn flags(endpoint: &str) -> ConnectionFlags {
-        ConnectionFlags {
-            endpoints: strings(&[endpoint]),
-            ..ConnectionFlags::default()
-        }
+        ConnectionFlags { endpoints: strings(&[endpoint]), ..ConnectionFlags::default() }
     }
 
     fn repaired() -> Option<Repaired> {
@@ -409,9 +360,7 @@ mod tests {
             cases.add(heading, &printed(|out| print(&report, &connections, out)));
         };
         case("no difference", |_| ());
-        case("the primary is at revision 42", |report| {
-            report.latest_revision = 42
-        });
+        case("the primary is at revision 42", |report| report.latest_revision = 42);
         case("other clients shadow 2 keys", |report| report.shadowed = 2);
         case("the users cannot be read", |report| {
             report.leases = 0;
@@ -421,12 +370,8 @@ mod tests {
             report.passwords_not_compared = Some("the reason".into());
         });
         case("a user differs", |report| report.users = strings(&[USER]));
-        case("the ledger differs", |report| {
-            report.ledger = vec!["a finding".into()]
-        });
-        case("--repair has added a user", |report| {
-            report.repaired = repaired()
-        });
+        case("the ledger differs", |report| report.ledger = vec!["a finding".into()]);
+        case("--repair has added a user", |report| report.repaired = repaired());
         case("--repair could not add a user", |report| {
             report.repaired = repaired();
             report.users = strings(&[USER]);
@@ -447,20 +392,17 @@ mod tests {
     fn report_of_a_check_of_members() {
         let mut cases = Cases::default();
         let mut case = |heading, digests: &[u32], is_3_4: bool, verdict| {
-            let members = digests
-                .iter()
-                .zip(1..)
-                .map(|(&digest, id)| members::Member {
-                    id: format!("a{id}"),
-                    name: format!("p{id}"),
-                    endpoint: format!("http://p{id}:2379"),
-                    version: if is_3_4 { "3.4.37" } else { "3.6.0" }.to_owned(),
-                    is_leader: id == 2,
-                    keys: 30,
-                    digest,
-                    auth_revision: (!is_3_4).then_some(5),
-                    users_digest: is_3_4.then_some(0xd),
-                });
+            let members = digests.iter().zip(1..).map(|(&digest, id)| members::Member {
+                id: format!("a{id}"),
+                name: format!("p{id}"),
+                endpoint: format!("http://p{id}:2379"),
+                version: if is_3_4 { "3.4.37" } else { "3.6.0" }.to_owned(),
+                is_leader: id == 2,
+                keys: 30,
+                digest,
+                auth_revision: (!is_3_4).then_some(5),
+                users_digest: is_3_4.then_some(0xd),
+            });
             let unreachable = (digests.len() < 3).then(|| "member a3 (p3): no response".into());
             let report = members::MembersReport {
                 revision: 40,
@@ -469,24 +411,11 @@ mod tests {
                 verdict,
             };
             let primary = flags("http://p1:2379");
-            cases.add(
-                heading,
-                &printed(|out| print_members(&report, &primary, out)),
-            );
+            cases.add(heading, &printed(|out| print_members(&report, &primary, out)));
         };
         case("all agree", &[1, 1, 1], false, Verdict::Same);
-        case(
-            "two agree, one is down; etcd 3.4",
-            &[1, 1],
-            true,
-            Verdict::Same,
-        );
-        case(
-            "a3 differs",
-            &[1, 1, 2],
-            false,
-            Verdict::Off(strings(&["a3"])),
-        );
+        case("two agree, one is down; etcd 3.4", &[1, 1], true, Verdict::Same);
+        case("a3 differs", &[1, 1, 2], false, Verdict::Off(strings(&["a3"])));
         case("all differ", &[1, 2, 3], false, Verdict::Unclear);
         cases.assert("check_members");
     }

@@ -169,10 +169,7 @@ mod tests {
     }
 
     fn found(differences: &Differences) -> Vec<(Kind, u64, Vec<String>)> {
-        differences
-            .iter()
-            .map(|group| (group.kind, group.count, group.examples.to_vec()))
-            .collect()
+        differences.iter().map(|group| (group.kind, group.count, group.examples.to_vec())).collect()
     }
 
     #[test]
@@ -211,15 +208,9 @@ mod tests {
             lease: LeaseId(0),
             digest,
         };
-        let known = |name: &'static str, meta| ExpectedKey {
-            name: name.into(),
-            key: name.into(),
-            meta,
-        };
-        let older = KeyMeta {
-            modified: Revision(2),
-            ..meta
-        };
+        let known =
+            |name: &'static str, meta| ExpectedKey { name: name.into(), key: name.into(), meta };
+        let older = KeyMeta { modified: Revision(2), ..meta };
         let ledger = [known("a", meta), known("b", older), known("c", meta)];
         let mut differences = Differences::default();
         differences.compare_ledger(&ledger, &[row("a", ""), row("b", ""), row("d", "")]);

@@ -90,12 +90,8 @@ impl CheckOptions {
             }
             tokio::time::sleep(ROUND_INTERVAL).await;
             let again = self.compare_round(None).await?;
-            found
-                .standby
-                .retain(|finding| again.standby.contains(finding));
-            found
-                .ledger
-                .retain(|finding| again.ledger.contains(finding));
+            found.standby.retain(|finding| again.standby.contains(finding));
+            found.ledger.retain(|finding| again.ledger.contains(finding));
         }
         Ok(found)
     }
@@ -119,9 +115,7 @@ impl CheckOptions {
             .await
             .map_err(users_unreadable("primary"))?;
         let before = primary.index().await?;
-        let users = read_users(&mut auth_client)
-            .await
-            .map_err(users_unreadable("primary"))?;
+        let users = read_users(&mut auth_client).await.map_err(users_unreadable("primary"))?;
         let last = primary.index().await?;
         // etcd sends each query about users and roles through raft, so each adds a log entry.
         let queries = u64::try_from(2 + users.users.len() + users.roles.len());
@@ -142,9 +136,7 @@ impl CheckOptions {
         // If the primary has no users or the scope is shared, the standby's users are its own.
         let has_users = !users.users.is_empty() || !users.roles.is_empty();
         if has_users && !known.checkpoint.scope.mode.is_shared() {
-            let differences = self
-                .compare_users(users, &known, &mut standby, reached)
-                .await?;
+            let differences = self.compare_users(users, &known, &mut standby, reached).await?;
             state.standby.extend(differences.standby);
             state.ledger.extend(differences.ledger);
             state.replicated = ReplicatedUsers::of(&known, &self.standby);
@@ -167,55 +159,32 @@ impl CheckOptions {
         let mut recorded = differing_users(&users, &ledger, "", "the ledger");
         let tenancy =
             Tenancy::of_stream(standby.cluster(), &self.stream, &known.checkpoint).await?;
-        if tenancy
-            .as_ref()
-            .is_some_and(|tenancy| tenancy.selection() == UserSelection::None)
-        {
+        if tenancy.as_ref().is_some_and(|tenancy| tenancy.selection() == UserSelection::None) {
             return Ok(UserDifferences::default());
         }
-        let mut actual = read_users(standby)
-            .await
-            .map_err(users_unreadable("standby"))?;
+        let mut actual = read_users(standby).await.map_err(users_unreadable("standby"))?;
         users.enabled = ledger.enabled;
         if let Some(mut tenancy) = tenancy {
             tenancy.inherit(known.state.auth());
-            let share = tenancy
-                .share(&users.to_state(), &actual, own_user)
-                .await?
-                .share;
-            actual
-                .users
-                .retain(|name, _| share.manages(&Name::User(name.clone())));
-            actual
-                .roles
-                .retain(|name, _| share.manages(&Name::Role(name.clone())));
+            let share = tenancy.share(&users.to_state(), &actual, own_user).await?.share;
+            actual.users.retain(|name, _| share.manages(&Name::User(name.clone())));
+            actual.roles.retain(|name, _| share.manages(&Name::Role(name.clone())));
             users = store_of(&share.wanted);
         }
         let mut differing = differing_users(&users, &actual, own_user, "the standby");
         // The ledger records a change of users late. If it is wrong, the standby is wrong too.
         if reached == LedgerProgress::ButEntriesWithoutRevision {
-            recorded.retain(|finding| {
-                differing
-                    .iter()
-                    .any(|other| other.content == finding.content)
-            });
+            recorded
+                .retain(|finding| differing.iter().any(|other| other.content == finding.content));
         }
-        if users.enabled
-            && !standby
-                .is_auth_enabled()
-                .await
-                .map_err(users_unreadable("standby"))?
-        {
+        if users.enabled && !standby.is_auth_enabled().await.map_err(users_unreadable("standby"))? {
             differing.insert(Finding {
                 text: "auth is enabled on the primary, but not on the standby".to_owned(),
                 content: String::new(),
                 name: None,
             });
         }
-        Ok(UserDifferences {
-            standby: differing,
-            ledger: recorded,
-        })
+        Ok(UserDifferences { standby: differing, ledger: recorded })
     }
 
     /// Waits until the standby has the primary's log up to `index`, except possibly for trailing
@@ -233,11 +202,7 @@ impl CheckOptions {
             tracing::warn!("{why}");
         }
         let goal = if source.sees_probes {
-            if wait_for_stream::checkpoint(standby, &self.stream)
-                .await?
-                .index
-                >= index
-            {
+            if wait_for_stream::checkpoint(standby, &self.stream).await?.index >= index {
                 return Ok(LedgerProgress::All);
             }
             let probe = liveness_probe::member(fastrand::u32(..));
@@ -278,11 +243,7 @@ struct LeaseSummary {
 
 impl LeaseSummary {
     fn of<'a>(ttl: i64, keys: impl Iterator<Item = &'a [u8]>) -> Self {
-        let none = Self {
-            ttl,
-            keys: 0,
-            digest: 0,
-        };
+        let none = Self { ttl, keys: 0, digest: 0 };
         keys.fold(none, |sum, key| Self {
             keys: sum.keys + 1,
             digest: sum.digest.wrapping_add(xxh3_64(key)),
@@ -306,9 +267,7 @@ fn differing_leases(
         reached == LedgerProgress::All || known.get(id).is_some_and(|lease| lease.keys > 0)
     };
     let ids: BTreeSet<&LeaseId> = primary.keys().chain(known.keys()).collect();
-    let ids = ids
-        .into_iter()
-        .filter(|id| primary.get(*id) != known.get(*id) && is_due(id));
+    let ids = ids.into_iter().filter(|id| primary.get(*id) != known.get(*id) && is_due(id));
     ids.map(|id| {
         let sides = [primary.get(id), known.get(id)];
         let shown = |lease: Option<&LeaseSummary>| {
@@ -317,11 +276,7 @@ fn differing_leases(
             })
         };
         let [expected, actual] = sides.map(shown);
-        let what = if expected == actual {
-            ", with different keys"
-        } else {
-            ""
-        };
+        let what = if expected == actual { ", with different keys" } else { "" };
         Finding {
             text: format!("lease {id}: {expected} on the primary, {actual} in the ledger{what}"),
             content: format!("{sides:?}"),

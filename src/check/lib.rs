@@ -157,11 +157,7 @@ impl CheckOptions {
         let began = Instant::now();
         let mut report = CheckReport::default();
         let mut comparison = Comparison::open(self, &mut report).await?;
-        let parts: Vec<KeyRange> = comparison
-            .scope
-            .parts()
-            .map(|(_, part)| part.clone())
-            .collect();
+        let parts: Vec<KeyRange> = comparison.scope.parts().map(|(_, part)| part.clone()).collect();
         report.expected = (comparison.standby.landmarks.keys().len() * Landmarks::SPACING) as u64;
         for part in parts {
             let mut pager = comparison.standby.pager(part, PAGE_SIZE);
@@ -182,19 +178,14 @@ impl CheckOptions {
             Ok(state) => {
                 report.quiet = state.quiet;
                 let texts = |found: BTreeSet<Finding>| {
-                    found
-                        .into_iter()
-                        .map(|finding| finding.text)
-                        .collect::<Vec<_>>()
+                    found.into_iter().map(|finding| finding.text).collect::<Vec<_>>()
                 };
                 report.leases = state.leases;
                 report.users = texts(state.standby);
                 if let Some(replicated) = &state.replicated {
                     Box::pin(self.compare_passwords(replicated, &mut report)).await?;
                 }
-                report
-                    .ledger
-                    .extend(texts(state.ledger).into_iter().map(Message::from));
+                report.ledger.extend(texts(state.ledger).into_iter().map(Message::from));
             }
             // The damaged ledger is already in the report.
             Err(error) if error.cause == Cause::LedgerDamaged => {}
@@ -217,10 +208,7 @@ impl CheckOptions {
             return Ok(());
         }
         let standby = self.standby.connect(Role::STANDBY).await?;
-        match replicated
-            .stray_passwords(&standby, &self.primary, u64::MAX)
-            .await
-        {
+        match replicated.stray_passwords(&standby, &self.primary, u64::MAX).await {
             Ok(passwords) => {
                 report.users.extend(passwords.descriptions());
                 report.passwords = passwords;
@@ -241,11 +229,7 @@ impl CheckOptions {
         Box::pin(found.passwords.repair(&mut standby, &self.primary)).await?;
         let report = self.check_after(found.quiet, show).await?;
         Ok(CheckReport {
-            repaired: Some(Repaired {
-                by,
-                differences: found.differences,
-                users: found.users,
-            }),
+            repaired: Some(Repaired { by, differences: found.differences, users: found.users }),
             ..report
         })
     }
@@ -278,10 +262,7 @@ impl<'a> Comparison<'a> {
         if let Some(foreign) = checkpoint.scope.mode.traits().foreign_primary {
             let message = message![
                 format!("this stream replicates {}", foreign.name),
-                hint = format!(
-                    "pass --{} instead of --primary-endpoints",
-                    foreign.servers_option
-                )
+                hint = format!("pass --{} instead of --primary-endpoints", foreign.servers_option)
             ];
             return Err(Fatal::new(Cause::Usage, message));
         }
@@ -320,11 +301,7 @@ impl<'a> Comparison<'a> {
 
     /// Reads the current ledger.
     async fn load(&mut self) -> Result<(), Fatal> {
-        let wanted = if self.options.quick {
-            LedgerParts::Everything
-        } else {
-            LedgerParts::Leases
-        };
+        let wanted = if self.options.quick { LedgerParts::Everything } else { LedgerParts::Leases };
         let mut standby = leases_and_users::open_standby(&self.options.standby).await?;
         let mut wait = RetryTimer::new(DELETED_WITHIN);
         let known = loop {
@@ -361,10 +338,7 @@ impl<'a> Comparison<'a> {
             }
             attempts += 1;
             let scope = &self.scope;
-            let rows = self
-                .primary
-                .rows(scope, &page, checkpoint.revision, true)
-                .await;
+            let rows = self.primary.rows(scope, &page, checkpoint.revision, true).await;
             let rows = match rows {
                 Ok(rows) => rows,
                 Err(PageError::Compacted | PageError::FutureRevision)
@@ -384,9 +358,7 @@ impl<'a> Comparison<'a> {
             if let Some(known) = &self.ledger {
                 // Leases are compared only for keys that have not changed since the ledger was
                 // read.
-                let old = rows
-                    .iter()
-                    .filter(|row| row.modified <= known.checkpoint.revision);
+                let old = rows.iter().filter(|row| row.modified <= known.checkpoint.revision);
                 for row in old {
                     if Some(lease_of(scope, &known.state, &row.name)) != row.lease {
                         report.differences.note(Kind::Ledger, &row.name);
@@ -407,14 +379,9 @@ fn lease_of(scope: &Scope, state: &PrimaryState, name: &Bytes) -> LeaseId {
 
 fn decode(record: Option<Bytes>, standby: &ClusterConfig) -> Result<Checkpoint, Fatal> {
     let Some(record) = record else {
-        let message = message![
-            "the standby has no such stream",
-            hint = "specify the stream with --stream"
-        ];
-        return Err(with_direction_hint(
-            Fatal::new(Cause::CannotTell, message),
-            standby,
-        ));
+        let message =
+            message!["the standby has no such stream", hint = "specify the stream with --stream"];
+        return Err(with_direction_hint(Fatal::new(Cause::CannotTell, message), standby));
     };
     decode_active_checkpoint(&record, Cause::CannotTell)
 }

@@ -74,18 +74,10 @@ struct MemberConnection {
 
 impl MemberConnection {
     async fn connect(primary: &ClusterConfig, endpoint: &str) -> Result<Self, Fatal> {
-        let client = ClusterConfig {
-            endpoints: vec![endpoint.to_owned()],
-            ..primary.clone()
-        };
+        let client = ClusterConfig { endpoints: vec![endpoint.to_owned()], ..primary.clone() };
         let cluster = client.connect(Role::PRIMARY).await?;
         let status = cluster.status().await?;
-        Ok(Self {
-            cluster,
-            client,
-            status,
-            name: String::new(),
-        })
+        Ok(Self { cluster, client, status, name: String::new() })
     }
 
     fn id(&self) -> u64 {
@@ -116,12 +108,7 @@ pub async fn compare(primary: &ClusterConfig) -> Result<MembersReport, Fatal> {
         let verdict = compare_digests(&members, voters);
         // Confirm a difference with a second attempt: users may have changed between two responses.
         if verdict == Verdict::Same || attempts >= 2 {
-            return Ok(MembersReport {
-                revision,
-                members,
-                unreachable,
-                verdict,
-            });
+            return Ok(MembersReport { revision, members, unreachable, verdict });
         }
         tokio::time::sleep(RETRY_DELAY).await;
     }
@@ -163,14 +150,9 @@ async fn connect_voters(primary: &ClusterConfig) -> Result<Voters, Fatal> {
             }
         }
         match peer {
-            Some(peer) => peers.push(MemberConnection {
-                name: member.name,
-                ..peer
-            }),
-            None => unreachable.push(message![
-                format!("member {} ({}): ", member.id, member.name.escaped()),
-                why
-            ]),
+            Some(peer) => peers.push(MemberConnection { name: member.name, ..peer }),
+            None => unreachable
+                .push(message![format!("member {} ({}): ", member.id, member.name.escaped()), why]),
         }
     }
     peers.sort_by_key(MemberConnection::is_leader);
@@ -209,11 +191,7 @@ async fn read_digests(
             .map_err(|failure| cluster.fatal("count the keys of", &failure))?;
         let digest = cluster.hash_kv(revision).await?;
         let headers = [keys.header(), digest.header()];
-        if headers
-            .iter()
-            .flatten()
-            .any(|header| header.member_id() != peer.id())
-        {
+        if headers.iter().flatten().any(|header| header.member_id() != peer.id()) {
             let message = message![
                 format!("several members respond at {}", cluster.endpoint()),
                 hint = "list the members' own URLs in --primary-endpoints"
@@ -268,14 +246,8 @@ async fn users_digest(member: &ClusterConfig) -> Result<u64, Fatal> {
 
 /// `voters` is the total number of voters in the cluster, including unreachable ones.
 fn compare_digests(members: &[Member], voters: usize) -> Verdict {
-    let contents = |member: &Member| {
-        (
-            member.keys,
-            member.digest,
-            member.auth_revision,
-            member.users_digest,
-        )
-    };
+    let contents =
+        |member: &Member| (member.keys, member.digest, member.auth_revision, member.users_digest);
     let groups = members.iter().counts_by(contents);
     if groups.len() < 2 {
         return Verdict::Same;

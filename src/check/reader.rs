@@ -72,15 +72,8 @@ impl Reader {
     ) -> Result<Self, Fatal> {
         Ok(Self {
             // The client must not retry: `request_page` does, with a smaller limit each time.
-            cluster: client
-                .cluster(role, Duration::ZERO)
-                .require_reachable()
-                .await?,
-            pace: RateLimiter {
-                bytes_per_second_max,
-                since: Instant::now(),
-                bytes: 0,
-            },
+            cluster: client.cluster(role, Duration::ZERO).require_reachable().await?,
+            pace: RateLimiter { bytes_per_second_max, since: Instant::now(), bytes: 0 },
             latest: Revision(0),
             copies: None,
             landmarks: Landmarks::unavailable(),
@@ -151,10 +144,7 @@ impl Reader {
             return Ok(None);
         };
         let [record, page] = response;
-        let record = record
-            .kvs()
-            .first()
-            .map(|found| Bytes::copy_from_slice(found.value()));
+        let record = record.kvs().first().map(|found| Bytes::copy_from_slice(found.value()));
         let page = self.page(pager, &request, page).await;
         Ok(Some(PageAndRecord { page, record }))
     }
@@ -198,11 +188,7 @@ impl Reader {
                 }
                 cluster.get(start, options.with_revision(revision.0)).await
             });
-            let Some(Exchange {
-                request,
-                mut response,
-            }) = exchange.await?
-            else {
+            let Some(Exchange { request, mut response }) = exchange.await? else {
                 return Ok(rows);
             };
             if let Some(header) = response.header() {
@@ -258,10 +244,7 @@ impl Reader {
             .into_iter()
             .map(KeyValue::from)
             .map(|kv| match &self.copies {
-                Some(copies) => KeyValue {
-                    key: copies.original(&request.range, kv.key),
-                    ..kv
-                },
+                Some(copies) => KeyValue { key: copies.original(&request.range, kv.key), ..kv },
                 None => kv,
             })
             .collect();
@@ -272,11 +255,7 @@ impl Reader {
             continues_after: last.map(|last| last.key.as_ref()),
         };
         self.pace.throttle(summary.bytes).await;
-        Page {
-            range: pager.advance(request, summary),
-            limit: request.limit,
-            keys,
-        }
+        Page { range: pager.advance(request, summary), limit: request.limit, keys }
     }
 }
 

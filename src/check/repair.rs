@@ -85,15 +85,13 @@ impl CheckOptions {
             ttl: LOCK_TTL,
         };
         let taking = Lock::acquire(open_standby(&self.standby).await?, &wanted, &stop, |_| {});
-        let taken = tokio::time::timeout(2 * LOCK_TTL, taking)
-            .await
-            .map_err(|_| {
-                let message = message![
-                    "an instance has started in the meantime",
-                    hint = "run this command again"
-                ];
-                Fatal::new(Cause::Failed, message)
-            })?;
+        let taken = tokio::time::timeout(2 * LOCK_TTL, taking).await.map_err(|_| {
+            let message = message![
+                "an instance has started in the meantime",
+                hint = "run this command again"
+            ];
+            Fatal::new(Cause::Failed, message)
+        })?;
         let Some(mut lock) = taken? else {
             return Err(Fatal::new(Cause::Failed, "stopped"));
         };
@@ -118,27 +116,14 @@ impl CheckOptions {
         let status = ReplicaStatus::default();
         if options.scope.is_shared() {
             let known = read_recorded_state(&mut standby, &self.stream, LedgerParts::Leases);
-            let landmarks = known
-                .await?
-                .landmarks
-                .renamed(|key| options.scope.to_standby(key));
+            let landmarks = known.await?.landmarks.renamed(|key| options.scope.to_standby(key));
             let survey = Copies::of(&self.stream)
-                .survey(
-                    standby.cluster(),
-                    options.scope.standby_ranges(),
-                    &landmarks,
-                )
+                .survey(standby.cluster(), options.scope.standby_ranges(), &landmarks)
                 .await?;
-            status
-                .other_writers
-                .deleted
-                .send_modify(|keys| keys.extend(survey.vacated));
+            status.other_writers.deleted.send_modify(|keys| keys.extend(survey.vacated));
         }
         let strays = status.strays.subscribe();
-        let primary = ClaimedPrimary {
-            cluster: checkpoint.primary,
-            rules: Rules::newest(),
-        };
+        let primary = ClaimedPrimary { cluster: checkpoint.primary, rules: Rules::newest() };
         let stopped = || Fatal::new(Cause::Failed, "stopped");
         let found = Claimable::inspect(standby, options, primary, stop, |_| {})
             .await?
@@ -152,11 +137,7 @@ impl CheckOptions {
             ];
             return Err(Fatal::new(Cause::CannotResume, message));
         }
-        let mut replica = found
-            .held_by(holder)
-            .take(status, stop)
-            .await?
-            .ok_or_else(stopped)?;
+        let mut replica = found.held_by(holder).take(status, stop).await?.ok_or_else(stopped)?;
         let primary = self.primary.members();
         replica
             .audit_and_repair(&primary)

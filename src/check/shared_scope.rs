@@ -24,15 +24,11 @@ impl Comparison<'_> {
         let mut vacated = survey.vacated;
         let mut wait = RetryTimer::new(RESTORED_WITHIN);
         while !vacated.is_empty()
-            && wait
-                .wait_for_retry("deleted keys", &"a running instance must restore them")
-                .await
+            && wait.wait_for_retry("deleted keys", &"a running instance must restore them").await
         {
             let pairs = copies.pairs(cluster, &vacated, Detail::Revisions).await?;
             vacated.retain(|key| {
-                pairs
-                    .get(key)
-                    .is_some_and(|pair| pair.ownership() == Ownership::Deleted)
+                pairs.get(key).is_some_and(|pair| pair.ownership() == Ownership::Deleted)
             });
         }
         for key in &vacated {

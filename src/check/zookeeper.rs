@@ -77,10 +77,7 @@ impl Report {
                 hint = "check --zookeeper-user and its password"
             ]
         } else if self.nodes == 0 {
-            message![
-                "NO NODE WAS FOUND",
-                hint = "check --zookeeper-prefix and the chroot"
-            ]
+            message!["NO NODE WAS FOUND", hint = "check --zookeeper-prefix and the chroot"]
         } else if self.keys.contains_key(&Finding::Shadowed) {
             "equal, except for the keys of other clients".into()
         } else {
@@ -111,15 +108,9 @@ pub(super) async fn check(
     let existing_stream = stored.is_some().then_some(stream);
     let scope = stored.unwrap_or(given);
     for request in requests {
-        request
-            .send(&standby, stream, &CancellationToken::new())
-            .await?;
+        request.send(&standby, stream, &CancellationToken::new()).await?;
     }
-    let lag_max = if requests.is_empty() {
-        LAG_MAX
-    } else {
-        REPAIR_LAG_MAX
-    };
+    let lag_max = if requests.is_empty() { LAG_MAX } else { REPAIR_LAG_MAX };
     let found = compare(ensemble, &standby, existing_stream, &scope, lag_max).await?;
     let ownership = StoredOwnership::read(&standby, stream).await?;
     let mut report = Report {
@@ -137,28 +128,17 @@ pub(super) async fn check(
         report.keys.entry(finding).or_default().push(key);
     }
     if !report.is_preview && report.has_differences() {
-        report.process = Some(
-            describe(&standby, stream)
-                .await
-                .unwrap_or_else(|error| error.message),
-        );
+        report.process =
+            Some(describe(&standby, stream).await.unwrap_or_else(|error| error.message));
     }
     output::print(&report, as_json, print)?;
     Ok(report.exit())
 }
 
 fn print(report: &Report, out: &mut impl Write) -> io::Result<()> {
-    let Report {
-        scope,
-        zxid,
-        seconds,
-        ..
-    } = report;
+    let Report { scope, zxid, seconds, .. } = report;
     let nodes = pluralize(report.nodes, "node");
-    writeln!(
-        out,
-        "compared {nodes} ({scope}) in {seconds:.1} s, up to zxid {zxid:#x}"
-    )?;
+    writeln!(out, "compared {nodes} ({scope}) in {seconds:.1} s, up to zxid {zxid:#x}")?;
     for (finding, keys) in &report.keys {
         let text = match finding {
             Finding::Missing => "missing in etcd",
@@ -178,10 +158,7 @@ fn print(report: &Report, out: &mut impl Write) -> io::Result<()> {
         }
     }
     if report.is_preview {
-        writeln!(
-            out,
-            "the stream does not exist yet: keys that it would adopt count as equal"
-        )?;
+        writeln!(out, "the stream does not exist yet: keys that it would adopt count as equal")?;
     }
     if let Some(state) = &report.process {
         writeln!(out, "{}", state.with_hint_lines())?;
@@ -202,10 +179,7 @@ mod tests {
             scope: "--zookeeper-prefix=/app".to_owned(),
             nodes: 30,
             zxid: 0x1_0000_002a,
-            keys: findings
-                .iter()
-                .map(|&(finding, count)| (finding, keys(count)))
-                .collect(),
+            keys: findings.iter().map(|&(finding, count)| (finding, keys(count))).collect(),
             seconds: 0.5,
             is_preview: false,
             is_undecided: false,
@@ -222,31 +196,17 @@ mod tests {
             cases.add(&heading, &printed(|out| print(&report, out)));
         };
         case("no difference", report(&[]));
-        case(
-            "keys of others without a node",
-            report(&[(Foreign, 1), (Leftover, 1)]),
-        );
+        case("keys of others without a node", report(&[(Foreign, 1), (Leftover, 1)]));
         case("another client has a node's key", report(&[(Shadowed, 1)]));
         case("a node is unreadable", report(&[(Unreadable, 1)]));
-        case(
-            "no node in scope",
-            Report {
-                nodes: 0,
-                ..report(&[])
-            },
-        );
+        case("no node in scope", Report { nodes: 0, ..report(&[]) });
         let mut different = report(&[(Missing, KEYS_SHOWN + 1), (Extra, 1), (Value, 2)]);
         different.process = Some(message!["the instance's state", hint = "its remedy"]);
         case("11 keys are missing, 1 is extra, 2 differ", different);
         let mut preview = report(&[]);
-        preview
-            .keys
-            .insert(Missing, vec!["/app/\u{1b}[2J".to_owned()]);
+        preview.keys.insert(Missing, vec!["/app/\u{1b}[2J".to_owned()]);
         preview.is_preview = true;
-        case(
-            "no stream yet; a missing key has a control character",
-            preview,
-        );
+        case("no stream yet; a missing key has a control character", preview);
         cases.assert("check_zookeeper");
     }
 }

@@ -48,36 +48,23 @@ pub(super) fn main(args: Args, connections: &mut Connections) -> Result<Exit, Fa
     let cluster = runtime.block_on(log_if_slow("connecting", config.connect(Role::STANDBY)))?;
     let reading = log_if_slow("listing the keys", read_undecided(&cluster, stream));
     let Some(undecided) = runtime.block_on(reading)? else {
-        output::print_wrapped(&message![
-            "stream {stream:?} has no keys left to decide about"
-        ])?;
+        output::print_wrapped(&message!["stream {stream:?} has no keys left to decide about"])?;
         return Ok(Exit::Ok);
     };
     output::ignore_broken_pipe(print_keys(&undecided.keys, args.none, &mut io::stdout()))?;
     let keys = pluralize(undecided.keys.len(), "key");
     let (question, decision) = if args.none {
-        (
-            format!("Leave {keys} to applications?"),
-            OwnershipRecord::Settled,
-        )
+        (format!("Leave {keys} to applications?"), OwnershipRecord::Settled)
     } else {
         let until = undecided.until;
-        (
-            format!("Give {keys} to stream {stream:?}?"),
-            OwnershipRecord::Adopting { until },
-        )
+        (format!("Give {keys} to stream {stream:?}?"), OwnershipRecord::Adopting { until })
     };
     if !args.yes {
         confirm::confirm(&question, "nothing was changed")?;
     }
     // An instance that has seen the decision releases its lock for a moment.
     let lock = runtime.block_on(cluster.describe_leases(&[lock_lease_id(stream)]))?;
-    if !runtime.block_on(decide_ownership(
-        &cluster,
-        stream,
-        undecided.stored,
-        decision,
-    ))? {
+    if !runtime.block_on(decide_ownership(&cluster, stream, undecided.stored, decision))? {
         let message = message![
             "the stream's ownership record has changed since the keys were listed",
             hint = "run this command again"
@@ -119,11 +106,7 @@ async fn read_undecided(cluster: &Cluster, stream: &str) -> Result<Option<Undeci
         }
     };
     let keys = unclaimed_keys(cluster, stream, &checkpoint.checked_scope()?, until).await?;
-    Ok(Some(Undecided {
-        stored,
-        until,
-        keys,
-    }))
+    Ok(Some(Undecided { stored, until, keys }))
 }
 
 /// Lists the keys that the stream would delete last, where the prompt follows.

@@ -23,9 +23,7 @@ pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
     let runtime = etcd_syncer_command::runtime()?;
     let stream = &args.stream.name;
     let standby = runtime.block_on(log_if_slow("connecting", standby.connect(Role::STANDBY)))?;
-    runtime
-        .block_on(scope_of(&standby, stream))?
-        .ok_or_else(no_stream)?;
+    runtime.block_on(scope_of(&standby, stream))?.ok_or_else(no_stream)?;
     if !args.yes {
         let state = runtime.block_on(describe(&standby, stream))?;
         let question = format!("{state}.\nDelete every key whose node is missing?");

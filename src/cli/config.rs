@@ -52,11 +52,8 @@ pub(super) fn main(sources: &Sources, reverse: Option<&Sources>) -> Result<Exit,
         ) {
             report.add(setting, sources.file.direction.as_ref());
         }
-        result = result.and(
-            checked
-                .map(|_| Exit::Ok)
-                .map_err(|error| sources.locate(error.into())),
-        );
+        result =
+            result.and(checked.map(|_| Exit::Ok).map_err(|error| sources.locate(error.into())));
     }
     for settings in report.sites.values_mut() {
         settings.sort_by(|left, right| left.name.cmp(&right.name));
@@ -101,12 +98,7 @@ fn print(report: &Report, out: &mut impl Write) -> io::Result<()> {
 }
 
 fn print_settings(settings: &[Setting], indent: &str, out: &mut impl Write) -> io::Result<()> {
-    for Setting {
-        name,
-        value,
-        source,
-    } in settings
-    {
+    for Setting { name, value, source } in settings {
         let setting = match value {
             Some(value) => format!("{indent}{name}: {}", scalar(value)),
             None => format!("{indent}# {name}: (not shown)"),

@@ -20,9 +20,7 @@ const SELECTORS: [&str; 8] = [
 ];
 
 fn is_selector(option: &Arg) -> bool {
-    option
-        .get_long()
-        .is_some_and(|name| SELECTORS.contains(&name))
+    option.get_long().is_some_and(|name| SELECTORS.contains(&name))
 }
 
 /// True for a plain `status`, which can query the local instance without any file.
@@ -42,11 +40,8 @@ pub(super) fn is_needed(
         return false;
     };
     if is_optional(matches) {
-        let is_given = |id| {
-            given
-                .value_source(id)
-                .is_some_and(|source| source != ValueSource::DefaultValue)
-        };
+        let is_given =
+            |id| given.value_source(id).is_some_and(|source| source != ValueSource::DefaultValue);
         if is_given("listen_status") || is_given("files") {
             return false;
         }
@@ -81,13 +76,9 @@ mod tests {
 
     #[test]
     fn a_command_that_selects_nothing_reads_the_file() {
-        for line in [
-            "run",
-            "failover --to=berlin",
-            "restore out.db",
-            "status",
-            "status --all-streams",
-        ] {
+        for line in
+            ["run", "failover --to=berlin", "restore out.db", "status", "status --all-streams"]
+        {
             assert!(reads_default(line, "ETCD_SYNCER_STREAM"), "{line}");
         }
     }

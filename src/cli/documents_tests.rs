@@ -10,15 +10,8 @@ use super::help::EXIT_CODES;
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 
-const DOCUMENTS: [&str; 7] = [
-    "README.md",
-    "CHANGELOG.md",
-    "CONTRIBUTING.md",
-    "deploy",
-    "docs",
-    "fixtures",
-    "tests",
-];
+const DOCUMENTS: [&str; 7] =
+    ["README.md", "CHANGELOG.md", "CONTRIBUTING.md", "deploy", "docs", "fixtures", "tests"];
 
 fn read(path: impl AsRef<Path>) -> String {
     std::fs::read_to_string(Path::new(ROOT).join(path)).unwrap()
@@ -26,10 +19,7 @@ fn read(path: impl AsRef<Path>) -> String {
 
 /// All files with this extension under these paths, with their contents.
 fn files(paths: &[&str], extension: &str) -> Vec<(PathBuf, String)> {
-    let mut left: Vec<PathBuf> = paths
-        .iter()
-        .map(|path| Path::new(ROOT).join(path))
-        .collect();
+    let mut left: Vec<PathBuf> = paths.iter().map(|path| Path::new(ROOT).join(path)).collect();
     let mut found = Vec::new();
     while let Some(path) = left.pop() {
         if path.is_dir() && !path.ends_with("node_modules") {
@@ -73,34 +63,18 @@ fn the_manual_and_the_help_list_the_same_exit_codes() {
 #[test]
 fn links_lead_to_files_and_headings() {
     let anchor = |heading: &str| {
-        let heading = heading
-            .trim_start_matches('#')
-            .trim()
-            .to_lowercase()
-            .replace(' ', "-");
+        let heading = heading.trim_start_matches('#').trim().to_lowercase().replace(' ', "-");
         heading.replace(|c: char| !c.is_alphanumeric() && c != '-', "")
     };
     for (page, text) in files(&DOCUMENTS, "md") {
-        let links = text
-            .split("](")
-            .skip(1)
-            .filter_map(|rest| rest.split(')').next());
+        let links = text.split("](").skip(1).filter_map(|rest| rest.split(')').next());
         for link in links.filter(|link| !link.contains("://")) {
             let (file, heading) = link.split_once('#').unwrap_or((link, ""));
-            let target = if file.is_empty() {
-                page.clone()
-            } else {
-                page.with_file_name(file)
-            };
+            let target = if file.is_empty() { page.clone() } else { page.with_file_name(file) };
             let has_heading = || {
-                read(&target)
-                    .lines()
-                    .any(|line| line.starts_with('#') && anchor(line) == heading)
+                read(&target).lines().any(|line| line.starts_with('#') && anchor(line) == heading)
             };
-            assert!(
-                target.exists() && (heading.is_empty() || has_heading()),
-                "{page:?}: {link}"
-            );
+            assert!(target.exists() && (heading.is_empty() || has_heading()), "{page:?}: {link}");
         }
     }
 }
@@ -116,11 +90,7 @@ fn paths_in_pages_and_comments_exist() {
         let paths = text
             .split('`')
             .filter(|span| span.chars().all(is_plain))
-            .filter(|path| {
-                directories
-                    .iter()
-                    .any(|directory| path.starts_with(directory))
-            })
+            .filter(|path| directories.iter().any(|directory| path.starts_with(directory)))
             .filter(|path| !Path::new(ROOT).join(path).exists());
         missing.extend(paths.map(|path| format!("{}: {path}", file.display())));
     }
@@ -139,22 +109,13 @@ const OTHER_OPTIONS: &str = "\
 fn options_and_variables_exist() {
     let program = super::command();
     let options = options(&program);
-    let mut ours: Vec<&str> = options
-        .iter()
-        .filter_map(|option| option.get_long())
-        .collect();
-    ours.extend(
-        options
-            .iter()
-            .filter_map(|option| option.get_all_aliases())
-            .flatten(),
-    );
+    let mut ours: Vec<&str> = options.iter().filter_map(|option| option.get_long()).collect();
+    ours.extend(options.iter().filter_map(|option| option.get_all_aliases()).flatten());
     let mut unknown = named("--");
     unknown.retain(|flag| {
         let name = flag.trim_start_matches('-');
-        let is_like_ours = ours
-            .iter()
-            .any(|known| known.split('-').next() == name.split('-').next());
+        let is_like_ours =
+            ours.iter().any(|known| known.split('-').next() == name.split('-').next());
         is_like_ours
             && !ours.contains(&name)
             && !OTHER_OPTIONS.split(' ').any(|other| other == flag)
@@ -163,10 +124,7 @@ fn options_and_variables_exist() {
     for variable in named("ETCD_SYNCER_") {
         let mut known = options.iter().filter_map(|option| option.get_env());
         let is_password = read("src/config/login.rs").contains(&format!("\"{variable}\""));
-        assert!(
-            is_password || known.any(|name| *name == *variable),
-            "{variable}"
-        );
+        assert!(is_password || known.any(|name| *name == *variable), "{variable}");
     }
 }
 
@@ -175,9 +133,7 @@ fn options_and_variables_exist() {
 fn metrics_exist() {
     let listed = read("docs/reference/metrics.md");
     for metric in named("etcd_syncer_") {
-        let is_listed = ["`", "{"]
-            .iter()
-            .any(|end| listed.contains(&format!("| `{metric}{end}")));
+        let is_listed = ["`", "{"].iter().any(|end| listed.contains(&format!("| `{metric}{end}")));
         assert!(is_listed, "{metric}");
     }
 }

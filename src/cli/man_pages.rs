@@ -83,18 +83,11 @@ fn write_pages(command: &Command, directory: &Path) -> io::Result<()> {
     writeln!(page, ".SH EXAMPLES\n{}", verbatim(help::example(command)))?;
     for example in MORE_EXAMPLES {
         if example.command == command.get_name() {
-            writeln!(
-                page,
-                ".PP\n{}\n{}",
-                roff(example.caption),
-                verbatim(example.line)
-            )?;
+            writeln!(page, ".PP\n{}\n{}", roff(example.caption), verbatim(example.line))?;
         }
     }
     std::fs::write(directory.join(man.get_filename()), page)?;
-    let mut shown = command
-        .get_subcommands()
-        .filter(|subcommand| !subcommand.is_hide_set());
+    let mut shown = command.get_subcommands().filter(|subcommand| !subcommand.is_hide_set());
     shown.try_for_each(|subcommand| write_pages(subcommand, directory))
 }
 
@@ -127,10 +120,7 @@ mod tests {
             assert!(examples.contains(&command), "{name}: {examples}");
             assert!(!page.contains(".SH EXTRA"), "{name}");
         }
-        for Example {
-            command, caption, ..
-        } in MORE_EXAMPLES
-        {
+        for Example { command, caption, .. } in MORE_EXAMPLES {
             assert!(read(&format!("etcd-syncer-{command}.1")).contains(caption));
         }
         assert!(read("etcd-syncer-switch.1").contains("2379 \\e\n    \\-\\-primary"));

@@ -203,10 +203,7 @@ impl Command {
 
     /// The direction for the file of a stream that writes into whichever site is the primary.
     fn direction_into_primary(&self) -> Result<Wanted<'_>, Fatal> {
-        if matches!(
-            self,
-            Self::Check(_) | Self::AllowDeletions(_) | Self::AdoptKeys(_)
-        ) {
+        if matches!(self, Self::Check(_) | Self::AllowDeletions(_) | Self::AdoptKeys(_)) {
             return Ok(Wanted::ToServing);
         }
         if matches!(self.direction(), Wanted::Any) {
@@ -290,10 +287,7 @@ mod tests {
         let path = format!("{path} {}", command.get_name());
         for help in [command.render_long_help(), command.render_help()] {
             let text = help.to_string();
-            let long: Vec<&str> = text
-                .lines()
-                .filter(|line| line.chars().count() > 80)
-                .collect();
+            let long: Vec<&str> = text.lines().filter(|line| line.chars().count() > 80).collect();
             assert!(long.is_empty(), "{path}: {long:#?}");
         }
         for subcommand in command.get_subcommands_mut() {
@@ -308,9 +302,7 @@ mod tests {
         check(&mut command, "");
         let run = command.find_subcommand_mut("run").unwrap();
         let text = run.render_long_help().to_string();
-        let headings = text
-            .lines()
-            .filter(|line| line.ends_with(':') && !line.starts_with(' '));
+        let headings = text.lines().filter(|line| line.ends_with(':') && !line.starts_with(' '));
         assert_eq!(
             headings.collect::<Vec<_>>(),
             [

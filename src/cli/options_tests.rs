@@ -56,9 +56,7 @@ fn groups() -> Vec<Group> {
     let of_run = |headings: &[&str]| {
         let mut options = options_of::<RunArgs>();
         options.retain(|option| {
-            option
-                .get_help_heading()
-                .is_some_and(|heading| headings.contains(&heading))
+            option.get_help_heading().is_some_and(|heading| headings.contains(&heading))
         });
         options
     };
@@ -100,19 +98,11 @@ fn row(text: &mut String, option: &Arg) {
         format!("--{long}")
     } else {
         let value_name = option.get_value_names().and_then(<[_]>::first);
-        value_name
-            .map_or(option.get_id().as_str(), |name| name.as_str())
-            .to_uppercase()
+        value_name.map_or(option.get_id().as_str(), |name| name.as_str()).to_uppercase()
     };
-    let help = option
-        .get_help()
-        .or(option.get_long_help())
-        .map(ToString::to_string)
-        .unwrap_or_default();
-    let variable = format!(
-        "ETCD_SYNCER_{}",
-        name.trim_start_matches('-').replace('-', "_")
-    );
+    let help =
+        option.get_help().or(option.get_long_help()).map(ToString::to_string).unwrap_or_default();
+    let variable = format!("ETCD_SYNCER_{}", name.trim_start_matches('-').replace('-', "_"));
     let mark = option.get_env().map_or("*", |actual| {
         assert_eq!(actual.to_str(), Some(&*variable.to_uppercase()));
         ""
@@ -149,17 +139,11 @@ fn table<'a>(text: &mut String, options: impl Iterator<Item = &'a Arg>) {
 }
 
 fn sections(text: &mut String, prefix: &str, parent: &Command, groups: &[Group]) {
-    for command in parent
-        .get_subcommands()
-        .filter(|command| !command.is_hide_set())
-    {
+    for command in parent.get_subcommands().filter(|command| !command.is_hide_set()) {
         let name = format!("{prefix}{}", command.get_name());
         let about = command.get_about().map(ToString::to_string);
         writeln!(text, "\n### {name}\n\n{}.", about.unwrap_or_default()).unwrap();
-        let taken: Vec<&Group> = groups
-            .iter()
-            .filter(|group| group.is_taken_by(command))
-            .collect();
+        let taken: Vec<&Group> = groups.iter().filter(|group| group.is_taken_by(command)).collect();
         let is_own = |option: &&Arg| !taken.iter().any(|group| group.contains(option));
         table(text, command.get_arguments().filter(is_own));
         if !taken.is_empty() {
@@ -188,11 +172,7 @@ fn page() -> String {
         .map(|name| format!("`--{name}`"))
         .collect();
     let retired = Vec::from_iter(retired).join(", ");
-    writeln!(
-        text,
-        "\n## Retired options\n\nAccepted and ignored: {retired}."
-    )
-    .unwrap();
+    writeln!(text, "\n## Retired options\n\nAccepted and ignored: {retired}.").unwrap();
     text
 }
 
@@ -201,20 +181,11 @@ fn every_group_is_shared_and_listed_once() {
     let program = super::command();
     let page = page();
     let (_, shared) = page.split_once("## Shared options").unwrap();
-    let rows: Vec<&str> = shared
-        .lines()
-        .filter(|line| line.starts_with("| `"))
-        .collect();
+    let rows: Vec<&str> = shared.lines().filter(|line| line.starts_with("| `")).collect();
     assert_eq!(rows.iter().collect::<BTreeSet<_>>().len(), rows.len());
     for group in groups() {
-        let commands = program
-            .get_subcommands()
-            .filter(|command| group.is_taken_by(command));
-        assert!(
-            !group.options.is_empty() && commands.count() > 1,
-            "{}",
-            group.title
-        );
+        let commands = program.get_subcommands().filter(|command| group.is_taken_by(command));
+        assert!(!group.options.is_empty() && commands.count() > 1, "{}", group.title);
     }
     assert_eq!(page.matches("| `--standby-cacert` |").count(), 1);
 }

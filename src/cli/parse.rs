@@ -67,10 +67,8 @@ pub(super) fn parse<P: Parser>(
         ];
         return Err(Fatal::new(Cause::Usage, message));
     }
-    let sources = Sources {
-        data_dir: data_dir_variable().map(PathBuf::from),
-        ..Sources::default()
-    };
+    let sources =
+        Sources { data_dir: data_dir_variable().map(PathBuf::from), ..Sources::default() };
     Ok(vec![Parsed::new(matches, sources)?])
 }
 
@@ -80,10 +78,7 @@ fn data_dir_variable() -> Option<OsString> {
 
 /// `config` has every option that the file may set.
 pub(super) fn file_options(program: &Command) -> Command {
-    program
-        .find_subcommand("config")
-        .cloned()
-        .unwrap_or_default()
+    program.find_subcommand("config").cloned().unwrap_or_default()
 }
 
 /// Parses the arguments again with `read`, with the file's values as defaults.
@@ -104,11 +99,7 @@ fn with_options_of<P: Parser>(
     let mut overridden = given_options(&find(verb), given);
     overridden.extend(is_reversed.then(|| "reverse".to_owned()));
     let directions = file.directions(&overridden)?.into_iter().map(|file| {
-        let whole_file = if is_reversed {
-            file.reversed(&overridden)
-        } else {
-            file
-        };
+        let whole_file = if is_reversed { file.reversed(&overridden) } else { file };
         let config_file = ConfigFile {
             path: whole_file.absolute_path().unwrap_or_default(),
             is_reversed,
@@ -116,9 +107,9 @@ fn with_options_of<P: Parser>(
             decides_fencing: whole_file.value("fence-primary").is_some(),
         };
         let file = whole_file.clone().in_effect(&find(verb), given);
-        let command = command.clone().mut_subcommand(verb, |subcommand| {
-            with_file(subcommand, &file, &config_file)
-        });
+        let command = command
+            .clone()
+            .mut_subcommand(verb, |subcommand| with_file(subcommand, &file, &config_file));
         // The flags and variables were valid, so any error now comes from the file.
         let matches = read(command).map_err(|error| file_error(&file, error))?;
         let sources = Sources {
@@ -148,11 +139,7 @@ impl<P: Parser> Parsed<P> {
         let options = P::from_arg_matches(&matches).map_err(|error| usage_error(&error))?;
         let retired = Retired::given(&matches).collect();
         let (_, matches) = matches.remove_subcommand().unwrap_or_default();
-        Ok(Self {
-            options,
-            retired,
-            sources: Sources { matches, ..sources },
-        })
+        Ok(Self { options, retired, sources: Sources { matches, ..sources } })
     }
 }
 
@@ -162,26 +149,18 @@ fn given_options(command: &Command, given: &ArgMatches) -> Vec<String> {
         let source = given.value_source(option.get_id().as_str());
         source.is_some_and(|source| source != ValueSource::DefaultValue)
     });
-    options
-        .filter_map(|option| option.get_long().map(str::to_owned))
-        .collect()
+    options.filter_map(|option| option.get_long().map(str::to_owned)).collect()
 }
 
 /// Reads the options `A` from a configuration file alone, without the environment.
 pub(super) fn from_file<A: clap::Args>(path: &Path, program: &Command) -> Result<A, Fatal> {
     let file = File::read(path, &file_options(program))?;
     let Ok([whole_file]) = <[File; 1]>::try_from(file.directions(&[])?) else {
-        let text = message![
-            format!("{} names sites", path.display()),
-            hint = "pass it with --config"
-        ];
+        let text =
+            message![format!("{} names sites", path.display()), hint = "pass it with --config"];
         return Err(Fatal::new(Cause::Usage, text));
     };
-    Sources {
-        whole_file,
-        ..Sources::default()
-    }
-    .read()
+    Sources { whole_file, ..Sources::default() }.read()
 }
 
 /// Removes options with an empty value, as produced by `--stream=$STREAM`. An option without an
@@ -200,9 +179,7 @@ fn without_empty_options(
             None => (text, None),
         };
         let has_name = |option: &&Arg| {
-            option
-                .get_long()
-                .is_some_and(|long| name.strip_prefix("--") == Some(long))
+            option.get_long().is_some_and(|long| name.strip_prefix("--") == Some(long))
         };
         let option = command
             .get_arguments()
@@ -252,11 +229,8 @@ mod tests {
         for (alias, name) in [("failover", "promote"), ("switchover", "switch")] {
             let program = crate::cli::command();
             assert_eq!(program.find_subcommand(alias).unwrap().get_name(), name);
-            let parsed = parsed(&format!(
-                "program {alias} --config={}",
-                file.path().display()
-            ))
-            .unwrap();
+            let parsed =
+                parsed(&format!("program {alias} --config={}", file.path().display())).unwrap();
             assert_eq!(parsed[0].sources.file.value("stream"), Some("orders"));
         }
     }
@@ -265,17 +239,11 @@ mod tests {
     fn option_with_an_empty_value_is_ignored() {
         let command = crate::cli::command();
         for (given, expected) in [
-            (
-                &["run", "--stream=", "--capture", "", "--json"][..],
-                &["run", "--json"][..],
-            ),
+            (&["run", "--stream=", "--capture", "", "--json"][..], &["run", "--json"][..]),
             (&["run", "--stream", "x"], &["run", "--stream", "x"]),
             (&["run", "--include-prefix="], &["run", "--include-prefix="]),
             // These options specify the data to write to the standby, so they are kept.
-            (
-                &["promote", "--data-dir", ""],
-                &["promote", "--data-dir", ""],
-            ),
+            (&["promote", "--data-dir", ""], &["promote", "--data-dir", ""]),
             (&["replay", "--data-dir="], &["replay", "--data-dir="]),
             (&["run", "--data-dir="], &["run"]),
         ] {

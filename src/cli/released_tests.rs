@@ -56,9 +56,7 @@ fn read(path: &Path) -> (Config, Vec<&'static str>) {
         .unwrap_or_else(|error| panic!("{}: {error}", path.display()));
     let retired = Retired::given(&matches).map(|retired| retired.name);
     let options = RunArgs::from_arg_matches(matches.subcommand().unwrap().1).unwrap();
-    let config = options
-        .check()
-        .unwrap_or_else(|error| panic!("{}: {error}", path.display()));
+    let config = options.check().unwrap_or_else(|error| panic!("{}: {error}", path.display()));
     (config, retired.collect())
 }
 
@@ -95,10 +93,7 @@ fn released_configuration_values_keep_their_meaning() {
     assert!(retired.is_empty());
 
     let (numbers, retired) = of("61993ad/typed/numbers.yaml");
-    let batch = (
-        numbers.replica.batch_ops_max,
-        numbers.replica.batch_bytes_max,
-    );
+    let batch = (numbers.replica.batch_ops_max, numbers.replica.batch_bytes_max);
     assert_eq!(batch, (1_000, 1 << 20));
     let limits = (numbers.receive_bytes_max, numbers.snapshot_bytes_max);
     assert_eq!(limits, (256 << 20, 64 << 30));
@@ -112,15 +107,11 @@ fn retired_option_is_accepted_on_the_command_line() {
         let data_dir = ["--data-dir", "x"];
         let arguments = ["etcd-syncer", verb, "--standby-lease-ttl=24h"].into_iter();
         let matches = command().get_matches_from(arguments.chain(data_dir));
-        let given: Vec<_> = Retired::given(&matches)
-            .map(|retired| retired.name)
-            .collect();
+        let given: Vec<_> = Retired::given(&matches).map(|retired| retired.name).collect();
         assert_eq!(given, ["standby-lease-ttl"]);
     }
 }
 
 fn released_file(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("fixtures/released")
-        .join(name)
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/released").join(name)
 }

@@ -75,10 +75,7 @@ pub(super) struct Args {
 
 pub(super) fn main(args: Args, connections: &mut Connections) -> Result<Exit, Fatal> {
     let from = match args.snapshot {
-        Some(file) => ReplayFrom::Snapshot {
-            file,
-            wal: args.wal,
-        },
+        Some(file) => ReplayFrom::Snapshot { file, wal: args.wal },
         None => ReplayFrom::DataDirs(args.data_dir.into_iter().chain(args.log).collect()),
     };
     let standby = args.standby.check()?;
@@ -149,17 +146,11 @@ fn print(report: &ReplayReport, out: &mut impl Write) -> io::Result<()> {
     let to = report.to;
     let term = report.term;
     let revision = report.revision;
-    line(
-        "to",
-        format!("index {to}, term {term}, revision {revision}"),
-    )?;
+    line("to", format!("index {to}, term {term}, revision {revision}"))?;
     for (kind, tally) in &report.tallies {
         let with = tally.with_effect;
         let without = tally.without_effect;
-        line(
-            "entries",
-            format!("{kind}: {with} with effect, {without} without"),
-        )?;
+        line("entries", format!("{kind}: {with} with effect, {without} without"))?;
     }
     for index in &report.disagreements {
         line(
@@ -182,17 +173,10 @@ fn print(report: &ReplayReport, out: &mut impl Write) -> io::Result<()> {
 }
 
 fn print_tail(tail: &Tail, out: &mut impl Write) -> io::Result<()> {
-    let done = if tail.is_applied {
-        "applied as requested"
-    } else {
-        "not applied"
-    };
+    let done = if tail.is_applied { "applied as requested" } else { "not applied" };
     let count = pluralize(tail.count, "entry");
     let member = tail.member;
-    writeln!(
-        out,
-        "undetermined  {count} in the log of member {member}, {done}:"
-    )?;
+    writeln!(out, "undetermined  {count} in the log of member {member}, {done}:")?;
     for entry in &tail.listed {
         let keys = entry.keys.join(", ");
         let index = entry.index;
@@ -219,10 +203,7 @@ mod tests {
     use super::*;
 
     fn report() -> ReplayReport {
-        let tally = Tally {
-            with_effect: 5,
-            without_effect: 1,
-        };
+        let tally = Tally { with_effect: 5, without_effect: 1 };
         ReplayReport {
             stream: "default".to_owned(),
             primary: ClusterId(0xa),
@@ -263,30 +244,21 @@ mod tests {
             cases.add(heading, &printed(|out| print(&report, out)));
         };
         case("every entry is known to be committed", |_| ());
-        case(
-            "a database first; entry 9 depends on the member",
-            |report| {
-                report.from = RaftIndex(0);
-                report.installed = Some(RaftIndex(4));
-                report.disagreements = vec![RaftIndex(9)];
-            },
-        );
+        case("a database first; entry 9 depends on the member", |report| {
+            report.from = RaftIndex(0);
+            report.installed = Some(RaftIndex(4));
+            report.disagreements = vec![RaftIndex(9)];
+        });
         case("entries 11 to 15 are undetermined, and skipped", |report| {
             report.undetermined = vec![tail(false, 11..=15)];
         });
-        case(
-            "--include-undetermined applies entries 9 and 10",
-            |report| {
-                report.undetermined = vec![tail(true, 9..=10)];
-            },
-        );
-        case(
-            "--until-revision applies entry 10, but skips 11",
-            |report| {
-                report.stopped_by = Some("the reason".to_owned());
-                report.undetermined = vec![tail(true, 10..=10), tail(false, 11..=11)];
-            },
-        );
+        case("--include-undetermined applies entries 9 and 10", |report| {
+            report.undetermined = vec![tail(true, 9..=10)];
+        });
+        case("--until-revision applies entry 10, but skips 11", |report| {
+            report.stopped_by = Some("the reason".to_owned());
+            report.undetermined = vec![tail(true, 10..=10), tail(false, 11..=11)];
+        });
         cases.assert("replay");
     }
 }

@@ -41,10 +41,7 @@ struct Versions {
 fn known() -> Versions {
     let lines = (0..).map(|minor| Version::new(3, minor, 0));
     // Minor versions outside the supported range have no known patch version.
-    let known = lines
-        .map(Version::last_known)
-        .skip_while(Option::is_none)
-        .map_while(|known| known);
+    let known = lines.map(Version::last_known).skip_while(Option::is_none).map_while(|known| known);
     Versions {
         version: VERSION,
         commit: commit(),
@@ -98,16 +95,8 @@ mod tests {
                  printf %s \"${{COMPREPLY[*]}}\""
             );
             let mut bash = std::process::Command::new("bash");
-            let output = bash
-                .args(["-c", &script])
-                .arg(file.path())
-                .output()
-                .unwrap();
-            assert_eq!(
-                String::from_utf8_lossy(&output.stdout),
-                expected,
-                "{output:?}"
-            );
+            let output = bash.args(["-c", &script]).arg(file.path()).output().unwrap();
+            assert_eq!(String::from_utf8_lossy(&output.stdout), expected, "{output:?}");
         }
     }
 

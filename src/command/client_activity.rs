@@ -18,15 +18,8 @@ const WATCHES: &str = "etcd_debugging_mvcc_watcher_total";
 const MEMBER: &str = "etcd_server_id";
 const PEERS: &str = "etcd_network_active_peers";
 
-const WRITES: [&str; 7] = [
-    "Put",
-    "Txn",
-    "DeleteRange",
-    "LeaseGrant",
-    "Lock",
-    "Campaign",
-    "Proclaim",
-];
+const WRITES: [&str; 7] =
+    ["Put", "Txn", "DeleteRange", "LeaseGrant", "Lock", "Campaign", "Proclaim"];
 /// The codes of "corrupt cluster" and "database space exceeded". The services for locks and
 /// elections report both as `Unknown`.
 const REJECTIONS: [&str; 3] = ["DataLoss", "ResourceExhausted", "Unknown"];
@@ -136,11 +129,7 @@ impl<'a> Sample<'a> {
         let (name, labels) = series.split_once('{').unwrap_or((series, ""));
         // Large counts have an exponent.
         let value = format!("{:.0}", value.parse::<f64>().ok()?).parse().ok()?;
-        Some(Self {
-            name,
-            labels: labels.trim_end_matches('}'),
-            value,
-        })
+        Some(Self { name, labels: labels.trim_end_matches('}'), value })
     }
 
     fn label(&self, name: &str) -> Option<&'a str> {

@@ -15,11 +15,7 @@ pub fn is_confirmed(question: &str) -> Result<bool, Fatal> {
 
 /// Fails with the message `refusal` unless the operator types `yes`.
 pub fn confirm(question: &str, refusal: impl ToMessage) -> Result<(), Fatal> {
-    if is_confirmed(question)? {
-        Ok(())
-    } else {
-        Err(Fatal::new(Cause::Failed, refusal))
-    }
+    if is_confirmed(question)? { Ok(()) } else { Err(Fatal::new(Cause::Failed, refusal)) }
 }
 
 fn prompt(question: &str) -> io::Result<bool> {

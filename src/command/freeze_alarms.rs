@@ -61,8 +61,7 @@ impl Freezing for Cluster {
     async fn thaw(&self, members: &[MemberId]) -> Result<(), Fatal> {
         for member in members {
             let both = [AlarmType::Corrupt, AlarmType::Nospace];
-            self.set_alarms(AlarmAction::Deactivate, *member, both)
-                .await?;
+            self.set_alarms(AlarmAction::Deactivate, *member, both).await?;
         }
         Ok(())
     }
@@ -99,13 +98,8 @@ pub fn write_blocking_members(alarms: &[(MemberId, AlarmType)], can_thaw: bool) 
     let is_effective = |member: &MemberId| {
         !can_thaw || !freeze::is_member(*member) || frozen_by(alarms).contains(member)
     };
-    let corrupt = alarms
-        .iter()
-        .filter(|(_, kind)| *kind == AlarmType::Corrupt);
-    corrupt
-        .map(|(member, _)| *member)
-        .filter(is_effective)
-        .collect()
+    let corrupt = alarms.iter().filter(|(_, kind)| *kind == AlarmType::Corrupt);
+    corrupt.map(|(member, _)| *member).filter(is_effective).collect()
 }
 
 /// The member ids of freezes with both alarms. etcd up to 3.5 accepts writes once either is
@@ -118,11 +112,8 @@ pub fn frozen_by(alarms: &[(MemberId, AlarmType)]) -> Vec<MemberId> {
 
 /// The member ids of freezes with at least one alarm.
 pub fn half_frozen_by(alarms: &[(MemberId, AlarmType)]) -> Vec<MemberId> {
-    let members: BTreeSet<_> = alarms
-        .iter()
-        .map(|(member, _)| *member)
-        .filter(|id| freeze::is_member(*id))
-        .collect();
+    let members: BTreeSet<_> =
+        alarms.iter().map(|(member, _)| *member).filter(|id| freeze::is_member(*id)).collect();
     members.into_iter().collect()
 }
 
@@ -137,23 +128,11 @@ mod tests {
         let [first, second] = [1, 2].map(|random| freeze::member(ClusterId(1), "s", random));
         let [no_space, corrupt] = FREEZE;
         for (alarms, whole, half) in [
-            (
-                vec![(first, no_space), (first, corrupt)],
-                vec![first],
-                vec![first],
-            ),
+            (vec![(first, no_space), (first, corrupt)], vec![first], vec![first]),
             (vec![(first, no_space)], vec![], vec![first]),
             (vec![(first, corrupt)], vec![], vec![first]),
-            (
-                vec![(first, no_space), (second, corrupt)],
-                vec![],
-                vec![first, second],
-            ),
-            (
-                vec![(MemberId(7), no_space), (MemberId(7), corrupt)],
-                vec![],
-                vec![],
-            ),
+            (vec![(first, no_space), (second, corrupt)], vec![], vec![first, second]),
+            (vec![(MemberId(7), no_space), (MemberId(7), corrupt)], vec![], vec![]),
         ] {
             assert_eq!(frozen_by(&alarms), whole, "{alarms:?}");
             assert_eq!(half_frozen_by(&alarms), half, "{alarms:?}");

@@ -31,10 +31,9 @@ pub async fn check_program(hook: &Hook) -> Result<(), Fatal> {
     shell.args(["-c", script, SHELL, program]);
     let why = match shell.stdin(Stdio::null()).output().await {
         Ok(checked) if checked.status.success() => return Ok(()),
-        Ok(_) => format!(
-            "{} does not exist on this host, or is not executable",
-            program.in_quotes()
-        ),
+        Ok(_) => {
+            format!("{} does not exist on this host, or is not executable", program.in_quotes())
+        }
         Err(error) => format!("cannot run {SHELL}: {error}"),
     };
     Err(Fatal::new(Cause::Usage, format!("--on-open: {why}")).about_option("on-open"))
@@ -71,10 +70,7 @@ mod tests {
             ("/bin", false),
             (without_mode.path().to_str().unwrap(), false),
         ] {
-            let hook = Hook {
-                command: command.to_owned(),
-                timeout: std::time::Duration::ZERO,
-            };
+            let hook = Hook { command: command.to_owned(), timeout: std::time::Duration::ZERO };
             assert_eq!(check_program(&hook).await.is_ok(), can_run, "{command}");
         }
     }

@@ -17,10 +17,9 @@ pub struct InitialMember {
 
 pub fn member(text: &str) -> Result<InitialMember, &'static str> {
     match text.split_once('=') {
-        Some((name, url)) if !name.is_empty() && !url.is_empty() => Ok(InitialMember {
-            name: name.to_owned(),
-            peer_url: url.to_owned(),
-        }),
+        Some((name, url)) if !name.is_empty() && !url.is_empty() => {
+            Ok(InitialMember { name: name.to_owned(), peer_url: url.to_owned() })
+        }
         Some(_) | None => Err("expected NAME=URL, such as s1=http://10.1.0.1:2380"),
     }
 }
@@ -59,10 +58,8 @@ pub fn restore_commands(
     token: &str,
     destination: Destination,
 ) -> Vec<Command> {
-    let list = members
-        .iter()
-        .map(|member| format!("{}={}", member.name, member.peer_url))
-        .join(",");
+    let list =
+        members.iter().map(|member| format!("{}={}", member.name, member.peer_url)).join(",");
     let names = members.iter().map(|member| &member.name).unique();
     let commands = names.map(|name| {
         let own = members.iter().filter(|member| member.name == *name);
@@ -75,10 +72,7 @@ pub fn restore_commands(
             .option("name", name)
             .option("initial-cluster", &list)
             .option("initial-cluster-token", token)
-            .option(
-                "initial-advertise-peer-urls",
-                own.map(|member| &member.peer_url).join(","),
-            )
+            .option("initial-advertise-peer-urls", own.map(|member| &member.peer_url).join(","))
             .option("data-dir", data_dir)
     });
     commands.collect()

@@ -89,21 +89,10 @@ impl RenewalDetector {
     pub fn suspend(&mut self, now: Instant) -> Vec<LeaseId> {
         let is_in_doubt = |lease: &&LeaseId| {
             self.is_suspended
-                || self
-                    .watched
-                    .get(lease)
-                    .is_some_and(|observed| observed.is_early(now))
+                || self.watched.get(lease).is_some_and(|observed| observed.is_early(now))
         };
-        let others = self
-            .all
-            .keys()
-            .filter(|lease| !self.left_behind.contains(lease));
-        let leases = self
-            .left_behind
-            .iter()
-            .chain(others.filter(is_in_doubt))
-            .copied()
-            .collect();
+        let others = self.all.keys().filter(|lease| !self.left_behind.contains(lease));
+        let leases = self.left_behind.iter().chain(others.filter(is_in_doubt)).copied().collect();
         self.is_suspended = true;
         leases
     }
@@ -112,18 +101,12 @@ impl RenewalDetector {
     pub fn possibly_renewed(&self, now: Instant) -> impl Iterator<Item = LeaseId> {
         let undecided = self.all.iter().filter(move |(lease, assumed_renewals)| {
             let is_early = self.is_suspended
-                || self
-                    .watched
-                    .get(lease)
-                    .is_some_and(|observed| observed.is_early(now));
+                || self.watched.get(lease).is_some_and(|observed| observed.is_early(now));
             is_early
                 && **assumed_renewals <= ASSUMED_RENEWALS_MAX
                 && !self.left_behind.contains(lease)
         });
-        self.left_behind
-            .iter()
-            .chain(undecided.map(|(lease, _)| lease))
-            .copied()
+        self.left_behind.iter().chain(undecided.map(|(lease, _)| lease)).copied()
     }
 
     /// Stops counting a lease as left behind, until its next renewal is seen.
@@ -147,11 +130,7 @@ impl RenewalDetector {
 
     /// Schedules the first observation of a lease.
     pub fn add(&mut self, lease: LeaseId, now: Instant) {
-        let unobserved = ObservedLease {
-            due: now,
-            expires_by: None,
-            abandoned_at: None,
-        };
+        let unobserved = ObservedLease { due: now, expires_by: None, abandoned_at: None };
         self.all.entry(lease).or_default();
         self.watched.insert(lease, unobserved);
         self.schedule.insert((now, lease));
@@ -169,10 +148,7 @@ impl RenewalDetector {
     /// `seen` is `None` if the lease does not exist on the old primary.
     pub fn observe(&mut self, lease: LeaseId, seen: Option<Observation>) {
         if let Some(seen) = seen
-            && self
-                .term
-                .replace(seen.term)
-                .is_some_and(|term| term != seen.term)
+            && self.term.replace(seen.term).is_some_and(|term| term != seen.term)
         {
             self.restart(seen.received);
         }
@@ -324,21 +300,13 @@ mod tests {
                         }
                         simulation.step();
                         assert!(
-                            simulation
-                                .renewals
-                                .needs_guard(simulation.at(simulation.now))
+                            simulation.renewals.needs_guard(simulation.at(simulation.now))
                                 || ttl > AWAITED_TTL_MAX
                         );
                         let margin = simulation.new_expiry - simulation.now;
-                        assert!(
-                            margin >= 1_000,
-                            "{ttl} s, every {period} ms, {age}: {margin}"
-                        );
+                        assert!(margin >= 1_000, "{ttl} s, every {period} ms, {age}: {margin}");
                     }
-                    assert!(
-                        simulation.renewals.is_left_behind(LEASE),
-                        "{ttl} {period} {age}"
-                    );
+                    assert!(simulation.renewals.is_left_behind(LEASE), "{ttl} {period} {age}");
                 }
             }
         }
@@ -355,11 +323,7 @@ mod tests {
                 }
                 let limit = if ttl <= SHORT_TTL { 2 * ttl } else { ttl + 1 };
                 assert!(simulation.new_expiry <= limit * 1_000, "{ttl} {age}");
-                assert!(
-                    !simulation
-                        .renewals
-                        .needs_guard(simulation.at(simulation.now))
-                );
+                assert!(!simulation.renewals.needs_guard(simulation.at(simulation.now)));
             }
         }
     }
@@ -377,12 +341,7 @@ mod tests {
             assert_eq!(simulation.renewals.left_behind(), 0);
         }
         assert!(simulation.new_expiry + 1_000 >= simulation.old_expiry);
-        assert!(
-            !simulation
-                .renewals
-                .needs_guard(simulation.at(simulation.now)),
-            "it is abandoned"
-        );
+        assert!(!simulation.renewals.needs_guard(simulation.at(simulation.now)), "it is abandoned");
     }
 
     #[test]

@@ -46,9 +46,7 @@ const MOVED: &[(&str, &str)] = &[
 /// `None` if `RUST_LOG` is unset or invalid.
 pub(crate) fn from_environment() -> Option<EnvFilter> {
     let directives = std::env::var(EnvFilter::DEFAULT_ENV).ok()?;
-    EnvFilter::builder()
-        .parse(with_present_paths(&directives))
-        .ok()
+    EnvFilter::builder().parse(with_present_paths(&directives)).ok()
 }
 
 /// A directive that names a former module.

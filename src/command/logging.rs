@@ -70,9 +70,7 @@ pub fn start_log(format: LogFormat, level: tracing::Level, events: Events, commi
         .with_writer(StandardError);
     let registry = tracing_subscriber::registry().with(events.with_filter(LevelFilter::INFO));
     match format {
-        LogFormat::Text => registry
-            .with(log.with_target(false).with_filter(filter))
-            .init(),
+        LogFormat::Text => registry.with(log.with_target(false).with_filter(filter)).init(),
         LogFormat::Json => registry.with(log.json().with_filter(filter)).init(),
     }
     let commit = commit.unwrap_or("unknown");

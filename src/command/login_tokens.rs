@@ -28,9 +28,7 @@ const FIRST_TO_ALLOW_NEW_LOGIN: Version = Version::new(3, 4, 28);
 pub fn version_warning(standby: &MemberClients) -> BoxFuture<'_, Option<Message>> {
     Box::pin(async {
         let survey = standby.survey_statuses().await;
-        let versions = survey
-            .values()
-            .filter_map(|status| Version::parse(status.version()));
+        let versions = survey.values().filter_map(|status| Version::parse(status.version()));
         let lowest = versions.min()?;
         (lowest < FIRST_TO_ALLOW_NEW_LOGIN).then(|| {
             message![
@@ -60,11 +58,8 @@ pub fn try_foreign_token(standby: &MemberClients) -> BoxFuture<'_, Option<Foreig
 #[must_use]
 pub fn gap_warning(standby: RaftIndex, primary: RaftIndex) -> Option<Message> {
     let entries = standby.distance_to(primary) + u64::from(UNSEEN_ENTRIES);
-    let moves = if entries > SWITCHOVER_ENTRIES_MAX {
-        "a failover or a switchover"
-    } else {
-        "a failover"
-    };
+    let moves =
+        if entries > SWITCHOVER_ENTRIES_MAX { "a failover or a switchover" } else { "a failover" };
     (entries > FAILOVER_ENTRIES_MAX).then(|| {
         message![
             "clients that log in with a password would hang after {moves}, until they are \

@@ -59,11 +59,7 @@ impl Replaced<'_> {
                 && (has_old_id
                     || !self.sample.0.is_empty() && stream_names(cluster).await?.is_empty())
         };
-        Ok(if is_old_primary {
-            Identity::OldPrimary
-        } else {
-            Identity::Unknown
-        })
+        Ok(if is_old_primary { Identity::OldPrimary } else { Identity::Unknown })
     }
 
     /// `None` for a cluster without records, whose addresses may have been reused.
@@ -79,10 +75,7 @@ impl Replaced<'_> {
             | Roles::Replaced(End::Source) => Some(Identity::Rejoined),
             // The new primary is frozen, so a later switchover has left it.
             Roles::Undecided
-                if self
-                    .survey
-                    .state(End::Target)
-                    .is_some_and(|new| new.is_frozen()) =>
+                if self.survey.state(End::Target).is_some_and(|new| new.is_frozen()) =>
             {
                 Some(Identity::Rejoined)
             }
@@ -104,9 +97,7 @@ pub async fn read_sample(
     stream: &str,
 ) -> Result<HistorySample, Failure> {
     let stored = new_primary.read(&reserved::sample_key(stream)).await?;
-    Ok(stored.map_or_else(HistorySample::default, |stored| {
-        HistorySample::decode(stored.value)
-    }))
+    Ok(stored.map_or_else(HistorySample::default, |stored| HistorySample::decode(stored.value)))
 }
 
 /// One observation for each lease; `None` for a lease that does not exist.

@@ -35,10 +35,7 @@ impl Sources {
     pub fn stream(&self) -> Option<String> {
         let variable = std::env::var("ETCD_SYNCER_STREAM").ok();
         let in_file = self.whole_file.value("stream").map(str::to_owned);
-        variable
-            .into_iter()
-            .chain(in_file)
-            .find(|name| !name.is_empty())
+        variable.into_iter().chain(in_file).find(|name| !name.is_empty())
     }
 
     /// Reads options from the file alone, whether or not the subcommand has them.
@@ -55,9 +52,9 @@ impl Sources {
             let values = self.matches.try_get_raw(id).ok().flatten();
             let is_flag = || self.matches.value_source(id) == Some(ValueSource::CommandLine);
             match values.filter(|_| is_flag()) {
-                Some(values) => option
-                    .env(Resettable::Reset)
-                    .default_values(values.map(OsStr::to_owned)),
+                Some(values) => {
+                    option.env(Resettable::Reset).default_values(values.map(OsStr::to_owned))
+                }
                 None => option,
             }
         });
@@ -87,17 +84,11 @@ impl Sources {
         let Some(option) = error.option.as_deref() else {
             return error;
         };
-        let file = if self.file.direction.is_some() {
-            &self.whole_file
-        } else {
-            &self.file
-        };
+        let file = if self.file.direction.is_some() { &self.whole_file } else { &self.file };
         match (file.locate(option), &file.direction) {
             (Some(place), _) => error.with_detail(&place),
             (None, Some(direction)) if direction.origin_of(option).is_some() => {
-                let Direction {
-                    primary, standby, ..
-                } = direction;
+                let Direction { primary, standby, .. } = direction;
                 error.with_hint(message![
                     "in the file, the primary's options are those of {primary}, and the standby's \
                      those of {standby}"
@@ -131,9 +122,7 @@ fn with_parser_hints(text: &str, error: &clap::Error) -> Fatal {
         return Fatal::new(Cause::Usage, message);
     }
     let text = text.trim_start_matches("error: ").trim_end();
-    let source = error
-        .source()
-        .and_then(|source| source.downcast_ref::<Message>());
+    let source = error.source().and_then(|source| source.downcast_ref::<Message>());
     if let Some(why) = source
         && let Some((before, after)) = text.rsplit_once(&**why)
     {
@@ -179,12 +168,7 @@ pub fn without_empty_variables(command: Command) -> Command {
         let value = arg.get_env().and_then(std::env::var_os);
         value.is_some_and(|value| is_unset(arg, &value.to_string_lossy()))
     };
-    let command = command.mut_args(|arg| {
-        if is_empty(&arg) {
-            arg.env(Resettable::Reset)
-        } else {
-            arg
-        }
-    });
+    let command =
+        command.mut_args(|arg| if is_empty(&arg) { arg.env(Resettable::Reset) } else { arg });
     command.mut_subcommands(without_empty_variables)
 }

@@ -63,11 +63,8 @@ pub fn write<E: ToMessage + From<io::Error>>(
                 .map_err(|error| io::Error::other(error.to_message()))?,
         )?;
         file.sync_all()?;
-        let persisted = if overwrite {
-            partial.persist(output)
-        } else {
-            partial.persist_noclobber(output)
-        };
+        let persisted =
+            if overwrite { partial.persist(output) } else { partial.persist_noclobber(output) };
         let file = persisted.map_err(|error| error.error)?;
         File::open(directory(output))?.sync_all()?;
         Ok::<_, E>(file.metadata()?.len())
@@ -81,8 +78,6 @@ pub fn failed(output: &Path, error: &impl ToMessage) -> Fatal {
 }
 
 pub fn directory(output: &Path) -> &Path {
-    let directory = output
-        .parent()
-        .filter(|directory| !directory.as_os_str().is_empty());
+    let directory = output.parent().filter(|directory| !directory.as_os_str().is_empty());
     directory.unwrap_or(Path::new("."))
 }

@@ -44,9 +44,6 @@ pub fn survive_hangups(explanation: &'static str) -> Result<(), Fatal> {
 
 fn listen_for(kind: SignalKind) -> Result<Signal, Fatal> {
     signal(kind).map_err(|error| {
-        Fatal::new(
-            Cause::Failed,
-            format!("cannot install signal handlers: {error}"),
-        )
+        Fatal::new(Cause::Failed, format!("cannot install signal handlers: {error}"))
     })
 }

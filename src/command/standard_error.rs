@@ -52,9 +52,7 @@ impl MakeWriter<'_> for StandardError {
     }
 
     fn make_writer_for(&self, event: &Metadata<'_>) -> EventWriter {
-        EventWriter {
-            level: *event.level(),
-        }
+        EventWriter { level: *event.level() }
     }
 }
 

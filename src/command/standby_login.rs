@@ -77,10 +77,7 @@ async fn connect_as(
     session: AuthSession,
     on_rejection: OnRejection,
 ) -> Result<StandbyConnection, Failure> {
-    let client = ClusterConfig {
-        session,
-        ..config.clone()
-    };
+    let client = ClusterConfig { session, ..config.clone() };
     let standby = client.open();
     match standby.cluster().require_password_login().await {
         Err(Failure::Refused(_)) if on_rejection == OnRejection::UseCertificate => {}

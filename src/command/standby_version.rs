@@ -12,11 +12,7 @@ pub async fn find_unsupported_version(members: &MemberClients) -> Option<Message
     let statuses = survey.values();
     let mut versions = statuses.filter_map(|status| Version::parse(status.version()));
     let unsupported = versions.find(|version| Rules::of(*version).is_err())?;
-    let kind = if unsupported.is_prerelease() {
-        "a pre-release of "
-    } else {
-        ""
-    };
+    let kind = if unsupported.is_prerelease() { "a pre-release of " } else { "" };
     let text = message![
         "the standby runs {kind}etcd {unsupported}, from which this version of etcd-syncer cannot \
          replicate: after a move, the old primary could not rejoin",

@@ -52,9 +52,7 @@ impl ReplicatedUsers {
     pub fn of(recorded: &RecordedState, standby: &ClusterConfig) -> Option<Self> {
         let auth = recorded.state.auth();
         let checkpoint = &recorded.checkpoint;
-        let is_whole = checkpoint
-            .checked_scope()
-            .is_ok_and(|scope| scope.is_whole());
+        let is_whole = checkpoint.checked_scope().is_ok_and(|scope| scope.is_whole());
         (is_whole && auth.is_used()).then(|| Self {
             auth: auth.clone(),
             digest_key: recorded.state.digest_key().clone(),
@@ -160,10 +158,7 @@ impl ReplicatedUsers {
             let is_stray = found != Some(hash) && found == hash_of(&later, name);
             is_stray.then(|| (name.to_owned(), hash.clone()))
         });
-        Ok(StrayPasswords {
-            hashes: hashes.collect(),
-            revision: wanted.revision(),
-        })
+        Ok(StrayPasswords { hashes: hashes.collect(), revision: wanted.revision() })
     }
 
     /// The passwords that were replicated as hashes.
@@ -175,9 +170,7 @@ impl ReplicatedUsers {
                 && !self.unreplicated_passwords.contains(*name)
                 && !self.may_be_own(name, &store)
         });
-        users
-            .map(|(name, user)| (name.as_str(), &user.password))
-            .collect()
+        users.map(|(name, user)| (name.as_str(), &user.password)).collect()
     }
 
     /// True if root is not replicated, because etcd-syncer logs in as that user.
@@ -189,10 +182,7 @@ impl ReplicatedUsers {
 impl StrayPasswords {
     pub fn descriptions(&self) -> impl Iterator<Item = String> {
         self.hashes.keys().map(|name| {
-            format!(
-                "user {} has a different password in the standby",
-                name.in_quotes()
-            )
+            format!("user {} has a different password in the standby", name.in_quotes())
         })
     }
 
@@ -205,13 +195,10 @@ impl StrayPasswords {
         if self.hashes.is_empty() {
             return Ok(());
         }
-        let calls = self
-            .hashes
-            .iter()
-            .map(|(name, hash)| AuthCall::SetPassword {
-                name: name.clone(),
-                password: NewPassword::Hash(hash.clone()),
-            });
+        let calls = self.hashes.iter().map(|(name, hash)| AuthCall::SetPassword {
+            name: name.clone(),
+            password: NewPassword::Hash(hash.clone()),
+        });
         for response in standby.change_auth(&Vec::from_iter(calls)).await {
             response?;
         }

@@ -46,11 +46,7 @@ impl Screen {
     }
 
     fn painted(self, text: &str, code: &str) -> String {
-        if self.has_colours {
-            format!("\x1b[{code}m{text}\x1b[0m")
-        } else {
-            text.to_owned()
-        }
+        if self.has_colours { format!("\x1b[{code}m{text}\x1b[0m") } else { text.to_owned() }
     }
 
     /// Wraps prose if the output is a terminal. Indented lines are commands, and are not wrapped.
@@ -64,15 +60,13 @@ impl Screen {
 
     /// Wraps the rows of a summary if the output is a terminal. Their text starts at `indent`.
     pub fn wrap_rows(self, text: &str, indent: usize) -> String {
-        let lines = text
-            .split('\n')
-            .map(|line| match line.split_at_checked(indent) {
-                _ if self.columns.is_none() => line.to_owned(),
-                Some((label, text)) if label.ends_with(' ') => {
-                    format!("{label}{}", self.wrapped(text, indent))
-                }
-                Some(_) | None => self.wrapped(line, 0),
-            });
+        let lines = text.split('\n').map(|line| match line.split_at_checked(indent) {
+            _ if self.columns.is_none() => line.to_owned(),
+            Some((label, text)) if label.ends_with(' ') => {
+                format!("{label}{}", self.wrapped(text, indent))
+            }
+            Some(_) | None => self.wrapped(line, 0),
+        });
         lines.collect::<Vec<_>>().join("\n")
     }
 
@@ -136,20 +130,11 @@ mod tests {
         let hint = format!("a\n  {word} {word}");
         assert_eq!(wrapped(&hint, 2), format!("a\n    {word}\n    {word}"));
         let command = format!("`{word} {word} {word}`");
-        assert_eq!(
-            wrapped(&format!("a {command}"), 2),
-            format!("a\n  {command}")
-        );
+        assert_eq!(wrapped(&format!("a {command}"), 2), format!("a\n  {command}"));
         assert_eq!(Screen::default().bad("x"), "x");
-        let terminal = Screen {
-            has_colours: true,
-            columns: Some(5),
-        };
+        let terminal = Screen { has_colours: true, columns: Some(5) };
         assert_eq!(terminal.wrap_prose("abc def\n  ab cd"), "abc\ndef\n  ab cd");
-        assert_eq!(
-            terminal.wrap_rows("a: b cd\nabcd e", 3),
-            "a: b\n   cd\nabcd\ne"
-        );
+        assert_eq!(terminal.wrap_rows("a: b cd\nabcd e", 3), "a: b\n   cd\nabcd\ne");
         assert_eq!(terminal.clipped("abcd", 1), "abcd");
         assert_eq!(terminal.clipped("abcde", 1), "a...");
         assert_eq!(terminal.good("x"), "\x1b[1;32mx\x1b[0m");

@@ -28,9 +28,7 @@ pub fn store_of(auth: &AuthState) -> Store {
         users: users
             .map(|(name, user)| (name.clone(), user.roles.iter().cloned().collect()))
             .collect(),
-        roles: roles
-            .map(|(name, role)| (name.clone(), role.permissions().to_vec()))
-            .collect(),
+        roles: roles.map(|(name, role)| (name.clone(), role.permissions().to_vec())).collect(),
     }
 }
 
@@ -76,11 +74,7 @@ pub fn differing_users(
             let allowed: Vec<_> = Permissions::of(stored).iter().collect();
             Some(format!("{allowed:?}"))
         };
-        compare(
-            Name::Role(name.clone()),
-            permissions(primary),
-            permissions(other),
-        );
+        compare(Name::Role(name.clone()), permissions(primary), permissions(other));
     }
     found
 }
@@ -97,11 +91,8 @@ mod tests {
 
     #[test]
     fn effective_permissions_are_compared_except_for_own_user() {
-        let may = |kind, key: &'static str| Permission {
-            kind,
-            key: key.into(),
-            range_end: "".into(),
-        };
+        let may =
+            |kind, key: &'static str| Permission { kind, key: key.into(), range_end: "".into() };
         let users = |list: &[(&str, &[&str])]| {
             let users = list.iter().map(|(name, roles)| {
                 let roles = roles.iter().map(ToString::to_string);

@@ -47,10 +47,7 @@ pub async fn stored_checkpoint(
     };
     let stored = stored?.ok_or_else(gone)?;
     let checkpoint = etcd_syncer_replica::decode_active_checkpoint(&stored.value, Cause::Promoted)?;
-    Ok(StoredCheckpoint {
-        checkpoint,
-        written_at: stored.mod_revision,
-    })
+    Ok(StoredCheckpoint { checkpoint, written_at: stored.mod_revision })
 }
 
 /// Extends an error that a wrong `--reverse` can cause. Named sites have no such option, because
@@ -148,10 +145,8 @@ pub async fn wait_for_goal(
     let mut last_change = began;
     let mut request = CheckpointRequest::new(stream);
     loop {
-        let StoredCheckpoint {
-            checkpoint,
-            written_at,
-        } = stored_checkpoint(standby, stream).await?;
+        let StoredCheckpoint { checkpoint, written_at } =
+            stored_checkpoint(standby, stream).await?;
         let is_reached = match goal {
             Goal::Entry(probe, index) => {
                 checkpoint.index >= index
@@ -180,10 +175,9 @@ pub async fn wait_for_goal(
 fn lag_message(checkpoint: &Checkpoint, goal: Goal) -> Message {
     let positions = match goal {
         Goal::Entry(_, index) => format!("index {}, and the primary at {index}", checkpoint.index),
-        Goal::Revision(revision) => format!(
-            "revision {}, and the primary at {revision}",
-            checkpoint.revision
-        ),
+        Goal::Revision(revision) => {
+            format!("revision {}, and the primary at {revision}", checkpoint.revision)
+        }
     };
     match checkpoint.phase {
         Phase::Streaming => message![

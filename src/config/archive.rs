@@ -128,13 +128,12 @@ impl ArchiveUrl {
 
     fn read_key_file(&self) -> Option<Result<KeyFile, ConfigError>> {
         let path = self.key_path()?;
-        let opened = self
-            .key_file
-            .get_or_init(|| KeyFile::open(path.clone(), read_text));
-        Some(opened.clone().map_err(|why| ConfigError::ArchiveKeyFile {
-            place: shown_path(path),
-            why,
-        }))
+        let opened = self.key_file.get_or_init(|| KeyFile::open(path.clone(), read_text));
+        Some(
+            opened
+                .clone()
+                .map_err(|why| ConfigError::ArchiveKeyFile { place: shown_path(path), why }),
+        )
     }
 }
 
@@ -169,10 +168,7 @@ impl ArchiveArgs {
         let store = self.is_given().then(|| self.url.open(stream)).transpose()?;
         Ok(store.map(|store| Settings {
             store,
-            policy: Policy {
-                period: self.archive_retention,
-                keep,
-            },
+            policy: Policy { period: self.archive_retention, keep },
             spool_bytes_max: self.archive_spool_bytes_max,
             clock: Clock::system(),
         }))

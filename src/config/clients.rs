@@ -41,31 +41,16 @@ pub struct StandbyArgs {
     standby_endpoints: Vec<Urls>,
 
     /// CA certificates that verify the standby's certificates.
-    #[arg(
-        long,
-        alias = "etcd-cacert",
-        env = "ETCD_SYNCER_STANDBY_CACERT",
-        value_name = "FILE"
-    )]
+    #[arg(long, alias = "etcd-cacert", env = "ETCD_SYNCER_STANDBY_CACERT", value_name = "FILE")]
     standby_cacert: Option<PathBuf>,
 
     /// Client certificate for the standby. Without a password, etcd-syncer authenticates as the
     /// certificate's common name.
-    #[arg(
-        long,
-        alias = "etcd-cert",
-        env = "ETCD_SYNCER_STANDBY_CERT",
-        value_name = "FILE"
-    )]
+    #[arg(long, alias = "etcd-cert", env = "ETCD_SYNCER_STANDBY_CERT", value_name = "FILE")]
     standby_cert: Option<PathBuf>,
 
     /// Private key for --standby-cert.
-    #[arg(
-        long,
-        alias = "etcd-key",
-        env = "ETCD_SYNCER_STANDBY_KEY",
-        value_name = "FILE"
-    )]
+    #[arg(long, alias = "etcd-key", env = "ETCD_SYNCER_STANDBY_KEY", value_name = "FILE")]
     standby_key: Option<PathBuf>,
 
     /// Host name to verify in the standby's certificates. [default: the host in the URL]
@@ -206,10 +191,7 @@ impl ClusterConfig {
     /// The connection options for suggested commands that involve only this primary.
     #[must_use]
     pub fn primary_connections(&self) -> Connections {
-        Connections {
-            primary: self.connection_flags.clone(),
-            ..Connections::default()
-        }
+        Connections { primary: self.connection_flags.clone(), ..Connections::default() }
     }
 
     /// The connection options for suggested commands about a stream into this standby.
@@ -222,21 +204,14 @@ impl ClusterConfig {
     #[must_use]
     pub fn as_promoted_user(&self) -> Self {
         let user = promoted_user(&self.user);
-        Self {
-            session: self.session.as_user(&user),
-            user,
-            ..self.clone()
-        }
+        Self { session: self.session.as_user(&user), user, ..self.clone() }
     }
 
     /// The same settings for a cluster that may be a former standby, whose promotion has replaced
     /// the user.
     #[must_use]
     pub fn with_promoted_fallback(self) -> Self {
-        Self {
-            session: self.session.with_fallback_user(promoted_user(&self.user)),
-            ..self
-        }
+        Self { session: self.session.with_fallback_user(promoted_user(&self.user)), ..self }
     }
 
     /// The same settings, for clients that try `endpoint` first.
@@ -326,10 +301,8 @@ impl StandbyArgs {
 
     fn check_given(self) -> Result<ClusterConfig, ConfigError> {
         let endpoints = self.standby_endpoints.concat();
-        let name = self
-            .standby_server_name
-            .iter()
-            .map(|name| format!("--standby-server-name={name}"));
+        let name =
+            self.standby_server_name.iter().map(|name| format!("--standby-server-name={name}"));
         let extra_options = name.chain(self.peers.options()).collect();
         let client = ClientOptions {
             endpoints,
@@ -352,11 +325,8 @@ impl StandbyArgs {
         client.connection_flags.site = self.standby_site;
         let for_discovery = client.cluster(Role::STANDBY, Duration::ZERO);
         client.has_ordered_writes_off = self.peers.is_off();
-        client.peer_port = self.peers.check(
-            for_discovery,
-            &client.connection_flags,
-            self.tls.min_version,
-        )?;
+        client.peer_port =
+            self.peers.check(for_discovery, &client.connection_flags, self.tls.min_version)?;
         Ok(client)
     }
 
@@ -381,9 +351,7 @@ impl PrimaryArgs {
             return Ok(None);
         }
         let name = self.primary_server_name.iter();
-        let extra_options = name
-            .map(|name| format!("--primary-server-name={name}"))
-            .collect();
+        let extra_options = name.map(|name| format!("--primary-server-name={name}")).collect();
         let client = ClientOptions {
             endpoints,
             extra_options,
@@ -441,20 +409,10 @@ impl ClientOptions {
         // As in etcdctl, a bare HOST:PORT uses TLS if any TLS option is set.
         let scheme = self.tls_options.given().map_or("http", |_| "https");
         let complete = |url: String| {
-            if url.contains("://") {
-                url
-            } else {
-                format!("{scheme}://{url}")
-            }
+            if url.contains("://") { url } else { format!("{scheme}://{url}") }
         };
         let endpoints: Vec<String> = self.endpoints.into_iter().map(complete).collect();
-        let TlsOptions {
-            cert,
-            key,
-            trusted_ca,
-            skip_verify,
-            ..
-        } = &self.tls_options;
+        let TlsOptions { cert, key, trusted_ca, skip_verify, .. } = &self.tls_options;
         let files = [("cacert", trusted_ca), ("cert", cert), ("key", key)];
         let files = files.map(|(option, file)| Some((option, absolute(file.as_ref()?))));
         let mut connection_flags = ConnectionFlags {
@@ -467,22 +425,17 @@ impl ClientOptions {
             site: None,
         };
         let tls_url = endpoints.iter().find(|url| url.starts_with("https:"));
-        let tls = self.tls_options.load(tls_url, |settings| TlsSettings {
-            server_name: self.server_name,
-            ..settings
-        })?;
+        let tls = self
+            .tls_options
+            .load(tls_url, |settings| TlsSettings { server_name: self.server_name, ..settings })?;
         let certified = tls.as_ref().and_then(Tls::common_name);
         let login::User { name: user, access } =
             login::user(self.user, self.password.is_some(), certified)?;
         connection_flags.user = self.password.is_some().then(|| user.clone());
-        let former_password = self
+        let former_password = self.password.as_ref().and_then(|password| password.with_bom.clone());
+        let credentials = self
             .password
-            .as_ref()
-            .and_then(|password| password.with_bom.clone());
-        let credentials = self.password.map(|password| Credentials {
-            name: user.clone(),
-            password: password.secret,
-        });
+            .map(|password| Credentials { name: user.clone(), password: password.secret });
         Ok(ClusterConfig {
             endpoints,
             user,

@@ -57,11 +57,7 @@ impl File {
         let text = encoding::decode(&bytes);
         let path = path.to_owned();
         match text.and_then(|text| parse(&text, known)) {
-            Ok(entries) => Ok(Self {
-                path,
-                entries,
-                direction: None,
-            }),
+            Ok(entries) => Ok(Self { path, entries, direction: None }),
             Err(why) => Err(ConfigError::Parse { path, why }),
         }
     }
@@ -72,18 +68,13 @@ impl File {
     pub fn reversed(mut self, overridden: &[String]) -> Self {
         // A command without the standby's options does not list this variable as an override.
         let has_other_login = is_set("ETCD_SYNCER_STANDBY_USER")
-            || overridden
-                .iter()
-                .any(|name| reverse::LOGIN_OPTIONS.contains(&name.as_str()));
+            || overridden.iter().any(|name| reverse::LOGIN_OPTIONS.contains(&name.as_str()));
         let exchanges_passwords =
             !has_other_login && reverse::has_one_user_name(|name| self.value(name));
         let defaults = reverse::defaults(|name| self.value(name));
         self.entries.retain(|entry| !entry.values.is_empty());
         for Entry { name, values, .. } in &mut self.entries {
-            *values = values
-                .iter()
-                .map(|value| reverse::value(name, value))
-                .collect();
+            *values = values.iter().map(|value| reverse::value(name, value)).collect();
             *name = reverse::name(name, exchanges_passwords).to_owned();
         }
         for (name, value) in defaults {
@@ -98,9 +89,7 @@ impl File {
         let own = values_by_key(&self.entries);
         let other = values_by_key(&other.entries);
         let keys: BTreeSet<&String> = own.keys().chain(other.keys()).collect();
-        let differing = keys
-            .into_iter()
-            .filter(|key| own.get(*key) != other.get(*key));
+        let differing = keys.into_iter().filter(|key| own.get(*key) != other.get(*key));
         differing.cloned().collect()
     }
 
@@ -119,10 +108,7 @@ impl File {
     /// The flat options for each direction in which the file allows replication. `overridden` has
     /// the names of the options that a flag or a variable sets.
     pub fn directions(mut self, overridden: &[String]) -> Result<Vec<Self>, ConfigError> {
-        let Some(sites) = self
-            .entries
-            .extract_if(.., |entry| entry.name == sites::KEY)
-            .next()
+        let Some(sites) = self.entries.extract_if(.., |entry| entry.name == sites::KEY).next()
         else {
             return Ok(vec![self]);
         };
@@ -155,10 +141,7 @@ impl File {
                 return Err(invalid(site, why));
             }
         }
-        Ok(vec![
-            self.directed(first, second),
-            self.directed(second, first),
-        ])
+        Ok(vec![self.directed(first, second), self.directed(second, first)])
     }
 
     fn topology_of_sites(&self) -> Topology {
@@ -181,10 +164,7 @@ impl File {
         for (site, side) in [(primary, Side::Primary), (standby, Side::Standby)] {
             let options = site.children.iter().filter(is_used);
             file.entries.extend(options.filter_map(|entry| {
-                Some(Entry {
-                    name: sites::flat_name(&entry.name, side)?,
-                    ..entry.clone()
-                })
+                Some(Entry { name: sites::flat_name(&entry.name, side)?, ..entry.clone() })
             }));
         }
         if topology.writes_to_primary {
@@ -251,19 +231,11 @@ impl File {
     #[must_use]
     pub fn locate(&self, option: &str) -> Option<String> {
         let mut entries = self.entries.iter();
-        let Entry {
-            name, line, values, ..
-        } = entries.find(|entry| entry.name == option && entry.line > 0)?;
-        let state = if values.is_empty() {
-            "has no value"
-        } else {
-            "is set here"
-        };
+        let Entry { name, line, values, .. } =
+            entries.find(|entry| entry.name == option && entry.line > 0)?;
+        let state = if values.is_empty() { "has no value" } else { "is set here" };
         let path = self.path.display();
-        let name = self
-            .direction
-            .as_ref()
-            .map_or(name.clone(), |direction| direction.key_of(name));
+        let name = self.direction.as_ref().map_or(name.clone(), |direction| direction.key_of(name));
         Some(format!("\n  {path}: line {line}: {name} {state}"))
     }
 }
@@ -286,9 +258,7 @@ fn values_by_key(entries: &[Entry]) -> BTreeMap<String, &[String]> {
 fn has_yaml_extension(path: &Path) -> bool {
     let is_one_line = !path.to_string_lossy().contains('\n');
     is_one_line
-        && path
-            .extension()
-            .is_some_and(|extension| extension == "yaml" || extension == "yml")
+        && path.extension().is_some_and(|extension| extension == "yaml" || extension == "yml")
 }
 
 /// Limits the size, because the path may mistakenly refer to a database or an endless device.

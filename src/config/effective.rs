@@ -45,19 +45,13 @@ pub fn settings(
         let name = option.get_long()?;
         let variable = option.get_env()?;
         let derived = config.and_then(|config| derived(config, name));
-        let source = match (
-            matches.value_source(option.get_id().as_str()),
-            file.line_of(option),
-        ) {
+        let source = match (matches.value_source(option.get_id().as_str()), file.line_of(option)) {
             (None, _) if derived.is_none() => return None,
             (Some(ValueSource::CommandLine), _) => OptionOrigin::Flag,
-            (Some(ValueSource::EnvVariable), _) => OptionOrigin::Environment {
-                variable: variable.display().to_string(),
-            },
-            (_, Some(line)) => OptionOrigin::File {
-                file: file.path.display().to_string(),
-                line,
-            },
+            (Some(ValueSource::EnvVariable), _) => {
+                OptionOrigin::Environment { variable: variable.display().to_string() }
+            }
+            (_, Some(line)) => OptionOrigin::File { file: file.path.display().to_string(), line },
             (_, None) if is_for_zookeeper(option) && !matches.contains_id("zookeeper_servers") => {
                 return None;
             }
@@ -71,9 +65,7 @@ pub fn settings(
     };
     let mut settings: Vec<Setting> = run.get_arguments().filter_map(setting).collect();
     for PasswordSource { name, variable } in PASSWORDS {
-        let has_file = settings
-            .iter()
-            .any(|setting| setting.name == format!("{name}-file"));
+        let has_file = settings.iter().any(|setting| setting.name == format!("{name}-file"));
         if is_set(variable) && !has_file {
             let variable = variable.to_owned();
             settings.push(Setting {
@@ -100,11 +92,7 @@ fn derived(config: &Config, name: &str) -> Option<String> {
         "compaction" if !config.source.has_compactions() => Some("none".to_owned()),
         "data-dir" => Some(config.data_dir.display().to_string()),
         "listen-peer-url" => config.source.learner().map(|peers| {
-            let scheme = if peers.listens_with_tls {
-                "https"
-            } else {
-                "http"
-            };
+            let scheme = if peers.listens_with_tls { "https" } else { "http" };
             format!("{scheme}://{}", peers.listen)
         }),
         "archive" => Some(config.archive.as_ref()?.store.location.to_string()),

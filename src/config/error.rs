@@ -90,18 +90,11 @@ pub enum ConfigError {
 
 impl ConfigError {
     pub(super) fn invalid(option: &'static str, value: &str, why: impl ToMessage) -> Self {
-        Self::Value {
-            option,
-            value: value.to_owned(),
-            why: why.to_message(),
-        }
+        Self::Value { option, value: value.to_owned(), why: why.to_message() }
     }
 
     pub(super) fn needs(given: &str, needed: &'static str) -> Self {
-        Self::Needs {
-            given: given.to_owned(),
-            needed,
-        }
+        Self::Needs { given: given.to_owned(), needed }
     }
 
     /// The option that is at fault.
@@ -113,9 +106,7 @@ impl ConfigError {
             | Self::NotForZooKeeper { option, .. }
             | Self::PlainUrls(option)
             | Self::Needs { needed: option, .. }
-            | Self::NoTrustedCa {
-                trusted_ca: option, ..
-            }
+            | Self::NoTrustedCa { trusted_ca: option, .. }
             | Self::ValueNotWithSites { option, .. }
             | Self::Tls(
                 tls::FilesError::Read { option, .. } | tls::FilesError::Content { option, .. },
@@ -158,11 +149,7 @@ impl ToMessage for ConfigError {
                 hint = "use https:// in the URLs, or remove the option"
             ],
             Self::Needs { given, needed } => message!["{given} needs {needed} too"],
-            Self::NoTrustedCa {
-                url,
-                trusted_ca,
-                skip_verify,
-            } => message![
+            Self::NoTrustedCa { url, trusted_ca, skip_verify } => message![
                 "{url} needs {trusted_ca}",
                 hint = "set it to the CA that signed the server's certificate, or skip certificate \
                         verification with {skip_verify} (insecure)"
@@ -173,10 +160,9 @@ impl ToMessage for ConfigError {
                  a certificate whose common name is {certified:?}",
                 hint = "use that name, or set a password"
             ],
-            Self::ValueNotWithSites { option, value } => message![
-                "--{option}={value} cannot be combined with sites",
-                hint = "remove it"
-            ],
+            Self::ValueNotWithSites { option, value } => {
+                message!["--{option}={value} cannot be combined with sites", hint = "remove it"]
+            }
             Self::NotWithSites(why) => why.clone(),
             Self::Archive(why) => message!["--archive: ", why],
             Self::ArchiveKeyFile { place, why } => {

@@ -50,17 +50,11 @@ pub(super) fn parse(text: &str, options: &Command) -> Result<Vec<Entry>, Message
     let refusal = &Cell::new(None);
     let shape = &Cell::new(wrong_syntax());
     let read = serde_saphyr::with_deserializer_from_str(text, |yaml| {
-        yaml.deserialize_map(Entries {
-            options,
-            refusal,
-            shape,
-            level: Level::Options,
-        })
+        yaml.deserialize_map(Entries { options, refusal, shape, level: Level::Options })
     });
     read.map_err(|error| {
-        let Mistake { line, why } = refusal
-            .take()
-            .unwrap_or_else(|| explain(&error, text, shape.take()));
+        let Mistake { line, why } =
+            refusal.take().unwrap_or_else(|| explain(&error, text, shape.take()));
         message!["line {line}: ", why]
     })
 }
@@ -81,10 +75,7 @@ fn explain(error: &serde_saphyr::Error, text: &str, expected_shape: Message) -> 
         .zip(text.lines())
         .filter(|(number, _)| (line..=line + 1).contains(number))
         .find_map(|(line, text)| typing_error(text).map(|why| Mistake { line, why }))
-        .unwrap_or(Mistake {
-            line,
-            why: expected_shape,
-        })
+        .unwrap_or(Mistake { line, why: expected_shape })
 }
 
 /// Replaces the parser's own message, which would quote the file.
@@ -97,10 +88,7 @@ fn wrong_syntax() -> Message {
 }
 
 fn invisible_character() -> Message {
-    message![
-        "found a no-break space or an invisible character",
-        hint = "type the line again"
-    ]
+    message!["found a no-break space or an invisible character", hint = "type the line again"]
 }
 
 fn repetition(error: &serde_saphyr::Error) -> Option<Message> {
@@ -113,28 +101,18 @@ fn repetition(error: &serde_saphyr::Error) -> Option<Message> {
             hint = "remove one of the lines"
         ]);
     }
-    matches!(error, MultipleDocuments { .. }).then(|| {
-        message![
-            "found a second YAML document",
-            hint = "remove the `---` before it"
-        ]
-    })
+    matches!(error, MultipleDocuments { .. })
+        .then(|| message!["found a second YAML document", hint = "remove the `---` before it"])
 }
 
 /// Explains the causes of syntax errors that are hard to see.
 fn typing_error(line: &str) -> Option<Message> {
     if line.trim_start_matches(' ').starts_with('\t') {
-        Some(message![
-            "the line is indented with a tab",
-            hint = "indent with spaces"
-        ])
+        Some(message!["the line is indented with a tab", hint = "indent with spaces"])
     } else if line.contains(INVISIBLE) {
         Some(invisible_character())
     } else if line.starts_with('`') {
-        Some(message![
-            "found the fence of a Markdown code block",
-            hint = "remove the line"
-        ])
+        Some(message!["found the fence of a Markdown code block", hint = "remove the line"])
     } else if line.contains(" [") && line.contains("]:") {
         Some(message![
             "YAML reads a value that starts with [ as a list",
@@ -210,17 +188,11 @@ impl<'de> Visitor<'de> for Entries<'_> {
                 if self.level == Level::Options {
                     self.shape.set(wrong_syntax());
                 }
-                entries.push(Entry {
-                    name,
-                    line,
-                    values: Vec::new(),
-                    children,
-                });
+                entries.push(Entry { name, line, values: Vec::new(), children });
                 continue;
             }
-            let follows_one_site = entries
-                .last()
-                .is_some_and(|last: &Entry| last.children.len() == 1);
+            let follows_one_site =
+                entries.last().is_some_and(|last: &Entry| last.children.len() == 1);
             let option = self.option(&name).map_err(|why| {
                 if follows_one_site {
                     refuse(why.with_hint("indent both sites' names alike"))
@@ -238,12 +210,7 @@ impl<'de> Visitor<'de> for Entries<'_> {
             if values.iter().all(|value| is_unset(option, value)) {
                 values.clear();
             }
-            entries.push(Entry {
-                name,
-                line,
-                values,
-                children: Vec::new(),
-            });
+            entries.push(Entry { name, line, values, children: Vec::new() });
         }
         Ok(entries)
     }
@@ -256,15 +223,10 @@ fn no_option(options: &Command, name: &str) -> Message {
         return invisible_character();
     }
     if sites::flat_names(name).next().is_some() {
-        return message![
-            "unknown option {name}",
-            hint = "indent it below a site's name"
-        ];
+        return message!["unknown option {name}", hint = "indent it below a site's name"];
     }
     let known_names = || {
-        let settable = options
-            .get_arguments()
-            .filter(|option| option.get_env().is_some());
+        let settable = options.get_arguments().filter(|option| option.get_env().is_some());
         settable.filter_map(Arg::get_long).chain([sites::KEY])
     };
     if let Some(meant) = nearest(name, known_names()) {
@@ -325,11 +287,7 @@ impl<'de> Visitor<'de> for Values<'_> {
         while let Some(text) = seq.next_element::<String>()? {
             // A comma inside a list element is literal, unless the elements are URLs.
             let is_url = self.0.get_value_parser().type_id() == TypeId::of::<Urls>();
-            texts.push(if is_url {
-                text
-            } else {
-                text.replace(',', "\\x2c")
-            });
+            texts.push(if is_url { text } else { text.replace(',', "\\x2c") });
         }
         Ok(texts)
     }

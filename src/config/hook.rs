@@ -76,18 +76,11 @@ impl HookArgs {
     #[must_use]
     pub fn hook(&self) -> Option<Hook> {
         let command = self.on_open.clone().filter(|command| !command.is_empty());
-        command.map(|command| Hook {
-            command,
-            timeout: self.on_open_timeout,
-        })
+        command.map(|command| Hook { command, timeout: self.on_open_timeout })
     }
 }
 
 fn time_limit(text: &str) -> Result<Duration, Message> {
     let limit = period(text)?;
-    if limit.is_zero() {
-        Err("must be greater than zero, such as 30s".into())
-    } else {
-        Ok(limit)
-    }
+    if limit.is_zero() { Err("must be greater than zero, such as 30s".into()) } else { Ok(limit) }
 }

@@ -236,10 +236,8 @@ const LOG_LEVEL: &[(&str, Level)] = &[
 const ON_NEW_HISTORY: &[(&str, OnNewHistory)] =
     &[("halt", OnNewHistory::Halt), ("copy", OnNewHistory::Copy)];
 
-const AFTER_PROMOTION: &[(&str, AfterPromotion)] = &[
-    ("exit", AfterPromotion::Exit),
-    ("stay", AfterPromotion::Stay),
-];
+const AFTER_PROMOTION: &[(&str, AfterPromotion)] =
+    &[("exit", AfterPromotion::Exit), ("stay", AfterPromotion::Stay)];
 
 /// The minimum receive buffer that can follow a leader: a few of its largest messages.
 const RECEIVE_BYTES_MIN: usize = 16 << 20;
@@ -295,17 +293,13 @@ impl Config {
     /// The standby, if it is one of two named sites whose roles may change.
     #[must_use]
     pub fn standby_site(&self) -> Option<&ClusterConfig> {
-        self.standby
-            .as_ref()
-            .filter(|standby| standby.topology().follows_roles)
+        self.standby.as_ref().filter(|standby| standby.topology().follows_roles)
     }
 
     /// An archive without a standby is flat.
     #[must_use]
     pub fn topology(&self) -> Topology {
-        self.standby
-            .as_ref()
-            .map_or(Topology::FLAT, ClusterConfig::topology)
+        self.standby.as_ref().map_or(Topology::FLAT, ClusterConfig::topology)
     }
 
     /// Rejects the options that an archive lacks, or that would silently have no effect.
@@ -433,13 +427,9 @@ impl RunArgs {
             min_version,
         };
         // The other site is only read for its role, through the configuration that writes to it.
-        let has_other_source = standby
-            .as_ref()
-            .is_some_and(|standby| standby.topology().writes_to_primary);
-        let primary = self
-            .primary
-            .check(min_version)?
-            .filter(|_| !has_other_source);
+        let has_other_source =
+            standby.as_ref().is_some_and(|standby| standby.topology().writes_to_primary);
+        let primary = self.primary.check(min_version)?.filter(|_| !has_other_source);
         let sources = SourceArgs {
             kind: self.source.source,
             peers: self.peers,

@@ -26,18 +26,12 @@ pub(super) struct PasswordSource {
     pub(super) name: &'static str,
 }
 
-pub(super) const STANDBY_PASSWORD: PasswordSource = PasswordSource {
-    variable: "ETCD_SYNCER_STANDBY_PASSWORD",
-    name: "standby-password",
-};
-pub(super) const PRIMARY_PASSWORD: PasswordSource = PasswordSource {
-    variable: "ETCD_SYNCER_PRIMARY_PASSWORD",
-    name: "primary-password",
-};
-pub(super) const ZOOKEEPER_PASSWORD: PasswordSource = PasswordSource {
-    variable: "ETCD_SYNCER_ZOOKEEPER_PASSWORD",
-    name: "zookeeper-password",
-};
+pub(super) const STANDBY_PASSWORD: PasswordSource =
+    PasswordSource { variable: "ETCD_SYNCER_STANDBY_PASSWORD", name: "standby-password" };
+pub(super) const PRIMARY_PASSWORD: PasswordSource =
+    PasswordSource { variable: "ETCD_SYNCER_PRIMARY_PASSWORD", name: "primary-password" };
+pub(super) const ZOOKEEPER_PASSWORD: PasswordSource =
+    PasswordSource { variable: "ETCD_SYNCER_ZOOKEEPER_PASSWORD", name: "zookeeper-password" };
 pub(super) const PASSWORDS: [PasswordSource; 3] =
     [STANDBY_PASSWORD, PRIMARY_PASSWORD, ZOOKEEPER_PASSWORD];
 
@@ -78,18 +72,11 @@ pub(super) fn user(
         {
             Err(ConfigError::OtherUser { given, certified })
         }
-        (Some(given), _) => Ok(User {
-            name: given,
-            access,
-        }),
-        (None, Some(certified)) if access == StandbyLogin::Certificate => Ok(User {
-            name: certified,
-            access,
-        }),
-        (None, _) => Ok(User {
-            name: USER.to_owned(),
-            access,
-        }),
+        (Some(given), _) => Ok(User { name: given, access }),
+        (None, Some(certified)) if access == StandbyLogin::Certificate => {
+            Ok(User { name: certified, access })
+        }
+        (None, _) => Ok(User { name: USER.to_owned(), access }),
     }
 }
 
@@ -115,9 +102,7 @@ fn from_environment(variable: &'static str) -> Result<Option<Password>, ConfigEr
     let Some(value) = std::env::var_os(variable) else {
         return Ok(None);
     };
-    let text = value
-        .into_string()
-        .map_err(|_| unusable(variable, "it is not UTF-8"))?;
+    let text = value.into_string().map_err(|_| unusable(variable, "it is not UTF-8"))?;
     if text.is_empty() {
         return Ok(None);
     }

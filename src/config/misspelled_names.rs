@@ -47,8 +47,7 @@ fn known_variables(program: &Command) -> impl Iterator<Item = &str> {
 /// True for the variables that Kubernetes sets for a Service: `NAME_SERVICE_HOST`, `NAME_PORT`,
 /// `NAME_PORT_2390_TCP` and the like.
 fn is_service_link(name: &str) -> bool {
-    name.split('_')
-        .any(|word| ["SERVICE", "PORT"].contains(&word))
+    name.split('_').any(|word| ["SERVICE", "PORT"].contains(&word))
 }
 
 pub(super) fn is_set(variable: &str) -> bool {

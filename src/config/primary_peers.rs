@@ -138,14 +138,9 @@ impl PeerArgs {
         let given = self.primary_peer_urls.concat();
         let given = url::unless_auto("primary-peer-urls", given)?.unwrap_or_default();
         let client = primary.filter(|_| given.is_empty());
-        required(
-            "primary-endpoints",
-            (client.is_some() || !given.is_empty()).then_some(()),
-        )?;
+        required("primary-endpoints", (client.is_some() || !given.is_empty()).then_some(()))?;
         let advertise = required("advertise-peer-url", self.advertise_peer_url)?;
-        let listen = self
-            .listen_peer_url
-            .or_else(|| url::listen_url_for(&advertise));
+        let listen = self.listen_peer_url.or_else(|| url::listen_url_for(&advertise));
         let listen = required("listen-peer-url", listen)?;
         let tls_options = TlsOptions {
             link: Link::Peer,
@@ -167,11 +162,7 @@ impl PeerArgs {
         let tls = tls_options.load(tls_url, |settings| TlsSettings {
             revoked: self.peer_crl_file,
             allowed_names: self.peer_cert_allowed_cn.into_iter().flatten().collect(),
-            allowed_hosts: self
-                .peer_cert_allowed_hostname
-                .into_iter()
-                .flatten()
-                .collect(),
+            allowed_hosts: self.peer_cert_allowed_hostname.into_iter().flatten().collect(),
             verifies_client_address: self.peer_verify_client_san,
             advertised_host: Target::parse(&advertise).ok().map(|target| target.host),
             ..settings

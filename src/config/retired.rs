@@ -44,20 +44,12 @@ const HEADING: &str = "Retired";
 
 impl Retired {
     const fn of_zk2etcd(name: &'static str, reason: &'static str) -> Self {
-        Self {
-            name,
-            subcommands: &["run", "check", "config"],
-            reason,
-        }
+        Self { name, subcommands: &["run", "check", "config"], reason }
     }
 
     /// An option of `zk2etcd diff`.
     const fn of_diff(name: &'static str, reason: &'static str) -> Self {
-        Self {
-            name,
-            subcommands: &["check"],
-            reason,
-        }
+        Self { name, subcommands: &["check"], reason }
     }
 
     /// Adds each retired option to the subcommands that had it.
@@ -65,9 +57,7 @@ impl Retired {
     pub fn added_to(command: Command) -> Command {
         command.mut_subcommands(|subcommand| {
             let name = subcommand.get_name().to_owned();
-            let retired = ALL
-                .iter()
-                .filter(|retired| retired.subcommands.contains(&name.as_str()));
+            let retired = ALL.iter().filter(|retired| retired.subcommands.contains(&name.as_str()));
             subcommand.args(retired.map(Self::option))
         })
     }

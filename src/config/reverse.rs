@@ -17,19 +17,13 @@ const PAIRS: [(&str, &str); 12] = [
     ("primary-cert", "standby-cert"),
     ("primary-key", "standby-key"),
     ("primary-server-name", "standby-server-name"),
-    (
-        "primary-insecure-skip-tls-verify",
-        "standby-insecure-skip-tls-verify",
-    ),
+    ("primary-insecure-skip-tls-verify", "standby-insecure-skip-tls-verify"),
     ("primary-peer-urls", "standby-peer-urls"),
     ("peer-trusted-ca-file", "standby-peer-trusted-ca-file"),
     ("peer-cert-file", "standby-peer-cert-file"),
     ("peer-key-file", "standby-peer-key-file"),
     ("peer-crl-file", "standby-peer-crl-file"),
-    (
-        "peer-insecure-skip-tls-verify",
-        "standby-peer-insecure-skip-tls-verify",
-    ),
+    ("peer-insecure-skip-tls-verify", "standby-peer-insecure-skip-tls-verify"),
 ];
 
 /// The original instance keeps its ports and directories: it may still run, and the old primary
@@ -45,12 +39,8 @@ const DIRECTORIES: [&str; 2] = ["data-dir", "capture"];
 const PORT_OFFSET: u16 = 100;
 
 const PASSWORD_FILES: (&str, &str) = ("primary-password-file", "standby-password-file");
-pub(super) const LOGIN_OPTIONS: [&str; 4] = [
-    "primary-user",
-    "primary-password-file",
-    "standby-user",
-    "standby-password-file",
-];
+pub(super) const LOGIN_OPTIONS: [&str; 4] =
+    ["primary-user", "primary-password-file", "standby-user", "standby-password-file"];
 
 /// True if the file has a password for each cluster, and one user name for both. `original` looks
 /// up an option in the file.
@@ -99,10 +89,7 @@ pub(super) fn defaults<'a>(
         ("data-dir", format!("{stream}-reverse.etcd-syncer")),
     ];
     // The old primary's peer URLs were discovered, or ordered writes were wanted.
-    if original("advertise-peer-url")
-        .or(original("standby-peer-urls"))
-        .is_some()
-    {
+    if original("advertise-peer-url").or(original("standby-peer-urls")).is_some() {
         defaults.push(("standby-peer-urls", AUTO.to_owned()));
     }
     defaults
@@ -115,10 +102,7 @@ mod tests {
     #[test]
     fn clusters_are_exchanged_and_logins_are_not() {
         for (primary, standby) in PAIRS {
-            assert_eq!(
-                (name(primary, false), name(standby, false)),
-                (standby, primary)
-            );
+            assert_eq!((name(primary, false), name(standby, false)), (standby, primary));
         }
         for same in ["primary-user", "standby-password-file", "stream"] {
             assert_eq!(name(same, false), same);
@@ -128,16 +112,8 @@ mod tests {
     #[test]
     fn the_instance_gets_other_ports_and_directories() {
         for (option, given, expected) in [
-            (
-                "advertise-peer-url",
-                "https://[::1]:2390/",
-                "https://[::1]:2490",
-            ),
-            (
-                "replica-peer-urls",
-                "http://a:1;http://b:2",
-                "http://a:101 http://b:102",
-            ),
+            ("advertise-peer-url", "https://[::1]:2390/", "https://[::1]:2490"),
+            ("replica-peer-urls", "http://a:1;http://b:2", "http://a:101 http://b:102"),
             ("listen-status", "nonsense", "nonsense"),
             ("data-dir", "/my data/", "/my data/reverse"),
             ("primary-endpoints", "http://a:2379", "http://a:2379"),

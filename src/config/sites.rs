@@ -15,11 +15,8 @@ pub(super) const KEY: &str = "sites";
 const NAME_BYTES_MAX: usize = 63;
 
 /// These options restrict the connections of the primary's members.
-const LEARNER_OPTIONS: [&str; 3] = [
-    "peer-cert-allowed-cn",
-    "peer-cert-allowed-hostname",
-    "peer-verify-client-san",
-];
+const LEARNER_OPTIONS: [&str; 3] =
+    ["peer-cert-allowed-cn", "peer-cert-allowed-hostname", "peer-verify-client-san"];
 const HOOK: &str = "on-open";
 /// A freeze affects a whole cluster, and a replaced primary must be able to take its keys back.
 const NEED_FIXED_DIRECTION: [&str; 4] =
@@ -53,14 +50,8 @@ impl Direction {
                 "standby_site" => self.standby.clone(),
                 _ => return option,
             };
-            let site = NamedSite {
-                name,
-                file: file.clone(),
-                topology: self.topology,
-            };
-            option
-                .default_value(KEY)
-                .value_parser(move |_: &str| Ok::<_, &str>(site.clone()))
+            let site = NamedSite { name, file: file.clone(), topology: self.topology };
+            option.default_value(KEY).value_parser(move |_: &str| Ok::<_, &str>(site.clone()))
         })
     }
 
@@ -69,19 +60,13 @@ impl Direction {
     pub fn origin_of(&self, flat: &str) -> Option<SiteOption<'_>> {
         let option = site_option_of(flat)?;
         let is_of_primary = flat_name(option, Side::Primary).as_deref() == Some(flat);
-        let site = if is_of_primary {
-            &self.primary
-        } else {
-            &self.standby
-        };
+        let site = if is_of_primary { &self.primary } else { &self.standby };
         Some(SiteOption { site, option })
     }
 
     pub(super) fn key_of(&self, flat: &str) -> String {
         self.origin_of(flat)
-            .map_or(flat.to_owned(), |SiteOption { site, option }| {
-                format!("{option} of {site}")
-            })
+            .map_or(flat.to_owned(), |SiteOption { site, option }| format!("{option} of {site}"))
     }
 }
 
@@ -91,11 +76,7 @@ pub(super) fn only_from_file(_: &str) -> Result<NamedSite, &'static str> {
 }
 
 fn options() -> impl Iterator<Item = &'static str> {
-    SITE_CLIENT_OPTIONS
-        .into_iter()
-        .chain(SITE_PEER_OPTIONS)
-        .chain(LEARNER_OPTIONS)
-        .chain([HOOK])
+    SITE_CLIENT_OPTIONS.into_iter().chain(SITE_PEER_OPTIONS).chain(LEARNER_OPTIONS).chain([HOOK])
 }
 
 /// `None` if the option has no effect while its site has this role.
@@ -116,9 +97,7 @@ pub(super) fn is_for_clients(option: &str) -> bool {
 }
 
 pub(super) fn flat_names(option: &str) -> impl Iterator<Item = String> {
-    [Side::Primary, Side::Standby]
-        .into_iter()
-        .filter_map(|side| flat_name(option, side))
+    [Side::Primary, Side::Standby].into_iter().filter_map(|side| flat_name(option, side))
 }
 
 fn site_option_of(flat: &str) -> Option<&'static str> {
@@ -159,10 +138,7 @@ pub(super) fn check_name(name: &str) -> Result<(), Message> {
 /// The error for an unknown key of a site. `is_general` is true for an option of the program.
 pub(super) fn no_option(name: &str, is_general: bool) -> Message {
     match site_option_of(name).or_else(|| nearest(name, options())) {
-        Some(meant) => message![
-            "a site has no option {name}",
-            hint = "did you mean {meant}?"
-        ],
+        Some(meant) => message!["a site has no option {name}", hint = "did you mean {meant}?"],
         None if is_general => message!["{name} applies to both sites", hint = "do not indent it"],
         None => message![
             "unknown option of a site (name not shown)",
@@ -192,11 +168,7 @@ pub(super) fn check_in_file(name: &str) -> Result<(), Message> {
 
 /// Checks the flags and variables. One command has one direction, so it may replace the hook.
 pub(super) fn check_overrides(overridden: &[String], topology: Topology) -> Result<(), Message> {
-    for variable in [
-        PRIMARY_PASSWORD.variable,
-        STANDBY_PASSWORD.variable,
-        "ETCD_SYNCER_ON_OPEN",
-    ] {
+    for variable in [PRIMARY_PASSWORD.variable, STANDBY_PASSWORD.variable, "ETCD_SYNCER_ON_OPEN"] {
         if is_set(variable) {
             return Err(message![
                 "{variable} cannot be combined with sites, whose roles change",
@@ -219,11 +191,7 @@ pub(super) fn check_overrides(overridden: &[String], topology: Topology) -> Resu
             ]);
         }
         check_in_file(name).map_err(|why| {
-            message![
-                "--",
-                why,
-                hint = "to work without the file, unset ETCD_SYNCER_CONFIG"
-            ]
+            message!["--", why, hint = "to work without the file, unset ETCD_SYNCER_CONFIG"]
         })?;
     }
     Ok(())

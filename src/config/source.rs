@@ -27,10 +27,8 @@ pub enum SourceKind {
     Watch,
 }
 
-const KINDS: &[(&str, SourceKind)] = &[
-    (SourceKind::Raft.name(), SourceKind::Raft),
-    (SourceKind::Watch.name(), SourceKind::Watch),
-];
+const KINDS: &[(&str, SourceKind)] =
+    &[(SourceKind::Raft.name(), SourceKind::Raft), (SourceKind::Watch.name(), SourceKind::Watch)];
 
 impl SourceKind {
     /// For a default that depends on the source. The option's parser reports an unknown name.
@@ -112,18 +110,12 @@ impl SourceArgs {
                 ("source", self.kind != SourceKind::Raft),
                 ("capture", process.capture.is_some()),
                 ("dump-state", process.dump_state.is_some()),
-                (
-                    "on-new-history",
-                    process.on_new_history == OnNewHistory::Copy,
-                ),
+                ("on-new-history", process.on_new_history == OnNewHistory::Copy),
             ];
-            let etcd_option = for_etcd
-                .into_iter()
-                .find_map(|(option, is_set)| is_set.then_some(option));
+            let etcd_option =
+                for_etcd.into_iter().find_map(|(option, is_set)| is_set.then_some(option));
             let bytes_max = process.receive_bytes_max;
-            let settings = self
-                .zookeeper
-                .check(etcd_option, scope, min_version, bytes_max)?;
+            let settings = self.zookeeper.check(etcd_option, scope, min_version, bytes_max)?;
             return Ok(SourceConfig::ZooKeeper(settings));
         }
         match self.kind {

@@ -55,11 +55,7 @@ pub(super) struct StandbyPeerArgs {
     standby_peer_key_file: Option<PathBuf>,
 
     /// CA certificates that verify the peer certificates of the standby's members.
-    #[arg(
-        long,
-        env = "ETCD_SYNCER_STANDBY_PEER_TRUSTED_CA_FILE",
-        value_name = "FILE"
-    )]
+    #[arg(long, env = "ETCD_SYNCER_STANDBY_PEER_TRUSTED_CA_FILE", value_name = "FILE")]
     standby_peer_trusted_ca_file: Option<PathBuf>,
 
     /// Certificate revocation list for the standby's peer certificates.
@@ -129,14 +125,9 @@ impl StandbyPeerArgs {
         }
         let urls = url::unless_auto("standby-peer-urls", urls)?;
         // Discovered URLs use TLS if the client URLs do, or if a peer option asks for it.
-        let tls_option = tls_options
-            .given()
-            .filter(|_| urls.is_none())
-            .map(str::to_owned);
+        let tls_option = tls_options.given().filter(|_| urls.is_none()).map(str::to_owned);
         let mut given = urls.as_ref().unwrap_or(&flags.endpoints).iter();
-        let tls_url = given
-            .find(|url| url.starts_with("https:"))
-            .or(tls_option.as_ref());
+        let tls_url = given.find(|url| url.starts_with("https:")).or(tls_option.as_ref());
         let tls_options = tls_options.or_files_of(Some(flags), tls_url.is_some());
         let tls = tls_options.load(tls_url, |settings| TlsSettings {
             revoked: self.standby_peer_crl_file,

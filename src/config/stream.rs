@@ -42,32 +42,17 @@ pub struct StreamArgs {
     /// Replicate only keys that start with P. Repeat the option, or separate prefixes with commas.
     /// In P, \xHH is any byte (\x2c is a comma). A stream's scope cannot be changed later.
     /// [default: every key]
-    #[arg(
-        long,
-        env = "ETCD_SYNCER_INCLUDE_PREFIX",
-        value_delimiter = ',',
-        value_name = "P"
-    )]
+    #[arg(long, env = "ETCD_SYNCER_INCLUDE_PREFIX", value_delimiter = ',', value_name = "P")]
     include_prefix: Vec<String>,
 
     /// Do not replicate keys that start with P, even if they are included. May be repeated.
-    #[arg(
-        long,
-        env = "ETCD_SYNCER_EXCLUDE_PREFIX",
-        value_delimiter = ',',
-        value_name = "P"
-    )]
+    #[arg(long, env = "ETCD_SYNCER_EXCLUDE_PREFIX", value_delimiter = ',', value_name = "P")]
     exclude_prefix: Vec<String>,
 
     /// Replace the key prefix FROM with TO in the standby. May be repeated; the longest matching
     /// FROM applies. An empty FROM matches every key. Role permissions are rewritten only with
     /// --users=scope.
-    #[arg(
-        long,
-        env = "ETCD_SYNCER_REWRITE_PREFIX",
-        value_delimiter = ',',
-        value_name = "FROM=TO"
-    )]
+    #[arg(long, env = "ETCD_SYNCER_REWRITE_PREFIX", value_delimiter = ',', value_name = "FROM=TO")]
     rewrite_prefix: Vec<String>,
 
     /// Share the keys in scope with other streams and clients: a key is changed only if it is
@@ -163,20 +148,12 @@ fn replay_limit(text: &str) -> Result<ReplayLimit, Message> {
     }
 }
 
-const HISTORY: &[(&str, HistoryPolicy)] = &[
-    ("auto", HistoryPolicy::Auto),
-    ("keep", HistoryPolicy::Keep),
-    ("last", HistoryPolicy::Last),
-];
-const USERS: &[(&str, UserSelection)] = &[
-    ("all", UserSelection::All),
-    ("scope", UserSelection::Scope),
-    ("none", UserSelection::None),
-];
-const COMPACTION: &[(&str, CompactionPolicy)] = &[
-    ("follow", CompactionPolicy::Follow),
-    ("none", CompactionPolicy::None),
-];
+const HISTORY: &[(&str, HistoryPolicy)] =
+    &[("auto", HistoryPolicy::Auto), ("keep", HistoryPolicy::Keep), ("last", HistoryPolicy::Last)];
+const USERS: &[(&str, UserSelection)] =
+    &[("all", UserSelection::All), ("scope", UserSelection::Scope), ("none", UserSelection::None)];
+const COMPACTION: &[(&str, CompactionPolicy)] =
+    &[("follow", CompactionPolicy::Follow), ("none", CompactionPolicy::None)];
 const REVISIONS: &[(&str, RevisionMode)] =
     &[("same", RevisionMode::Same), ("any", RevisionMode::Any)];
 
@@ -192,11 +169,7 @@ impl StreamArgs {
         let exclude = &self.exclude_prefix;
         let prefixes = scope::parse(include, exclude, &self.rewrite_prefix)
             .map_err(|(option, value, why)| ConfigError::invalid(option, &value, why))?;
-        let mode = if self.shared {
-            Mode::Shared
-        } else {
-            Mode::Exclusive
-        };
+        let mode = if self.shared { Mode::Shared } else { Mode::Exclusive };
         let scope = Scope::new(Prefixes { mode, ..prefixes })?;
         let invalid = |value, why| Err(ConfigError::invalid("users", value, why));
         match self.users {
@@ -220,9 +193,7 @@ impl StreamArgs {
             check_every: None,
             stray_file: None,
             obeys_resync: true,
-            user: standby
-                .map_or(super::login::USER, |standby| &standby.user)
-                .to_owned(),
+            user: standby.map_or(super::login::USER, |standby| &standby.user).to_owned(),
             access: standby.map_or(StandbyLogin::NoPassword, |standby| standby.access),
             site: standby.and_then(ClusterConfig::site).map(str::to_owned),
         })

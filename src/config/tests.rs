@@ -19,17 +19,13 @@ const NEEDED: [&str; 4] = [
 
 fn parse(command: Command, args: &[&str]) -> Result<Config, String> {
     let args = std::iter::once(&"run").chain(args);
-    let matches = command
-        .try_get_matches_from(args)
-        .map_err(|error| error.to_string())?;
+    let matches = command.try_get_matches_from(args).map_err(|error| error.to_string())?;
     let args = RunArgs::from_arg_matches(&matches).map_err(|error| error.to_string())?;
     args.check().map_err(|error| error.to_string())
 }
 
 fn command() -> Command {
-    lenient(FenceArgs::augment_args(RunArgs::augment_args(
-        Command::new("run"),
-    )))
+    lenient(FenceArgs::augment_args(RunArgs::augment_args(Command::new("run"))))
 }
 
 /// Parses the required options plus `more`. The last occurrence of an option wins.
@@ -62,10 +58,7 @@ fn omitted_options_have_defaults() {
     assert_eq!(config.listen_status, "127.0.0.1:2391".parse().unwrap());
     let endpoints = ["http://10.1.0.1:2379"];
     assert_eq!(standby(&config).endpoints, endpoints, "as etcdctl takes it");
-    assert_eq!(
-        config.source.learner().unwrap().advertise,
-        "http://10.0.0.9:2390"
-    );
+    assert_eq!(config.source.learner().unwrap().advertise, "http://10.0.0.9:2390");
     assert_eq!(standby(&config).timeout, Duration::from_secs(5));
     assert_eq!(config.lock_ttl, Duration::from_secs(5));
     assert_eq!(config.replica.compaction, CompactionPolicy::Follow);
@@ -78,17 +71,10 @@ fn omitted_options_have_defaults() {
 #[test]
 fn shipped_file_is_valid_and_matches_the_defaults() {
     let shipped = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/etcd-syncer.yaml");
-    let shipped = File::read(&shipped, &command())
-        .unwrap()
-        .directions(&[])
-        .unwrap()
-        .remove(0);
+    let shipped = File::read(&shipped, &command()).unwrap().directions(&[]).unwrap().remove(0);
     let config = parse(shipped.applied_to(command()), &[]).unwrap();
     let plain = with(&["--data-dir=/var/lib/etcd-syncer"]).unwrap();
-    assert_eq!(
-        config.source.learner().unwrap().listen.to_string(),
-        "0.0.0.0:2390"
-    );
+    assert_eq!(config.source.learner().unwrap().listen.to_string(), "0.0.0.0:2390");
     assert_eq!(config.primary.as_ref().unwrap().endpoints.len(), 3);
     assert_eq!(standby(&config).endpoints.len(), 3);
     let shown = |options: &etcd_syncer_replica::ReplicaOptions| format!("{options:?}");
@@ -132,14 +118,8 @@ fn file_accepts_comma_separated_strings_and_yaml_lists() {
 #[test]
 fn unknown_key_in_the_file_is_rejected_with_its_name() {
     for (key, expected) in [
-        (
-            "standby-endpoint",
-            "line 1: unknown option standby-endpoint",
-        ),
-        (
-            "standby-password",
-            "line 1: unknown option standby-password",
-        ),
+        ("standby-endpoint", "line 1: unknown option standby-endpoint"),
+        ("standby-password", "line 1: unknown option standby-password"),
         ("config", "line 1: unknown option (name not shown)"),
     ] {
         let error = file(&format!("{key}: x"), &NEEDED).unwrap_err();
@@ -182,11 +162,9 @@ fn errors_explain_invalid_values_and_missing_options() {
         let message = with(&[option]).unwrap_err();
         assert!(message.contains(expected), "{message:?} lacks {expected:?}");
     }
-    for (position, name) in [
-        (0, "--primary-endpoints"),
-        (2, "--advertise-peer-url"),
-        (3, "--standby-endpoints"),
-    ] {
+    for (position, name) in
+        [(0, "--primary-endpoints"), (2, "--advertise-peer-url"), (3, "--standby-endpoints")]
+    {
         let mut rest = NEEDED.to_vec();
         rest.remove(position);
         let message = parse(command(), &rest).unwrap_err();
@@ -196,21 +174,16 @@ fn errors_explain_invalid_values_and_missing_options() {
 
 #[test]
 fn unused_or_incomplete_tls_options_are_rejected() {
-    for option in [
-        "--peer-cert-file",
-        "--peer-trusted-ca-file",
-        "--primary-key",
-    ] {
+    for option in ["--peer-cert-file", "--peer-trusted-ca-file", "--primary-key"] {
         let more = [&format!("{option}=x"), "--primary-endpoints=http://a:1"];
         let message = with(&more).unwrap_err();
         let expected =
             format!("{option} is set, but none of the URLs that it applies to starts with");
         assert!(message.starts_with(&expected), "{message}");
     }
-    for (option, other) in [
-        ("--standby-cert", "--standby-key"),
-        ("--status-key-file", "--status-cert-file"),
-    ] {
+    for (option, other) in
+        [("--standby-cert", "--standby-key"), ("--status-key-file", "--status-cert-file")]
+    {
         let message = with(&[&format!("{option}=x")]).unwrap_err();
         assert_eq!(message, format!("{option} needs {other} too"));
     }
@@ -237,26 +210,11 @@ fn scope_is_built_from_flags_or_the_file() {
 #[test]
 fn invalid_scope_error_mentions_the_option() {
     for (options, expected) in [
-        (
-            &["--include-prefix= a/"][..],
-            "--include-prefix \" a/\": leading or trailing whitespace",
-        ),
-        (
-            &["--include-prefix=a\\q"],
-            "--include-prefix \"a\\\\q\": a backslash",
-        ),
-        (
-            &["--include-prefix=a", "--exclude-prefix=b"],
-            "--exclude-prefix b: no included key",
-        ),
-        (
-            &["--rewrite-prefix=ab"],
-            "--rewrite-prefix \"ab\": expected FROM=TO",
-        ),
-        (
-            &["--rewrite-prefix=a=-etcd-syncer-meta-/"],
-            "--rewrite-prefix a=-etcd-syncer-meta-/",
-        ),
+        (&["--include-prefix= a/"][..], "--include-prefix \" a/\": leading or trailing whitespace"),
+        (&["--include-prefix=a\\q"], "--include-prefix \"a\\\\q\": a backslash"),
+        (&["--include-prefix=a", "--exclude-prefix=b"], "--exclude-prefix b: no included key"),
+        (&["--rewrite-prefix=ab"], "--rewrite-prefix \"ab\": expected FROM=TO"),
+        (&["--rewrite-prefix=a=-etcd-syncer-meta-/"], "--rewrite-prefix a=-etcd-syncer-meta-/"),
         // An empty prefix, as left by an unset variable, must not mean every key.
         (&["--include-prefix="], "--include-prefix"),
         (&["--exclude-prefix="], "--exclude-prefix"),
@@ -328,32 +286,21 @@ fn user_is_the_certificate_common_name_without_a_password() {
         let certified = certified.map(str::to_owned);
         login::user(given, has_password, certified).map_err(|error| error.to_string())
     };
-    let named = |name: &str, access| {
-        Ok(login::User {
-            name: name.to_owned(),
-            access,
-        })
-    };
+    let named = |name: &str, access| Ok(login::User { name: name.to_owned(), access });
     let by_certificate = named("cn", StandbyLogin::Certificate);
     assert_eq!(user(None, false, Some("cn")), by_certificate);
     assert_eq!(user(Some("cn"), false, Some("cn")), by_certificate);
     let by_password = named("x", StandbyLogin::Password);
     assert_eq!(user(Some("x"), true, Some("cn")), by_password);
     let message = user(Some("x"), false, Some("cn")).unwrap_err();
-    assert!(
-        message.contains("\"x\"") && message.contains("\"cn\""),
-        "{message}"
-    );
+    assert!(message.contains("\"x\"") && message.contains("\"cn\""), "{message}");
 }
 
 #[test]
 fn unspecified_address_is_rejected_as_advertised_url() {
     for host in ["0.0.0.0", "[::]"] {
         let refused = with(&[&format!("--advertise-peer-url=http://{host}:2390")]).unwrap_err();
-        assert!(
-            refused.contains("not an address that members can connect to"),
-            "{refused}"
-        );
+        assert!(refused.contains("not an address that members can connect to"), "{refused}");
     }
 }
 

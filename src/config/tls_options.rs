@@ -26,12 +26,7 @@ impl TlsOptions {
             return self;
         };
         let file = |name| client.file(name).map(PathBuf::from);
-        Self {
-            cert: file("cert"),
-            key: file("key"),
-            trusted_ca: file("cacert"),
-            ..self
-        }
+        Self { cert: file("cert"), key: file("key"), trusted_ca: file("cacert"), ..self }
     }
 
     /// Loads the TLS configuration. `url` is an `https://` URL of the connection. Without one, TLS

@@ -36,10 +36,7 @@ where
         let with_unit = || parse_size::parse_size(text).ok().filter(|_| has_unit);
         let in_bytes = number(text).or_else(|_| number(text.trim_end_matches(['B', 'b'])));
         let bytes = in_bytes.ok().or_else(with_unit);
-        bounded(
-            bytes.ok_or("expected a size such as 1048576, 512KiB or 1.5GB")?,
-            least,
-        )
+        bounded(bytes.ok_or("expected a size such as 1048576, 512KiB or 1.5GB")?, least)
     }
 }
 

@@ -75,9 +75,7 @@ impl<T: Clone + Send + Sync + 'static> TypedValueParser for Url<T> {
         let text = value.to_str().unwrap_or_default();
         (self.0)(text).map_err(|why| {
             let option = option.map(ToString::to_string).unwrap_or_default();
-            let value = plain(text)
-                .map(|text| format!(" '{text}'"))
-                .unwrap_or_default();
+            let value = plain(text).map(|text| format!(" '{text}'")).unwrap_or_default();
             let text = format!("invalid value{value} for '{option}': {}\n", why.cause());
             let hints = why.hints().map(|hint| hint.to_string()).collect();
             let mut error = clap::Error::raw(ErrorKind::ValueValidation, text).with_cmd(command);
@@ -95,10 +93,7 @@ fn plain(text: &str) -> Option<&str> {
     let is_host = |c: char| c.is_ascii_alphanumeric() || ['.', '-'].contains(&c);
     let is_plain = scheme.chars().all(|c| c.is_ascii_lowercase())
         && host.chars().all(is_host)
-        && port
-            .trim_end_matches('/')
-            .chars()
-            .all(|c| c.is_ascii_digit());
+        && port.trim_end_matches('/').chars().all(|c| c.is_ascii_digit());
     is_plain.then_some(text.trim())
 }
 
@@ -176,11 +171,7 @@ fn listen_url(url: &str) -> Result<Listen, Message> {
     let address = address.parse().map_err(|_| {
         "the host must be an IP address and the port a number: http://0.0.0.0:2390".to_owned()
     })?;
-    Ok(Listen {
-        url,
-        address,
-        is_tls: target.is_tls,
-    })
+    Ok(Listen { url, address, is_tls: target.is_tls })
 }
 
 /// The URL to listen on for an advertised URL. Its host may be an address of a gateway.
@@ -192,11 +183,7 @@ pub(super) fn listen_url_for(advertised: &str) -> Option<Listen> {
         Ok(IpAddr::V4(_)) | Err(_) => Ipv4Addr::UNSPECIFIED.into(),
     };
     let scheme = if target.is_tls { "https" } else { "http" };
-    listen_url(&format!(
-        "{scheme}://{}",
-        SocketAddr::new(host, target.port)
-    ))
-    .ok()
+    listen_url(&format!("{scheme}://{}", SocketAddr::new(host, target.port))).ok()
 }
 
 /// The peer URLs of an option; `None` for [`AUTO`].
@@ -205,11 +192,7 @@ pub(super) fn unless_auto(option: &'static str, urls: Urls) -> Result<Option<Url
         return Ok(Some(urls));
     }
     if urls.len() > 1 {
-        return Err(ConfigError::invalid(
-            option,
-            AUTO,
-            "cannot be combined with URLs",
-        ));
+        return Err(ConfigError::invalid(option, AUTO, "cannot be combined with URLs"));
     }
     Ok(None)
 }

@@ -19,10 +19,7 @@ pub(super) fn absolute(path: &Path) -> PathBuf {
 }
 
 pub(super) fn required<T>(option: &'static str, given: Option<T>) -> Result<T, ConfigError> {
-    given.ok_or_else(|| ConfigError::Missing {
-        option,
-        variable: variable(option),
-    })
+    given.ok_or_else(|| ConfigError::Missing { option, variable: variable(option) })
 }
 
 /// Parses one item of a comma-separated list. An empty item yields `None`.
@@ -73,9 +70,7 @@ pub(super) fn choice<T: Copy + Send + Sync + 'static>(
 ) -> impl TypedValueParser<Value = T> {
     let known = words.iter().map(|(word, _)| *word);
     PossibleValuesParser::new(known).try_map(move |given| {
-        let found = words
-            .iter()
-            .find(|(word, _)| word.eq_ignore_ascii_case(&given));
+        let found = words.iter().find(|(word, _)| word.eq_ignore_ascii_case(&given));
         found.map(|(_, value)| *value).ok_or("unknown value")
     })
 }
@@ -117,10 +112,7 @@ fn expand_home(path: PathBuf) -> Result<PathBuf, Message> {
         return Ok(path);
     };
     let home = std::env::home_dir().ok_or_else(|| {
-        message![
-            "this user has no home directory",
-            hint = "specify the full path"
-        ]
+        message!["this user has no home directory", hint = "specify the full path"]
     })?;
     Ok(home.join(rest))
 }

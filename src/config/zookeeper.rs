@@ -136,19 +136,10 @@ impl ZooKeeperArgs {
             let remedy = "run a separate instance with its own --stream for each source";
             return Err(ConfigError::NotForZooKeeper { option, remedy });
         }
-        let Prefixes {
-            include,
-            exclude,
-            rewrite,
-            ..
-        } = scope.prefixes();
+        let Prefixes { include, exclude, rewrite, .. } = scope.prefixes();
         for (option, count, remedy) in [
             ("include-prefix", include.len(), "use --zookeeper-prefix"),
-            (
-                "exclude-prefix",
-                exclude.len(),
-                "use --zookeeper-exclude-prefix",
-            ),
+            ("exclude-prefix", exclude.len(), "use --zookeeper-exclude-prefix"),
             (
                 "rewrite-prefix",
                 rewrite.len(),
@@ -195,22 +186,13 @@ impl EnsembleArgs {
         })?;
         let password = login::password(self.zookeeper_password_file.clone(), ZOOKEEPER_PASSWORD)?;
         let needs = |given: &str, other| Err(ConfigError::needs(given, other));
-        let login = match (
-            self.zookeeper_user.clone(),
-            password.map(|password| password.secret),
-        ) {
+        let login = match (self.zookeeper_user.clone(), password.map(|password| password.secret)) {
             (Some(name), Some(password)) => Some(Credentials { name, password }),
             (Some(_), None) => return needs("--zookeeper-user", "--zookeeper-password-file"),
             (None, Some(_)) => return needs("a password for ZooKeeper", "--zookeeper-user"),
             (None, None) => None,
         };
-        Ok(Ensemble {
-            servers,
-            chroot,
-            tls,
-            login,
-            frame_bytes_max: FRAME_BYTES_MAX,
-        })
+        Ok(Ensemble { servers, chroot, tls, login, frame_bytes_max: FRAME_BYTES_MAX })
     }
 
     pub fn scope(&self, chroot: &Bytes) -> Result<Scope, ConfigError> {
@@ -225,10 +207,7 @@ impl EnsembleArgs {
             return Err(ConfigError::invalid(
                 "zookeeper-prefix",
                 "",
-                message![
-                    "no node is specified",
-                    hint = "specify a node, or / for all nodes"
-                ],
+                message!["no node is specified", hint = "specify a node, or / for all nodes"],
             ));
         }
         if let Some(root) = include.iter().find(|root| is_below(&exclude, root)) {
@@ -241,20 +220,12 @@ impl EnsembleArgs {
             ));
         }
         exclude.retain(|node| is_below(&include, node));
-        Ok(Scope::new(Prefixes {
-            include,
-            exclude,
-            rewrite: Vec::new(),
-            mode: Mode::ZooKeeper,
-        })?)
+        Ok(Scope::new(Prefixes { include, exclude, rewrite: Vec::new(), mode: Mode::ZooKeeper })?)
     }
 }
 
 fn listed(texts: &[String]) -> impl Iterator<Item = &str> {
-    texts
-        .iter()
-        .map(|text| text.trim())
-        .filter(|text| !text.is_empty())
+    texts.iter().map(|text| text.trim()).filter(|text| !text.is_empty())
 }
 
 fn paths(option: &'static str, texts: &[String]) -> Result<Vec<Bytes>, ConfigError> {
@@ -297,10 +268,7 @@ fn parse_connect_string(texts: &[String], is_tls: bool) -> Result<ConnectString,
         };
         Target::parse(&url).map_err(|_| ConfigError::invalid(OPTION, host, FORM))
     });
-    Ok(ConnectString {
-        servers: servers.collect::<Result<_, _>>()?,
-        chroot,
-    })
+    Ok(ConnectString { servers: servers.collect::<Result<_, _>>()?, chroot })
 }
 
 #[cfg(test)]
@@ -310,30 +278,15 @@ mod tests {
     #[test]
     fn connect_strings_are_read() {
         let read = |text: &str| {
-            parse_connect_string(
-                &text.split(',').map(str::to_owned).collect::<Vec<_>>(),
-                false,
-            )
+            parse_connect_string(&text.split(',').map(str::to_owned).collect::<Vec<_>>(), false)
         };
         let ConnectString { servers, chroot } = read("a, b:1,[::1]/prod/").unwrap();
         let found: Vec<_> = servers.iter().map(Target::authority).collect();
-        assert_eq!(
-            (found, chroot),
-            (vec!["a:2181", "b:1", "[::1]:2181"], "/prod".into())
-        );
-        for bad in [
-            "zookeeper://a:1",
-            "a/x,b/x",
-            "a:x",
-            "/x",
-            "a b",
-            "u:secret@a",
-            "a?password=secret",
-        ] {
-            assert!(
-                !read(bad).unwrap_err().to_string().contains("secret"),
-                "{bad}"
-            );
+        assert_eq!((found, chroot), (vec!["a:2181", "b:1", "[::1]:2181"], "/prod".into()));
+        for bad in
+            ["zookeeper://a:1", "a/x,b/x", "a:x", "/x", "a b", "u:secret@a", "a?password=secret"]
+        {
+            assert!(!read(bad).unwrap_err().to_string().contains("secret"), "{bad}");
         }
     }
 }

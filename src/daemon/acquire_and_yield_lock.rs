@@ -100,9 +100,7 @@ impl Instance {
         // A lock is renewed after a third of its TTL, so it outlives its holder by more than half.
         let ago = self.data_dir.lock_held_ago();
         let left = ago.and_then(|ago| (self.context.config.lock_ttl / 2).checked_sub(ago));
-        left.map_or(EarlyTakeover::None, |left| {
-            EarlyTakeover::OwnLockUntil(Instant::now() + left)
-        })
+        left.map_or(EarlyTakeover::None, |left| EarlyTakeover::OwnLockUntil(Instant::now() + left))
     }
 
     /// Holds the lock while `replication` runs, and cancels `stop` if the lock is lost or should be
@@ -173,10 +171,7 @@ impl Instance {
                 never = self.record_lock_held() => match never {},
             };
             // Another instance may already be connected to the primary as the same member.
-            if let Identity::Member {
-                is_only_instance: false,
-            } = source.identity()
-            {
+            if let Identity::Member { is_only_instance: false } = source.identity() {
                 return lost;
             }
             tracing::warn!(
@@ -235,9 +230,8 @@ impl Instance {
             if let Some(heard) = facts.last_heard() {
                 cut_off_since = cut_off_since.max(heard + NORMAL_SILENCE);
             }
-            let grace_period = facts
-                .last_heard()
-                .map_or(Duration::ZERO, |_| PASSIVE_NOTICES_WITHIN);
+            let grace_period =
+                facts.last_heard().map_or(Duration::ZERO, |_| PASSIVE_NOTICES_WITHIN);
             if cut_off_since.elapsed() > grace_period.max(config.lock_ttl * 2) {
                 break;
             }

@@ -43,9 +43,7 @@ impl Instance {
             } else {
                 let is_presumed = self.context.config.standby.is_none()
                     || started.elapsed() > STANDBY_READ_WITHIN;
-                by_phase(&facts.phase.borrow())
-                    .or(named)
-                    .or(is_presumed.then_some(End::Source))
+                by_phase(&facts.phase.borrow()).or(named).or(is_presumed.then_some(End::Source))
             };
             if std::mem::replace(&mut named, primary) != primary {
                 let cluster = primary.and_then(|end| self.cluster_at(end, reverse));

@@ -66,11 +66,7 @@ async fn identify(reached: ClusterId, clusters: &mut [KnownCluster<'_>]) -> Dest
 
 impl<'a> KnownCluster<'a> {
     fn new(side: Side, config: Option<&'a ClusterConfig>) -> Self {
-        Self {
-            side,
-            config,
-            id: None,
-        }
+        Self { side, config, id: None }
     }
 
     /// Returns false if the cluster's current ID remains unknown.

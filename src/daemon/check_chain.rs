@@ -19,10 +19,7 @@ pub(super) struct ChainCheck {
 
 impl ChainCheck {
     pub(super) fn new() -> Self {
-        Self {
-            due: Instant::now(),
-            was_connected: true,
-        }
+        Self { due: Instant::now(), was_connected: true }
     }
 
     /// Publishes a lost contact only if the previous check has seen that too, which an election

@@ -80,9 +80,7 @@ fn checks_of(checks: &mut Checks, side: Side) -> &mut ClusterChecks {
 fn publish_reach(facts: &InstanceFacts, side: Side, reach: Reach, was_down: &mut bool) {
     let is_down = reach.is_down();
     if std::mem::replace(was_down, is_down) || !is_down {
-        facts
-            .checks
-            .send_modify(|checks| checks_of(checks, side).reach = reach);
+        facts.checks.send_modify(|checks| checks_of(checks, side).reach = reach);
     }
 }
 
@@ -92,11 +90,7 @@ async fn primary_reach(primary: &ClusterConfig, control: &Control) -> Infallible
     let mut endpoints = Vec::new();
     let mut members = MemberClients::new(Vec::new(), &primary.session);
     let mut probed_at = Instant::now();
-    let is_heard = || {
-        facts
-            .last_heard()
-            .is_some_and(|at| at.elapsed() < HEARD_WITHIN)
-    };
+    let is_heard = || facts.last_heard().is_some_and(|at| at.elapsed() < HEARD_WITHIN);
     loop {
         pause(facts, REACH_EVERY).await;
         let current = control.with_discovered(primary.clone()).endpoints;
@@ -109,10 +103,7 @@ async fn primary_reach(primary: &ClusterConfig, control: &Control) -> Infallible
         let mut reach = Reach::Unchecked;
         let mut is_emptied = false;
         if !is_heard() || is_due || facts.checks.borrow().are_primary_endpoints_outdated {
-            let archived = control
-                .archiver
-                .get()
-                .map_or(0, |archiver| archiver.last_index().0);
+            let archived = control.archiver.get().map_or(0, |archiver| archiver.last_index().0);
             let known = facts.committed().max(archived);
             let mut responses = members.statuses().await;
             probed_at = Instant::now();
@@ -124,13 +115,9 @@ async fn primary_reach(primary: &ClusterConfig, control: &Control) -> Infallible
             // A command has only the configured URLs.
             responses.retain(|(url, _)| primary.endpoints.contains(url));
             let are_outdated = has_discovered && matches!(reach_of(&responses), Reach::Silent(_));
-            facts
-                .checks
-                .send_modify(|checks| checks.are_primary_endpoints_outdated = are_outdated);
+            facts.checks.send_modify(|checks| checks.are_primary_endpoints_outdated = are_outdated);
         }
-        facts
-            .checks
-            .send_modify(|checks| checks.is_primary_emptied = is_emptied);
+        facts.checks.send_modify(|checks| checks.is_primary_emptied = is_emptied);
         publish_reach(facts, Side::Primary, reach, &mut was_down);
     }
 }
@@ -152,11 +139,8 @@ async fn standby_reach(standby: &ClusterConfig, facts: &InstanceFacts) -> Infall
     loop {
         pause(facts, REACH_EVERY).await;
         let previous = std::mem::replace(&mut batches, written());
-        let reach = if batches > previous {
-            Reach::Serving
-        } else {
-            reach_of(&members.statuses().await)
-        };
+        let reach =
+            if batches > previous { Reach::Serving } else { reach_of(&members.statuses().await) };
         publish_reach(facts, Side::Standby, reach, &mut was_down);
     }
 }
@@ -187,19 +171,11 @@ async fn passive_scope(standby: &ClusterConfig, config: &Config, control: &Contr
 }
 
 fn reach_of(responses: &[(String, Result<StatusResponse, Failure>)]) -> Reach {
-    let statuses = || {
-        responses
-            .iter()
-            .filter_map(|(_, response)| response.as_ref().ok())
-    };
-    let failures = || {
-        responses
-            .iter()
-            .filter_map(|(url, response)| Some((url, response.as_ref().err()?)))
-    };
-    let mut alarms = statuses()
-        .flat_map(|status| status.errors())
-        .filter_map(|error| parse_alarm(error));
+    let statuses = || responses.iter().filter_map(|(_, response)| response.as_ref().ok());
+    let failures =
+        || responses.iter().filter_map(|(url, response)| Some((url, response.as_ref().err()?)));
+    let mut alarms =
+        statuses().flat_map(|status| status.errors()).filter_map(|error| parse_alarm(error));
     // A freeze raises the same alarm, which must not be cleared.
     if alarms.any(|alarm| is_out_of_space(&alarm)) {
         Reach::Full
@@ -245,11 +221,7 @@ impl PasswordFileCheck {
         };
         if self.tried_at.is_none_or(|at| at.elapsed() >= AFTER_REFUSAL) {
             let client = cluster.with_session(changed);
-            let login = async {
-                client
-                    .log_in(&client.connection_without_login().await?)
-                    .await
-            };
+            let login = async { client.log_in(&client.connection_without_login().await?).await };
             match login.await {
                 Err(failure) if !failure.is_login_rejected() => {
                     tracing::debug!(%failure, "cannot test the changed password, retrying");
@@ -316,10 +288,7 @@ impl<'a> Access<'a> {
             (None, Err(failure)) if failure.is_retryable() && is_down => None,
             (None, Err(failure)) if failure.is_login_rejected() || failure.is_retryable() => {
                 let name = cluster.role().name();
-                Some(message![
-                    "a new connection to the {name} fails: ",
-                    failure.detail()
-                ])
+                Some(message!["a new connection to the {name} fails: ", failure.detail()])
             }
             // A user may have permissions for a prefix only.
             (None, Ok(()) | Err(_)) => None,
@@ -352,10 +321,8 @@ impl<'a> Access<'a> {
 
 async fn primary_access(primary: &ClusterConfig, config: &Config, control: &Control) -> Infallible {
     // A separate token, so that a rejected password does not stop requests that need no login.
-    let primary = ClusterConfig {
-        session: primary.session.as_user(&primary.user),
-        ..primary.clone()
-    };
+    let primary =
+        ClusterConfig { session: primary.session.as_user(&primary.user), ..primary.clone() };
     let mut access = Access::new(control.facts(), Side::Primary);
     let mut chain = ChainCheck::new();
     loop {
@@ -414,16 +381,12 @@ async fn standby_access(
         if renamed.is_some() && matches!(standby.is_auth_enabled().await, Ok(false)) {
             renamed = None;
         }
-        facts
-            .checks
-            .send_modify(|checks| checks.standby.renamed_user = renamed);
+        facts.checks.send_modify(|checks| checks.standby.renamed_user = renamed);
         client = client.starting_at(standby.endpoint());
         let key = reserved::checkpoint_key(&options.stream);
         if is_new && let Ok(found) = standby.cluster().read(&key).await {
             is_new = found.is_none();
-            facts
-                .checks
-                .send_modify(|checks| checks.is_standby_new = is_new);
+            facts.checks.send_modify(|checks| checks.is_standby_new = is_new);
         }
     }
 }

@@ -96,13 +96,10 @@ impl ActiveInstance {
             claimable = claimable.of_member(member);
         }
         let control = &self.context.control.replica;
-        control
-            .other_instances
-            .send_replace(primary.other_instances.clone());
-        let claimable = claimable.controlled_by(control.clone()).held_by(Holder {
-            others: primary.other_instances.clone(),
-            ..self.holder.clone()
-        });
+        control.other_instances.send_replace(primary.other_instances.clone());
+        let claimable = claimable
+            .controlled_by(control.clone())
+            .held_by(Holder { others: primary.other_instances.clone(), ..self.holder.clone() });
         self.become_writer(claimable, &primary).await
     }
 
@@ -129,16 +126,11 @@ impl ActiveInstance {
                 if is_promoted || survey.roles() == Roles::Protected(End::Source) {
                     return;
                 }
-                self.context
-                    .control
-                    .report(Event::WaitsForPrimary(survey.advice()));
+                self.context.control.report(Event::WaitsForPrimary(survey.advice()));
                 tokio::time::sleep(READ_ROLES_EVERY).await;
             }
         };
-        self.context
-            .unless_stopped(until_standby)
-            .await
-            .ok_or(Stop::Cancelled)
+        self.context.unless_stopped(until_standby).await.ok_or(Stop::Cancelled)
     }
 
     /// Reads the checkpoint and the ledger.
@@ -149,10 +141,7 @@ impl ActiveInstance {
             options.revisions = RevisionMode::Any;
         }
         let publish = |step| context.contacting(step);
-        let expected = ClaimedPrimary {
-            cluster: primary.cluster,
-            rules: primary.rules,
-        };
+        let expected = ClaimedPrimary { cluster: primary.cluster, rules: primary.rules };
         let standby = self.standby.open_without_retries();
         Claimable::inspect(standby, options, expected, &context.stop, publish)
             .await?
@@ -169,11 +158,7 @@ impl ActiveInstance {
         let facts = self.context.facts();
         let standby = claimable.cluster();
         facts.standby.send_replace(Some(standby));
-        let timeout = if claimable.is_first() {
-            FIRST_TIMEOUT
-        } else {
-            RESUME_TIMEOUT
-        };
+        let timeout = if claimable.is_first() { FIRST_TIMEOUT } else { RESUME_TIMEOUT };
         self.check_standby_endpoints(standby, timeout).await?;
         self.check_primary_endpoints(primary, timeout).await?;
         let mut status = facts.replica.clone();
@@ -192,18 +177,11 @@ impl ActiveInstance {
         let standby = self.standby.open_without_retries();
         let options = self.context.config.replica.clone();
         let other_writers = self.context.facts().replica.other_writers.clone();
-        tokio::spawn(
-            self.context
-                .stop
-                .clone()
-                .run_until_cancelled_owned(async move {
-                    let copies = Copies::of(&options.stream);
-                    let scope = options.scope.standby_ranges();
-                    other_writers
-                        .observe(standby.cluster(), &copies, scope)
-                        .await
-                }),
-        );
+        tokio::spawn(self.context.stop.clone().run_until_cancelled_owned(async move {
+            let copies = Copies::of(&options.stream);
+            let scope = options.scope.standby_ranges();
+            other_writers.observe(standby.cluster(), &copies, scope).await
+        }));
     }
 
     /// Checks that every endpoint that responds belongs to the cluster `standby`.

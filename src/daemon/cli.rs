@@ -37,16 +37,10 @@ struct Checked {
 impl Checked {
     fn of(sources: &Sources) -> Result<Self, Fatal> {
         let args: Args = sources.options()?;
-        let mut config = args
-            .run
-            .check()
-            .map_err(|error| sources.locate(error.into()))?;
+        let mut config = args.run.check().map_err(|error| sources.locate(error.into()))?;
         config.fences_primary = args.fence.fence_primary;
         config.application_endpoint = args.hook.application_endpoint();
-        Ok(Self {
-            config,
-            hook: args.hook.hook(),
-        })
+        Ok(Self { config, hook: args.hook.hook() })
     }
 }
 
@@ -59,11 +53,7 @@ pub fn main(
     let Checked { config, hook } = Checked::of(sources)?;
     let reverse = reverse.map(Checked::of).transpose()?;
     let mut process = Board::new(&config.replica.stream, String::new(), Vec::new());
-    process
-        .facts
-        .connections
-        .config
-        .clone_from(&sources.config_file);
+    process.facts.connections.config.clone_from(&sources.config_file);
     etcd_syncer_command::logging::start_log(
         config.log_format,
         config.log_level,
@@ -84,20 +74,12 @@ pub fn main(
                 "a changed configuration needs a restart",
             )?;
         }
-        for hook in hook
-            .iter()
-            .chain(reverse.iter().flat_map(|reverse| &reverse.hook))
-        {
+        for hook in hook.iter().chain(reverse.iter().flat_map(|reverse| &reverse.hook)) {
             if let Err(error) = check_hook(hook).await {
-                let warning = message![
-                    "a promotion on this host would not move the clients: ",
-                    error
-                ];
+                let warning =
+                    message!["a promotion on this host would not move the clients: ", error];
                 tracing::warn!(event = "hook-cannot-run", "{warning}");
-                process
-                    .facts
-                    .checks
-                    .send_modify(|checks| checks.hook_error = Some(warning));
+                process.facts.checks.send_modify(|checks| checks.hook_error = Some(warning));
             }
         }
         let current = Current::new(Control::new(board_for(&config, &process)));

@@ -31,11 +31,7 @@ impl DataDir {
         };
         std::fs::create_dir_all(path)
             .map_err(|error| failed("cannot create the directory", &error))?;
-        let file = OpenOptions::new()
-            .read(true)
-            .append(true)
-            .create(true)
-            .open(path.join("lock"));
+        let file = OpenOptions::new().read(true).append(true).create(true).open(path.join("lock"));
         let mut file = file.map_err(|error| failed("cannot open the lock file", &error))?;
         service_files::find_service_user(path)
             .and_then(|()| service_files::hand_over(&path.join("lock")))
@@ -44,10 +40,7 @@ impl DataDir {
             Ok(()) => {
                 let instance_id = read_instance_id(&mut file)
                     .map_err(|error| failed("cannot use the lock file", &error))?;
-                Ok(Self {
-                    lock: file,
-                    instance_id,
-                })
+                Ok(Self { lock: file, instance_id })
             }
             Err(TryLockError::WouldBlock) => Err(Fatal::new(
                 Cause::DataDir,
@@ -66,11 +59,7 @@ impl DataDir {
 
     /// Records in the file's modification time whether this process holds the stream's lock.
     pub(super) fn record_lock_held(&self, is_held: bool) {
-        let time = if is_held {
-            SystemTime::now()
-        } else {
-            SystemTime::UNIX_EPOCH
-        };
+        let time = if is_held { SystemTime::now() } else { SystemTime::UNIX_EPOCH };
         if let Err(error) = self.lock.set_modified(time) {
             tracing::debug!(
                 %error,

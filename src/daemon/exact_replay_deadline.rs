@@ -110,11 +110,7 @@ fn record(path: &Path) {
 
 /// True if changes of the primary can be written to the standby now.
 fn is_working(facts: &InstanceFacts) -> bool {
-    let is_heard = || {
-        facts
-            .last_heard()
-            .is_some_and(|at| at.elapsed() < SILENT_AFTER)
-    };
+    let is_heard = || facts.last_heard().is_some_and(|at| at.elapsed() < SILENT_AFTER);
     let phase = facts.phase.borrow().clone();
     let has_changes = match phase {
         Phase::Streaming => is_heard(),
@@ -141,11 +137,7 @@ mod tests {
     /// Returns the seconds of exact replay that are left after each.
     fn left(initial: u64, stretches: &[(u64, bool, bool)]) -> Vec<Option<u64>> {
         let mut now = Instant::now();
-        let mut outage = Outage {
-            length: Duration::from_secs(initial),
-            end: now,
-            checked: now,
-        };
+        let mut outage = Outage { length: Duration::from_secs(initial), end: now, checked: now };
         let play = |&(seconds, is_working, is_in_sync): &(u64, bool, bool)| {
             let mut deadline = None;
             for _ in 0..seconds {

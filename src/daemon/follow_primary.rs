@@ -30,9 +30,9 @@ impl Instance {
         serve: impl AsyncFn(&Self) -> Result<Exit, Fatal>,
     ) -> Result<Exit, Fatal> {
         let primary = watch::Sender::new(None);
-        self.context.control.report(Event::WaitsForStandby(
-            "reading the roles of the sites".into(),
-        ));
+        self.context
+            .control
+            .report(Event::WaitsForStandby("reading the roles of the sites".into()));
         tokio::select! {
             biased;
             fatal = self.find_primary(other, &primary) => Err(fatal),
@@ -77,12 +77,7 @@ impl Instance {
                 state.is_some_and(|state| state.is_writable_candidate())
             });
             let is_quiet = has_refusal(&survey) && (is_served || found.is_none());
-            sleep(if is_quiet {
-                RETRY_AFTER_ERROR
-            } else {
-                READ_EVERY
-            })
-            .await;
+            sleep(if is_quiet { RETRY_AFTER_ERROR } else { READ_EVERY }).await;
         }
     }
 
@@ -96,9 +91,8 @@ impl Instance {
         let shutdown = &self.context.stop;
         loop {
             let known = primary.wait_for(Option::is_some);
-            let Some(Ok(Some(end))) = shutdown
-                .run_until_cancelled(async { known.await.map(|end| *end) })
-                .await
+            let Some(Ok(Some(end))) =
+                shutdown.run_until_cancelled(async { known.await.map(|end| *end) }).await
             else {
                 return Ok(Exit::Ok);
             };
@@ -108,9 +102,7 @@ impl Instance {
             });
             // The caller keeps the sender alive.
             let after_move = async { drop(primary.wait_for(|now| *now != Some(end)).await) };
-            let exit = self
-                .serve_until(&instance, current, after_move, &serve)
-                .await?;
+            let exit = self.serve_until(&instance, current, after_move, &serve).await?;
             if shutdown.is_cancelled() {
                 return Ok(exit);
             }

@@ -38,13 +38,8 @@ struct Turn {
 impl Turn {
     fn of(survey: &Survey) -> Option<Self> {
         let followed = survey.followed()?;
-        let chosen_at = survey
-            .state(followed)
-            .map(|state| state.chosen_at.unwrap_or_default());
-        Some(Self {
-            followed,
-            chosen_at,
-        })
+        let chosen_at = survey.state(followed).map(|state| state.chosen_at.unwrap_or_default());
+        Some(Self { followed, chosen_at })
     }
 
     fn is_ended_by(&mut self, survey: &Survey) -> bool {
@@ -132,9 +127,7 @@ impl Instance {
         loop {
             let ended = serve(self).await;
             // A resync asks for a new process, which continues the archive.
-            let has_failed = ended
-                .as_ref()
-                .is_err_and(|error| error.cause != Cause::Halted);
+            let has_failed = ended.as_ref().is_err_and(|error| error.cause != Cause::Halted);
             if !has_failed || !self.must_keep_archiving().await {
                 return ended;
             }
@@ -163,9 +156,9 @@ impl Instance {
         serve: &impl AsyncFn(&Self) -> Result<Exit, Fatal>,
     ) -> Result<Exit, Fatal> {
         let shutdown = &self.context.stop;
-        self.context.control.report(Event::WaitsForStandby(
-            "reading the roles of the sites".into(),
-        ));
+        self.context
+            .control
+            .report(Event::WaitsForStandby("reading the roles of the sites".into()));
         while let Some(mut turn) = shutdown.run_until_cancelled(self.wait_for(Turn::of)).await {
             let instance = self.in_direction(match turn.followed {
                 End::Source => &self.context.config,
@@ -178,9 +171,7 @@ impl Instance {
                     () = until_halted_learner_is_removed(instance.context.facts()) => {}
                 }
             };
-            let exit = self
-                .serve_until(&instance, current, end_of_turn, serve)
-                .await?;
+            let exit = self.serve_until(&instance, current, end_of_turn, serve).await?;
             if shutdown.is_cancelled() {
                 return Ok(exit);
             }
@@ -243,9 +234,7 @@ impl Instance {
         };
         let event = error.message.id();
         tracing::error!(event, reason = %error, "replication has halted, retrying");
-        self.context
-            .control
-            .report(Event::Halted(Halt::new(error.cause, &error)));
+        self.context.control.report(Event::Halted(Halt::new(error.cause, &error)));
         stop.run_until_cancelled(sleep(RETRY_AFTER_ERROR)).await;
         Ok(Exit::Stopped(error.cause))
     }
@@ -276,9 +265,8 @@ async fn until_halted_learner_is_removed(facts: &InstanceFacts) {
         sleep(READ_EVERY).await;
         let is_halted = matches!(*facts.phase.borrow(), Phase::Halted(_));
         let joined = facts.joined.borrow();
-        let is_removed = joined
-            .as_ref()
-            .is_some_and(|joined| joined.transport.removed_by().borrow().is_some());
+        let is_removed =
+            joined.as_ref().is_some_and(|joined| joined.transport.removed_by().borrow().is_some());
         if is_halted && is_removed {
             return;
         }
@@ -287,18 +275,13 @@ async fn until_halted_learner_is_removed(facts: &InstanceFacts) {
 
 /// Fences the standby at `end`, which `config` writes, if its primary has lost data.
 async fn note_divergence(survey: &Survey, end: End, config: &Config) {
-    let Some(standby) = config
-        .standby
-        .as_ref()
-        .filter(|_| config.on_new_history != OnNewHistory::Copy)
+    let Some(standby) =
+        config.standby.as_ref().filter(|_| config.on_new_history != OnNewHistory::Copy)
     else {
         return;
     };
     // Of two standbys, either may be the chosen site after a restore. A promotion marks the other.
-    if matches!(
-        survey.contents(end.other()),
-        Some(Contents::Checkpoint | Contents::Promoting)
-    ) {
+    if matches!(survey.contents(end.other()), Some(Contents::Checkpoint | Contents::Promoting)) {
         return;
     }
     match record_divergence(survey, end, standby).await {

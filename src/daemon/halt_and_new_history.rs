@@ -63,9 +63,7 @@ impl ActiveInstance {
             tracing::error!(event = "dump-state-failed", %error, "cannot write --dump-state");
         }
         if let Some(actual) = self.actual_cause(replica.as_deref_mut(), &halt).await {
-            return Ok(Some(Outcome::Ended(
-                halt::halt(&self.context, &self.quit, actual).await,
-            )));
+            return Ok(Some(Outcome::Ended(halt::halt(&self.context, &self.quit, actual).await)));
         }
         // A primary that counts this member as a voter needs the session's acknowledgements.
         let is_voter = self.context.facts().learner.borrow().is_voter;
@@ -84,9 +82,7 @@ impl ActiveInstance {
                 ];
                 return Err(Fatal::new(Cause::Halted, message));
             }
-            if !replica
-                .as_deref()
-                .is_some_and(|replica| replica.checkpoint().is_marked_diverged())
+            if !replica.as_deref().is_some_and(|replica| replica.checkpoint().is_marked_diverged())
             {
                 self.mark_diverged().await;
             }

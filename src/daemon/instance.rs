@@ -75,10 +75,7 @@ impl Instance {
             control.archiver.get_or_init(|| Arc::clone(archiver));
         }
         let context = Context::new(config.clone(), control, self.context.stop.child_token());
-        Self {
-            context,
-            ..self.clone()
-        }
+        Self { context, ..self.clone() }
     }
 
     pub(super) fn activate(
@@ -109,26 +106,16 @@ pub fn board_for(config: &Config, process: &Board) -> Board {
         url: archive.store.location.to_string(),
         has_standby: config.standby.is_some(),
     });
-    board.check_every = config
-        .replica
-        .check_every
-        .filter(|_| config.standby.is_some());
+    board.check_every = config.replica.check_every.filter(|_| config.standby.is_some());
     board.facts.connections = config.connections();
 
-    board
-        .facts
-        .connections
-        .config
-        .clone_from(&process.facts.connections.config);
+    board.facts.connections.config.clone_from(&process.facts.connections.config);
     board.facts.started = process.facts.started;
     board.events = process.events.clone();
     board.facts.archive = process.facts.archive.clone();
     board.changed_settings = process.changed_settings.clone();
     board.facts.sites = process.facts.sites.clone();
     let hook_error = process.facts.checks.borrow().hook_error.clone();
-    board
-        .facts
-        .checks
-        .send_modify(|checks| checks.hook_error = hook_error);
+    board.facts.checks.send_modify(|checks| checks.hook_error = hook_error);
     board
 }

@@ -69,15 +69,9 @@ impl InstanceSignals {
         url: &str,
     ) -> Infallible {
         // Clients do not know each other's URLs, so they share one lease.
-        let url = if identity == Identity::Client {
-            ""
-        } else {
-            url
-        };
-        let waiting = SignalLease {
-            id: waiting_lease(&self.stream, url),
-            ttl_seconds: WAITING_TTL_SECONDS,
-        };
+        let url = if identity == Identity::Client { "" } else { url };
+        let waiting =
+            SignalLease { id: waiting_lease(&self.stream, url), ttl_seconds: WAITING_TTL_SECONDS };
         loop {
             // Sleeps first, so that a short wait after a restart leaves no trace.
             sleep(EXCHANGE_EVERY).await;
@@ -133,9 +127,7 @@ impl InstanceSignals {
 
     /// Must follow [`Self::as_passive`] and [`Self::as_active`].
     pub(super) async fn withdraw(self, facts: &InstanceFacts) {
-        facts
-            .checks
-            .send_modify(|checks| checks.others = Others::default());
+        facts.checks.send_modify(|checks| checks.others = Others::default());
         let revocation = self.standby.revoke(&self.raised);
         if !self.raised.is_empty() && timeout(REVOKE_TIMEOUT, revocation).await != Ok(Ok(())) {
             tracing::debug!("cannot revoke the instance's signals, leaving them to expire");
@@ -148,18 +140,13 @@ impl InstanceSignals {
     }
 
     fn signal(&self, name: &str) -> SignalLease {
-        SignalLease {
-            id: self.lease(name),
-            ttl_seconds: TTL_SECONDS,
-        }
+        SignalLease { id: self.lease(name), ttl_seconds: TTL_SECONDS }
     }
 
     async fn are_raised<const N: usize>(&self, names: [&str; N]) -> Result<[bool; N], Failure> {
         let leases = names.map(|name| self.lease(name));
         let found = self.standby.describe_leases(&leases).await?;
-        Ok(std::array::from_fn(|at| {
-            matches!(found.get(at), Some(Some(_)))
-        }))
+        Ok(std::array::from_fn(|at| matches!(found.get(at), Some(Some(_)))))
     }
 
     /// After an outage, etcd renews every lease, including the report of an instance that has
@@ -189,11 +176,7 @@ impl InstanceSignals {
             let mut states = State::REPORTED.into_iter().zip(raised);
             state = states.find_map(|(state, is_raised)| is_raised.then_some(state));
         }
-        Ok(Others {
-            state,
-            is_port_blocked,
-            ..Others::default()
-        })
+        Ok(Others { state, is_port_blocked, ..Others::default() })
     }
 
     /// Raises the new signals before it revokes the old ones, so that a reader always finds one. A
@@ -252,9 +235,6 @@ async fn forget_report_if_late(
 fn publish(facts: &InstanceFacts, others: Others) {
     facts.checks.send_modify(|checks| {
         let now = (others.state == Some(State::InSync)).then(Instant::now);
-        checks.others = Others {
-            last_in_sync: now.or(checks.others.last_in_sync),
-            ..others
-        };
+        checks.others = Others { last_in_sync: now.or(checks.others.last_in_sync), ..others };
     });
 }

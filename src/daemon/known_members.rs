@@ -44,12 +44,7 @@ pub(super) fn primary(context: &Context) -> Option<ClusterConfig> {
     let mut primary = context.primary_config()?;
     match read(&context.config) {
         Ok(known) if known.configured == context.config.primary.as_ref()?.endpoints => {
-            primary.endpoints = primary
-                .endpoints
-                .into_iter()
-                .chain(known.urls)
-                .unique()
-                .collect();
+            primary.endpoints = primary.endpoints.into_iter().chain(known.urls).unique().collect();
         }
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
             tracing::warn!(%error, "cannot read {FILE}: only --primary-endpoints are used");
@@ -60,9 +55,7 @@ pub(super) fn primary(context: &Context) -> Option<ClusterConfig> {
 }
 
 fn read(config: &Config) -> io::Result<KnownMembers> {
-    Ok(serde_json::from_slice(&std::fs::read(
-        config.data_dir.join(FILE),
-    )?)?)
+    Ok(serde_json::from_slice(&std::fs::read(config.data_dir.join(FILE))?)?)
 }
 
 fn write(config: &Config, known: &KnownMembers) -> io::Result<()> {

@@ -85,14 +85,9 @@ impl ActiveInstance {
             return Vec::new();
         }
         let joined = facts.joined.borrow();
-        let identity = joined
-            .as_ref()
-            .and_then(|joined| joined.transport.identity());
+        let identity = joined.as_ref().and_then(|joined| joined.transport.identity());
         let learner = identity.map(|identity| LeaseSignal::Learner(identity.us));
         // A command that sees the contact also finds the learner.
-        learner
-            .into_iter()
-            .chain([LeaseSignal::LeaderContact])
-            .collect()
+        learner.into_iter().chain([LeaseSignal::LeaderContact]).collect()
     }
 }

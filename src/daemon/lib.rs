@@ -94,10 +94,7 @@ pub async fn run(
     let controls = current.subscribe();
     let board = move || Arc::clone(controls.borrow().board());
     etcd_syncer_status::serve(status, status_tls, board, registry).map_err(|error| {
-        Fatal::new(
-            Cause::Failed,
-            format!("cannot serve the status page: {error}"),
-        )
+        Fatal::new(Cause::Failed, format!("cannot serve the status page: {error}"))
     })?;
     tracing::info!(
         version = env!("CARGO_PKG_VERSION"),
@@ -112,11 +109,7 @@ pub async fn run(
     for warning in config.replica.scope.prefixes().warnings() {
         tracing::warn!("{warning}");
     }
-    for tls in reverse
-        .iter()
-        .chain([&*config])
-        .flat_map(Config::tls_configs)
-    {
+    for tls in reverse.iter().chain([&*config]).flat_map(Config::tls_configs) {
         tokio::spawn(tls.watch());
     }
     let service = async {
@@ -124,11 +117,7 @@ pub async fn run(
             Some(other) if config.topology().writes_to_primary => {
                 Box::pin(instance.follow_primary(other, &current, serve)).await
             }
-            reverse => {
-                instance
-                    .follow_roles(reverse.as_ref(), &current, serve)
-                    .await
-            }
+            reverse => instance.follow_roles(reverse.as_ref(), &current, serve).await,
         }
     };
     let result = tokio::select! {

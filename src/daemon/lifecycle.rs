@@ -97,9 +97,7 @@ impl Instance {
             Stop::Halt(halted) => halted,
             Stop::NewHistory(new) => new.halt,
         };
-        Ok(Outcome::Ended(
-            halt(&context, &self.context.stop, halted).await,
-        ))
+        Ok(Outcome::Ended(halt(&context, &self.context.stop, halted).await))
     }
 
     async fn replicate_with_lock(
@@ -116,8 +114,7 @@ impl Instance {
         let stop = active.context.stop.clone();
         let replication =
             Box::pin(self.replicate_until_promoted(standby, active, Arc::clone(source)));
-        self.supervise_lock(standby, &mut lock, &**source, &stop, replication)
-            .await
+        self.supervise_lock(standby, &mut lock, &**source, &stop, replication).await
     }
 
     /// Replicates in a separate task, so that a long computation cannot delay the lock's renewal.
@@ -145,10 +142,7 @@ impl ActiveInstance {
     async fn replicate(&self, source: &dyn Source) -> Result<Outcome, Fatal> {
         loop {
             let outcome = match self.start_session(source).await {
-                Ok(ClaimedSession {
-                    mut session,
-                    mut replica,
-                }) => {
+                Ok(ClaimedSession { mut session, mut replica }) => {
                     let stop = self.run_session(&mut *session, &mut replica).await;
                     self.handle_stop(stop, Some(&mut replica)).await?
                 }

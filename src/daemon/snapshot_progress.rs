@@ -40,10 +40,7 @@ fn draw(bar: &mut Option<ProgressBar>, snapshot: &SnapshotPage) {
     if let Ok(style) = ProgressStyle::with_template(template) {
         bar.set_style(style);
     }
-    bar.set_message(format!(
-        "snapshot at {}: {}",
-        snapshot.index, snapshot.stage
-    ));
+    bar.set_message(format!("snapshot at {}: {}", snapshot.index, snapshot.stage));
     if has_keys {
         bar.set_length(u64::try_from(snapshot.keys).unwrap_or(u64::MAX));
         bar.set_position(u64::try_from(snapshot.keys_compared).unwrap_or(u64::MAX));

@@ -25,10 +25,8 @@ impl Instance {
         let event = reason.id();
         tracing::error!(event, %reason, "replication has halted until the standby grants access");
         control.clear();
-        let reason = message![
-            reason,
-            hint = "replication resumes by itself once the standby grants access"
-        ];
+        let reason =
+            message![reason, hint = "replication resumes by itself once the standby grants access"];
         control.report(Event::Halted(Halt::new(refusal.cause, &reason)));
         let mut standby = config.open_without_retries();
         loop {

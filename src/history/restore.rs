@@ -54,10 +54,7 @@ pub async fn restore(
     let ArchivedState { past, reached: at } = reader.state_at(target).await?;
     let unarchived = Timestamp::now().since(reader.revision_bound_at).as_millis();
     let unarchived = i64::try_from(unarchived * REVISIONS_PER_MILLISECOND).unwrap_or_default();
-    let bump_revision = reader
-        .revision_bound
-        .0
-        .saturating_add(BUMP_MARGIN + unarchived);
+    let bump_revision = reader.revision_bound.0.saturating_add(BUMP_MARGIN + unarchived);
     let bytes = output_file::write(output, overwrite, |out| {
         past.write_database(Revision(bump_revision), out).map(drop)
     })?;
@@ -84,11 +81,7 @@ fn started_voters(membership: &Membership) -> Vec<InitialMember> {
     let has_names = voters().any(|voter| !voter.name.is_empty());
     let mut members = Vec::new();
     for voter in voters() {
-        let name = if has_names {
-            voter.name.clone()
-        } else {
-            voter.id.to_string()
-        };
+        let name = if has_names { voter.name.clone() } else { voter.id.to_string() };
         if name.is_empty() {
             tracing::warn!(
                 "WARNING: the member at {} is not known to have started, so only --initial-cluster \
@@ -97,10 +90,12 @@ fn started_voters(membership: &Membership) -> Vec<InitialMember> {
             );
             continue;
         }
-        members.extend(voter.peer_urls.iter().map(|url| InitialMember {
-            name: name.clone(),
-            peer_url: url.clone(),
-        }));
+        members.extend(
+            voter
+                .peer_urls
+                .iter()
+                .map(|url| InitialMember { name: name.clone(), peer_url: url.clone() }),
+        );
     }
     members
 }

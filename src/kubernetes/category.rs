@@ -190,12 +190,12 @@ impl Rule {
         let holds = match self.condition {
             Condition::Always | Condition::Named(_) => true,
             Condition::HasController => object.controller_kind().is_some(),
-            Condition::ControlledBy(kinds) => object
-                .controller_kind()
-                .is_some_and(|kind| kinds.contains(&kind)),
-            Condition::MarkedWith(names) => names
-                .iter()
-                .any(|name| object.has_label_or_annotation(name)),
+            Condition::ControlledBy(kinds) => {
+                object.controller_kind().is_some_and(|kind| kinds.contains(&kind))
+            }
+            Condition::MarkedWith(names) => {
+                names.iter().any(|name| object.has_label_or_annotation(name))
+            }
             Condition::IsUnfinished => !is_finished_job(value),
         };
         holds.then_some(self.category)
@@ -244,18 +244,8 @@ mod tests {
             ("pods/n/a", "v1", &owned("Cluster", true), Rebuilt),
             ("pods/n/a", "v1", &owned("ConfigMap", false), Data),
             ("pods/n/a", "v1", &plain, Data),
-            (
-                "replicasets/n/a",
-                "apps/v1",
-                &owned("Deployment", true),
-                Rebuilt,
-            ),
-            (
-                "controllerrevisions/n/a",
-                "apps/v1",
-                &owned("Machine", true),
-                Data,
-            ),
+            ("replicasets/n/a", "apps/v1", &owned("Deployment", true), Rebuilt),
+            ("controllerrevisions/n/a", "apps/v1", &owned("Machine", true), Data),
             ("services/endpoints/n/a", "v1", &managed, Rebuilt),
             ("services/endpoints/n/a", "v1", &plain, Data),
             ("configmaps/n/kube-root-ca.crt", "v1", &plain, Rebuilt),

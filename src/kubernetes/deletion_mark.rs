@@ -109,29 +109,14 @@ mod tests {
     #[test]
     fn only_the_objects_own_metadata_counts() {
         let cases: [(&[u8], DeletionMark); 11] = [
-            (
-                b"\xd9\xd9\xf7\xa2\x41n\x07\x48metadata\xa1\x51deletionTimestamp\x41t",
-                Present,
-            ),
-            (
-                b"\xd9\xd9\xf7\xa1\x44spec\xa1\x51deletionTimestamp\x41t",
-                Absent,
-            ),
+            (b"\xd9\xd9\xf7\xa2\x41n\x07\x48metadata\xa1\x51deletionTimestamp\x41t", Present),
+            (b"\xd9\xd9\xf7\xa1\x44spec\xa1\x51deletionTimestamp\x41t", Absent),
             (b"k8s\0\x12\x09\x0a\x07\x0a\x01a\x4a\x02\x08\x01", Present),
             (b"k8s\0\x12\x09\x0a\x07\x0a\x01a\x42\x02\x08\x01", Absent),
             (b"k8s\0\x12\x09\x0a", Absent),
-            (
-                br#"{"actions":[],"metadata":{"deletionTimestamp":"2026"}}"#,
-                Present,
-            ),
-            (
-                br#"{"kind":"Pod","metadata":{"deletionTimestamp":null}}"#,
-                Absent,
-            ),
-            (
-                br#"{"kind":"A","metadata":{},"spec":{"deletionTimestamp":"1"}}"#,
-                Absent,
-            ),
+            (br#"{"actions":[],"metadata":{"deletionTimestamp":"2026"}}"#, Present),
+            (br#"{"kind":"Pod","metadata":{"deletionTimestamp":null}}"#, Absent),
+            (br#"{"kind":"A","metadata":{},"spec":{"deletionTimestamp":"1"}}"#, Absent),
             (
                 br#"{"kind":"","metadata":{"labels":{"owner":"helm","status":"uninstalling"}}}"#,
                 Present,

@@ -30,9 +30,7 @@ pub fn may_be_object(value: &[u8]) -> bool {
     if value.starts_with(b"{") {
         return String::from_utf8_lossy(value).contains(r#""apiVersion""#);
     }
-    [PROTOBUF, CBOR, ENCRYPTED]
-        .iter()
-        .any(|prefix| value.starts_with(prefix))
+    [PROTOBUF, CBOR, ENCRYPTED].iter().any(|prefix| value.starts_with(prefix))
 }
 
 /// The provider and the name of the key, such as `aescbc:v1:key1`, if the value is encrypted.

@@ -71,10 +71,7 @@ mod tests {
             let found = Vec::from_iter(super::containers_of(key.as_bytes()));
             let definition = "apiextensions.k8s.io/customresourcedefinitions/widgets.example.com";
             for path in ["namespaces/shop", definition] {
-                assert!(
-                    found.contains(&format!("{prefix}/{path}").into_bytes()),
-                    "{key}"
-                );
+                assert!(found.contains(&format!("{prefix}/{path}").into_bytes()), "{key}");
             }
         }
     }

@@ -53,9 +53,7 @@ fn envelope_of(kind: &str, value: &[u8]) -> Option<Envelope> {
 pub fn with_live_schedule(past: &[u8], live: &[u8]) -> Option<Bytes> {
     let mut envelope = envelope_of("CronJob", past)?;
     let mut cron_job = CronJob::decode(envelope.body).ok()?;
-    cron_job.status = CronJob::decode(envelope_of("CronJob", live)?.body)
-        .ok()?
-        .status;
+    cron_job.status = CronJob::decode(envelope_of("CronJob", live)?.body).ok()?.status;
     envelope.body = cron_job.encode_to_vec().into();
     Some([PROTOBUF, &envelope.encode_to_vec()].concat().into())
 }

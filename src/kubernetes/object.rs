@@ -175,9 +175,7 @@ impl Object {
     #[must_use]
     pub fn version(&self) -> &str {
         let api_version = &self.type_meta.api_version;
-        api_version
-            .split_once('/')
-            .map_or(api_version, |(_, version)| version)
+        api_version.split_once('/').map_or(api_version, |(_, version)| version)
     }
 
     pub fn owner_names(&self) -> impl Iterator<Item = &[u8]> {
@@ -204,9 +202,7 @@ impl Object {
 pub fn defined_versions(definition: &[u8]) -> Option<Vec<String>> {
     let definition: serde_json::Value = serde_json::from_slice(&as_json(definition)?).ok()?;
     let versions = definition["spec"]["versions"].as_array()?.iter();
-    versions
-        .map(|version| Some(version["name"].as_str()?.to_owned()))
-        .collect()
+    versions.map(|version| Some(version["name"].as_str()?.to_owned())).collect()
 }
 
 fn group(api_version: &str) -> &str {

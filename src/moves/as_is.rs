@@ -61,11 +61,7 @@ impl AsIs {
     pub async fn check(clusters: Clusters) -> Result<Self, Fatal> {
         let mut survey = log_if_slow("querying both clusters", clusters.surveyor().read()).await;
         let mut borrowed_login = None;
-        let is_refused = survey
-            .target
-            .reading
-            .as_ref()
-            .is_err_and(|error| error.is_refused);
+        let is_refused = survey.target.reading.as_ref().is_err_and(|error| error.is_refused);
         // The site may have been read as the user of the client certificate.
         let may_hide_refusal =
             survey.target.reading.is_ok() && clusters.standby.session.has_unused_password();
@@ -78,23 +74,15 @@ impl AsIs {
                 borrowed_login =
                     BorrowedLogin::find(&clusters.standby, other, &clusters.stream).await;
                 if is_refused {
-                    let chosen = borrowed_login
-                        .as_ref()
-                        .map_or(&clusters.standby, |login| &login.admin);
-                    survey = Surveyor::new(Some(other), chosen, &clusters.stream)
-                        .read()
-                        .await;
+                    let chosen =
+                        borrowed_login.as_ref().map_or(&clusters.standby, |login| &login.admin);
+                    survey = Surveyor::new(Some(other), chosen, &clusters.stream).read().await;
                 }
             };
             log_if_slow("checking the site's login", reading).await;
         }
         survey.permit_choice()?;
-        Ok(Self {
-            clusters,
-            survey,
-            borrowed_login,
-            is_refused,
-        })
+        Ok(Self { clusters, survey, borrowed_login, is_refused })
     }
 
     /// When the archive last had a state that the chosen site may lack.
@@ -106,10 +94,7 @@ impl AsIs {
         let store = store.with_silence_limit(RESPONSE_WITHIN);
         let catalog = log_if_slow("listing the archive", Box::pin(store.list_ends())).await?;
         if catalog.timelines().is_empty() {
-            return Err(Fatal::new(
-                Cause::Failed,
-                format!("{} is empty", store.location),
-            ));
+            return Err(Fatal::new(Cause::Failed, format!("{} is empty", store.location)));
         }
         let chosen = self.survey.state(End::Target).copied().unwrap_or_default();
         let ranges = catalog.usable_ranges();
@@ -219,10 +204,7 @@ impl AsIs {
             Err(error) if error.cause != Cause::ConcurrentMove => {
                 steps.warning(
                     "roles-not-locked",
-                    message![
-                        "cannot rule out a running rejoin: ",
-                        cause_in_other_site(&error)
-                    ],
+                    message!["cannot rule out a running rejoin: ", cause_in_other_site(&error)],
                 );
                 Ok(None)
             }
@@ -234,9 +216,7 @@ impl AsIs {
         if self.has_standby() {
             return Ok(());
         }
-        let Self {
-            clusters, survey, ..
-        } = self;
+        let Self { clusters, survey, .. } = self;
         let other = &survey.source.name;
         mark_if_diverged(clusters, survey, steps).await;
         // Otherwise an instance would freeze the chosen site again at once.
@@ -265,14 +245,8 @@ impl AsIs {
             keeps_promotion: survey.contents(End::Target) == Some(Contents::Promoted)
                 && survey.unprotected() == Some(End::Target),
         };
-        choice
-            .write(chosen)
-            .await
-            .map_err(|error| error.with_hint("run this command again"))?;
-        steps.progress(
-            "site-chosen",
-            format!("recorded {} as the primary", survey.target.name),
-        );
+        choice.write(chosen).await.map_err(|error| error.with_hint("run this command again"))?;
+        steps.progress("site-chosen", format!("recorded {} as the primary", survey.target.name));
         Ok(())
     }
 
@@ -288,11 +262,7 @@ impl AsIs {
         let record = match record {
             StreamRecord::Following(checkpoint) if !checkpoint.is_by_content() => {
                 let as_is = Promotion::as_is(checkpoint.primary, [0; 32], checkpoint.time);
-                Promotion {
-                    checkpoint,
-                    step: PromotionStep::Fenced,
-                    ..as_is
-                }
+                Promotion { checkpoint, step: PromotionStep::Fenced, ..as_is }
             }
             StreamRecord::Promoted(promotion) if !promotion.is_open() => promotion,
             StreamRecord::Following(_) | StreamRecord::Promoted(_) => {
@@ -304,10 +274,7 @@ impl AsIs {
         let mut promoting = take_over::resume(clusters, StoredRecord { record, guard }).await?;
         let leases = pluralize(promoting.grant_leases().await?, "lease");
         promoting.attach_keys().await?;
-        steps.progress(
-            "leases-granted",
-            format!("restored {leases} of the standby's backup"),
-        );
+        steps.progress("leases-granted", format!("restored {leases} of the standby's backup"));
         let current = Survey {
             source: self.survey.source.clone(),
             ..clusters.surveyor().read_target().await
@@ -317,24 +284,16 @@ impl AsIs {
 
     /// The time of the other site's choice, if that site claims to have replaced the chosen one.
     fn rival_claim(&self) -> Option<u64> {
-        self.survey
-            .state(End::Source)
-            .filter(|state| state.claims())?
-            .chosen_at
+        self.survey.state(End::Source).filter(|state| state.claims())?.chosen_at
     }
 
     async fn replace_other(&self, steps: &mut StepLog<'_>) -> Result<(), Fatal> {
-        let Self {
-            clusters, survey, ..
-        } = self;
+        let Self { clusters, survey, .. } = self;
         if survey.source.reading.is_err() {
             let text = "it cannot be read, and only a running instance can freeze it later";
             return Err(Fatal::new(Cause::Failed, text));
         }
-        if !survey
-            .state(End::Source)
-            .is_some_and(SiteState::is_writable_candidate)
-        {
+        if !survey.state(End::Source).is_some_and(SiteState::is_writable_candidate) {
             return Ok(());
         }
         let other = clusters.connect_primary().await?;
@@ -347,13 +306,8 @@ impl AsIs {
         let current = clusters.surveyor().read().await;
         current.require(current.roles() == Roles::Replaced(End::Target), "freeze it")?;
         if current.has_split_brain() {
-            let chosen = current
-                .state(End::Target)
-                .map(|state| state.cluster)
-                .unwrap_or_default();
-            other
-                .freeze_again(freeze::member(chosen, &clusters.stream, fastrand::u16(..)))
-                .await?;
+            let chosen = current.state(End::Target).map(|state| state.cluster).unwrap_or_default();
+            other.freeze_again(freeze::member(chosen, &clusters.stream, fastrand::u16(..))).await?;
         }
         steps.progress(
             "primary-frozen",

@@ -127,17 +127,11 @@ pub async fn drill(
         StepLog::new(&mut show),
     )
     .await
-    .map(|report| PromotionReport {
-        tokens_hang,
-        ..report
-    })
+    .map(|report| PromotionReport { tokens_hang, ..report })
 }
 
 fn require_standby(record: StreamRecord) -> Result<(), Fatal> {
-    if !record
-        .promotion()
-        .is_some_and(|promotion| promotion.is_open())
-    {
+    if !record.promotion().is_some_and(|promotion| promotion.is_open()) {
         return Ok(());
     }
     let text = message![
@@ -153,10 +147,7 @@ fn of_copy(step: &FinishedStep) -> FinishedStep {
         StepKind::Progress | StepKind::Detail => StepKind::Detail,
         StepKind::Warning => StepKind::Warning,
     };
-    FinishedStep {
-        kind,
-        ..step.clone()
-    }
+    FinishedStep { kind, ..step.clone() }
 }
 
 struct LoginCertificate {
@@ -172,10 +163,7 @@ fn certificate(directory: &Path, user: &str) -> Result<LoginCertificate, Fatal> 
     params.distinguished_name.push(DnType::CommonName, user);
     let key = KeyPair::generate().map_err(cannot_create)?;
     let signed = params.self_signed(&key).map_err(cannot_create)?;
-    let pair = KeyPairPaths {
-        cert: directory.join("copy.crt"),
-        key: directory.join("copy.key"),
-    };
+    let pair = KeyPairPaths { cert: directory.join("copy.crt"), key: directory.join("copy.key") };
     for (file, text) in [(&pair.cert, signed.pem()), (&pair.key, key.serialize_pem())] {
         std::fs::write(file, text).map_err(|error| failed("write a certificate", &error))?;
     }
@@ -232,11 +220,7 @@ impl LocalEtcd {
             .stderr(output)
             .spawn()
             .map_err(|error| failed("run etcd (see --etcd-dir)", &error))?;
-        Ok(Self {
-            url: client,
-            process,
-            log,
-        })
+        Ok(Self { url: client, process, log })
     }
 
     /// Appends the last lines of the copy's log to an error.

@@ -30,11 +30,7 @@ use super::report::step_timings::{FinishedStep, StepLog};
 /// The streams to forget: that of `--stream`, or with `is_all` every stream from etcd.
 async fn selected(base: &Clusters, is_all: bool) -> Result<Vec<Clusters>, Fatal> {
     // Without any stream, an interrupted command may still have left the user.
-    if !is_all
-        || stream_names(base.standby().await?.cluster())
-            .await?
-            .is_empty()
-    {
+    if !is_all || stream_names(base.standby().await?.cluster()).await?.is_empty() {
         return Ok(vec![base.clone()]);
     }
     Ok(Streams::select(base, Wanted::All).await?.selected)
@@ -48,14 +44,8 @@ pub async fn forget(
     mut show: impl FnMut(&FinishedStep),
 ) -> Result<(), Fatal> {
     let mut steps = StepLog::new(&mut show);
-    let StandbyConnection {
-        config,
-        mut standby,
-        ..
-    } = base.connect_standby().await?;
-    let cluster = config
-        .connect(Role::STANDBY.with_name("promoted cluster"))
-        .await?;
+    let StandbyConnection { config, mut standby, .. } = base.connect_standby().await?;
+    let cluster = config.connect(Role::STANDBY.with_name("promoted cluster")).await?;
     let mut users = BTreeSet::from_iter(base.user().map(promoted_user));
     let mut count = 0;
     for clusters in selected(base, is_all).await? {
@@ -67,11 +57,7 @@ pub async fn forget(
             // The promotion has kept the stream's user if other streams still needed it.
             let is_own = !record.checkpoint.scope.mode.is_shared();
             let kept = base.user().filter(|_| is_own).map(str::to_owned);
-            users.extend(
-                Some(record.user.clone())
-                    .filter(|user| !user.is_empty())
-                    .or(kept),
-            );
+            users.extend(Some(record.user.clone()).filter(|user| !user.is_empty()).or(kept));
         }
         let guard = stored.map(|stored| stored.guard);
         // A running instance would otherwise take the deletion for an accident.
@@ -84,10 +70,7 @@ pub async fn forget(
         count += delete_records(&clusters, &cluster, guard).await?;
     }
     let keys = pluralize(count, "key");
-    steps.progress(
-        "metadata-deleted",
-        format!("deleted {keys} of replication metadata"),
-    );
+    steps.progress("metadata-deleted", format!("deleted {keys} of replication metadata"));
     if base.standby.topology().has_login_per_site {
         return Ok(());
     }
@@ -126,10 +109,7 @@ async fn finished_promotion(
         Command::syncer("promote"),
         " again, or roll back with --abort"
     ];
-    Err(with_stream_name(
-        clusters,
-        Fatal::new(Cause::Failed, message),
-    ))
+    Err(with_stream_name(clusters, Fatal::new(Cause::Failed, message)))
 }
 
 fn not_promoted(clusters: &Clusters) -> Fatal {
@@ -149,9 +129,7 @@ pub async fn check_forget(base: &Clusters, is_all: bool) -> Result<(), Fatal> {
             Roles::Rejoining(_) | Roles::Moving(_) => false,
         };
         let hint = "if a site is permanently lost, pass --force";
-        survey
-            .require(is_primary, "remove the records")
-            .map_err(|error| error.with_hint(hint))?;
+        survey.require(is_primary, "remove the records").map_err(|error| error.with_hint(hint))?;
     }
     for clusters in selected(base, is_all).await? {
         check_root_login(&clusters).await?;
@@ -162,19 +140,12 @@ pub async fn check_forget(base: &Clusters, is_all: bool) -> Result<(), Fatal> {
 
 /// Fails while the guard, which ends with the records, protects a client's lock.
 async fn check_no_clients_remain(clusters: &Clusters) -> Result<(), Fatal> {
-    let StandbyConnection {
-        mut standby,
-        cluster: new_primary,
-        ..
-    } = clusters.connect_standby().await?;
+    let StandbyConnection { mut standby, cluster: new_primary, .. } =
+        clusters.connect_standby().await?;
     let Some(promotion) = finished_promotion(clusters, &mut standby).await? else {
         return Ok(());
     };
-    if clusters.force
-        || read_guard_policy(&mut standby, &clusters.stream)
-            .await?
-            .is_none()
-    {
+    if clusters.force || read_guard_policy(&mut standby, &clusters.stream).await?.is_none() {
         return Ok(());
     }
     let mut primary = PrimaryStatus::query(clusters.primary.as_ref()).await;
@@ -183,13 +154,7 @@ async fn check_no_clients_remain(clusters: &Clusters) -> Result<(), Fatal> {
         return Ok(());
     };
     let last = &promotion.record.checkpoint;
-    let state = state_at(
-        &mut standby,
-        &clusters.stream,
-        last,
-        LedgerParts::Everything,
-    )
-    .await?;
+    let state = state_at(&mut standby, &clusters.stream, last, LedgerParts::Everything).await?;
     let leases = leases_in_scope(&state, &last.checked_scope()?);
     let old = clusters.connect_primary().await?.member(member.endpoint);
     let Some(renewals) = find_renewals(&old, &leases).await? else {
@@ -230,10 +195,7 @@ async fn check_root_login(clusters: &Clusters) -> Result<(), Fatal> {
         "the password of user root was not replicated, and --forget removes the only other user \
          with role root",
         hint = "first run ",
-        clusters
-            .standby
-            .connection_flags
-            .connect_as(Some(login), change),
+        clusters.standby.connection_flags.connect_as(Some(login), change),
         ", then run this command again with --force"
     ];
     Err(Fatal::new(Cause::Failed, message))
@@ -247,18 +209,12 @@ fn deletions(clusters: &Clusters) -> Vec<TxnOp> {
     let mut deletions = Vec::new();
     if clusters.standby.topology().records_choices {
         for kept in [reserved::open_key(stream), reserved::site_key(stream)] {
-            deletions.push(TxnOp::delete(
-                start,
-                Some(DeleteOptions::new().with_range(&*kept)),
-            ));
+            deletions.push(TxnOp::delete(start, Some(DeleteOptions::new().with_range(&*kept))));
             start = [&kept[..], b"\0"].concat();
         }
     }
     let end = format!("{}0", all.trim_end_matches('/'));
-    deletions.push(TxnOp::delete(
-        start,
-        Some(DeleteOptions::new().with_range(end)),
-    ));
+    deletions.push(TxnOp::delete(start, Some(DeleteOptions::new().with_range(end))));
     deletions
 }
 
@@ -274,11 +230,7 @@ async fn delete_records(
     };
     let checkpoint = reserved::checkpoint_key(&clusters.stream);
     let delete = Txn::new()
-        .when([Compare::mod_revision(
-            checkpoint.as_ref(),
-            CompareOp::Equal,
-            written,
-        )])
+        .when([Compare::mod_revision(checkpoint.as_ref(), CompareOp::Equal, written)])
         .and_then(deletions(clusters));
     let response = cluster
         .txn(&delete)
@@ -287,13 +239,10 @@ async fn delete_records(
     if !response.succeeded() {
         return Err(not_promoted(clusters));
     }
-    let deleted = response
-        .op_responses()
-        .into_iter()
-        .map(|response| match response {
-            TxnOpResponse::Delete(response) => response.deleted(),
-            TxnOpResponse::Get(_) | TxnOpResponse::Put(_) | TxnOpResponse::Txn(_) => 0,
-        });
+    let deleted = response.op_responses().into_iter().map(|response| match response {
+        TxnOpResponse::Delete(response) => response.deleted(),
+        TxnOpResponse::Get(_) | TxnOpResponse::Put(_) | TxnOpResponse::Txn(_) => 0,
+    });
     Ok(deleted.sum())
 }
 
@@ -307,9 +256,7 @@ async fn remove_user(
     {
         return Ok(());
     }
-    let remove = AuthCall::DeleteUser {
-        name: name.to_owned(),
-    };
+    let remove = AuthCall::DeleteUser { name: name.to_owned() };
     match standby.change_auth(&[remove]).await.pop() {
         Some(Err(failure)) => Err(failure.into()),
         Some(Ok(())) | None => {

@@ -83,10 +83,7 @@ impl Move {
         let mut streams =
             log_if_slow("querying both clusters", select(options, kind, is_all)).await?;
         // A switchover needs the ledger for its checks, and loads it there.
-        let lost = streams
-            .selected
-            .iter()
-            .filter(|_| kind == MoveKind::Failover);
+        let lost = streams.selected.iter().filter(|_| kind == MoveKind::Failover);
         let _preloading = lost.map(preload_ledger).collect();
         let checks = match preflight(&streams, kind).await {
             // A concurrent promotion has replaced the user. A new connection finds the other one.
@@ -101,21 +98,12 @@ impl Move {
                 primary.endpoints = check.assessment.primary.sorted_endpoints();
             }
         }
-        Ok(Self {
-            kind,
-            streams,
-            checks,
-            _preloading,
-        })
+        Ok(Self { kind, streams, checks, _preloading })
     }
 
     /// Tells the running instances that a move is in progress, until the signal ends.
     pub async fn announce(&self) -> PromotionSignal {
-        log_if_slow(
-            "contacting the standby",
-            PromotionSignal::begin(&self.streams.selected),
-        )
-        .await
+        log_if_slow("contacting the standby", PromotionSignal::begin(&self.streams.selected)).await
     }
 
     /// Promotes the streams, and returns a report for each. `show` is called with the stream's name
@@ -228,10 +216,8 @@ async fn preflight(streams: &Streams, kind: MoveKind) -> Result<Vec<Preflight>, 
             } else {
                 "querying both clusters and the archive"
             };
-            let Promotable {
-                assessment,
-                archive,
-            } = log_if_slow(querying, assess(clusters, kind)).await?;
+            let Promotable { assessment, archive } =
+                log_if_slow(querying, assess(clusters, kind)).await?;
             let mut mode = CatchUpMode::Exact;
             if is_switchover {
                 mode = log_if_slow(
@@ -240,18 +226,12 @@ async fn preflight(streams: &Streams, kind: MoveKind) -> Result<Vec<Preflight>, 
                 )
                 .await?;
             }
-            let prediction = forecast(
-                clusters,
-                &assessment,
-                archive,
-                is_switchover.then_some(mode),
-            );
-            let Prediction {
-                mut forecast,
-                findings,
-            } = log_if_slow("checking the effect on clients", prediction)
-                .await
-                .map_err(|error| offer_abort(clusters, &assessment, error))?;
+            let prediction =
+                forecast(clusters, &assessment, archive, is_switchover.then_some(mode));
+            let Prediction { mut forecast, findings } =
+                log_if_slow("checking the effect on clients", prediction)
+                    .await
+                    .map_err(|error| offer_abort(clusters, &assessment, error))?;
             let others = streams.warning().map(|text| Caveat::new("streams", text));
             forecast.caveats.extend(others);
             if assessment.repeats_blindly {
@@ -322,11 +302,7 @@ async fn check_together(
     for check in checks.iter_mut() {
         check.forecast.caveats.extend(caveats.iter().cloned());
     }
-    log_if_slow(
-        "checking the standby's space",
-        check_leased_keys(streams, checks, kind),
-    )
-    .await?;
+    log_if_slow("checking the standby's space", check_leased_keys(streams, checks, kind)).await?;
     let unfinished = checks.iter().find(|check| check.is_new());
     if let Some(check) = unfinished.filter(|_| kind == MoveKind::Switchover) {
         log_if_slow(
@@ -340,10 +316,7 @@ async fn check_together(
 
 /// Adds the way back to a refusal, if an earlier switchover has left the primary frozen.
 fn offer_abort(clusters: &Clusters, assessment: &Assessment, error: Fatal) -> Fatal {
-    let mut freezes = assessment
-        .primary
-        .statuses()
-        .flat_map(|status| &status.frozen_by);
+    let mut freezes = assessment.primary.statuses().flat_map(|status| &status.frozen_by);
     let is_frozen = freezes.any(|by| clusters.owns_freeze(*by, assessment.cluster));
     if !is_frozen || assessment.promotion.is_some() || !clusters.group.can_abort() {
         return error;
@@ -359,12 +332,8 @@ async fn check_leased_keys(
     checks: &mut [Preflight],
     kind: MoveKind,
 ) -> Result<(), Fatal> {
-    let new: Vec<_> = streams
-        .selected
-        .iter()
-        .zip(&*checks)
-        .filter(|(_, check)| check.is_new())
-        .collect();
+    let new: Vec<_> =
+        streams.selected.iter().zip(&*checks).filter(|(_, check)| check.is_new()).collect();
     let Some((first, _)) = new.first() else {
         return Ok(());
     };
@@ -402,10 +371,7 @@ async fn check_leased_keys(
             forecast.pause_seconds = Some(pause.as_secs_f64());
             forecast.repeated_puts = puts.next();
         }
-        if forecast
-            .clients
-            .is_some_and(ClientImpact::lets_watches_resume)
-        {
+        if forecast.clients.is_some_and(ClientImpact::lets_watches_resume) {
             let text = size.warning_for_watches();
             let caveat = text.map(|text| Caveat::new("watches", text));
             forecast.caveats.extend(caveat);
@@ -432,9 +398,7 @@ async fn forecast(
     let elevated = elevated_user(clusters, assessment).await?;
     caveats.extend(elevated.map(|user| Caveat::new("users", user.warning())));
     let incoming_streams = incoming_streams::find(clusters, assessment).await?;
-    let left_behind = incoming_streams
-        .iter()
-        .filter_map(incoming_streams::warning);
+    let left_behind = incoming_streams.iter().filter_map(incoming_streams::warning);
     caveats.extend(left_behind.map(|text| Caveat::new("streams", text)));
     let warnings = archive.warnings.into_iter();
     caveats.extend(warnings.map(|text| Caveat::new("archive", text)));
@@ -458,11 +422,7 @@ async fn forecast(
     };
     let tokens_hang = clients.is_some() && check_tokens(clusters, goal, &mut caveats).await;
     let locks = findings.misaligned_leased_keys.as_deref();
-    caveats.extend(
-        locks
-            .and_then(lost_locks)
-            .map(|text| Caveat::new("locks", text)),
-    );
+    caveats.extend(locks.and_then(lost_locks).map(|text| Caveat::new("locks", text)));
     let keeps_history = clusters.sharing.keeps_history;
     let forecast = Forecast {
         clients: clients.map(|impact| impact.unless_compacted(keeps_history)),

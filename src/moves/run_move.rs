@@ -65,18 +65,11 @@ pub(super) async fn run_move<'a>(
     mut steps: StepLog<'a>,
 ) -> Result<PromotionReport, Fatal> {
     if assessment.is_open() {
-        log_if_slow(
-            "checking the roles",
-            confirm_repetition(clusters, assessment, kind),
-        )
-        .await?;
+        log_if_slow("checking the roles", confirm_repetition(clusters, assessment, kind)).await?;
     }
     if assessment.has_leftover_freeze {
         log_if_slow("unfreezing the standby", thaw_standby(clusters, assessment)).await?;
-        steps.progress(
-            "standby-unfrozen",
-            "cleared the standby's alarms from an earlier move",
-        );
+        steps.progress("standby-unfrozen", "cleared the standby's alarms from an earlier move");
     }
     let mut run = Run::new(clusters, assessment, kind, mode, archive_end, steps);
     let _renewing = renew_in_background(clusters, &run.keeper);
@@ -196,9 +189,7 @@ impl<'a> Run<'a> {
 
     async fn catch_up(&mut self) -> Result<(), Fatal> {
         let switchover = from_earlier_step(self.switchover.as_ref())?;
-        switchover
-            .wait_for_last_write(self.clusters, &mut self.steps)
-            .await
+        switchover.wait_for_last_write(self.clusters, &mut self.steps).await
     }
 
     async fn recover(&mut self) -> Result<(), Fatal> {
@@ -211,18 +202,12 @@ impl<'a> Run<'a> {
         )
         .await?;
         // Up to here, replication continues without an abort.
-        self.lost_primary
-            .iter()
-            .try_for_each(LostPrimary::require_not_returned)
+        self.lost_primary.iter().try_for_each(LostPrimary::require_not_returned)
     }
 
     async fn take_over(&mut self) -> Result<(), Fatal> {
         let replica = match &mut self.switchover {
-            Some(switchover) => {
-                switchover
-                    .take_stream(self.clusters, &mut self.steps)
-                    .await?
-            }
+            Some(switchover) => switchover.take_stream(self.clusters, &mut self.steps).await?,
             None => promote::take_stream(self.clusters, &self.recovered, &mut self.steps).await?,
         };
         self.clusters.group.note_writer(replica.checkpoint().writer);
@@ -234,8 +219,7 @@ impl<'a> Run<'a> {
     async fn resume(&mut self) -> Result<(), Fatal> {
         let record = from_earlier_step(self.assessment.promotion.clone())?;
         self.continue_with(take_over::resume(self.clusters, record).await?);
-        self.steps
-            .progress("promotion-resumed", "resumed the earlier promotion");
+        self.steps.progress("promotion-resumed", "resumed the earlier promotion");
         Ok(())
     }
 
@@ -316,9 +300,7 @@ impl<'a> Run<'a> {
 
     /// Prevents two writable clusters, by a new query directly before the opening.
     async fn check_primary(&mut self) -> Result<(), Fatal> {
-        let last = &from_earlier_step(self.promoting.as_ref())?
-            .record()
-            .checkpoint;
+        let last = &from_earlier_step(self.promoting.as_ref())?.record().checkpoint;
         if let Some(switchover) = &self.switchover {
             switchover.require_frozen(last).await?;
         }
@@ -330,10 +312,7 @@ impl<'a> Run<'a> {
 
     async fn open(&mut self) -> Result<(), Fatal> {
         let promoting = from_earlier_step(self.promoting.as_mut())?;
-        let chosen_at = self
-            .assessment
-            .chosen_at
-            .max(self.clusters.clock.unix_seconds());
+        let chosen_at = self.assessment.chosen_at.max(self.clusters.clock.unix_seconds());
         promoting.set_choice(self.clusters.standby.site(), chosen_at);
         let opening = open_standby::open(promoting, &mut self.steps);
         let opened = unless_returned(self.lost_primary.as_ref(), opening).await;
@@ -420,9 +399,7 @@ impl<'a> Run<'a> {
     }
 
     fn outgoing_primary(&self) -> Result<OutgoingPrimary, Fatal> {
-        let last = &from_earlier_step(self.promoting.as_ref())?
-            .record()
-            .checkpoint;
+        let last = &from_earlier_step(self.promoting.as_ref())?.record().checkpoint;
         Ok(outgoing_primary(self.clusters, self.assessment, last))
     }
 

@@ -107,14 +107,7 @@ const fn row(
     rollback: Rollback,
     doing: &'static str,
 ) -> Rule {
-    Rule {
-        step,
-        kinds,
-        starts,
-        deadline: Duration::from_secs(seconds),
-        rollback,
-        doing,
-    }
+    Rule { step, kinds, starts, deadline: Duration::from_secs(seconds), rollback, doing }
 }
 
 impl Step {
@@ -173,22 +166,13 @@ impl RejoinStep {
     ];
     /// These follow for one stream after another. Only `Unfreeze` is rolled back: once the old
     /// primary has a checkpoint, it is a standby, and a repeated command completes it.
-    pub(crate) const FOR_EACH_STREAM: [Self; 5] = [
-        Self::SuspendGuard,
-        Self::Unfreeze,
-        Self::EndGuard,
-        Self::Install,
-        Self::Inspect,
-    ];
+    pub(crate) const FOR_EACH_STREAM: [Self; 5] =
+        [Self::SuspendGuard, Self::Unfreeze, Self::EndGuard, Self::Install, Self::Inspect];
 
     /// The steps that run once, when the old primary is a complete standby.
     pub(crate) fn after_the_data(starts_replication: bool) -> &'static [Self] {
         if starts_replication {
-            &[
-                Self::MoveLearner,
-                Self::ReleaseInstances,
-                Self::WaitForInstance,
-            ]
+            &[Self::MoveLearner, Self::ReleaseInstances, Self::WaitForInstance]
         } else {
             &[Self::AddLearner]
         }
@@ -225,12 +209,7 @@ mod tests {
 
     #[test]
     fn the_table_has_each_step_in_order() {
-        assert!(
-            TABLE
-                .iter()
-                .map(|rule| rule.step as usize)
-                .eq(0..=Step::HandOver as usize)
-        );
+        assert!(TABLE.iter().map(|rule| rule.step as usize).eq(0..=Step::HandOver as usize));
     }
 
     #[test]

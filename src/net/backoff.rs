@@ -13,11 +13,7 @@ pub struct Backoff {
 impl Backoff {
     #[must_use]
     pub const fn new(first: Duration, longest: Duration) -> Self {
-        Self {
-            first,
-            longest,
-            next: first,
-        }
+        Self { first, longest, next: first }
     }
 
     /// Returns the next delay, between half of the current step and the full step, and doubles the

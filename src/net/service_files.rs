@@ -34,10 +34,7 @@ impl ServiceUser {
             return Ok(None);
         }
         let metadata = data_dir.metadata()?;
-        Ok((metadata.uid() != 0).then_some(Self {
-            uid: metadata.uid(),
-            gid: metadata.gid(),
-        }))
+        Ok((metadata.uid() != 0).then_some(Self { uid: metadata.uid(), gid: metadata.gid() }))
     }
 
     /// The directory whose mode keeps this user from creating `directory`, or files in it. An ACL

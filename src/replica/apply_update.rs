@@ -53,12 +53,8 @@ impl<S: Standby + Auth + Leases> Replica<S> {
             }
             UpdateOrigin::History | UpdateOrigin::Difference | UpdateOrigin::Correction => {}
         }
-        let view = BatchStats {
-            entries: 1,
-            ops: size.ops,
-            bytes: size.bytes,
-            took: started.elapsed(),
-        };
+        let view =
+            BatchStats { entries: 1, ops: size.ops, bytes: size.bytes, took: started.elapsed() };
         self.publish_written(&[view], written);
         Ok(())
     }

@@ -31,11 +31,7 @@ pub(super) fn applied(call: &AuthCall, own_user: &str) {
 
 /// Logs what `new` has in addition to `old`.
 pub(super) fn shortfall(old: &AuthNotReplicated, new: &AuthNotReplicated, own_user: &str) {
-    for (user, why) in new
-        .passwords
-        .iter()
-        .filter(|password| !old.passwords.contains(password))
-    {
+    for (user, why) in new.passwords.iter().filter(|password| !old.passwords.contains(password)) {
         tracing::warn!(
             user = %user.escaped(),
             reason = %why,
@@ -51,11 +47,7 @@ pub(super) fn shortfall(old: &AuthNotReplicated, new: &AuthNotReplicated, own_us
             "cannot replicate this permission: the standby would reject it"
         );
     }
-    for warning in new
-        .ownership
-        .iter()
-        .filter(|warning| !old.ownership.contains(warning))
-    {
+    for warning in new.ownership.iter().filter(|warning| !old.ownership.contains(warning)) {
         tracing::warn!(event = "users-not-replicated", "{warning}");
     }
     if new.is_own_user_taken && !old.is_own_user_taken {

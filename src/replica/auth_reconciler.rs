@@ -262,11 +262,7 @@ impl AuthReconciler {
         auth: &AuthState,
         digest_key: &DigestKey,
     ) -> Result<Outcome, Failed> {
-        let Planned {
-            mut store,
-            mut tenant,
-            mut plan,
-        } = loop {
+        let Planned { mut store, mut tenant, mut plan } = loop {
             let is_fresh = self.store.is_none();
             let planned = self.plan(standby, auth, digest_key).await?;
             let needs_fresh_store = is_store_shared(planned.tenant.as_ref())
@@ -314,12 +310,8 @@ impl AuthReconciler {
         }
         let period = recheck_period(&plan, &store);
         self.recheck_at = self.late_until.or(Some(Instant::now() + period));
-        self.unreplicated_passwords = plan
-            .shortfall
-            .passwords
-            .iter()
-            .map(|(user, _)| user.clone())
-            .collect();
+        self.unreplicated_passwords =
+            plan.shortfall.passwords.iter().map(|(user, _)| user.clone()).collect();
         let reported = &mut plan.shortfall.passwords;
         reported.retain(|(user, _)| !is_promoted_user(auth, user));
         self.publish(&store, plan.shortfall);
@@ -337,22 +329,17 @@ impl AuthReconciler {
     ) -> Result<Planned, Failed> {
         let store = match self.store.take() {
             Some(mut store) if !store.accepts_hashes => {
-                store.accepts_hashes = standby
-                    .supports_password_hashes()
-                    .await
-                    .map_err(read_failed)?;
+                store.accepts_hashes =
+                    standby.supports_password_hashes().await.map_err(read_failed)?;
                 store
             }
             Some(store) => store,
             None => read_store(standby).await.map_err(read_failed)?,
         };
         let tenant = match &mut self.tenancy {
-            Some(tenancy) => Some(
-                tenancy
-                    .share(auth, &store, &self.own_user)
-                    .await
-                    .map_err(read_failed)?,
-            ),
+            Some(tenancy) => {
+                Some(tenancy.share(auth, &store, &self.own_user).await.map_err(read_failed)?)
+            }
             None => None,
         };
         let share = tenant.as_ref().map(|tenant| &tenant.share);
@@ -377,20 +364,13 @@ impl AuthReconciler {
         };
         let mut plan = reconcile(wanted, &self.passwords, &store, &options);
         plan.shortfall.is_own_user_taken &= !self.expects_own_user;
-        Ok(Planned {
-            store,
-            tenant,
-            plan,
-        })
+        Ok(Planned { store, tenant, plan })
     }
 
     /// A primary that can also be the standby has etcd-syncer's user, which needs no warning
     /// unless it is root: operators log in as that user too.
     pub(super) fn expecting_own_user(self, expects_own_user: bool) -> Self {
-        Self {
-            expects_own_user,
-            ..self
-        }
+        Self { expects_own_user, ..self }
     }
 
     /// Stores the record of owners. False if another stream was first.
@@ -433,10 +413,7 @@ impl AuthReconciler {
             }
         }
         match worst {
-            Some(failure) => Err(Failed {
-                failure,
-                is_read: false,
-            }),
+            Some(failure) => Err(Failed { failure, is_read: false }),
             None => Ok(()),
         }
     }
@@ -491,10 +468,7 @@ fn recheck_period(plan: &Plan, store: &Store) -> Duration {
 }
 
 fn read_failed(failure: Failure) -> Failed {
-    Failed {
-        failure,
-        is_read: true,
-    }
+    Failed { failure, is_read: true }
 }
 
 fn is_store_shared(tenant: Option<&TenantShare>) -> bool {

@@ -51,9 +51,7 @@ impl<S: Standby + Leases> BulkDelete<'_, S> {
         if !deletion.is_attached && self.checkpoint.phase == Phase::Streaming {
             self.attach(&deletion).await?;
         }
-        self.writer
-            .call_lease(deletion.lease, LeaseCall::Revoke)
-            .await?;
+        self.writer.call_lease(deletion.lease, LeaseCall::Revoke).await?;
         self.checkpoint.finish_deletion();
         let written = self.write_with_checkpoint(Vec::new()).await?;
         tracing::debug!(index = %deletion.index, "completed a bulk delete using a lease");
@@ -100,9 +98,7 @@ impl<S: Standby + Leases> BulkDelete<'_, S> {
         }
         let deletes = deletes.iter();
         let scope = &self.options.scope;
-        let ranges = deletes
-            .flat_map(|range| scope.ranges_to_standby(range))
-            .collect();
+        let ranges = deletes.flat_map(|range| scope.ranges_to_standby(range)).collect();
         self.keys_in(&ranges).await.map(Some)
     }
 
@@ -115,11 +111,8 @@ impl<S: Standby + Leases> BulkDelete<'_, S> {
             let Some(hull) = inside.reduce(|hull, range| hull.hull(&range)) else {
                 continue;
             };
-            let mut pager = Pager::new(
-                hull,
-                PageSize::Keys(KEYS_PER_PAGE),
-                Landmarks::unavailable(),
-            );
+            let mut pager =
+                Pager::new(hull, PageSize::Keys(KEYS_PER_PAGE), Landmarks::unavailable());
             while let Some(request) = pager.request() {
                 let page = self.writer.revisions(&request.range, request.limit).await?;
                 pager.advance(&request, PageSummary::of_keys(&request, &page));
@@ -145,8 +138,7 @@ impl<S: Standby + Leases> BulkDelete<'_, S> {
         // This transaction and the revoke each create a revision with events that the primary does
         // not have there.
         let reached = self.writer.written_at().unwrap_or_default() + 2;
-        self.checkpoint
-            .note_merged(self.checkpoint.revision, reached);
+        self.checkpoint.note_merged(self.checkpoint.revision, reached);
         let Some(writes) = nest(writes, list_max(self.txn_ops_max)) else {
             let why = "too many keys to delete".into();
             return Err(WriteError::Refused(Failure::TooManyOps(why)));
@@ -172,9 +164,7 @@ impl<S: Standby + Leases> Replica<S> {
             return Ok(None);
         };
         let digest_key = self.pipeline.state().digest_key();
-        let mut record = self
-            .ledger
-            .plan_bulk_delete_journals(change.clone(), digest_key);
+        let mut record = self.ledger.plan_bulk_delete_journals(change.clone(), digest_key);
         let mut checkpoint = self.checkpoint.clone();
         checkpoint.etcd_versions = batch.versions.or(checkpoint.etcd_versions);
         let deletion = Deletion {
@@ -199,9 +189,7 @@ impl<S: Standby + Leases> Replica<S> {
             if journals.peek().is_none() {
                 bulk_delete.checkpoint.deletion = Some(deletion.clone());
             }
-            bulk_delete
-                .write_with_checkpoint(vec![Write::put(key, journal)])
-                .await?;
+            bulk_delete.write_with_checkpoint(vec![Write::put(key, journal)]).await?;
         }
         let written = bulk_delete.finish().await?;
         let checkpoint = bulk_delete.checkpoint;
@@ -210,8 +198,7 @@ impl<S: Standby + Leases> Replica<S> {
         }
         self.ledger.mark_written(record);
         let before = std::mem::replace(&mut self.checkpoint, checkpoint);
-        self.aligner
-            .note_bulk_delete(&before, &mut self.checkpoint, written.revision);
+        self.aligner.note_bulk_delete(&before, &mut self.checkpoint, written.revision);
         Ok(Some(written))
     }
 }

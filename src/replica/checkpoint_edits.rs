@@ -34,10 +34,8 @@ impl<S> Replica<S> {
 
     /// Makes the snapshot that is due write only the differences, without replaying its history.
     pub fn skip_snapshot_history(&mut self) {
-        if let Phase::Installing {
-            basis: basis @ Basis::Revisions,
-            ..
-        } = &mut self.checkpoint.phase
+        if let Phase::Installing { basis: basis @ Basis::Revisions, .. } =
+            &mut self.checkpoint.phase
         {
             *basis = Basis::Ledger;
         }

@@ -79,11 +79,8 @@ impl<S: Standby> Claimable<S> {
         mut show: impl FnMut(Message),
     ) -> Result<Option<Self>, Fatal> {
         let rules = primary.rules;
-        let claim = Claim {
-            stream: &options.stream,
-            primary: primary.cluster,
-            scope: &options.scope,
-        };
+        let claim =
+            Claim { stream: &options.stream, primary: primary.cluster, scope: &options.scope };
         let earlier = cache.take().await;
         let contact = contact(&mut standby, &claim, stop, &mut show);
         let Some(mut contact) = contact.await? else {
@@ -108,11 +105,7 @@ impl<S: Standby> Claimable<S> {
             contact,
             checkpoint: Checkpoint {
                 holder: None,
-                numbering: if keeps_revisions {
-                    checkpoint.numbering
-                } else {
-                    Numbering::Own
-                },
+                numbering: if keeps_revisions { checkpoint.numbering } else { Numbering::Own },
                 ..checkpoint
             },
             stored,
@@ -175,10 +168,7 @@ impl<S: Standby> Claimable<S> {
     /// Saves an aligned standby the revision of a separate fence.
     #[must_use]
     pub fn deferring_fence(self) -> Self {
-        Self {
-            may_defer_fence: true,
-            ..self
-        }
+        Self { may_defer_fence: true, ..self }
     }
 }
 
@@ -250,10 +240,7 @@ impl<S: Standby + Leases> Claimable<S> {
         let Some(standby_revision) = stop.run_until_cancelled(fence).await.transpose()? else {
             return Ok(None);
         };
-        let claimed = Claimed {
-            standby_revision,
-            state: StreamState { checkpoint, stored },
-        };
+        let claimed = Claimed { standby_revision, state: StreamState { checkpoint, stored } };
         let txn_ops_max = contact.txn_ops_max;
         let Some(claimed) =
             finish_bulk_delete(&mut writer, &options, txn_ops_max, record, claimed, stop).await?
@@ -317,10 +304,7 @@ async fn prepare<S: Standby + Leases>(
     stop: &CancellationToken,
 ) -> Result<Option<()>, Fatal> {
     replica.count_keys_in_scope();
-    let detached = stop
-        .run_until_cancelled(replica.detach_keys())
-        .await
-        .transpose();
+    let detached = stop.run_until_cancelled(replica.detach_keys()).await.transpose();
     detached.map_err(|error| Fatal::new(error.cause(), error))
 }
 
@@ -350,9 +334,7 @@ async fn read_tenancy(
         let read = async {
             let stored = StoredOptions::read(cluster, &options.stream).await?;
             let compaction = options.compaction;
-            let own = options
-                .users
-                .map(|users| StoredOptions { users, compaction });
+            let own = options.users.map(|users| StoredOptions { users, compaction });
             let changed_options = own.filter(|own| *own != stored);
             options.users.get_or_insert(stored.users);
             let mut tenancy = Tenancy::new(cluster, options, primary).map(Box::new);
@@ -437,12 +419,7 @@ async fn finish_bulk_delete<S: Standby + Leases>(
     let StreamState { checkpoint, stored } = claimed.state;
     // A resync is only requested. Until the snapshot arrives, the standby can still be promoted.
     let waits_for_snapshot = checkpoint.is_by_content() && !record.is_by_content();
-    let mut bulk_delete = BulkDelete {
-        writer,
-        options,
-        txn_ops_max,
-        checkpoint: record,
-    };
+    let mut bulk_delete = BulkDelete { writer, options, txn_ops_max, checkpoint: record };
     let Some(finished) = stop.run_until_cancelled(bulk_delete.finish()).await else {
         return Ok(None);
     };
@@ -452,17 +429,11 @@ async fn finish_bulk_delete<S: Standby + Leases>(
     if waits_for_snapshot {
         let rules = stored.state.settings().rules;
         let state = load_ledger::without_ledger(stream, &bulk_delete.checkpoint, rules);
-        return Ok(Some(Claimed {
-            standby_revision,
-            state,
-        }));
+        return Ok(Some(Claimed { standby_revision, state }));
     }
     let read =
         load_ledger::load_again(standby, stream, stored, bulk_delete.checkpoint, stop).await?;
-    Ok(read.map(|state| Claimed {
-        standby_revision,
-        state,
-    }))
+    Ok(read.map(|state| Claimed { standby_revision, state }))
 }
 
 /// Retries the first contact until the standby responds. `None` if cancelled.

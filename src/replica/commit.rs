@@ -34,9 +34,7 @@ impl<S: Standby + Leases> Replica<S> {
             };
             let writer = &mut self.writer;
             let stream = &self.options.stream;
-            self.aligner
-                .pad_before(writer, stream, &self.checkpoint, &batch)
-                .await?;
+            self.aligner.pad_before(writer, stream, &self.checkpoint, &batch).await?;
             match self.commit_unsplit(&batch, Oversized::Refuse).await? {
                 Ok(written) => total.add(written),
                 Err(failure) => match batch.split_first() {
@@ -152,9 +150,7 @@ impl<S: Standby + Leases> Replica<S> {
         Aligner::limit_gap(&mut checkpoint, standby_revision);
         self.note_backlog(&mut checkpoint);
         if let Some(holder) = &mut checkpoint.holder {
-            holder
-                .others
-                .clone_from(&self.control.other_instances.borrow());
+            holder.others.clone_from(&self.control.other_instances.borrow());
         }
         checkpoint.batch += 1;
         checkpoint.time = unix_now();
@@ -198,14 +194,8 @@ impl<S: Standby + Leases> Replica<S> {
         writes.extend(puts.map(|(key, value)| Nested::Op(Write::put(key, value))));
         let delete = ledger_writes.delete.iter().cloned();
         writes.extend(delete.map(|range| Nested::Op(Write::Delete(range))));
-        let link = Link {
-            checkpoint: checkpoint.encode().into(),
-            writes,
-        };
-        let effect = TxnEffect {
-            ledger_writes,
-            checkpoint,
-        };
+        let link = Link { checkpoint: checkpoint.encode().into(), writes };
+        let effect = TxnEffect { ledger_writes, checkpoint };
         Ok(PreparedTxn { link, effect })
     }
 
@@ -226,8 +216,7 @@ impl<S: Standby + Leases> Replica<S> {
             self.checkpoint.add_merged(merged);
         }
         self.checkpoint.note_committed_at(standby_revision);
-        self.aligner
-            .note_commit(&before, &mut self.checkpoint, standby_revision);
+        self.aligner.note_commit(&before, &mut self.checkpoint, standby_revision);
         self.stray_repair.note_stored();
     }
 
@@ -239,14 +228,10 @@ impl<S: Standby + Leases> Replica<S> {
         };
         let standby = self.writer.standby();
         let revision = compaction.standby;
-        let may_compact = self
-            .stray_repair
-            .may_compact(standby.client(), &self.options, revision)
-            .await;
+        let may_compact =
+            self.stray_repair.may_compact(standby.client(), &self.options, revision).await;
         if may_compact && self.compactor.compact(standby, compaction).await {
-            self.status
-                .follow
-                .send_modify(|view| view.compacted = revision);
+            self.status.follow.send_modify(|view| view.compacted = revision);
         }
     }
 }

@@ -93,11 +93,7 @@ fn lines(out: &mut impl Write, state: &PrimaryState) -> io::Result<()> {
     }
     for (id, lease) in state.leases() {
         let keys: Vec<_> = lease.keys().map(hex).collect();
-        writeln!(
-            out,
-            "{}",
-            json!({ "lease": id, "ttl": lease.ttl(), "keys": keys })
-        )?;
+        writeln!(out, "{}", json!({ "lease": id, "ttl": lease.ttl(), "keys": keys }))?;
     }
     Ok(())
 }

@@ -93,14 +93,7 @@ impl<S: Standby> StreamWriter<S> {
         write_error: watch::Sender<Option<WriteFailure>>,
     ) -> Self {
         let backoff = Backoff::new(FIRST_WAIT, LONGEST_WAIT);
-        Self {
-            standby,
-            key,
-            guard,
-            record: None,
-            backoff,
-            write_error,
-        }
+        Self { standby, key, guard, record: None, backoff, write_error }
     }
 
     pub fn standby(&mut self) -> &mut S {
@@ -231,9 +224,7 @@ impl<S: Standby> StreamWriter<S> {
             Ok(TxnOutcome::Unconfirmed) => self.resolve_outcome(Some(chain)).await,
             Ok(TxnOutcome::GuardFailed) => {
                 let progress = self.resolve_outcome(Some(chain)).await?;
-                progress
-                    .map(Some)
-                    .ok_or_else(|| self.unexplained_guard_failure())
+                progress.map(Some).ok_or_else(|| self.unexplained_guard_failure())
             }
             Err(failure @ Failure::NotApplied(_)) => {
                 self.wait(&failure).await;
@@ -249,10 +240,7 @@ impl<S: Standby> StreamWriter<S> {
             }
             Err(Failure::TooLarge(what)) => {
                 let enough = self.standby.required_request_bytes(chain);
-                let what = message![
-                    what,
-                    hint = "set --max-request-bytes={enough} on the standby"
-                ];
+                let what = message![what, hint = "set --max-request-bytes={enough} on the standby"];
                 Err(WriteError::Refused(Failure::TooLarge(what)))
             }
             Err(
@@ -286,10 +274,7 @@ impl<S: Standby> StreamWriter<S> {
             if let Some(progress) = self.resolve_outcome(Some(transaction)).await? {
                 return Ok(Some(progress));
             }
-            let hint = message![
-                "or repair ordered writes, which can exceed that limit: ",
-                why
-            ];
+            let hint = message!["or repair ordered writes, which can exceed that limit: ", why];
             failure = Failure::TooLarge(refusal.clone().with_hint(hint));
             self.wait(&failure).await;
         }
@@ -320,15 +305,9 @@ impl<S: Standby> StreamWriter<S> {
         to: i64,
     ) -> Result<i64, WriteError> {
         let padding = reserved::padding_key(stream);
-        let record = self
-            .written_at()
-            .map(|revision| (self.key.clone(), revision));
+        let record = self.written_at().map(|revision| (self.key.clone(), revision));
         loop {
-            match self
-                .standby
-                .raise_revision(&padding, record.as_ref(), to)
-                .await
-            {
+            match self.standby.raise_revision(&padding, record.as_ref(), to).await {
                 Ok(revision) if revision >= to => {
                     self.recovered();
                     return Ok(revision);
@@ -380,11 +359,7 @@ impl<S: Standby> StreamWriter<S> {
     pub(super) async fn read_keys(&mut self, keys: &[Bytes]) -> Result<Vec<KeyValue>, WriteError> {
         loop {
             let mut found = Vec::new();
-            match self
-                .standby
-                .read_each(keys.to_vec(), |kv, _| found.push(kv))
-                .await
-            {
+            match self.standby.read_each(keys.to_vec(), |kv, _| found.push(kv)).await {
                 Ok(()) => return Ok(found),
                 Err(failure) => self.retry_or_fail(failure).await?,
             }
@@ -465,10 +440,7 @@ impl<S: Standby> StreamWriter<S> {
     }
 
     fn fenced(&self, found: &str) -> WriteError {
-        WriteError::Fenced {
-            key: self.key.clone(),
-            found: found.to_owned(),
-        }
+        WriteError::Fenced { key: self.key.clone(), found: found.to_owned() }
     }
 
     /// Backs off before the next attempt, or fails if the standby's refusal is permanent.

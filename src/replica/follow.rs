@@ -68,10 +68,7 @@ struct Deadlines {
 
 impl Deadlines {
     fn after_write() -> Self {
-        Self {
-            fence: Instant::now() + FENCE_PERIOD,
-            flush: None,
-        }
+        Self { fence: Instant::now() + FENCE_PERIOD, flush: None }
     }
 }
 
@@ -187,11 +184,9 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         let is_input_open = !input.entries.is_closed();
         let needs_padding = self.aligner.needs_padding(&self.checkpoint);
         Ok(match polled {
-            Polled::Batch(batch) => Event::BatchReady(ReadyBatch {
-                batch,
-                alignment,
-                is_input_open,
-            }),
+            Polled::Batch(batch) => {
+                Event::BatchReady(ReadyBatch { batch, alignment, is_input_open })
+            }
             Polled::Read(keys) => Event::ValuesNeeded(keys),
             Polled::LookUp(query) => Event::LookupNeeded(query),
             // Padding stops once the input is closed: the source may be waiting with a snapshot.
@@ -253,11 +248,8 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         self.status.history.send_replace(history);
         self.begin_auth(stop).await?;
         let state = self.pipeline.state();
-        self.ttl_checks
-            .add(state.leases().map(|(id, lease)| (id, lease.ttl())));
-        let search = self
-            .legacy_leases
-            .find(self.writer.standby(), &self.options.scope, state);
+        self.ttl_checks.add(state.leases().map(|(id, lease)| (id, lease.ttl())));
+        let search = self.legacy_leases.find(self.writer.standby(), &self.options.scope, state);
         stop.run_until_cancelled(search).await;
         Ok(())
     }
@@ -366,15 +358,9 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         query: Query,
         stop: &CancellationToken,
     ) -> Result<(), FollowEnd> {
-        let lookup = look_up(
-            primary,
-            self.checkpoint.primary,
-            self.pipeline.state(),
-            query,
-        );
+        let lookup = look_up(primary, self.checkpoint.primary, self.pipeline.state(), query);
         let response = stop.run_until_cancelled(Box::pin(lookup)).await;
-        self.pipeline
-            .provide_response(response.ok_or(FollowEnd::Stopped)?);
+        self.pipeline.provide_response(response.ok_or(FollowEnd::Stopped)?);
         Ok(())
     }
 

@@ -41,11 +41,8 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         &mut self,
         stop: &CancellationToken,
     ) -> Result<Option<Duration>, FollowEnd> {
-        let Some(last) = self
-            .pipeline
-            .open_updates()
-            .iter()
-            .rfind(|update| update.change.has_auth_changes())
+        let Some(last) =
+            self.pipeline.open_updates().iter().rfind(|update| update.change.has_auth_changes())
         else {
             return Ok(None);
         };

@@ -41,11 +41,10 @@ impl ToMessage for FollowEnd {
             Self::Pipeline(error) => error.to_message(),
             Self::Version(error) => error.to_message(),
             Self::Write(error) => error.to_message(),
-            Self::TooLarge { index, failure } => message![
-                "entry {index} is too large for one request to the standby: ",
-                failure
-            ]
-            .with_id("entry-too-large"),
+            Self::TooLarge { index, failure } => {
+                message!["entry {index} is too large for one request to the standby: ", failure]
+                    .with_id("entry-too-large")
+            }
         }
     }
 }

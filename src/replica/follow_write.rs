@@ -31,9 +31,8 @@ impl<S: Standby + Auth + Leases> Replica<S> {
             self.reconcile_auth_or_stop(stop).await?;
         }
         let started = Instant::now();
-        let is_exact = batch
-            .revision()
-            .is_some_and(|revision| alignment == Some(Alignment::Next(revision)));
+        let is_exact =
+            batch.revision().is_some_and(|revision| alignment == Some(Alignment::Next(revision)));
         let mut chain = Chain::default();
         chain.push(batch);
         while !chain.is_full(self.writer.standby())
@@ -41,11 +40,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         {
             chain.push(next);
         }
-        let entries = chain
-            .batches
-            .iter()
-            .map(|batch| batch.updates().len())
-            .sum();
+        let entries = chain.batches.iter().map(|batch| batch.updates().len()).sum();
         self.write(chain.batches, stop).await?;
         // Measure only with a backlog: a write that emptied the queue was not full, and seems slow.
         if self.pipeline.queued() > 0 {

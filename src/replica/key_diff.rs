@@ -97,8 +97,7 @@ pub fn expected_keys<'a>(
     let range = scope.range_to_primary(range);
     let rows = range.map(|range| {
         let keys = state.keys_in(&range);
-        keys.map(|(key, meta)| (Bytes::copy_from_slice(key), *meta))
-            .collect::<Vec<_>>()
+        keys.map(|(key, meta)| (Bytes::copy_from_slice(key), *meta)).collect::<Vec<_>>()
     });
     let rows = rows.into_iter().flatten();
     rows.filter_map(|(key, meta)| {

@@ -28,10 +28,7 @@ pub(super) struct LeaseAttacher {
 impl LeaseAttacher {
     /// Lease 0 detaches a key.
     pub(super) fn new(keys: Vec<(Bytes, LeaseId)>) -> Self {
-        Self {
-            parts: parts(keys).into_iter().rev().collect(),
-            missing: Vec::new(),
-        }
+        Self { parts: parts(keys).into_iter().rev().collect(), missing: Vec::new() }
     }
 
     pub(super) fn next_puts(&self) -> Option<Vec<Write>> {

@@ -250,21 +250,12 @@ impl<S: Standby> Replica<S> {
         S: standby::Leases,
     {
         self.delete_shared_keys().await?;
-        let settings = ResolverSettings {
-            voters: 1,
-            ..self.state().settings().clone()
-        };
+        let settings = ResolverSettings { voters: 1, ..self.state().settings().clone() };
         let old = Some(&self.checkpoint.ledger);
         self.ledger = Ledger::new(&self.options.stream, old, &settings.digest_key);
         self.set_state(PrimaryState::new(settings, Position::START));
-        let deletes = self
-            .options
-            .scope
-            .standby_ranges()
-            .iter()
-            .cloned()
-            .map(Write::Delete)
-            .collect();
+        let deletes =
+            self.options.scope.standby_ranges().iter().cloned().map(Write::Delete).collect();
         let beginning = Checkpoint::initial(
             self.checkpoint.primary,
             self.ledger.extent().digest_key,
@@ -294,14 +285,12 @@ impl<S: Standby> Replica<S> {
             return Ok(());
         }
         self.writer.check_fence().await?;
-        self.auth
-            .set_guard(self.writer.written_at().unwrap_or_default());
+        self.auth.set_guard(self.writer.written_at().unwrap_or_default());
         let state = self.pipeline.state();
         let auth = state.auth();
         let digest_key = state.digest_key();
         let current_from = *self.control.current_from.borrow();
-        self.auth
-            .set_outdated(state.position().index < current_from);
+        self.auth.set_outdated(state.position().index < current_from);
         let standby = self.writer.standby();
         if let Err(error) = self.auth.reconcile_to(standby, auth, digest_key).await {
             // A takeover or a promotion is the better explanation.
@@ -369,8 +358,5 @@ pub fn unix_now() -> u64 {
 /// Records for which site the stream's records are written.
 fn site_write(stream: &str, site: Option<&str>) -> Option<Write> {
     let name = bytes::Bytes::from(site?.to_owned());
-    Some(Write::put(
-        etcd_syncer_model::pipeline::reserved::site_key(stream),
-        name,
-    ))
+    Some(Write::put(etcd_syncer_model::pipeline::reserved::site_key(stream), name))
 }

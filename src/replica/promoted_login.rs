@@ -37,11 +37,7 @@ mod tests {
     #[test]
     fn only_the_login_of_a_promoted_primary_needs_no_new_password() {
         let mut primary = AuthState::new(true, 1);
-        for (name, role) in [
-            ("ads-promoted", "ads"),
-            ("berlin-promoted", ROOT),
-            (ROOT, ROOT),
-        ] {
+        for (name, role) in [("ads-promoted", "ads"), ("berlin-promoted", ROOT), (ROOT, ROOT)] {
             let user = User {
                 password: Password::None,
                 login: Login::Password,

@@ -26,9 +26,7 @@ impl<S> Replica<S> {
                      the majority's result"
                 ),
             }
-            self.status
-                .follow
-                .send_modify(|view| view.disagreements.push(index));
+            self.status.follow.send_modify(|view| view.disagreements.push(index));
         }
     }
 
@@ -51,9 +49,7 @@ impl<S> Replica<S> {
     pub(super) fn publish_progress(&self) {
         let state = self.pipeline.state();
         // A primary that was a standby before has keys of etcd-syncer itself.
-        let own_keys = state
-            .keys_in(&etcd_syncer_model::pipeline::reserved::range())
-            .count();
+        let own_keys = state.keys_in(&etcd_syncer_model::pipeline::reserved::range()).count();
         self.status.follow.send_modify(|view| {
             view.resolved = state.position().index;
             view.durable = self.checkpoint.index;
@@ -77,9 +73,7 @@ impl<S> Replica<S> {
 
     pub(super) fn publish_written(&self, batches: &[BatchStats], written: Written) {
         if let Some(metrics) = &self.status.metrics {
-            batches
-                .iter()
-                .for_each(|batch| metrics.observe(batch.took, batch.ops));
+            batches.iter().for_each(|batch| metrics.observe(batch.took, batch.ops));
         }
         self.publish_progress();
         let tallies = self.pipeline.tallies().iter();

@@ -28,20 +28,13 @@ const REVISIONS_MAX: usize = 1 << 16;
 impl RevisionHistory {
     #[must_use]
     pub fn beginning(index: RaftIndex, revision: Revision) -> Self {
-        Self {
-            revisions: VecDeque::from([(index, revision)]),
-            last: index,
-        }
+        Self { revisions: VecDeque::from([(index, revision)]), last: index }
     }
 
     /// Records a replicated entry and the revision after it.
     pub fn push(&mut self, index: RaftIndex, revision: Revision) {
         self.last = index;
-        if self
-            .revisions
-            .back()
-            .is_none_or(|(_, last)| *last != revision)
-        {
+        if self.revisions.back().is_none_or(|(_, last)| *last != revision) {
             self.revisions.push_back((index, revision));
         }
         if self.revisions.len() > REVISIONS_MAX {
@@ -76,9 +69,8 @@ impl RevisionHistory {
             }));
         }
         // Under load, one response in fifty is off by one entry, but hardly ever two in a row.
-        let is_same = [first, second]
-            .iter()
-            .all(|sample| self.at(sample.applied) == Some(sample.revision));
+        let is_same =
+            [first, second].iter().all(|sample| self.at(sample.applied) == Some(sample.revision));
         is_same.then_some(CheckResult::Same)
     }
 }
@@ -101,12 +93,7 @@ pub struct RevisionMismatch {
 
 impl ToMessage for RevisionMismatch {
     fn to_message(&self) -> Message {
-        let Self {
-            member,
-            index,
-            reported,
-            replicated,
-        } = self;
+        let Self { member, index, reported, replicated } = self;
         message![
             "the standby differs from the primary: at index {index} member {member} has revision \
              {reported}, but the replicated entries produce revision {replicated}",
@@ -194,34 +181,24 @@ impl RevisionVerifier {
                 Some(last) if is_same(&last.result) => last.times + 1,
                 Some(_) | None => 1,
             };
-            let last = LastResult {
-                result,
-                times,
-                at: now,
-            };
+            let last = LastResult { result, times, at: now };
             self.results.insert(reading.member, last);
         }
-        self.results
-            .retain(|_, last| now.saturating_duration_since(last.at) < RESULT_EXPIRY);
+        self.results.retain(|_, last| now.saturating_duration_since(last.at) < RESULT_EXPIRY);
     }
 
     /// True if the members lack entries that the standby had before they were queried.
     #[must_use]
     pub fn is_primary_behind(&self) -> bool {
-        self.committed
-            .is_some_and(|committed| committed < self.durable)
+        self.committed.is_some_and(|committed| committed < self.durable)
     }
 
     /// Explains why the stream is not verified although it continues: a member reported a
     /// difference, but not persistently, or contrary to the other members.
     #[must_use]
     pub fn unverified_reason(&self) -> Option<Message> {
-        let RevisionMismatch {
-            member,
-            index,
-            reported,
-            replicated,
-        } = self.differences(1).next()?;
+        let RevisionMismatch { member, index, reported, replicated } =
+            self.differences(1).next()?;
         let advice = if self.differences(PERSISTENT).next().is_some() {
             message![
                 "most members agree with the standby",
@@ -248,23 +225,16 @@ impl RevisionVerifier {
     /// primary's members differ among themselves.
     #[must_use]
     pub fn difference(&self) -> Option<&RevisionMismatch> {
-        let agree = self
-            .results
-            .values()
-            .filter(|last| last.result == CheckResult::Same);
+        let agree = self.results.values().filter(|last| last.result == CheckResult::Same);
         let differ = self.differences(PERSISTENT);
-        (agree.count() <= differ.count())
-            .then(|| self.differences(PERSISTENT).next())
-            .flatten()
+        (agree.count() <= differ.count()).then(|| self.differences(PERSISTENT).next()).flatten()
     }
 
     fn differences(&self, times_min: u32) -> impl Iterator<Item = &RevisionMismatch> {
-        self.results
-            .values()
-            .filter_map(move |last| match &last.result {
-                CheckResult::Different(difference) if last.times >= times_min => Some(difference),
-                CheckResult::Different(_) | CheckResult::Same => None,
-            })
+        self.results.values().filter_map(move |last| match &last.result {
+            CheckResult::Different(difference) if last.times >= times_min => Some(difference),
+            CheckResult::Different(_) | CheckResult::Same => None,
+        })
     }
 }
 
@@ -283,11 +253,7 @@ mod tests {
     }
 
     fn reading(member: u64, first: (u64, u64, i64), second: (u64, u64, i64)) -> StatusReading {
-        StatusReading {
-            member: MemberId(member),
-            first: sample(first),
-            second: sample(second),
-        }
+        StatusReading { member: MemberId(member), first: sample(first), second: sample(second) }
     }
 
     /// Indexes 10 to 15 have revisions 5 to 10. Entries 16 and 17 create no revision.
@@ -366,9 +332,7 @@ mod tests {
         assert!(differing(&[(1, good)], 9).unverified_reason().is_none());
         let early = differing(&[(1, bad)], 2);
         assert!(early.unverified_reason().is_some() && early.difference().is_none());
-        let shown = differing(&[(1, bad)], 3)
-            .difference()
-            .map(ToString::to_string);
+        let shown = differing(&[(1, bad)], 3).difference().map(ToString::to_string);
         assert_eq!(
             shown.as_deref(),
             Some(
@@ -396,9 +360,7 @@ mod tests {
         }
         assert_eq!(verifier.committed, Some(RaftIndex(17)));
         assert!(verifier.difference().is_none());
-        let agreed = verifier
-            .last
-            .map(|last| (last.index.0, last.revision.0, last.member.0));
+        let agreed = verifier.last.map(|last| (last.index.0, last.revision.0, last.member.0));
         assert_eq!(agreed, Some((17, 10, 1)));
         // A member that was rolled back to index 12 matches the history at that index.
         let old = [reading(1, (12, 12, 7), (12, 12, 7))];

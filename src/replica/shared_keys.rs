@@ -64,11 +64,8 @@ impl<S: Standby + Leases> Replica<S> {
         }
         let landmarks = key_diff::landmarks(&scope, self.state());
         for range in scope.standby_ranges() {
-            let mut pager = Pager::new(
-                range.clone(),
-                PageSize::Keys(KEYS_AT_ONCE),
-                landmarks.clone(),
-            );
+            let mut pager =
+                Pager::new(range.clone(), PageSize::Keys(KEYS_AT_ONCE), landmarks.clone());
             while let Some(request) = pager.request() {
                 let page = self.writer.revisions(&request.range, request.limit).await?;
                 pager.advance(&request, PageSummary::of_keys(&request, &page));
@@ -76,10 +73,8 @@ impl<S: Standby + Leases> Replica<S> {
                     continue;
                 }
                 self.checkpoint.phase = Phase::BY_CONTENT;
-                let deletes = page
-                    .iter()
-                    .map(|(key, _)| Write::Delete(KeyRange::single(key)))
-                    .collect();
+                let deletes =
+                    page.iter().map(|(key, _)| Write::Delete(KeyRange::single(key))).collect();
                 self.repair(deletes).await?;
             }
         }

@@ -63,10 +63,7 @@ impl ReplicaStatus {
         self.write_error.send_replace(None);
         self.auth.send_replace(None);
         self.strays.send_modify(|view| {
-            *view = StrayStatus {
-                total: view.total,
-                ..StrayStatus::default()
-            };
+            *view = StrayStatus { total: view.total, ..StrayStatus::default() };
         });
         self.other_writers.counted.send_replace(None);
         self.other_writers.undecided.send_replace(None);

@@ -95,9 +95,6 @@ impl From<&Failure> for WriteFailure {
 
 impl From<Message> for WriteFailure {
     fn from(message: Message) -> Self {
-        Self {
-            message,
-            is_out_of_space: false,
-        }
+        Self { message, is_out_of_space: false }
     }
 }

@@ -126,10 +126,7 @@ impl Survey {
                     self.command_to("switch --abort", primary.other())
                 ],
             ],
-            Roles::Undecided => End::BOTH
-                .into_iter()
-                .filter_map(|end| self.choice(end))
-                .collect(),
+            Roles::Undecided => End::BOTH.into_iter().filter_map(|end| self.choice(end)).collect(),
             Roles::Protected(_) | Roles::Presumed(_) | Roles::Rejoining(_) | Roles::Replaced(_) => {
                 Vec::new()
             }
@@ -143,13 +140,7 @@ impl Survey {
         }
         let target = &self.target.name;
         let choose = Command::syncer("promote --as-is");
-        vec![
-            message![
-                "only if {target} has the data to keep, choose it with ",
-                choose
-            ],
-            reverse,
-        ]
+        vec![message!["only if {target} has the data to keep, choose it with ", choose], reverse]
     }
 
     /// The way to make a site the primary while the roles are undecided.
@@ -183,10 +174,7 @@ impl Survey {
             Some(_) => String::new(),
             None => format!("only if {} is permanently lost: ", self[end.other()].name),
         };
-        Some(message![
-            "{condition}to continue with the data of {name}, run ",
-            command
-        ])
+        Some(message!["{condition}to continue with the data of {name}, run ", command])
     }
 
     fn command_to(&self, words: &'static str, end: End) -> Command {

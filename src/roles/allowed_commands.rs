@@ -13,15 +13,8 @@ impl Survey {
         if is_allowed {
             return Ok(());
         }
-        let cause = if self.is_one_cluster() {
-            Cause::SameCluster
-        } else {
-            Cause::Failed
-        };
-        Err(Fatal::new(
-            cause,
-            message!["cannot {what}: ", self.advice()].or_id("wrong-direction"),
-        ))
+        let cause = if self.is_one_cluster() { Cause::SameCluster } else { Cause::Failed };
+        Err(Fatal::new(cause, message!["cannot {what}: ", self.advice()].or_id("wrong-direction")))
     }
 
     /// Checks `promote` and `switch`, which may be yesterday's command from the shell's history.
@@ -101,10 +94,7 @@ impl Survey {
             Roles::Undecided => self.serves_alone(Source),
             Roles::Moving(_) | Roles::Presumed(_) => false,
         };
-        self.require(
-            is_allowed,
-            &format!("make {} the standby", self.target.name),
-        )
+        self.require(is_allowed, &format!("make {} the standby", self.target.name))
     }
 
     /// Checks `seed`, whose file will replace the target's data. The target may not exist yet.
@@ -113,16 +103,10 @@ impl Survey {
             |state: &SiteState| state.is_writable_candidate() || state.contents == Contents::Empty;
         let is_allowed = match self.roles().primary() {
             Some(primary) => primary == Source,
-            None => matches!(
-                self.contents(Target),
-                None | Some(Contents::Empty | Contents::Data)
-            ),
+            None => matches!(self.contents(Target), None | Some(Contents::Empty | Contents::Data)),
         };
         let what = format!("seed {} from {}", self.target.name, self.source.name);
-        self.require(
-            is_allowed && self.state(Source).is_none_or(is_usable),
-            &what,
-        )
+        self.require(is_allowed && self.state(Source).is_none_or(is_usable), &what)
     }
 
     /// Checks `attach`, whose own checks explain an unreadable site and a target that has keys.

@@ -15,15 +15,10 @@ impl SiteState {
     /// The claim in this reading, unless the site was emptied or restored before the `later` one.
     #[must_use]
     pub fn claim_inherited_by(&self, later: &Self) -> Option<RoleClaim> {
-        let position = Position {
-            revision: self.revision,
-            index: self.index,
-        };
+        let position = Position { revision: self.revision, index: self.index };
         let is_same_history = self.cluster == later.cluster && position.can_precede(later);
-        (self.is_named && is_same_history).then_some(RoleClaim {
-            chosen_at: self.chosen_at?,
-            policy: self.guard?,
-        })
+        (self.is_named && is_same_history)
+            .then_some(RoleClaim { chosen_at: self.chosen_at?, policy: self.guard? })
     }
 }
 
@@ -35,10 +30,8 @@ impl Survey {
         let lacks_records = self.state(end).is_some_and(|state| {
             state.contents == Contents::Data && !state.is_named && state.alarm_by.is_none()
         });
-        let has_standby = matches!(
-            self.contents(end.other()),
-            Some(Contents::Checkpoint | Contents::Promoting)
-        );
+        let has_standby =
+            matches!(self.contents(end.other()), Some(Contents::Checkpoint | Contents::Promoting));
         self.topology.records_choices && lacks_records && !has_standby && !self.is_one_cluster()
     }
 
@@ -63,7 +56,6 @@ impl Survey {
     /// True if the other site was chosen after the site at `end` had made `claim`.
     #[must_use]
     pub fn supersedes(&self, end: End, claim: RoleClaim) -> bool {
-        self.state(end.other())
-            .is_some_and(|other| other.chosen_at > Some(claim.chosen_at))
+        self.state(end.other()).is_some_and(|other| other.chosen_at > Some(claim.chosen_at))
     }
 }

@@ -262,10 +262,7 @@ impl Survey {
 
     #[must_use]
     pub fn end_of(&self, cluster: ClusterId) -> Option<End> {
-        let has_id = |end: &End| {
-            self.state(*end)
-                .is_some_and(|state| state.cluster == cluster)
-        };
+        let has_id = |end: &End| self.state(*end).is_some_and(|state| state.cluster == cluster);
         End::BOTH.into_iter().find(has_id)
     }
 
@@ -276,10 +273,7 @@ impl Survey {
             Some(other) => self.state(end)?.roles_as_primary(other, end, &self.stream),
             None => self.state(end)?.presumed_roles(end),
         };
-        End::BOTH
-            .into_iter()
-            .find_map(as_seen_from)
-            .unwrap_or(Roles::Undecided)
+        End::BOTH.into_iter().find_map(as_seen_from).unwrap_or(Roles::Undecided)
     }
 
     #[must_use]
@@ -302,15 +296,9 @@ impl Survey {
     #[must_use]
     pub fn replicated(&self) -> Option<End> {
         let has_standby = |end: &End| {
-            matches!(
-                self.contents(end.other()),
-                Some(Contents::Checkpoint | Contents::Promoting)
-            )
+            matches!(self.contents(end.other()), Some(Contents::Checkpoint | Contents::Promoting))
         };
-        End::BOTH
-            .into_iter()
-            .find(has_standby)
-            .filter(|_| self.unprotected().is_none())
+        End::BOTH.into_iter().find(has_standby).filter(|_| self.unprotected().is_none())
     }
 
     /// The site to which an abort would return. The abort itself checks that the other site was
@@ -319,21 +307,16 @@ impl Survey {
     pub fn primary_after_abort(&self) -> Option<End> {
         let is_frozen_alone = |end: &End| {
             self.state(end.other()).is_none()
-                && self
-                    .state(*end)
-                    .is_some_and(|state| state.alarm_by.is_some())
+                && self.state(*end).is_some_and(|state| state.alarm_by.is_some())
         };
-        self.replicated()
-            .or_else(|| End::BOTH.into_iter().find(is_frozen_alone))
+        self.replicated().or_else(|| End::BOTH.into_iter().find(is_frozen_alone))
     }
 
     /// True if this site has data and accepts writes, and the other one is empty.
     #[must_use]
     pub fn serves_alone(&self, end: End) -> bool {
         self.contents(end.other()) == Some(Contents::Empty)
-            && self
-                .state(end)
-                .is_some_and(SiteState::is_writable_candidate)
+            && self.state(end).is_some_and(SiteState::is_writable_candidate)
     }
 
     /// The site whose rejoin has stopped halfway, if its primary cannot be read.
@@ -350,9 +333,7 @@ impl Survey {
     /// that they guard.
     #[must_use]
     pub fn followed(&self) -> Option<End> {
-        self.unprotected()
-            .map(End::other)
-            .or(self.roles().primary())
+        self.unprotected().map(End::other).or(self.roles().primary())
     }
 
     /// The site whose writes the archive needs. `before` is the last result.
@@ -361,8 +342,7 @@ impl Survey {
         // If the roles are undecided although the other site is a standby, this site has lost data.
         // The operator may discard it, so it is not archived.
         let is_eligible = |end: &End| {
-            self.state(*end)
-                .is_some_and(SiteState::is_writable_candidate)
+            self.state(*end).is_some_and(SiteState::is_writable_candidate)
                 && self.contents(end.other()) != Some(Contents::Checkpoint)
         };
         let eligible = Vec::from_iter(End::BOTH.into_iter().filter(is_eligible));
@@ -377,9 +357,7 @@ impl Survey {
     pub fn has_split_brain(&self) -> bool {
         let states = End::BOTH.map(|end| self.state(end));
         !self.is_one_cluster()
-            && states
-                .iter()
-                .all(|state| state.is_some_and(SiteState::is_writable_candidate))
+            && states.iter().all(|state| state.is_some_and(SiteState::is_writable_candidate))
             && states.iter().flatten().any(|state| state.claims())
     }
 
@@ -389,17 +367,12 @@ impl Survey {
     pub fn next_choice(&self, now: u64) -> u64 {
         let earlier = End::BOTH.into_iter().filter_map(|end| {
             let state = self.state(end)?;
-            let is_not_following = self
-                .state(end.other())
-                .is_some_and(|other| !state.follows(other));
-            let own = state
-                .chosen_at
-                .or(is_not_following.then_some(state.written_at));
+            let is_not_following =
+                self.state(end.other()).is_some_and(|other| !state.follows(other));
+            let own = state.chosen_at.or(is_not_following.then_some(state.written_at));
             own.max(state.other_chosen_at)
         });
-        earlier
-            .map(|time| time.saturating_add(1))
-            .fold(now, u64::max)
+        earlier.map(|time| time.saturating_add(1)).fold(now, u64::max)
     }
 }
 

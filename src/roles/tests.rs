@@ -32,14 +32,7 @@ fn sites(name: &str, cluster: u64) -> Vec<Site> {
         is_misnamed: false,
         login_hint: None,
     });
-    states
-        .map(Ok)
-        .chain([down])
-        .map(|reading| Site {
-            name: name.to_owned(),
-            reading,
-        })
-        .collect()
+    states.map(Ok).chain([down]).map(|reading| Site { name: name.to_owned(), reading }).collect()
 }
 
 fn surveys() -> impl Iterator<Item = Survey> {
@@ -98,11 +91,8 @@ fn every_suggested_command_is_permitted_and_surviving_data_has_one() {
         let is_done = matches!(survey.roles(), Roles::Protected(_));
         assert!(is_done || advice.commands().next().is_some(), "{survey:?}");
         for command in advice.commands().map(ToString::to_string) {
-            let survey = if command.contains("berlin") {
-                survey.clone()
-            } else {
-                reversed(&survey)
-            };
+            let survey =
+                if command.contains("berlin") { survey.clone() } else { reversed(&survey) };
             let permitted = match command.split(' ').collect::<Vec<_>>()[1..] {
                 ["rejoin", _] => survey.permit_rejoin(),
                 ["attach", _] => survey.permit_attach(),

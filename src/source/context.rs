@@ -25,19 +25,12 @@ pub struct Context {
 impl Context {
     #[must_use]
     pub fn new(config: Config, control: Arc<Control>, stop: CancellationToken) -> Self {
-        Self {
-            config: Arc::new(config),
-            control,
-            stop,
-        }
+        Self { config: Arc::new(config), control, stop }
     }
 
     #[must_use]
     pub fn with_stop(&self, stop: CancellationToken) -> Self {
-        Self {
-            stop,
-            ..self.clone()
-        }
+        Self { stop, ..self.clone() }
     }
 
     #[must_use]

@@ -5,10 +5,7 @@
 //! [`Configured`], and a row in the tables of `config/source.rs`, `ledger/checkpoint/source.rs` and
 //! `status/source_kinds.rs`. [`files`] replays snapshots and logs once and without the lock, so it
 //! does not implement the trait.
-#![cfg_attr(
-    test,
-    allow(clippy::cast_possible_truncation, clippy::wildcard_enum_match_arm)
-)]
+#![cfg_attr(test, allow(clippy::cast_possible_truncation, clippy::wildcard_enum_match_arm))]
 
 mod blocking;
 mod context;

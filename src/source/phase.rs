@@ -70,14 +70,10 @@ mod tests {
             let phase = history.iter().fold(Phase::starting(), step);
             let mut runs = history.split(|event| matches!(event, Event::Restarted));
             let run = runs.next_back().unwrap();
-            let began = run
-                .iter()
-                .position(|event| matches!(event, Event::PromotionBegan));
+            let began = run.iter().position(|event| matches!(event, Event::PromotionBegan));
             let is_expected = match (began.map(|at| &run[at..]), run.last()) {
                 (Some(since), _)
-                    if since
-                        .iter()
-                        .any(|event| matches!(event, Event::StandbyOpened)) =>
+                    if since.iter().any(|event| matches!(event, Event::StandbyOpened)) =>
                 {
                     phase == Phase::Promoted
                 }
@@ -88,10 +84,7 @@ mod tests {
                 (None, Some(Event::Streams)) => phase == Phase::Streaming,
                 (None, Some(_)) => !matches!(phase, Phase::Halted(_) | Phase::Promoted),
                 (None, None) => {
-                    matches!(
-                        phase,
-                        Phase::Waiting(_) | Phase::Contacting(_) | Phase::Joining(_)
-                    )
+                    matches!(phase, Phase::Waiting(_) | Phase::Contacting(_) | Phase::Joining(_))
                 }
             };
             assert!(is_expected, "{phase:?} after {history:?}");

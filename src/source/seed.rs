@@ -66,18 +66,12 @@ pub fn starting_point(
         SourceKind::Raft => {
             let last = origin.last_entry(&contents.raft)?;
             contents.raft.index = last.index;
-            StartingPoint {
-                source: RecordedSource::Raft,
-                term: last.term,
-            }
+            StartingPoint { source: RecordedSource::Raft, term: last.term }
         }
         SourceKind::Watch => {
             contents.raft.index = contents.raft.index.max(watch::FIRST_INDEX);
             let lead = contents.raft.index.0.cast_signed() - contents.revision.0;
-            StartingPoint {
-                source: RecordedSource::Watch(Some(lead)),
-                term: Term(0),
-            }
+            StartingPoint { source: RecordedSource::Watch(Some(lead)), term: Term(0) }
         }
     })
 }

@@ -11,8 +11,5 @@ pub(super) fn create(data_dir: &Path) -> std::io::Result<NamedTempFile> {
     if data_dir.join(NAME).exists() {
         std::fs::remove_file(data_dir.join(NAME))?;
     }
-    tempfile::Builder::new()
-        .prefix(NAME)
-        .rand_bytes(0)
-        .tempfile_in(data_dir)
+    tempfile::Builder::new().prefix(NAME).rand_bytes(0).tempfile_in(data_dir)
 }

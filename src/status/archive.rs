@@ -68,10 +68,7 @@ impl ArchivePage {
 
     /// Everything that needs an operator, other than `problem`.
     pub fn warnings(&self) -> impl Iterator<Item = &Message> {
-        self.warning
-            .iter()
-            .chain(&self.lost_history)
-            .chain(&self.notices)
+        self.warning.iter().chain(&self.lost_history).chain(&self.notices)
     }
 
     pub(super) fn of(
@@ -82,9 +79,7 @@ impl ArchivePage {
     ) -> Self {
         // A passive instance archives a watch if the active one does not record.
         let is_passive = status.is_written_elsewhere || is_passive && status.feed.is_none();
-        let restorable = status
-            .restorable
-            .filter(|_| !is_passive && !status.lacks_key());
+        let restorable = status.restorable.filter(|_| !is_passive && !status.lacks_key());
         let through = match status.feed {
             Some(Feed::Events) => "; recording a watch",
             Some(Feed::Log) | None => "",
@@ -112,13 +107,9 @@ impl ArchivePage {
         let policy = status.policy.filter(|_| !is_passive);
         let kept = policy.map_or_else(String::new, |policy| format!("; {}", policy.describe()));
         // All tasks fail with an unavailable store, and the first one's error is enough.
-        let errors = status
-            .errors
-            .values()
-            .unique_by(|error| error.id().unwrap_or(error));
-        let failure = errors
-            .cloned()
-            .reduce(|all, next| all.with_detail(&format!("; {}", next.cause())));
+        let errors = status.errors.values().unique_by(|error| error.id().unwrap_or(error));
+        let failure =
+            errors.cloned().reduce(|all, next| all.with_detail(&format!("; {}", next.cause())));
         let failure = failure.or_else(|| why_not_current(status, now).filter(|_| !is_passive));
         let is_verified = restorable.is_some() && !status.needs_base;
         let is_starting = failure.is_none() && !is_passive && !is_verified;
@@ -128,10 +119,7 @@ impl ArchivePage {
         });
         let mut concerns = status.warnings.clone();
         Self {
-            oldest_restorable: status
-                .oldest
-                .filter(|_| !is_passive)
-                .map(Timestamp::unix_seconds),
+            oldest_restorable: status.oldest.filter(|_| !is_passive).map(Timestamp::unix_seconds),
             retention_seconds: policy
                 .filter(|policy| policy.period != Policy::OFF)
                 .map(|policy| policy.period.as_secs()),
@@ -154,10 +142,7 @@ impl ArchivePage {
 
 fn why_not_current(status: &ArchiveStatus, now: f64) -> Option<Message> {
     if let Some(obstacle) = status.obstacle.as_ref().filter(|_| status.needs_base) {
-        let why = message![
-            "the latest writes cannot be restored until the next base: ",
-            obstacle
-        ];
+        let why = message!["the latest writes cannot be restored until the next base: ", obstacle];
         return Some(why.with_id("archive-unrestorable"));
     }
     let age = now - status.restorable?.until.unix_seconds();
@@ -181,10 +166,7 @@ fn warn_of_rivals(status: &ArchiveStatus) -> Option<Message> {
     for rival in &status.rivals {
         let restore = Command::syncer("restore restored.db").option("timeline", rival.timeline);
         warning = warning.with_hint(message![
-            format!(
-                "if the primary has lost its data, restore the state of {}: ",
-                rival.until
-            ),
+            format!("if the primary has lost its data, restore the state of {}: ", rival.until),
             restore
         ]);
     }

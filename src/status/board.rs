@@ -59,13 +59,10 @@ impl Board {
     pub fn sample(&self, now: Instant) {
         let joined = self.facts.joined.borrow().clone();
         let is_streaming = *self.facts.phase.borrow() == Phase::Streaming;
-        let is_blocked = joined
-            .as_ref()
-            .filter(|_| is_streaming)
-            .is_some_and(|joined| {
-                let members = members(&joined.transport, joined.member, None);
-                members.iter().any(MemberPage::is_blocked)
-            });
+        let is_blocked = joined.as_ref().filter(|_| is_streaming).is_some_and(|joined| {
+            let members = members(&joined.transport, joined.member, None);
+            members.iter().any(MemberPage::is_blocked)
+        });
         self.facts.checks.send_modify(|checks| {
             checks.port_blocked_since =
                 is_blocked.then(|| checks.port_blocked_since.unwrap_or(now));
@@ -85,9 +82,7 @@ impl Board {
 
     pub(super) fn write_rate(&self) -> MutexGuard<'_, WriteRate> {
         // A panic under this lock cannot leave the data inconsistent.
-        self.write_rate
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.write_rate.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Clears the status of a stream that has ended.

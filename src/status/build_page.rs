@@ -128,8 +128,7 @@ impl Page {
         }
         if readings.only_archive().is_some() {
             // Without a standby, a snapshot is not installed.
-            page.snapshot
-                .take_if(|snapshot| snapshot.index <= readings.durable);
+            page.snapshot.take_if(|snapshot| snapshot.index <= readings.durable);
         }
         if let Some(counts) = &readings.other_writers {
             page.source.add_other_writers(counts);
@@ -155,21 +154,11 @@ impl Page {
 
     /// A page that has no conclusions yet.
     fn of_figures(board: &Board, readings: &Readings) -> Self {
-        let Readings {
-            joined,
-            progress,
-            learner,
-            proof,
-            phase,
-            ..
-        } = readings;
+        let Readings { joined, progress, learner, proof, phase, .. } = readings;
         let now = readings.now;
         let others = &readings.checks.others;
         let write_error = readings.write_error.as_ref().map(|error| &error.message);
-        let named_sites = readings
-            .sites
-            .as_ref()
-            .filter(|survey| survey.topology.follows_roles);
+        let named_sites = readings.sites.as_ref().filter(|survey| survey.topology.follows_roles);
         let peer_transport = joined.as_ref().map(|joined| &joined.transport);
         Self {
             version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -292,22 +281,16 @@ impl Page {
             self.standby_trouble.as_mut(),
             self.lag.as_mut().and_then(|lag| lag.unknown.as_mut()),
             self.loss.unknown.as_mut(),
-            self.archive
-                .as_mut()
-                .and_then(|archive| archive.problem.as_mut()),
+            self.archive.as_mut().and_then(|archive| archive.problem.as_mut()),
         ];
         let mut commands = Vec::new();
         let risks = self.failover_risks.iter_mut().map(|risk| &mut risk.text);
-        let of_guard = self.promotion.iter_mut().flat_map(|promotion| {
-            promotion
-                .warnings
-                .iter_mut()
-                .chain([&mut promotion.summary])
-        });
-        let alarms = self
-            .certificates
+        let of_guard = self
+            .promotion
             .iter_mut()
-            .filter_map(|connection| connection.alarm.as_mut());
+            .flat_map(|promotion| promotion.warnings.iter_mut().chain([&mut promotion.summary]));
+        let alarms =
+            self.certificates.iter_mut().filter_map(|connection| connection.alarm.as_mut());
         let warnings = risks.chain(of_guard).chain(alarms);
         for message in messages.into_iter().flatten().chain(warnings) {
             *message = connections.complete(message);
@@ -329,11 +312,7 @@ impl From<&BatchStats> for BatchPage {
 }
 
 fn tallies(progress: &ReplicationProgress) -> BTreeMap<String, Tally> {
-    progress
-        .tallies
-        .iter()
-        .map(|(kind, tally)| ((*kind).to_owned(), *tally))
-        .collect()
+    progress.tallies.iter().map(|(kind, tally)| ((*kind).to_owned(), *tally)).collect()
 }
 
 /// Seconds from `at` to `now`.
@@ -357,9 +336,7 @@ fn halted(phase: &Phase) -> Option<HaltedPage> {
 }
 
 fn raft(readings: &Readings) -> RaftPage {
-    let Readings {
-        learner, progress, ..
-    } = readings;
+    let Readings { learner, progress, .. } = readings;
     RaftPage {
         received: learner.received.0,
         committed: learner.committed.0,
@@ -380,9 +357,7 @@ fn raft(readings: &Readings) -> RaftPage {
 }
 
 fn member_pages(joined: Option<&Joined>, learner: &LearnerStatus) -> Vec<MemberPage> {
-    joined.map_or_else(Vec::new, |joined| {
-        members(&joined.transport, joined.member, learner.leader)
-    })
+    joined.map_or_else(Vec::new, |joined| members(&joined.transport, joined.member, learner.leader))
 }
 
 fn primary_versions(joined: &Joined) -> Vec<String> {

@@ -63,10 +63,7 @@ impl Point {
                 (Some(was), Some(is)) => Some(was && is),
                 (was, is) => was.or(is),
             },
-            writes: self
-                .writes
-                .zip(next.writes)
-                .map(|(earlier, later)| earlier + later),
+            writes: self.writes.zip(next.writes).map(|(earlier, later)| earlier + later),
         }
     }
 }
@@ -86,9 +83,7 @@ impl ChartHistory {
             lag_seconds: page.known_lag().map(|lag| lag.seconds),
             is_in_sync: (page.phase != PhaseName::Waiting).then_some(page.not_in_sync.is_none()),
             // The revision jump caused by an installation must not count as writes on the primary.
-            writes: revision
-                .zip(before)
-                .map(|(revision, before)| (revision - before).max(0)),
+            writes: revision.zip(before).map(|(revision, before)| (revision - before).max(0)),
         };
         let Some(open) = &mut self.open else {
             self.open = Some(OpenPoint { began: now, point });
@@ -112,9 +107,10 @@ impl ChartHistory {
 
     /// `unix_time` is the current time in seconds since the Unix epoch.
     pub(super) fn page(&self, now: Instant, unix_time: f64) -> HistoryPage {
-        let open_for = self.open.as_ref().map_or(Duration::ZERO, |open| {
-            now.saturating_duration_since(open.began)
-        });
+        let open_for = self
+            .open
+            .as_ref()
+            .map_or(Duration::ZERO, |open| now.saturating_duration_since(open.began));
         let per_second = |writes: i64| {
             let writes = u32::try_from(writes).unwrap_or(u32::MAX);
             f64::from(writes) / EVERY.as_secs_f64()
@@ -178,10 +174,7 @@ mod tests {
         let page = history.page(at(52), 1_000.0);
         assert_eq!(page.until, 998.0);
         assert_eq!(page.lag_seconds, [Some(0.0), Some(2.0), None, None, None]);
-        assert_eq!(
-            page.in_sync,
-            [Some(true), Some(true), Some(true), None, None]
-        );
+        assert_eq!(page.in_sync, [Some(true), Some(true), Some(true), None, None]);
         assert_eq!(page.writes_per_second, [None, Some(5.0), None, None, None]);
         (52..5_000).for_each(|second| history.note(at(second), &Page::of(&board, at(second))));
         assert_eq!(history.page(at(5_000), 1.0).in_sync.len(), POINTS_MAX);

@@ -12,9 +12,7 @@ use super::metrics::Metrics;
 
 /// Reads the file `name` from each release's fixtures.
 fn released_files(name: &str) -> impl Iterator<Item = String> {
-    let files = released_fixtures()
-        .into_iter()
-        .map(move |directory| directory.join(name));
+    let files = released_fixtures().into_iter().map(move |directory| directory.join(name));
     files.map(|file| std::fs::read_to_string(file).unwrap())
 }
 
@@ -28,12 +26,8 @@ pub(super) fn page() -> Page {
 
 /// The name and the labels of each series.
 fn series(scrape: &str) -> BTreeSet<&str> {
-    let lines = scrape
-        .lines()
-        .filter(|line| line.starts_with("etcd_syncer_"));
-    lines
-        .filter_map(|line| Some(line.rsplit_once(' ')?.0))
-        .collect()
+    let lines = scrape.lines().filter(|line| line.starts_with("etcd_syncer_"));
+    lines.filter_map(|line| Some(line.rsplit_once(' ')?.0)).collect()
 }
 
 #[test]
@@ -50,10 +44,7 @@ fn every_metric_is_still_served_with_its_labels() {
         let gone: Vec<_> = series(&scrape).difference(&served).copied().collect();
         assert!(gone.is_empty(), "gone: {gone:#?}");
     }
-    let names: Vec<&str> = text
-        .lines()
-        .filter_map(|line| line.strip_prefix("# TYPE "))
-        .collect();
+    let names: Vec<&str> = text.lines().filter_map(|line| line.strip_prefix("# TYPE ")).collect();
     let unique: BTreeSet<&str> = names.iter().copied().collect();
     assert_eq!(names.len(), unique.len(), "a family stands in one place");
 }

@@ -34,10 +34,7 @@ struct LogField {
 impl LogRecord {
     /// The message, followed by each field as `name=value`.
     pub(super) fn line(&self) -> String {
-        let fields = self
-            .fields
-            .iter()
-            .map(|field| format!(" {}={}", field.name, field.text));
+        let fields = self.fields.iter().map(|field| format!(" {}={}", field.name, field.text));
         self.message.clone() + &String::from_iter(fields)
     }
 
@@ -78,11 +75,7 @@ impl LogField {
         }
         // Keys and names are normally escaped already, and must not be escaped twice.
         let has_markup = self.text.contains('`') || Message::decode(&self.text).hints().count() > 0;
-        let value = if has_markup {
-            self.text.escaped()
-        } else {
-            printable(&self.text)
-        };
+        let value = if has_markup { self.text.escaped() } else { printable(&self.text) };
         format!("{} {value}", self.name.replace('_', " "))
     }
 }
@@ -100,11 +93,7 @@ impl Visit for LogRecord {
     }
 
     fn record_f64(&mut self, field: &Field, value: f64) {
-        self.add(
-            field,
-            format!("{value:?}"),
-            time_phrase(field.name(), value),
-        );
+        self.add(field, format!("{value:?}"), time_phrase(field.name(), value));
     }
 
     fn record_bool(&mut self, field: &Field, value: bool) {

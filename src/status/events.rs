@@ -51,11 +51,7 @@ impl EventPage {
     /// The sentence, or the log line if the instance is of an earlier version.
     #[must_use]
     pub fn readable(&self) -> &Message {
-        if self.sentence.is_empty() {
-            &self.text
-        } else {
-            &self.sentence
-        }
+        if self.sentence.is_empty() { &self.text } else { &self.sentence }
     }
 }
 
@@ -149,10 +145,7 @@ mod tests {
                 "resuming"
             );
         });
-        assert_eq!(
-            &*event.sentence,
-            "resuming (index 45, 1 key, 1,200 leases, took 10 ms)"
-        );
+        assert_eq!(&*event.sentence, "resuming (index 45, 1 key, 1,200 leases, took 10 ms)");
         assert_eq!(
             &*event.text,
             "resuming index=45 keys=1 leases=1200 ledger_bytes=9 seconds=0.010493325"
@@ -209,15 +202,10 @@ mod tests {
             }
         });
         let shown = events.pages(Instant::now());
-        let shown = shown
-            .iter()
-            .map(|event| (event.level.as_str(), &*event.text, event.times));
+        let shown = shown.iter().map(|event| (event.level.as_str(), &*event.text, event.times));
         assert_eq!(
             shown.collect::<Vec<_>>(),
-            [
-                ("warn", "the standby is slow", 3),
-                ("info", "installed index=7 name=a b", 1)
-            ]
+            [("warn", "the standby is slow", 3), ("info", "installed index=7 name=a b", 1)]
         );
         capture(&events, || {
             for number in 0..EVENTS_MAX * 2 {

@@ -50,20 +50,12 @@ impl Page {
         let is_refused = self.halted.iter().any(|halted| halted.exit_code == refusal);
         let is_standby_usable = state != State::StandbyUnavailable && !is_refused;
         let with_standby = |risk: Option<Message>| risk.filter(|_| is_standby_usable);
-        let login = checks
-            .primary
-            .access_risk()
-            .or_else(|| self.primary_login_error.clone());
+        let login = checks.primary.access_risk().or_else(|| self.primary_login_error.clone());
         let faulty = self.certificates.iter().find(|connection| {
             connection.is_renewal_faulty
-                || connection
-                    .expires
-                    .is_some_and(|expires| (expires as f64) < self.unix_time)
+                || connection.expires.is_some_and(|expires| (expires as f64) < self.unix_time)
         });
-        let space = self
-            .standby_space
-            .as_ref()
-            .and_then(|space| space.warning.clone());
+        let space = self.standby_space.as_ref().and_then(|space| space.warning.clone());
         let outdated = checks.are_primary_endpoints_outdated.then(|| {
             message![
                 "no member responds at --primary-endpoints, so commands cannot reach the primary",
@@ -93,21 +85,14 @@ impl Page {
         CHECKS
             .into_iter()
             .zip(found)
-            .filter_map(|(check, text)| {
-                Some(RiskPage {
-                    check: check.to_owned(),
-                    text: text?,
-                })
-            })
+            .filter_map(|(check, text)| Some(RiskPage { check: check.to_owned(), text: text? }))
             .collect()
     }
 
     /// True if a member of the primary cannot connect to the active instance.
     #[must_use]
     pub fn is_port_blocked(&self) -> bool {
-        self.failover_risks
-            .iter()
-            .any(|risk| risk.check == PEER_PORT)
+        self.failover_risks.iter().any(|risk| risk.check == PEER_PORT)
     }
 
     /// Only the active instance knows the standby's revision.
@@ -208,10 +193,7 @@ mod tests {
         let now = Instant::now();
         let mut board = Board::new("test", String::new(), Vec::new());
         board.facts.set_phase(Phase::Streaming);
-        board
-            .facts
-            .learner
-            .send_modify(|learner| learner.last_heard = Some(now));
+        board.facts.learner.send_modify(|learner| learner.last_heard = Some(now));
         let follow = &board.facts.replica.follow;
         follow.send_modify(|progress| progress.durable = RaftIndex(7));
         let shown = |change: fn(&mut Checks), seconds| {

@@ -153,11 +153,7 @@ impl InstanceFacts {
     /// its client URL.
     #[must_use]
     pub fn committed(&self) -> u64 {
-        let reported = self
-            .proof
-            .borrow()
-            .as_ref()
-            .and_then(|proof| proof.committed);
+        let reported = self.proof.borrow().as_ref().and_then(|proof| proof.committed);
         let from_leader = self.learner.borrow().leader_commit;
         from_leader.max(reported.unwrap_or_default()).0
     }
@@ -168,8 +164,7 @@ impl InstanceFacts {
         self.standby.send_replace(None);
         self.source.send_replace(SourceView::default());
         self.learner.send_replace(LearnerStatus::default());
-        self.proof
-            .send_modify(|proof| *proof = proof.take().map(|_| RevisionVerifier::default()));
+        self.proof.send_modify(|proof| *proof = proof.take().map(|_| RevisionVerifier::default()));
         self.replica.clear();
     }
 }

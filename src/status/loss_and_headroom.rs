@@ -34,9 +34,8 @@ impl Page {
         {
             loss.seconds = Some((readings.age(at) + REPORT_AGE_MAX).as_secs_f64());
         } else if let Some(archive) = readings.only_archive() {
-            loss.seconds = archive
-                .restorable_until
-                .map(|until| (readings.unix_time - until).max(0.0));
+            loss.seconds =
+                archive.restorable_until.map(|until| (readings.unix_time - until).max(0.0));
         } else if readings.promotion.is_some() {
             loss.unknown = lag.and_then(|lag| lag.unknown.clone());
         } else if readings.traits.has_learner {
@@ -60,12 +59,7 @@ impl Page {
         }
         let entries = self.unreplicated_entries(readings);
         if entries == Some(0) {
-            return LossPage {
-                entries,
-                bytes: Some(0),
-                seconds: Some(0.0),
-                ..LossPage::default()
-            };
+            return LossPage { entries, bytes: Some(0), seconds: Some(0.0), ..LossPage::default() };
         }
         let learner = &readings.learner;
         let since = learner.behind_since.or(learner.last_heard);
@@ -112,10 +106,7 @@ impl Page {
                 ]
             }
             PhaseName::Waiting => {
-                message![
-                    "unknown on a passive instance",
-                    hint = "query the active instance"
-                ]
+                message!["unknown on a passive instance", hint = "query the active instance"]
             }
             PhaseName::Streaming | PhaseName::Halted if self.raft.durable > 0 => return None,
             PhaseName::Joining
@@ -130,17 +121,13 @@ impl Page {
 }
 
 fn headroom(unreplicated: u64, rate: &WriteRate) -> HeadroomPage {
-    let retained = rate
-        .retained_entries
-        .unwrap_or_else(|| Flags::default().catch_up_entries());
+    let retained = rate.retained_entries.unwrap_or_else(|| Flags::default().catch_up_entries());
     let entries = retained.saturating_sub(unreplicated);
     let remaining = f64::from(u32::try_from(entries).unwrap_or(u32::MAX));
     let entries_per_second = rate.entries_per_second();
     HeadroomPage {
         entries,
-        seconds: entries_per_second
-            .filter(|rate| *rate > 0.0)
-            .map(|rate| remaining / rate),
+        seconds: entries_per_second.filter(|rate| *rate > 0.0).map(|rate| remaining / rate),
         entries_per_second,
     }
 }
@@ -177,10 +164,7 @@ mod tests {
         let now = Instant::now();
         let mut board = board(now);
         let page = Page::of(&board, now);
-        assert_eq!(
-            (page.loss.entries, page.loss.seconds),
-            (Some(50), Some(5.0))
-        );
+        assert_eq!((page.loss.entries, page.loss.seconds), (Some(50), Some(5.0)));
         let headroom = page.headroom.unwrap();
         assert_eq!((headroom.entries, headroom.seconds), (4_950, Some(495.0)));
 

@@ -10,10 +10,9 @@ use super::verdict::Finding;
 
 impl SourcePage {
     pub(super) fn add_other_writers(&mut self, counts: &SurveyCounts) {
-        for (name, keys, place) in [
-            ("foreign", &counts.foreign, "besides"),
-            ("shadowed", &counts.shadowed, "in place of"),
-        ] {
+        for (name, keys, place) in
+            [("foreign", &counts.foreign, "besides"), ("shadowed", &counts.shadowed, "in place of")]
+        {
             self.figures.insert(format!("{name}_keys"), keys.count);
             if keys.count > 0 {
                 let text =

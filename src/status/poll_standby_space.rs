@@ -15,11 +15,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(30);
 /// Polls while this instance replicates.
 pub async fn poll_standby_space(board: &Board, standby: &Cluster) -> Infallible {
     let mut phase = board.facts.phase.clone();
-    while phase
-        .wait_for(|phase| *phase == Phase::Streaming)
-        .await
-        .is_ok()
-    {
+    while phase.wait_for(|phase| *phase == Phase::Streaming).await.is_ok() {
         let space = match standby.try_status().await {
             Ok(status) => Space::of(standby, &status).await,
             // The replica reports a failing standby.

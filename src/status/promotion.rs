@@ -86,11 +86,7 @@ impl OldPrimaryState {
 
 impl PromotionPage {
     pub fn stop_guarding(&mut self, state: OldPrimaryState) {
-        *self = Self {
-            old_primary: state,
-            freezes: self.freezes,
-            ..Self::default()
-        };
+        *self = Self { old_primary: state, freezes: self.freezes, ..Self::default() };
     }
 
     pub(super) fn is_interrupted(&self) -> bool {
@@ -98,14 +94,9 @@ impl PromotionPage {
     }
 
     fn errors(&self) -> impl Iterator<Item = &Message> {
-        [
-            &self.error,
-            &self.records_error,
-            &self.lease_error,
-            &self.login_error,
-        ]
-        .into_iter()
-        .flatten()
+        [&self.error, &self.records_error, &self.lease_error, &self.login_error]
+            .into_iter()
+            .flatten()
     }
 
     pub(super) fn summarize(&self) -> Message {
@@ -173,17 +164,11 @@ impl PromotionPage {
     }
 
     fn detail_after_colon(&self) -> Message {
-        self.detail
-            .as_ref()
-            .map_or_else(Message::default, |detail| message![": ", detail])
+        self.detail.as_ref().map_or_else(Message::default, |detail| message![": ", detail])
     }
 
     fn describe_lease(&self, lease: &LeaseLeftBehind) -> Message {
-        let keys = if lease.keys.is_empty() {
-            "no keys".to_owned()
-        } else {
-            lease.keys.join(", ")
-        };
+        let keys = if lease.keys.is_empty() { "no keys".to_owned() } else { lease.keys.join(", ") };
         let state = if !lease.has_expired {
             ""
         } else if self.writability.is_known() {

@@ -77,12 +77,7 @@ impl Readings {
             snapshot: SnapshotPage::of(transport, &facts.replica, now),
             write_error: latest(&facts.replica.write_error),
             archive: facts.archive_setup.as_ref().map(|setup| {
-                ArchivePage::of(
-                    setup,
-                    &latest(&facts.archive),
-                    phase.is_passive(),
-                    unix_time,
-                )
+                ArchivePage::of(setup, &latest(&facts.archive), phase.is_passive(), unix_time)
             }),
             promotion: has_promotion.then(|| latest(&facts.promotion)),
             committed: facts.committed(),
@@ -132,8 +127,5 @@ impl Readings {
 
 /// Seconds since the Unix epoch.
 pub(super) fn unix_now() -> f64 {
-    SystemTime::UNIX_EPOCH
-        .elapsed()
-        .unwrap_or_default()
-        .as_secs_f64()
+    SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs_f64()
 }

@@ -30,11 +30,8 @@ fn state_by_roles(survey: &Survey, own: State, has_promotion: bool) -> Option<St
     } else if own == State::SplitBrain || survey.has_split_brain() && !is_guarded {
         Some(State::SplitBrain)
     } else if !survey.topology.follows_roles {
-        matches!(
-            roles,
-            Roles::Protected(End::Target) | Roles::Replaced(End::Source)
-        )
-        .then_some(State::Promoted)
+        matches!(roles, Roles::Protected(End::Target) | Roles::Replaced(End::Source))
+            .then_some(State::Promoted)
     } else if survey.unprotected().or(survey.stranded()).is_some() {
         Some(State::Promoted)
     } else if survey.is_unreadable() {

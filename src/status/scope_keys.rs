@@ -17,13 +17,8 @@ pub struct KeysPage {
 impl KeysPage {
     /// Only while streaming does the primary state describe the standby.
     pub(super) fn of(keys: Option<usize>, phase: &PhaseName) -> Self {
-        let keys = keys
-            .filter(|_| *phase == PhaseName::Streaming)
-            .map(|keys| keys as u64);
-        Self {
-            primary: keys,
-            standby: keys,
-        }
+        let keys = keys.filter(|_| *phase == PhaseName::Streaming).map(|keys| keys as u64);
+        Self { primary: keys, standby: keys }
     }
 
     /// True if the scope matches no key, as far as is known.

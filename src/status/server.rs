@@ -74,25 +74,21 @@ pub fn serve(
         .route("/insync", get(in_sync))
         .with_state(server);
     listener.set_nonblocking(true)?;
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()?;
-    std::thread::Builder::new()
-        .name("status".to_owned())
-        .spawn(move || {
-            runtime.block_on(async {
-                let listener = match tokio::net::TcpListener::from_std(listener) {
-                    Ok(listener) => listener,
-                    Err(error) => return tracing::error!(%error, "the status server failed"),
-                };
-                let port = HttpServer::new("--listen-status", listener, tls, CONNECTIONS_MAX);
-                tokio::spawn(sampler);
-                let tasks = TaskTracker::new();
-                let never_cancelled = CancellationToken::new();
-                let routes = TowerToHyperService::new(routes);
-                Arc::new(port).serve(routes, tasks, never_cancelled).await;
-            });
-        })?;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    std::thread::Builder::new().name("status".to_owned()).spawn(move || {
+        runtime.block_on(async {
+            let listener = match tokio::net::TcpListener::from_std(listener) {
+                Ok(listener) => listener,
+                Err(error) => return tracing::error!(%error, "the status server failed"),
+            };
+            let port = HttpServer::new("--listen-status", listener, tls, CONNECTIONS_MAX);
+            tokio::spawn(sampler);
+            let tasks = TaskTracker::new();
+            let never_cancelled = CancellationToken::new();
+            let routes = TowerToHyperService::new(routes);
+            Arc::new(port).serve(routes, tasks, never_cancelled).await;
+        });
+    })?;
     Ok(())
 }
 
@@ -148,10 +144,9 @@ async fn metrics_text(State(server): State<Arc<ServerState>>) -> Response {
     let mut text = Vec::new();
     match TextEncoder::new().encode(&families, &mut text) {
         Ok(()) => ([(header::CONTENT_TYPE, prometheus::TEXT_FORMAT)], text).into_response(),
-        Err(error) => (
-            StatusCode::INTERNAL_SERVER_ERROR,
-            format!("cannot encode the metrics: {error}\n"),
-        )
-            .into_response(),
+        Err(error) => {
+            (StatusCode::INTERNAL_SERVER_ERROR, format!("cannot encode the metrics: {error}\n"))
+                .into_response()
+        }
     }
 }

@@ -75,9 +75,8 @@ impl SnapshotPage {
                 SnapshotStage::Received
             }
         };
-        let began = install
-            .map(|install| install.began)
-            .or(transfer.map(|transfer| transfer.began));
+        let began =
+            install.map(|install| install.began).or(transfer.map(|transfer| transfer.began));
         let tally = install.map(|install| install.tally).unwrap_or_default();
         let left = install.and_then(|install| install.left(now));
         Some(Self {

@@ -62,12 +62,7 @@ impl From<String> for SnapshotStage {
         if let Some(why) = text.strip_prefix("cancelled: ") {
             return Self::Cancelled(why.to_owned());
         }
-        let installing = [
-            Stage::Reading,
-            Stage::Replaying,
-            Stage::Writing,
-            Stage::Done,
-        ];
+        let installing = [Stage::Reading, Stage::Replaying, Stage::Writing, Stage::Done];
         let transferring = [Self::Receiving, Self::Received].into_iter();
         let mut stages = transferring.chain(installing.map(Self::Installing));
         let found = stages.find(|stage| stage.to_string() == text);
@@ -101,10 +96,7 @@ mod tests {
             let json = serde_json::to_value(&stage).unwrap();
             assert_eq!(json, text);
             assert_eq!(stage.is_under_way(), is_under_way, "{text}");
-            assert_eq!(
-                serde_json::from_value::<SnapshotStage>(json).unwrap(),
-                stage
-            );
+            assert_eq!(serde_json::from_value::<SnapshotStage>(json).unwrap(), stage);
         }
     }
 }

@@ -27,19 +27,9 @@ impl StatusTraits {
             has_watch_metrics: false,
         };
         match source {
-            "raft" => Self {
-                has_learner: true,
-                ..unknown
-            },
-            "watch" => Self {
-                has_watch_metrics: true,
-                ..unknown
-            },
-            "zookeeper" => Self {
-                has_revisions: false,
-                can_take_keys: true,
-                ..unknown
-            },
+            "raft" => Self { has_learner: true, ..unknown },
+            "watch" => Self { has_watch_metrics: true, ..unknown },
+            "zookeeper" => Self { has_revisions: false, can_take_keys: true, ..unknown },
             _ => unknown,
         }
     }

@@ -57,11 +57,8 @@ mod tests {
             (700, 3, Some("stores 3 leased keys again")),
             (330, 10, None),
         ] {
-            let progress = ReplicationProgress {
-                keys: 10,
-                leased_keys,
-                ..ReplicationProgress::default()
-            };
+            let progress =
+                ReplicationProgress { keys: 10, leased_keys, ..ReplicationProgress::default() };
             let warning = SpacePage::of(Space { used, quota: 1_000 }, &progress).warning;
             let is_right = match (&warning, expected) {
                 (Some(warning), Some(expected)) => warning.contains(expected),

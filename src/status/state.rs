@@ -103,11 +103,7 @@ impl State {
 
     fn presentation(self) -> Presentation {
         use Severity::{Bad, Busy, Good};
-        let row = |name, headline, severity| Presentation {
-            name,
-            headline,
-            severity,
-        };
+        let row = |name, headline, severity| Presentation { name, headline, severity };
         match self {
             Self::Halted => row("halted", "Halted", Bad),
             Self::Voter => row("voter", "Learner is a voter", Bad),
@@ -155,11 +151,7 @@ impl State {
 impl Verdict {
     /// `has_warnings` is true if a failover is at risk, or if the guard reports a problem.
     pub(super) fn new(state: State, has_warnings: bool, archive: Option<&ArchivePage>) -> Self {
-        let Presentation {
-            mut headline,
-            mut severity,
-            ..
-        } = state.presentation();
+        let Presentation { mut headline, mut severity, .. } = state.presentation();
         if state == State::InSync {
             if let Some(archive) = archive.filter(|archive| !archive.has_standby) {
                 headline = "Archiving";
@@ -176,11 +168,7 @@ impl Verdict {
         } else if state == State::Promoted && has_warnings {
             severity = Severity::Bad;
         }
-        Self {
-            state,
-            severity,
-            headline: headline.to_owned(),
-        }
+        Self { state, severity, headline: headline.to_owned() }
     }
 }
 

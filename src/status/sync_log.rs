@@ -48,10 +48,7 @@ impl SyncLog {
     /// Must be called once a second.
     pub(super) fn note(&mut self, now: Instant, page: &Page) {
         // An archive logs its own failures.
-        match self
-            .detect_change(now, page)
-            .filter(|_| page.only_archive().is_none())
-        {
+        match self.detect_change(now, page).filter(|_| page.only_archive().is_none()) {
             None => {}
             Some(SyncChange::InSync) => {
                 let index = page.raft.durable;
@@ -100,18 +97,11 @@ mod tests {
         let start = Instant::now();
         let mut board = Board::new("test", String::new(), Vec::new());
         board.facts.set_phase(Phase::Streaming);
-        board
-            .facts
-            .replica
-            .follow
-            .send_modify(|view| view.durable = RaftIndex(7));
+        board.facts.replica.follow.send_modify(|view| view.durable = RaftIndex(7));
         let mut log = SyncLog::default();
         let mut sample = |second, write_error: Option<&str>| {
             let now = start + Duration::from_secs(second);
-            board
-                .facts
-                .learner
-                .send_modify(|view| view.last_heard = Some(now));
+            board.facts.learner.send_modify(|view| view.last_heard = Some(now));
             board
                 .facts
                 .replica
@@ -124,10 +114,7 @@ mod tests {
         assert_eq!(sample(2, Some("slow")), None);
         assert_eq!(sample(8, None), None, "it did not last");
         assert_eq!(sample(9, Some("full")), None);
-        assert_eq!(
-            sample(19, Some("full")),
-            Some(SyncChange::NotInSync("full".into()))
-        );
+        assert_eq!(sample(19, Some("full")), Some(SyncChange::NotInSync("full".into())));
         assert_eq!(sample(40, Some("full")), None);
         assert_eq!(sample(41, None), Some(SyncChange::InSync));
     }

@@ -38,9 +38,8 @@ impl Upstream {
                 Some(Err(why)) => return Err(Failure::Refused(Message::plain(why))),
                 Some(Ok(_)) | None => continue,
             };
-            let theirs = checkpoint
-                .checked_scope()
-                .map_err(|error| Failure::Refused(error.message))?;
+            let theirs =
+                checkpoint.checked_scope().map_err(|error| Failure::Refused(error.message))?;
             let mut written = theirs.standby_ranges().iter();
             let is_replicated = written.any(|keys| !scope.ranges_to_standby(keys).is_empty());
             if theirs.is_shared() || !is_replicated {

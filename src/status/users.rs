@@ -52,9 +52,7 @@ impl From<AuthSyncStatus> for UsersPage {
             enable_pending: shortfall.enable,
             users: view.users,
             roles: view.roles,
-            not_carried: users
-                .map(|(user, why)| UnreplicatedPasswordPage { user, why })
-                .collect(),
+            not_carried: users.map(|(user, why)| UnreplicatedPasswordPage { user, why }).collect(),
             permissions_not_carried: permissions
                 .map(|(role, permission)| PermissionPage {
                     role,

@@ -94,9 +94,7 @@ impl Facts {
             return found;
         }
         // A failover needs the standby, so its problems come before the primary's.
-        let mut finding = self
-            .of_standby()
-            .or_else(|| Some(self.of_primary(found?)))?;
+        let mut finding = self.of_standby().or_else(|| Some(self.of_primary(found?)))?;
         if self.is_primary_emptied && matches!(finding.state, State::Disconnected | State::Starting)
         {
             finding.why = self.with_recovery_first(finding.why);
@@ -184,18 +182,13 @@ impl Facts {
             (Reach::Serving, PrimaryUnreachable) => Disconnected.because(why),
             _ => state.because(why),
         };
-        finding
-            .state
-            .because(self.with_next_step(finding.state, finding.why))
+        finding.state.because(self.with_next_step(finding.state, finding.why))
     }
 
     fn with_next_step(&self, state: State, mut why: Message) -> Message {
         // The primary is running, so a failover would cause a split brain.
         if state == State::Disconnected && self.has_learner {
-            why = message![
-                why,
-                ", although the primary responds at --primary-endpoints"
-            ];
+            why = message![why, ", although the primary responds at --primary-endpoints"];
             let Some(urls) = &self.unreached_peer_urls else {
                 return why.with_hint("check the connection to its peer URLs");
             };
@@ -306,12 +299,10 @@ mod tests {
 
     /// The state, and the suggested commands.
     fn outcome(facts: &Facts) -> (State, Vec<String>) {
-        facts
-            .decide()
-            .map_or((State::InSync, Vec::new()), |finding| {
-                let commands = finding.why.commands().map(ToString::to_string);
-                (finding.state, commands.collect())
-            })
+        facts.decide().map_or((State::InSync, Vec::new()), |finding| {
+            let commands = finding.why.commands().map(ToString::to_string);
+            (finding.state, commands.collect())
+        })
     }
 
     #[test]
@@ -352,10 +343,7 @@ mod tests {
     #[test]
     fn an_unavailable_standby_leads_to_the_archive_only_if_the_primary_is_silent_too() {
         for (facts, has_archive) in iproduct!(active(), [false, true]) {
-            let facts = Facts {
-                has_archive,
-                ..facts
-            };
+            let facts = Facts { has_archive, ..facts };
             if !matches!(facts.standby, Reach::Silent(_) | Reach::NoLeader) {
                 continue;
             }

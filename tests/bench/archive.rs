@@ -40,22 +40,13 @@ pub(crate) async fn restore_day(setup: &Setup, baseline: Option<&str>) -> Result
     drop((syncer, primary));
     let revisions = SEGMENTS_PER_DAY * PUTS_PER_SEGMENT;
     extend_log(setup, &archive, revisions, PUTS_PER_SEGMENT).await?;
-    let quirks = Quirks {
-        latency: LATENCY,
-        ..Quirks::default()
-    };
+    let quirks = Quirks { latency: LATENCY, ..Quirks::default() };
     let front = S3Front::start(&s3, quirks).await?;
     let mut rows = Vec::new();
-    for Program {
-        name,
-        path: program,
-    } in programs(baseline)
-    {
+    for Program { name, path: program } in programs(baseline) {
         let mut command = Command::new(program);
         command.args(["restore", "--force", "--stream", STREAM, "--archive"]);
-        command
-            .arg(s3.url_via(&front.endpoint()))
-            .arg(archive.path("restored.db"));
+        command.arg(s3.url_via(&front.endpoint())).arg(archive.path("restored.db"));
         rows.push(measure(name, revisions, command, &archive).await?);
     }
     Ok(rows)
@@ -69,11 +60,7 @@ pub(crate) async fn instance_costs(
     let mut rows = Vec::new();
     for keys in [setup.conditions.keys, 10 * setup.conditions.keys] {
         setup.write(&primary, PREFIX, Until::Keys(keys)).await?;
-        for Program {
-            name: program,
-            path,
-        } in programs(baseline)
-        {
+        for Program { name: program, path } in programs(baseline) {
             let archive = Archive::in_directory()?;
             let builder = archive.instance(&primary, None)?.program(path.to_owned());
             let learner = primary.add_learner(&builder.peer_url()).await?;

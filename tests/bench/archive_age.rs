@@ -65,9 +65,7 @@ impl Site {
         primary.raise_index_to(days * SEGMENTS_PER_DAY).await?;
         let store = MemoryS3::start(LATENCY).await?;
         let archive = Archive::at(store.url())?;
-        let mut active = archive
-            .attach(&primary, Some(&standby), &[RETENTION])
-            .await?;
+        let mut active = archive.attach(&primary, Some(&standby), &[RETENTION]).await?;
         stop(&mut active).await?;
         add_past(&store, days)?;
         active.respawn()?;
@@ -78,15 +76,7 @@ impl Site {
         .await?;
         let first_start_peak_bytes = active.peak_rss_bytes()?;
         stop(&mut active).await?;
-        Ok(Self {
-            days,
-            primary,
-            standby,
-            store,
-            archive,
-            active,
-            first_start_peak_bytes,
-        })
+        Ok(Self { days, primary, standby, store, archive, active, first_start_peak_bytes })
     }
 
     async fn measure(mut self) -> Result<AgedCost> {

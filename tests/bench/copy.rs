@@ -67,10 +67,7 @@ async fn measure(
     let client = standby.client().await?;
     let wanted = setup.conditions.keys + 1;
     let mut count = 0;
-    if load::wait_for(&client, LAST, COPIED_WITHIN)
-        .await?
-        .is_some()
-    {
+    if load::wait_for(&client, LAST, COPIED_WITHIN).await?.is_some() {
         while count < wanted && started.elapsed() < COPIED_WITHIN {
             count = load::count(&client, PREFIX).await?;
         }

@@ -31,14 +31,8 @@ pub(crate) async fn run(setup: &Setup) -> Result<Vec<Comparison>> {
     let primary = setup.standby().start().await?;
     let keys = Until::Keys(setup.conditions.keys);
     setup.write(&primary, PREFIX, keys).await?;
-    let busy = Log {
-        puts: 10 * setup.conditions.keys,
-        per_segment: 50_000,
-    };
-    let day = Log {
-        puts: SEGMENTS_PER_DAY * PUTS_PER_SEGMENT,
-        per_segment: PUTS_PER_SEGMENT,
-    };
+    let busy = Log { puts: 10 * setup.conditions.keys, per_segment: 50_000 };
+    let day = Log { puts: SEGMENTS_PER_DAY * PUTS_PER_SEGMENT, per_segment: PUTS_PER_SEGMENT };
     let mut rows = Vec::new();
     for (what, log) in [
         ("only a base", None),

@@ -40,16 +40,10 @@ pub(crate) async fn run(setup: &Setup) -> Result<FeedChange> {
         standby.kill_all()?;
         syncer.wait_logged("archive-watch-started").await?;
         let is_restorable = |status: &Value| status["archive"]["problem"].is_null();
-        syncer
-            .wait_status("the watch is restorable", PATIENCE, is_restorable)
-            .await?;
+        syncer.wait_status("the watch is restorable", PATIENCE, is_restorable).await?;
         tokio::time::sleep_until(end).await;
         Ok(())
     };
     let ((), slowest_put_seconds) = slowest_put(&primary, Box::pin(changing)).await?;
-    Ok(FeedChange {
-        keys,
-        slowest_put_alone_seconds,
-        slowest_put_seconds,
-    })
+    Ok(FeedChange { keys, slowest_put_alone_seconds, slowest_put_seconds })
 }

@@ -52,9 +52,7 @@ impl Shape {
         }
         let describe = |number: u64| {
             let number = usize::try_from(number).unwrap_or_default();
-            let lease = number
-                .is_multiple_of(10)
-                .then(|| leases[number / 10 % leases.len()]);
+            let lease = number.is_multiple_of(10).then(|| leases[number / 10 % leases.len()]);
             (2_000 + number * 7_919 % 6_000, lease.unwrap_or_default())
         };
         fill(primary, self.keys(), describe).await
@@ -103,11 +101,7 @@ pub(crate) async fn run(setup: &Setup, shape: Shape) -> Result<Large> {
     let report = report("switch", &standby, &[&args, &["--yes"][..]].concat()).await?;
     let steps = report["steps"].as_array().context("no steps")?;
     for step in steps {
-        eprintln!(
-            "switch: {:.2} s  {}",
-            number(&step["seconds"])?,
-            step["what"]
-        );
+        eprintln!("switch: {:.2} s  {}", number(&step["seconds"])?, step["what"]);
     }
     let attaching = steps.iter().find(|step| step["id"] == "keys-attached");
     Ok(Large {
@@ -124,10 +118,7 @@ pub(crate) async fn run(setup: &Setup, shape: Shape) -> Result<Large> {
 
 async fn cpu_seconds(primary: &Cluster, standby: &Cluster) -> Result<[f64; 2]> {
     let name = "process_cpu_seconds_total";
-    Ok([
-        primary.metric(0, name).await?,
-        standby.metric(0, name).await?,
-    ])
+    Ok([primary.metric(0, name).await?, standby.metric(0, name).await?])
 }
 
 fn number(value: &Value) -> Result<f64> {

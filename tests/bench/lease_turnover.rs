@@ -42,14 +42,8 @@ async fn measure(setup: &Setup, turnover_per_second: u32) -> Result<Pause> {
     let (primary, mut standby) = clusters(setup.primary(Log::Default), setup.standby()).await?;
     let client = primary.client().await?;
     let grants = stream::iter(1..=LEASES).map(|id| grant(client.clone(), id));
-    grants
-        .buffer_unordered(IN_FLIGHT)
-        .try_collect::<()>()
-        .await?;
-    fill(&primary, LEASES.into(), |number| {
-        (64, number.cast_signed() + 1)
-    })
-    .await?;
+    grants.buffer_unordered(IN_FLIGHT).try_collect::<()>().await?;
+    fill(&primary, LEASES.into(), |number| (64, number.cast_signed() + 1)).await?;
     seed(&primary, &mut standby, &[]).await?;
     standby.use_real_margins();
     let mut args = primary_args(&primary)?;
@@ -71,9 +65,7 @@ async fn measure(setup: &Setup, turnover_per_second: u32) -> Result<Pause> {
             leases: LEASES,
             turnover_per_second,
             forecast_seconds: forecast["pause_seconds"].as_f64().context("no forecast")?,
-            seconds: report["seconds_without_writes"]
-                .as_f64()
-                .context("no pause")?,
+            seconds: report["seconds_without_writes"].as_f64().context("no pause")?,
         })
     };
     let turning = async {

@@ -48,9 +48,7 @@ pub(crate) enum Until {
 
 /// Random bytes, so that compression cannot help.
 pub(crate) fn value(bytes: usize) -> Vec<u8> {
-    std::iter::repeat_with(|| fastrand::u8(..))
-        .take(bytes)
-        .collect()
+    std::iter::repeat_with(|| fastrand::u8(..)).take(bytes).collect()
 }
 
 /// Runs `writers` concurrent writers that put `<prefix><number>`, each number once. Each writer
@@ -75,22 +73,14 @@ pub(crate) async fn write(
     for i in 0..writers {
         let client = connections[i % connections.len()].clone();
         let numbers = Arc::clone(&numbers);
-        let writer = Writer {
-            client,
-            numbers,
-            prefix,
-            value_bytes,
-        };
+        let writer = Writer { client, numbers, prefix, value_bytes };
         tasks.spawn(writer.run(started, until));
     }
     let mut keys = 0;
     while let Some(done) = tasks.join_next().await {
         keys += done.context("a writer panicked")??;
     }
-    Ok(Written {
-        keys,
-        took: started.elapsed(),
-    })
+    Ok(Written { keys, took: started.elapsed() })
 }
 
 struct Writer {

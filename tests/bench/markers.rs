@@ -72,12 +72,7 @@ impl Markers {
                 }
             }
         });
-        Ok(Self {
-            stop,
-            putting: Task(putting),
-            watching: Task(watching),
-            give_up,
-        })
+        Ok(Self { stop, putting: Task(putting), watching: Task(watching), give_up })
     }
 
     /// Stops putting markers, but keeps watching.
@@ -88,13 +83,9 @@ impl Markers {
     /// Ends the measurement. Markers that have not arrived by now count as missing.
     pub(crate) async fn end(mut self) -> Result<Lag> {
         self.stop();
-        let put = (&mut self.putting.0)
-            .await
-            .context("the markers panicked")??;
+        let put = (&mut self.putting.0).await.context("the markers panicked")??;
         self.give_up.store(true, Ordering::Relaxed);
-        let seen = (&mut self.watching.0)
-            .await
-            .context("the watch panicked")??;
+        let seen = (&mut self.watching.0).await.context("the watch panicked")??;
         let now = Instant::now();
         let unix_now = UNIX_EPOCH.elapsed()?;
         let markers = put.iter().map(|(key, at)| {
@@ -109,20 +100,13 @@ impl Markers {
         let from = |percent: usize| {
             &markers[(markers.len() * percent / 100).min(markers.len().saturating_sub(1))..]
         };
-        let at = |percent| {
-            from(percent)
-                .first()
-                .map_or(0.0, |sample| sample.lag_seconds)
-        };
+        let at = |percent| from(percent).first().map_or(0.0, |sample| sample.lag_seconds);
         Ok(Lag {
             p50_seconds: at(50),
             p99_seconds: at(99),
             max_seconds: at(100),
             markers: put.len(),
-            missing: put
-                .iter()
-                .filter(|(key, _)| !seen.contains_key(key))
-                .count(),
+            missing: put.iter().filter(|(key, _)| !seen.contains_key(key)).count(),
             slowest: from(99).to_vec(),
         })
     }
@@ -146,9 +130,7 @@ async fn put(primary: Client, stop: Arc<AtomicBool>) -> Result<Vec<(String, Inst
     while !stop.load(Ordering::Relaxed) {
         ticks.tick().await;
         let key = format!("{PREFIX}{:06}", put.len());
-        kv.put(key.as_str(), "", None)
-            .await
-            .context("cannot put a marker")?;
+        kv.put(key.as_str(), "", None).await.context("cannot put a marker")?;
         put.push((key, Instant::now()));
     }
     Ok(put)

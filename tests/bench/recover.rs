@@ -65,10 +65,7 @@ async fn replay(setup: &Setup) -> Result<(f64, f64)> {
     let took = load::wait_for(&to, LAST, WITHIN).await?;
     let took = took.context("the replay does not finish")?;
     let revision = wait_in_sync(&mut syncer, &primary).await?["revision"].take();
-    ensure!(
-        revision["is_aligned"] == true && revision["merged"].is_null(),
-        "{revision}"
-    );
+    ensure!(revision["is_aligned"] == true && revision["merged"].is_null(), "{revision}");
     stop(&mut syncer).await?;
     drop(primary);
     let clients = setup.write(&standby, "client/", Until::Time(CLIENTS_FOR));
@@ -88,9 +85,7 @@ async fn promotion_after_outage(setup: &Setup) -> Result<(u64, f64)> {
         let is_stored = status["snapshot"]["keys"].as_u64() >= Some(backlog.keys);
         is_stored || status["raft"]["committed"].as_u64() >= Some(last)
     };
-    syncer
-        .wait_status("the backlog", WITHIN, is_received)
-        .await?;
+    syncer.wait_status("the backlog", WITHIN, is_received).await?;
     primary.kill(0)?;
     let (report, _) = promote(&standby, Vec::new()).await?;
     let copied = load::count(&standby.client().await?, PREFIX).await?;
@@ -135,11 +130,7 @@ async fn promote(standby: &Cluster, mut args: Vec<String>) -> Result<(Value, Dur
     let report = report("promote", standby, &as_strs(&args)).await?;
     let took = started.elapsed();
     for step in report["steps"].as_array().context("no steps")? {
-        eprintln!(
-            "promote: {:.2} s  {}",
-            step["seconds"].as_f64().unwrap_or(0.0),
-            step["what"]
-        );
+        eprintln!("promote: {:.2} s  {}", step["seconds"].as_f64().unwrap_or(0.0), step["what"]);
     }
     Ok((report, took))
 }

@@ -63,15 +63,8 @@ async fn measure(
     let mut from = primary.client().await?;
     let to = standby.client().await?;
     // A standby is aligned even without a seed if the primary is new, too.
-    setup
-        .write(&primary, "earlier/", load::Until::Keys(2_000))
-        .await?;
-    let revision = from
-        .put(FIRST, "", None)
-        .await?
-        .header()
-        .context("no header")?
-        .revision();
+    setup.write(&primary, "earlier/", load::Until::Keys(2_000)).await?;
+    let revision = from.put(FIRST, "", None).await?.header().context("no header")?.revision();
     from.compact(revision, None).await?;
     if source == Source::Snapshot {
         register_all(setup, &from).await?;

@@ -26,20 +26,14 @@ pub(crate) fn tables(figures: &Figures) -> String {
     let restores = [
         ("command | deleted keys", &figures.undo),
         ("tool | revisions", &figures.restore),
-        (
-            "a day's log at 30 ms per request | revisions",
-            &figures.restore_day,
-        ),
+        ("a day's log at 30 ms per request | revisions", &figures.restore_day),
     ];
     for (title, restores) in restores.into_iter().filter(|(_, rows)| !rows.is_empty()) {
         let rows = restores.iter().map(|restore| {
             let what = restore.what;
             let revisions = restore.revisions;
             let seconds = restore.seconds;
-            format!(
-                "{what} | {revisions} | {seconds:.1} | {}",
-                restore.peak_rss_bytes >> 20
-            )
+            format!("{what} | {revisions} | {seconds:.1} | {}", restore.peak_rss_bytes >> 20)
         });
         parts.push(table(&format!("{title} | seconds | peak MiB"), rows));
     }
@@ -108,10 +102,7 @@ fn lease_tables(figures: &Figures) -> Vec<String> {
     if !figures.registrations.is_empty() {
         let rows = figures.registrations.iter().map(|row| {
             let mode = row.tool.name();
-            format!(
-                "{} | {mode} | {} | {:.1}",
-                row.source, row.program, row.seconds
-            )
+            format!("{} | {mode} | {} | {:.1}", row.source, row.program, row.seconds)
         });
         let head = format!("{REGISTRATIONS} registrations from | mode | program | seconds");
         parts.push(table(&head, rows));
@@ -219,10 +210,7 @@ fn recover(figures: &Recover) -> String {
             "the same, querying a primary that refuses connections | {:.2} s",
             figures.refused_promotion_seconds
         ),
-        format!(
-            "the same, querying a silent primary | {:.2} s",
-            figures.silent_promotion_seconds
-        ),
+        format!("the same, querying a silent primary | {:.2} s", figures.silent_promotion_seconds),
     ];
     table("recovery with ordered writes | result", rows.into_iter())
 }

@@ -59,18 +59,11 @@ pub(crate) async fn measure(
         peak_rss_bytes = process.peak_rss_bytes().unwrap_or(peak_rss_bytes);
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
-    let is_success = process
-        .exit_status()?
-        .is_some_and(|status| status.success());
+    let is_success = process.exit_status()?.is_some_and(|status| status.success());
     ensure!(is_success, "{what}: {}", process.log_excerpt());
     let seconds = started.elapsed().as_secs_f64();
     eprintln!("restore: {what}, {seconds:.1} s");
-    Ok(Restore {
-        what,
-        revisions,
-        seconds,
-        peak_rss_bytes,
-    })
+    Ok(Restore { what, revisions, seconds, peak_rss_bytes })
 }
 
 pub(crate) async fn restore(archive: &Archive, revisions: u64) -> Result<Restore> {
@@ -84,14 +77,7 @@ async fn restore_by(
     revisions: u64,
 ) -> Result<Restore> {
     let mut command = Command::new(program);
-    command.args([
-        "restore",
-        "--force",
-        "--stream",
-        STREAM,
-        "--archive",
-        &archive.url,
-    ]);
+    command.args(["restore", "--force", "--stream", STREAM, "--archive", &archive.url]);
     command.env("ETCD_SYNCER_ARCHIVE_KEY_FILE", &archive.key_file);
     command.arg(archive.path("restored.db"));
     measure(what, revisions, command, archive).await
@@ -99,12 +85,8 @@ async fn restore_by(
 
 fn gardener(program: &Path, archive: &Archive, args: &[&str]) -> Command {
     let mut command = Command::new(program);
-    command
-        .args(args)
-        .args(["--storage-provider=Local", "--store-container=gardener"]);
-    command
-        .env("HOME", archive.path(""))
-        .current_dir(archive.path(""));
+    command.args(args).args(["--storage-provider=Local", "--store-container=gardener"]);
+    command.env("HOME", archive.path("")).current_dir(archive.path(""));
     command
 }
 
@@ -131,27 +113,15 @@ pub(crate) async fn run(
     let started = Instant::now();
     cluster.restore(&archive.path("restored.db")).await?;
     let seconds = file.seconds + started.elapsed().as_secs_f64();
-    let serving = Restore {
-        what: "`restore`, etcdutl and the start of etcd",
-        seconds,
-        ..file
-    };
+    let serving = Restore { what: "`restore`, etcdutl and the start of etcd", seconds, ..file };
     let (_, restored) = read_keys(&cluster.client().await?).await?;
     assert_identical(&expected, &(expected.0, restored))?;
 
     cluster = setup.standby().start().await?;
     let mut replay = Command::new(binary());
     replay.args(["replay", "--standby-endpoints", &cluster.endpoints()]);
-    replay
-        .arg("--snapshot")
-        .arg(archive.path("base.db"))
-        .arg("--wal")
-        .arg(primary.data_dir(0)?);
-    let mut rows = vec![
-        file,
-        serving,
-        measure("`replay`", revisions, replay, &archive).await?,
-    ];
+    replay.arg("--snapshot").arg(archive.path("base.db")).arg("--wal").arg(primary.data_dir(0)?);
+    let mut rows = vec![file, serving, measure("`replay`", revisions, replay, &archive).await?];
     drop(cluster);
     rows.extend(compared);
     if let Some(program) = etcdbrctl {
@@ -162,15 +132,8 @@ pub(crate) async fn run(
     rows.push(restore(&archive, 10 * revisions).await?);
     let file = etcd_syncer_model::snapshot::DbFile::open(&archive.path("restored.db"))?;
     let keys = etcd_syncer_model::snapshot::read(file)?.keys;
-    let reached = keys
-        .iter()
-        .map(|key| key.modified.0)
-        .max()
-        .context("no keys")?;
-    ensure!(
-        reached == expected.0 + i64::try_from(9 * revisions)?,
-        "revision {reached}"
-    );
+    let reached = keys.iter().map(|key| key.modified.0).max().context("no keys")?;
+    ensure!(reached == expected.0 + i64::try_from(9 * revisions)?, "revision {reached}");
     Ok(rows)
 }
 
@@ -182,18 +145,9 @@ async fn record_history(
 ) -> Result<()> {
     let keys = Until::Keys(setup.conditions.keys);
     setup.write(primary, PREFIX, keys).await?;
-    let args = [
-        "snapshot",
-        "--schedule=0 0 1 1 *",
-        "--endpoints",
-        &primary.endpoints(),
-    ];
+    let args = ["snapshot", "--schedule=0 0 1 1 *", "--endpoints", &primary.endpoints()];
     let deltas = etcdbrctl.map(|program| {
-        Process::spawn(
-            "etcdbrctl",
-            gardener(program, archive, &args),
-            &archive.path("deltas.log"),
-        )
+        Process::spawn("etcdbrctl", gardener(program, archive, &args), &archive.path("deltas.log"))
     });
     let deltas = deltas.transpose()?;
     let mut syncer = archive.attach(primary, None, &[]).await?;
@@ -239,12 +193,7 @@ pub(crate) async fn extend_log(
         let file = KeyFile::open(archive.key_file.clone().into(), read);
         store = store.encrypted_by(file.map_err(Error::msg)?);
     }
-    let last = store
-        .list()
-        .await?
-        .segments
-        .pop_last()
-        .context("no segment")?;
+    let last = store.list().await?.segments.pop_last().context("no segment")?;
     let time = Arc::new(AtomicU64::new(last.content.time.0));
     let shown = Arc::clone(&time);
     let settings = Settings {
@@ -253,33 +202,19 @@ pub(crate) async fn extend_log(
         spool_bytes_max: u64::MAX,
         clock: Clock(Arc::new(move || Timestamp(shown.load(Ordering::Relaxed)))),
     };
-    let instance = write::Setup {
-        has_learner: true,
-        has_standby: false,
-    };
+    let instance = write::Setup { has_learner: true, has_standby: false };
     // The archiver is not started, so it uploads only in `finish`.
-    let archiver = Archiver::new(
-        settings,
-        &archive.path("data"),
-        instance,
-        Default::default(),
-    )?;
+    let archiver = Archiver::new(settings, &archive.path("data"), instance, Default::default())?;
     let index = last.content.last;
     let term = Term(2);
     let end = LogPosition {
         index,
         term,
         fingerprint: None,
-        members: MemberIds {
-            voters: vec![MemberId(1)],
-            learners: Vec::new(),
-        },
+        members: MemberIds { voters: vec![MemberId(1)], learners: Vec::new() },
     };
-    let source = LogSource {
-        timeline: last.timeline,
-        learner: MemberId(2),
-        snapshots: Arc::new(NoPrimary),
-    };
+    let source =
+        LogSource { timeline: last.timeline, learner: MemberId(2), snapshots: Arc::new(NoPrimary) };
     let versions = last.content.versions.context("not a segment of a log")?;
     let mut recorder = Recorder::new(archiver.clone(), source, end, versions);
     let padding = vec![0; setup.conditions.value_bytes.saturating_sub(8)];
@@ -292,16 +227,9 @@ pub(crate) async fn extend_log(
         // The header with a request ID, and the put, as fields of etcd's InternalRaftRequest.
         let mut data = vec![0xa2, 0x06, 2, 0x08, 1];
         prost::encoding::message::encode(4, &put, &mut data);
-        let entry = Committed {
-            index: recorder.end.index.next(),
-            term,
-            kind: 0,
-            data: data.into(),
-        };
-        recorder.append(&[CommittedEntry {
-            entry,
-            members: None,
-        }]);
+        let entry =
+            Committed { index: recorder.end.index.next(), term, kind: 0, data: data.into() };
+        recorder.append(&[CommittedEntry { entry, members: None }]);
         if number % per_segment == 0 {
             time.fetch_add(4000, Ordering::Relaxed);
             archiver.finish().await;

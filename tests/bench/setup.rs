@@ -103,9 +103,7 @@ impl Setup {
     }
 
     pub(crate) fn standby(&self) -> ClusterBuilder {
-        let mut builder = Cluster::builder(self.version)
-            .log_level("warn")
-            .extra_args(QUOTA);
+        let mut builder = Cluster::builder(self.version).log_level("warn").extra_args(QUOTA);
         if self.conditions.fsync {
             builder = builder.with_fsync();
         }

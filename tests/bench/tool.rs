@@ -49,14 +49,9 @@ pub(crate) struct Program<'a> {
 }
 
 pub(crate) fn programs(baseline: Option<&str>) -> impl Iterator<Item = Program<'_>> {
-    let own = Program {
-        name: "this version",
-        path: binary(),
-    };
+    let own = Program { name: "this version", path: binary() };
     let name = "baseline";
-    [own]
-        .into_iter()
-        .chain(baseline.map(|path| Program { name, path }))
+    [own].into_iter().chain(baseline.map(|path| Program { name, path }))
 }
 
 pub(crate) fn builder(
@@ -72,13 +67,12 @@ pub(crate) fn builder(
             .source(Source::Watch)
             .env("ETCD_SYNCER_WATCH_POLL_EVERY", "30s")
             .args(standby.ordered_args()?),
-        Kind::Archive => builder
-            .args(standby.ordered_args()?)
-            .args(primary_args(primary)?)
-            .args([format!(
+        Kind::Archive => {
+            builder.args(standby.ordered_args()?).args(primary_args(primary)?).args([format!(
                 "--archive={}",
                 primary.data_dir(0)?.with_extension("archive").display()
-            )]),
+            )])
+        }
         Kind::Any => builder.args(["--revisions=any"]),
         Kind::ClientApi | Kind::Mirror => builder,
     };
@@ -131,10 +125,7 @@ impl Tool {
                     .tempdir()
                     .context("cannot create a directory for make-mirror's log")?;
                 let process = mirror(setup, primary, standby, &directory)?;
-                Ok(Self::Mirror {
-                    process,
-                    _directory: directory,
-                })
+                Ok(Self::Mirror { process, _directory: directory })
             }
         }
     }
@@ -150,18 +141,12 @@ impl Tool {
             }
             Self::Mirror { process, .. } => {
                 if let Some(status) = process.exit_status()? {
-                    bail!(
-                        "make-mirror ended with {status}:\n{}",
-                        process.log_excerpt()
-                    );
+                    bail!("make-mirror ended with {status}:\n{}", process.log_excerpt());
                 }
                 (process.cpu_seconds()?, process.peak_rss_bytes()?)
             }
         };
-        Ok(Usage {
-            cpu_seconds: cpu,
-            peak_rss_bytes: memory,
-        })
+        Ok(Usage { cpu_seconds: cpu, peak_rss_bytes: memory })
     }
 
     /// The tool's log (only an excerpt for make-mirror), for diagnosing failures.

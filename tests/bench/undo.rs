@@ -21,21 +21,14 @@ pub(crate) async fn run(setup: &Setup) -> Result<Vec<Restore>> {
         let archive = Archive::in_directory()?;
         let mut syncer = archive.attach(&primary, None, &[]).await?;
         let mut client = primary.client().await?;
-        let before = client
-            .get("a", None)
-            .await?
-            .header()
-            .context("no header")?
-            .revision();
+        let before = client.get("a", None).await?.header().context("no header")?.revision();
         primary.save(0, &archive.path("saved.db")).await?;
         let mut last = before;
         // One request for a million keys would time out.
         for start in (0..keys).step_by(DELETED_AT_ONCE) {
             let end = format!("{PREFIX}{:09}", start + DELETED_AT_ONCE as u64);
             let range = DeleteOptions::new().with_range(end);
-            client
-                .delete(format!("{PREFIX}{start:09}"), Some(range))
-                .await?;
+            client.delete(format!("{PREFIX}{start:09}"), Some(range)).await?;
             last += 1;
         }
         let count = || Some(GetOptions::new().with_prefix().with_count_only());
@@ -43,15 +36,9 @@ pub(crate) async fn run(setup: &Setup) -> Result<Vec<Restore>> {
         let revisions = format!("{}-{last}", before + 1);
         flush_archive(&mut syncer, &primary).await?;
 
-        let selection = format!(
-            "--prefix={PREFIX} --primary-endpoints={}",
-            primary.endpoints()
-        );
+        let selection = format!("--prefix={PREFIX} --primary-endpoints={}", primary.endpoints());
         for (what, line) in [
-            (
-                "`restore`",
-                format!("restore restored.db --until-revision={before}"),
-            ),
+            ("`restore`", format!("restore restored.db --until-revision={before}")),
             (
                 "100 keys from a snapshot",
                 format!(
@@ -60,14 +47,8 @@ pub(crate) async fn run(setup: &Setup) -> Result<Vec<Restore>> {
                 ),
             ),
             ("`history`", format!("history {selection}")),
-            (
-                "the preview",
-                format!("undo --deletions={revisions} {selection} --dry-run"),
-            ),
-            (
-                "`undo`",
-                format!("undo --deletions={revisions} {selection} --yes"),
-            ),
+            ("the preview", format!("undo --deletions={revisions} {selection} --dry-run")),
+            ("`undo`", format!("undo --deletions={revisions} {selection} --yes")),
         ] {
             let mut command = Command::new(binary());
             command.args(line.split(' ')).current_dir(archive.path(""));

@@ -71,13 +71,7 @@ impl Clients {
         tasks.spawn(reconnect(endpoints.subscribe(), all(), renew));
         tasks.spawn(reconnect(endpoints.subscribe(), all(), produce));
         tasks.spawn(reconnect(watch_endpoints.subscribe(), all(), watch));
-        Ok(Self {
-            lock,
-            progress,
-            endpoints,
-            watch_endpoints,
-            _tasks: tasks,
-        })
+        Ok(Self { lock, progress, endpoints, watch_endpoints, _tasks: tasks })
     }
 
     pub(crate) fn progress(&self) -> MutexGuard<'_, Progress> {

@@ -39,10 +39,7 @@ impl Commands {
 
     /// Returns the output of `status`.
     pub(crate) async fn wait_in_sync(&self) -> Result<String> {
-        eventually("the standby is in sync", PATIENCE, async || {
-            self.run("status").await
-        })
-        .await
+        eventually("the standby is in sync", PATIENCE, async || self.run("status").await).await
     }
 
     /// Runs a command, and returns its stdout. Fails unless it exits with code 0.
@@ -52,10 +49,7 @@ impl Commands {
         let output = command.output().await.context("cannot run etcd-syncer")?;
         let [stdout, stderr] = [&output.stdout, &output.stderr].map(|s| String::from_utf8_lossy(s));
         let status = output.status;
-        ensure!(
-            status.success(),
-            "`etcd-syncer {args}`: {status}\n{stderr}{stdout}"
-        );
+        ensure!(status.success(), "`etcd-syncer {args}`: {status}\n{stderr}{stdout}");
         Ok(stdout.into_owned())
     }
 

@@ -73,7 +73,5 @@ async fn lag(status_address: &str) -> Result<String> {
     let figures = revision.zip(status["lag"]["seconds"].as_f64());
     let (revision, lag) = figures.with_context(|| format!("the status has no lag: {status}"))?;
     let lag = lag * 1000.0;
-    Ok(format!(
-        "replicated up to revision {revision:>5}, lag {lag:>3.0} ms"
-    ))
+    Ok(format!("replicated up to revision {revision:>5}, lag {lag:>3.0} ms"))
 }

@@ -17,11 +17,7 @@ const FILE_PERIOD: Duration = Duration::from_secs(1);
 
 impl Screen {
     pub(crate) fn new() -> Self {
-        Self {
-            is_terminal: stdout().is_terminal(),
-            is_live: false,
-            shown: None,
-        }
+        Self { is_terminal: stdout().is_terminal(), is_live: false, shown: None }
     }
 
     /// Prints a permanent line. The live line reappears below it at its next update.
@@ -42,11 +38,7 @@ impl Screen {
 
     /// Whether the live line is due for an update.
     fn is_due(&self) -> bool {
-        let period = if self.is_terminal {
-            TERMINAL_PERIOD
-        } else {
-            FILE_PERIOD
-        };
+        let period = if self.is_terminal { TERMINAL_PERIOD } else { FILE_PERIOD };
         self.shown.is_none_or(|at| at.elapsed() >= period)
     }
 

@@ -40,13 +40,7 @@ pub(crate) async fn run(args: &Args) -> Result<()> {
     seed(screen, &commands, &primary, &mut standby).await?;
     let syncer = replicate(screen, &commands).await?;
     let clients = start_clients(screen, &primary).await?;
-    load::run(
-        screen,
-        Duration::from_secs(args.seconds),
-        &mut primary,
-        &status_address,
-    )
-    .await?;
+    load::run(screen, Duration::from_secs(args.seconds), &mut primary, &status_address).await?;
     screen.say("\n6. Check the replication status, and compare every key of the two clusters.");
     let status = commands.wait_in_sync().await?;
     screen.say("   $ etcd-syncer status");

@@ -48,9 +48,7 @@ async fn switch(
 ) -> Result<()> {
     clients.disconnect_watch();
     sleep(DISCONNECTED_FOR).await;
-    commands
-        .show(screen, &format!("switch --to {site} --yes"))
-        .await?;
+    commands.show(screen, &format!("switch --to {site} --yes")).await?;
     let (written, watched, revision) = {
         let now = clients.progress();
         (now.written.len(), now.watched.len(), now.watched_up_to)
@@ -72,16 +70,8 @@ async fn switch(
         screen.say(format!("   {line}"));
     }
     let options = GetOptions::new().with_prefix().with_count_only();
-    let stored = standby
-        .client()
-        .await?
-        .get(ORDERS, Some(options))
-        .await?
-        .count();
-    ensure!(
-        usize::try_from(stored)? >= total,
-        "the standby has only {stored} orders"
-    );
+    let stored = standby.client().await?.get(ORDERS, Some(options)).await?.count();
+    ensure!(usize::try_from(stored)? >= total, "the standby has only {stored} orders");
     check_lock(screen, clients, standby).await
 }
 

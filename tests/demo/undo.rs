@@ -20,26 +20,12 @@ pub(crate) async fn run(screen: &mut Screen, commands: &Commands, primary: &Clus
     for (key, value) in SETTINGS {
         client.put(key, value, None).await?;
     }
-    client
-        .delete("settings/", Some(DeleteOptions::new().with_prefix()))
-        .await?;
+    client.delete("settings/", Some(DeleteOptions::new().with_prefix())).await?;
     let history = commands.show(screen, "history --prefix=settings/").await?;
-    let undo = history
-        .lines()
-        .find_map(|line| line.trim().strip_prefix("etcd-syncer "));
-    commands
-        .show(
-            screen,
-            &format!("{} --yes", undo.context("no undo command")?),
-        )
-        .await?;
-    let found = client
-        .get("settings/", Some(GetOptions::new().with_prefix()))
-        .await?;
+    let undo = history.lines().find_map(|line| line.trim().strip_prefix("etcd-syncer "));
+    commands.show(screen, &format!("{} --yes", undo.context("no undo command")?)).await?;
+    let found = client.get("settings/", Some(GetOptions::new().with_prefix())).await?;
     let values = found.kvs().iter().map(|stored| stored.value());
-    ensure!(
-        values.eq(SETTINGS.map(|(_, value)| value.as_bytes())),
-        "the keys are not back"
-    );
+    ensure!(values.eq(SETTINGS.map(|(_, value)| value.as_bytes())), "the keys are not back");
     Ok(())
 }

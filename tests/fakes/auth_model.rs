@@ -105,11 +105,7 @@ impl Model {
             AuthCall::GrantPermission { role, permission } => {
                 return self.grant(role, permission);
             }
-            AuthCall::RevokePermission {
-                role,
-                key,
-                range_end,
-            } => {
+            AuthCall::RevokePermission { role, key, range_end } => {
                 let list = self.roles.get_mut(role).ok_or("role name not found")?;
                 let before = list.len();
                 list.retain(|old| (&old.key, &old.range_end) != (key, range_end));
@@ -140,13 +136,7 @@ impl Model {
             FirstPassword::NoPassword => None,
         };
         let roles = BTreeSet::new();
-        self.users.insert(
-            name.to_owned(),
-            User {
-                password: stored,
-                roles,
-            },
-        );
+        self.users.insert(name.to_owned(), User { password: stored, roles });
         Ok(())
     }
 
@@ -215,10 +205,7 @@ impl Model {
         let names: BTreeSet<&String> = self.roles.keys().chain(wanted.roles().keys()).collect();
         for name in names {
             let have = self.roles.get(name).map(|list| effective_permissions(list));
-            let goal = wanted
-                .roles()
-                .get(name)
-                .map(|r| effective_permissions(r.permissions()));
+            let goal = wanted.roles().get(name).map(|r| effective_permissions(r.permissions()));
             if have != goal {
                 found.push(format!("role {name}: {have:?} for {goal:?}"));
             }

@@ -79,9 +79,7 @@ impl State {
         self.calls += 1;
         if fault == Some(Fault::UsersDeleted) {
             let keeps = ["root", crate::auth_model::SYNCER_USER];
-            self.model
-                .users
-                .retain(|name, _| keeps.contains(&name.as_str()));
+            self.model.users.retain(|name, _| keeps.contains(&name.as_str()));
         }
         fault
     }
@@ -116,12 +114,7 @@ impl Auth for FakeAuth {
     }
 
     async fn root_has_password(&mut self) -> Result<bool, Failure> {
-        self.ask(|model| {
-            model
-                .users
-                .get("root")
-                .is_none_or(|root| root.password.is_some())
-        })
+        self.ask(|model| model.users.get("root").is_none_or(|root| root.password.is_some()))
     }
 
     async fn users(&mut self) -> Result<Vec<String>, Failure> {

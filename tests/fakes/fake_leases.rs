@@ -10,15 +10,13 @@ use super::fake_standby::FakeStandby;
 impl Leases for FakeStandby {
     async fn grant(&mut self, leases: &[(LeaseId, i64)]) -> Vec<Result<(), Failure>> {
         let mut state = self.state();
-        let grants = leases
-            .iter()
-            .map(|(lease, ttl)| match state.leases.entry(*lease) {
-                Entry::Occupied(_) => Err(Failure::AlreadyDone("it exists".into())),
-                Entry::Vacant(free) => {
-                    free.insert(*ttl);
-                    Ok(())
-                }
-            });
+        let grants = leases.iter().map(|(lease, ttl)| match state.leases.entry(*lease) {
+            Entry::Occupied(_) => Err(Failure::AlreadyDone("it exists".into())),
+            Entry::Vacant(free) => {
+                free.insert(*ttl);
+                Ok(())
+            }
+        });
         grants.collect()
     }
 

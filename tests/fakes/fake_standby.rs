@@ -219,9 +219,8 @@ impl State {
     }
 
     fn arrive(&mut self, call: usize) {
-        let (due, later) = std::mem::take(&mut self.in_flight)
-            .into_iter()
-            .partition(|(at, _)| *at <= call);
+        let (due, later) =
+            std::mem::take(&mut self.in_flight).into_iter().partition(|(at, _)| *at <= call);
         self.in_flight = later;
         for (_, transaction) in due {
             // No caller is waiting for the response.
@@ -348,10 +347,7 @@ impl State {
         };
         let limit = self.txn_ops_max;
         let fits = outermost.max(compares) <= limit
-            && transaction
-                .writes
-                .iter()
-                .all(|entry| entry_fits(entry, limit - outermost));
+            && transaction.writes.iter().all(|entry| entry_fits(entry, limit - outermost));
         if !fits {
             return Err(too_many_ops());
         }
@@ -383,10 +379,7 @@ impl State {
             Guard::SeparatePromotion(at) => promotion.is_some_and(|kept| kept.modified == at),
             Guard::WrittenAt(revision) => checkpoint.is_some_and(|kept| {
                 kept.modified == revision
-                    && transaction
-                        .replaces
-                        .iter()
-                        .all(|value| *value == kept.value)
+                    && transaction.replaces.iter().all(|value| *value == kept.value)
             }),
             Guard::EmptyScope | Guard::NoRecord => {
                 let may_have_keys = transaction.guard == Guard::NoRecord;
@@ -487,10 +480,7 @@ fn write_course(
         Fault::NoSpaceApplied => {
             let response = state.apply(transaction);
             let what = "etcdserver: mvcc: database space exceeded".to_owned();
-            (
-                Delivery::NoResponse(Failure::NoSpace(what.into())),
-                Some(response),
-            )
+            (Delivery::NoResponse(Failure::NoSpace(what.into())), Some(response))
         }
         Fault::Fails(failure) => (Delivery::NoResponse(failure), None),
         Fault::CrashBefore => (Delivery::Crashed, None),
@@ -557,10 +547,10 @@ impl Standby for FakeStandby {
 
     async fn read(&mut self, key: &Bytes) -> Result<Option<StoredValue>, Failure> {
         let read = |state: &State| {
-            state.keys.get(key).map(|kept| StoredValue {
-                value: kept.value.clone(),
-                mod_revision: kept.modified,
-            })
+            state
+                .keys
+                .get(key)
+                .map(|kept| StoredValue { value: kept.value.clone(), mod_revision: kept.modified })
         };
         self.ask(Some(key), read).await
     }
@@ -584,10 +574,7 @@ impl Standby for FakeStandby {
     }
 
     async fn about(&mut self) -> Result<ClusterHeader, Failure> {
-        let about = |state: &State| ClusterHeader {
-            cluster: CLUSTER,
-            revision: state.revision,
-        };
+        let about = |state: &State| ClusterHeader { cluster: CLUSTER, revision: state.revision };
         self.ask(None, about).await
     }
 

@@ -20,11 +20,7 @@ use super::requests::{delete, grant, log, put, put_all};
 const STUCK: Duration = Duration::from_secs(3600);
 
 fn setup() -> Setup {
-    Setup {
-        sizes: LedgerSizes::default(),
-        at_a_time: 10_000,
-        revisions: RevisionMode::Same,
-    }
+    Setup { sizes: LedgerSizes::default(), at_a_time: 10_000, revisions: RevisionMode::Same }
 }
 
 fn faulty(events: &[(usize, Event)]) -> FaultyConnection {
@@ -52,20 +48,14 @@ async fn only_writes_by_other_clients_end_the_alignment() {
     let mut process = Process::begin(connection.clone(), setup()).await;
     process.stream(primary.entries(RaftIndex(0), SEEN)).await;
     drop(process);
-    let marked = resync::mark_for_resync(&mut connection.clone(), STREAM, None)
-        .await
-        .unwrap();
+    let marked = resync::mark_for_resync(&mut connection.clone(), STREAM, None).await.unwrap();
     assert!(marked.is_aligned());
 
     let mut process = Process::begin(connection.clone(), setup()).await;
     process.install(primary.database(DATABASE)).await;
     assert!(process.checkpoint().is_aligned());
     process.stream(Vec::new()).await;
-    assert_eq!(
-        process.shown.follow.borrow().misaligned_leased_keys,
-        2,
-        "one and two"
-    );
+    assert_eq!(process.shown.follow.borrow().misaligned_leased_keys, 2, "one and two");
 
     for _ in 0..1_100 {
         connection.keys.state().put(b"theirs", b"");
@@ -124,11 +114,7 @@ async fn emptied_standby_records_its_previous_index() {
         let mut entries = log(puts(10, 10));
         process.stream(entries.drain(sent).collect()).await;
         let checkpoint = process.checkpoint();
-        assert_eq!(
-            checkpoint.index_before_reset,
-            RaftIndex(held_before),
-            "{checkpoint:?}"
-        );
+        assert_eq!(checkpoint.index_before_reset, RaftIndex(held_before), "{checkpoint:?}");
     }
 }
 
@@ -137,9 +123,7 @@ async fn keys_with_leases_are_merged_when_many_entries_wait() {
     let leased = (0..3_000).map(|number| put(&number.to_string(), "", 1));
     let connection = faulty(&[]);
     let mut process = merging(connection.clone()).await;
-    process
-        .stream(log([grant(1)].into_iter().chain(leased)))
-        .await;
+    process.stream(log([grant(1)].into_iter().chain(leased))).await;
     let writes = connection.call_names();
     let transactions = writes.iter().filter(|name| **name == "transaction");
     let transactions = transactions.count();
@@ -247,12 +231,9 @@ async fn with_slow_standby() -> Process {
 
 #[tokio::test(start_paused = true)]
 async fn default_replay_limit_is_one_second_or_the_outage_allowance() {
-    for (entries, allowance, is_merged) in [
-        (45, 0, false),
-        (90, 0, true),
-        (400, 9, false),
-        (400, 7, true),
-    ] {
+    for (entries, allowance, is_merged) in
+        [(45, 0, false), (90, 0, true), (400, 9, false), (400, 7, true)]
+    {
         let mut process = with_slow_standby().await;
         let started = Instant::now();
         let allowance = Duration::from_secs(allowance);
@@ -262,15 +243,8 @@ async fn default_replay_limit_is_one_second_or_the_outage_allowance() {
         let run = format!("{entries} entries, {allowance:?}: {:?}", started.elapsed());
         // Ignore the first few revisions, which a new standby's first checkpoint always shifts.
         let merged = process.checkpoint().merged();
-        assert_eq!(
-            merged.is_some_and(|range| range.last.0 > 5),
-            is_merged,
-            "{run}"
-        );
-        assert!(
-            started.elapsed() <= allowance.max(Duration::from_secs(1)),
-            "{run}"
-        );
+        assert_eq!(merged.is_some_and(|range| range.last.0 > 5), is_merged, "{run}");
+        assert!(started.elapsed() <= allowance.max(Duration::from_secs(1)), "{run}");
     }
 }
 
@@ -280,17 +254,10 @@ async fn churning_lock_does_not_delay_data_by_default() {
     let churn = (0..750).flat_map(|_| [put("lock", "", 1), delete("lock", "")]);
     let mut process = with_slow_standby().await;
     let started = Instant::now();
-    let requests = [grant(1)]
-        .into_iter()
-        .chain(churn)
-        .chain([put("last", "", 0)]);
+    let requests = [grant(1)].into_iter().chain(churn).chain([put("last", "", 0)]);
     process.stream_last(log(requests)).await;
     assert_eq!(process.checkpoint().index, RaftIndex(1_502));
-    assert!(
-        started.elapsed() < Duration::from_secs(1),
-        "{:?}",
-        started.elapsed()
-    );
+    assert!(started.elapsed() < Duration::from_secs(1), "{:?}", started.elapsed());
 }
 
 #[tokio::test(start_paused = true)]

@@ -32,8 +32,7 @@ fn copy_of(fixture: &str) -> Result<Archive> {
     let archive = Archive::in_directory()?;
     let mut copy = std::process::Command::new("cp");
     fs::create_dir(archive.path("store"))?;
-    copy.args(["-r", &format!("{fixture}/default")])
-        .arg(archive.path("store").join(STREAM));
+    copy.args(["-r", &format!("{fixture}/default")]).arg(archive.path("store").join(STREAM));
     ensure!(copy.status()?.success());
     Ok(archive)
 }
@@ -67,9 +66,7 @@ pub(super) fn assert_has_keys(archive: &Archive, response: &str) -> Result<snaps
 }
 
 fn name(file: &Path) -> Result<&str> {
-    file.file_name()
-        .and_then(|name| name.to_str())
-        .context("no name")
+    file.file_name().and_then(|name| name.to_str()).context("no name")
 }
 
 #[tokio::test]
@@ -81,11 +78,7 @@ async fn the_stored_archive_restores_from_each_base() -> Result<()> {
         assert_restored(&archive)?;
         fs::remove_file(base)?;
     }
-    assert_fails(
-        &archive.run(&["restore", "restored.db"]).await?,
-        1,
-        "archive-empty",
-    )
+    assert_fails(&archive.run(&["restore", "restored.db"]).await?, 1, "archive-empty")
 }
 
 #[tokio::test]
@@ -164,64 +157,28 @@ async fn a_missing_segment_is_not_taken_for_the_end() -> Result<()> {
     let text = String::from_utf8(refused.stderr)?;
     assert_contains_all(&text, &[name(&log[4])?])?;
     let suggested = text.split_whitespace().last().context("no hint")?;
-    archive
-        .text(&["restore", "restored.db", suggested])
-        .await
-        .map(drop)
+    archive.text(&["restore", "restored.db", suggested]).await.map(drop)
 }
 
 #[tokio::test]
 async fn unusable_options_are_refused_without_quoting_a_secret() -> Result<()> {
     let archive = copy_of_fixture()?;
-    fs::write(
-        archive.path("locked.age"),
-        b"age-encryption.org/v1\n-> scrypt\n\xff\xfe",
-    )?;
+    fs::write(archive.path("locked.age"), b"age-encryption.org/v1\n-> scrypt\n\xff\xfe")?;
     for (line, fact) in [
-        (
-            "run --source=watch --primary-endpoints=URL --include-prefix=a",
-            "all keys",
-        ),
-        (
-            "run --zookeeper-servers=127.0.0.1:1 --standby-endpoints=URL",
-            "not ZooKeeper",
-        ),
-        (
-            "run --advertise-peer-url=URL --primary-peer-urls=URL",
-            "--primary-endpoints",
-        ),
-        (
-            "run --advertise-peer-url=URL --primary-endpoints=URL --include-prefix=a",
-            "all keys",
-        ),
-        (
-            "run --advertise-peer-url=URL --primary-endpoints=URL --replica-peer-urls=URL0",
-            "lock",
-        ),
+        ("run --source=watch --primary-endpoints=URL --include-prefix=a", "all keys"),
+        ("run --zookeeper-servers=127.0.0.1:1 --standby-endpoints=URL", "not ZooKeeper"),
+        ("run --advertise-peer-url=URL --primary-peer-urls=URL", "--primary-endpoints"),
+        ("run --advertise-peer-url=URL --primary-endpoints=URL --include-prefix=a", "all keys"),
+        ("run --advertise-peer-url=URL --primary-endpoints=URL --replica-peer-urls=URL0", "lock"),
         ("run --archive-retention=0s", "at least"),
         ("run --archive-keep=12m", "monthly="),
-        (
-            "run --source=watch --primary-endpoints=URL --archive-keep=daily=1,daily=2",
-            "once",
-        ),
-        (
-            "archive --archive=s3://id:hunter2@bucket?endpoint=URL",
-            "credentials",
-        ),
-        (
-            "archive --archive=s3://bucket?endpoint=URL&key=hunter2",
-            "unknown parameter",
-        ),
+        ("run --source=watch --primary-endpoints=URL --archive-keep=daily=1,daily=2", "once"),
+        ("archive --archive=s3://id:hunter2@bucket?endpoint=URL", "credentials"),
+        ("archive --archive=s3://bucket?endpoint=URL&key=hunter2", "unknown parameter"),
         ("archive --archive=file://relative/path", "file:///"),
         ("archive --archive=az://box?endpoint=URL", "?account="),
-        (
-            "archive --archive=az://box?endpoint=URL&sig=hunter2",
-            "account",
-        ),
-        (
-            "archive --archive-key-file=AGE-SECRET-KEY-hunter2",
-            "not a path",
-        ),
+        ("archive --archive=az://box?endpoint=URL&sig=hunter2", "account"),
+        ("archive --archive-key-file=AGE-SECRET-KEY-hunter2", "not a path"),
         ("archive --archive-key-file=/dev/null", "no key"),
         ("archive --archive-key-file=/dev/zero", "too large"),
         ("archive --archive-key-file=locked.age", "passphrase"),
@@ -231,18 +188,12 @@ async fn unusable_options_are_refused_without_quoting_a_secret() -> Result<()> {
         ("undo --prefix=a", "--until-time"),
         ("undo --prefix=a --deletions=9-7", "earlier revision"),
         ("undo --prefix=a --changes=FIRST-LAST", "120-135"),
-        (
-            "undo --prefix=a --changes=7 --until-time=5m",
-            "--until-time",
-        ),
+        ("undo --prefix=a --changes=7 --until-time=5m", "--until-time"),
     ] {
         let line = line.replace("URL", "http://127.0.0.1:1");
         let output = archive.run(&line.split(' ').collect::<Vec<_>>()).await?;
         let text = String::from_utf8(output.stderr)?;
-        ensure!(
-            output.status.code() == Some(64) && text.contains(fact),
-            "{line}: {text}"
-        );
+        ensure!(output.status.code() == Some(64) && text.contains(fact), "{line}: {text}");
         ensure!(!text.contains("hunter2"), "{text}");
     }
     Ok(())
@@ -253,28 +204,14 @@ async fn the_stored_links_separate_a_successor_from_an_emptied_cluster() -> Resu
     let archive = copy_of(LINKED)?;
     let listing = archive.json(&["archive", "--verify"]).await?;
     let timeline = |place: usize| &listing["ranges"][place]["timeline"];
-    ensure!(
-        listing["ranges"][1]["predecessor"] == *timeline(0),
-        "{listing}"
-    );
-    ensure!(
-        listing["latest"] == json!([timeline(1), timeline(2)]),
-        "{listing}"
-    );
-    ensure!(
-        listing["stopped_at"] == listing["ranges"][2]["until"],
-        "{listing}"
-    );
+    ensure!(listing["ranges"][1]["predecessor"] == *timeline(0), "{listing}");
+    ensure!(listing["latest"] == json!([timeline(1), timeline(2)]), "{listing}");
+    ensure!(listing["stopped_at"] == listing["ranges"][2]["until"], "{listing}");
     let refused = archive.run(&["restore", "none.db"]).await?;
     assert_fails(&refused, 1, "timeline-ambiguous")?;
     // Without notes, as in an archive of version 0.3.0, the clock decides.
     fs::remove_dir_all(archive.path(&format!("store/{STREAM}/v2")))?;
-    assert_warns(
-        &archive,
-        &["restore", "restored.db"],
-        "choose with --timeline",
-    )
-    .await
+    assert_warns(&archive, &["restore", "restored.db"], "choose with --timeline").await
 }
 
 #[tokio::test]
@@ -288,9 +225,7 @@ async fn a_stored_watch_continues_its_log() -> Result<()> {
     );
     ensure!(listing["gaps"] == json!([]), "{listing}");
     ensure!(archive.listed_revisions().await? == [3, 4, 5, 6]);
-    let printed = archive
-        .text(&["restore", "restored.db", "--until-revision=4"])
-        .await?;
+    let printed = archive.text(&["restore", "restored.db", "--until-revision=4"]).await?;
     assert_contains_all(&printed, &["may have been taken later"])?;
     assert_has_keys(&archive, &format!("{WATCHED}/missed.json"))?;
     archive.text(&["restore", "restored.db"]).await?;
@@ -336,10 +271,7 @@ async fn assert_warns(archive: &Archive, args: &[&str], warning: &str) -> Result
     let output = archive.run(args).await?;
     ensure!(output.status.success(), "{output:?}");
     let text = String::from_utf8(output.stderr)?;
-    assert_contains_all(
-        &text.split_whitespace().collect::<Vec<_>>().join(" "),
-        &[warning],
-    )
+    assert_contains_all(&text.split_whitespace().collect::<Vec<_>>().join(" "), &[warning])
 }
 
 #[tokio::test]
@@ -374,24 +306,13 @@ async fn a_long_term_base_is_listed_offered_and_restored_even_without_a_log() ->
     ensure!(listing["gaps"] == json!([]), "{listing}");
     let time = listing["points"][0]["time"].as_str().context("no point")?;
     let next = listing["ranges"][0]["from"].as_str().context("no range")?;
-    assert_contains_all(
-        &archive.text(&["archive"]).await?,
-        &[&format!("long-term   {time}")],
-    )?;
+    assert_contains_all(&archive.text(&["archive"]).await?, &[&format!("long-term   {time}")])?;
     let between = etcd_syncer_base::time::Timestamp::parse(time).unwrap().0 + 1;
-    let between = format!(
-        "--until-time={}",
-        etcd_syncer_base::time::Timestamp(between)
-    );
+    let between = format!("--until-time={}", etcd_syncer_base::time::Timestamp(between));
     let refused = archive.run(&["restore", "restored.db", &between]).await?;
     assert_fails(&refused, 1, "not-restorable")?;
-    assert_contains_all(
-        &String::from_utf8(refused.stderr)?,
-        &[time, next, "long-term"],
-    )?;
-    let history = archive
-        .text(&["history", &format!("--since={time}")])
-        .await?;
+    assert_contains_all(&String::from_utf8(refused.stderr)?, &[time, next, "long-term"])?;
+    let history = archive.text(&["history", &format!("--since={time}")]).await?;
     assert_contains_all(&history, &["long-term bases"])?;
     fs::remove_dir_all(archive.path(&format!("store/{STREAM}/v1")))?;
     for target in [&format!("--until-time={time}"), "--until-revision=2"] {
@@ -407,10 +328,7 @@ async fn commands_say_how_old_the_archive_is_and_how_to_reach_further_back() -> 
     for args in [&["archive", "--verify"][..], &["restore", "restored.db"]] {
         assert_contains_all(&archive.text(args).await?, &["WARNING", " old."])?;
     }
-    assert_contains_all(
-        &archive.text(&["history", "--since=1s"]).await?,
-        &["--since"],
-    )
+    assert_contains_all(&archive.text(&["history", "--since=1s"]).await?, &["--since"])
 }
 
 #[tokio::test]
@@ -430,8 +348,5 @@ async fn the_stored_encrypted_archive_needs_each_key_only_for_its_own_objects() 
     let long_term = ["restore", "restored.db", "--until-revision=2"];
     archive.text(&long_term).await?;
     let listing = archive.text(&["archive"]).await?;
-    assert_contains_all(
-        &listing,
-        &["is needed for 1 object", "is needed for no object"],
-    )
+    assert_contains_all(&listing, &["is needed for 1 object", "is needed for no object"])
 }

@@ -45,10 +45,7 @@ async fn live_until_crash(
 }
 
 fn disable_auth() -> InternalRaftRequest {
-    InternalRaftRequest {
-        auth_disable: Some(Default::default()),
-        ..Default::default()
-    }
+    InternalRaftRequest { auth_disable: Some(Default::default()), ..Default::default() }
 }
 
 /// A log that alternates between key and user changes.
@@ -101,9 +98,7 @@ async fn live(standby: FaultyConnection) -> Process<FaultyConnection> {
 fn primary() -> PrimaryState {
     let mut state = PrimaryState::new(settings(DigestKey::new(&[7; 32]), 1), Position::START);
     for committed in log() {
-        state
-            .resolve(&entry::decode(&committed.entry).unwrap())
-            .unwrap();
+        state.resolve(&entry::decode(&committed.entry).unwrap()).unwrap();
     }
     state
 }
@@ -133,11 +128,7 @@ async fn listed(
 ) -> usize {
     let next = instance::claim_standby(standby.clone()).await.unwrap();
     let listed = next.ledger().unreplicated_passwords().clone();
-    assert_eq!(
-        &listed,
-        process.replica.auth().unreplicated_passwords(),
-        "{what}"
-    );
+    assert_eq!(&listed, process.replica.auth().unreplicated_passwords(), "{what}");
     let mut model = standby.users.state().model.clone();
     assert!(model.allows_syncer(), "{what}");
     for (name, wanted) in primary.auth().users() {
@@ -149,10 +140,7 @@ async fn listed(
         let stored = user.password.replace(right.clone());
         let is_randomized = listed.contains(name) && stored == Some(StoredPassword::Random);
         let is_right = stored.as_ref() == Some(&right);
-        assert!(
-            is_right || is_randomized,
-            "{what}: {name}: {stored:?}, {listed:?}"
-        );
+        assert!(is_right || is_randomized, "{what}: {name}: {stored:?}, {listed:?}");
     }
     // The loop has corrected the passwords, so this compares everything else.
     let differences = model.differences(primary.auth());

@@ -24,11 +24,7 @@ fn user(password: &'static str, roles: &[&str]) -> User {
         some => (Password::Hash(Secret::new(some)), Login::Password),
     };
     let roles = roles.iter().map(|role| (*role).to_owned()).collect();
-    User {
-        password,
-        login,
-        roles,
-    }
+    User { password, login, roles }
 }
 
 /// A sequence of auth states of the primary: auth enabled, passwords changed, auth disabled with
@@ -39,44 +35,27 @@ fn history() -> Vec<AuthState> {
         state.insert_user("root".into(), user(root, &["root"]));
         state.insert_user("u".into(), user(u, &["r"]));
         state.insert_user("cert".into(), user("", &["r"]));
-        let permission = Permission {
-            kind: 2,
-            key: "k".into(),
-            range_end: "l".into(),
-        };
+        let permission = Permission { kind: 2, key: "k".into(), range_end: "l".into() };
         state.insert_role("r".into(), Role::new(vec![permission]));
         state.insert_role("root".into(), Role::default());
         state
     };
     let mut bare = AuthState::new(false, 9);
     bare.insert_user("u".into(), user("", &[]));
-    vec![
-        full(true, "1", "a"),
-        full(true, "2", "b"),
-        bare,
-        full(true, "3", "c"),
-    ]
+    vec![full(true, "1", "a"), full(true, "2", "b"), bare, full(true, "3", "c")]
 }
 
 fn reconciler(given: KnownPasswords) -> AuthReconciler {
     let view = watch::Sender::new(None);
     let standby_error = watch::Sender::new(None);
-    AuthReconciler::new(
-        SYNCER_USER,
-        StandbyLogin::Password,
-        given,
-        view,
-        standby_error,
-    )
+    AuthReconciler::new(SYNCER_USER, StandbyLogin::Password, given, view, standby_error)
 }
 
 /// Reconciles each state of `history` in turn, and returns the number of calls.
 async fn live(standby: &FakeAuth) -> usize {
     let mut reconciler = reconciler(KnownPasswords::default());
     for state in history() {
-        let done = reconciler
-            .reconcile_to(&mut standby.clone(), &state, &key())
-            .await;
+        let done = reconciler.reconcile_to(&mut standby.clone(), &state, &key()).await;
         done.unwrap();
         let left = standby.state().model.differences(&state);
         assert!(left.is_empty(), "{left:?}");
@@ -89,12 +68,7 @@ async fn live(standby: &FakeAuth) -> usize {
 async fn single_and_consecutive_faults_are_survived() {
     let count = live(&FakeAuth::new(true)).await;
     println!("{count} calls");
-    let faults = [
-        Fault::LostRequest,
-        Fault::LostResponse,
-        Fault::Late,
-        Fault::NotApplied,
-    ];
+    let faults = [Fault::LostRequest, Fault::LostResponse, Fault::Late, Fault::NotApplied];
     for at in 0..count {
         for one in faults {
             for two in [None, Some(Fault::LostResponse), Some(Fault::Late)] {
@@ -119,18 +93,14 @@ async fn user_deleted_by_another_client_is_recreated() {
         standby.state().faults.insert(at, Fault::UsersDeleted);
         let mut reconciler = reconciler(KnownPasswords::default());
         for state in history() {
-            let done = reconciler
-                .reconcile_to(&mut standby.clone(), &state, &key())
-                .await;
+            let done = reconciler.reconcile_to(&mut standby.clone(), &state, &key()).await;
             done.unwrap();
         }
         let last = history().pop().unwrap();
         // A new instance reads the whole auth store.
         let given = KnownPasswords::restored(&last, &Default::default());
         let mut again = self::reconciler(given);
-        let done = again
-            .reconcile_to(&mut standby.clone(), &last, &key())
-            .await;
+        let done = again.reconcile_to(&mut standby.clone(), &last, &key()).await;
         done.unwrap();
         let left = standby.state().model.differences(&last);
         assert!(left.is_empty(), "{at}: {left:?}");
@@ -145,9 +115,7 @@ async fn known_auth_store_is_not_read_again() {
     let mut calls = Vec::new();
     for state in [&states[0], &states[1], &states[1]] {
         let before = standby.state().calls;
-        let done = reconciler
-            .reconcile_to(&mut standby.clone(), state, &key())
-            .await;
+        let done = reconciler.reconcile_to(&mut standby.clone(), state, &key()).await;
         done.unwrap();
         calls.push(standby.state().calls - before);
     }
@@ -168,26 +136,15 @@ async fn unreplicated_passwords_are_reported_and_retried() {
         standby_error,
     );
     let state = &history()[0];
-    reconciler
-        .reconcile_to(&mut standby.clone(), state, &key())
-        .await
-        .unwrap();
+    reconciler.reconcile_to(&mut standby.clone(), state, &key()).await.unwrap();
     let shown = view.borrow().clone().unwrap();
     assert!(!shown.enabled && shown.shortfall.enable.is_some());
-    let names: Vec<_> = shown
-        .shortfall
-        .passwords
-        .iter()
-        .map(|p| p.0.as_str())
-        .collect();
+    let names: Vec<_> = shown.shortfall.passwords.iter().map(|p| p.0.as_str()).collect();
     assert_eq!(names, ["root", "u"]);
     let upgraded_by = Instant::now() + Duration::from_secs(60);
     assert!(reconciler.recheck_at().unwrap() <= upgraded_by);
     standby.state().model.supports_hashes = true;
-    reconciler
-        .reconcile_to(&mut standby.clone(), state, &key())
-        .await
-        .unwrap();
+    reconciler.reconcile_to(&mut standby.clone(), state, &key()).await.unwrap();
     let shown = view.borrow().clone().unwrap();
     assert_eq!(shown.shortfall.passwords, []);
     assert_eq!(standby.state().model.differences(state), ["enabled: false"]);

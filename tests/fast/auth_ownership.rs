@@ -87,23 +87,12 @@ fn changed(before: &AuthState, primary: usize, rng: &mut Rng) -> AuthState {
                 _ => (hash, Login::Password),
             };
             let roles = held;
-            users.insert(
-                user,
-                User {
-                    password,
-                    login,
-                    roles,
-                },
-            );
+            users.insert(user, User { password, login, roles });
         }
     }
     let mut after = AuthState::new(rng.bool(), revision);
-    users
-        .into_iter()
-        .for_each(|(name, user)| after.insert_user(name, user));
-    roles
-        .into_iter()
-        .for_each(|(name, role)| after.insert_role(name, role));
+    users.into_iter().for_each(|(name, user)| after.insert_user(name, user));
+    roles.into_iter().for_each(|(name, role)| after.insert_role(name, role));
     after
 }
 
@@ -164,15 +153,9 @@ impl World {
 
     fn share(&self, stream: &Stream) -> Share {
         let id = |it: &Stream| ClusterId(it.primary as u64 + 1);
-        let others = self
-            .streams
-            .iter()
-            .filter(|other| other.name != stream.name);
+        let others = self.streams.iter().filter(|other| other.name != stream.name);
         let others = others.map(|other| {
-            let neighbour = Neighbour {
-                primary: id(other),
-                is_promoted: other.is_promoted,
-            };
+            let neighbour = Neighbour { primary: id(other), is_promoted: other.is_promoted };
             (other.name.clone(), neighbour)
         });
         let tenant = Tenant {
@@ -183,10 +166,7 @@ impl World {
             own_user: SYNCER_USER,
             inherited: &Names::new(),
             applied: stream.applied,
-            neighbours: &Neighbours {
-                streams: others.collect(),
-                has_residents: true,
-            },
+            neighbours: &Neighbours { streams: others.collect(), has_residents: true },
             owners: &self.owners,
             store: &store_of(&self.standby),
         };
@@ -205,12 +185,7 @@ impl World {
             is_outdated: false,
             managed: share.managed.as_ref(),
         };
-        let plan = reconcile(
-            &share.wanted,
-            &stream.given,
-            &store_of(&self.standby),
-            &terms,
-        );
+        let plan = reconcile(&share.wanted, &stream.given, &store_of(&self.standby), &terms);
         if !plan.calls.is_empty() {
             self.owners = share.claimed.clone();
         }
@@ -221,21 +196,12 @@ impl World {
             let by = &stream.name;
             let creator = *self.creators.entry(name.clone()).or_insert(primary);
             assert_eq!(creator, primary, "{by} changes another's name: {call:?}");
-            assert!(
-                primary == 1 || !self.released.contains(&name),
-                "{by}: {call:?}"
-            );
-            let before = self
-                .written
-                .insert((primary, name.clone()), auth.revision());
+            assert!(primary == 1 || !self.released.contains(&name), "{by}: {call:?}");
+            let before = self.written.insert((primary, name.clone()), auth.revision());
             assert!(before <= Some(auth.revision()), "{by} goes back: {call:?}");
             if let AuthCall::GrantRole { role, .. } = call {
                 let creator = self.creators.get(&Name::Role(role.clone()));
-                assert_eq!(
-                    creator,
-                    Some(&primary),
-                    "{by} grants another's role: {call:?}"
-                );
+                assert_eq!(creator, Some(&primary), "{by} grants another's role: {call:?}");
             }
             assert_eq!(self.standby.change(call), Ok(()), "{by}: {call:?}");
             stream.given.note(call);
@@ -246,9 +212,7 @@ impl World {
         stream.is_interrupted = plan.calls.len() > calls_max;
         if !stream.is_interrupted {
             stream.applied = Version::of(auth);
-            self.owners = share
-                .settled(&self.owners, true)
-                .unwrap_or(self.owners.clone());
+            self.owners = share.settled(&self.owners, true).unwrap_or(self.owners.clone());
         }
     }
 
@@ -280,11 +244,7 @@ impl World {
         }
         self.reconcile(number, usize::MAX);
         self.streams[number].is_promoted = true;
-        for (name, creator) in self
-            .creators
-            .iter_mut()
-            .filter(|(_, creator)| **creator == 0)
-        {
+        for (name, creator) in self.creators.iter_mut().filter(|(_, creator)| **creator == 0) {
             *creator = RESIDENT;
             self.released.insert(name.clone());
         }
@@ -295,11 +255,9 @@ impl World {
         let stream = &mut self.streams[number];
         let history = &mut self.histories[stream.primary];
         match self.rng.u8(..100) {
-            0..35 => history.push(changed(
-                &history[history.len() - 1],
-                stream.primary,
-                &mut self.rng,
-            )),
+            0..35 => {
+                history.push(changed(&history[history.len() - 1], stream.primary, &mut self.rng))
+            }
             35..45 => self.change_as_resident(),
             _ if stream.is_promoted => {}
             45..70 => {
@@ -337,15 +295,8 @@ impl World {
                 wanted.insert(name.clone());
             }
         }
-        for (name, _) in self
-            .creators
-            .iter()
-            .filter(|(_, creator)| **creator != RESIDENT)
-        {
-            assert!(
-                !matches!(name, Name::User(it) if !wanted.contains(it)),
-                "{name} is left"
-            );
+        for (name, _) in self.creators.iter().filter(|(_, creator)| **creator != RESIDENT) {
+            assert!(!matches!(name, Name::User(it) if !wanted.contains(it)), "{name} is left");
         }
         wanted.len()
     }

@@ -20,11 +20,7 @@ fn key() -> DigestKey {
 }
 
 fn permission(kind: i32, key: &'static str, range_end: &'static str) -> Permission {
-    Permission {
-        kind,
-        key: key.into(),
-        range_end: range_end.into(),
-    }
+    Permission { kind, key: key.into(), range_end: range_end.into() }
 }
 
 fn hash(name: &'static str) -> Password {
@@ -36,16 +32,8 @@ fn clear(name: &'static str) -> Password {
 }
 
 fn user(password: Password, roles: &[&str]) -> User {
-    let login = if password == Password::None {
-        Login::NoPassword
-    } else {
-        Login::Password
-    };
-    User {
-        password,
-        login,
-        roles: roles.iter().map(|role| (*role).to_owned()).collect(),
-    }
+    let login = if password == Password::None { Login::NoPassword } else { Login::Password };
+    User { password, login, roles: roles.iter().map(|role| (*role).to_owned()).collect() }
 }
 
 /// Every valid auth store with the users root and `u`, with and without roles and auth. `clears`
@@ -125,10 +113,7 @@ fn digests(state: &AuthState) -> AuthState {
     for (name, user) in state.users() {
         let digest = user.password.to_digest(name, &key());
         let password = digest.map_or(Password::None, Password::Digest);
-        let user = User {
-            password,
-            ..user.clone()
-        };
+        let user = User { password, ..user.clone() };
         kept.insert_user(name.clone(), user);
     }
     for (name, role) in state.roles() {
@@ -158,9 +143,7 @@ pub(super) fn store_of(model: &Model) -> Store {
     Store {
         enabled: model.enabled,
         accepts_hashes: model.supports_hashes,
-        users: users
-            .map(|(name, user)| (name.clone(), user.roles.clone()))
-            .collect(),
+        users: users.map(|(name, user)| (name.clone(), user.roles.clone())).collect(),
         roles: model.roles.clone(),
     }
 }
@@ -238,10 +221,7 @@ fn every_cut(from: &AuthState, to: &AuthState, start: &Model, passwords: &KnownP
         let there = plan(&known, &given, &model, StandbyLogin::Password);
         run(&there, usize::MAX, &mut model, &mut given);
         let left = model.differences(to);
-        assert!(
-            left.is_empty(),
-            "{left:?}: {from:?} to {to:?}, cut at {cut}"
-        );
+        assert!(left.is_empty(), "{left:?}: {from:?} to {to:?}, cut at {cut}");
         assert_eq!(there.shortfall, Default::default());
     }
 }
@@ -284,24 +264,11 @@ fn unreplicable_password_is_reported_and_randomized() {
         for _ in 0..2 {
             let there = plan(&wanted, &given, &model, StandbyLogin::Password);
             run(&there, usize::MAX, &mut model, &mut given);
-            let names: Vec<&str> = there
-                .shortfall
-                .passwords
-                .iter()
-                .map(|p| p.0.as_str())
-                .collect();
-            let expected: &[&str] = if supports_hashes {
-                &["u"]
-            } else {
-                &["root", "u"]
-            };
+            let names: Vec<&str> = there.shortfall.passwords.iter().map(|p| p.0.as_str()).collect();
+            let expected: &[&str] = if supports_hashes { &["u"] } else { &["root", "u"] };
             assert_eq!(names, expected, "{password:?}");
         }
-        assert_eq!(
-            model.users["u"].password,
-            Some(StoredPassword::Random),
-            "{password:?}"
-        );
+        assert_eq!(model.users["u"].password, Some(StoredPassword::Random), "{password:?}");
         assert!(model.enabled);
         let again = plan(&wanted, &given, &model, StandbyLogin::Password);
         assert_eq!(again.calls, [], "{password:?}");
@@ -349,22 +316,14 @@ fn missing_passwords_are_reported_after_upgrade_and_restart() {
         let known = digests(&wanted);
         given = KnownPasswords::restored(&known, &short);
         let there = plan(&known, &given, &model, StandbyLogin::Password);
-        assert!(
-            !there
-                .calls
-                .iter()
-                .any(|call| matches!(call, AuthCall::SetPassword { .. }))
-        );
+        assert!(!there.calls.iter().any(|call| matches!(call, AuthCall::SetPassword { .. })));
         short = names(&there);
         assert_eq!(short, names(&first));
     }
     // A password that the previous instance may have set just before it crashed is overwritten.
     let emptied = enabled(clear(""));
     let there = plan(&emptied, &given, &model, StandbyLogin::Password);
-    let random = AuthCall::SetPassword {
-        name: "u".into(),
-        password: NewPassword::Random,
-    };
+    let random = AuthCall::SetPassword { name: "u".into(), password: NewPassword::Random };
     assert!(there.calls.contains(&random));
     // A snapshot provides the hashes again.
     converge(&wanted, &mut model, &mut given);
@@ -413,10 +372,7 @@ fn primary_user_with_the_syncers_name_is_reported_and_skipped() {
     let none = AuthState::new(true, 3);
     let there = plan(&none, &given, &model, StandbyLogin::Password);
     run(&there, usize::MAX, &mut model, &mut given);
-    assert!(
-        there.shortfall.enable.is_some(),
-        "auth was enabled without root"
-    );
+    assert!(there.shortfall.enable.is_some(), "auth was enabled without root");
     assert_eq!(model.users.keys().collect::<Vec<_>>(), [SYNCER_USER]);
 }
 
@@ -425,22 +381,13 @@ fn existing_standby_users_are_replaced_by_the_primarys() {
     let mut model = Model::new(true);
     for name in ["root", "u", SYNCER_USER] {
         let first = FirstPassword::OwnUser;
-        model
-            .change(&AuthCall::AddUser {
-                name: name.into(),
-                first,
-            })
-            .unwrap();
+        model.change(&AuthCall::AddUser { name: name.into(), first }).unwrap();
         let user = name.into();
         let role = "root".into();
         model.change(&AuthCall::GrantRole { user, role }).unwrap();
     }
     model.change(&AuthCall::Enable).unwrap();
-    converge(
-        &enabled(hash("a")),
-        &mut model,
-        &mut KnownPasswords::default(),
-    );
+    converge(&enabled(hash("a")), &mut model, &mut KnownPasswords::default());
 }
 
 #[test]
@@ -454,12 +401,7 @@ fn permission_that_newer_etcd_rejects_is_reported() {
     wanted.insert_role("r".into(), Role::new(list));
     let there = plan(&wanted, &given, &model, StandbyLogin::Password);
     run(&there, usize::MAX, &mut model, &mut given);
-    let named: Vec<_> = there
-        .shortfall
-        .permissions
-        .into_iter()
-        .map(|(_, p)| p)
-        .collect();
+    let named: Vec<_> = there.shortfall.permissions.into_iter().map(|(_, p)| p).collect();
     assert_eq!(named, odd);
     assert_eq!(model.roles["r"], [permission(2, "k", "")]);
 }
@@ -501,12 +443,8 @@ fn empty_password_is_reported_before_and_after_a_restart() {
         );
         assert_eq!(again.calls, []);
         for there in [first, again] {
-            let short: Vec<&String> = there
-                .shortfall
-                .passwords
-                .iter()
-                .map(|(name, _)| name)
-                .collect();
+            let short: Vec<&String> =
+                there.shortfall.passwords.iter().map(|(name, _)| name).collect();
             assert_eq!(short, ["a"], "{:?}", there.shortfall);
         }
     }

@@ -12,12 +12,7 @@ use etcd_syncer_replica::{Claim, Contact, ContactError, first_contact};
 const PRIMARY: ClusterId = ClusterId(1);
 
 fn scope(include: &[&str], rewrite: &[&str]) -> Scope {
-    let texts = |texts: &[&str]| {
-        texts
-            .iter()
-            .map(|text| (*text).to_owned())
-            .collect::<Vec<_>>()
-    };
+    let texts = |texts: &[&str]| texts.iter().map(|text| (*text).to_owned()).collect::<Vec<_>>();
     Scope::new(parse(&texts(include), &[], &texts(rewrite)).unwrap()).unwrap()
 }
 
@@ -45,11 +40,7 @@ fn standby_of(other: &str, record: &[u8]) -> FakeStandby {
 
 async fn ask(standby: &FakeStandby, scope: &Scope) -> Result<Contact, ContactError> {
     let mut standby = standby.clone().scope(scope.clone());
-    let claim = Claim {
-        stream: "s",
-        primary: PRIMARY,
-        scope,
-    };
+    let claim = Claim { stream: "s", primary: PRIMARY, scope };
     first_contact(&mut standby, &claim).await
 }
 
@@ -57,9 +48,7 @@ async fn ask(standby: &FakeStandby, scope: &Scope) -> Result<Contact, ContactErr
 async fn scope_of_an_existing_stream_cannot_change() {
     let before = scope(&["b/", "a/"], &["a/=c/"]);
     let standby = standby_of("s", &checkpoint(before.prefixes().clone()));
-    let same = ask(&standby, &scope(&["a/", "b/"], &["a/=c/"]))
-        .await
-        .unwrap();
+    let same = ask(&standby, &scope(&["a/", "b/"], &["a/=c/"])).await.unwrap();
     assert_eq!(same.guard, Guard::WrittenAt(2));
     for other in [
         Scope::all(),
@@ -87,11 +76,9 @@ async fn streams_in_one_standby_must_not_overlap() {
     for other in ["a", "s0", "z-last"] {
         let standby = standby_of(other, &checkpoint(theirs.prefixes().clone()));
         standby.state().put(b"one/1", b"theirs");
-        for ours in [
-            scope(&["a/"], &[]),
-            scope(&["b/"], &["b/=two/"]),
-            scope(&["one/"], &["one/=uno/"]),
-        ] {
+        for ours in
+            [scope(&["a/"], &[]), scope(&["b/"], &["b/=two/"]), scope(&["one/"], &["one/=uno/"])]
+        {
             let contact = ask(&standby, &ours).await.unwrap();
             assert_eq!(contact.guard, Guard::EmptyScope);
         }
@@ -112,14 +99,10 @@ async fn streams_in_one_standby_must_not_overlap() {
 
 #[tokio::test]
 async fn undecodable_stream_is_assumed_to_overlap() {
-    let invalid = Prefixes {
-        rewrite: vec![Rewrite::default()],
-        ..Prefixes::default()
-    };
-    for (record, words) in [
-        (checkpoint(invalid), "has an invalid scope"),
-        (b"garbage".to_vec(), "cannot be decoded"),
-    ] {
+    let invalid = Prefixes { rewrite: vec![Rewrite::default()], ..Prefixes::default() };
+    for (record, words) in
+        [(checkpoint(invalid), "has an invalid scope"), (b"garbage".to_vec(), "cannot be decoded")]
+    {
         let standby = standby_of("other", &record);
         let error = ask(&standby, &scope(&["a/"], &[])).await.unwrap_err();
         let message = error.to_string();
@@ -129,16 +112,10 @@ async fn undecodable_stream_is_assumed_to_overlap() {
     }
     // Metadata keys without a checkpoint do not count as a stream.
     let standby = FakeStandby::new();
-    for key in [
-        "-etcd-syncer-meta-/",
-        "-etcd-syncer-meta-/a",
-        "-etcd-syncer-meta-/b/ledger/1",
-    ] {
+    for key in ["-etcd-syncer-meta-/", "-etcd-syncer-meta-/a", "-etcd-syncer-meta-/b/ledger/1"] {
         standby.state().put(key.as_bytes(), b"1");
     }
-    standby
-        .state()
-        .put(b"-etcd-syncer-meta-/\xff/checkpoint", b"1");
+    standby.state().put(b"-etcd-syncer-meta-/\xff/checkpoint", b"1");
     assert!(ask(&standby, &Scope::all()).await.is_ok());
 }
 

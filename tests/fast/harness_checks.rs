@@ -14,20 +14,14 @@ fn keys(pairs: &[(&str, &str, i64)]) -> Keys {
         lease,
     };
     let keys = pairs.iter();
-    keys.map(|(key, value, lease)| (key.as_bytes().to_vec(), stored(value, *lease)))
-        .collect()
+    keys.map(|(key, value, lease)| (key.as_bytes().to_vec(), stored(value, *lease))).collect()
 }
 
 #[test]
 fn a_difference_between_keys_is_found() {
     let primary = keys(&[("both", "1", 7), ("other", "1", 0), ("missing", "1", 0)]);
     let ours = ("-etcd-syncer-meta-/test/checkpoint", "own", 0);
-    let same = keys(&[
-        ("both", "1", 0),
-        ("other", "1", 0),
-        ("missing", "1", 0),
-        ours,
-    ]);
+    let same = keys(&[("both", "1", 0), ("other", "1", 0), ("missing", "1", 0), ours]);
     assert_eq!(key_differences(&primary, &same), [""; 0]);
 
     let standby = keys(&[("both", "1", 7), ("other", "2", 0), ("added", "", 0), ours]);
@@ -50,17 +44,9 @@ fn a_difference_between_leases_is_found() {
         let keys = keys.iter().map(|key| key.as_bytes().to_vec()).collect();
         (id, LeaseInfo { granted_ttl, keys })
     };
-    let primary = Leases::from([
-        lease(1, 60, &["a"]),
-        lease(2, 60, &[]),
-        lease(3, 60, &["b"]),
-    ]);
+    let primary = Leases::from([lease(1, 60, &["a"]), lease(2, 60, &[]), lease(3, 60, &["b"])]);
     assert_eq!(lease_differences(&primary, &primary), [""; 0]);
-    let known = Leases::from([
-        lease(1, 60, &["a", "c"]),
-        lease(2, 50, &[]),
-        lease(4, 60, &[]),
-    ]);
+    let known = Leases::from([lease(1, 60, &["a", "c"]), lease(2, 50, &[]), lease(4, 60, &[])]);
     let expected = [
         "lease 1: primary 60 s on [\"a\"], known 60 s on [\"a\", \"c\"]",
         "lease 2: primary 60 s on [], known 50 s on []",

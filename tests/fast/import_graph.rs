@@ -20,14 +20,9 @@ pub(super) struct ImportGraph {
 
 impl ImportGraph {
     pub(super) fn of(sources: &[Source]) -> Self {
-        let files = sources
-            .iter()
-            .filter(|source| !source.is_test() && source.name != "main");
+        let files = sources.iter().filter(|source| !source.is_test() && source.name != "main");
         let code = files.map(|source| {
-            let module = source
-                .name
-                .split('/')
-                .filter(|part| !["mod", "lib"].contains(part));
+            let module = source.name.split('/').filter(|part| !["mod", "lib"].contains(part));
             let lines: Vec<&str> = source.program().iter().map(|(_, line)| *line).collect();
             (module.map(str::to_owned).collect(), lines.join("\n"))
         });
@@ -74,9 +69,7 @@ impl ImportGraph {
     /// `None` for a path into another crate.
     fn absolute(&self, module: &[String], path: &str) -> Option<ItemPath> {
         let mut absolute = module.to_vec();
-        let is_in_crate = module
-            .first()
-            .is_some_and(|name| self.crates.contains(name));
+        let is_in_crate = module.first().is_some_and(|name| self.crates.contains(name));
         for (position, segment) in path.split("::").enumerate() {
             match segment {
                 "crate" => absolute.truncate(usize::from(is_in_crate)),
@@ -97,9 +90,7 @@ impl ImportGraph {
         loop {
             let modules = (0..=path.len()).filter(|end| self.code.contains_key(&path[..*end]));
             let end = modules.max().unwrap_or_default();
-            let exported = path
-                .get(end)
-                .and_then(|name| self.uses[&path[..end]].get(name));
+            let exported = path.get(end).and_then(|name| self.uses[&path[..end]].get(name));
             match exported {
                 Some(target) => path = [target, &path[end + 1..]].concat(),
                 None => return path[..end].to_vec(),
@@ -129,9 +120,7 @@ fn flatten(prefix: &str, tree: &str) -> Vec<String> {
         depth < 0 || (depth == 0 && c == ',')
     });
     let items = items.filter(|item| !item.trim().is_empty());
-    items
-        .flat_map(|item| flatten(&format!("{prefix}{head}"), item))
-        .collect()
+    items.flat_map(|item| flatten(&format!("{prefix}{head}"), item)).collect()
 }
 
 /// Describes each import whose target imports the importer again, directly or indirectly.
@@ -146,9 +135,7 @@ pub(super) fn cycles(imports: &BTreeSet<Import>) -> Vec<String> {
         visited.contains(goal)
     };
     let cyclic = imports.iter().filter(|(from, to)| reaches(to, from));
-    cyclic
-        .map(|(from, to)| format!("{from} imports {to}"))
-        .collect()
+    cyclic.map(|(from, to)| format!("{from} imports {to}")).collect()
 }
 
 #[test]
@@ -156,10 +143,7 @@ fn a_cycle_is_found_through_lists_reexports_and_inline_paths() {
     let files = [
         ("lib", ""),
         ("a/mod", "pub use x::X;\npub struct Own;"),
-        (
-            "a/x",
-            "use super::{Own, y::{self as why, deep::Y}};\nuse std::fmt;",
-        ),
+        ("a/x", "use super::{Own, y::{self as why, deep::Y}};\nuse std::fmt;"),
         ("a/y/mod", ""),
         ("a/y/deep", "fn f() -> crate::a::X {}"),
         ("a/z", "use super::Own;\nuse crate::{b};"),

@@ -29,11 +29,7 @@ struct Fixture {
 fn bytes(text: &str) -> Result<Bytes> {
     let digits = if text == "-" { "" } else { text };
     let byte = |at| u8::from_str_radix(&digits[at..at + 2], 16);
-    Ok((0..digits.len())
-        .step_by(2)
-        .map(byte)
-        .collect::<Result<Vec<u8>, _>>()?
-        .into())
+    Ok((0..digits.len()).step_by(2).map(byte).collect::<Result<Vec<u8>, _>>()?.into())
 }
 
 fn read(path: &Path) -> Result<Fixture> {
@@ -46,9 +42,7 @@ fn read(path: &Path) -> Result<Fixture> {
             "revision" => fixture.revision = number(1)?,
             "key" => {
                 let meta = (number(2)?, number(3)?, number(4)?, number(5)?);
-                fixture
-                    .keys
-                    .insert(bytes(words[1])?, (meta, bytes(words[6])?));
+                fixture.keys.insert(bytes(words[1])?, (meta, bytes(words[6])?));
             }
             "entry" => {
                 let entry = Committed {
@@ -57,10 +51,7 @@ fn read(path: &Path) -> Result<Fixture> {
                     kind: number(3)?.try_into()?,
                     data: bytes(words[4])?,
                 };
-                fixture.entries.push(CommittedEntry {
-                    entry,
-                    members: None,
-                });
+                fixture.entries.push(CommittedEntry { entry, members: None });
             }
             other => anyhow::bail!("{other} in {}", path.display()),
         }
@@ -75,11 +66,7 @@ fn pipeline(version: Version) -> Result<Pipeline> {
         rules: Rules::of(version)?,
         voters: 1,
     };
-    let limits = BatchLimits {
-        batch_ops_max: 100,
-        batch_bytes_max: 1 << 20,
-        txn_ops_max: 128,
-    };
+    let limits = BatchLimits { batch_ops_max: 100, batch_bytes_max: 1 << 20, txn_ops_max: 128 };
     let state = PrimaryState::new(settings, Position::START);
     let scope = Arc::new(Scope::all());
     Ok(Pipeline::new(state, scope, limits, HistoryPolicy::Keep))
@@ -93,28 +80,18 @@ fn replay(pipeline: &mut Pipeline) -> Result<BTreeMap<Bytes, Bytes>> {
         match pipeline.poll()? {
             Polled::Idle | Polled::Hold(_) => return Ok(standby),
             Polled::Read(keys) => {
-                let values: Vec<_> = keys
-                    .into_iter()
-                    .map(|key| (key.clone(), standby.get(&key).cloned()))
-                    .collect();
+                let values: Vec<_> =
+                    keys.into_iter().map(|key| (key.clone(), standby.get(&key).cloned())).collect();
                 pipeline.provide_values(values);
             }
             Polled::LookUp(write) => panic!("there is no primary to ask about {write:?}"),
             Polled::Batch(batch) => {
                 for write in batch.writes() {
                     match write {
-                        Write::Put(Put {
-                            key,
-                            value: Value::Given(value),
-                            ..
-                        }) => {
+                        Write::Put(Put { key, value: Value::Given(value), .. }) => {
                             standby.insert(key, value);
                         }
-                        Write::Put(Put {
-                            key,
-                            value: Value::Kept,
-                            ..
-                        }) => {
+                        Write::Put(Put { key, value: Value::Kept, .. }) => {
                             ensure!(standby.contains_key(&key), "{key:?} keeps a value it lacks");
                         }
                         Write::Delete(range) => standby.retain(|key, _| !range.contains(key)),
@@ -129,18 +106,12 @@ fn check(release: &str) -> Result<()> {
     let path =
         Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("fixtures/entries/{release}.txt"));
     let fixture = read(&path)?;
-    ensure!(
-        fixture.entries.len() > 25 && fixture.keys.len() == 8,
-        "{fixture:?}"
-    );
+    ensure!(fixture.entries.len() > 25 && fixture.keys.len() == 8, "{fixture:?}");
     let mut pipeline = pipeline(Version::parse(release).context("no version")?)?;
     pipeline.push(fixture.entries);
     let standby = replay(&mut pipeline)?;
-    let values: BTreeMap<_, _> = fixture
-        .keys
-        .iter()
-        .map(|(key, (_, value))| (key.clone(), value.clone()))
-        .collect();
+    let values: BTreeMap<_, _> =
+        fixture.keys.iter().map(|(key, (_, value))| (key.clone(), value.clone())).collect();
     assert_eq!(standby, values);
     let ours: BTreeMap<Bytes, Meta> = pipeline
         .state()
@@ -150,11 +121,8 @@ fn check(release: &str) -> Result<()> {
             (Bytes::copy_from_slice(key), meta)
         })
         .collect();
-    let theirs: BTreeMap<_, _> = fixture
-        .keys
-        .into_iter()
-        .map(|(key, (meta, _))| (key, meta))
-        .collect();
+    let theirs: BTreeMap<_, _> =
+        fixture.keys.into_iter().map(|(key, (meta, _))| (key, meta)).collect();
     assert_eq!(ours, theirs);
     assert_eq!(pipeline.state().position().revision.0, fixture.revision);
     Ok(())

@@ -12,25 +12,16 @@ use prost::Message as _;
 pub(crate) fn log(requests: impl IntoIterator<Item = InternalRaftRequest>) -> Vec<CommittedEntry> {
     let each = (1..).zip(requests);
     each.map(|(index, request)| {
-        let header = etcdpb::RequestHeader {
-            id: index,
-            username: "root".to_owned(),
-            auth_revision: 1_000,
-        };
-        let request = InternalRaftRequest {
-            header: Some(header),
-            ..request
-        };
+        let header =
+            etcdpb::RequestHeader { id: index, username: "root".to_owned(), auth_revision: 1_000 };
+        let request = InternalRaftRequest { header: Some(header), ..request };
         let entry = Committed {
             index: RaftIndex(index),
             term: Term(1),
             kind: 0,
             data: request.encode_to_vec().into(),
         };
-        CommittedEntry {
-            entry,
-            members: None,
-        }
+        CommittedEntry { entry, members: None }
     })
     .collect()
 }
@@ -53,18 +44,12 @@ fn delete_request(start: &str, end: &str) -> etcdpb::DeleteRangeRequest {
 }
 
 pub(crate) fn put(key: &str, value: &str, lease: i64) -> InternalRaftRequest {
-    InternalRaftRequest {
-        put: Some(put_request(key, value, lease)),
-        ..Default::default()
-    }
+    InternalRaftRequest { put: Some(put_request(key, value, lease)), ..Default::default() }
 }
 
 /// Deletes one key, or a range if `end` is not empty.
 pub(crate) fn delete(start: &str, end: &str) -> InternalRaftRequest {
-    InternalRaftRequest {
-        delete_range: Some(delete_request(start, end)),
-        ..Default::default()
-    }
+    InternalRaftRequest { delete_range: Some(delete_request(start, end)), ..Default::default() }
 }
 
 fn txn(
@@ -74,10 +59,7 @@ fn txn(
 ) -> InternalRaftRequest {
     let ops = |list: Vec<_>| {
         let each = list.into_iter();
-        each.map(|request| etcdpb::RequestOp {
-            request: Some(request),
-        })
-        .collect()
+        each.map(|request| etcdpb::RequestOp { request: Some(request) }).collect()
     };
     InternalRaftRequest {
         txn: Some(etcdpb::TxnRequest {
@@ -146,10 +128,7 @@ pub(crate) fn revoke(id: i64) -> InternalRaftRequest {
 
 pub(crate) fn compact(revision: i64) -> InternalRaftRequest {
     InternalRaftRequest {
-        compaction: Some(etcdpb::CompactionRequest {
-            revision,
-            ..Default::default()
-        }),
+        compaction: Some(etcdpb::CompactionRequest { revision, ..Default::default() }),
         ..Default::default()
     }
 }
@@ -159,9 +138,7 @@ pub(crate) fn add_user(name: &str, hash: &str) -> InternalRaftRequest {
         auth_user_add: Some(etcdpb::AuthUserAddRequest {
             name: name.to_owned(),
             hashed_password: base64::encode(hash.as_bytes()),
-            options: Some(etcdpb::UserAddOptions {
-                no_password: hash.is_empty(),
-            }),
+            options: Some(etcdpb::UserAddOptions { no_password: hash.is_empty() }),
             ..Default::default()
         }),
         ..Default::default()
@@ -205,8 +182,5 @@ pub(crate) fn add_role(name: &str) -> InternalRaftRequest {
 }
 
 pub(crate) fn enable_auth() -> InternalRaftRequest {
-    InternalRaftRequest {
-        auth_enable: Some(Default::default()),
-        ..Default::default()
-    }
+    InternalRaftRequest { auth_enable: Some(Default::default()), ..Default::default() }
 }

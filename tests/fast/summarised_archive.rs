@@ -41,16 +41,10 @@ async fn a_segment_that_the_summary_has_outlived_fails_a_restore_and_the_verific
     let archive = unpack()?;
     fs::remove_file(&archive.files("log")?[100])?;
     let listing = archive.json(&["archive"]).await?;
-    ensure!(
-        listing["gaps"] == json!([]),
-        "the summary is not used: {listing}"
-    );
+    ensure!(listing["gaps"] == json!([]), "the summary is not used: {listing}");
     let verified = archive.run(&["archive", "--verify", "--json"]).await?;
     let report: Value = serde_json::from_slice(&verified.stdout)?;
-    ensure!(
-        verified.status.code() == Some(1) && report["gaps"] != json!([]),
-        "{report}"
-    );
+    ensure!(verified.status.code() == Some(1) && report["gaps"] != json!([]), "{report}");
 
     let refused = archive.run(&["restore", "restored.db", TARGET]).await?;
     assert_fails(&refused, 1, "archive-object-missing")?;
@@ -58,8 +52,5 @@ async fn a_segment_that_the_summary_has_outlived_fails_a_restore_and_the_verific
     let mut words = error.split_whitespace();
     let intact = words.find(|word| word.starts_with("--until-revision="));
     let intact = intact.with_context(|| error.clone())?;
-    archive
-        .text(&["restore", "restored.db", intact])
-        .await
-        .map(drop)
+    archive.text(&["restore", "restored.db", intact]).await.map(drop)
 }

@@ -38,32 +38,19 @@ const FUNCTION_LINES_MAX: usize = 90;
 const LINE_CHARS_MAX: usize = 100;
 
 fn is_pure(source: &Source) -> bool {
-    let mut head = source
-        .text
-        .lines()
-        .take_while(|line| line.starts_with("//!"));
+    let mut head = source.text.lines().take_while(|line| line.starts_with("//!"));
     head.any(|line| line.ends_with(" Pure."))
-        || PURE_DIRECTORIES
-            .iter()
-            .any(|directory| source.name.starts_with(directory))
+        || PURE_DIRECTORIES.iter().any(|directory| source.name.starts_with(directory))
 }
 
 fn assert_none(violations: &[String], rule: &str) {
-    assert!(
-        violations.is_empty(),
-        "{rule}:\n  {}",
-        violations.join("\n  ")
-    );
+    assert!(violations.is_empty(), "{rule}:\n  {}", violations.join("\n  "));
 }
 
 #[test]
 fn no_directory_has_an_import_cycle() {
     let imports = ImportGraph::of(&sources("src")).between_siblings();
-    assert!(
-        imports.len() > 500,
-        "only {} imports were found",
-        imports.len()
-    );
+    assert!(imports.len() > 500, "only {} imports were found", imports.len());
     assert_none(&cycles(&imports), "imports that are part of a cycle");
 }
 
@@ -81,9 +68,7 @@ fn sources_do_not_import_each_other() {
             && repository().join("src").join(name).is_dir()
     };
     let imports = ImportGraph::of(&sources("src")).between_siblings();
-    let imports = imports
-        .iter()
-        .map(|(from, to)| (from.as_str(), to.as_str()));
+    let imports = imports.iter().map(|(from, to)| (from.as_str(), to.as_str()));
     let found = imports.filter(|(from, to)| is_source(from) && is_source(to));
     assert_eq!(found.rev().collect::<Vec<_>>(), exceptions);
 }
@@ -91,37 +76,20 @@ fn sources_do_not_import_each_other() {
 /// Elsewhere, code reads the property that it depends on from one of these tables.
 #[test]
 fn the_kind_of_source_is_named_in_few_places() {
-    let mut patterns = [
-        "\"raft\"",
-        "\"watch\"",
-        "\"zookeeper\"",
-        "zookeeper::CLUSTER",
-    ]
-    .map(str::to_owned)
-    .to_vec();
-    for of in [
-        "RecordedSource",
-        "SourceConfig",
-        "SourceKind",
-        "Mode",
-        "Self",
-    ] {
+    let mut patterns = ["\"raft\"", "\"watch\"", "\"zookeeper\"", "zookeeper::CLUSTER"]
+        .map(str::to_owned)
+        .to_vec();
+    for of in ["RecordedSource", "SourceConfig", "SourceKind", "Mode", "Self"] {
         patterns.extend(["Raft", "Watch", "ZooKeeper"].map(|kind| format!("{of}::{kind}")));
     }
     // The option `status --watch`, a module's name, and the name of a TLS connection.
-    let unrelated = [
-        "cli/help/summaries",
-        "command/log_filter",
-        "net/tls/settings",
-    ];
+    let unrelated = ["cli/help/summaries", "command/log_filter", "net/tls/settings"];
     let mut sources = sources("src");
     sources.retain(|source| {
         !source.name.starts_with("source/") && !unrelated.contains(&&*source.name)
     });
     let has_kind = |line: &str| {
-        let mut rests = patterns
-            .iter()
-            .flat_map(|pattern| line.split(pattern).skip(1));
+        let mut rests = patterns.iter().flat_map(|pattern| line.split(pattern).skip(1));
         rests.any(|rest| !rest.starts_with(char::is_alphanumeric))
     };
     sources.retain(|source| source.program().iter().any(|(_, line)| has_kind(line)));
@@ -152,12 +120,7 @@ fn files_with(patterns: &[&str]) -> Vec<String> {
 /// docs/reference/guarantees.md lists the exceptions that an operator can notice.
 #[test]
 fn reads_span_few_keys() {
-    let ends = [
-        ".with_range(",
-        ".with_prefix(",
-        ".with_from_key(",
-        ".with_all_keys(",
-    ];
+    let ends = [".with_range(", ".with_prefix(", ".with_from_key(", ".with_all_keys("];
     // The others are two watches, and two deletions of a stream's own records.
     let expected = [
         "command/sites/choice",
@@ -176,29 +139,14 @@ fn reads_span_few_keys() {
         ("replica/inherit/unclaimed", "the keys' owners are unknown"),
         ("replica/inspect/overlap", "the streams are unknown"),
         ("replica/install/standby_keys", "there is no ledger"),
-        (
-            "replica/promotion/restore_lock_order",
-            "one transaction's keys",
-        ),
+        ("replica/promotion/restore_lock_order", "one transaction's keys"),
         ("replica/standby/etcd/mod", "the standby should be empty"),
-        (
-            "replica/standby/shared/mod",
-            "the deletion walks these keys too",
-        ),
-        (
-            "replica/standby/shared/other_writers",
-            "before the first survey",
-        ),
-        (
-            "replica/standby/shared/read",
-            "streams and residents are unknown",
-        ),
+        ("replica/standby/shared/mod", "the deletion walks these keys too"),
+        ("replica/standby/shared/other_writers", "before the first survey"),
+        ("replica/standby/shared/read", "streams and residents are unknown"),
         ("source/watch/primary", "before the first copy"),
         ("source/zookeeper/check", "other writers' keys are unknown"),
-        (
-            "source/zookeeper/operator_requests",
-            "a few requests of operators",
-        ),
+        ("source/zookeeper/operator_requests", "a few requests of operators"),
     ];
     let unbounded = ["Landmarks::unavailable", "BoundedRange::unchecked"];
     assert_eq!(files_with(&unbounded), exceptions.map(|(name, _)| name));
@@ -222,9 +170,7 @@ fn time_is_measured_by_one_clock() {
 fn pure_modules_are_pure() {
     let sources = sources("src");
     for directory in PURE_DIRECTORIES {
-        let exists = sources
-            .iter()
-            .any(|source| source.name.starts_with(directory));
+        let exists = sources.iter().any(|source| source.name.starts_with(directory));
         assert!(exists, "the list: there is no {directory}");
     }
     let mut violations = Vec::new();
@@ -237,27 +183,18 @@ fn pure_modules_are_pure() {
             }
         }
     }
-    assert_none(
-        &violations,
-        "pure modules with a clock, IO, tasks or randomness",
-    );
+    assert_none(&violations, "pure modules with a clock, IO, tasks or randomness");
 }
 
 #[test]
 fn outside_text_is_escaped_in_one_place() {
     let mut violations = Vec::new();
-    for source in sources("src")
-        .iter()
-        .filter(|source| source.name != "base/text/escape")
-    {
+    for source in sources("src").iter().filter(|source| source.name != "base/text/escape") {
         let mut lines = source.program();
         lines.retain(|(_, line)| line.contains("escape_ascii") || line.contains("escape_debug"));
         violations.extend(lines.iter().map(|(number, _)| source.at(*number)));
     }
-    assert_none(
-        &violations,
-        "use `text::Escape`, which also escapes backticks",
-    );
+    assert_none(&violations, "use `text::Escape`, which also escapes backticks");
 }
 
 /// A command in a format string gets no quoting and no connection options.
@@ -301,15 +238,7 @@ fn functions(lines: &[(usize, &str)]) -> Vec<(usize, usize)> {
         let code = line.trim_start();
         let indent = line.len() - code.len();
         let starts = code.split_whitespace().take_while(|word| {
-            let qualifiers = [
-                "pub",
-                "pub(super)",
-                "pub(crate)",
-                "pub(in",
-                "async",
-                "const",
-                "fn",
-            ];
+            let qualifiers = ["pub", "pub(super)", "pub(crate)", "pub(in", "async", "const", "fn"];
             qualifiers.contains(word) || word.starts_with("crate::")
         });
         if starts.last() != Some("fn") || code.ends_with('}') {
@@ -341,10 +270,7 @@ fn functions_are_short() {
         }
     }
     assert!(count > 500, "only {count} functions were found");
-    assert_none(
-        &violations,
-        &format!("functions with more than {FUNCTION_LINES_MAX} lines"),
-    );
+    assert_none(&violations, &format!("functions with more than {FUNCTION_LINES_MAX} lines"));
 }
 
 #[test]
@@ -383,12 +309,9 @@ fn is_text(line: &str) -> bool {
 #[test]
 fn every_module_has_a_header_comment() {
     let sources = sources("src");
-    let silent = sources
-        .iter()
-        .filter(|source| !source.is_test() && !source.text.starts_with("//! "));
-    let silent: Vec<String> = silent
-        .map(|source| source.path.display().to_string())
-        .collect();
+    let silent =
+        sources.iter().filter(|source| !source.is_test() && !source.text.starts_with("//! "));
+    let silent: Vec<String> = silent.map(|source| source.path.display().to_string()).collect();
     assert_none(&silent, "modules without a header comment");
 }
 
@@ -399,13 +322,8 @@ fn the_soak_runs_every_module_that_has_a_bound() {
     let (_, rest) = script.split_once("\nbounded=(").unwrap();
     let (list, _) = rest.split_once(')').unwrap();
     let mut with_bound = Vec::new();
-    for source in ["tests/program", "tests/real"]
-        .into_iter()
-        .flat_map(sources)
-    {
-        let mut words = source
-            .text
-            .split(|c: char| !c.is_alphanumeric() && !"._(".contains(c));
+    for source in ["tests/program", "tests/real"].into_iter().flat_map(sources) {
+        let mut words = source.text.split(|c: char| !c.is_alphanumeric() && !"._(".contains(c));
         if words.any(|word| word.starts_with("bound(") || word.contains("(bound(")) {
             with_bound.push(source.name.replace('/', "::"));
         }

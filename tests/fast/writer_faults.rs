@@ -28,19 +28,11 @@ const STREAM: &str = "s";
 const CRASHED: Duration = Duration::from_secs(3600);
 
 fn put(key: &'static str, value: &'static str) -> Write {
-    Write::Put(Put {
-        key: key.into(),
-        value: Value::Given(value.into()),
-        lease: LeaseId(0),
-    })
+    Write::Put(Put { key: key.into(), value: Value::Given(value.into()), lease: LeaseId(0) })
 }
 
 fn kept(key: &'static str) -> Write {
-    Write::Put(Put {
-        key: key.into(),
-        value: Value::Kept,
-        lease: LeaseId(0),
-    })
+    Write::Put(Put { key: key.into(), value: Value::Kept, lease: LeaseId(0) })
 }
 
 fn delete(start: &'static str, end: &'static str) -> Write {
@@ -91,11 +83,7 @@ enum Ended {
 
 fn claim(primary: ClusterId, scope: &Scope) -> Claim<'_> {
     let stream = STREAM;
-    Claim {
-        stream,
-        primary,
-        scope,
-    }
+    Claim { stream, primary, scope }
 }
 
 async fn contact(standby: &mut FakeStandby) -> Option<Contact> {
@@ -328,10 +316,7 @@ async fn rejected_batch_fails_and_the_next_can_succeed() {
         };
         assert_eq!(refused, Err(Error::Refused(expected)));
         assert!(applied(&standby).is_empty());
-        let written = writer
-            .write(vec![], checkpoint(7, 0).encode())
-            .await
-            .unwrap();
+        let written = writer.write(vec![], checkpoint(7, 0).encode()).await.unwrap();
         assert_eq!((written.revision, written.attempts), (2, 1));
     }
 }
@@ -341,10 +326,7 @@ async fn keys_that_appear_after_first_contact_are_not_written_over() {
     let standby = FakeStandby::new();
     standby.state().put(b"a", b"somebody's");
     let mut writer = writer(&standby, Guard::EmptyScope);
-    let error = writer
-        .write(vec![], checkpoint(7, 0).encode())
-        .await
-        .unwrap_err();
+    let error = writer.write(vec![], checkpoint(7, 0).encode()).await.unwrap_err();
     assert!(error.to_string().contains("keys were written"), "{error}");
     assert!(standby.state().history.is_empty());
 }
@@ -388,33 +370,22 @@ async fn first_contact_rejects_a_standby_that_is_the_primary() {
 /// Calls that cannot carry a guard are preceded by this check of the checkpoint.
 #[tokio::test(start_paused = true)]
 async fn checkpoint_check_retries_and_detects_another_writer() {
-    let faults = [
-        (1, Fault::LostResponse),
-        (2, Fault::Fails(Failure::NotApplied("no leader".into()))),
-    ];
+    let faults =
+        [(1, Fault::LostResponse), (2, Fault::Fails(Failure::NotApplied("no leader".into())))];
     let standby = FakeStandby::with_faults(faults);
     let mut writer = writer(&standby, Guard::EmptyScope);
-    writer
-        .write(vec![], checkpoint(7, 0).encode())
-        .await
-        .unwrap();
+    writer.write(vec![], checkpoint(7, 0).encode()).await.unwrap();
     assert_eq!(writer.check_fence().await, Ok(()));
     standby.state().put(&key(), FOREIGN_CHECKPOINT);
     let fenced = writer.check_fence().await;
     assert!(
-        matches!(
-            fenced,
-            Err(Error::Fenced { .. } | Error::Promoted | Error::Emptied { .. })
-        ),
+        matches!(fenced, Err(Error::Fenced { .. } | Error::Promoted | Error::Emptied { .. })),
         "{fenced:?}"
     );
     standby.state().clear();
     let fenced = writer.check_fence().await;
     assert!(
-        matches!(
-            fenced,
-            Err(Error::Fenced { .. } | Error::Promoted | Error::Emptied { .. })
-        ),
+        matches!(fenced, Err(Error::Fenced { .. } | Error::Promoted | Error::Emptied { .. })),
         "{fenced:?}"
     );
 }

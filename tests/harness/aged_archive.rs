@@ -27,11 +27,7 @@ pub fn add_past(store: &MemoryS3, days: u64) -> Result<()> {
             let fields = fields.split(['-']).map(str::to_owned).collect();
             let timeline = timeline.to_owned();
             let content = content.clone();
-            Some(RealObject {
-                timeline,
-                fields,
-                content,
-            })
+            Some(RealObject { timeline, fields, content })
         })
     };
     let base = first_of("/base/").context("no base")?;
@@ -50,9 +46,7 @@ pub fn add_past(store: &MemoryS3, days: u64) -> Result<()> {
     let verdict = |checksum: &str| format!("{root}/v2/{timeline}/verdict/{checksum}_matches");
     let mut past = vec![(verdict(&base.fields[4][..16]), Bytes::new())];
     let count = days * SEGMENTS_PER_DAY;
-    let start = base_index
-        .checked_sub(count)
-        .context("the raft index is too low")?;
+    let start = base_index.checked_sub(count).context("the raft index is too low")?;
     for number in 0..count {
         let after = start + number;
         let time = log_time - SEGMENT_MILLISECONDS * (count - number);
@@ -68,10 +62,7 @@ pub fn add_past(store: &MemoryS3, days: u64) -> Result<()> {
             let content = segment(after, time);
             let fields = format!("{after:016}-{:016}-{time}-{versions}", after + 1);
             let checksum = checksum(&fields, &content);
-            past.push((
-                format!("{objects}{timeline}/log/{fields}-{checksum}.log.lz4"),
-                content,
-            ));
+            past.push((format!("{objects}{timeline}/log/{fields}-{checksum}.log.lz4"), content));
         }
     }
     state.objects.extend(past);
@@ -92,11 +83,7 @@ fn segment(after: u64, time: u64) -> Bytes {
     let record = Record {
         time,
         after,
-        entries: vec![raftpb::Entry {
-            term: 2,
-            index: after + 1,
-            ..raftpb::Entry::default()
-        }],
+        entries: vec![raftpb::Entry { term: 2, index: after + 1, ..raftpb::Entry::default() }],
         voters: 1,
         complete_at: time,
         ..Record::default()
@@ -105,7 +92,5 @@ fn segment(after: u64, time: u64) -> Bytes {
     let checked = [&(record.len() as u64).to_be_bytes()[..], &record].concat();
     let crc = crc32c::crc32c(&checked).to_be_bytes();
     let block_header = (UNCOMPRESSED | (crc.len() + checked.len()) as u32).to_le_bytes();
-    [&FRAME_HEADER[..], &block_header, &crc, &checked, &[0; 4]]
-        .concat()
-        .into()
+    [&FRAME_HEADER[..], &block_header, &crc, &checked, &[0; 4]].concat().into()
 }

@@ -18,8 +18,7 @@ pub async fn at_one_revision(
 ) -> Result<(i64, Keys, Keys)> {
     let without_metadata = |keys: Keys| -> Keys {
         let all = keys.into_iter();
-        all.filter(|(key, _)| !key.starts_with(META_PREFIX))
-            .collect()
+        all.filter(|(key, _)| !key.starts_with(META_PREFIX)).collect()
     };
     eventually("the same revision", within, async || {
         let (revision, keys) = read_keys(primary).await?;
@@ -40,16 +39,10 @@ pub fn merged<'a>(keys: &'a Keys, copies: &'a Keys) -> Result<Vec<(&'a [u8], [&'
     ensure!(keys.keys().eq(copies.keys()), "not the same keys");
     let mut merged = Vec::new();
     for ((key, stored), copy) in keys.iter().zip(copies.values()) {
-        let without_lease = Stored {
-            lease: 0,
-            ..stored.clone()
-        };
+        let without_lease = Stored { lease: 0, ..stored.clone() };
         if *copy != without_lease {
             let is_later = copy.mod_revision >= stored.mod_revision;
-            ensure!(
-                copy.value == stored.value && is_later,
-                "{stored:?}, {copy:?}"
-            );
+            ensure!(copy.value == stored.value && is_later, "{stored:?}, {copy:?}");
             merged.push((key.as_slice(), [stored, copy]));
         }
     }
@@ -62,11 +55,6 @@ pub async fn assert_aligned(primary: &Cluster, standby: &Cluster) -> Result<()> 
     let (primary, standby) = tokio::try_join!(primary.client(), standby.client())?;
     let (_, keys, copies) = at_one_revision(&primary, &standby, PATIENCE).await?;
     let merged = merged(&keys, &copies)?;
-    ensure!(
-        merged.is_empty(),
-        "{} keys have other revisions: {:?}",
-        merged.len(),
-        merged.first()
-    );
+    ensure!(merged.is_empty(), "{} keys have other revisions: {:?}", merged.len(), merged.first());
     Ok(())
 }

@@ -41,18 +41,12 @@ impl Archive {
     }
 
     pub fn at(url: String) -> Result<Self> {
-        Ok(Self {
-            url,
-            ..Self::in_directory()?
-        })
+        Ok(Self { url, ..Self::in_directory()? })
     }
 
     /// The key file starts with `OLD_KEY`.
     pub fn encrypted(self) -> Result<Self> {
-        let archive = Self {
-            key_file: self.path("keys").display().to_string(),
-            ..self
-        };
+        let archive = Self { key_file: self.path("keys").display().to_string(), ..self };
         archive.set_keys(&[OLD_KEY])?;
         Ok(archive)
     }
@@ -67,10 +61,7 @@ impl Archive {
 
     /// The options that select and decrypt the archive.
     pub fn options(&self) -> [String; 2] {
-        [
-            format!("--archive={}", self.url),
-            format!("--archive-key-file={}", self.key_file),
-        ]
+        [format!("--archive={}", self.url), format!("--archive-key-file={}", self.key_file)]
     }
 
     pub fn set_keys(&self, keys: &[&str]) -> Result<()> {
@@ -143,10 +134,7 @@ impl Archive {
         eventually("the archive has the revision", PATIENCE, async || {
             let report = self.json(&["restore", "latest.db", "--force"]).await?;
             let is_of_primary = report["timeline"].to_string().contains(&cluster);
-            ensure!(
-                is_of_primary && report["revision"].as_i64() >= Some(revision),
-                "{report}"
-            );
+            ensure!(is_of_primary && report["revision"].as_i64() >= Some(revision), "{report}");
             Ok(())
         })
         .await?;
@@ -171,10 +159,7 @@ impl Archive {
         }
         let mut revisions = Vec::from_iter(changes.iter().map(|(revision, _)| *revision));
         ensure!(revisions.is_sorted(), "{revisions:?}");
-        ensure!(
-            BTreeSet::from_iter(&changes).len() == changes.len(),
-            "{changes:?}"
-        );
+        ensure!(BTreeSet::from_iter(&changes).len() == changes.len(), "{changes:?}");
         revisions.dedup();
         Ok(revisions)
     }
@@ -196,27 +181,21 @@ impl Archive {
     }
 
     pub async fn json(&self, args: &[&str]) -> Result<Value> {
-        Ok(serde_json::from_str(
-            &self.text(&[args, &["--json"]].concat()).await?,
-        )?)
+        Ok(serde_json::from_str(&self.text(&[args, &["--json"]].concat()).await?)?)
     }
 
     /// The last command that `history` suggests.
     pub async fn suggested_undo(&self, args: &[&str]) -> Result<String> {
         let text = self.text(&[&["history"], args].concat()).await?;
-        let undo = text
-            .lines()
-            .map(str::trim)
-            .rfind(|command| command.starts_with("etcd-syncer undo"));
+        let undo =
+            text.lines().map(str::trim).rfind(|command| command.starts_with("etcd-syncer undo"));
         Ok(undo.with_context(|| text.clone())?.to_owned())
     }
 
     /// Replaces the data of `cluster` with a state of the archive, and returns that state with its
     /// original revision.
     pub async fn restore_into(&self, cluster: &mut Cluster, args: &[&str]) -> Result<(i64, Keys)> {
-        let report = self
-            .json(&[&["restore", "restored.db", "--force"], args].concat())
-            .await?;
+        let report = self.json(&[&["restore", "restored.db", "--force"], args].concat()).await?;
         cluster.restore(&self.path("restored.db")).await?;
         let (bumped, keys) = read_keys(&cluster.client().await?).await?;
         ensure!(report["bump_revision"] == bumped, "{report}: {bumped}");
@@ -227,12 +206,7 @@ impl Archive {
 /// Compares the revision, and each key's value, revisions, version and lease.
 pub fn assert_identical(expected: &(i64, Keys), found: &(i64, Keys)) -> Result<()> {
     let differences = key_differences(&expected.1, &found.1);
-    ensure!(
-        expected == found,
-        "revisions {} and {}: {differences:?}",
-        expected.0,
-        found.0
-    );
+    ensure!(expected == found, "revisions {} and {}: {differences:?}", expected.0, found.0);
     Ok(())
 }
 
@@ -242,19 +216,14 @@ async fn wait_archived(syncer: &mut Syncer, time: Timestamp) -> Result<()> {
         let until = status["archive"]["restorable_until"].as_f64();
         status["archive"]["problem"].is_null() && until > Some(time.unix_seconds())
     };
-    syncer
-        .wait_status("the archive is current", PATIENCE, is_archived)
-        .await
-        .map(drop)
+    syncer.wait_status("the archive is current", PATIENCE, is_archived).await.map(drop)
 }
 
 /// Waits until all writes so far are restorable.
 pub async fn flush_archive(syncer: &mut Syncer, primary: &Cluster) -> Result<()> {
     let index = primary.client().await?.status().await?.raft_index();
     let has_all = |status: &Value| status["raft"]["committed"].as_u64() >= Some(index);
-    syncer
-        .wait_status("the entries have arrived", PATIENCE, has_all)
-        .await?;
+    syncer.wait_status("the entries have arrived", PATIENCE, has_all).await?;
     tokio::time::sleep(std::time::Duration::from_millis(200)).await;
     // An entry without a revision, so that the next segment is due although the primary is idle.
     let now = Timestamp::now();

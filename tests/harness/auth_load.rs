@@ -93,8 +93,7 @@ async fn write(mut root: Client, number: u32, seed: u32) -> Result<()> {
         7 => {
             let lease = root.lease_grant(3, None).await?.id();
             let leased = PutOptions::new().with_lease(lease);
-            root.put(format!("leased/{number}"), value, Some(leased))
-                .await?;
+            root.put(format!("leased/{number}"), value, Some(leased)).await?;
         }
         11 => {
             let one = [TxnOp::put(key, value, None), TxnOp::delete("k/07", None)];
@@ -103,11 +102,7 @@ async fn write(mut root: Client, number: u32, seed: u32) -> Result<()> {
         15 => {
             let name = format!("guest-{}", number % 4);
             let without_password = UserAddOptions::new().with_no_pwd();
-            if root
-                .user_add(&name, "", Some(without_password))
-                .await
-                .is_ok()
-            {
+            if root.user_add(&name, "", Some(without_password)).await.is_ok() {
                 root.user_grant_role(&name, WRITER).await?;
             } else {
                 root.user_delete(&name).await?;

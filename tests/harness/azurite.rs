@@ -40,19 +40,12 @@ impl Azurite {
     }
 
     async fn start_with(has_tls: bool) -> Result<Self> {
-        let server = Server {
-            port: free_port()?,
-            has_tls,
-            directory: TestDir::new("azurite")?,
-        };
+        let server = Server { port: free_port()?, has_tls, directory: TestDir::new("azurite")? };
         let authority = Authority::new("azurite-ca")?;
         authority.write(&server.path("ca.crt"))?;
         let certificate = CertificateSpec::new("azurite", &["127.0.0.1"]);
         authority.issue(&certificate, server.directory.path(), "server")?;
-        let azurite = Self {
-            process: server.serve().await?,
-            server,
-        };
+        let azurite = Self { process: server.serve().await?, server };
         azurite.set_credentials(&format!("AZURE_STORAGE_ACCOUNT_KEY={AZURE_KEY}"))?;
         azurite.put("?restype=container", &[]).await?;
         Ok(azurite)
@@ -96,24 +89,18 @@ impl Azurite {
         let key = hmac::Key::new(hmac::HMAC_SHA256, &BASE64_STANDARD.decode(AZURE_KEY)?);
         let signature = BASE64_STANDARD.encode(hmac::sign(&key, signed.as_bytes()));
         let signature = signature.replace('+', "%2B").replace('=', "%3D");
-        Ok(format!(
-            "sv={version}&ss=b&srt=sco&sp={permissions}&se={expiry}&sig={signature}"
-        ))
+        Ok(format!("sv={version}&ss=b&srt=sco&sp={permissions}&se={expiry}&sig={signature}"))
     }
 
     /// Moves an object, whose name is relative to the URL, to a tier such as Hot or Archive.
     pub async fn set_tier(&self, name: &str, tier: &str) -> Result<()> {
         let header = format!("x-ms-access-tier: {tier}");
-        self.put(&format!("/etcd/{name}?comp=tier"), &["--header", &header])
-            .await
+        self.put(&format!("/etcd/{name}?comp=tier"), &["--header", &header]).await
     }
 
     async fn put(&self, resource: &str, args: &[&str]) -> Result<()> {
         let endpoint = self.endpoint();
-        let url = format!(
-            "{endpoint}/{ACCOUNT}/bucket{resource}&{}",
-            self.sas_token()?
-        );
+        let url = format!("{endpoint}/{ACCOUNT}/bucket{resource}&{}", self.sas_token()?);
         let mut curl = self.server.curl();
         curl.args(["--fail-with-body", "--request", "PUT", &url]);
         let output = curl.args(args).output().await?;
@@ -143,24 +130,12 @@ impl Server {
         tools::require(&["curl"])?;
         let mut azurite = Command::new(tools::run_script("tests/azure/install.sh", &[])?);
         azurite
-            .args([
-                "--blobHost",
-                "127.0.0.1",
-                "--blobPort",
-                &self.port.to_string(),
-            ])
+            .args(["--blobHost", "127.0.0.1", "--blobPort", &self.port.to_string()])
             .args(["--disableTelemetry", "--silent"])
             .env("AZURITE_ACCOUNTS", format!("{ACCOUNT}:{AZURE_KEY}"))
             .current_dir(self.directory.path());
         if self.has_tls {
-            azurite.args([
-                "--oauth",
-                "basic",
-                "--cert",
-                "server.crt",
-                "--key",
-                "server.key",
-            ]);
+            azurite.args(["--oauth", "basic", "--cert", "server.crt", "--key", "server.key"]);
         }
         let process = Process::spawn("Azurite", azurite, &self.path("log"))?;
         eventually("Azurite is ready", PATIENCE, async || {

@@ -34,25 +34,15 @@ fn all_versions_selected() -> bool {
 
 /// Returns only the first case, unless `ETCD_SYNCER_TEST_RELEASES=all` is set.
 pub fn cases<T>(all: &[T]) -> &[T] {
-    if all_versions_selected() {
-        all
-    } else {
-        &all[..1]
-    }
+    if all_versions_selected() { all } else { &all[..1] }
 }
 
 /// Runs a test on the etcd versions in `some`. `ETCD_SYNCER_TEST_RELEASES=all` selects every
 /// version instead, and `=3.6` selects only that version.
 pub async fn on(some: &[Version], test: impl AsyncFn(Version) -> Result<()>) -> Result<()> {
     let selected = std::env::var("ETCD_SYNCER_TEST_RELEASES").unwrap_or_default();
-    let mut one = Version::ALL
-        .chunks(1)
-        .filter(|one| one[0].minor() == selected);
-    let versions = one.next().unwrap_or(if all_versions_selected() {
-        &Version::ALL
-    } else {
-        some
-    });
+    let mut one = Version::ALL.chunks(1).filter(|one| one[0].minor() == selected);
+    let versions = one.next().unwrap_or(if all_versions_selected() { &Version::ALL } else { some });
     for version in versions {
         let result = Box::pin(test(*version)).await;
         result.with_context(|| format!("etcd {version}"))?;
@@ -91,9 +81,7 @@ impl Version {
             }
             Err(last)
         };
-        tokio::task::spawn_blocking(find)
-            .await
-            .context("looking for the etcd binaries panicked")?
+        tokio::task::spawn_blocking(find).await.context("looking for the etcd binaries panicked")?
     }
 
     /// True if this is 3.4, and the machine has a patch version before `patch`. Later patches have
@@ -157,9 +145,8 @@ impl Binaries {
     pub fn of(version: &str) -> Result<Self> {
         type Installed = HashMap<String, Result<Binaries, String>>;
         static INSTALLED: Mutex<Option<Installed>> = Mutex::new(None);
-        let mut installed = INSTALLED
-            .lock()
-            .map_err(|_| anyhow!("looking for etcd {version} panicked before"))?;
+        let mut installed =
+            INSTALLED.lock().map_err(|_| anyhow!("looking for etcd {version} panicked before"))?;
         installed
             .get_or_insert_default()
             .entry(version.to_owned())
@@ -178,9 +165,8 @@ impl std::fmt::Display for Version {
 fn install(version: &str) -> Result<Binaries> {
     let script = "tests/etcd/install.sh";
     let line = tools::run_script(script, &[version])?;
-    let (full, directory) = line
-        .split_once(' ')
-        .with_context(|| format!("{script} {version} printed {line:?}"))?;
+    let (full, directory) =
+        line.split_once(' ').with_context(|| format!("{script} {version} printed {line:?}"))?;
     let directory = PathBuf::from(directory);
     Ok(Binaries {
         etcd: directory.join("etcd"),

@@ -29,11 +29,7 @@ fn built_beside_this_test() -> Result<String> {
     let metadata = std::fs::metadata(&binary).with_context(|| format!("cannot find {binary}"))?;
     for source in sources("src") {
         let edited = repository().join(&source.path).metadata()?.modified()?;
-        ensure!(
-            edited <= metadata.modified()?,
-            "{binary} is older than {}",
-            source.path.display()
-        );
+        ensure!(edited <= metadata.modified()?, "{binary} is older than {}", source.path.display());
     }
     Ok(binary)
 }

@@ -84,9 +84,7 @@ impl Authority {
     pub fn issue(&self, spec: &CertificateSpec, directory: &Path, name: &str) -> Result<Files> {
         let mut params = CertificateParams::default();
         let common_name = spec.common_name.as_str();
-        params
-            .distinguished_name
-            .push(DnType::CommonName, common_name);
+        params.distinguished_name.push(DnType::CommonName, common_name);
         params.serial_number = Some(spec.serial.into());
         params.not_before = spec.from.into();
         params.not_after = spec.until.into();

@@ -189,9 +189,8 @@ impl ClusterBuilder {
 
     fn prepare(&self, binaries: &Binaries) -> Result<Cluster> {
         let directory = TestDir::new("cluster")?;
-        let security = self
-            .login
-            .map(|login| Security::new(directory.path(), login, self.ca.clone()));
+        let security =
+            self.login.map(|login| Security::new(directory.path(), login, self.ca.clone()));
         let security = security.transpose()?.map(Box::new);
         let members = (0..self.members)
             .map(|i| {
@@ -204,10 +203,7 @@ impl ClusterBuilder {
         if self.has_jwt {
             let key = directory.path().join("jwt.key");
             std::fs::write(&key, format!("{:032x}", fastrand::u128(..)))?;
-            extra.push(format!(
-                "--auth-token=jwt,priv-key={},sign-method=HS256",
-                key.display()
-            ));
+            extra.push(format!("--auth-token=jwt,priv-key={},sign-method=HS256", key.display()));
         }
         let initial: Vec<String> = members.iter().map(Member::initial).collect();
         Ok(Cluster {

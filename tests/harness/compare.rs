@@ -116,9 +116,7 @@ pub async fn read_leases(client: &Client) -> Result<Leases> {
 #[must_use]
 pub fn is_leader_signal(lease: i64) -> bool {
     let id = |signal: LeaseSignal| signal.lease("test").0;
-    [LeaseSignal::LeaderContact, LeaseSignal::Drained]
-        .map(id)
-        .contains(&lease)
+    [LeaseSignal::LeaderContact, LeaseSignal::Drained].map(id).contains(&lease)
         || lease >> 32 == id(LeaseSignal::Learner(MemberId(0))) >> 32
         || lease >> 32 == id(LeaseSignal::LastContact(0)) >> 32
 }
@@ -171,9 +169,7 @@ pub fn known_leases(standby: &Keys) -> Result<Leases> {
 /// Describes each lease whose TTL or keys differ between the primary and the ledger.
 pub fn lease_differences(primary: &Leases, known: &Leases) -> Vec<String> {
     let all: BTreeSet<&i64> = primary.keys().chain(known.keys()).collect();
-    let different = all
-        .into_iter()
-        .filter(|id| primary.get(id) != known.get(id));
+    let different = all.into_iter().filter(|id| primary.get(id) != known.get(id));
     different
         .map(|id| {
             let show = |lease: Option<&LeaseInfo>| {
@@ -206,9 +202,7 @@ pub async fn assert_same_keys_and_values(primary: &Cluster, standby: &Cluster) -
 }
 
 async fn read_side(cluster: &Cluster, side: &str) -> Result<(i64, Keys)> {
-    read_keys(&cluster.client().await?)
-        .await
-        .with_context(|| format!("cannot read the {side}"))
+    read_keys(&cluster.client().await?).await.with_context(|| format!("cannot read the {side}"))
 }
 
 /// Waits until [`assert_same_keys_and_values`] succeeds.
@@ -232,10 +226,7 @@ pub async fn assert_same_leases(primary: &Cluster, standby: &Cluster) -> Result<
     let (_, keys) = read_keys(&standby).await?;
     let primary = read_leases(&primary.client().await?).await?;
     let differences = lease_differences(&primary, &known_leases(&keys)?);
-    report(
-        &differences,
-        "leases differ between the primary and the ledger",
-    )
+    report(&differences, "leases differ between the primary and the ledger")
 }
 
 /// Writes a key to flush buffered entries: for an aligned standby, leases without keys are written

@@ -44,9 +44,7 @@ impl GoClient {
     /// ready.
     pub async fn start(module: &str, args: &[String]) -> Result<Self> {
         // Go skips the build if the binary is up to date.
-        let program = repository()
-            .join("target/go")
-            .join(module.replace('/', "-"));
+        let program = repository().join("target/go").join(module.replace('/', "-"));
         std::fs::create_dir_all(program.parent().context("no directory")?)?;
         let output = program.to_str().context("a path in UTF-8")?;
         // A binary cannot be started while another test's build writes it.
@@ -62,28 +60,18 @@ impl GoClient {
         drop(build_lock);
         let stdin = child.stdin.take().context("stdin")?;
         let stdout = BufReader::new(child.stdout.take().context("stdout")?).lines();
-        let mut program = Self {
-            _child: child,
-            stdin,
-            stdout,
-        };
+        let mut program = Self { _child: child, stdin, stdout };
         program.read_response().await?;
         Ok(program)
     }
 
     async fn read_response(&mut self) -> Result<Value> {
         let line = tokio::time::timeout(RESPONSE_TIMEOUT, self.stdout.next_line()).await??;
-        Ok(serde_json::from_str(
-            &line.context("the Go client exited")?,
-        )?)
+        Ok(serde_json::from_str(&line.context("the Go client exited")?)?)
     }
 
     pub async fn send_command(&mut self, command: &str) -> Result<Value> {
-        self.stdin
-            .write_all(format!("{command}\n").as_bytes())
-            .await?;
-        self.read_response()
-            .await
-            .with_context(|| command.to_owned())
+        self.stdin.write_all(format!("{command}\n").as_bytes()).await?;
+        self.read_response().await.with_context(|| command.to_owned())
     }
 }

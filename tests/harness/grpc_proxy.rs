@@ -30,11 +30,7 @@ impl GrpcProxy {
             Ok(connect(&[&url]).await?.get("-", None).await?)
         })
         .await?;
-        Ok(Self {
-            url,
-            _process: process,
-            _folder: directory,
-        })
+        Ok(Self { url, _process: process, _folder: directory })
     }
 
     /// The command that runs a proxy at `address`.

@@ -88,10 +88,10 @@ impl Haproxy {
         let path = self.etcdctl.parent().map(Path::to_owned).into_iter();
         let path = path.chain(std::env::split_paths(&inherited));
         let mut command = Command::new("haproxy");
-        command.arg("-f").arg(self.config_file()).env(
-            "PATH",
-            std::env::join_paths(path.chain(["/usr/sbin".into()]))?,
-        );
+        command
+            .arg("-f")
+            .arg(self.config_file())
+            .env("PATH", std::env::join_paths(path.chain(["/usr/sbin".into()]))?);
         let process = Process::spawn("haproxy", command, &self.directory.path().join("log"));
         self.process = Some(process?);
         Ok(())
@@ -153,9 +153,7 @@ impl Haproxy {
         let line = |check, value| format!("etcd_route_check{{check=\"{check}\"}} {value}\n");
         let expected = [line("a", a), line("b", b), line("stream", stream)].concat();
         let waiting = eventually(&expected, PATIENCE, async || {
-            let found = super::http::get(&self.metrics_address, "/metrics")
-                .await?
-                .body;
+            let found = super::http::get(&self.metrics_address, "/metrics").await?.body;
             ensure!(found == expected, "{found}");
             Ok(())
         });
@@ -166,10 +164,7 @@ impl Haproxy {
     pub async fn wait_for(&self, cluster: &Cluster) -> Result<()> {
         let id = cluster.cluster_id().await?;
         let waiting = eventually("HAProxy routes to the cluster", PATIENCE, async || {
-            ensure!(
-                self.reached().await? == id,
-                "HAProxy routes to the other cluster"
-            );
+            ensure!(self.reached().await? == id, "HAProxy routes to the other cluster");
             Ok(())
         });
         waiting.await.with_context(|| self.log())

@@ -24,20 +24,12 @@ pub async fn get(address: &str, path: &str) -> Result<Response> {
 }
 
 async fn exchange(address: &str, path: &str) -> Result<Response> {
-    let mut stream = TcpStream::connect(address)
-        .await
-        .context("cannot connect")?;
+    let mut stream = TcpStream::connect(address).await.context("cannot connect")?;
     // An HTTP/1.0 response is never chunked, and ends when the connection closes.
     let request = format!("GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n");
-    stream
-        .write_all(request.as_bytes())
-        .await
-        .context("cannot send the request")?;
+    stream.write_all(request.as_bytes()).await.context("cannot send the request")?;
     let mut response = Vec::new();
-    stream
-        .read_to_end(&mut response)
-        .await
-        .context("cannot read the response")?;
+    stream.read_to_end(&mut response).await.context("cannot read the response")?;
     let response = String::from_utf8(response).context("the response is not UTF-8")?;
     let (head, body) = response
         .split_once("\r\n\r\n")
@@ -47,8 +39,5 @@ async fn exchange(address: &str, path: &str) -> Result<Response> {
         .nth(1)
         .and_then(|code| code.parse().ok())
         .with_context(|| format!("no status code in {head:?}"))?;
-    Ok(Response {
-        status,
-        body: body.to_owned(),
-    })
+    Ok(Response { status, body: body.to_owned() })
 }

@@ -96,11 +96,7 @@ impl Installation {
             self.b.endpoints(),
         );
         for flag in [a.primary_args()?, b.standby_args()?].concat() {
-            writeln!(
-                text,
-                "{}",
-                flag.trim_start_matches('-').replacen('=', ": ", 1)
-            )?;
+            writeln!(text, "{}", flag.trim_start_matches('-').replacen('=', ": ", 1))?;
         }
         if let Some(file) = a.password_file()? {
             writeln!(text, "primary-password-file: {}", file.display())?;
@@ -195,10 +191,7 @@ impl Installation {
         let output = self.try_run(direction, words).await?;
         let stdout = String::from_utf8(output.stdout)?;
         let stderr = String::from_utf8(output.stderr)?;
-        ensure!(
-            output.status.success(),
-            "{words} ({direction:?}):\n{stdout}{stderr}"
-        );
+        ensure!(output.status.success(), "{words} ({direction:?}):\n{stdout}{stderr}");
         Ok(stdout)
     }
 
@@ -251,11 +244,7 @@ impl Installation {
     pub async fn wait_replicating(&self, direction: Direction) -> Result<()> {
         let primary = self.primary(direction);
         let value = fastrand::u64(..).to_string();
-        primary
-            .client()
-            .await?
-            .put("replicated", value, None)
-            .await?;
+        primary.client().await?.put("replicated", value, None).await?;
         let standby = self.standby(direction);
         let same = Box::pin(wait_same_keys_and_values(primary, standby, PATIENCE)).await;
         same.with_context(|| self.log(direction))?;

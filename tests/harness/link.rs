@@ -46,11 +46,7 @@ impl Link {
                 connections.spawn(forward(client, target.clone(), rate, shared.clone()));
             }
         });
-        Ok(Self {
-            url,
-            budget,
-            _task: AbortOnDropHandle::new(task),
-        })
+        Ok(Self { url, budget, _task: AbortOnDropHandle::new(task) })
     }
 
     /// Stops forwarding to the target. Connections stay open, and the target's bytes still arrive.

@@ -176,10 +176,7 @@ impl Member {
                 .arg("--bcrypt-cost=4");
         }
         if let Some(address) = &self.http_address {
-            command.arg(format!(
-                "--listen-client-http-urls={}://{address}",
-                self.scheme
-            ));
+            command.arg(format!("--listen-client-http-urls={}://{address}", self.scheme));
         }
         if !flags.fsync {
             command.arg("--unsafe-no-fsync");
@@ -224,10 +221,7 @@ impl Member {
     pub(crate) async fn wait_ready(&mut self, within: Duration) -> Result<()> {
         let what = format!("member {} responds", self.name);
         // Polling the health endpoint is cheaper than retrying a gRPC client on a closed port.
-        let address = self
-            .http_address
-            .clone()
-            .unwrap_or_else(|| self.client_address());
+        let address = self.http_address.clone().unwrap_or_else(|| self.client_address());
         let healthy = eventually(&what, within, async || {
             if let Some(reason) = self.why_not_running()? {
                 return Err(Fatal::because(&anyhow!(reason)));
@@ -240,11 +234,7 @@ impl Member {
             if response.status == 200 {
                 return Ok(());
             }
-            bail!(
-                "its health check returns {}: {}",
-                response.status,
-                response.body
-            )
+            bail!("its health check returns {}: {}", response.status, response.body)
         });
         healthy.await.map_err(|error| self.with_log(error))?;
         let id = eventually(&what, within, async || {
@@ -316,9 +306,7 @@ impl Member {
 
     /// The process, or an error if the member was never started or has been stopped.
     pub(crate) fn running(&mut self) -> Result<&mut Process> {
-        self.process
-            .as_mut()
-            .with_context(|| format!("member {} is not running", self.name))
+        self.process.as_mut().with_context(|| format!("member {} is not running", self.name))
     }
 
     /// The path of the bbolt file.

@@ -83,10 +83,7 @@ impl Cluster {
         let mut client = self.client().await?;
         eventually("the cluster accepts a member", CHANGE_WITHIN, async || {
             let response = client
-                .member_add(
-                    peer_url.split(',').collect::<Vec<_>>(),
-                    Some(options.clone()),
-                )
+                .member_add(peer_url.split(',').collect::<Vec<_>>(), Some(options.clone()))
                 .await?;
             let member = response.member().context("the response has no member")?;
             Ok(member.id())

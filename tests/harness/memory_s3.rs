@@ -65,12 +65,7 @@ impl MemoryS3 {
         let port = listener.local_addr()?.port();
         let listener = listener.tap_io(|stream| drop(stream.set_nodelay(true)));
         let serving = tokio::spawn(axum::serve(listener, router).into_future());
-        Ok(Self {
-            state,
-            port,
-            directory,
-            _task: AbortOnDropHandle::new(serving),
-        })
+        Ok(Self { state, port, directory, _task: AbortOnDropHandle::new(serving) })
     }
 
     /// The value of `--archive`.
@@ -90,9 +85,7 @@ impl MemoryS3 {
     pub fn has_summary(&self) -> bool {
         let state = self.state();
         let notes = state.objects.range(format!("etcd/{}/v2/", crate::STREAM)..);
-        notes
-            .into_iter()
-            .any(|(name, _)| name.contains("/summary/"))
+        notes.into_iter().any(|(name, _)| name.contains("/summary/"))
     }
 
     pub(crate) fn state(&self) -> MutexGuard<'_, State> {
@@ -132,9 +125,7 @@ impl State {
         if name.contains("/log/") {
             let requests = &mut self.requests;
             requests.segment_uploads += 1;
-            requests
-                .listings_before_upload
-                .get_or_insert(requests.listings);
+            requests.listings_before_upload.get_or_insert(requests.listings);
         }
         let response = [("etag", e_tag(&content))].into_response();
         self.objects.insert(name.to_owned(), content);
@@ -165,10 +156,7 @@ impl State {
     /// The only range that etcd-syncer requests is the first byte.
     fn get(&self, name: &str, has_range: bool) -> Response {
         let Some(content) = self.objects.get(name) else {
-            return (
-                StatusCode::NOT_FOUND,
-                "<Error><Code>NoSuchKey</Code></Error>",
-            )
+            return (StatusCode::NOT_FOUND, "<Error><Code>NoSuchKey</Code></Error>")
                 .into_response();
         };
         let headers = [
@@ -179,21 +167,12 @@ impl State {
             return (headers, content.clone()).into_response();
         }
         let range = [("content-range", format!("bytes 0-0/{}", content.len()))];
-        (
-            StatusCode::PARTIAL_CONTENT,
-            headers,
-            range,
-            content.slice(..1),
-        )
-            .into_response()
+        (StatusCode::PARTIAL_CONTENT, headers, range, content.slice(..1)).into_response()
     }
 
     fn delete(&mut self, request: &str) -> String {
         let mut deleted = String::new();
-        for (name, _) in request
-            .split("<Key>")
-            .filter_map(|rest| rest.split_once("</Key>"))
-        {
+        for (name, _) in request.split("<Key>").filter_map(|rest| rest.split_once("</Key>")) {
             self.objects.remove(name);
             write!(deleted, "<Deleted><Key>{name}</Key></Deleted>").unwrap();
         }
@@ -207,20 +186,15 @@ impl State {
         let mut rows = String::new();
         if query.contains_key("delimiter") {
             while let Some(directory) = self.next_directory(prefix, &after) {
-                write!(
-                    rows,
-                    "<CommonPrefixes><Prefix>{directory}/</Prefix></CommonPrefixes>"
-                )
-                .unwrap();
+                write!(rows, "<CommonPrefixes><Prefix>{directory}/</Prefix></CommonPrefixes>")
+                    .unwrap();
                 // The character after the slash.
                 after = format!("{directory}0");
             }
             return format!("<ListBucketResult>{rows}</ListBucketResult>");
         }
-        for (place, (name, content)) in self
-            .objects_after(prefix, &after)
-            .take(PAGE_OBJECTS)
-            .enumerate()
+        for (place, (name, content)) in
+            self.objects_after(prefix, &after).take(PAGE_OBJECTS).enumerate()
         {
             if place + 1 == PAGE_OBJECTS {
                 rows.insert_str(
@@ -245,9 +219,7 @@ impl State {
         prefix: &'a str,
         after: &str,
     ) -> impl Iterator<Item = (&'a String, &'a Bytes)> + use<'a> {
-        let later = self
-            .objects
-            .range::<str, _>((Bound::Excluded(after), Bound::Unbounded));
+        let later = self.objects.range::<str, _>((Bound::Excluded(after), Bound::Unbounded));
         later.take_while(move |(name, _)| name.starts_with(prefix))
     }
 

@@ -84,11 +84,7 @@ impl NamedSites {
         for (name, value) in SMALL_MARGIN {
             terminal.export(name, value);
         }
-        let mut sites = Self {
-            instances: Vec::new(),
-            clusters: clusters.into(),
-            terminal,
-        };
+        let mut sites = Self { instances: Vec::new(), clusters: clusters.into(), terminal };
         sites.configure_instance(source, options)?;
         Ok(sites)
     }
@@ -112,19 +108,12 @@ impl NamedSites {
         );
         let config = data.with_extension("yaml");
         std::fs::write(&config, text)?;
-        self.instances.push(Instance {
-            process: None,
-            config,
-            status_address,
-        });
+        self.instances.push(Instance { process: None, config, status_address });
         Ok(())
     }
 
     fn section(&self, site: Site) -> Result<String> {
-        let mut text = format!(
-            "  {site}:\n    endpoints: {}\n",
-            self[site].public_endpoints()
-        );
+        let mut text = format!("  {site}:\n    endpoints: {}\n", self[site].public_endpoints());
         let hook = format!("echo {site} $ON_OPEN_OLD_SITE-to-$ON_OPEN_SITE >>hooks");
         writeln!(text, "    on-open: {hook}")?;
         let Some(security) = self[site].security() else {
@@ -240,11 +229,7 @@ impl NamedSites {
     pub async fn hang_up(&mut self, words: &str, step: &str) -> Result<()> {
         let command = self.run_until_step(words, step).await?;
         command.signal(Signal::HUP)?;
-        for process in self
-            .instances
-            .iter_mut()
-            .flat_map(|instance| &mut instance.process)
-        {
+        for process in self.instances.iter_mut().flat_map(|instance| &mut instance.process) {
             process.signal(Signal::HUP)?;
         }
         let (is_success, stderr) = command.finish().await?;
@@ -311,11 +296,7 @@ impl NamedSites {
     /// Fetches `path` from each instance that the test has started and not killed.
     pub async fn get(&self, path: &str) -> Result<Vec<String>> {
         let mut bodies = Vec::new();
-        for instance in self
-            .instances
-            .iter()
-            .filter(|instance| instance.process.is_some())
-        {
+        for instance in self.instances.iter().filter(|instance| instance.process.is_some()) {
             bodies.push(http::get(&instance.status_address, path).await?.body);
         }
         Ok(bodies)
@@ -333,12 +314,8 @@ impl NamedSites {
 
     /// Waits until every running instance exports this role and state of `site`.
     pub async fn wait_role(&self, site: Site, role: &str, state: &str) -> Result<()> {
-        let labels = [
-            ("site", &*site.to_string()),
-            ("role", role),
-            ("state", state),
-        ]
-        .map(|(name, value)| format!("{name}=\"{value}\""));
+        let labels = [("site", &*site.to_string()), ("role", role), ("state", state)]
+            .map(|(name, value)| format!("{name}=\"{value}\""));
         let what = labels.join(",");
         let waiting = eventually(&what, PATIENCE, async || {
             for metrics in self.get("/metrics").await? {
@@ -364,8 +341,7 @@ impl NamedSites {
         });
         arriving.await.with_context(|| self.logs())?;
         self.wait_role(primary, "primary", "accepts_writes").await?;
-        self.wait_role(primary.other(), "standby", "has_checkpoint")
-            .await?;
+        self.wait_role(primary.other(), "standby", "has_checkpoint").await?;
         let is_in_sync = |status: &Value| status["not_in_sync"].is_null();
         self.wait_status("in sync", is_in_sync).await.map(drop)
     }

@@ -50,11 +50,7 @@ impl Observer {
             syncer.status_address(),
             stop.clone(),
         );
-        Self {
-            primary: urls,
-            stop,
-            watching: tokio::spawn(watching),
-        }
+        Self { primary: urls, stop, watching: tokio::spawn(watching) }
     }
 
     /// Updates the primary's endpoints after a membership change.
@@ -109,9 +105,7 @@ async fn read_claim(address: &str) -> (Option<Instant>, String) {
         return (None, insync.body.trim().to_owned());
     }
     let last_contact = &status["raft"]["last_heard_seconds"];
-    let age = status["proof"]["seconds_ago"]
-        .as_f64()
-        .or(last_contact.as_f64());
+    let age = status["proof"]["seconds_ago"].as_f64().or(last_contact.as_f64());
     let age = Duration::from_secs_f64(age.unwrap_or_default());
     let verified = Instant::now().checked_sub(age);
     (verified, insync.body.trim().to_owned())
@@ -179,10 +173,8 @@ impl Verifier {
         let summary = format!("{kind} {}", without_figures.unwrap_or_default());
         if self.summary != summary {
             let seconds = self.started.elapsed().as_secs_f64();
-            let _in_memory = writeln!(
-                self.seen.timeline,
-                "{seconds:6.1} s  {comparison:?}\n          {insync}"
-            );
+            let _in_memory =
+                writeln!(self.seen.timeline, "{seconds:6.1} s  {comparison:?}\n          {insync}");
             self.summary = summary;
         }
     }

@@ -66,8 +66,7 @@ impl Cluster {
         self.kill_all()?;
         if self.binaries()?.etcdutl.is_some() {
             let bump = format!("--bump-revision={OLD_REVISION}");
-            self.restore_with(&saved, &[&bump, "--mark-compacted"])
-                .await?;
+            self.restore_with(&saved, &[&bump, "--mark-compacted"]).await?;
         } else {
             raise_compact_revision(&saved)?;
             self.restore_with(&saved, &["--skip-hash-check"]).await?;

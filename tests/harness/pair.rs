@@ -109,11 +109,7 @@ impl PairBuilder {
         }
         let attaching = attach_within(&primary, builder.args(self.args), PATIENCE);
         let (syncer, _) = Box::pin(attaching).await?;
-        Ok(Pair {
-            syncer,
-            primary,
-            standby,
-        })
+        Ok(Pair { syncer, primary, standby })
     }
 }
 
@@ -187,10 +183,7 @@ impl Pair {
 /// an instance that is in sync. The primary has the key `before`.
 pub async fn secured_pair(version: Version, source: Source, args: &[&str]) -> Result<Pair> {
     let secured = |login| Cluster::builder(version).secured(login);
-    let pair = Pair::builder(
-        secured(Login::ProductionPrimary),
-        secured(Login::ProductionStandby),
-    );
+    let pair = Pair::builder(secured(Login::ProductionPrimary), secured(Login::ProductionStandby));
     let pair = pair.source(source).with_primary_endpoints().args(args);
     let mut pair = Box::pin(pair.start()).await?;
     pair.primary.client().await?.put("before", "", None).await?;

@@ -57,12 +57,7 @@ impl ReversiblePorts {
                 status: first + 1,
                 _blocks: [Block::at(first)?, Block::at(first + BLOCK_SIZE)?],
             };
-            let all = [
-                ports.peer,
-                ports.status,
-                ports.peer + OFFSET,
-                ports.status + OFFSET,
-            ];
+            let all = [ports.peer, ports.status, ports.peer + OFFSET, ports.status + OFFSET];
             let is_usable = |port| CANDIDATES.contains(&port) && is_free(port);
             all.into_iter().all(is_usable).then_some(ports)
         });

@@ -31,22 +31,15 @@ impl Process {
             .open(log)
             .with_context(|| format!("cannot open the log of {name}, {}", log.display()))?;
         let log_start = file.metadata().map(|data| data.len()).unwrap_or(0);
-        let errors = file
-            .try_clone()
-            .with_context(|| format!("cannot open the log of {name} twice"))?;
+        let errors =
+            file.try_clone().with_context(|| format!("cannot open the log of {name} twice"))?;
         let child = command
             .stdin(Stdio::null())
             .stdout(file)
             .stderr(errors)
             .spawn()
             .with_context(|| format!("cannot run {name}, {:?}", command.get_program()))?;
-        Ok(Self {
-            name: name.to_owned(),
-            child,
-            log: log.to_owned(),
-            log_start,
-            exited: None,
-        })
+        Ok(Self { name: name.to_owned(), child, log: log.to_owned(), log_start, exited: None })
     }
 
     pub fn id(&self) -> u32 {
@@ -97,13 +90,8 @@ impl Process {
         if let Some(status) = self.exit_status()? {
             return Ok(status);
         }
-        self.child
-            .kill()
-            .with_context(|| format!("cannot kill {}", self.name))?;
-        let status = self
-            .child
-            .wait()
-            .with_context(|| format!("cannot wait for {}", self.name))?;
+        self.child.kill().with_context(|| format!("cannot kill {}", self.name))?;
+        let status = self.child.wait().with_context(|| format!("cannot wait for {}", self.name))?;
         self.exited = Some(status);
         Ok(status)
     }

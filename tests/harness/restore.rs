@@ -83,10 +83,7 @@ impl Cluster {
                 .await
                 .with_context(|| format!("cannot run {}", program.display()))?;
             let printed = String::from_utf8_lossy(&output.stderr);
-            ensure!(
-                output.status.success(),
-                "cannot restore a snapshot: {printed}"
-            );
+            ensure!(output.status.success(), "cannot restore a snapshot: {printed}");
         }
         Ok(())
     }

@@ -26,11 +26,7 @@ impl S3 {
         let keys =
             format!("[default]\naws_access_key_id=tester\naws_secret_access_key={S3_SECRET}");
         std::fs::write(directory.path().join("credentials"), keys)?;
-        Ok(Self {
-            process: serve(&directory, &address).await?,
-            address,
-            directory,
-        })
+        Ok(Self { process: serve(&directory, &address).await?, address, directory })
     }
 
     pub async fn restart(&mut self) -> Result<()> {
@@ -50,18 +46,13 @@ impl S3 {
     /// The value of `--archive`.
     pub fn url_via(&self, endpoint: &str) -> String {
         let file = self.credentials_file();
-        format!(
-            "s3://bucket/etcd?endpoint={endpoint}&credentials-file={}",
-            file.display()
-        )
+        format!("s3://bucket/etcd?endpoint={endpoint}&credentials-file={}", file.display())
     }
 }
 
 async fn serve(directory: &TestDir, address: &str) -> Result<Process> {
     let mut minio = Command::new(tools::run_script("tests/s3/install.sh", &[])?);
-    minio
-        .args(["server", "--address", address])
-        .arg(directory.path().join("data"));
+    minio.args(["server", "--address", address]).arg(directory.path().join("data"));
     minio.env("HOME", directory.path()).envs([
         ("MINIO_ROOT_USER", "tester"),
         ("MINIO_ROOT_PASSWORD", S3_SECRET),

@@ -55,10 +55,7 @@ impl S3Front {
         let _is_first = rustls::crypto::ring::default_provider().install_default();
         let relay = Arc::new(Relay {
             upstream: s3.endpoint(),
-            client: reqwest::Client::builder()
-                .no_proxy()
-                .tls_certs_only([])
-                .build()?,
+            client: reqwest::Client::builder().no_proxy().tls_certs_only([]).build()?,
             quirks: Mutex::new(quirks),
             segments: Mutex::default(),
         });
@@ -94,15 +91,10 @@ impl Relay {
         let body = axum::body::to_bytes(body, usize::MAX).await?;
         let path = head.uri.path_and_query().context("no path")?.as_str();
         let quirks = self.quirks().clone();
-        let has_checksum = head
-            .headers
-            .keys()
-            .any(|name| name.as_str().starts_with("x-amz-checksum"));
+        let has_checksum =
+            head.headers.keys().any(|name| name.as_str().starts_with("x-amz-checksum"));
         if quirks.needs_checksum && head.method == Method::PUT && !has_checksum {
-            return Ok(refusal(
-                StatusCode::BAD_REQUEST,
-                "Object Lock needs a checksum",
-            ));
+            return Ok(refusal(StatusCode::BAD_REQUEST, "Object Lock needs a checksum"));
         }
         if quirks.needs_virtual_host && !head.headers["host"].to_str()?.starts_with("bucket.") {
             return Ok(refusal(StatusCode::FORBIDDEN, "Use the bucket's host name"));
@@ -125,9 +117,7 @@ impl Relay {
         }
         sleep(quirks.latency).await;
         let is_base = head.method == Method::GET && path.contains(".db.lz4");
-        let relayed = self
-            .client
-            .request(head.method, format!("{}{path}", self.upstream));
+        let relayed = self.client.request(head.method, format!("{}{path}", self.upstream));
         let reply = relayed.headers(head.headers).body(body).send().await?;
         if is_segment && std::mem::take(&mut self.quirks().loses_response) {
             return Ok(refusal(StatusCode::SERVICE_UNAVAILABLE, "Try again"));

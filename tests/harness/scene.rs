@@ -57,13 +57,7 @@ impl Scene {
         let (syncer, _) = Box::pin(attach_within(&primary, builder, PATIENCE)).await?;
         let observer = Observer::start(&primary, &standby, &syncer);
         let load = Some(Load::start(&primary).await?);
-        let mut scene = Self {
-            primary,
-            standby,
-            syncer,
-            observer,
-            load,
-        };
+        let mut scene = Self { primary, standby, syncer, observer, load };
         scene.wait_in_sync().await?;
         Ok(scene)
     }
@@ -117,9 +111,7 @@ impl Scene {
         let halted = match Box::pin(self.settle()).await? {
             None => None,
             Some(reason) => {
-                Box::pin(self.apply_remedy(&reason))
-                    .await
-                    .with_context(|| reason.clone())?;
+                Box::pin(self.apply_remedy(&reason)).await.with_context(|| reason.clone())?;
                 Some(reason)
             }
         };

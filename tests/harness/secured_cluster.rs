@@ -65,12 +65,7 @@ impl Security {
         };
         ca.write(&directory.join("ca.crt"))?;
         ca.revoke(&[REVOKED], &directory.join("revoked.crl"))?;
-        Ok(Self {
-            ca,
-            login,
-            directory: directory.to_owned(),
-            issued: Mutex::default(),
-        })
+        Ok(Self { ca, login, directory: directory.to_owned(), issued: Mutex::default() })
     }
 
     /// Returns the certificate of `name` for the loopback address. `name` is both the common name
@@ -133,10 +128,7 @@ impl Security {
             format!("--peer-key-file={}", key.display()),
             format!("--peer-trusted-ca-file={}", self.ca_file()),
             "--peer-client-cert-auth".to_owned(),
-            format!(
-                "--peer-crl-file={}",
-                self.directory.join("revoked.crl").display()
-            ),
+            format!("--peer-crl-file={}", self.directory.join("revoked.crl").display()),
         ])
     }
 

@@ -55,13 +55,7 @@ impl Sites {
         haproxy.restart()?;
         wait_in_sync(&mut syncer, &primary).await?;
         haproxy.wait_for(&primary).await?;
-        Ok(Self {
-            haproxy,
-            syncer,
-            reverse: None,
-            primary,
-            standby,
-        })
+        Ok(Self { haproxy, syncer, reverse: None, primary, standby })
     }
 
     /// The flags for `switch` and `promote`.

@@ -38,17 +38,9 @@ pub(super) fn watch_variables(primary: &Cluster) -> Result<Vec<(String, String)>
     ];
     if let Some(security) = primary.security() {
         options.extend(security.primary_args()?);
-        options.extend(
-            security
-                .password()
-                .map(|word| format!("--primary-password={word}")),
-        );
+        options.extend(security.password().map(|word| format!("--primary-password={word}")));
     }
-    let options = options
-        .iter()
-        .filter_map(|option| option.strip_prefix("--")?.split_once('='));
+    let options = options.iter().filter_map(|option| option.strip_prefix("--")?.split_once('='));
     let variable = |name: &str| format!("ETCD_SYNCER_{}", name.replace('-', "_").to_uppercase());
-    Ok(options
-        .map(|(name, value)| (variable(name), value.to_owned()))
-        .collect())
+    Ok(options.map(|(name, value)| (variable(name), value.to_owned())).collect())
 }

@@ -62,10 +62,7 @@ pub async fn seed(primary: &Cluster, standby: &mut Cluster, args: &[&str]) -> Re
     let directory = TestDir::new("seed")?;
     let file = directory.path().join("seed.db");
     let mut seed = tokio::process::Command::new(super::binary_under_test::binary());
-    seed.args(["seed", "--stream", STREAM])
-        .arg(&file)
-        .args(args)
-        .args(primary_args(primary)?);
+    seed.args(["seed", "--stream", STREAM]).arg(&file).args(args).args(primary_args(primary)?);
     if let Some(security) = primary.security() {
         let password = security.password();
         seed.envs(password.map(|word| ("ETCD_SYNCER_PRIMARY_PASSWORD", word)));
@@ -76,10 +73,7 @@ pub async fn seed(primary: &Cluster, standby: &mut Cluster, args: &[&str]) -> Re
     // The seed file contains the primary's users, but auth is disabled in it.
     standby.remember_access(false)?;
     standby.restore(&file).await?;
-    if standby
-        .security()
-        .is_some_and(|security| security.login != Login::ProductionStandby)
-    {
+    if standby.security().is_some_and(|security| security.login != Login::ProductionStandby) {
         standby.client().await?.auth_client().auth_enable().await?;
         standby.remember_access(true)?;
     }
@@ -112,10 +106,7 @@ pub async fn attach_pair(
     standby: &Cluster,
     args: &[&str],
 ) -> Result<[Syncer; 2]> {
-    let both = [
-        Syncer::builder(primary, standby)?,
-        Syncer::builder(primary, standby)?,
-    ];
+    let both = [Syncer::builder(primary, standby)?, Syncer::builder(primary, standby)?];
     let both = both.map(|builder| builder.args(args.iter().copied()));
     attach_both(primary, both).await
 }

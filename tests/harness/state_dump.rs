@@ -23,20 +23,9 @@ pub struct Dump {
 #[derive(Deserialize)]
 #[serde(untagged)]
 enum Line {
-    Key {
-        key: String,
-        create_revision: i64,
-        mod_revision: i64,
-        version: i64,
-        lease: i64,
-    },
-    Lease {
-        lease: i64,
-        keys: Vec<String>,
-    },
-    Head {
-        revision: i64,
-    },
+    Key { key: String, create_revision: i64, mod_revision: i64, version: i64, lease: i64 },
+    Lease { lease: i64, keys: Vec<String> },
+    Head { revision: i64 },
 }
 
 impl Dump {
@@ -46,13 +35,7 @@ impl Dump {
         for line in text.lines() {
             match serde_json::from_str(line).with_context(|| line.to_owned())? {
                 Line::Head { revision } => dump.revision = revision,
-                Line::Key {
-                    key,
-                    create_revision,
-                    mod_revision,
-                    version,
-                    lease,
-                } => {
+                Line::Key { key, create_revision, mod_revision, version, lease } => {
                     let meta = (create_revision, mod_revision, version, lease);
                     dump.keys.insert(bytes(&key)?, meta);
                 }
@@ -83,29 +66,14 @@ pub async fn assert_same_state_of(dump: &Dump, primary: &Client) -> Result<()> {
     let (revision, keys) = read_keys(primary).await?;
     let theirs: BTreeMap<Vec<u8>, Meta> = keys
         .into_iter()
-        .map(|(key, kv)| {
-            (
-                key,
-                (kv.create_revision, kv.mod_revision, kv.version, kv.lease),
-            )
-        })
+        .map(|(key, kv)| (key, (kv.create_revision, kv.mod_revision, kv.version, kv.lease)))
         .collect();
-    ensure!(
-        dump.revision == revision,
-        "revision {} for {revision}",
-        dump.revision
-    );
+    ensure!(dump.revision == revision, "revision {} for {revision}", dump.revision);
     let different: Vec<_> = theirs
         .keys()
         .chain(dump.keys.keys())
         .filter(|key| theirs.get(*key) != dump.keys.get(*key))
-        .map(|key| {
-            (
-                String::from_utf8_lossy(key),
-                dump.keys.get(key),
-                theirs.get(key),
-            )
-        })
+        .map(|key| (String::from_utf8_lossy(key), dump.keys.get(key), theirs.get(key)))
         .take(10)
         .collect();
     ensure!(different.is_empty(), "key, ours, theirs: {different:?}");
@@ -114,10 +82,6 @@ pub async fn assert_same_state_of(dump: &Dump, primary: &Client) -> Result<()> {
         .into_iter()
         .map(|(id, info)| (id, info.keys.into_iter().collect()))
         .collect();
-    ensure!(
-        dump.leases == leases,
-        "leases: ours {:?}, theirs {leases:?}",
-        dump.leases
-    );
+    ensure!(dump.leases == leases, "leases: ours {:?}, theirs {leases:?}", dump.leases);
     Ok(())
 }

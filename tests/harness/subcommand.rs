@@ -44,9 +44,7 @@ fn program_via(
 /// Builds a command from `args` and the options that connect to `standby` at `urls`.
 fn connected(urls: &[String], args: &[&str], standby: &Cluster) -> Result<Command> {
     let mut command = Command::new(super::binary_under_test::binary());
-    command
-        .args(args)
-        .args(["--standby-endpoints", &urls.join(",")]);
+    command.args(args).args(["--standby-endpoints", &urls.join(",")]);
     if let Some(security) = standby.security() {
         command.args(security.standby_args()?);
         let password = security.password();
@@ -138,10 +136,7 @@ impl BlockedCommand {
     /// Consumes `program`, so that only the child keeps the pipe open for writing.
     pub(super) fn start(mut program: Command) -> Result<Self> {
         let (reader, writer) = narrow_pipe()?;
-        program
-            .arg("--verbose")
-            .stdout(Stdio::null())
-            .stderr(writer);
+        program.arg("--verbose").stdout(Stdio::null()).stderr(writer);
         Ok(Self {
             child: program.spawn()?,
             lines: BufReader::new(reader).lines(),
@@ -172,14 +167,8 @@ impl BlockedCommand {
     }
 
     pub(super) fn signal(&self, signal: Signal) -> Result<()> {
-        let pid = self
-            .child
-            .id()
-            .and_then(|id| Pid::from_raw(id.cast_signed()));
-        Ok(kill_process(
-            pid.context("the subcommand has exited")?,
-            signal,
-        )?)
+        let pid = self.child.id().and_then(|id| Pid::from_raw(id.cast_signed()));
+        Ok(kill_process(pid.context("the subcommand has exited")?, signal)?)
     }
 
     /// Lets the subcommand run to its end. Returns whether it succeeded, and its complete stderr.
@@ -215,9 +204,7 @@ pub async fn report_via(
 /// If the message contains no command, or a command fails.
 pub async fn run_quoted_commands(message: &str) -> Result<()> {
     let commands = message.split('`').skip(1).step_by(2);
-    let commands: Vec<&str> = commands
-        .filter(|quoted| quoted.starts_with("etcd"))
-        .collect();
+    let commands: Vec<&str> = commands.filter(|quoted| quoted.starts_with("etcd")).collect();
     ensure!(!commands.is_empty(), "no command in {message:?}");
     let program = Path::new(super::binary_under_test::binary());
     let etcdctl = Version::V3_7.binaries()?.etcdctl;

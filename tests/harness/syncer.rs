@@ -36,11 +36,7 @@ pub struct Host {
 
 impl Default for Host {
     fn default() -> Self {
-        Self {
-            namespace: None,
-            peer: "127.0.0.1".to_owned(),
-            status: "127.0.0.1".to_owned(),
-        }
+        Self { namespace: None, peer: "127.0.0.1".to_owned(), status: "127.0.0.1".to_owned() }
     }
 }
 
@@ -182,10 +178,7 @@ impl SyncerBuilder {
     /// Starts the process without waiting until it is ready.
     pub fn spawn(self) -> Result<Syncer> {
         let process = self.run()?;
-        Ok(Syncer {
-            process,
-            settings: self,
-        })
+        Ok(Syncer { process, settings: self })
     }
 
     fn run(&self) -> Result<Process> {
@@ -244,10 +237,7 @@ impl Syncer {
         let mut security = Vec::new();
         // With the default, a busy test machine would decide which revisions are merged.
         let mut envs = vec![(REPLAY_LIMIT.into(), "30s".into())];
-        let is_tls = primary
-            .peer_urls()
-            .iter()
-            .any(|url| url.starts_with("https"));
+        let is_tls = primary.peer_urls().iter().any(|url| url.starts_with("https"));
         match primary.security() {
             Some(primary) => security.extend(primary.peer_args()?),
             None if is_tls => security.push("--peer-insecure-skip-tls-verify".to_owned()),
@@ -452,9 +442,8 @@ impl Syncer {
     /// Waits until the log contains the event with this identifier, and returns its last line.
     pub async fn wait_logged(&self, id: &str) -> Result<String> {
         let what = format!("{id} is logged");
-        let logged = eventually(&what, PATIENCE, async || {
-            self.events(id)?.pop().context("no such event")
-        });
+        let logged =
+            eventually(&what, PATIENCE, async || self.events(id)?.pop().context("no such event"));
         let excerpt = || format!("etcd-syncer's log:\n{}\n", self.process.log_excerpt());
         logged.await.with_context(excerpt)
     }

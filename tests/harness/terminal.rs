@@ -25,15 +25,10 @@ impl Terminal {
     /// Creates a terminal that inherits this process's environment.
     pub fn new(binaries: &Binaries) -> Result<Self> {
         super::tools::require(&["script"])?;
-        let programs = [
-            Path::new(super::binary_under_test::binary()),
-            &binaries.etcd,
-        ];
+        let programs = [Path::new(super::binary_under_test::binary()), &binaries.etcd];
         let directories = programs.into_iter().filter_map(Path::parent);
         let path = std::env::var_os("PATH").context("PATH is not set")?;
-        let directories = directories
-            .map(PathBuf::from)
-            .chain(std::env::split_paths(&path));
+        let directories = directories.map(PathBuf::from).chain(std::env::split_paths(&path));
         Ok(Self {
             directory: TestDir::new("terminal")?,
             path: std::env::join_paths(directories)?,
@@ -69,9 +64,8 @@ impl Terminal {
 
     /// Runs the first command of etcd-syncer in `printed` that has all of `words`, and confirms it.
     pub async fn paste(&self, printed: &str, words: &[&str]) -> Result<String> {
-        let mut commands = printed
-            .split(['`', '\n'])
-            .filter_map(|part| Some(&part[part.find("etcd-syncer ")?..]));
+        let mut commands =
+            printed.split(['`', '\n']).filter_map(|part| Some(&part[part.find("etcd-syncer ")?..]));
         let has = |command: &str, word: &str| command.split(' ').any(|argument| argument == word);
         let command = commands.find(|command| words.iter().all(|word| has(command, word)));
         let command = command.with_context(|| format!("no command with {words:?} in {printed}"))?;
@@ -102,11 +96,7 @@ impl Terminal {
         }
         let output = shell.wait_with_output().await?;
         let shown = String::from_utf8_lossy(&output.stdout).into_owned();
-        ensure!(
-            output.status.success(),
-            "{script}: {}\n{shown}",
-            output.status
-        );
+        ensure!(output.status.success(), "{script}: {}\n{shown}", output.status);
         Ok(shown)
     }
 }

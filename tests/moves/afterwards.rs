@@ -65,12 +65,7 @@ pub(crate) async fn play(world: &Arc<World>, event: Afterwards) {
 
 fn hinder_instances(world: &World, fault: Fault) {
     let site = world.site(Side::Primary);
-    Incident {
-        fault,
-        caller: Role::Instance,
-        site,
-    }
-    .begin(world);
+    Incident { fault, caller: Role::Instance, site }.begin(world);
 }
 
 fn make_writable(world: &Arc<World>) {
@@ -85,9 +80,8 @@ fn rebuild(world: &World) {
     let mut primary = world.primary();
     let changes = primary.store.changes.clone();
     primary.rebuild();
-    for change in changes
-        .iter()
-        .filter(|stored| stored.version == 1 && stored.key.starts_with(b"/"))
+    for change in
+        changes.iter().filter(|stored| stored.version == 1 && stored.key.starts_with(b"/"))
     {
         let key = str::from_utf8(&change.key).unwrap();
         primary.put(key, "another value", 0).unwrap();
@@ -99,9 +93,5 @@ fn rebuild(world: &World) {
 async fn repeat_command(world: &Arc<World>) {
     let verb = world.history().commands[0];
     let outcome = Box::pin(commands::run(world, Role::Operator, verb)).await;
-    require!(
-        world,
-        matches!(outcome, Outcome::Moved(_)),
-        "{verb:?} cannot be repeated"
-    );
+    require!(world, matches!(outcome, Outcome::Moved(_)), "{verb:?} cannot be repeated");
 }

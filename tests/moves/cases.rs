@@ -21,14 +21,8 @@ const SITUATIONS: [Situation; 5] = [
 ];
 /// The faults after which a command cannot simply retry.
 const INTERRUPTIONS: [Fault; 2] = [Fault::Kill, Fault::LONG_CUT];
-const SAMPLED: Density = Density {
-    faults_per_write: 3,
-    calls_per_faulty_read: 5,
-};
-const EACH_CALL: Density = Density {
-    faults_per_write: 1,
-    calls_per_faulty_read: 1,
-};
+const SAMPLED: Density = Density { faults_per_write: 3, calls_per_faulty_read: 5 };
+const EACH_CALL: Density = Density { faults_per_write: 1, calls_per_faulty_read: 1 };
 
 fn switchover() -> Scenario {
     Scenario::plain(Situation::Switchover)
@@ -38,12 +32,7 @@ fn switchover() -> Scenario {
 fn assert_begins_with(scenario: Scenario, endings: &[Ending]) {
     let run = Run::of(scenario);
     assert!(run.violations.is_empty(), "{}", run.describe());
-    assert!(
-        run.endings.starts_with(endings),
-        "{}{:?}",
-        run.describe(),
-        run.endings
-    );
+    assert!(run.endings.starts_with(endings), "{}{:?}", run.describe(), run.endings);
 }
 
 /// The usual set-up, and two that differ from it in most respects.
@@ -83,40 +72,27 @@ fn single_faults_in_a_failover() {
 
 #[test]
 fn single_faults_in_a_failback() {
-    let bases = [
-        Situation::Switchover,
-        Situation::LostPrimary { fences: false },
-    ]
-    .map(|situation| Scenario {
-        clients_stay: false,
-        ..Scenario::of([Move::and_failback(situation)])
-    });
+    let bases =
+        [Situation::Switchover, Situation::LostPrimary { fences: false }].map(|situation| {
+            Scenario { clients_stay: false, ..Scenario::of([Move::and_failback(situation)]) }
+        });
     assert_all_hold(
-        bases
-            .iter()
-            .flat_map(|base| at_each_call(base, &Fault::in_failbacks(), SAMPLED)),
+        bases.iter().flat_map(|base| at_each_call(base, &Fault::in_failbacks(), SAMPLED)),
     );
 }
 
 #[test]
 fn a_primary_accepts_writes_again_at_each_call() {
-    let bases = [Situation::FAILOVER, Situation::Switchover].map(|situation| Scenario {
-        prefers_abort: true,
-        ..Scenario::plain(situation)
-    });
+    let bases = [Situation::FAILOVER, Situation::Switchover]
+        .map(|situation| Scenario { prefers_abort: true, ..Scenario::plain(situation) });
     assert_all_hold(
-        bases
-            .iter()
-            .flat_map(|base| at_each_call(base, &[Fault::RevivePrimary], EACH_CALL)),
+        bases.iter().flat_map(|base| at_each_call(base, &[Fault::RevivePrimary], EACH_CALL)),
     );
 }
 
 #[test]
 fn a_failover_is_cut_off_from_a_healthy_primary() {
-    let base = Scenario {
-        prefers_abort: true,
-        ..Scenario::plain(Situation::FalseAlarm)
-    };
+    let base = Scenario { prefers_abort: true, ..Scenario::plain(Situation::FalseAlarm) };
     assert_all_hold(at_each_call(&base, &[Fault::LONG_CUT], EACH_CALL));
 }
 
@@ -126,11 +102,7 @@ fn a_second_fault_in_an_abort_or_a_repeated_switchover() {
         prefers_abort,
         ..switchover().with(Fault::Kill.after("keys-attached", Side::Standby))
     });
-    assert_all_hold(
-        bases
-            .iter()
-            .flat_map(|base| at_each_call(base, &INTERRUPTIONS, SAMPLED)),
-    );
+    assert_all_hold(bases.iter().flat_map(|base| at_each_call(base, &INTERRUPTIONS, SAMPLED)));
 }
 
 #[test]
@@ -140,20 +112,14 @@ fn every_fault_just_after_a_failback_has_unfrozen_the_old_primary() {
         ..Scenario::of([Move::and_failback(Situation::FAILOVER)])
     };
     let faults = Fault::in_failbacks().into_iter();
-    assert_all_hold(faults.map(|fault| {
-        base.clone()
-            .with(fault.after("old-primary-unfrozen", Side::Primary))
-    }));
+    assert_all_hold(
+        faults.map(|fault| base.clone().with(fault.after("old-primary-unfrozen", Side::Primary))),
+    );
 }
 
 #[test]
 fn every_second_command_while_the_primary_is_frozen() {
-    let steps = [
-        "primary-frozen",
-        "standby-fenced",
-        "keys-attached",
-        "leases-renewed",
-    ];
+    let steps = ["primary-frozen", "standby-fenced", "keys-attached", "leases-renewed"];
     let all = iproduct!(steps, [Verb::Switch, Verb::PROMOTE, Verb::Abort]);
     assert_all_hold(all.map(|(step, verb)| {
         // The delay lets the second command overtake the first.
@@ -180,21 +146,13 @@ fn there_and_back_and_there_again() {
         [Situation::Switchover, Situation::FAILOVER]
     );
     assert_all_hold(sequences.flat_map(|(there, back)| {
-        set_ups(&[
-            Move::and_failback(there),
-            Move::and_failback(back),
-            Move::plain(there),
-        ])
+        set_ups(&[Move::and_failback(there), Move::and_failback(back), Move::plain(there)])
     }));
 }
 
 #[test]
 fn the_hook_runs_once_after_the_opening() {
-    let all = iproduct!(
-        [Situation::Switchover, Situation::FAILOVER],
-        Hook::ALL,
-        [1, 2]
-    );
+    let all = iproduct!([Situation::Switchover, Situation::FAILOVER], Hook::ALL, [1, 2]);
     assert_all_hold(all.map(|(situation, hook, streams)| Scenario {
         hook: Some(hook),
         streams,
@@ -205,10 +163,7 @@ fn the_hook_runs_once_after_the_opening() {
 #[test]
 fn a_repeated_command_runs_the_hook() {
     let killed = switchover().with(Fault::Kill.after("standby-opened", Side::Standby));
-    let scenario = Scenario {
-        hook: Some(Hook::Succeeds),
-        ..killed
-    };
+    let scenario = Scenario { hook: Some(Hook::Succeeds), ..killed };
     assert_begins_with(scenario, &[Ending::Killed, Ending::Moved]);
 }
 
@@ -217,13 +172,7 @@ fn a_rollback_restores_the_checkpoint() {
     for (step, streams) in iproduct!(["standby-fenced", "leases-granted"], [1, 2]) {
         let unfrozen = switchover().with(Fault::RevivePrimary.after(step, Side::Standby));
         let endings = [Ending::Failed(Some(Aftermath::RolledBack))];
-        assert_begins_with(
-            Scenario {
-                streams,
-                ..unfrozen
-            },
-            &endings,
-        );
+        assert_begins_with(Scenario { streams, ..unfrozen }, &endings);
     }
 }
 
@@ -232,13 +181,7 @@ fn a_rollback_leaves_the_alarms_of_another_command() {
     let scenario = switchover()
         .with(Fault::Kill.after("primary-frozen", Side::Standby))
         .with(Fault::LONG_CUT.after("primary-frozen", Side::Standby));
-    assert_begins_with(
-        scenario,
-        &[
-            Ending::Killed,
-            Ending::Failed(Some(Aftermath::PrimaryFrozen)),
-        ],
-    );
+    assert_begins_with(scenario, &[Ending::Killed, Ending::Failed(Some(Aftermath::PrimaryFrozen))]);
 }
 
 #[test]
@@ -247,11 +190,7 @@ fn leases_are_renewed_during_a_slow_step_and_during_a_hold() {
     assert_begins_with(slow, &[Ending::Moved]);
     for streams in [1, 2] {
         assert_begins_with(
-            Scenario {
-                holds_leases: true,
-                streams,
-                ..switchover()
-            },
+            Scenario { holds_leases: true, streams, ..switchover() },
             &[Ending::Moved],
         );
     }
@@ -269,10 +208,7 @@ fn a_failover_after_an_abandoned_switchover_reports_the_loss() {
 #[test]
 fn an_instance_completes_a_failback_that_has_not_revoked_the_leases() {
     let twice = [Situation::Switchover; 2].map(Move::and_failback);
-    let base = Scenario {
-        forces_failback: true,
-        ..Scenario::of(twice)
-    };
+    let base = Scenario { forces_failback: true, ..Scenario::of(twice) };
     assert_all_hold([base.with(Fault::Reboot.after("keys-detached", Side::Primary))]);
 }
 

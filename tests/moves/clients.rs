@@ -125,15 +125,7 @@ pub(crate) fn take_lock(world: &Arc<World>, stream: &'static str, ttl: u64, habi
     world.primary().put(&key, "", lease).unwrap();
     let ttl = Duration::from_secs(ttl);
     let taken_at = Instant::now();
-    let lock = Lock {
-        stream,
-        key,
-        lease,
-        ttl,
-        habit,
-        taken_at,
-        held_until: taken_at + ttl,
-    };
+    let lock = Lock { stream, key, lease, ttl, habit, taken_at, held_until: taken_at + ttl };
     world.state().locks.insert(lease, lock.clone());
     tokio::spawn(hold(Arc::clone(world), lock));
 }
@@ -157,11 +149,7 @@ async fn hold(world: Arc<World>, taken: Lock) {
         sleep(ROUTE_EVERY).await;
         let now = Instant::now();
         let mut state = world.state();
-        let Some(lock) = state
-            .locks
-            .get_mut(&taken.lease)
-            .filter(|lock| lock.is_held())
-        else {
+        let Some(lock) = state.locks.get_mut(&taken.lease).filter(|lock| lock.is_held()) else {
             break;
         };
         if site != world.serving(lock.stream) {
@@ -183,8 +171,6 @@ async fn hold(world: Arc<World>, taken: Lock) {
             }
         }
     }
-    let Lock {
-        key, habit, ttl, ..
-    } = taken;
+    let Lock { key, habit, ttl, .. } = taken;
     tracing::info!("the client has lost {key} ({habit:?}, {ttl:?})");
 }

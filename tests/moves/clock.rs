@@ -95,7 +95,5 @@ fn wait_for_children(list: &File) {
 /// The time of day in a run that began at `started`. It is always ahead of the real one.
 pub(crate) fn time_of_day(started: tokio::time::Instant, skipped: Duration) -> Clock {
     const YEAR_2100: u64 = 4_102_444_800_000;
-    Clock(Arc::new(move || {
-        Timestamp(YEAR_2100 + (skipped + started.elapsed()).as_millis() as u64)
-    }))
+    Clock(Arc::new(move || Timestamp(YEAR_2100 + (skipped + started.elapsed()).as_millis() as u64)))
 }

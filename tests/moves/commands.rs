@@ -67,11 +67,7 @@ pub(crate) async fn run(world: &Arc<World>, role: Role, verb: Verb) -> Outcome {
     let running = timeout(COMMAND_MAX, Box::pin(execute(&process, verb)));
     let ended = process.run(running).instrument(span.clone()).await;
     let _entered = span.enter();
-    require!(
-        world,
-        !matches!(ended, Some(Err(_))),
-        "{verb:?} does not end"
-    );
+    require!(world, !matches!(ended, Some(Err(_))), "{verb:?} does not end");
     let outcome = match ended {
         Some(Ok(outcome)) => outcome.unwrap_or_else(Outcome::Failed),
         Some(Err(_)) | None => Outcome::Killed,
@@ -101,11 +97,7 @@ async fn execute(process: &Process, verb: Verb) -> Result<Outcome, Fatal> {
             options.force = true;
             Box::pin(move_clients(process, options, MoveKind::Switchover)).await
         }
-        Verb::Promote {
-            force,
-            fence,
-            accept_loss,
-        } => {
+        Verb::Promote { force, fence, accept_loss } => {
             options.force = force;
             options.handover.fences_primary = fence;
             options.recovery.accepts_loss = accept_loss;
@@ -119,12 +111,7 @@ async fn execute(process: &Process, verb: Verb) -> Result<Outcome, Fatal> {
             Ok(Outcome::Aborted)
         }
         Verb::Failback { force } => {
-            let Clusters {
-                standby,
-                primary,
-                stream,
-                ..
-            } = options;
+            let Clusters { standby, primary, stream, .. } = options;
             let directory = process.world.failback_directory();
             let mut options = RejoinOptions::new(standby, primary.unwrap(), stream, directory);
             // The fake counts no rejected writes.
@@ -151,9 +138,7 @@ async fn move_clients(
     let moving = async {
         let reports = Box::pin(plan.execute(|_, step| show(process, step))).await?;
         if scenario.holds_leases && kind == MoveKind::Switchover {
-            plan.streams
-                .check(async |clusters| hold_leases(clusters, HOLD).await)
-                .await?;
+            plan.streams.check(async |clusters| hold_leases(clusters, HOLD).await).await?;
         }
         Ok(Outcome::Moved(reports))
     };
@@ -166,11 +151,7 @@ fn show(process: &Process, step: &FinishedStep) {
     tracing::info!("{}: {}", step.id, step.what);
     process.notes().steps.push(step.id);
     if step.kind == StepKind::Warning {
-        process
-            .world
-            .history()
-            .warnings
-            .insert(step.what.to_string());
+        process.world.history().warnings.insert(step.what.to_string());
     }
 }
 
@@ -190,10 +171,6 @@ fn options(process: &Process) -> Clusters {
     options.primary = Some(primary);
     options.clock = crate::clock::time_of_day(process.world.started, Duration::ZERO);
     options.handover.on_open = hook::option(process);
-    options.margins = Margins {
-        entries: 1,
-        unseen_revisions: 5,
-        later_revisions: 1,
-    };
+    options.margins = Margins { entries: 1, unseen_revisions: 5, later_revisions: 1 };
     options
 }

@@ -77,14 +77,8 @@ pub(crate) struct Incident {
 
 impl Fault {
     /// Longer than the shorter TTLs, and than the timeout of a request.
-    pub(crate) const SHORT_CUT: Self = Self::CutOff {
-        is_for_all: true,
-        seconds: 8,
-    };
-    pub(crate) const LONG_CUT: Self = Self::CutOff {
-        is_for_all: false,
-        seconds: LONG_CUT_SECONDS,
-    };
+    pub(crate) const SHORT_CUT: Self = Self::CutOff { is_for_all: true, seconds: 8 };
+    pub(crate) const LONG_CUT: Self = Self::CutOff { is_for_all: false, seconds: LONG_CUT_SECONDS };
 
     const COMMON: [Self; 11] = [
         Self::LoseRequest,
@@ -102,12 +96,7 @@ impl Fault {
 
     pub(crate) fn in_moves() -> Vec<Self> {
         let commands = [Verb::Switch, Verb::PROMOTE, Verb::Abort].map(Self::Run);
-        [
-            &Self::COMMON[..],
-            &[Self::LosePrimary, Self::RevivePrimary],
-            &commands,
-        ]
-        .concat()
+        [&Self::COMMON[..], &[Self::LosePrimary, Self::RevivePrimary], &commands].concat()
     }
 
     pub(crate) fn in_failbacks() -> Vec<Self> {
@@ -115,10 +104,7 @@ impl Fault {
     }
 
     pub(crate) fn at(self, trigger: Trigger) -> Injection {
-        Injection {
-            trigger,
-            fault: self,
-        }
+        Injection { trigger, fault: self }
     }
 
     pub(crate) fn after(self, step: &'static str, side: Side) -> Injection {
@@ -141,9 +127,7 @@ impl Incident {
     /// True if it can keep an instance from running, or from reaching a cluster.
     pub(crate) fn hinders_instances(&self) -> bool {
         match self.fault {
-            Fault::CutOff {
-                is_for_all: true, ..
-            }
+            Fault::CutOff { is_for_all: true, .. }
             | Fault::KillInstances
             | Fault::Reboot
             | Fault::RestartPrimary
@@ -163,10 +147,7 @@ impl Incident {
             | Fault::DeliverLate
             | Fault::CutOffAfterwards
             | Fault::Kill => {}
-            Fault::CutOff {
-                is_for_all,
-                seconds,
-            } => {
+            Fault::CutOff { is_for_all, seconds } => {
                 let role = (!is_for_all).then_some(self.caller);
                 cut_off(world, self.site, role, Duration::from_secs(seconds));
             }

@@ -65,9 +65,7 @@ impl History {
 
     /// True if the operator was promised that the old primary of this stream stays frozen.
     pub(crate) fn must_stay_frozen(&self, stream: &str) -> bool {
-        self.openings
-            .get(stream)
-            .is_some_and(|opening| freezes(opening.verb))
+        self.openings.get(stream).is_some_and(|opening| freezes(opening.verb))
     }
 
     /// True if any command has permitted that.

@@ -56,11 +56,7 @@ pub(crate) fn start(world: &Arc<World>) {
     let services = &mut world.state().services;
     for stream in world.streams() {
         for number in 0..world.scenario.instances {
-            let name = Name {
-                primary,
-                stream,
-                number,
-            };
+            let name = Name { primary, stream, number };
             if services.iter().all(|service| service.name != name) {
                 services.push(Service { name, board: None });
                 let span = tracing::info_span!("instance", %name);
@@ -76,10 +72,7 @@ pub(crate) fn boards(world: &World, stream: &str) -> Vec<Arc<Board>> {
     services.retain(|service| {
         service.name.stream == stream && world.side(service.name.primary) == Side::Primary
     });
-    services
-        .into_iter()
-        .filter_map(|service| service.board)
-        .collect()
+    services.into_iter().filter_map(|service| service.board).collect()
 }
 
 fn config(world: &World, name: Name) -> Config {
@@ -115,10 +108,7 @@ async fn supervise(world: Arc<World>, name: Name) {
             let is_outdated =
                 cause == Some(Cause::AlreadyPromoted) && world.side(name.primary) != Side::Primary;
             if is_refused || is_outdated || world.serving(name.stream) != name.primary {
-                return world
-                    .state()
-                    .services
-                    .retain(|service| service.name != name);
+                return world.state().services.retain(|service| service.name != name);
             }
         }
         world.heal_after(RESTART_AFTER);
@@ -136,10 +126,7 @@ async fn run(process: &Process, name: Name, mut config: Config) -> Option<Cause>
         process.connect_through(primary);
     }
     let source: Box<dyn OpenSource> = match process.world.scenario.source {
-        Source::Learner => Box::new(Learner {
-            process: process.clone(),
-            primary: name.primary,
-        }),
+        Source::Learner => Box::new(Learner { process: process.clone(), primary: name.primary }),
         Source::Watch => Box::new(Configured),
     };
     let control = Control::new(Board::new(name.stream, String::new(), vec![]));

@@ -120,9 +120,7 @@ impl LearnerSession<'_> {
     ) -> Result<(), InstallError> {
         let primary = self.cx.config.primary.as_ref().unwrap();
         let file = NamedTempFile::new_in(&self.cx.config.data_dir).unwrap();
-        self.cx
-            .control
-            .report(Event::WaitsForSnapshot("waiting for a snapshot".into()));
+        self.cx.control.report(Event::WaitsForSnapshot("waiting for a snapshot".into()));
         let target = loop {
             match fetch_target(primary, file.as_file(), file.path(), u64::MAX).await {
                 Ok(target) => break target,

@@ -46,9 +46,7 @@ impl Network for Process {
     }
 
     fn connect(&self, endpoint: &str) -> GrpcService {
-        let named = [Site::A, Site::B]
-            .into_iter()
-            .find(|site| site.url() == endpoint);
+        let named = [Site::A, Site::B].into_iter().find(|site| site.url() == endpoint);
         let site = match self.world.history().afterwards {
             Some(Afterwards::Redirected) => self.world.site(Side::Standby),
             _ => named.expect("the URL of a cluster"),
@@ -81,18 +79,11 @@ impl Link {
         let world = &process.world;
         let side = world.side(*site);
         let fault = world.state().schedule.count(process, side, call)?;
-        tracing::warn!(
-            "FAULT {fault:?} at {} from {process:?} to {site:?}",
-            call.method
-        );
+        tracing::warn!("FAULT {fault:?} at {} from {process:?} to {site:?}", call.method);
         if fault.is_of_network() {
             world.heal_after(LATE_BY);
         }
-        let incident = Incident {
-            fault,
-            caller: process.role,
-            site: *site,
-        };
+        let incident = Incident { fault, caller: process.role, site: *site };
         incident.begin(world);
         Some(fault)
     }
@@ -112,12 +103,7 @@ impl Link {
     }
 
     async fn exchange(&self, call: Call) -> Reply {
-        let Process {
-            world,
-            role,
-            killed,
-            ..
-        } = &self.process;
+        let Process { world, role, killed, .. } = &self.process;
         let fault = self.inject(&call);
         if fault == Some(Fault::LoseRequest) || self.is_cut() {
             return None;

@@ -95,11 +95,8 @@ impl Operator<'_> {
     /// The commands that an error suggests. Without any, the operator tries again.
     fn advice(&self, error: &Fatal, last: Verb) -> Vec<Verb> {
         let message = &error.message;
-        let suggests = |option| {
-            message
-                .commands()
-                .any(|command| command.to_string().contains(option))
-        };
+        let suggests =
+            |option| message.commands().any(|command| command.to_string().contains(option));
         let mut advice = Vec::new();
         if suggests("--abort") {
             advice.push(Verb::Abort);

@@ -31,9 +31,7 @@ pub(crate) fn scenario(seed: u64) -> Scenario {
         forces_failback: rng.bool(),
         hook: (rng.u8(..8) == 0).then(|| pick(rng, &Hook::ALL)),
         holds_leases: rng.u8(..8) == 0,
-        moves: (1..=count)
-            .map(|number| one_move(rng, streams, number == count))
-            .collect(),
+        moves: (1..=count).map(|number| one_move(rng, streams, number == count)).collect(),
     }
 }
 
@@ -41,9 +39,7 @@ fn one_move(rng: &mut Rng, streams: usize, is_last: bool) -> Move {
     let situation = match rng.u8(..16) {
         0 | 1 => Situation::Forced { fences: rng.bool() },
         2 => Situation::FalseAlarm,
-        3 => Situation::LostAfterAbandonedSwitchover {
-            was_aborted: rng.bool(),
-        },
+        3 => Situation::LostAfterAbandonedSwitchover { was_aborted: rng.bool() },
         4..8 => Situation::LostPrimary { fences: rng.bool() },
         _ => Situation::Switchover,
     };

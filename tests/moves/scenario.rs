@@ -100,15 +100,9 @@ pub(crate) enum Afterwards {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verb {
     Switch,
-    Promote {
-        force: bool,
-        fence: bool,
-        accept_loss: bool,
-    },
+    Promote { force: bool, fence: bool, accept_loss: bool },
     Abort,
-    Failback {
-        force: bool,
-    },
+    Failback { force: bool },
 }
 
 impl Verb {
@@ -148,11 +142,7 @@ impl Situation {
             Self::LostPrimary { fences } | Self::Forced { fences } => fences,
             Self::LostAfterAbandonedSwitchover { .. } | Self::FalseAlarm => true,
         };
-        Verb::Promote {
-            force: matches!(self, Self::Forced { .. }),
-            fence,
-            accept_loss: false,
-        }
+        Verb::Promote { force: matches!(self, Self::Forced { .. }), fence, accept_loss: false }
     }
 }
 
@@ -167,11 +157,7 @@ impl Move {
     }
 
     pub(crate) fn and_failback(situation: Situation) -> Self {
-        Self {
-            afterwards: None,
-            failback: Some(Vec::new()),
-            ..Self::plain(situation)
-        }
+        Self { afterwards: None, failback: Some(Vec::new()), ..Self::plain(situation) }
     }
 }
 
@@ -211,10 +197,7 @@ impl Scenario {
     /// Adds a fault to the last move, or to its failback if it has one.
     pub(crate) fn with(mut self, fault: Injection) -> Self {
         let last = self.moves.last_mut().unwrap();
-        last.failback
-            .as_mut()
-            .unwrap_or(&mut last.faults)
-            .push(fault);
+        last.failback.as_mut().unwrap_or(&mut last.faults).push(fault);
         self
     }
 }

@@ -38,11 +38,7 @@ pub(crate) struct Schedule {
 
 impl Schedule {
     pub(crate) fn of(faults: &[Injection]) -> Self {
-        Self {
-            is_active: true,
-            pending: faults.to_vec(),
-            ..Self::default()
-        }
+        Self { is_active: true, pending: faults.to_vec(), ..Self::default() }
     }
 
     /// Counts a call, and returns the fault that it triggers.
@@ -58,13 +54,10 @@ impl Schedule {
             self.command_calls.push(kind);
             Trigger::Command(self.command_calls.len() - 1)
         };
-        let due = self
-            .pending
-            .iter()
-            .position(|pending| match pending.trigger {
-                Trigger::After { step, side } => side == to && caller.notes().steps.contains(&step),
-                trigger => trigger == numbered,
-            })?;
+        let due = self.pending.iter().position(|pending| match pending.trigger {
+            Trigger::After { step, side } => side == to && caller.notes().steps.contains(&step),
+            trigger => trigger == numbered,
+        })?;
         self.calls_until_fault = self.command_calls.len();
         Some(self.pending.remove(due).fault)
     }

@@ -14,11 +14,7 @@ pub(crate) fn assert_all_hold(scenarios: impl IntoIterator<Item = Scenario>) {
     for run in scenarios.into_iter().map(Run::of) {
         count += 1;
         if let Some(violation) = run.violations.first() {
-            let kind = violation
-                .split(['/', '{'])
-                .next()
-                .unwrap()
-                .replace(char::is_numeric, "");
+            let kind = violation.split(['/', '{']).next().unwrap().replace(char::is_numeric, "");
             if !seeds.contains_key(&kind) {
                 println!("{}", run.describe());
             }
@@ -31,10 +27,7 @@ pub(crate) fn assert_all_hold(scenarios: impl IntoIterator<Item = Scenario>) {
         let shown = &seeds[..seeds.len().min(8)];
         println!("{} runs, with seeds {shown:?}: {kind}", seeds.len());
     }
-    assert!(
-        seeds.is_empty(),
-        "ETCD_SYNCER_TEST_SEEDS=SEED repeats one seed of `random_faults`"
-    );
+    assert!(seeds.is_empty(), "ETCD_SYNCER_TEST_SEEDS=SEED repeats one seed of `random_faults`");
 }
 
 /// How many faults the calls get. They take turns, and the later rounds of a poll get none.
@@ -63,15 +56,9 @@ pub(crate) fn at_each_call(base: &Scenario, faults: &[Fault], density: Density) 
         for fault in turns.by_ref().take(count) {
             let scenario = base.clone().with(fault.at(Trigger::Command(call)));
             let leaves_choice = [Fault::Kill, Fault::CutOffAfterwards, Fault::RevivePrimary];
-            let is_failback = base
-                .moves
-                .last()
-                .is_some_and(|planned| planned.failback.is_some());
+            let is_failback = base.moves.last().is_some_and(|planned| planned.failback.is_some());
             if leaves_choice.contains(fault) && !base.prefers_abort && !is_failback {
-                scenarios.push(Scenario {
-                    prefers_abort: true,
-                    ..scenario.clone()
-                });
+                scenarios.push(Scenario { prefers_abort: true, ..scenario.clone() });
             }
             scenarios.push(scenario);
         }

@@ -42,9 +42,7 @@ impl Trace {
             .with_ansi(false)
             .with_timer(Since(Instant::now()));
         tracing::subscriber::set_default(
-            log.with_max_level(level)
-                .with_writer(move || writer.clone())
-                .finish(),
+            log.with_max_level(level).with_writer(move || writer.clone()).finish(),
         )
     }
 

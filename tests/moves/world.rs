@@ -190,12 +190,7 @@ impl World {
     }
 
     pub(crate) fn kill(&self, role: Role) {
-        for process in self
-            .state()
-            .processes
-            .iter()
-            .filter(|process| process.role == role)
-        {
+        for process in self.state().processes.iter().filter(|process| process.role == role) {
             process.killed.cancel();
         }
     }
@@ -223,11 +218,7 @@ impl World {
 
     pub(crate) fn is_healed(&self) -> bool {
         let state = self.state();
-        let mut ends = state
-            .cuts
-            .iter()
-            .map(|cut| cut.until)
-            .chain([state.healed_at]);
+        let mut ends = state.cuts.iter().map(|cut| cut.until).chain([state.healed_at]);
         state.running_commands == 0 && ends.all(|end| end < Instant::now())
     }
 

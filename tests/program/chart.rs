@@ -4,10 +4,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 
-const SCRIPT: &str = concat!(
-    env!("CARGO_MANIFEST_DIR"),
-    "/../../tests/kubernetes/chart.sh"
-);
+const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/kubernetes/chart.sh");
 
 #[test]
 fn the_chart_and_the_overlays_render_correctly() -> Result<()> {

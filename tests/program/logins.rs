@@ -35,11 +35,7 @@ async fn a_password_is_used_although_the_certificate_names_another_user() -> Res
     let secured = || Cluster::builder(Version::V3_6).secured(Login::Both);
     let mut pair = Pair::start(secured(), secured()).await?;
     pair.wait_in_sync().await?;
-    let Pair {
-        syncer,
-        primary,
-        standby,
-    } = &mut pair;
+    let Pair { syncer, primary, standby } = &mut pair;
     let security = primary.security().context("not secured")?;
     let files = security.issue("a-host-without-a-user")?;
     let directory = tempfile::tempdir()?;
@@ -62,19 +58,11 @@ async fn a_password_is_used_although_the_certificate_names_another_user() -> Res
     let rejected = "cannot log in to the primary as \"root\"";
     let switched = command("switch", standby, &as_strs(&args)).await?;
     let text = String::from_utf8(switched.stderr)?;
-    ensure!(
-        !switched.status.success() && text.contains(rejected),
-        "{text}"
-    );
+    ensure!(!switched.status.success() && text.contains(rejected), "{text}");
     syncer.respawn_with(&args[..args.len() - 1])?;
     let is_reported = |status: &serde_json::Value| status["primary_login_error"].is_string();
-    syncer
-        .wait_status("the login error", PATIENCE, is_reported)
-        .await?;
-    syncer
-        .wait_logged("primary-password-rejected")
-        .await
-        .map(drop)
+    syncer.wait_status("the login error", PATIENCE, is_reported).await?;
+    syncer.wait_logged("primary-password-rejected").await.map(drop)
 }
 
 /// The restart of the standby ends every token that was issued for the old password.
@@ -94,21 +82,13 @@ async fn a_running_instance_reads_a_rotated_password_from_its_file() -> Result<(
         risks.any(|risk| risk["check"] == "standby_access")
     };
     std::fs::remove_file(&file)?;
-    syncer
-        .wait_status("a warning of the missing file", PATIENCE, is_at_risk)
-        .await?;
+    syncer.wait_status("a warning of the missing file", PATIENCE, is_at_risk).await?;
     std::fs::write(&file, PASSWORD)?;
-    syncer
-        .wait_status("no warning", PATIENCE, |status| !is_at_risk(status))
-        .await?;
+    syncer.wait_status("no warning", PATIENCE, |status| !is_at_risk(status)).await?;
     std::fs::write(&file, "rotated\n")?;
-    syncer
-        .wait_status("a warning of the unfinished rotation", PATIENCE, is_at_risk)
-        .await?;
+    syncer.wait_status("a warning of the unfinished rotation", PATIENCE, is_at_risk).await?;
     let mut client = standby.client().await?;
-    client
-        .user_change_password("etcd-syncer", "rotated")
-        .await?;
+    client.user_change_password("etcd-syncer", "rotated").await?;
     standby.stop(0).await?;
     standby.restart(0).await?;
     primary.client().await?.put("a", "2", None).await?;
@@ -193,9 +173,5 @@ async fn the_certificate_is_used_once_no_user_has_the_password() -> Result<()> {
     site.run(Forward, "promote --forget --yes").await?;
     let users = site.b.client().await?.user_list().await?;
     ensure!(users.users() == [HOST, "root"], "{users:?}");
-    assert_fails(
-        &site.try_run(Forward, "promote --dry-run").await?,
-        1,
-        "no-such-stream",
-    )
+    assert_fails(&site.try_run(Forward, "promote --dry-run").await?, 1, "no-such-stream")
 }

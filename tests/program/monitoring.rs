@@ -17,10 +17,7 @@ fn promtool() -> Result<PathBuf> {
 }
 
 fn run_promtool(directory: &Path, arguments: [&str; 3]) -> Result<()> {
-    let run = Command::new(promtool()?)
-        .args(arguments)
-        .current_dir(directory)
-        .output()?;
+    let run = Command::new(promtool()?).args(arguments).current_dir(directory).output()?;
     let stdout = String::from_utf8_lossy(&run.stdout);
     let stderr = String::from_utf8_lossy(&run.stderr);
     ensure!(run.status.success(), "{arguments:?}: {stdout}{stderr}");
@@ -71,9 +68,7 @@ fn dashboard_shows_the_state_of_each_stream() -> Result<()> {
 
 /// Returns every value of `key` in a YAML file of rules.
 fn values<'a>(rules: &'a str, key: &str) -> Vec<&'a str> {
-    let lines = rules
-        .lines()
-        .map(|line| line.trim_start_matches([' ', '-']));
+    let lines = rules.lines().map(|line| line.trim_start_matches([' ', '-']));
     let values = lines.filter_map(|line| line.strip_prefix(key)?.strip_prefix(": "));
     values.collect()
 }
@@ -84,17 +79,12 @@ fn prometheus_operator_rule_has_the_same_alerts() -> Result<()> {
     let alerts = read("alerts.yaml")?;
     let operator_rule = read("../kubernetes/components/monitoring/prometheus-rule.yaml")?;
     let (_, groups) = alerts.split_once("groups:\n").context("no groups")?;
-    let (_, copy) = operator_rule
-        .split_once("  groups:\n")
-        .context("no groups")?;
+    let (_, copy) = operator_rule.split_once("  groups:\n").context("no groups")?;
     let indented = groups.lines().map(|line| match line {
         "" => String::new(),
         _ => format!("  {line}"),
     });
-    ensure!(
-        copy.lines().eq(indented),
-        "prometheus-rule.yaml has other groups"
-    );
+    ensure!(copy.lines().eq(indented), "prometheus-rule.yaml has other groups");
     Ok(())
 }
 
@@ -121,10 +111,7 @@ fn each_alert_has_a_test_a_runbook_and_documented_metrics() -> Result<()> {
         let (_, page) = url.rsplit_once("}}/").context("no base URL")?;
         let page = page.trim_end_matches('\'');
         let is_linked = manual.contains(&format!("deploy/runbooks/{page})"));
-        ensure!(
-            is_linked || read(&format!("../runbooks/{page}")).is_ok(),
-            "{url}"
-        );
+        ensure!(is_linked || read(&format!("../runbooks/{page}")).is_ok(), "{url}");
     }
     let guide = read("../../docs/reference/metrics.md")?;
     for text in [&alerts, &read("dashboard.json")?] {

@@ -34,10 +34,7 @@ fn main() {
 
 fn shell(directory: &Path, script: &str) -> Result<Output> {
     let mut shell = Command::new("sh");
-    Ok(shell
-        .args(["-ec", script])
-        .current_dir(directory)
-        .output()?)
+    Ok(shell.args(["-ec", script]).current_dir(directory).output()?)
 }
 
 #[test]

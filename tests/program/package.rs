@@ -26,24 +26,13 @@ fn packages_contain_all_files_of_an_installation() -> Result<()> {
     let directory = directory.path();
     fs::write(directory.join("binary"), "for arm64")?;
     fs::write(directory.join("notices"), "of the crates")?;
-    run(
-        directory,
-        r#""$SOURCE/deploy/package.sh" binary notices arm64 out "$NATIVE""#,
-    )?;
-    run(
-        directory,
-        "mkdir -p usr/local; tar -xf out/*.tar.gz --strip-components=1 -C usr/local",
-    )?;
-    let fields = run(
-        directory,
-        "dpkg-deb -x out/*.deb .; dpkg-deb -f out/*.deb Version Architecture",
-    )?;
+    run(directory, r#""$SOURCE/deploy/package.sh" binary notices arm64 out "$NATIVE""#)?;
+    run(directory, "mkdir -p usr/local; tar -xf out/*.tar.gz --strip-components=1 -C usr/local")?;
+    let fields =
+        run(directory, "dpkg-deb -x out/*.deb .; dpkg-deb -f out/*.deb Version Architecture")?;
     let version = env!("CARGO_PKG_VERSION");
     assert_eq!(fields, format!("Version: {version}\nArchitecture: arm64\n"));
-    run(
-        directory,
-        r#"cmp etc/etcd-syncer.yaml "$SOURCE/deploy/etcd-syncer.yaml""#,
-    )?;
+    run(directory, r#"cmp etc/etcd-syncer.yaml "$SOURCE/deploy/etcd-syncer.yaml""#)?;
     for (prefix, licence) in [("usr", "copyright"), ("usr/local", "LICENSE")] {
         let start =
             format!("ExecStart=/{prefix}/bin/etcd-syncer run --config /etc/etcd-syncer.yaml");
@@ -54,10 +43,7 @@ fn packages_contain_all_files_of_an_installation() -> Result<()> {
             ("lib/systemd/system/etcd-syncer-drill.service", &drill),
             ("lib/systemd/system/etcd-syncer-drill.timer", "OnCalendar="),
             (&format!("share/doc/etcd-syncer/{licence}"), "Apache"),
-            (
-                "share/doc/etcd-syncer/third-party-notices.txt",
-                "of the crates",
-            ),
+            ("share/doc/etcd-syncer/third-party-notices.txt", "of the crates"),
             ("share/doc/etcd-syncer/SECURITY.md", "vulnerability"),
             ("share/doc/etcd-syncer/etcd-syncer.yaml", "sites:"),
             ("share/doc/etcd-syncer/haproxy/haproxy.cfg", "listen etcd"),
@@ -65,15 +51,9 @@ fn packages_contain_all_files_of_an_installation() -> Result<()> {
             ("share/doc/etcd-syncer/haproxy/etcd-route.service", "[Unit]"),
             ("share/doc/etcd-syncer/README.md", "failover"),
             ("share/doc/etcd-syncer/docs/reference/guarantees.md", "RPO"),
-            (
-                "share/doc/etcd-syncer/deploy/runbooks/promote.md",
-                "](../../docs/",
-            ),
+            ("share/doc/etcd-syncer/deploy/runbooks/promote.md", "](../../docs/"),
             ("share/doc/etcd-syncer/runbooks/promote.md", "](../docs/"),
-            (
-                "share/doc/etcd-syncer/deploy/helm/etcd-syncer/Chart.yaml",
-                "name:",
-            ),
+            ("share/doc/etcd-syncer/deploy/helm/etcd-syncer/Chart.yaml", "name:"),
             ("share/man/man1/etcd-syncer-promote.1.gz", ".SH OPTIONS"),
             ("share/bash-completion/completions/etcd-syncer", "promote"),
         ] {
@@ -103,10 +83,7 @@ fn a_release_is_published_under_its_own_tag_with_its_section_of_the_changelog() 
     let received = publish(&format!("v{version}"))?;
     ensure!(received.starts_with(&format!("release create v{version} --draft")));
     ensure!(received.contains(&format!("](../../blob/v{version}/docs/")));
-    ensure!(
-        received.matches("### To upgrade").count() == 1,
-        "{received}"
-    );
+    ensure!(received.matches("### To upgrade").count() == 1, "{received}");
 
     let refusal = publish("v0.0.1").err().map(|error| error.to_string());
     ensure!(refusal.is_some_and(|text| text.contains("the tag is v0.0.1, but")));
@@ -122,13 +99,10 @@ async fn start_registry(directory: &Path, address: &str) -> Result<Process> {
     let without_tls = format!("[[registry]]\nlocation = '{address}'\ninsecure = true\n");
     fs::write(settings.join("registries.conf"), without_tls)?;
     let mut command = Command::new(tools::run_script("tests/registry/install.sh", &[])?);
-    command
-        .args(["serve", "registry.yml"])
-        .current_dir(directory);
+    command.args(["serve", "registry.yml"]).current_dir(directory);
     let registry = Process::spawn("the registry", command, &directory.join("log"))?;
-    let ready = eventually("the registry responds", PATIENCE, async || {
-        http_get(address, "/v2/").await
-    });
+    let ready =
+        eventually("the registry responds", PATIENCE, async || http_get(address, "/v2/").await);
     ready.await.with_context(|| registry.log_excerpt())?;
     Ok(registry)
 }
@@ -154,14 +128,8 @@ async fn the_image_that_a_released_chart_names_is_pushed_for_both_architectures(
     run(directory, &release)?;
 
     let config = "{source: watch, primary-endpoints: 'a:2379', standby-endpoints: 'b:2379'}";
-    fs::write(
-        directory.join("values.yaml"),
-        format!("streams:\n  one:\n    config: {config}\n"),
-    )?;
-    let rendered = run(
-        directory,
-        &format!("'{helm}' template *.tgz -f values.yaml"),
-    )?;
+    fs::write(directory.join("values.yaml"), format!("streams:\n  one:\n    config: {config}\n"))?;
+    let rendered = run(directory, &format!("'{helm}' template *.tgz -f values.yaml"))?;
     let image = format!("{address}/owner/syncer:{}", env!("CARGO_PKG_VERSION"));
     ensure!(rendered.contains(&image), "{rendered}");
     for architecture in ["amd64", "arm64"] {
@@ -176,11 +144,7 @@ async fn the_image_that_a_released_chart_names_is_pushed_for_both_architectures(
 
 /// Fails unless the packaged scripts are executable, and the pages' relative links lead to files.
 fn check_manual(manual: &Path) -> Result<()> {
-    for script in [
-        "deploy/helm/job.sh",
-        "deploy/haproxy/etcd-route.sh",
-        "haproxy/etcd-route.sh",
-    ] {
+    for script in ["deploy/helm/job.sh", "deploy/haproxy/etcd-route.sh", "haproxy/etcd-route.sh"] {
         run(manual, &format!("test -x {script}"))?;
     }
     for page in run(manual, "find . -name '*.md'")?.lines() {

@@ -18,10 +18,7 @@ fn refusal(target: &str) -> Result<String> {
         .arg(target)
         .current_dir(&directory)
         .output()?;
-    ensure!(
-        !output.status.success() && output.stdout.is_empty(),
-        "{output:?}"
-    );
+    ensure!(!output.status.success() && output.stdout.is_empty(), "{output:?}");
     let error = String::from_utf8(output.stderr)?;
     ensure!(error.matches("are missing").count() == 1, "{error}");
     Ok(error)

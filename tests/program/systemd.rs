@@ -39,10 +39,7 @@ impl Service {
             .args(["run", "--config=config.yaml"])
             .current_dir(&directory)
             .env("NOTIFY_SOCKET", path("notify"))
-            .env(
-                "JOURNAL_STREAM",
-                format!("{}:{}", journal.dev(), journal.ino()),
-            );
+            .env("JOURNAL_STREAM", format!("{}:{}", journal.dev(), journal.ino()));
         Ok(Self {
             process: Process::spawn("etcd-syncer", command, &path(log))?,
             notifications,
@@ -75,11 +72,7 @@ async fn the_start_needs_no_cluster_and_each_line_has_its_priority() -> Result<(
         let service = Service::start(&format!("log-format: {format}"), "journal")?;
         eventually("the start is reported", PATIENCE, async || {
             let notification = service.notification()?;
-            ensure!(
-                notification.as_deref() == Some("READY=1\n"),
-                "{}",
-                service.process.log()?
-            );
+            ensure!(notification.as_deref() == Some("READY=1\n"), "{}", service.process.log()?);
             Ok(())
         })
         .await?;

@@ -31,10 +31,7 @@ async fn object_lock_renewed_keys_and_brief_failures_need_no_operator() -> Resul
     ensure!(front.quirks().busy_responses == 0 && !syncer.has_logged("archive-unavailable")?);
 
     let keys = std::fs::read_to_string(s3.credentials_file())?;
-    std::fs::write(
-        s3.credentials_file(),
-        keys.replace(S3_SECRET, "expired-secret"),
-    )?;
+    std::fs::write(s3.credentials_file(), keys.replace(S3_SECRET, "expired-secret"))?;
     primary.client().await?.put("key", "value", None).await?;
     let logged = syncer.wait_logged("archive-unavailable").await?;
     assert_contains_all(&logged, &["SignatureDoesNotMatch: The request signature"])?;
@@ -52,31 +49,22 @@ async fn object_lock_renewed_keys_and_brief_failures_need_no_operator() -> Resul
     terminal.export("ETCD_SYNCER_ARCHIVE", &archive.url);
     terminal.export("ETCD_SYNCER_ARCHIVE_KEY_FILE", &archive.key_file);
     terminal.export("TERM", "xterm");
-    let printed = terminal
-        .run(&format!("etcd-syncer restore --stream {STREAM} out.db"), "")
-        .await?;
+    let printed =
+        terminal.run(&format!("etcd-syncer restore --stream {STREAM} out.db"), "").await?;
     assert_contains_all(&printed, &["503 Service", " left [", "1 key"])
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn virtual_hosts_and_a_self_signed_certificate_are_accepted() -> Result<()> {
     let s3 = S3::start().await?;
-    let quirks = Quirks {
-        needs_virtual_host: true,
-        ..Quirks::default()
-    };
+    let quirks = Quirks { needs_virtual_host: true, ..Quirks::default() };
     let front = S3Front::start(&s3, quirks).await?;
     let directory = tempfile::tempdir()?;
     // The relay is also the proxy, so that no name is resolved.
     let proxy = front.endpoint();
     let variables = [("HTTP_PROXY", &*proxy), ("NO_PROXY", "127.0.0.1")];
     let list = async |url: String| {
-        program::run(
-            directory.path(),
-            &["archive", "--archive", &url],
-            &variables,
-        )
-        .await
+        program::run(directory.path(), &["archive", "--archive", &url], &variables).await
     };
     // This error means that the empty bucket was listed.
     let listed = "archive-not-found";
@@ -89,20 +77,12 @@ async fn virtual_hosts_and_a_self_signed_certificate_are_accepted() -> Result<()
     let other = TlsRelay::start(&s3).await?;
     std::fs::write(directory.path().join("ca.crt"), &trusted.certificate)?;
     for (relay, outcome) in [(&trusted, listed), (&other, "archive-unavailable")] {
-        assert_fails(
-            &list(s3.url_via(&relay.endpoint) + "&ca-file=ca.crt").await?,
-            1,
-            outcome,
-        )?;
+        assert_fails(&list(s3.url_via(&relay.endpoint) + "&ca-file=ca.crt").await?, 1, outcome)?;
     }
 
     // An open store adopts a renewed CA, and keeps it while the file is invalid.
     let ca_file = directory.path().join("ca.crt");
-    let url = format!(
-        "{}&ca-file={}",
-        s3.url_via(&other.endpoint),
-        ca_file.display()
-    );
+    let url = format!("{}&ca-file={}", s3.url_via(&other.endpoint), ca_file.display());
     let store = Store::open(&Location::parse(&url).unwrap(), STREAM).unwrap();
     ensure!(store.list().await.is_err());
     for content in [other.certificate.as_str(), ""] {
@@ -143,10 +123,6 @@ impl TlsRelay {
                 });
             }
         });
-        Ok(Self {
-            endpoint,
-            certificate: certificate.pem(),
-            _task: AbortOnDropHandle::new(task),
-        })
+        Ok(Self { endpoint, certificate: certificate.pem(), _task: AbortOnDropHandle::new(task) })
     }
 }

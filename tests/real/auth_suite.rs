@@ -40,10 +40,7 @@ fn logged_in(cluster: &Cluster, credentials: Option<Credentials>) -> EtcdStandby
 }
 
 fn syncer_credentials() -> Option<Credentials> {
-    Some(Credentials {
-        name: SYNCER_USER.to_owned(),
-        password: Secret::new(SYNCER_PASSWORD),
-    })
+    Some(Credentials { name: SYNCER_USER.to_owned(), password: Secret::new(SYNCER_PASSWORD) })
 }
 
 impl Subject for Real {
@@ -76,12 +73,7 @@ impl Subject for FakeAuth {
 
     async fn accepts_login(&self, name: &str, password: &str) -> Result<Option<bool>> {
         let state = self.state();
-        let expected = match state
-            .model
-            .users
-            .get(name)
-            .and_then(|user| user.password.clone())
-        {
+        let expected = match state.model.users.get(name).and_then(|user| user.password.clone()) {
             Some(StoredPassword::Ours) => Some(SYNCER_PASSWORD.into()),
             Some(StoredPassword::Hash(hash)) if hash == HASH => Some(PASSWORD.into()),
             Some(StoredPassword::Clear(clear)) => Some(clear),
@@ -98,9 +90,7 @@ fn add(name: &str, first: FirstPassword) -> AuthCall {
 }
 
 fn delete(name: &str) -> AuthCall {
-    AuthCall::DeleteUser {
-        name: name.to_owned(),
-    }
+    AuthCall::DeleteUser { name: name.to_owned() }
 }
 
 fn set(name: &str, password: NewPassword) -> AuthCall {
@@ -121,23 +111,15 @@ fn revoke(user: &str, role: &str) -> AuthCall {
 }
 
 fn add_role(name: &str) -> AuthCall {
-    AuthCall::AddRole {
-        name: name.to_owned(),
-    }
+    AuthCall::AddRole { name: name.to_owned() }
 }
 
 fn delete_role(name: &str) -> AuthCall {
-    AuthCall::DeleteRole {
-        name: name.to_owned(),
-    }
+    AuthCall::DeleteRole { name: name.to_owned() }
 }
 
 fn permission(kind: i32, key: &'static str, range_end: &'static str) -> Permission {
-    Permission {
-        kind,
-        key: key.into(),
-        range_end: range_end.into(),
-    }
+    Permission { kind, key: key.into(), range_end: range_end.into() }
 }
 
 fn allow(role: &str, kind: i32, key: &'static str, range_end: &'static str) -> AuthCall {
@@ -163,13 +145,9 @@ async fn change<S: Auth>(standby: &mut S, call: &AuthCall) -> Result<(), Failure
 /// Makes each call twice: the first must succeed, and the second must succeed and change nothing.
 async fn all_done<S: Auth>(standby: &mut S, calls: &[AuthCall]) -> Result<()> {
     for call in calls {
-        change(standby, call)
-            .await
-            .with_context(|| format!("{call:?}"))?;
+        change(standby, call).await.with_context(|| format!("{call:?}"))?;
         let before = read_store(standby).await?;
-        change(standby, call)
-            .await
-            .with_context(|| format!("{call:?} again"))?;
+        change(standby, call).await.with_context(|| format!("{call:?} again"))?;
         ensure!(read_store(standby).await? == before, "{call:?} again");
     }
     Ok(())
@@ -181,15 +159,9 @@ async fn all_refused<S: Auth>(standby: &mut S, calls: &[AuthCall]) -> Result<()>
     let before = read_store(standby).await?;
     for call in calls {
         let response = change(standby, call).await;
-        ensure!(
-            matches!(response, Err(Failure::NotApplied(_))),
-            "{call:?}: {response:?}"
-        );
+        ensure!(matches!(response, Err(Failure::NotApplied(_))), "{call:?}: {response:?}");
     }
-    ensure!(
-        read_store(standby).await? == before,
-        "a refused call changed the store"
-    );
+    ensure!(read_store(standby).await? == before, "a refused call changed the store");
     Ok(())
 }
 
@@ -203,10 +175,7 @@ async fn clear<S: Auth>(standby: &mut S) -> Result<()> {
         change(standby, &delete_role(name)).await?;
     }
     let store = read_store(standby).await?;
-    ensure!(
-        store.users.is_empty() && store.roles.is_empty(),
-        "{store:?}"
-    );
+    ensure!(store.users.is_empty() && store.roles.is_empty(), "{store:?}");
     ensure!(!store.enabled, "{store:?}");
     Ok(())
 }
@@ -222,12 +191,7 @@ async fn stores_users_and_roles(subject: &impl Subject) -> Result<()> {
         AuthCall::Enable,
     ];
     all_refused(&mut standby, &missing).await?;
-    let gone = [
-        delete("u"),
-        delete_role("r"),
-        revoke("u", "r"),
-        forbid("r", "k", ""),
-    ];
+    let gone = [delete("u"), delete_role("r"), revoke("u", "r"), forbid("r", "k", "")];
     all_done(&mut standby, &gone).await?;
     let calls = [
         add("u", FirstPassword::Random),
@@ -243,14 +207,8 @@ async fn stores_users_and_roles(subject: &impl Subject) -> Result<()> {
     all_refused(&mut standby, &[grant("u", "nothing"), AuthCall::Enable]).await?;
     let store = read_store(&mut standby).await?;
     let roles = |name: &str| store.users.get(name).cloned();
-    ensure!(
-        roles("u") == Some(BTreeSet::from(["r".into(), "root".into()])),
-        "{store:?}"
-    );
-    ensure!(
-        roles("cert") == Some(BTreeSet::from(["r".into()])),
-        "{store:?}"
-    );
+    ensure!(roles("u") == Some(BTreeSet::from(["r".into(), "root".into()])), "{store:?}");
+    ensure!(roles("cert") == Some(BTreeSet::from(["r".into()])), "{store:?}");
     let names = ["nobody".to_owned(), "u".to_owned()];
     let found = standby.roles_of(&names).await?;
     ensure!(found[0].is_none() && found[1].is_some(), "{found:?}");
@@ -259,14 +217,8 @@ async fn stores_users_and_roles(subject: &impl Subject) -> Result<()> {
     let calls = [revoke("u", "root"), delete_role("r"), delete("cert")];
     all_done(&mut standby, &calls).await?;
     let store = read_store(&mut standby).await?;
-    ensure!(
-        store.users.len() == 1 && store.roles.is_empty(),
-        "{store:?}"
-    );
-    ensure!(
-        store.users["u"].is_empty(),
-        "the user still has a deleted role: {store:?}"
-    );
+    ensure!(store.users.len() == 1 && store.roles.is_empty(), "{store:?}");
+    ensure!(store.users["u"].is_empty(), "the user still has a deleted role: {store:?}");
     Ok(())
 }
 
@@ -289,18 +241,12 @@ async fn replaces_permissions_like_the_model(subject: &impl Subject) -> Result<(
         forbid("r", "k", "z"),
         forbid("r", "nothing", ""),
     ] {
-        change(&mut standby, &call)
-            .await
-            .with_context(|| format!("{call:?}"))?;
+        change(&mut standby, &call).await.with_context(|| format!("{call:?}"))?;
         store.apply(&call);
         let found = read_store(&mut standby).await?;
         ensure!(found == store, "{call:?}: {found:?} for {store:?}");
     }
-    let left = [
-        permission(0, "m", ""),
-        permission(7, "y", ""),
-        permission(1, "z", "\0"),
-    ];
+    let left = [permission(0, "m", ""), permission(7, "y", ""), permission(1, "z", "\0")];
     ensure!(store.roles["r"] == left, "{store:?}");
     Ok(())
 }
@@ -330,10 +276,7 @@ async fn checks_logins(subject: &impl Subject) -> Result<()> {
     ];
     all_done(&mut standby, &calls).await?;
     ensure!(
-        subject
-            .accepts_login(SYNCER_USER, SYNCER_PASSWORD)
-            .await?
-            .is_none(),
+        subject.accepts_login(SYNCER_USER, SYNCER_PASSWORD).await?.is_none(),
         "no login while disabled"
     );
     all_done(&mut standby, &[AuthCall::Enable]).await?;
@@ -352,10 +295,7 @@ async fn checks_logins(subject: &impl Subject) -> Result<()> {
         ("nobody", PASSWORD, false),
     ] {
         let response = subject.accepts_login(name, password).await?;
-        ensure!(
-            response == Some(expected),
-            "{name} with {password:?}: {response:?}"
-        );
+        ensure!(response == Some(expected), "{name} with {password:?}: {response:?}");
     }
     // etcd-syncer's login works for an instance that has no token yet. While auth is enabled, etcd
     // refuses to remove the user or the role `root`.
@@ -384,39 +324,24 @@ async fn handles_concurrent_calls(subject: &impl Subject) -> Result<()> {
     let mut standby = subject.standby();
     clear(&mut standby).await?;
     let names: Vec<String> = (0..10).map(|number| format!("u{number}")).collect();
-    let adds: Vec<_> = names
-        .iter()
-        .map(|name| add(name, FirstPassword::Random))
-        .collect();
+    let adds: Vec<_> = names.iter().map(|name| add(name, FirstPassword::Random)).collect();
     ensure!(
         adds.chunk_by(AuthCall::can_run_with).count() == 1,
         "the calls cannot run concurrently"
     );
     let responses = standby.change_auth(&adds).await;
     ensure!(responses.iter().all(Result::is_ok), "{responses:?}");
-    let sets: Vec<_> = ["u3", "nobody", "u4"]
-        .map(|name| set(name, NewPassword::Random))
-        .into();
+    let sets: Vec<_> = ["u3", "nobody", "u4"].map(|name| set(name, NewPassword::Random)).into();
     let responses = standby.change_auth(&sets).await;
-    ensure!(
-        responses[0].is_ok() && responses[2].is_ok(),
-        "{responses:?}"
-    );
-    ensure!(
-        matches!(responses[1], Err(Failure::NotApplied(_))),
-        "{responses:?}"
-    );
+    ensure!(responses[0].is_ok() && responses[2].is_ok(), "{responses:?}");
+    ensure!(matches!(responses[1], Err(Failure::NotApplied(_))), "{responses:?}");
     ensure!(standby.users().await? == names, "users are missing");
     Ok(())
 }
 
 async fn suite(subject: &impl Subject) -> Result<()> {
-    stores_users_and_roles(subject)
-        .await
-        .context("users and roles")?;
-    replaces_permissions_like_the_model(subject)
-        .await
-        .context("permissions")?;
+    stores_users_and_roles(subject).await.context("users and roles")?;
+    replaces_permissions_like_the_model(subject).await.context("permissions")?;
     handles_concurrent_calls(subject).await.context("several")?;
     checks_logins(subject).await.context("auth")
 }
@@ -448,30 +373,19 @@ async fn logs_in_on_demand(cluster: &Cluster) -> Result<()> {
     idle.about().await.context("with an old token")?;
     // Setting a password, even the same one, invalidates the user's tokens.
     change(&mut standby, &set(SYNCER_USER, NewPassword::OwnUser)).await?;
-    standby
-        .about()
-        .await
-        .context("after its own password changed")?;
+    standby.about().await.context("after its own password changed")?;
     for round in 0..20 {
         change(&mut standby, &add_role(&format!("r{round}"))).await?;
         idle.about().await.context("while roles change")?;
     }
 
     let mut anonymous = logged_in(cluster, None);
-    let response = anonymous
-        .about()
-        .await
-        .map_err(|failure| failure.to_string());
+    let response = anonymous.about().await.map_err(|failure| failure.to_string());
     ensure!(
-        response
-            .as_ref()
-            .is_err_and(|text| text.contains("--standby-password-file")),
+        response.as_ref().is_err_and(|text| text.contains("--standby-password-file")),
         "{response:?}"
     );
-    let wrong = Credentials {
-        name: SYNCER_USER.to_owned(),
-        password: Secret::new("wrong"),
-    };
+    let wrong = Credentials { name: SYNCER_USER.to_owned(), password: Secret::new("wrong") };
     let mut wrong = logged_in(cluster, Some(wrong));
     let response = wrong.about().await;
     let user = format!("{SYNCER_USER:?}");
@@ -482,11 +396,9 @@ async fn logs_in_on_demand(cluster: &Cluster) -> Result<()> {
     );
     change(&mut standby, &revoke(SYNCER_USER, "root")).await?;
     // Right after a change of users, a denial is retried, because etcd 3.5 may be wrong about it.
-    let refusal = eventually("a final denial", PATIENCE, async || {
-        match standby.about().await {
-            Err(Failure::NotApplied(why)) => Err(anyhow!(why)),
-            response => Ok(response),
-        }
+    let refusal = eventually("a final denial", PATIENCE, async || match standby.about().await {
+        Err(Failure::NotApplied(why)) => Err(anyhow!(why)),
+        response => Ok(response),
     });
     let response = refusal.await?;
     ensure!(
@@ -528,17 +440,11 @@ async fn real_etcd_passes_the_auth_suite() -> Result<()> {
 /// etcd accepts the certificate too, so no rejection would lead to another login.
 #[tokio::test]
 async fn a_cancelled_first_login_is_repeated() -> Result<()> {
-    let mut cluster = Cluster::builder(Version::V3_6)
-        .secured(Login::Both)
-        .start()
-        .await?;
+    let mut cluster = Cluster::builder(Version::V3_6).secured(Login::Both).start().await?;
     let security = cluster.security().context("secured")?;
     let files = security.issue(SYNCER)?;
     let tls = Tls::load(TlsSettings {
-        pair: Some(KeyPairPaths {
-            cert: files.cert,
-            key: files.key,
-        }),
+        pair: Some(KeyPairPaths { cert: files.cert, key: files.key }),
         trusted_ca: Some(security.ca_file().into()),
         ..TlsSettings::new(Link::Standby)
     })?;
@@ -569,17 +475,12 @@ async fn certificate_user_stays_authorized_while_roles_change() -> Result<()> {
     let cluster = cluster.secured(Login::Certificates).start().await?;
     let files = cluster.security().context("secured")?.issue(SYNCER)?;
     let tls = Tls::load(TlsSettings {
-        pair: Some(KeyPairPaths {
-            cert: files.cert,
-            key: files.key,
-        }),
+        pair: Some(KeyPairPaths { cert: files.cert, key: files.key }),
         trusted_ca: Some(cluster.security().context("secured")?.ca_file().into()),
         ..TlsSettings::new(Link::Standby)
     })?;
-    let mut standby = standby(
-        cluster.client_endpoints(),
-        AuthSession::new(None).with_tls(Some(tls)),
-    );
+    let mut standby =
+        standby(cluster.client_endpoints(), AuthSession::new(None).with_tls(Some(tls)));
     let mut auth = cluster.client().await?.auth_client();
     let changing = async {
         for round in 0..300 {
@@ -657,10 +558,7 @@ async fn standby_partly_upgraded_from_3_4_accepts_no_password_hashes() -> Result
     cluster.restart_as(0, Version::V3_5).await?;
     let first = vec![cluster.client_endpoints()[0].clone()];
     let mut upgraded = standby(first, AuthSession::new(None));
-    ensure!(
-        !upgraded.supports_password_hashes().await?,
-        "one member is of 3.4"
-    );
+    ensure!(!upgraded.supports_password_hashes().await?, "one member is of 3.4");
     cluster.restart_as(1, Version::V3_5).await?;
     wait_supports_hashes(&cluster, true).await
 }

@@ -88,11 +88,7 @@ impl Subject {
     async fn get(&mut self, options: GetOptions) {
         let found = self.client.get("", Some(options.with_all_keys())).await;
         let found = found.map(|response| {
-            (
-                response.0.header.map(|header| header.revision),
-                response.0.count,
-                response.0.kvs,
-            )
+            (response.0.header.map(|header| header.revision), response.0.count, response.0.kvs)
         });
         self.note("get", found);
     }
@@ -125,10 +121,7 @@ impl Subject {
     async fn try_writes(&mut self) {
         self.alarm(Get, 0, AlarmType::None).await;
         let status = self.client.status().await.map(|status| {
-            let alarms = status
-                .errors()
-                .iter()
-                .filter_map(|error| parse_alarm(error));
+            let alarms = status.errors().iter().filter_map(|error| parse_alarm(error));
             std::collections::BTreeSet::from_iter(alarms)
         });
         self.note("status", status);
@@ -159,14 +152,7 @@ impl Subject {
         let listed = self.client.member_list().await?;
         let listed = Vec::from_iter(listed.members().iter().map(|member| member.id()));
         ensure!(listed == [after.leader()]);
-        ensure!(
-            found
-                .cluster
-                .members
-                .iter()
-                .map(|member| member.id.0)
-                .eq(listed)
-        );
+        ensure!(found.cluster.members.iter().map(|member| member.id.0).eq(listed));
         let compacted = found.compaction.revision();
         self.note("revisions", Ok([compacted, found.revision]));
         self.note("version", Ok(&found.cluster.version));
@@ -177,9 +163,7 @@ impl Subject {
             self.note("key", Ok(key));
             self.note("value", Ok(snapshot::value(&file[..], place)?));
         }
-        snapshot::revisions(&file[..], compacted, |revision| {
-            self.note("history", Ok(revision))
-        })?;
+        snapshot::revisions(&file[..], compacted, |revision| self.note("history", Ok(revision)))?;
         Ok(())
     }
 
@@ -201,8 +185,7 @@ async fn keys(it: &mut Subject) -> Result<()> {
         let nested = Txn::new().when([Compare::version("c", CompareOp::Equal, 0)]);
         let nested = TxnOp::txn(nested.and_then([TxnOp::delete("b", None)]));
         let writes = [TxnOp::put("c", "1", None), nested];
-        it.txn("guarded", Txn::new().when([guard]).and_then(writes))
-            .await;
+        it.txn("guarded", Txn::new().when([guard]).and_then(writes)).await;
     }
     let many = vec![Compare::version("a", CompareOp::Less, 0); 129];
     it.txn("too many", Txn::new().when(many)).await;
@@ -213,8 +196,7 @@ async fn keys(it: &mut Subject) -> Result<()> {
     for revision in [2, 3, 99] {
         it.get(GetOptions::new().with_revision(revision)).await;
     }
-    it.get(GetOptions::new().with_keys_only().with_limit(1))
-        .await;
+    it.get(GetOptions::new().with_keys_only().with_limit(1)).await;
     for revision in [2, 4] {
         let options = WatchOptions::new().with_all_keys();
         let options = options.with_start_revision(revision);
@@ -297,10 +279,7 @@ async fn add_learner(it: &mut Subject, urls: &[&str]) {
     let options = MemberAddOptions::new().with_is_learner();
     let added = it
         .client
-        .member_add(
-            urls.iter().map(|&url| url.to_owned()).collect::<Vec<_>>(),
-            Some(options),
-        )
+        .member_add(urls.iter().map(|&url| url.to_owned()).collect::<Vec<_>>(), Some(options))
         .await;
     it.note("add a learner", added.map(drop));
 }
@@ -327,11 +306,7 @@ async fn learners(it: &mut Subject, ports: [u16; 3]) -> Result<()> {
 }
 
 async fn observe(server: Server, learner_ports: [u16; 3]) -> Result<Vec<String>> {
-    let mut it = Subject {
-        client: server.client().await?,
-        server,
-        seen: Vec::new(),
-    };
+    let mut it = Subject { client: server.client().await?, server, seen: Vec::new() };
     Box::pin(keys(&mut it)).await?;
     Box::pin(alarms(&mut it)).await?;
     Box::pin(leases(&mut it)).await?;
@@ -366,10 +341,8 @@ async fn compare(version: Version, name: &'static str) -> Result<()> {
     let real = Server::Real(Box::new(Cluster::builder(version).start().await?));
     let fake = Server::Fake(FakeEtcd::start(0xa, name));
     let ports = [free_port()?, free_port()?, free_port()?];
-    let (real, fake) = tokio::try_join!(
-        Box::pin(observe(real, ports)),
-        Box::pin(observe(fake, ports))
-    )?;
+    let (real, fake) =
+        tokio::try_join!(Box::pin(observe(real, ports)), Box::pin(observe(fake, ports)))?;
     for (number, (real, fake)) in real.iter().zip(&fake).enumerate() {
         assert_eq!(real, fake, "response {number}");
     }

@@ -32,9 +32,7 @@ fn put(key: impl Into<Bytes>, bytes: usize) -> Nested<Write> {
 }
 
 fn distinct_puts(count: usize) -> Vec<Nested<Write>> {
-    (0..count)
-        .map(|number| put(format!("k{number}"), 0))
-        .collect()
+    (0..count).map(|number| put(format!("k{number}"), 0)).collect()
 }
 
 /// Uses few keys, so that puts and deletes often overlap.
@@ -70,15 +68,9 @@ fn writes(rng: &mut Rng) -> Vec<Nested<Write>> {
 /// Starts with valid requests close to both limits, so that the later requests may be proposed.
 fn chain(seed: u64) -> Vec<Link> {
     let rng = &mut Rng::with_seed(seed);
-    let first = [
-        vec![put("large", REQUEST_BYTES_MAX - 300)],
-        distinct_puts(TXN_OPS_MAX - 1),
-    ];
+    let first = [vec![put("large", REQUEST_BYTES_MAX - 300)], distinct_puts(TXN_OPS_MAX - 1)];
     let all = first.into_iter().chain((0..24).map(|_| writes(rng)));
-    let link = |(number, writes)| Link {
-        checkpoint: format!("{seed}-{number}").into(),
-        writes,
-    };
+    let link = |(number, writes)| Link { checkpoint: format!("{seed}-{number}").into(), writes };
     all.enumerate().map(link).collect()
 }
 
@@ -111,17 +103,11 @@ async fn compare(version: Version) -> Result<()> {
     for seed in 0..CHAINS {
         let (expected, found) =
             tokio::try_join!(outcome(&plain, chain(seed)), outcome(&ordered, chain(seed)))?;
-        ensure!(
-            found == expected,
-            "seed {seed}: {found:?}, not {expected:?}"
-        );
+        ensure!(found == expected, "seed {seed}: {found:?}, not {expected:?}");
         *ends.entry(found.0).or_default() += 1;
     }
     for kind in ["over a limit", "duplicate key", "key is not provided"] {
-        ensure!(
-            ends.keys().any(|end| end.contains(kind)),
-            "{kind}: {ends:?}"
-        );
+        ensure!(ends.keys().any(|end| end.contains(kind)), "{kind}: {ends:?}");
     }
     let status = ordered.peer_port.context("no peer port")?.status();
     ensure!(status.proposed > CHAINS, "{status:?}");

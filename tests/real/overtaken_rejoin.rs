@@ -36,12 +36,7 @@ async fn a_failback_that_was_overtaken_at_its_prompt_changes_nothing() -> Result
     let (before, _) = read_keys(&old).await?;
 
     let error = Box::pin(waiting.execute(|_| {})).await.err();
-    ensure!(
-        error
-            .as_ref()
-            .is_some_and(|error| error.cause == Cause::ConcurrentMove),
-        "{error:?}"
-    );
+    ensure!(error.as_ref().is_some_and(|error| error.cause == Cause::ConcurrentMove), "{error:?}");
     ensure!(read_keys(&old).await?.0 == before);
     old.put("not-frozen", "", None).await?;
     Ok(())

@@ -10,30 +10,16 @@ use etcd_syncer_net::client::auth_session::AuthSession;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_key_or_lease_that_changes_after_the_preview_is_left_alone() -> Result<()> {
-    let primary = Cluster::builder(Version::V3_4)
-        .extra_args(["--max-txn-ops=4"])
-        .start()
-        .await?;
+    let primary = Cluster::builder(Version::V3_4).extra_args(["--max-txn-ops=4"]).start().await?;
     let archive = Archive::in_directory()?;
     let mut client = primary.client().await?;
     let early = client.lease_grant(600, None).await?.id();
     let late = client.lease_grant(600, None).await?.id();
-    for (key, lease) in [
-        ("a", 0),
-        ("b", 0),
-        ("c", 0),
-        ("d", early),
-        ("e", late),
-        ("f", 0),
-    ] {
-        client
-            .put(key, "old", Some(PutOptions::new().with_lease(lease)))
-            .await?;
+    for (key, lease) in [("a", 0), ("b", 0), ("c", 0), ("d", early), ("e", late), ("f", 0)] {
+        client.put(key, "old", Some(PutOptions::new().with_lease(lease))).await?;
     }
     archive.attach(&primary, None, &[]).await?.kill()?;
-    client
-        .delete("a", Some(DeleteOptions::new().with_from_key()))
-        .await?;
+    client.delete("a", Some(DeleteOptions::new().with_from_key())).await?;
     client.put("c", "new", None).await?;
     client.lease_revoke(early).await?;
 
@@ -41,15 +27,8 @@ async fn a_key_or_lease_that_changes_after_the_preview_is_left_alone() -> Result
     let reader = Reader::open(store, None, None).await?;
     let live = standby(primary.client_endpoints(), AuthSession::new(None));
     let all = Selection::new(&[], &[]).unwrap();
-    let mut undo = Box::pin(Undo::plan(
-        &reader,
-        &all,
-        Extent::Until(Target::Latest),
-        None,
-    ))
-    .await?;
-    undo.preview(live.cluster(), Overwrite::Damaged, |_, _| ())
-        .await?;
+    let mut undo = Box::pin(Undo::plan(&reader, &all, Extent::Until(Target::Latest), None)).await?;
+    undo.preview(live.cluster(), Overwrite::Damaged, |_, _| ()).await?;
     let states = |undo: &Undo| undo.items.iter().map(|item| item.state).collect::<Vec<_>>();
     use UndoState::{Conflict, Differs, LeaseExpired, Missing, Restored};
     ensure!(states(&undo) == [Missing, Missing, Differs, LeaseExpired, Missing, Missing]);
@@ -58,22 +37,8 @@ async fn a_key_or_lease_that_changes_after_the_preview_is_left_alone() -> Result
     }
     client.lease_revoke(late).await?;
     undo.apply(live.cluster()).await?;
-    ensure!(
-        states(&undo)
-            == [
-                Restored,
-                Conflict,
-                Conflict,
-                LeaseExpired,
-                LeaseExpired,
-                Restored
-            ]
-    );
-    let values = read_keys(&client)
-        .await?
-        .1
-        .into_values()
-        .map(|stored| stored.value);
+    ensure!(states(&undo) == [Restored, Conflict, Conflict, LeaseExpired, LeaseExpired, Restored]);
+    let values = read_keys(&client).await?.1.into_values().map(|stored| stored.value);
     ensure!(values.eq(["old", "newer", "newer", "old"].map(str::as_bytes)));
     Ok(())
 }

@@ -14,9 +14,8 @@ async fn fill(client: &Client, from: usize, count: usize, bytes: usize) -> Resul
     let at_once = (1 << 20) / (bytes + 100);
     let numbers: Vec<usize> = (from..from + count).collect();
     for some in numbers.chunks(at_once.clamp(1, 100)) {
-        let puts = some
-            .iter()
-            .map(|number| TxnOp::put(format!("p/{number:08}"), vec![b'v'; bytes], None));
+        let puts =
+            some.iter().map(|number| TxnOp::put(format!("p/{number:08}"), vec![b'v'; bytes], None));
         let puts: Vec<TxnOp> = puts.collect();
         client.kv_client().txn(Txn::new().and_then(puts)).await?;
     }

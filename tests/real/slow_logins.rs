@@ -44,13 +44,7 @@ async fn concurrent_and_retried_requests_share_one_login() -> Result<()> {
     let mut cluster = cluster_with_auth().await?;
     let first = client_without_token(&cluster.endpoints());
     let clients = Vec::from_iter((0..8).map(|_| first.another_connection()));
-    let read_all = || {
-        try_join_all(
-            clients
-                .iter()
-                .map(|client| client.read_header_via_key(b"key")),
-        )
-    };
+    let read_all = || try_join_all(clients.iter().map(|client| client.read_header_via_key(b"key")));
     cluster.pause(0)?;
     for _ in 0..3 {
         ensure!(timeout(GIVE_UP_AFTER, read_all()).await.is_err());

@@ -76,10 +76,8 @@ async fn fill(cluster: &Cluster) -> Result<i64> {
     // Delete a key and put it again in one revision.
     client.put("zz/m", "1", None).await?;
     let everything = DeleteOptions::new().with_from_key();
-    let reput = Txn::new().and_then([
-        TxnOp::delete("zz/", Some(everything)),
-        TxnOp::put("zz/m", "2", None),
-    ]);
+    let reput = Txn::new()
+        .and_then([TxnOp::delete("zz/", Some(everything)), TxnOp::put("zz/m", "2", None)]);
     let response = client.txn(reput).await?;
     let reput = response.header().context("no header")?.revision();
     client.put("last", "1", None).await?;
@@ -100,27 +98,16 @@ async fn users(client: &mut Client) -> Result<()> {
     ] {
         client.role_grant_permission("ranges", permission).await?;
     }
-    client
-        .role_grant_permission("one", Permission::read_write("one"))
-        .await?;
-    client
-        .role_grant_permission("gone", Permission::read("one"))
-        .await?;
+    client.role_grant_permission("one", Permission::read_write("one")).await?;
+    client.role_grant_permission("gone", Permission::read("one")).await?;
     let revoked = None::<RoleRevokePermissionOptions>;
-    client
-        .role_revoke_permission("gone", "one", revoked)
-        .await?;
+    client.role_revoke_permission("gone", "one", revoked).await?;
     for user in ["root", "alice", "bob"] {
         client.user_add(user, "secret", None).await?;
     }
     let no_password = UserAddOptions::new().with_no_pwd();
     client.user_add("cert", "", Some(no_password)).await?;
-    for (user, role) in [
-        ("root", "root"),
-        ("alice", "ranges"),
-        ("alice", "one"),
-        ("cert", "one"),
-    ] {
+    for (user, role) in [("root", "root"), ("alice", "ranges"), ("alice", "one"), ("cert", "one")] {
         client.user_grant_role(user, role).await?;
     }
     client.user_change_password("bob", "other").await?;
@@ -133,10 +120,7 @@ async fn query(cluster: &Cluster, version: Version, written: u64) -> Result<Resp
     let hash = client.hash_kv(0).await?;
     let mut users = BTreeMap::new();
     for user in client.user_list().await?.users() {
-        users.insert(
-            user.clone(),
-            client.user_get(user.as_str()).await?.roles().to_vec(),
-        );
+        users.insert(user.clone(), client.user_get(user.as_str()).await?.roles().to_vec());
     }
     let mut roles = BTreeMap::new();
     for role in client.role_list().await?.roles() {
@@ -152,9 +136,7 @@ async fn query(cluster: &Cluster, version: Version, written: u64) -> Result<Resp
         let urls = member.peer_urls().to_vec();
         (member.id(), name, urls, member.is_learner())
     });
-    let alarms = client
-        .alarm(AlarmAction::Get, AlarmType::None, None)
-        .await?;
+    let alarms = client.alarm(AlarmAction::Get, AlarmType::None, None).await?;
     let alarms = alarms.alarms().iter();
     let status = client.status().await?;
     Ok(Responses {
@@ -173,9 +155,7 @@ async fn query(cluster: &Cluster, version: Version, written: u64) -> Result<Resp
                 Some(number.trim().parse()?)
             }
         },
-        alarms: alarms
-            .map(|alarm| (alarm.member_id(), alarm.alarm() as i32))
-            .collect(),
+        alarms: alarms.map(|alarm| (alarm.member_id(), alarm.alarm() as i32)).collect(),
         members: members.collect(),
         written,
         applied: status.raft_applied_index(),
@@ -203,13 +183,9 @@ fn assert_matches_responses(
         assert_eq!((key.key, &found), (name.as_slice(), stored));
     }
     let leases = contents.leases.iter();
-    let leases: Vec<_> = leases
-        .map(|lease| (lease.id.0, lease.ttl, lease.remaining))
-        .collect();
+    let leases: Vec<_> = leases.map(|lease| (lease.id.0, lease.ttl, lease.remaining)).collect();
     let granted = responses.leases.iter();
-    let granted: Vec<_> = granted
-        .map(|(id, lease)| (*id, lease.granted_ttl, 0))
-        .collect();
+    let granted: Vec<_> = granted.map(|(id, lease)| (*id, lease.granted_ttl, 0)).collect();
     assert_eq!(leases, granted);
     assert_eq!(contents.orphans, 0);
     // etcd 3.4 stores its consistent index only with writes of keys, users and roles.
@@ -218,25 +194,13 @@ fn assert_matches_responses(
         Some(_) => assert!(index > responses.applied, "{index} {responses:?}"),
         None => assert_eq!(index, responses.written),
     }
-    let alarms = contents
-        .alarms
-        .iter()
-        .map(|(member, kind)| (member.0, *kind));
+    let alarms = contents.alarms.iter().map(|(member, kind)| (member.0, *kind));
     assert_eq!(alarms.collect::<Vec<_>>(), responses.alarms);
     let members = contents.cluster.members.iter().map(|member| {
-        (
-            member.id.0,
-            member.name.clone(),
-            member.peer_urls.clone(),
-            member.is_learner,
-        )
+        (member.id.0, member.name.clone(), member.peer_urls.clone(), member.is_learner)
     });
     assert_eq!(members.collect::<Vec<_>>(), responses.members);
-    assert!(
-        contents.unknown_buckets.is_empty(),
-        "{:?}",
-        contents.unknown_buckets
-    );
+    assert!(contents.unknown_buckets.is_empty(), "{:?}", contents.unknown_buckets);
     assert_auth(contents, responses);
     Ok(())
 }
@@ -281,11 +245,7 @@ fn assert_version_metadata(contents: &Contents, responses: &Responses, version: 
     assert_eq!(cluster.storage_version, is_new.then_some(cluster_version));
     let term = (version != Version::V3_4).then_some(responses.term);
     assert_eq!(contents.raft.term.map(|term| term.0), term);
-    let voters = contents
-        .raft
-        .conf_state
-        .as_ref()
-        .map(|state| state.voters.clone());
+    let voters = contents.raft.conf_state.as_ref().map(|state| state.voters.clone());
     let ids = cluster.members.iter().map(|member| member.id).collect();
     assert_eq!(voters, (version != Version::V3_4).then_some(ids));
     let format = match version {
@@ -312,10 +272,7 @@ fn assert_state(contents: &Contents, file: &DbFile, responses: &Responses) -> Re
     for ((name, meta), (expected, stored)) in state.keys().zip(&responses.keys) {
         assert_eq!(name, expected.as_slice());
         assert_eq!(meta.digest, key.digest(&stored.value));
-        assert_eq!(
-            (meta.modified.0, meta.lease.0),
-            (stored.mod_revision, stored.lease)
-        );
+        assert_eq!((meta.modified.0, meta.lease.0), (stored.mod_revision, stored.lease));
     }
     for ((id, lease), (expected, reported)) in state.leases().zip(&responses.leases) {
         assert_eq!((id.0, lease.ttl()), (*expected, reported.granted_ttl));
@@ -338,18 +295,9 @@ async fn check(version: Version) -> Result<()> {
     let written = client.status().await?.raft_index();
     let mut member = AlarmOptions::new();
     member.with_member(cluster.member_id(0)?);
-    client
-        .alarm(AlarmAction::Activate, AlarmType::Nospace, Some(member))
-        .await?;
+    client.alarm(AlarmAction::Activate, AlarmType::Nospace, Some(member)).await?;
     let responses = query(&cluster, version, written).await?;
-    assert_eq!(
-        (
-            responses.alarms.len(),
-            responses.users.len(),
-            responses.roles.len()
-        ),
-        (1, 4, 4)
-    );
+    assert_eq!((responses.alarms.len(), responses.users.len(), responses.roles.len()), (1, 4, 4));
     assert!(responses.leases.len() > 3 && responses.leases[&4242].keys.len() == 1);
     client.auth_enable().await?;
 
@@ -357,9 +305,7 @@ async fn check(version: Version) -> Result<()> {
     let path = saved.to_str().context("a path that is not UTF-8")?;
     cluster.etcdctl(&[ROOT, "snapshot", "save", path]).await?;
     let database = cluster.database(0)?;
-    let in_use = DbFile::open(&database)
-        .err()
-        .context("opened a database that is in use")?;
+    let in_use = DbFile::open(&database).err().context("opened a database that is in use")?;
     assert!(matches!(in_use, FileError::InUse(_)), "{in_use}");
     cluster.stop(0).await?;
 
@@ -370,15 +316,9 @@ async fn check(version: Version) -> Result<()> {
         assert_matches_responses(&contents, &file, &responses)?;
         assert_version_metadata(&contents, &responses, version);
         let state = assert_state(&contents, &file, &responses)?;
-        let reputs: Vec<_> = contents
-            .reputs
-            .iter()
-            .map(|(at, key)| (at.0, &**key))
-            .collect();
+        let reputs: Vec<_> = contents.reputs.iter().map(|(at, key)| (at.0, &**key)).collect();
         assert!(reputs.contains(&(reput, b"zz/m")), "{reputs:?}");
-        let restored = state
-            .reputs()
-            .flat_map(|(at, keys)| keys.map(move |key| (at.0, key)));
+        let restored = state.reputs().flat_map(|(at, keys)| keys.map(move |key| (at.0, key)));
         assert_eq!(restored.collect::<Vec<_>>(), reputs);
 
         let bytes = std::fs::read(&path)?;
@@ -430,10 +370,7 @@ async fn check_compacted_tail(version: Version) -> Result<()> {
     cluster.stop(0).await?;
     let file = DbFile::open(&cluster.database(0)?)?;
     let contents = read(&file)?;
-    assert_eq!(
-        (contents.revision.0, contents.compaction.revision().0),
-        (4, 4)
-    );
+    assert_eq!((contents.revision.0, contents.compaction.revision().0), (4, 4));
     let keys: Vec<_> = contents.keys.iter().map(|key| key.key).collect();
     assert_eq!(keys, [b"kept"]);
     // Before 3.4.34, etcd also deletes the tombstone at the compact revision.
@@ -456,10 +393,7 @@ async fn check_bumped(version: Version) -> Result<()> {
     cluster.etcdctl(&["snapshot", "save", path]).await?;
     let restored = restore(&cluster, &saved, &directory.path().join("restored"))?;
     let contents = read(DbFile::open(&restored)?)?;
-    assert_eq!(
-        (contents.revision.0, contents.compaction.revision().0),
-        (1004, 1004)
-    );
+    assert_eq!((contents.revision.0, contents.compaction.revision().0), (1004, 1004));
     assert!(contents.compaction.is_pending());
     assert_eq!((contents.records, contents.keys.len()), (4, 2));
     let a = contents.keys.find(b"a").context("a is live")?;
@@ -471,21 +405,12 @@ async fn check_bumped(version: Version) -> Result<()> {
 fn restore(cluster: &Cluster, saved: &Path, directory: &Path) -> Result<PathBuf> {
     let etcdutl = cluster.binaries()?.etcdutl.as_ref().context("etcdutl")?;
     let output = Command::new(etcdutl)
-        .args([
-            "snapshot",
-            "restore",
-            "--bump-revision=1000",
-            "--mark-compacted",
-        ])
+        .args(["snapshot", "restore", "--bump-revision=1000", "--mark-compacted"])
         .arg("--data-dir")
         .arg(directory)
         .arg(saved)
         .output()?;
-    ensure!(
-        output.status.success(),
-        "{}",
-        String::from_utf8_lossy(&output.stderr)
-    );
+    ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     Ok(directory.join("member/snap/db"))
 }
 

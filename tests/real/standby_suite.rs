@@ -85,9 +85,7 @@ impl Subject for Real {
     async fn contents(&self) -> Result<Contents> {
         let (_, keys) = read_keys(&self.client).await?;
         let each = keys.into_iter();
-        Ok(each
-            .map(|(key, kept)| (key, (kept.value, kept.mod_revision, kept.version)))
-            .collect())
+        Ok(each.map(|(key, kept)| (key, (kept.value, kept.mod_revision, kept.version))).collect())
     }
 
     async fn put(&self, key: &[u8], value: &[u8]) -> Result<()> {
@@ -179,11 +177,7 @@ pub(crate) fn transaction(
 }
 
 pub(crate) fn put_value(key: impl Into<Bytes>, value: Value) -> Write {
-    Write::Put(Put {
-        key: key.into(),
-        value,
-        lease: LeaseId(0),
-    })
+    Write::Put(Put { key: key.into(), value, lease: LeaseId(0) })
 }
 
 fn put(key: impl Into<Bytes>, value: &'static str) -> Nested<Write> {
@@ -228,10 +222,7 @@ pub(crate) async fn refused<B: Subject>(
     let before = subject.contents().await?;
     let revision = standby.about().await?.revision;
     let response = standby.write(transaction).await;
-    ensure!(
-        subject.contents().await? == before,
-        "{response:?}: keys changed"
-    );
+    ensure!(subject.contents().await? == before, "{response:?}: keys changed");
     ensure!(standby.about().await?.revision == revision, "{response:?}");
     Ok(response)
 }
@@ -267,10 +258,7 @@ async fn reads_one_key(subject: &impl Subject) -> Result<()> {
         anyhow::bail!("no revision");
     };
     for (key, value) in [("a".into(), "value"), (checkpoint_key(), "1")] {
-        let stored = StoredValue {
-            value: value.into(),
-            mod_revision,
-        };
+        let stored = StoredValue { value: value.into(), mod_revision };
         ensure!(standby.read(&key).await? == Some(stored), "{key:?}");
     }
     Ok(())
@@ -324,19 +312,14 @@ async fn detects_an_empty_standby(subject: &impl Subject) -> Result<()> {
             applied(standby.write(&claim).await).with_context(|| format!("{shown}"))?;
         } else {
             let response = refused(subject, &mut standby, &claim).await?;
-            ensure!(
-                response == Ok(TxnOutcome::GuardFailed),
-                "{shown}: {response:?}"
-            );
+            ensure!(response == Ok(TxnOutcome::GuardFailed), "{shown}: {response:?}");
         }
     }
     Ok(())
 }
 
 fn many(count: usize) -> Vec<Write> {
-    (0..count)
-        .map(|n| put_value(format!("n/{n:04}"), Value::Given("1".into())))
-        .collect()
+    (0..count).map(|n| put_value(format!("n/{n:04}"), Value::Given("1".into()))).collect()
 }
 
 async fn applies_nested_writes_atomically(subject: &impl Subject) -> Result<()> {
@@ -359,10 +342,7 @@ async fn applies_nested_writes_atomically(subject: &impl Subject) -> Result<()> 
     for writes in [flat(limit), outer.clone()] {
         let over = transaction(guard, "3", writes);
         let response = refused(subject, &mut standby, &over).await?;
-        ensure!(
-            matches!(response, Err(Failure::TooManyOps(_))),
-            "{response:?}"
-        );
+        ensure!(matches!(response, Err(Failure::TooManyOps(_))), "{response:?}");
     }
     outer.remove(0);
     applied(standby.write(&transaction(guard, "4", outer)).await)?;
@@ -378,17 +358,11 @@ async fn keeps_values(subject: &impl Subject) -> Result<()> {
     let guard = applied(standby.write(&write).await)?;
     let contents = subject.contents().await?;
     let (value, revision, version) = &contents[&b"a"[..]];
-    ensure!(
-        (value.as_slice(), *version) == (b"value", 2),
-        "{contents:?}"
-    );
+    ensure!((value.as_slice(), *version) == (b"value", 2), "{contents:?}");
     ensure!(Guard::WrittenAt(*revision) == guard, "{contents:?}");
     let missing = transaction(guard, "3", vec![put("c", "1"), kept("missing")]);
     let response = refused(subject, &mut standby, &missing).await?;
-    ensure!(
-        matches!(response, Err(Failure::Diverged(_))),
-        "{response:?}"
-    );
+    ensure!(matches!(response, Err(Failure::Diverged(_))), "{response:?}");
     Ok(())
 }
 
@@ -490,12 +464,7 @@ async fn lists_foreign_keys(subject: &impl Subject) -> Result<()> {
 /// Keys that are out of scope do not block the first transaction.
 async fn ignores_keys_out_of_scope(subject: &impl Subject) -> Result<()> {
     subject.clear().await?;
-    let texts = |texts: &[&str]| {
-        texts
-            .iter()
-            .map(|text| (*text).to_owned())
-            .collect::<Vec<_>>()
-    };
+    let texts = |texts: &[&str]| texts.iter().map(|text| (*text).to_owned()).collect::<Vec<_>>();
     let prefixes = parse(&texts(&["a/", "c/"]), &texts(&["a/x/"]), &texts(&["c/=b/"]));
     let prefixes = prefixes.map_err(|(_, _, why)| anyhow::anyhow!(why))?;
     let mut standby = subject.standby_for(Scope::new(prefixes)?);
@@ -525,10 +494,7 @@ async fn rejects_oversized_requests(subject: &impl Subject) -> Result<()> {
         let write = Nested::Op(put_value("large", value));
         let response =
             refused(subject, &mut standby, &transaction(guard, "1", vec![write])).await?;
-        ensure!(
-            matches!(response, Err(Failure::TooLarge(_))),
-            "{response:?}"
-        );
+        ensure!(matches!(response, Err(Failure::TooLarge(_))), "{response:?}");
     }
     let value = Value::Given(vec![0; 1 << 20].into());
     let write = Nested::Op(put_value("large", value));
@@ -557,21 +523,14 @@ async fn applies_a_chain_once_and_in_order(subject: &impl Subject) -> Result<()>
         let mut writer = StreamWriter::new(standby, checkpoint_key(), guard, Default::default());
         let before = writer.standby().about().await?.revision;
         // An earlier attempt is applied late, and only in part.
-        let mut earlier = StreamWriter::new(
-            subject.standby(),
-            checkpoint_key(),
-            guard,
-            Default::default(),
-        );
+        let mut earlier =
+            StreamWriter::new(subject.standby(), checkpoint_key(), guard, Default::default());
         write_chain(&mut earlier, chain(guard, 2)).await?;
         if is_taken {
             subject.put(&checkpoint_key(), b"theirs").await?;
         } else {
             let (written, count) = write_chain(&mut writer, chain(guard, 41)).await?;
-            ensure!(
-                (written.revision, count) == (before + 42, 42),
-                "{written:?}"
-            );
+            ensure!((written.revision, count) == (before + 42, 42), "{written:?}");
             let keys = subject.contents().await?;
             for number in 1..=42 {
                 let (_, modified, version) = keys[format!("k{number}").as_bytes()];
@@ -599,9 +558,7 @@ pub(crate) async fn write_chain<S: Standby>(
 ) -> Result<(Written, usize), WriteError> {
     let checkpoint = chain.checkpoint;
     let writes = chain.writes;
-    writer
-        .write_chain(Link { checkpoint, writes }, chain.links)
-        .await
+    writer.write_chain(Link { checkpoint, writes }, chain.links).await
 }
 
 async fn pads_exactly(subject: &impl Subject) -> Result<()> {
@@ -623,25 +580,17 @@ async fn suite(subject: &impl Subject) -> Result<()> {
     reports_its_identity(subject).await.context("about")?;
     reads_one_key(subject).await.context("read")?;
     guards_each_transaction(subject).await.context("guards")?;
-    applies_a_chain_once_and_in_order(subject)
-        .await
-        .context("chain")?;
+    applies_a_chain_once_and_in_order(subject).await.context("chain")?;
     pads_exactly(subject).await.context("padding")?;
     detects_an_empty_standby(subject).await.context("empty")?;
-    applies_nested_writes_atomically(subject)
-        .await
-        .context("nested")?;
+    applies_nested_writes_atomically(subject).await.context("nested")?;
     keeps_values(subject).await.context("kept values")?;
     deletes_ranges(subject).await.context("deletes")?;
-    leaves_reserved_keys_alone(subject)
-        .await
-        .context("reserved keys")?;
+    leaves_reserved_keys_alone(subject).await.context("reserved keys")?;
     compaction(subject).await.context("compaction")?;
     lists_foreign_keys(subject).await.context("foreign keys")?;
     ignores_keys_out_of_scope(subject).await.context("scope")?;
-    rejects_oversized_requests(subject)
-        .await
-        .context("too large")
+    rejects_oversized_requests(subject).await.context("too large")
 }
 
 #[tokio::test]
@@ -665,10 +614,7 @@ macro_rules! real {
             applies_a_chain_once_and_in_order(&subject).await?;
             pads_exactly(&subject).await?;
             let status = subject.peer_port.context("no peer port")?.status();
-            ensure!(
-                status.proposed > 3_000 && status.fallbacks == 0,
-                "{status:?}"
-            );
+            ensure!(status.proposed > 3_000 && status.fallbacks == 0, "{status:?}");
             Ok(())
         }
     };
@@ -709,14 +655,8 @@ async fn compaction(subject: &impl Subject) -> Result<()> {
         anyhow::bail!("no revision");
     };
     standby.compact(first + 2).await?;
-    ensure!(
-        subject.is_compacted(first + 1).await?,
-        "the history was not compacted"
-    );
-    ensure!(
-        !subject.is_compacted(first + 2).await?,
-        "too much was compacted"
-    );
+    ensure!(subject.is_compacted(first + 1).await?, "the history was not compacted");
+    ensure!(!subject.is_compacted(first + 2).await?, "too much was compacted");
     for again in [first + 2, first + 1, 1] {
         standby.compact(again).await?;
     }

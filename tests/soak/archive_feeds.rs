@@ -62,11 +62,7 @@ impl Scene {
         let s3 = S3::start().await?;
         let archive = Archive::at(s3.url_via(&s3.endpoint()))?;
         // The leader compacts its log during an outage.
-        let site = || {
-            Cluster::builder(Version::V3_6)
-                .snapshot_count(500)
-                .catch_up_entries(500)
-        };
+        let site = || Cluster::builder(Version::V3_6).snapshot_count(500).catch_up_entries(500);
         // With ordered writes, the largest value would not halt replication.
         let options = format!("archive: {}\nordered-writes: off", archive.url);
         let mut sites =
@@ -106,17 +102,11 @@ impl Scene {
             let pages = self.sites.get("/status").await.unwrap_or_default();
             for page in &pages {
                 let page: Value = serde_json::from_str(page)?;
-                let until = page["archive"]["restorable_until"]
-                    .as_f64()
-                    .unwrap_or_default();
+                let until = page["archive"]["restorable_until"].as_f64().unwrap_or_default();
                 self.restorable_until = self.restorable_until.max(until);
             }
             oldest = oldest.max(Timestamp::now().unix_seconds() - self.restorable_until);
-            ensure!(
-                oldest <= AGE_MAX_SECONDS,
-                "{what}: {pages:#?}\n{}",
-                self.sites.logs()
-            );
+            ensure!(oldest <= AGE_MAX_SECONDS, "{what}: {pages:#?}\n{}", self.sites.logs());
         }
         println!(
             "{} instances, {what}: the restorable time was at most {oldest:.1} s old",
@@ -126,18 +116,13 @@ impl Scene {
     }
 
     async fn watchers(&self) -> Result<f64> {
-        self.sites[self.primary]
-            .metric(0, "etcd_debugging_mvcc_watcher_total")
-            .await
+        self.sites[self.primary].metric(0, "etcd_debugging_mvcc_watcher_total").await
     }
 
     async fn count_bases(&self) -> Result<u64> {
         let listing = self.archive.json(&["archive"]).await?;
         let ranges = listing["ranges"].as_array().context("no ranges")?;
-        Ok(ranges
-            .iter()
-            .filter_map(|range| range["bases"].as_u64())
-            .sum())
+        Ok(ranges.iter().filter_map(|range| range["bases"].as_u64()).sum())
     }
 
     async fn check_restores(&mut self) -> Result<()> {
@@ -149,11 +134,7 @@ impl Scene {
         ensure!(samples.len() > 10);
         let mut restored = Cluster::builder(Version::V3_6).start().await?;
         for sample in &samples {
-            ensure!(
-                listed.contains(&sample.0),
-                "revision {} is not listed",
-                sample.0
-            );
+            ensure!(listed.contains(&sample.0), "revision {} is not listed", sample.0);
             self.archive.assert_restores(&mut restored, sample).await?;
         }
         println!("{} sampled revisions were restored", samples.len());
@@ -179,10 +160,7 @@ async fn survive_outages_and_moves(instances: usize) -> Result<()> {
     // The standby accepts no request of this size, so replication halts until it is deleted.
     let mut paris = scene.sites[Paris].client().await?;
     paris.put("large", vec![0; 1_572_700], None).await?;
-    scene
-        .sites
-        .wait_status("a halt", |status| status["phase"] == "halted")
-        .await?;
+    scene.sites.wait_status("a halt", |status| status["phase"] == "halted").await?;
     scene.observe("replication has halted", PHASE).await?;
     paris.delete("large", None).await?;
     scene.sites[Berlin].kill(0)?;
@@ -226,13 +204,9 @@ async fn a_standby_that_fails_every_minute_causes_at_most_three_bases() -> Resul
     let before = scene.count_bases().await?;
     for _ in 0..20 {
         scene.sites[Berlin].kill(0)?;
-        scene
-            .observe("the standby is down", Duration::from_secs(30))
-            .await?;
+        scene.observe("the standby is down", Duration::from_secs(30)).await?;
         scene.sites[Berlin].restart(0).await?;
-        scene
-            .observe("the standby is back", Duration::from_secs(30))
-            .await?;
+        scene.observe("the standby is back", Duration::from_secs(30)).await?;
     }
     scene.observe("the standby stays", 6 * PHASE).await?;
     let bases = scene.count_bases().await? - before;

@@ -114,19 +114,12 @@ async fn under_load(from: Version, to: Version) -> Result<()> {
     let delays = delays(&on_primary, &on_standby, true);
     show("puts", &delays);
     println!("{}", syncer.status().await?["standby_users"]);
-    ensure!(
-        delays.len() == written,
-        "only {} puts were replicated",
-        delays.len()
-    );
+    ensure!(delays.len() == written, "only {} puts were replicated", delays.len());
     let last = delays.last().context("no put")?;
     ensure!(*last < 1_000, "more than a second behind: {last} ms");
     // A user that was not deleted can log in with its latest password.
     client(standby, "guest-1").await?;
-    ensure!(
-        client(standby, "guest-2").await.is_err(),
-        "the deleted user guest-2 can log in"
-    );
+    ensure!(client(standby, "guest-2").await.is_err(), "the deleted user guest-2 can log in");
     Ok(())
 }
 
@@ -150,21 +143,14 @@ async fn a_failover_waits_while_passwords_are_hashed_for_over_a_minute() -> Resu
         .await?;
     let mut client = pair.primary.client().await?;
     for number in 0..100 {
-        client
-            .user_add(format!("user-{number}"), PASSWORD, None)
-            .await?;
+        client.user_add(format!("user-{number}"), PASSWORD, None).await?;
     }
     let index = pair.primary.status(0).await?.raft_index();
     let has_all = |status: &serde_json::Value| status["raft"]["committed"].as_u64() >= Some(index);
-    pair.syncer
-        .wait_status("all entries", PATIENCE, has_all)
-        .await?;
+    pair.syncer.wait_status("all entries", PATIENCE, has_all).await?;
     // The instance needs the primary's version before it can apply the first user.
     let mut standby = pair.standby.client().await?;
-    eventually("the first user", PATIENCE, async || {
-        Ok(standby.user_get("user-0").await?)
-    })
-    .await?;
+    eventually("the first user", PATIENCE, async || Ok(standby.user_get("user-0").await?)).await?;
     pair.primary.kill(0)?;
 
     let started = Instant::now();

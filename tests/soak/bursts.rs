@@ -14,9 +14,7 @@ const WITHIN: Duration = Duration::from_secs(300);
 
 async fn wait_for_revision(syncer: &mut Syncer, revision: i64) -> Result<Value> {
     let is_reached = |status: &Value| status["revision"]["primary"] == revision;
-    syncer
-        .wait_status("the last revision", WITHIN, is_reached)
-        .await
+    syncer.wait_status("the last revision", WITHIN, is_reached).await
 }
 
 /// 64 clients put and delete 200 keys for 10 s. Each cluster has three members.
@@ -45,10 +43,7 @@ async fn revisions_are_preserved_through_a_burst() -> Result<()> {
     try_join_all((0..64).map(work)).await?;
     let (last, expected) = read_keys(&client).await?;
     let status = wait_for_revision(&mut syncer, last).await?;
-    println!(
-        "{last} revisions, all replicated {:.1?} after the first write",
-        started.elapsed()
-    );
+    println!("{last} revisions, all replicated {:.1?} after the first write", started.elapsed());
     let (_, mut found) = read_keys(&standby.client().await?).await?;
     found.retain(|key, _| !key.starts_with(META_PREFIX));
     ensure!(found == expected, "{status}");

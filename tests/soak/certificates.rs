@@ -30,10 +30,7 @@ struct Renewed {
 
 impl Renewed {
     fn expires_unix(&self) -> Result<u64> {
-        Ok(self
-            .expires
-            .duration_since(SystemTime::UNIX_EPOCH)?
-            .as_secs())
+        Ok(self.expires.duration_since(SystemTime::UNIX_EPOCH)?.as_secs())
     }
 
     /// Whether a message mentions one of the certificates and its expiry.
@@ -78,11 +75,8 @@ async fn wait_reloaded(syncer: &mut Syncer, renewed: &Renewed) -> Result<Value> 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn certificates_are_renewed_under_load() -> Result<()> {
     // Preserving revisions at this rate could itself cause warnings about lag.
-    let Pair {
-        mut syncer,
-        primary,
-        standby,
-    } = start_pair(&["--history=keep", "--revisions=any"]).await?;
+    let Pair { mut syncer, primary, standby } =
+        start_pair(&["--history=keep", "--revisions=any"]).await?;
     let load = SteadyLoad::start(primary, standby).await?;
     let round = load.start_round(0).await?;
     let before = syncer.log()?.len();

@@ -43,21 +43,14 @@ impl Clients {
 /// Waits until the standby has caught up and is at the primary's revision. While padding revisions
 /// are outstanding, a lagging watcher could miss deletions.
 async fn wait_caught_up(pair: &mut Pair) -> Result<()> {
-    let expected = pair
-        .primary
-        .status(0)
-        .await?
-        .header()
-        .map(|header| header.revision());
+    let expected = pair.primary.status(0).await?.header().map(|header| header.revision());
     let is_replicated = |status: &Value| {
         let revision = &status["revision"];
         revision["primary"].as_i64() >= expected
             && status["lag"]["entries"] == 0
             && revision["standby"] == revision["primary"]
     };
-    let waiting = pair
-        .syncer
-        .wait_status("the burst", RESPONSE_TIMEOUT, is_replicated);
+    let waiting = pair.syncer.wait_status("the burst", RESPONSE_TIMEOUT, is_replicated);
     waiting.await.map(drop)
 }
 

@@ -28,11 +28,7 @@ async fn a_switchover_under_load_merges_no_revision() -> Result<()> {
     standby.use_real_margins();
     let builder = Syncer::builder(&primary, &standby)?.default_replay_limit();
     let (syncer, _) = attach_within(&primary, builder, PATIENCE).await?;
-    let pair = Pair {
-        syncer,
-        primary,
-        standby,
-    };
+    let pair = Pair { syncer, primary, standby };
     let mut writers = JoinSet::new();
     for writer in 0..WRITERS {
         let mut client = client.kv_client();
@@ -45,10 +41,7 @@ async fn a_switchover_under_load_merges_no_revision() -> Result<()> {
     }
     tokio::time::sleep(Duration::from_secs(5)).await;
     ensure!(writers.try_join_next().is_none(), "a writer has failed");
-    ensure!(
-        !pair.syncer.has_logged("merging-revisions")?,
-        "the machine is too busy"
-    );
+    ensure!(!pair.syncer.has_logged("merging-revisions")?, "the machine is too busy");
 
     let report = pair.run_move("switch", &[]).await?;
     ensure!(!pair.syncer.has_logged("merging-revisions")?, "{report:#}");

@@ -129,12 +129,7 @@ async fn connect(
     server.set_nodelay(true)?;
     let ((from_dialer, to_dialer), (from_server, to_server)) = (dialer.split(), server.split());
     tokio::try_join!(
-        forward(
-            from_dialer,
-            to_server,
-            (route, Direction::Out),
-            conditions.clone()
-        ),
+        forward(from_dialer, to_server, (route, Direction::Out), conditions.clone()),
         forward(from_server, to_dialer, (route, Direction::Back), conditions),
     )?;
     Ok(())
@@ -159,9 +154,7 @@ async fn forward(
         loop {
             // A reset is forwarded like the end of the stream: as an empty chunk, after the data.
             let length = from.read(&mut buffer).await.unwrap_or(0);
-            queue
-                .send((Instant::now(), buffer[..length].to_vec()))
-                .await?;
+            queue.send((Instant::now(), buffer[..length].to_vec())).await?;
             if length == 0 {
                 return anyhow::Ok(());
             }

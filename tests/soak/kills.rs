@@ -43,12 +43,9 @@ struct Fixture {
 }
 
 async fn root(endpoints: &[String]) -> Result<Client> {
-    let options = ConnectOptions::new()
-        .with_user("root", ROOT_PASSWORD)
-        .with_timeout(Duration::from_secs(5));
-    Client::connect(endpoints, Some(options))
-        .await
-        .context("log in as root")
+    let options =
+        ConnectOptions::new().with_user("root", ROOT_PASSWORD).with_timeout(Duration::from_secs(5));
+    Client::connect(endpoints, Some(options)).await.context("log in as root")
 }
 
 /// Whether the cluster accepts this user name and password.
@@ -141,15 +138,10 @@ impl Fixture {
             let primary = &self.primary_root;
             let standby = &self.standby_root;
             let found = eventually("the kill is classified", EQUAL_WITHIN, async || {
-                observer
-                    .interrupted(primary, standby, status.as_ref(), writer)
-                    .await
+                observer.interrupted(primary, standby, status.as_ref(), writer).await
             })
             .await?;
-            println!(
-                "{}: kill {number}, targeting {target:?}: {found:?}",
-                self.name
-            );
+            println!("{}: kill {number}, targeting {target:?}: {found:?}", self.name);
             hits.record(&found);
             let next = Target::of(number + 1);
             if next == Target::CatchingUp {
@@ -177,19 +169,12 @@ impl Fixture {
             let granted = read_standby_leases(&self.standby_root).await?;
             ensure!(granted.is_empty(), "leases on the standby: {granted:?}");
             let (expected, found) = timing::users(&self.primary_root, &self.standby_root).await?;
-            ensure!(
-                expected == found,
-                "users: primary {expected:?}, standby {found:?}"
-            );
+            ensure!(expected == found, "users: primary {expected:?}, standby {found:?}");
             let status = self.pair.syncer.status().await?;
-            ensure!(
-                status["revision"]["primary"].as_i64() == Some(revision),
-                "{status}"
-            );
+            ensure!(status["revision"]["primary"].as_i64() == Some(revision), "{status}");
             Ok(keys.len())
         });
-        same.await
-            .with_context(|| self.pair.syncer.log().unwrap_or_default())
+        same.await.with_context(|| self.pair.syncer.log().unwrap_or_default())
     }
 
     /// Checks that the standby accepts exactly the passwords that the primary accepts. Returns how
@@ -244,19 +229,12 @@ async fn kills(from: Version, to: Version, seed: u64) -> Result<()> {
     let primary = history::of_primary(&fixture.primary_root).await?;
     let standby = history::of_standby(&fixture.standby_root).await?;
     let statistics: Statistics = history::compare(&primary, &standby)?;
-    println!(
-        "{}: {statistics:?}, {:.0} s in all",
-        fixture.name,
-        started.elapsed().as_secs_f64()
-    );
+    println!("{}: {statistics:?}, {:.0} s in all", fixture.name, started.elapsed().as_secs_f64());
     let installed = fixture.pair.syncer.installations()?.len();
     println!("{}: {installed} snapshots installed", fixture.name);
     if kills >= KILLS {
         hits.ensure_all()?;
-        ensure!(
-            installed > 0 && statistics.revisions_by_snapshot > 0,
-            "{statistics:?}"
-        );
+        ensure!(installed > 0 && statistics.revisions_by_snapshot > 0, "{statistics:?}");
         ensure!(statistics.bases > 1, "{statistics:?}");
     }
     Ok(())

@@ -57,16 +57,7 @@ impl Fixture {
         args.push(format!("-lease={lease}"));
         let clients = GoClient::start("kubernetes/clients", &args).await?;
         let syncer = attach_seeded(&primary, &mut standby).await?;
-        Ok(Self {
-            pair: Pair {
-                syncer,
-                primary,
-                standby,
-            },
-            api,
-            etcd,
-            clients,
-        })
+        Ok(Self { pair: Pair { syncer, primary, standby }, api, etcd, clients })
     }
 
     /// Points the API server at the standby. If the API server is restarted, waits until it is
@@ -117,11 +108,7 @@ impl Fixture {
             for command in ["seen", "list"] {
                 let found = self.clients.send_command(command).await?;
                 let wrong = differences(&stored, &found);
-                ensure!(
-                    wrong.is_empty(),
-                    "{command}: {} wrong: {wrong:?}",
-                    wrong.len()
-                );
+                ensure!(wrong.is_empty(), "{command}: {} wrong: {wrong:?}", wrong.len());
             }
             Ok(())
         })
@@ -142,10 +129,7 @@ impl Fixture {
         ensure!(controller["lost"] == 0, "{controller}");
         let conflicts = controller["conflicts_ms"].as_array();
         let is_early = |at: &Value| (0..=CONFLICTS_WITHIN_MS).contains(&at.as_i64().unwrap_or(-1));
-        ensure!(
-            conflicts.is_some_and(|all| all.iter().all(is_early)),
-            "{controller}"
-        );
+        ensure!(conflicts.is_some_and(|all| all.iter().all(is_early)), "{controller}");
         let elected = json!({"leaders": ["first"], "ended": 0, "most_leaders": 1});
         ensure!(seen["election"] == elected, "{seen}");
         Ok(seen)
@@ -157,17 +141,10 @@ fn differences(expected: &Value, found: &Value) -> Vec<String> {
     let (Some(expected), Some(found)) = (expected.as_object(), found.as_object()) else {
         return vec!["no objects".to_owned()];
     };
-    let names = expected
-        .keys()
-        .chain(found.keys().filter(|name| !expected.contains_key(*name)));
+    let names = expected.keys().chain(found.keys().filter(|name| !expected.contains_key(*name)));
     let wrong = names.filter(|name| expected.get(*name) != found.get(*name));
-    let wrong = wrong.map(|name| {
-        format!(
-            "{name}: {:?}, not {:?}",
-            found.get(name),
-            expected.get(name)
-        )
-    });
+    let wrong =
+        wrong.map(|name| format!("{name}: {:?}, not {:?}", found.get(name), expected.get(name)));
     wrong.collect()
 }
 
@@ -213,18 +190,9 @@ async fn run_failover(server: Server) -> Result<()> {
     let mut fixture = Fixture::start(LONG_LEASE).await?;
     fixture.clients.send_command(BURST).await?;
     fixture.clients.send_command("pause").await?;
-    let revision = fixture
-        .pair
-        .primary
-        .status(0)
-        .await?
-        .header()
-        .map(|header| header.revision());
+    let revision = fixture.pair.primary.status(0).await?.header().map(|header| header.revision());
     let is_replicated = |status: &Value| status["revision"]["primary"].as_i64() >= revision;
-    let waiting = fixture
-        .pair
-        .syncer
-        .wait_status("the burst", RESPONSE_TIMEOUT, is_replicated);
+    let waiting = fixture.pair.syncer.wait_status("the burst", RESPONSE_TIMEOUT, is_replicated);
     waiting.await?;
     fixture.pair.syncer.kill()?;
     fixture.clients.send_command(LOST).await?;

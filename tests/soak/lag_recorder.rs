@@ -47,9 +47,7 @@ pub(crate) async fn observe(mut client: Client, prefix: &str) -> Result<EventTim
         let mut next = 0;
         loop {
             while let Ok(Some(response)) = stream.message().await {
-                next = response
-                    .header()
-                    .map_or(next, |header| header.revision() + 1);
+                next = response.header().map_or(next, |header| header.revision() + 1);
                 recorded.record(response.events());
             }
             // The member is down: resume the watch on another member.

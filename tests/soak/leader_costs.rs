@@ -164,15 +164,9 @@ async fn compare(version: Version) -> Result<()> {
         let baseline = alone.last.heap_bytes;
         ensure!(heap < etcd.last.heap_bytes * 1.02, "{figures:?}, {etcd:?}");
         let grown = (heap - figures.first.heap_bytes) - (baseline - alone.first.heap_bytes);
-        ensure!(
-            grown < baseline * 0.02,
-            "the heap grows: {figures:?}, {alone:?}"
-        );
+        ensure!(grown < baseline * 0.02, "the heap grows: {figures:?}, {alone:?}");
         ensure!(figures.sent_bytes < written * SHARE_MAX, "{figures:?}");
-        ensure!(
-            figures.writes as f64 > alone.writes as f64 * (1.0 - SHARE_MAX),
-            "{figures:?}"
-        );
+        ensure!(figures.writes as f64 > alone.writes as f64 * (1.0 - SHARE_MAX), "{figures:?}");
     }
     Ok(())
 }

@@ -62,12 +62,7 @@ async fn write(primary: &Cluster, name: &'static str, duration: Duration) -> Res
         slowest = slowest.max(slow);
     }
     let writes_per_second = done as f64 / started.elapsed().as_secs_f64();
-    let phase = Phase {
-        name,
-        writes_per_second,
-        failed: failed.load(Ordering::Relaxed),
-        slowest,
-    };
+    let phase = Phase { name, writes_per_second, failed: failed.load(Ordering::Relaxed), slowest };
     println!(
         "{:<28} {:>8.0} writes/s, {} failed, slowest {:.0} ms",
         phase.name,
@@ -98,45 +93,22 @@ async fn harmless(version: Version) -> Result<()> {
     syncer.kill()?;
     phases.push(write(&primary, "learner killed", ten).await?);
     let status = primary.member_list().await?;
-    let learner = status
-        .iter()
-        .find(|member| member.is_learner())
-        .expect("the learner is a member")
-        .id();
+    let learner =
+        status.iter().find(|member| member.is_learner()).expect("the learner is a member").id();
     primary.remove_member(learner).await?;
     let alone = write(&primary, "no learner", ten).await?;
 
     for phase in phases.iter().chain([&alone]) {
-        ensure!(
-            phase.failed == 0,
-            "{}: {} writes failed",
-            phase.name,
-            phase.failed
-        );
-        ensure!(
-            phase.slowest < SLOWEST_WRITE,
-            "{}: {:?}",
-            phase.name,
-            phase.slowest
-        );
+        ensure!(phase.failed == 0, "{}: {} writes failed", phase.name, phase.failed);
+        ensure!(phase.slowest < SLOWEST_WRITE, "{}: {:?}", phase.name, phase.slowest);
     }
     // The running learner shares two cores with the primary, so compare only the later phases.
     for phase in &phases[1..] {
         let ratio = phase.writes_per_second / alone.writes_per_second;
-        println!(
-            "{:<28} {ratio:.2} of the rate without a learner",
-            phase.name
-        );
-        ensure!(
-            ratio > 0.7,
-            "{}: {ratio:.2} of the rate without a learner",
-            phase.name
-        );
+        println!("{:<28} {ratio:.2} of the rate without a learner", phase.name);
+        ensure!(ratio > 0.7, "{}: {ratio:.2} of the rate without a learner", phase.name);
     }
-    ensure!(
-        raft_term(&primary).await? == term,
-        "the primary had an election"
-    );
+    ensure!(raft_term(&primary).await? == term, "the primary had an election");
     Ok(())
 }
 

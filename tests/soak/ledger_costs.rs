@@ -65,13 +65,7 @@ async fn ledger_writes_less_than_half_as_much_as_the_keys() -> Result<()> {
         percent("checkpoint"),
     );
     let bytes = state["ledger_bytes"].as_u64().context("no size")?;
-    println!(
-        "{:.1} bytes in the ledger for each key",
-        bytes as f64 / KEYS as f64
-    );
-    ensure!(
-        percent("ledger") < 50.0,
-        "the ledger wrote more than half as much as the keys"
-    );
+    println!("{:.1} bytes in the ledger for each key", bytes as f64 / KEYS as f64);
+    ensure!(percent("ledger") < 50.0, "the ledger wrote more than half as much as the keys");
     Ok(())
 }

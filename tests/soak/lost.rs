@@ -163,13 +163,7 @@ async fn fail_over(from: Version, to: Version) -> Result<()> {
     }
     let urls = primary.endpoints();
     let ca = primary.security().context("no TLS")?.ca_file();
-    let args = [
-        "--yes",
-        "--primary-endpoints",
-        &urls,
-        "--primary-cacert",
-        &ca,
-    ];
+    let args = ["--yes", "--primary-endpoints", &urls, "--primary-cacert", &ca];
     let done = report("promote", &standby, &args).await?;
     let promoted = standby.client().await?;
     promoted.kv_client().put("first", "", None).await?;
@@ -230,16 +224,10 @@ async fn check_writes(
     let mut lost = 0;
     for (key, written) in &acknowledged {
         let is_present = keys.contains_key(key.as_bytes());
-        ensure!(
-            is_present == (*written <= revision),
-            "{key} of {written}, up to {revision}"
-        );
+        ensure!(is_present == (*written <= revision), "{key} of {written}, up to {revision}");
         lost += usize::from(!is_present);
     }
-    println!(
-        "{lost} of {} acknowledged writes are lost",
-        acknowledged.len()
-    );
+    println!("{lost} of {} acknowledged writes are lost", acknowledged.len());
     Ok(())
 }
 

@@ -8,12 +8,7 @@
 //! * The manual's procedures that restart or replace members.
 //! * The watch and ZooKeeper sources, and upgrades from earlier releases.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::panic,
-    clippy::print_stdout
-)]
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::print_stdout)]
 
 mod archive_feeds;
 mod auth_changes;

@@ -35,13 +35,9 @@ impl Scene {
     async fn helm(&self, line: &str) -> Result<String> {
         let program = install("tests/kubernetes/tools.sh").await?.join("helm");
         let mut helm = tokio::process::Command::new(program);
-        helm.args(line.split(' '))
-            .args(["--namespace=shop", "--kubeconfig"]);
-        let output = helm
-            .arg(self.api.kubeconfig()?)
-            .env("HOME", self.archive.path(""))
-            .output()
-            .await?;
+        helm.args(line.split(' ')).args(["--namespace=shop", "--kubeconfig"]);
+        let output =
+            helm.arg(self.api.kubeconfig()?).env("HOME", self.archive.path("")).output().await?;
         ensure!(output.status.success(), "helm {line}: {output:?}");
         Ok(String::from_utf8(output.stdout)?)
     }
@@ -49,17 +45,9 @@ impl Scene {
     fn start_controllers(&self) -> Result<Process> {
         let mut manager = Command::new(self.binaries.join("kube-controller-manager"));
         // The node sends no heartbeats.
-        manager.args([
-            "--secure-port=0",
-            "--leader-elect=false",
-            "--controllers=*,-nodelifecycle",
-        ]);
+        manager.args(["--secure-port=0", "--leader-elect=false", "--controllers=*,-nodelifecycle"]);
         manager.arg("--kubeconfig").arg(self.api.kubeconfig()?);
-        Process::spawn(
-            "kube-controller-manager",
-            manager,
-            &self.archive.path("log"),
-        )
+        Process::spawn("kube-controller-manager", manager, &self.archive.path("log"))
     }
 
     /// Fails unless the pods run. Kubernetes rebuilds those, so they are not part of the result.
@@ -69,48 +57,31 @@ impl Scene {
         let kinds = "deploy,configmaps,secrets,pvc,widgets --field-selector=metadata.name!=kube-root-ca.crt";
         let columns = "KIND:.kind,NAME:.metadata.name,UID:.metadata.uid,PHASE:.status.phase,\
                        MARK:.metadata.deletionTimestamp,STATUS:.metadata.labels.status,DATA:.data.a";
-        self.kubectl(&format!("-n shop get {kinds} -o=custom-columns={columns}"))
-            .await
+        self.kubectl(&format!("-n shop get {kinds} -o=custom-columns={columns}")).await
     }
 
     async fn create_shop(&self) -> Result<String> {
-        self.kubectl(&format!("-n shop create -f {FILES}/shop.yaml"))
-            .await?;
+        self.kubectl(&format!("-n shop create -f {FILES}/shop.yaml")).await?;
         self.helm(&format!("install web {FILES}/chart")).await?;
-        let uid = self
-            .kubectl("-n shop get widget owner -o=jsonpath={.metadata.uid}")
-            .await?;
+        let uid = self.kubectl("-n shop get widget owner -o=jsonpath={.metadata.uid}").await?;
         let owner =
             json!({"apiVersion": "example.com/v1", "kind": "Widget", "name": "owner", "uid": uid});
         let patch = json!({"metadata": {"ownerReferences": [owner]}});
-        self.kubectl(&format!(
-            "-n shop patch secret token --type=merge -p={patch}"
-        ))
-        .await?;
-        eventually(
-            "the pods run, and the claim is bound",
-            PATIENCE,
-            async || {
-                let content = self.content().await?;
-                ensure!(content.contains("Bound"), "{content}");
-                Ok(content)
-            },
-        )
+        self.kubectl(&format!("-n shop patch secret token --type=merge -p={patch}")).await?;
+        eventually("the pods run, and the claim is bound", PATIENCE, async || {
+            let content = self.content().await?;
+            ensure!(content.contains("Bound"), "{content}");
+            Ok(content)
+        })
         .await
     }
 
     /// Also writes to another namespace, and counts those writes.
     async fn act_as_kubelet_and_operator(&self, writes: &Cell<usize>) -> Result<()> {
         loop {
-            self.kubectl(&format!(
-                "-n default create configmap change-{}",
-                writes.get()
-            ))
-            .await?;
+            self.kubectl(&format!("-n default create configmap change-{}", writes.get())).await?;
             writes.update(|count| count + 1);
-            let list = self
-                .kubectl("-n shop get pods,secrets,widgets -o=json")
-                .await?;
+            let list = self.kubectl("-n shop get pods,secrets,widgets -o=json").await?;
             let list: Value = serde_json::from_str(&list)?;
             sleep(Duration::from_secs(2)).await;
             for object in list["items"].as_array().context("no items")? {
@@ -125,8 +96,7 @@ impl Scene {
                     }
                     _ => continue,
                 };
-                self.kubectl(&format!("-n shop {action} {kind} {name}"))
-                    .await?;
+                self.kubectl(&format!("-n shop {action} {kind} {name}")).await?;
             }
         }
     }
@@ -140,24 +110,14 @@ impl Scene {
         let mut client = self.primary.client().await?;
         client.compact(read_keys(&client).await?.0, None).await?;
         controllers.kill()?;
-        let args = [
-            "--namespace=shop",
-            "--primary-endpoints",
-            &self.primary.endpoints(),
-        ];
+        let args = ["--namespace=shop", "--primary-endpoints", &self.primary.endpoints()];
         let undo = self.archive.suggested_undo(&args).await?;
-        let shown = Terminal::new(self.primary.binaries()?)?
-            .run(&undo, "yes\n")
-            .await?;
+        let shown = Terminal::new(self.primary.binaries()?)?.run(&undo, "yes\n").await?;
         *controllers = self.start_controllers()?;
         sleep(OBSERVED).await;
         let content = self.content().await?;
         ensure!(content == expected, "{shown}\n{expected}\n{content}");
-        ensure!(
-            self.kubectl("get namespace shop -o=jsonpath={.status.phase}")
-                .await?
-                == "Active"
-        );
+        ensure!(self.kubectl("get namespace shop -o=jsonpath={.status.phase}").await? == "Active");
         ensure!(controllers.exit_status()?.is_none());
         Ok(())
     }
@@ -187,20 +147,10 @@ async fn undo_both(source: Source) -> Result<()> {
         "--storage-media-type=application/vnd.kubernetes.protobuf".to_owned(),
     ];
     let api = ApiServer::start_from(binaries.clone(), flags).await?;
-    let scene = Scene {
-        api,
-        archive,
-        primary,
-        binaries,
-    };
-    scene
-        .kubectl(&format!("create -f {FILES}/cluster.yaml"))
-        .await?;
+    let scene = Scene { api, archive, primary, binaries };
+    scene.kubectl(&format!("create -f {FILES}/cluster.yaml")).await?;
     scene.kubectl("create namespace shop").await?;
-    eventually("widgets are served", PATIENCE, async || {
-        scene.kubectl("get widgets").await
-    })
-    .await?;
+    eventually("widgets are served", PATIENCE, async || scene.kubectl("get widgets").await).await?;
     let mut controllers = scene.start_controllers()?;
 
     let accidents = async {
@@ -208,9 +158,7 @@ async fn undo_both(source: Source) -> Result<()> {
         scene.helm("uninstall web").await?;
         scene.follow_runbook(&mut controllers, &content).await?;
         scene.kubectl("delete namespace shop").await?;
-        scene
-            .kubectl("-n default delete configmap change-0")
-            .await?;
+        scene.kubectl("-n default delete configmap change-0").await?;
         scene.follow_runbook(&mut controllers, &content).await?;
         scene.helm(&format!("upgrade web {FILES}/chart")).await
     };
@@ -224,9 +172,6 @@ async fn undo_both(source: Source) -> Result<()> {
     ensure!(scene.kubectl(release).await? == "2");
     let others = scene.kubectl("-n default get configmaps -o=name").await?;
     let exists = |number| others.contains(&format!("/change-{number}\n"));
-    ensure!(
-        writes.get() > 10 && (1..writes.get()).all(exists) && !exists(0),
-        "{others}"
-    );
+    ensure!(writes.get() > 10 && (1..writes.get()).all(exists) && !exists(0), "{others}");
     Ok(())
 }

@@ -45,10 +45,7 @@ impl Network {
     /// Creates both hosts with all links up.
     pub(crate) fn new() -> Result<Self> {
         let tag = std::process::id() % 1_000_000;
-        let network = Self {
-            n: 100 + tag % 100,
-            tag,
-        };
+        let network = Self { n: 100 + tag % 100, tag };
         let n = network.n;
         run(&format!("ip addr add {} dev lo", network.primary()))?;
         run(&format!("ip addr add {} dev lo", network.standby()))?;
@@ -63,36 +60,24 @@ impl Network {
             ] {
                 let link = format!("{kind}{instance}x{tag}");
                 let subnet = format!("10.{n}.{}", octet + instance);
-                run(&format!(
-                    "ip link add {link} type veth peer name {kind} netns {namespace}"
-                ))?;
+                run(&format!("ip link add {link} type veth peer name {kind} netns {namespace}"))?;
                 run(&format!("ip addr add {subnet}.1/24 dev {link}"))?;
                 run(&format!("ip link set dev {link} up"))?;
-                run(&format!(
-                    "ip -n {namespace} addr add {subnet}.2/24 dev {kind}"
-                ))?;
+                run(&format!("ip -n {namespace} addr add {subnet}.2/24 dev {kind}"))?;
                 run(&format!("ip -n {namespace} link set dev {kind} up"))?;
                 if let Some(destination) = destination {
-                    run(&format!(
-                        "ip -n {namespace} route add {destination} via {subnet}.1"
-                    ))?;
+                    run(&format!("ip -n {namespace} route add {destination} via {subnet}.1"))?;
                 }
             }
         }
         let [one, two] = [0, 1].map(|instance| network.namespace(instance));
-        run(&format!(
-            "ip -n {one} link add o type veth peer name o netns {two}"
-        ))?;
+        run(&format!("ip -n {one} link add o type veth peer name o netns {two}"))?;
         for (namespace, own, other) in [(&one, 1, 1), (&two, 2, 0)] {
-            run(&format!(
-                "ip -n {namespace} addr add 10.{n}.40.{own}/24 dev o"
-            ))?;
+            run(&format!("ip -n {namespace} addr add 10.{n}.40.{own}/24 dev o"))?;
             run(&format!("ip -n {namespace} link set dev o up"))?;
             let address = network.peer(other);
             let via = 3 - own;
-            run(&format!(
-                "ip -n {namespace} route add {address} via 10.{n}.40.{via}"
-            ))?;
+            run(&format!("ip -n {namespace} route add {address} via 10.{n}.40.{via}"))?;
         }
         Ok(network)
     }
@@ -127,24 +112,15 @@ impl Network {
     /// Cuts or restores one of an instance's links.
     pub(crate) fn set(&self, instance: u32, to: To, is_cut: bool) -> Result<()> {
         let (inside, outside) = match to {
-            To::Primary => (
-                'p',
-                format!("tc qdisc VERB dev p{instance}x{} root", self.tag),
-            ),
-            To::Standby => (
-                's',
-                format!("tc qdisc VERB dev s{instance}x{} root", self.tag),
-            ),
+            To::Primary => ('p', format!("tc qdisc VERB dev p{instance}x{} root", self.tag)),
+            To::Standby => ('s', format!("tc qdisc VERB dev s{instance}x{} root", self.tag)),
             To::Other => {
                 let other = self.namespace(1 - instance);
                 ('o', format!("tc -n {other} qdisc VERB dev o root"))
             }
         };
         let namespace = self.namespace(instance);
-        for end in [
-            format!("tc -n {namespace} qdisc VERB dev {inside} root"),
-            outside,
-        ] {
+        for end in [format!("tc -n {namespace} qdisc VERB dev {inside} root"), outside] {
             // A queue of length zero drops every packet.
             let command = if is_cut {
                 end.replace("VERB", "add") + " pfifo limit 0"

@@ -45,9 +45,7 @@ impl Instances {
             let writers = phases.iter().filter(|phase| *phase == "streaming").count();
             let waiting = phases.iter().position(|phase| phase == "waiting");
             let waiting = waiting.filter(|_| writers == 1);
-            waiting
-                .map(|waiting| 1 - waiting)
-                .with_context(|| format!("{phases:?}"))
+            waiting.map(|waiting| 1 - waiting).with_context(|| format!("{phases:?}"))
         })
         .await?;
         Ok(())
@@ -66,16 +64,10 @@ async fn cut_links(instances: &mut Instances, network: &Network, cut: &[To]) -> 
     let started = Instant::now();
     if cut == [To::Other] {
         tokio::time::sleep(LONG).await;
-        ensure!(
-            instances.acquisitions()? == before,
-            "an unnecessary takeover"
-        );
+        ensure!(instances.acquisitions()? == before, "an unnecessary takeover");
     } else {
         wait_phase(&mut instances.syncers[1 - holder], "streaming").await?;
-        println!(
-            "{cut:?}: the other instance is streaming after {:.1?}",
-            started.elapsed()
-        );
+        println!("{cut:?}: the other instance is streaming after {:.1?}", started.elapsed());
         tokio::time::sleep(LONG).await;
         ensure!(
             instances.acquisitions()? == before + 1,
@@ -104,12 +96,8 @@ async fn partitions(network: &Network, from: Version, to: Version) -> Result<()>
     let syncers = attach_both(&primary, [builder(0)?, builder(1)?]).await?;
     let mut instances = Instances { syncers, holder: 0 };
     let mut load = SteadyLoad::start(primary, standby).await?;
-    let cuts: [&[To]; 4] = [
-        &[To::Standby],
-        &[To::Primary],
-        &[To::Primary, To::Standby],
-        &[To::Other],
-    ];
+    let cuts: [&[To]; 4] =
+        [&[To::Standby], &[To::Primary], &[To::Primary, To::Standby], &[To::Other]];
     for (number, cut) in cuts.into_iter().enumerate() {
         let round = load.start_round(number).await?;
         let cutting = Box::pin(async {
@@ -117,22 +105,15 @@ async fn partitions(network: &Network, from: Version, to: Version) -> Result<()>
             instances.wait_for_one_active().await?;
             load.settle(&round).await
         });
-        let lag = cutting
-            .await
-            .with_context(|| format!("{cut:?}\n{}", logs(&instances)))?;
+        let lag = cutting.await.with_context(|| format!("{cut:?}\n{}", logs(&instances)))?;
         println!("{cut:?}: maximum lag {lag} ms");
     }
     let round = load.start_round(cuts.len()).await?;
     let disrupted = Box::pin(disrupt_standby(&mut load.standby, &mut instances)).await;
     disrupted.with_context(|| logs(&instances))?;
-    let lag = load
-        .settle(&round)
-        .await
-        .with_context(|| logs(&instances))?;
+    let lag = load.settle(&round).await.with_context(|| logs(&instances))?;
     println!("a standby without a leader, then without a quorum: maximum lag {lag} ms");
-    load.stop_and_compare()
-        .await
-        .with_context(|| logs(&instances))
+    load.stop_and_compare().await.with_context(|| logs(&instances))
 }
 
 /// Kills the standby's leader, and later pauses enough members to lose the quorum.
@@ -149,10 +130,7 @@ async fn disrupt_standby(standby: &mut Cluster, instances: &mut Instances) -> Re
         standby.pause(member)?;
     }
     tokio::time::sleep(LONG).await;
-    ensure!(
-        instances.acquisitions()? == before,
-        "taken over without a quorum"
-    );
+    ensure!(instances.acquisitions()? == before, "taken over without a quorum");
     for member in 0..2 {
         standby.resume(member)?;
     }
@@ -162,10 +140,7 @@ async fn disrupt_standby(standby: &mut Cluster, instances: &mut Instances) -> Re
 }
 
 fn logs(instances: &Instances) -> String {
-    let logs = instances
-        .syncers
-        .iter()
-        .map(|one| one.log().unwrap_or_default());
+    let logs = instances.syncers.iter().map(|one| one.log().unwrap_or_default());
     logs.collect::<Vec<_>>().join("\n\n")
 }
 

@@ -45,9 +45,7 @@ async fn write(client: Client, worker: usize, total: Arc<AtomicUsize>, stop: Arc
 
 async fn fill(client: &mut Client) -> Result<()> {
     for number in 0..KEYS {
-        client
-            .put(format!("still/{number:05}"), "right", None)
-            .await?;
+        client.put(format!("still/{number:05}"), "right", None).await?;
     }
     for number in 0..ROLES {
         let role = format!("role-{number}");
@@ -56,9 +54,7 @@ async fn fill(client: &mut Client) -> Result<()> {
         client.role_grant_permission(&role, all).await?;
     }
     for number in 0..USERS {
-        client
-            .user_add(format!("user-{number}"), "password", None)
-            .await?;
+        client.user_add(format!("user-{number}"), "password", None).await?;
     }
     Ok(())
 }
@@ -82,16 +78,12 @@ async fn plant(standby: &Cluster) -> Result<()> {
         if number % 2 == 0 {
             client.user_delete(format!("user-{number}")).await?;
         } else {
-            client
-                .user_grant_role(format!("user-{number}"), "role-0")
-                .await?;
+            client.user_grant_role(format!("user-{number}"), "role-0").await?;
         }
     }
     for number in 0..ROLES {
         let more = Permission::write(format!("x-{number}"));
-        client
-            .role_grant_permission(format!("role-{number}"), more)
-            .await?;
+        client.role_grant_permission(format!("role-{number}"), more).await?;
     }
     Ok(())
 }
@@ -135,10 +127,7 @@ async fn compare(from: Version, to: Version) -> Result<()> {
         let mode: &[&str] = if round % 2 == 0 { &[] } else { &["--quick"] };
         let (code, report) = check(&pair, mode).await?;
         ensure!(code == 0, "round {round}: {report}");
-        println!(
-            "round {round} {mode:?}: {} keys in {} s",
-            report["keys"], report["seconds"]
-        );
+        println!("round {round} {mode:?}: {} keys in {} s", report["keys"], report["seconds"]);
     }
     let written = total.load(Ordering::Relaxed) as f64;
     let rate = written / start_time.elapsed().as_secs_f64();
@@ -150,10 +139,7 @@ async fn compare(from: Version, to: Version) -> Result<()> {
     ensure!(code == 0, "{report}");
     let found = &report["repaired"];
     for kind in ["value", "missing", "extra", "leased"] {
-        ensure!(
-            found["differences"][kind]["count"] == EACH,
-            "{kind}: {report}"
-        );
+        ensure!(found["differences"][kind]["count"] == EACH, "{kind}: {report}");
     }
     let users = found["users"].as_array().context("a list")?.len();
     ensure!(users == USERS + ROLES, "{report}");
@@ -163,10 +149,7 @@ async fn compare(from: Version, to: Version) -> Result<()> {
     let id = pair.primary.member_id(corrupted)?;
     let (code, report) = check(&pair, &["--members"]).await?;
     ensure!(code == 1, "{report}");
-    ensure!(
-        report["verdict"] == json!({"off": [format!("{id:x}")]}),
-        "{report}"
-    );
+    ensure!(report["verdict"] == json!({"off": [format!("{id:x}")]}), "{report}");
     println!("found {} differences", 4 * EACH + users + 1);
     // Replace the member, as the report advises.
     pair.primary.remove_member(id).await?;

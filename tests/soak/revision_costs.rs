@@ -23,21 +23,15 @@ struct Reading {
 }
 
 async fn read(standby: &mut Cluster) -> Result<Reading> {
-    let metrics = http_get(&standby.client_address(0)?, "/metrics")
-        .await?
-        .body;
+    let metrics = http_get(&standby.client_address(0)?, "/metrics").await?.body;
     let metric = |name: &str| {
         let mut lines = metrics.lines();
         let value = lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
-        value
-            .and_then(|value| value.parse::<f64>().ok())
-            .with_context(|| format!("no {name}"))
+        value.and_then(|value| value.parse::<f64>().ok()).with_context(|| format!("no {name}"))
     };
     let pid = standby.process(0)?.id();
     let io = std::fs::read_to_string(format!("/proc/{pid}/io"))?;
-    let written = io
-        .lines()
-        .find_map(|line| line.strip_prefix("write_bytes: "));
+    let written = io.lines().find_map(|line| line.strip_prefix("write_bytes: "));
     Ok(Reading {
         revision: metric("etcd_debugging_mvcc_current_revision")?,
         log_bytes: metric("etcd_disk_wal_write_bytes_total")?,

@@ -83,9 +83,7 @@ async fn register(endpoints: &[String], ids: Vec<i64>, alive: &Arc<Alive>) -> Re
                 alive.change(|alive| alive.insert(id, keeper));
                 let options = PutOptions::new().with_lease(id);
                 let address = format!("10.0.{}.{}:80", id / 256 % 256, id % 256);
-                client
-                    .put(format!("{PREFIX}{id:08}"), address, Some(options))
-                    .await?;
+                client.put(format!("{PREFIX}{id:08}"), address, Some(options)).await?;
             }
             anyhow::Ok(())
         });
@@ -124,12 +122,7 @@ async fn registry(from: Version, to: Version) -> Result<()> {
     let on_primary = observe(primary.client().await?, PREFIX).await?;
     let on_standby = observe(standby.client().await?, PREFIX).await?;
     let cpu = syncer.cpu_seconds()?;
-    let mut churn = Churn {
-        endpoints,
-        alive: Arc::clone(&alive),
-        present: all,
-        next,
-    };
+    let mut churn = Churn { endpoints, alive: Arc::clone(&alive), present: all, next };
     churn.run(seconds, rate).await?;
     let cpu = (syncer.cpu_seconds()? - cpu) / seconds as f64;
 

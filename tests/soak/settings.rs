@@ -18,9 +18,7 @@ pub(crate) fn sized<T>(full: T, short: T) -> T {
 pub(crate) fn optional_setting<T: FromStr>(name: &str) -> Result<Option<T>> {
     let variable = format!("ETCD_SYNCER_TEST_{name}");
     let number = std::env::var(&variable).ok().map(|text| text.parse());
-    number
-        .transpose()
-        .map_err(|_| anyhow!("{variable} is not a number"))
+    number.transpose().map_err(|_| anyhow!("{variable} is not a number"))
 }
 
 pub(crate) fn setting<T: FromStr>(name: &str, default: T) -> Result<T> {

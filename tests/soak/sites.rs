@@ -24,11 +24,7 @@ async fn install() -> Result<(NamedSites, Haproxy)> {
         let real = real.with_reconfig_check().with_real_bcrypt_cost();
         real.secured(login).signed_by(&ca)
     };
-    let both = clusters(
-        site(Login::ProductionPrimary),
-        site(Login::ProductionStandby),
-    )
-    .await?;
+    let both = clusters(site(Login::ProductionPrimary), site(Login::ProductionStandby)).await?;
     let mut haproxy = Haproxy::configure(&both.0, &both.1).await?;
     let mut sites = NamedSites::configure(both, Source::Raft, "")?;
     sites.configure_instance(Source::Raft, "")?;
@@ -41,10 +37,7 @@ async fn install() -> Result<(NamedSites, Haproxy)> {
 async fn rejoin(sites: &NamedSites, site: Site) -> Result<()> {
     sites.wait_role(site, "replaced", "frozen").await?;
     let report = sites.report(&format!("rejoin {site}")).await?;
-    ensure!(
-        report["is_replicating"] == true && report["is_aligned"] == true,
-        "{report}"
-    );
+    ensure!(report["is_replicating"] == true && report["is_aligned"] == true, "{report}");
     sites.wait_replicating(site.other()).await?;
     ensure!(sites.learners(site.other()).await? == [2] && sites.learners(site).await?.is_empty());
     sites[site].require_auth().await
@@ -66,10 +59,7 @@ async fn make_round_trips(sites: &NamedSites, haproxy: &Haproxy) -> Result<()> {
         );
         ensure!(seen["problems"] == json!([]), "{seen}");
         // A promotion rewrites the keys of merged revisions, and must announce that.
-        ensure!(
-            seen["rewritten"] == 0 || report["clients"] == "merged",
-            "{report}"
-        );
+        ensure!(seen["rewritten"] == 0 || report["clients"] == "merged", "{report}");
         rejoin(sites, to.other()).await?;
         let seen = client.send_command("check").await?;
         ensure!(
@@ -92,10 +82,7 @@ async fn lose_and_return(sites: &mut NamedSites, haproxy: &Haproxy, lost: Site) 
     haproxy.wait_for(&sites[survivor]).await?;
     let key = format!("without-{lost}");
     haproxy.client().await?.put(&*key, "", None).await?;
-    println!(
-        "failover to {survivor}: a pause of {:.1?}",
-        started.elapsed()
-    );
+    println!("failover to {survivor}: a pause of {:.1?}", started.elapsed());
     sites.wait_role(lost, "replaced", "unreachable").await?;
 
     sites.restart_instance(instance)?;

@@ -53,10 +53,7 @@ async fn sizes(source: Source, keys: usize) -> Result<()> {
     let status = syncer.status().await?;
     println!("{keys} keys, source {source:?}:");
     println!("  memory      {} after the first copy", memory(&syncer)?);
-    println!(
-        "  ledger      {} bytes",
-        status["primary_state"]["ledger_bytes"]
-    );
+    println!("  ledger      {} bytes", status["primary_state"]["ledger_bytes"]);
     let primary_bytes = database_bytes(&primary).await?;
     let standby_bytes = database_bytes(&standby).await?;
     println!("  databases   primary {primary_bytes} bytes, standby {standby_bytes}");
@@ -75,9 +72,7 @@ async fn sizes(source: Source, keys: usize) -> Result<()> {
     let client = primary.client().await?;
     for number in 0..PUTS {
         let mut client = client.kv_client();
-        client
-            .put(format!("put/{number:08}"), vec![b'v'; VALUE_BYTES], None)
-            .await?;
+        client.put(format!("put/{number:08}"), vec![b'v'; VALUE_BYTES], None).await?;
     }
     let count = u64::try_from(keys)? + PUTS;
     let has_all = |status: &serde_json::Value| status["primary_state"]["keys"] == count;
@@ -90,10 +85,9 @@ async fn sizes(source: Source, keys: usize) -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sizes_by_number_of_keys() -> Result<()> {
     let selected = optional_setting("KEYS")?;
-    for keys in selected.map_or_else(
-        || sized(vec![100_000, 500_000], vec![10_000]),
-        |keys| vec![keys],
-    ) {
+    for keys in
+        selected.map_or_else(|| sized(vec![100_000, 500_000], vec![10_000]), |keys| vec![keys])
+    {
         for source in [Source::Raft, Source::Watch] {
             Box::pin(sizes(source, keys)).await?;
         }

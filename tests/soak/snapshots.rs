@@ -38,11 +38,7 @@ pub(crate) async fn fill(primary: &Cluster, keys: usize) -> Result<()> {
             while key < keys {
                 let mut puts = Vec::new();
                 while key < keys && puts.len() < PUTS_PER_TXN {
-                    puts.push(TxnOp::put(
-                        format!("registry/pods/{key:08}"),
-                        value(key),
-                        None,
-                    ));
+                    puts.push(TxnOp::put(format!("registry/pods/{key:08}"), value(key), None));
                     key += 4;
                 }
                 client.txn(Txn::new().and_then(puts)).await?;
@@ -53,10 +49,7 @@ pub(crate) async fn fill(primary: &Cluster, keys: usize) -> Result<()> {
     for worker in workers {
         worker.await??;
     }
-    println!(
-        "{keys} keys written in {:.1} s",
-        started.elapsed().as_secs_f64()
-    );
+    println!("{keys} keys written in {:.1} s", started.elapsed().as_secs_f64());
     Ok(())
 }
 
@@ -97,11 +90,7 @@ impl Load {
             }
             Ok(())
         });
-        Self {
-            stop,
-            done,
-            working,
-        }
+        Self { stop, done, working }
     }
 
     pub(crate) async fn stop(self) -> Result<u64> {
@@ -130,15 +119,8 @@ async fn measure_restart(syncer: &mut Syncer, what: &str) -> Result<()> {
         })
         .await?;
     let took = started.elapsed();
-    println!(
-        "{what}: first batch {:.2} s after a kill",
-        took.as_secs_f64()
-    );
-    ensure!(
-        took < Duration::from_secs(2),
-        "{:.2} s until the first batch",
-        took.as_secs_f64()
-    );
+    println!("{what}: first batch {:.2} s after a kill", took.as_secs_f64());
+    ensure!(took < Duration::from_secs(2), "{:.2} s until the first batch", took.as_secs_f64());
     Ok(())
 }
 
@@ -155,38 +137,22 @@ async fn large(version: Version) -> Result<()> {
         put_last(&client).await?;
     }
     let load = Load::start(&primary, 500, keys);
-    let (mut syncer, took) = attach_within(
-        &primary,
-        Syncer::builder(&primary, &standby)?,
-        Duration::from_secs(300),
-    )
-    .await?;
-    println!(
-        "{version:?}: streaming {:.1} s after the start",
-        took.as_secs_f64()
-    );
+    let (mut syncer, took) =
+        attach_within(&primary, Syncer::builder(&primary, &standby)?, Duration::from_secs(300))
+            .await?;
+    println!("{version:?}: streaming {:.1} s after the start", took.as_secs_f64());
     println!("{version:?}: {}", syncer.installations()?.join("\n"));
-    println!(
-        "{version:?}: peak memory {} MiB",
-        syncer.peak_rss_bytes()? >> 20
-    );
+    println!("{version:?}: peak memory {} MiB", syncer.peak_rss_bytes()? >> 20);
     tokio::time::sleep(Duration::from_secs(3)).await;
     let status = syncer.status().await?;
-    println!(
-        "{version:?}: lag {}, snapshot {}",
-        status["lag"], status["snapshot"]
-    );
+    println!("{version:?}: lag {}, snapshot {}", status["lag"], status["snapshot"]);
     println!("{version:?}: {}", status["primary_state"]);
     measure_restart(&mut syncer, &format!("{version:?}")).await?;
     let writes = load.stop().await?;
     wait_equal(&primary, &standby, &syncer).await?;
     let count = syncer.installations()?.len();
     println!("{version:?}: equal after {writes} writes meanwhile, {count} snapshots");
-    ensure!(
-        count == 1,
-        "{count} snapshots instead of one: {}",
-        syncer.log()?
-    );
+    ensure!(count == 1, "{count} snapshots instead of one: {}", syncer.log()?);
     Ok(())
 }
 
@@ -212,38 +178,20 @@ async fn long_outage(version: Version, expected: usize) -> Result<()> {
     let started = Instant::now();
     syncer.respawn()?;
     syncer
-        .wait_status(
-            "the stream to catch up",
-            Duration::from_secs(120),
-            |status| is_streaming(status) && status["lag"]["entries"].as_u64() < Some(1_000),
-        )
+        .wait_status("the stream to catch up", Duration::from_secs(120), |status| {
+            is_streaming(status) && status["lag"]["entries"].as_u64() < Some(1_000)
+        })
         .await?;
-    println!(
-        "{version:?}: caught up in {:.1} s",
-        started.elapsed().as_secs_f64()
-    );
+    println!("{version:?}: caught up in {:.1} s", started.elapsed().as_secs_f64());
     let writes = load.stop().await?;
     wait_equal(&primary, &standby, &syncer).await?;
     let snapshots = syncer.installations()?.split_off(before);
-    println!(
-        "{version:?}: equal after {writes} writes; {}",
-        snapshots.join("\n")
-    );
-    ensure!(
-        snapshots.len() == expected,
-        "{} snapshots: {}",
-        snapshots.len(),
-        syncer.log()?
-    );
+    println!("{version:?}: equal after {writes} writes; {}", snapshots.join("\n"));
+    ensure!(snapshots.len() == expected, "{} snapshots: {}", snapshots.len(), syncer.log()?);
     for snapshot in &snapshots {
-        let puts = snapshot
-            .split(' ')
-            .find_map(|word| word.strip_prefix("puts="));
+        let puts = snapshot.split(' ').find_map(|word| word.strip_prefix("puts="));
         let puts: usize = puts.context("no count of puts")?.parse()?;
-        ensure!(
-            puts <= changing,
-            "{puts} written where {changing} keys changed at most"
-        );
+        ensure!(puts <= changing, "{puts} written where {changing} keys changed at most");
     }
     Ok(())
 }
@@ -253,11 +201,7 @@ async fn long_outage(version: Version, expected: usize) -> Result<()> {
 /// keys whose revisions were merged.
 async fn exact_replay_after_outage(version: Version) -> Result<()> {
     let pair = Pair::builder(version, Version::V3_6).args(["--exact-replay-max=1h"]);
-    let Pair {
-        mut syncer,
-        primary,
-        standby,
-    } = Box::pin(pair.start()).await?;
+    let Pair { mut syncer, primary, standby } = Box::pin(pair.start()).await?;
     let load = Load::start(&primary, 500, 2_000);
     tokio::time::sleep(Duration::from_secs(5)).await;
     syncer.kill()?;
@@ -320,17 +264,8 @@ macro_rules! soak {
 soak!(a_large_primary_is_attached_3_4, large(Version::V3_4));
 soak!(a_large_primary_is_attached_3_6, large(Version::V3_6));
 soak!(a_large_primary_is_attached_3_7, large(Version::V3_7));
-soak!(
-    long_outage_needs_a_snapshot_3_7,
-    long_outage(Version::V3_7, 1)
-);
-soak!(
-    long_outage_needs_no_snapshot_3_5,
-    long_outage(Version::V3_5, 0)
-);
-soak!(
-    revisions_survive_an_outage_3_7,
-    exact_replay_after_outage(Version::V3_7)
-);
+soak!(long_outage_needs_a_snapshot_3_7, long_outage(Version::V3_7, 1));
+soak!(long_outage_needs_no_snapshot_3_5, long_outage(Version::V3_5, 0));
+soak!(revisions_survive_an_outage_3_7, exact_replay_after_outage(Version::V3_7));
 soak!(a_rolling_restart_3_6, rolling_restart(Version::V3_6));
 soak!(a_rolling_restart_3_7, rolling_restart(Version::V3_7));

@@ -55,12 +55,7 @@ impl SteadyLoad {
         for writer in 0..WRITERS {
             writers.spawn(write(primary.client().await?, writer, Arc::clone(&round)));
         }
-        Ok(Self {
-            primary,
-            standby,
-            round,
-            writers,
-        })
+        Ok(Self { primary, standby, round, writers })
     }
 
     /// Starts a round, which has its own key prefix.
@@ -69,11 +64,7 @@ impl SteadyLoad {
         let on_primary = observe(self.primary.client().await?, &prefix).await?;
         let on_standby = observe(self.standby.client().await?, &prefix).await?;
         self.round.store(round, Ordering::Relaxed);
-        Ok(Round {
-            prefix,
-            on_primary,
-            on_standby,
-        })
+        Ok(Round { prefix, on_primary, on_standby })
     }
 
     /// Waits until the standby has every write so far, and returns the round's maximum lag in
@@ -131,9 +122,8 @@ impl SteadyLoad {
         let count = differences.len();
         differences.truncate(20);
         ensure!(count == 0, "{count} keys differ: {differences:#?}");
-        let twice = copies
-            .iter()
-            .find(|(key, stored)| !key.starts_with(META_PREFIX) && stored.version > 1);
+        let twice =
+            copies.iter().find(|(key, stored)| !key.starts_with(META_PREFIX) && stored.version > 1);
         ensure!(twice.is_none(), "written twice: {twice:?}");
         println!("{puts} puts, equal, each written once");
         Ok(())

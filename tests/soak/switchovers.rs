@@ -89,14 +89,8 @@ impl Fixture {
                 let slot: usize = kv.key_str()?[3..].parse()?;
                 numbers[slot] = kv.value_str()?.parse()?;
             }
-            let lost = expected
-                .iter()
-                .zip(&numbers)
-                .filter(|(one, other)| one > other);
-            ensure!(
-                lost.count() == 0,
-                "writer {writer}: {expected:?}, {numbers:?}"
-            );
+            let lost = expected.iter().zip(&numbers).filter(|(one, other)| one > other);
+            ensure!(lost.count() == 0, "writer {writer}: {expected:?}, {numbers:?}");
         }
         let options = GetOptions::new().with_prefix().with_count_only();
         let leased = client.get("leased/", Some(options)).await?.count();
@@ -122,10 +116,7 @@ impl Fixture {
             }
         }
         let clients = done["clients"].as_str();
-        ensure!(
-            matches!(clients, Some("same" | "merged" | "merged_but_locks")),
-            "{done}"
-        );
+        ensure!(matches!(clients, Some("same" | "merged" | "merged_but_locks")), "{done}");
         let client = self.clusters[to].0.client().await?;
         self.target.send_replace(Some(client));
         tokio::time::sleep(Duration::from_secs(1)).await;
@@ -134,19 +125,9 @@ impl Fixture {
 
         let urls = self.clusters[to].0.endpoints();
         let directory = self.directory.path().display().to_string();
-        let args = [
-            "--back",
-            "--yes",
-            "--dir",
-            &directory,
-            "--primary-endpoints",
-            &urls,
-        ];
+        let args = ["--back", "--yes", "--dir", &directory, "--primary-endpoints", &urls];
         let back = report("switch", &self.clusters[from].0, &args).await?;
-        ensure!(
-            back["saved"].is_null() && back["is_aligned"] == true,
-            "{back}"
-        );
+        ensure!(back["saved"].is_null() && back["is_aligned"] == true, "{back}");
         ensure!(back["has_other_writers"] == false, "{back}");
         println!(
             "{longest:?} without writes, {} s in the command; failback: {} revisions, {} keys",
@@ -170,15 +151,9 @@ impl Fixture {
 async fn leases(client: &Client) -> Result<()> {
     for id in 1..=LEASES {
         let options = LeaseGrantOptions::new().with_id(id);
-        client
-            .lease_client()
-            .grant(LEASE_TTL, Some(options))
-            .await?;
+        client.lease_client().grant(LEASE_TTL, Some(options)).await?;
         let options = PutOptions::new().with_lease(id);
-        client
-            .kv_client()
-            .put(format!("leased/{id}"), "", Some(options))
-            .await?;
+        client.kv_client().put(format!("leased/{id}"), "", Some(options)).await?;
     }
     Ok(())
 }
@@ -190,10 +165,7 @@ async fn switchovers_lose_no_acknowledged_write() -> Result<()> {
     let first = attach(&one, &other, &[]).await?;
     leases(&one.client().await?).await?;
     let (target, current) = watch::channel(Some(one.client().await?));
-    let gaps = Arc::new(Mutex::new(WriteGaps {
-        last: Instant::now(),
-        longest: Duration::ZERO,
-    }));
+    let gaps = Arc::new(Mutex::new(WriteGaps { last: Instant::now(), longest: Duration::ZERO }));
     let mut fixture = Fixture {
         clusters: [(one, Some(first)), (other, None)],
         target,
@@ -242,9 +214,7 @@ async fn the_forecast_is_within_a_factor_of_two_of_the_pause() -> Result<()> {
         let dry_run = pair.run_move("switch", &["--dry-run"]).await?;
         let forecast = dry_run["pause_seconds"].as_f64().context("no forecast")?;
         let done = pair.run_move("switch", &[]).await?;
-        let pause = done["seconds_without_writes"]
-            .as_f64()
-            .context("no pause")?;
+        let pause = done["seconds_without_writes"].as_f64().context("no pause")?;
         println!(
             "{keys} keys of {value_bytes} bytes: forecast {forecast:.2} s, pause {pause:.2} s"
         );

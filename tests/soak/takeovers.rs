@@ -123,16 +123,8 @@ async fn the_active_instance_warns_while_the_passive_one_stays_absent() -> Resul
     passive.kill()?;
     let killed = Instant::now();
     let is_warned = |status: &Value| status["failover_risks"][0]["check"] == "takeover";
-    active
-        .wait_status("the warning", WARNED_AFTER + PATIENCE, is_warned)
-        .await?;
-    ensure!(
-        killed.elapsed() > WARNED_AFTER / 2,
-        "a restart would be reported"
-    );
+    active.wait_status("the warning", WARNED_AFTER + PATIENCE, is_warned).await?;
+    ensure!(killed.elapsed() > WARNED_AFTER / 2, "a restart would be reported");
     passive.respawn()?;
-    active
-        .wait_status("no warning", PATIENCE, |status| !is_warned(status))
-        .await
-        .map(drop)
+    active.wait_status("no warning", PATIENCE, |status| !is_warned(status)).await.map(drop)
 }

@@ -24,11 +24,7 @@ async fn the_primary_keeps_a_fifth_of_its_rate() -> Result<()> {
     let primary = Cluster::builder(Version::V3_6).members(3);
     let args = ["--receive-bytes-max=16777216", "--lock-ttl=2s"];
     let pair = Pair::builder(primary, Version::V3_6).args(args);
-    let Pair {
-        mut syncer,
-        mut primary,
-        mut standby,
-    } = Box::pin(pair.start()).await?;
+    let Pair { mut syncer, mut primary, mut standby } = Box::pin(pair.start()).await?;
     let before = rate(&mut primary).await?;
     let members = primary.member_list().await?;
     let learner = members.iter().find(|member| member.is_learner());

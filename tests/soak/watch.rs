@@ -28,10 +28,7 @@ async fn revision(client: &Client) -> Result<i64> {
 
 async fn start_watching(primary: &Cluster, standby: &mut Cluster, args: &[&str]) -> Result<Syncer> {
     seed(primary, standby, &["--source=watch"]).await?;
-    let mut syncer = Syncer::builder(primary, standby)?
-        .source(Source::Watch)
-        .args(args)
-        .spawn()?;
+    let mut syncer = Syncer::builder(primary, standby)?.source(Source::Watch).args(args).spawn()?;
     wait_in_sync(&mut syncer, primary).await?;
     Ok(syncer)
 }
@@ -66,11 +63,7 @@ async fn faults(
         }
         sleep(Duration::from_millis(500)).await;
         let mut client = primary.client_of((member + 1) % 3).await?;
-        let reference = if overtakes {
-            client.clone()
-        } else {
-            standby.client().await?
-        };
+        let reference = if overtakes { client.clone() } else { standby.client().await? };
         eventually("a compaction", SOON, async || {
             match client.compact(revision(&reference).await?, None).await {
                 Err(error) if !error.to_string().contains("has been compacted") => {
@@ -101,25 +94,13 @@ async fn differential(from: Version, to: Version) -> Result<()> {
     Workload::new(1).operations(300).run(&primary).await?;
     let mut proxies = Proxies::default();
     let dump = tempfile::NamedTempFile::new()?;
-    let urls = proxies
-        .open_all(ROUTE, &primary.client_endpoints())
-        .await?
-        .join(",");
-    let args = [
-        "--primary-endpoints",
-        &urls,
-        "--dump-state",
-        dump.path().to_str().context("a path")?,
-    ];
+    let urls = proxies.open_all(ROUTE, &primary.client_endpoints()).await?.join(",");
+    let args =
+        ["--primary-endpoints", &urls, "--dump-state", dump.path().to_str().context("a path")?];
     let mut syncer = start_watching(&primary, &mut standby, &args).await?;
     for overtakes in [false, true] {
-        let played = Box::pin(faults(
-            (&mut primary, &standby),
-            &mut syncer,
-            &proxies,
-            overtakes,
-        ))
-        .await;
+        let played =
+            Box::pin(faults((&mut primary, &standby), &mut syncer, &proxies, overtakes)).await;
         played.with_context(|| syncer.log().unwrap_or_default())?;
         let primary_client = primary.client().await?;
         let standby_client = standby.client().await?;
@@ -139,9 +120,7 @@ async fn differential(from: Version, to: Version) -> Result<()> {
             at_one_revision(&primary_client, &standby_client, SOON).await?;
         let pairs = keys.values().zip(copies.values());
         let fields = |key: &Stored| (key.create_revision, key.mod_revision, key.version);
-        let later = pairs
-            .filter(|(key, copy)| fields(key) != fields(copy))
-            .count();
+        let later = pairs.filter(|(key, copy)| fields(key) != fields(copy)).count();
         let copied = syncer.installations()?.len();
         println!(
             "{from} -> {to}: revision {revision}, {copied} comparisons, {later} of {} keys with \
@@ -149,11 +128,7 @@ async fn differential(from: Version, to: Version) -> Result<()> {
             keys.len()
         );
         let is_exact = later == 0 && syncer.status().await?["revision"]["merged"].is_null();
-        ensure!(
-            if overtakes { copied > 0 } else { is_exact },
-            "{}",
-            syncer.log()?
-        );
+        ensure!(if overtakes { copied > 0 } else { is_exact }, "{}", syncer.log()?);
     }
     syncer.terminate()?;
     ensure!(syncer.wait_exit(SOON).await? == Some(0));
@@ -183,21 +158,14 @@ async fn load(client: &Client, bytes: usize, is_over: impl Fn(i64) -> bool) -> R
         loop {
             let key = format!("load/{}", fastrand::u32(..10_000));
             let started = Instant::now();
-            let response = client
-                .kv_client()
-                .put(key, vec![fastrand::u8(..); bytes], None)
-                .await?;
+            let response = client.kv_client().put(key, vec![fastrand::u8(..); bytes], None).await?;
             longest = longest.max(started.elapsed());
             if is_over(response.header().context("a header")?.revision()) {
                 return anyhow::Ok(longest);
             }
         }
     });
-    Ok(try_join_all(writers)
-        .await?
-        .into_iter()
-        .max()
-        .unwrap_or_default())
+    Ok(try_join_all(writers).await?.into_iter().max().unwrap_or_default())
 }
 
 /// If a member cannot queue a watch's compaction notice, it drops the notice and skips to its
@@ -212,11 +180,7 @@ async fn events_that_etcd_3_4_23_drops_are_noticed() -> Result<()> {
     let mut syncer = start_watching(&primary, &mut standby, &["--primary-endpoints", &url]).await?;
     let mut client = primary.client().await?;
     for trial in 1..=4 {
-        proxies.set(
-            ROUTE,
-            Direction::Back,
-            Condition::Delayed(Duration::from_millis(600)),
-        );
+        proxies.set(ROUTE, Direction::Back, Condition::Delayed(Duration::from_millis(600)));
         for _ in 0..5 {
             client.put("large", vec![trial; 5_000_000], None).await?;
         }
@@ -234,11 +198,7 @@ async fn events_that_etcd_3_4_23_drops_are_noticed() -> Result<()> {
             return Ok(());
         }
     }
-    anyhow::bail!(
-        "etcd {} lost no event: {}",
-        primary.full_version(0)?,
-        syncer.log()?
-    )
+    anyhow::bail!("etcd {} lost no event: {}", primary.full_version(0)?, syncer.log()?)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -253,35 +213,21 @@ async fn watch_is_closed_while_the_standby_is_stalled() -> Result<()> {
     standby.pause(0)?;
     load(&primary.client().await?, 50_000, |revision| revision > 800).await?;
     let is_closed = |status: &serde_json::Value| {
-        status["lag"]["unknown"]
-            .to_string()
-            .contains("--receive-bytes-max")
+        status["lag"]["unknown"].to_string().contains("--receive-bytes-max")
     };
-    syncer
-        .wait_status("a closed watch", SOON, is_closed)
-        .await?;
+    syncer.wait_status("a closed watch", SOON, is_closed).await?;
     standby.resume(0)?;
     assert_aligned(&primary, &standby).await?;
     // This one revision fills the buffer, and every new watch delivers it again.
     let mut client = primary.client().await?;
     for number in 0..200 {
-        client
-            .put(format!("long/{number}{}", "x".repeat(100_000)), "", None)
-            .await?;
+        client.put(format!("long/{number}{}", "x".repeat(100_000)), "", None).await?;
     }
-    client
-        .delete(
-            "long/",
-            Some(etcd_client::DeleteOptions::new().with_prefix()),
-        )
-        .await?;
+    client.delete("long/", Some(etcd_client::DeleteOptions::new().with_prefix())).await?;
     wait_in_sync(&mut syncer, &primary).await?;
     syncer.respawn()?;
     let status = wait_in_sync(&mut syncer, &primary).await?;
-    ensure!(
-        status["source"]["figures"]["interruptions"] == 0,
-        "{status}"
-    );
+    ensure!(status["source"]["figures"]["interruptions"] == 0, "{status}");
     Ok(())
 }
 
@@ -328,19 +274,15 @@ async fn etcd_3_3_moves_to_3_7() -> Result<()> {
     };
     for is_root in [true, false] {
         // etcd 3.3 has no flag that disables fsync.
-        let primary = Cluster::builder(Version::V3_4)
-            .with_fsync()
-            .start_from(binaries.clone())
-            .await?;
+        let primary =
+            Cluster::builder(Version::V3_4).with_fsync().start_from(binaries.clone()).await?;
         let mut standby = Cluster::builder(Version::V3_7).start().await?;
         Workload::new(1).run(&primary).await?;
         let mut syncer = if is_root {
             start_watching(&primary, &mut standby, &[]).await?
         } else {
             seed_as_reader(&primary, &mut standby).await?;
-            Syncer::builder(&primary, &standby)?
-                .source(Source::Watch)
-                .spawn()?
+            Syncer::builder(&primary, &standby)?.source(Source::Watch).spawn()?
         };
         Workload::new(2).run(&primary).await?;
         wait_in_sync(&mut syncer, &primary).await?;
@@ -377,17 +319,8 @@ async fn seed_as_reader(primary: &Cluster, standby: &mut Cluster) -> Result<()> 
     let login = format!("--primary-password-file={}", password.path().display());
     seed(primary, standby, &["--source=watch", &login]).await?;
     ensure!(
-        standby
-            .client()
-            .await?
-            .user_list()
-            .await?
-            .users()
-            .is_empty(),
+        standby.client().await?.user_list().await?.users().is_empty(),
         "the seed file has users, so it was made from a snapshot"
     );
-    primary
-        .etcdctl(&["--user=root:word", "auth", "disable"])
-        .await
-        .map(drop)
+    primary.etcdctl(&["--user=root:word", "auth", "disable"]).await.map(drop)
 }

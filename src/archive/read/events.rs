@@ -28,11 +28,7 @@ pub fn by_revision(events: &[KeyValue]) -> impl Iterator<Item = (Revision, &[Key
 /// The events that a watch would have delivered for a revision in a database's history.
 pub(crate) fn events_of(changes: RevisionChanges) -> Vec<KeyValue> {
     let events = changes.keys.into_iter().map(|(key, version)| {
-        let deletion = KeyValue {
-            key,
-            mod_revision: changes.revision.0,
-            ..KeyValue::default()
-        };
+        let deletion = KeyValue { key, mod_revision: changes.revision.0, ..KeyValue::default() };
         match version {
             Some(version) => KeyValue {
                 create_revision: version.created.0,
@@ -50,10 +46,7 @@ pub(crate) fn events_of(changes: RevisionChanges) -> Vec<KeyValue> {
 /// Fails if the events show that an earlier one was lost.
 pub(super) fn check_continues(state: &PrimaryState, change: &Change) -> Result<(), String> {
     match state.first_discontinuous_put(change) {
-        Some(key) => Err(format!(
-            "the watch has missed a change of {}",
-            key.in_quotes()
-        )),
+        Some(key) => Err(format!("the watch has missed a change of {}", key.in_quotes())),
         None => Ok(()),
     }
 }
@@ -62,11 +55,7 @@ pub(super) fn effect(state: &PrimaryState, events: &[KeyValue], leases: &Recorde
     let mut change = Change::of_events(events, state.digest_key());
     let ended = leases
         .ended_by(events, |key| Some(state.key(key)?.lease))
-        .filter(|id| {
-            state
-                .lease(*id)
-                .is_some_and(|lease| lease.keys().len() == events.len())
-        });
+        .filter(|id| state.lease(*id).is_some_and(|lease| lease.keys().len() == events.len()));
     change.leases.extend(ended.map(|id| (id, None)));
     let deleted = change.deletes.iter().flat_map(|range| state.keys_in(range));
     change.deletes = state.ranges_of(deleted.map(|(key, _)| key));
@@ -76,9 +65,7 @@ pub(super) fn effect(state: &PrimaryState, events: &[KeyValue], leases: &Recorde
         if id.0 != 0 {
             let recorded = leases.ttls.get(&id).copied();
             let known = state.lease(id).map(|lease| lease.ttl());
-            change
-                .leases
-                .insert(id, Some(recorded.or(known).unwrap_or(UNKNOWN_TTL)));
+            change.leases.insert(id, Some(recorded.or(known).unwrap_or(UNKNOWN_TTL)));
         }
     }
     let request = match ended {
@@ -96,8 +83,5 @@ pub(super) fn effect_of_poll(state: &PrimaryState, leases: &RecordedLeases) -> O
         .filter(|(id, lease)| lease.keys().len() == 0 && !listed.contains(id))
         .map(|(id, _)| (id, None));
     let granted = leases.ttls.iter().map(|(id, ttl)| (*id, Some(*ttl)));
-    Some(Change {
-        leases: ended.chain(granted).collect(),
-        ..Change::default()
-    })
+    Some(Change { leases: ended.chain(granted).collect(), ..Change::default() })
 }

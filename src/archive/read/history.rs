@@ -74,16 +74,11 @@ pub async fn history(
     }
     // Only the state before a gap shows which keys have disappeared in it.
     let gaps = reader.catalog.gaps().into_iter();
-    let since = gaps
-        .filter(|gap| gap.until >= since)
-        .map(|gap| gap.from)
-        .fold(since, Timestamp::min);
+    let since =
+        gaps.filter(|gap| gap.until >= since).map(|gap| gap.from).fold(since, Timestamp::min);
     let recent = ranges.iter().filter(|range| range.until >= since);
     let stretches = recent.flat_map(|range| {
-        let first = range
-            .bases
-            .iter()
-            .rposition(|base| base.content.time < since.minus(LOOK_BACK));
+        let first = range.bases.iter().rposition(|base| base.content.time < since.minus(LOOK_BACK));
         Stretch::all_of(range).skip(first.unwrap_or(0))
     });
     walk.read_all(stretches.collect(), None).await;
@@ -114,10 +109,7 @@ pub async fn aftermath(
     live: Option<Timeline>,
     observer: &mut dyn Observer,
 ) -> Result<Aftermath, Fatal> {
-    let Replayed {
-        mut replay,
-        reached: before,
-    } = reader.replay_to(start).await?;
+    let Replayed { mut replay, reached: before } = reader.replay_to(start).await?;
     let catalog = reader.whole_catalog();
     let timeline = before.timeline;
     let ranges = catalog.ranges();
@@ -134,13 +126,10 @@ pub async fn aftermath(
         resumed_at: None,
         obstacle: None,
     };
-    let later = ranges
-        .iter()
-        .filter(|other| succeeds(catalog, other.timeline(), timeline));
+    let later = ranges.iter().filter(|other| succeeds(catalog, other.timeline(), timeline));
     let is_watched = |range: &Range<'_>| range.timeline().is_watch() && range.until >= before.time;
     let has_watch = timeline.is_watch() || later.clone().any(is_watched);
-    walk.read_all(later.flat_map(Stretch::all_of).collect(), Some(&mut span))
-        .await;
+    walk.read_all(later.flat_map(Stretch::all_of).collect(), Some(&mut span)).await;
     if span.reached < last {
         followed?;
         return Err(span.interruption(walk.problems.first()));
@@ -152,11 +141,8 @@ pub async fn aftermath(
         let shared = catalog.ancestry(timeline);
         let mut unread = catalog.ancestry(live);
         unread.retain(|own| !shared.contains(own) && !succeeds(catalog, *own, timeline));
-        let own = ranges
-            .iter()
-            .filter(|range| unread.contains(&range.timeline()));
-        walk.read_all(own.flat_map(Stretch::all_of).collect(), None)
-            .await;
+        let own = ranges.iter().filter(|range| unread.contains(&range.timeline()));
+        walk.read_all(own.flat_map(Stretch::all_of).collect(), None).await;
     }
     let since = span.resumed_at.unwrap_or(before.time);
     for gap in catalog.gaps().iter().filter(|gap| gap.until > since) {
@@ -198,12 +184,8 @@ impl Span {
     }
 
     fn interruption(&self, problem: Option<&Message>) -> Fatal {
-        let Self {
-            timeline, reached, ..
-        } = self;
-        let why = problem
-            .map(|problem| format!(": {}", problem.cause()))
-            .unwrap_or_default();
+        let Self { timeline, reached, .. } = self;
+        let why = problem.map(|problem| format!(": {}", problem.cause())).unwrap_or_default();
         let text = message![
             "the log of timeline {timeline} ends or is interrupted after revision {reached}{why}",
             hint = "end the range there"
@@ -259,9 +241,7 @@ impl End {
         catalog: &Catalog,
     ) -> Option<Vanished> {
         let permanent = self.keys.iter().filter(|(_, version)| version.lease.0 == 0);
-        let keys = permanent
-            .filter(|(key, _)| !later.contains_key(*key))
-            .count();
+        let keys = permanent.filter(|(key, _)| !later.contains_key(*key)).count();
         let first = Revision(self.revision.0 + 1);
         let last = base.content.revision;
         (keys > 0).then(|| Vanished {
@@ -321,10 +301,7 @@ impl<'a> Walk<'a> {
     /// The last observed revision, if it belongs to the timeline's group.
     fn seen_of(&self, timeline: Timeline) -> Option<Revision> {
         let end = self.end.as_ref()?;
-        let is_joined = self
-            .reader
-            .whole_catalog()
-            .are_joined(end.timeline, timeline);
+        let is_joined = self.reader.whole_catalog().are_joined(end.timeline, timeline);
         is_joined.then_some(end.revision)
     }
 
@@ -336,13 +313,9 @@ impl<'a> Walk<'a> {
     ) -> Result<(), Fatal> {
         let base = stretch.base;
         let mut replay = self.reader.start(self.reader.whole_catalog(), base).await?;
-        let seen = self
-            .seen_of(base.timeline)
-            .filter(|seen| *seen >= base.content.revision);
+        let seen = self.seen_of(base.timeline).filter(|seen| *seen >= base.content.revision);
         if let Some(seen) = seen {
-            replay
-                .roll(&stretch.range.segments, Until::Revision(seen))
-                .await?;
+            replay.roll(&stretch.range.segments, Until::Revision(seen)).await?;
             if replay.past.state.position().revision < seen {
                 return Ok(());
             }
@@ -457,11 +430,7 @@ impl<'a> Walk<'a> {
         replay.past.lists_removed_keys = self.reports_unselected;
         let visit = |mut step: Step<'_>| {
             watched.correct(&mut step);
-            for key in step
-                .entry
-                .iter()
-                .flat_map(|entry| keys_to_delete(&entry.op))
-            {
+            for key in step.entry.iter().flat_map(|entry| keys_to_delete(&entry.op)) {
                 if !keys.contains_key(key) {
                     self.observer.observe_futile_deletion(key);
                 }
@@ -479,12 +448,7 @@ impl<'a> Walk<'a> {
         };
         let rolled = replay.roll_and_visit(&range.segments, until, visit).await;
         let revision = replay.past.state.position().revision;
-        self.end = Some(End {
-            keys,
-            timeline: range.timeline(),
-            revision,
-            index: replay.index(),
-        });
+        self.end = Some(End { keys, timeline: range.timeline(), revision, index: replay.index() });
         Ok(rolled.map(drop)?)
     }
 }

@@ -72,9 +72,7 @@ impl KeyChange {
             before: earlier.get(key).copied(),
             after: later.get(key).copied(),
         });
-        changes
-            .filter(|change| digest(change.before) != digest(change.after))
-            .collect_vec()
+        changes.filter(|change| digest(change.before) != digest(change.after)).collect_vec()
     }
 
     /// True if Kubernetes changes this key in the normal course of a cluster.
@@ -149,10 +147,7 @@ impl KeyChanges {
     #[must_use]
     pub fn possible_release(&self) -> Option<&Bytes> {
         let change = self.keys.first().filter(|_| self.may_be_release)?;
-        change
-            .before?
-            .may_be_lock(&change.key)
-            .then_some(&change.key)
+        change.before?.may_be_lock(&change.key).then_some(&change.key)
     }
 }
 

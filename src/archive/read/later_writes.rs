@@ -130,11 +130,7 @@ impl LaterWrites {
         checkpoint: &Checkpoint,
         limits: ResponseLimits,
     ) -> Result<Self, Fatal> {
-        let mut notes = store
-            .clone()
-            .with_silence_limit(limits.first)
-            .list_notes()
-            .await?;
+        let mut notes = store.clone().with_silence_limit(limits.first).list_notes().await?;
         let store = store.with_silence_limit(limits.later);
         let own = timeline_of(checkpoint);
         let announces_primary = |note: &Note| match note {
@@ -163,18 +159,10 @@ impl LaterWrites {
                 None => Fatal::new(Cause::Failed, text),
             });
         }
-        let mut archive = Self {
-            notes,
-            own,
-            confirmed: Vec::new(),
-            store,
-        };
+        let mut archive = Self { notes, own, confirmed: Vec::new(), store };
         let names_learner = matches!(checkpoint.member, RecordedLearner::Member(_));
         if !names_learner && checkpoint.source.traits().has_raft_index {
-            archive.own = archive
-                .log_of_unnamed_learner(checkpoint)
-                .await?
-                .unwrap_or(own);
+            archive.own = archive.log_of_unnamed_learner(checkpoint).await?.unwrap_or(own);
         }
         Ok(archive)
     }
@@ -201,12 +189,7 @@ impl LaterWrites {
                 Timeline::new(checkpoint.primary, *learner, &checkpoint.ledger.digest_key)
                     == log.timeline
             };
-            if checkpoint
-                .learners
-                .iter()
-                .chain(&changed_members)
-                .any(has_recorded_log)
-            {
+            if checkpoint.learners.iter().chain(&changed_members).any(has_recorded_log) {
                 return Ok(Some(log.timeline));
             }
             end?;
@@ -227,8 +210,7 @@ impl LaterWrites {
 
     /// The watches of the primary that reach `revision`, the furthest first.
     pub async fn watches_after(&self, revision: Revision) -> Result<Vec<Remainder>, Fatal> {
-        self.remainders(Feed::Events, RaftIndex(revision.0.unsigned_abs()))
-            .await
+        self.remainders(Feed::Events, RaftIndex(revision.0.unsigned_abs())).await
     }
 
     /// The primary's logs that go beyond `index`, except those of another history. An instance
@@ -251,15 +233,9 @@ impl LaterWrites {
             .filter(|timeline| timeline.feed == feed && timeline.cluster == self.own.cluster)
             .map(|timeline| self.remainder(timeline, index))
             .collect_vec();
-        let found: Vec<_> = stream::iter(listings)
-            .buffered(REQUESTS_MAX)
-            .try_collect()
-            .await?;
+        let found: Vec<_> = stream::iter(listings).buffered(REQUESTS_MAX).try_collect().await?;
         let found = found.into_iter().flatten();
-        Ok(found
-            .sorted_by_key(|remainder| remainder.last)
-            .rev()
-            .collect())
+        Ok(found.sorted_by_key(|remainder| remainder.last).rev().collect())
     }
 
     async fn remainder(
@@ -309,9 +285,8 @@ impl LaterWrites {
 
     /// The latest successor that a standby at `revision` has never followed.
     pub async fn restored_successor(&self, revision: Revision) -> Result<Option<Successor>, Fatal> {
-        let links = self
-            .announced()
-            .filter_map(|timeline| Some((timeline, self.notes.link(timeline)?)));
+        let links =
+            self.announced().filter_map(|timeline| Some((timeline, self.notes.link(timeline)?)));
         let restores = links.filter(|(_, link)| {
             link.relation == Relation::Restored && link.course != Course::Forks
         });
@@ -320,16 +295,11 @@ impl LaterWrites {
                 continue;
             }
             let listed = self.store.list_bases(timeline).await?;
-            let is_later = listed
-                .bases
-                .first()
-                .is_some_and(|base| base.content.revision > revision);
+            let is_later =
+                listed.bases.first().is_some_and(|base| base.content.revision > revision);
             if is_later {
                 let has_diverged = link.course == Course::Diverges;
-                return Ok(Some(Successor {
-                    timeline,
-                    has_diverged,
-                }));
+                return Ok(Some(Successor { timeline, has_diverged }));
             }
         }
         Ok(None)
@@ -378,10 +348,7 @@ impl LaterWrites {
         Ok(agreed.map(|&base| {
             let entries = base.content.index.distance_to(remainder.last);
             let revision_bound = Revision(base.content.revision.0.saturating_add_unsigned(entries));
-            LastState {
-                base,
-                revision_bound,
-            }
+            LastState { base, revision_bound }
         }))
     }
 
@@ -405,21 +372,14 @@ impl LaterWrites {
         let loader = Loader::for_command(self.store.clone(), None);
         let mut replay = Replay::start(&loader, base).await?;
         replay.may_omit_users = true;
-        let end = match replay
-            .roll(&segments.iter().collect_vec(), Until::End)
-            .await
-        {
+        let end = match replay.roll(&segments.iter().collect_vec(), Until::End).await {
             Ok(_) => Ok(()),
             Err(failure) if matches!(failure.obstacle(), Obstacle::Damaged(_)) => {
                 Err(failure.error)
             }
             Err(failure) => return Err(failure.error),
         };
-        Ok(IntactState {
-            reached: replay.reached(Until::End),
-            past: replay.past,
-            end,
-        })
+        Ok(IntactState { reached: replay.reached(Until::End), past: replay.past, end })
     }
 
     /// True if a cluster with the same ID was archived after this state, and is not known to have
@@ -479,10 +439,7 @@ impl LaterWrites {
     }
 
     pub async fn read_until_failure(&self, segments: &[Object<Segment>]) -> Readable {
-        let reads = segments
-            .iter()
-            .map(|segment| self.read_one(*segment))
-            .collect_vec();
+        let reads = segments.iter().map(|segment| self.read_one(*segment)).collect_vec();
         let mut records = Vec::new();
         let end = stream::iter(reads)
             .buffered(REQUESTS_MAX)

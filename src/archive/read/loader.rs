@@ -64,17 +64,11 @@ impl Loader {
     }
 
     pub(super) fn for_command(store: Store, version: Option<Version>) -> Self {
-        Self {
-            version,
-            ..Self::for_instance(store, Scratch::of_command()).with_values()
-        }
+        Self { version, ..Self::for_instance(store, Scratch::of_command()).with_values() }
     }
 
     pub(super) fn with_values(&self) -> Self {
-        Self {
-            keeps_values: Arc::new(AtomicBool::new(true)),
-            ..self.clone()
-        }
+        Self { keeps_values: Arc::new(AtomicBool::new(true)), ..self.clone() }
     }
 
     pub(crate) async fn load(&self, base: Object<Base>) -> Result<PastState, ReadError> {
@@ -82,15 +76,12 @@ impl Loader {
         let failed = |error: io::Error| self.scratch.failed(&error);
         let mut compressed = self.scratch.create().map_err(failed)?;
         let mut receive = |part: &[u8]| {
-            self.progress
-                .done
-                .fetch_add(part.len() as u64, Ordering::Relaxed);
+            self.progress.done.fetch_add(part.len() as u64, Ordering::Relaxed);
             compressed.write_all(part).map_err(failed)
         };
         self.store.patient().get(base, &mut receive).await?;
-        let ScratchFile(compressed) = compressed
-            .into_inner()
-            .map_err(|error| failed(error.into()))?;
+        let ScratchFile(compressed) =
+            compressed.into_inner().map_err(|error| failed(error.into()))?;
         let loader = self.clone();
         let reading = tokio::task::spawn_blocking(move || {
             let _disk = disk;
@@ -103,31 +94,20 @@ impl Loader {
         let failed = |error: io::Error| self.scratch.failed(&error);
         let mut file = self.scratch.create().map_err(failed)?;
         let bytes = decompress(compressed, &mut file).map_err(failed)?;
-        let database = file
-            .get_ref()
-            .0
-            .try_clone()
-            .and_then(DbFile::of)
-            .map_err(failed)?;
+        let database = file.get_ref().0.try_clone().and_then(DbFile::of).map_err(failed)?;
         let contents =
             snapshot::read(&database).map_err(|error| ReadError::damaged(base, &error))?;
         let digests = snapshot::digests(&database, &contents.keys, &self.digest_key);
         let digests = digests.map_err(|error| ReadError::damaged(base, &error))?;
         let mut past = state_of(&contents, &digests, &self.digest_key, &self.scratch);
-        past.state.restore_position(Position {
-            index: base.content.index,
-            ..contents.position()
-        });
+        past.state.restore_position(Position { index: base.content.index, ..contents.position() });
         past.values = self.keeps_values.load(Ordering::Relaxed).then(|| {
             let places = contents.keys.iter().map(|key| key.value);
             let places = digests.into_iter().zip(places).collect();
             ValueFile::new(file, bytes, places, self.scratch.clone())
         });
-        let raft_index = if base.timeline.is_watch() {
-            contents.raft.index
-        } else {
-            base.content.index
-        };
+        let raft_index =
+            if base.timeline.is_watch() { contents.raft.index } else { base.content.index };
         past.began_with_snapshot = contents.revision.0.unsigned_abs() > raft_index.next().0;
         if base.content.revision < contents.revision {
             rewind(&mut past, &database, base)?;
@@ -170,8 +150,7 @@ pub(super) fn random_digest_key() -> DigestKey {
 /// Gives the keys the state that the database's history has at the base's revision.
 fn rewind(past: &mut PastState, database: &DbFile, base: &Object<Base>) -> Result<(), ReadError> {
     let revision = base.content.revision;
-    past.state
-        .apply(&Change::deleting([KeyRange::from(Bytes::new())]));
+    past.state.apply(&Change::deleting([KeyRange::from(Bytes::new())]));
     let mut applied = Ok(());
     let read = snapshot::revisions(database, Revision(0), |changes| {
         if changes.revision <= revision && applied.is_ok() {
@@ -187,13 +166,7 @@ fn rewind(past: &mut PastState, database: &DbFile, base: &Object<Base>) -> Resul
     let unused = leases.filter(|(_, lease)| lease.ttl() == UNKNOWN_TTL && lease.keys().len() == 0);
     let leases = unused.map(|(id, _)| (id, None)).collect();
     applied?;
-    Ok(past.apply_revision(
-        revision,
-        &Change {
-            leases,
-            ..Change::default()
-        },
-    )?)
+    Ok(past.apply_revision(revision, &Change { leases, ..Change::default() })?)
 }
 
 fn decompress(mut compressed: File, out: &mut BufWriter<ScratchFile>) -> io::Result<u64> {

@@ -48,13 +48,11 @@ pub(super) fn read(
     let store = Arc::new(store.clone());
     let memory = Arc::new(Semaphore::new(DOWNLOAD_BYTES_MAX as usize));
     // Memory is reserved in log order, so that the next segment never waits for a later one.
-    let reserved = wanted
-        .into_sources(Arc::clone(&store))
-        .and_then(move |source| {
-            let bytes = u32::try_from(source.segment.bytes).unwrap_or(u32::MAX);
-            let reserving = Arc::clone(&memory).acquire_many_owned(bytes.min(DOWNLOAD_BYTES_MAX));
-            async move { Ok((source, reserving.await.map_err(|_| Fatal::panicked())?)) }
-        });
+    let reserved = wanted.into_sources(Arc::clone(&store)).and_then(move |source| {
+        let bytes = u32::try_from(source.segment.bytes).unwrap_or(u32::MAX);
+        let reserving = Arc::clone(&memory).acquire_many_owned(bytes.min(DOWNLOAD_BYTES_MAX));
+        async move { Ok((source, reserving.await.map_err(|_| Fatal::panicked())?)) }
+    });
     let downloads = reserved.map(move |reserved| {
         let store = Arc::clone(&store);
         AbortOnDropHandle::new(tokio::spawn(async move {
@@ -66,19 +64,11 @@ pub(super) fn read(
             };
             let received = store.get(source.segment, &mut receive).await;
             received.map_err(|failure| failure.in_segment(source.segment))?;
-            Ok(Downloaded {
-                source,
-                content,
-                _memory,
-            })
+            Ok(Downloaded { source, content, _memory })
         }))
     });
     let downloads = downloads.buffered(DOWNLOADS_MAX);
-    decode_ahead(
-        downloads
-            .map(|joined| joined.map_err(|_| Fatal::panicked())?)
-            .boxed(),
-    )
+    decode_ahead(downloads.map(|joined| joined.map_err(|_| Fatal::panicked())?).boxed())
 }
 
 /// Uses one thread for all segments, because the allocator retains memory for each thread.
@@ -113,14 +103,7 @@ fn decode(downloaded: &Downloaded) -> Result<Decoded, ReadError> {
         let last = segment::last_index(&record);
         let entries = std::mem::take(&mut record.entries).into_iter();
         let entries = entries.map(|raw| (Fingerprint::of(&raw.data), entry::decode(&raw.into())));
-        Arrival {
-            record,
-            last,
-            entries: entries.collect(),
-        }
+        Arrival { record, last, entries: entries.collect() }
     });
-    Ok(Decoded {
-        source,
-        arrivals: arrivals.collect(),
-    })
+    Ok(Decoded { source, arrivals: arrivals.collect() })
 }

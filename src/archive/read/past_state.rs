@@ -68,11 +68,8 @@ impl PastState {
                 }
                 Ok(Resolution::NeedsValues(keys)) => {
                     for key in keys {
-                        let value = self
-                            .state
-                            .key(&key)
-                            .map(|meta| self.value(meta))
-                            .transpose()?;
+                        let value =
+                            self.state.key(&key).map(|meta| self.value(meta)).transpose()?;
                         values.insert(key, value);
                     }
                 }
@@ -112,9 +109,7 @@ impl PastState {
         }
         let live = self.state.keys().map(|(_, meta)| meta.digest);
         let discarded = self.values.as_mut().map(|file| file.discard_unused(live));
-        discarded
-            .unwrap_or(Ok(()))
-            .map_err(|error| self.scratch.failed(&error))
+        discarded.unwrap_or(Ok(())).map_err(|error| self.scratch.failed(&error))
     }
 
     fn keep_values(&mut self, change: &Change) -> Result<(), Fatal> {
@@ -123,10 +118,7 @@ impl PastState {
         };
         let failed = |error| self.scratch.failed(&error);
         let revision = self.state.position().revision;
-        let pinned = self
-            .pinned
-            .as_ref()
-            .filter(|pinned| revision <= pinned.last);
+        let pinned = self.pinned.as_ref().filter(|pinned| revision <= pinned.last);
         for (key, row) in &change.puts {
             if let Some(Value::Given(value)) = &row.value {
                 file.insert(row.meta.digest, value).map_err(failed)?;
@@ -141,10 +133,7 @@ impl PastState {
     /// Keeps every value readable that a selected key has from now on, up to revision `last`.
     pub(super) fn pin_values(&mut self, selection: &Selection, last: Revision) {
         if let Some(file) = &mut self.values {
-            let selected = self
-                .state
-                .keys()
-                .filter(|(key, _)| selection.may_contain(key));
+            let selected = self.state.keys().filter(|(key, _)| selection.may_contain(key));
             selected.for_each(|(_, meta)| file.pin(meta.digest));
         }
         let selection = selection.clone();
@@ -153,16 +142,13 @@ impl PastState {
 
     pub(super) fn keep_only_pinned_values(&mut self) -> Result<(), Fatal> {
         let kept = self.values.as_mut().map(ValueFile::keep_only_pinned);
-        kept.unwrap_or(Ok(()))
-            .map_err(|error| self.scratch.failed(&error))
+        kept.unwrap_or(Ok(())).map_err(|error| self.scratch.failed(&error))
     }
 
     pub(super) fn copy_pinned_values(&mut self, later: &Self) -> Result<(), Fatal> {
         let files = self.values.as_mut().zip(later.values.as_ref());
         let copied = files.map(|(own, later)| own.copy_pinned(later));
-        copied
-            .unwrap_or(Ok(()))
-            .map_err(|error| self.scratch.failed(&error))
+        copied.unwrap_or(Ok(())).map_err(|error| self.scratch.failed(&error))
     }
 
     /// The members serve only for the printed commands, so they never stop a restore.
@@ -172,18 +158,13 @@ impl PastState {
         {
             tracing::warn!("the archived members may be outdated: {error}");
         }
-        if let Some((id, name)) = entry
-            .op
-            .started_member()
-            .zip(entry.op.started_member_name())
-        {
+        if let Some((id, name)) = entry.op.started_member().zip(entry.op.started_member_name()) {
             self.membership.set_name(id, name);
         }
     }
 
     pub fn value(&self, key: &KeyMeta) -> Result<Bytes, Fatal> {
-        self.read_value(key.digest)
-            .map_err(|error| self.scratch.failed(&error))
+        self.read_value(key.digest).map_err(|error| self.scratch.failed(&error))
     }
 
     fn read_value(&self, digest: Digest) -> io::Result<Bytes> {
@@ -194,17 +175,12 @@ impl PastState {
 
     /// Reads a current version, a pinned one, or one that the last change has replaced.
     pub fn value_of(&self, version: &KeyVersion) -> Result<Bytes, Fatal> {
-        self.read_value(version.digest)
-            .map_err(|error| self.scratch.failed(&error))
+        self.read_value(version.digest).map_err(|error| self.scratch.failed(&error))
     }
 
     pub fn versions(&self, selection: &Selection) -> Result<KeyVersions, Fatal> {
         let mut versions = Vec::new();
-        for (key, meta) in self
-            .state
-            .keys()
-            .filter(|(key, _)| selection.may_contain(key))
-        {
+        for (key, meta) in self.state.keys().filter(|(key, _)| selection.may_contain(key)) {
             let value = self.value(meta)?;
             if selection.contains_with(key, &value) {
                 let version = version_of(key, meta, &value, selection);
@@ -248,11 +224,7 @@ pub(super) fn version_of(
         digest: meta.digest,
         mark: DeletionMark::of(value),
         is_kubernetes: may_be_object(value),
-        category: if selection.names(key) {
-            Category::Data
-        } else {
-            Category::of(key, value)
-        },
+        category: if selection.names(key) { Category::Data } else { Category::of(key, value) },
         value_bytes: value.len(),
     }
 }

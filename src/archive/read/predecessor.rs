@@ -55,16 +55,10 @@ pub(crate) async fn find_origin(
             relation,
             predecessor,
             time: known_until(catalog, predecessor).max(first.content.time),
-            course: if continues(&new.state, &end) {
-                Course::Continues
-            } else {
-                Course::Diverges
-            },
+            course: if continues(&new.state, &end) { Course::Continues } else { Course::Diverges },
         };
         let may_be_primary = is_named
-            || promoted_from
-                .iter()
-                .any(|record| may_be_watch_of(catalog, record, predecessor));
+            || promoted_from.iter().any(|record| may_be_watch_of(catalog, record, predecessor));
         // The record outlives the promotion, and is also in every copy of the promoted cluster.
         if may_be_primary && !catalog.has_promoted_successor(predecessor) {
             let link = link(Relation::Promoted);
@@ -121,18 +115,11 @@ pub(crate) async fn is_same_history(
     let revision = old.roll(&other.segments, Until::End).await?.revision;
     let new = replay_to(loader, own, revision).await?;
     // A rejoin overwrites the abandoned keys, so none of them is left to contradict `other`.
-    let opening = new
-        .past
-        .state
-        .key(&reserved::open_key(&loader.store.stream));
+    let opening = new.past.state.key(&reserved::open_key(&loader.store.stream));
     if opening.is_some_and(|open| open.created > revision) {
         return Ok(false);
     }
-    let has_learner = old
-        .past
-        .membership
-        .members()
-        .any(|member| member.is_learner);
+    let has_learner = old.past.membership.members().any(|member| member.is_learner);
     let is_same_cluster = if has_learner {
         shares_learner(&old.past, &new.past)
     } else {
@@ -160,10 +147,7 @@ async fn replay_to(
 /// they were there, and there are such keys unless `old` had none.
 fn shares_keys(old: &PrimaryState, new: &PrimaryState) -> bool {
     let revision = old.position().revision;
-    let mut shared = new
-        .keys()
-        .filter(|(_, meta)| meta.created <= revision)
-        .peekable();
+    let mut shared = new.keys().filter(|(_, meta)| meta.created <= revision).peekable();
     (shared.peek().is_some() || old.keys().len() == 0)
         && shared.all(|(key, meta)| old.key(key).is_some_and(|old| old.created == meta.created))
 }
@@ -212,15 +196,9 @@ fn candidates<'r, 'a>(catalog: &Catalog, ranges: &'r [Range<'a>]) -> Vec<&'r Ran
     // so try it first.
     candidates.sort_by_key(|range| catalog.origin(range.timeline()) != Some(Origin::Pending));
     // A replaced cluster may become the primary again, so also try each cluster's last range.
-    let others = ranges
-        .iter()
-        .rev()
-        .unique_by(|range| range.timeline().cluster);
+    let others = ranges.iter().rev().unique_by(|range| range.timeline().cluster);
     candidates.extend(others);
-    candidates
-        .into_iter()
-        .unique_by(|range| catalog.group_of(range.timeline()))
-        .collect()
+    candidates.into_iter().unique_by(|range| catalog.group_of(range.timeline())).collect()
 }
 
 /// etcd derives the ID of an added member from the time, so no other cluster has had it.
@@ -285,10 +263,7 @@ fn may_be_watch_of(catalog: &Catalog, record: &Checkpoint, timeline: Timeline) -
     record.primary == timeline.cluster
         && !is_replaced_primary
         && !is_of_earlier_move(catalog, record, timeline)
-        && catalog
-            .members_of(timeline)
-            .iter()
-            .any(|member| member.is_watch())
+        && catalog.members_of(timeline).iter().any(|member| member.is_watch())
 }
 
 /// After a failback, a cluster ID has been the primary's twice. True if the record is that of the
@@ -337,10 +312,7 @@ fn known_until(catalog: &Catalog, predecessor: Timeline) -> Timestamp {
         catalog.are_joined(*other, predecessor) || catalog.bases_of(*other).next().is_none()
     });
     let segments = earlier.flat_map(|timeline| catalog.segments_of(timeline));
-    segments
-        .map(|segment| segment.content.time)
-        .max()
-        .unwrap_or_default()
+    segments.map(|segment| segment.content.time).max().unwrap_or_default()
 }
 
 /// The keys that were last written at or before `revision`.

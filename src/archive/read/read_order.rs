@@ -19,15 +19,11 @@ pub(super) struct Stretch<'r, 'a> {
 impl<'r, 'a> Stretch<'r, 'a> {
     /// In log order.
     pub(super) fn all_of(range: &'r Range<'a>) -> impl Iterator<Item = Self> {
-        range
-            .bases
-            .iter()
-            .enumerate()
-            .map(move |(place, base)| Self {
-                range,
-                base,
-                next: range.bases.get(place + 1).copied(),
-            })
+        range.bases.iter().enumerate().map(move |(place, base)| Self {
+            range,
+            base,
+            next: range.bases.get(place + 1).copied(),
+        })
     }
 
     pub(super) fn first_revision(&self) -> Revision {
@@ -49,8 +45,7 @@ impl<'r, 'a> Stretch<'r, 'a> {
     }
 
     pub(super) fn revision_bound(&self) -> Revision {
-        self.next
-            .map_or(self.range.revision_bound(), |next| next.content.revision)
+        self.next.map_or(self.range.revision_bound(), |next| next.content.revision)
     }
 }
 
@@ -70,10 +65,7 @@ pub(super) fn take_next<'r, 'a>(
     let places = (0..unread.len()).filter(|place| unread[*place].first_revision() <= start);
     let best = places.min_by_key(|place| {
         let stretch = &unread[*place];
-        (
-            stretch.base.timeline.feed,
-            Reverse(stretch.first_revision()),
-        )
+        (stretch.base.timeline.feed, Reverse(stretch.first_revision()))
     })?;
     Some(unread.remove(best))
 }

@@ -81,10 +81,7 @@ impl Reader {
 
     async fn of(
         store: Store,
-        Listing {
-            mut catalog,
-            log_begins,
-        }: Listing,
+        Listing { mut catalog, log_begins }: Listing,
         timeline: Option<Timeline>,
         version: Option<Version>,
     ) -> Result<Self, Fatal> {
@@ -99,9 +96,7 @@ impl Reader {
             tracing::warn!("WARNING: {}", error.message.cause());
         }
         let points = catalog.long_term.iter().map(Range::of_base);
-        let highest = points
-            .chain(catalog.ranges())
-            .max_by_key(Range::revision_bound);
+        let highest = points.chain(catalog.ranges()).max_by_key(Range::revision_bound);
         let revision_bound = highest.as_ref().map(Range::revision_bound);
         let revision_bound_at = highest.map(|range| range.until);
         let unfiltered = timeline.map(|_| catalog.clone());
@@ -163,19 +158,12 @@ impl Reader {
 
     pub async fn state_at(&self, target: Target) -> Result<ArchivedState, Fatal> {
         let Replayed { replay, reached } = self.replay_to(target).await?;
-        Ok(ArchivedState {
-            past: replay.past,
-            reached,
-        })
+        Ok(ArchivedState { past: replay.past, reached })
     }
 
     /// Does without a damaged object if others lead to the same state.
     pub(super) async fn replay_to(&self, target: Target) -> Result<Replayed, Fatal> {
-        let Choice {
-            range: chosen,
-            base,
-            ..
-        } = self.catalog.choose(target)?;
+        let Choice { range: chosen, base, .. } = self.catalog.choose(target)?;
         if let Some(doubt) = self.catalog.doubt_about(&chosen, base) {
             tracing::warn!("WARNING: this state may be wrong: {doubt}");
         }
@@ -192,10 +180,7 @@ impl Reader {
             let Obstacle::Damaged(object) = failure.obstacle() else {
                 return Err(failure.error);
             };
-            let is_new = catalog
-                .to_mut()
-                .notes
-                .insert(self.catalog.damage_of(object));
+            let is_new = catalog.to_mut().notes.insert(self.catalog.damage_of(object));
             if !is_new
                 || !catalog
                     .choose(target)
@@ -233,10 +218,7 @@ impl Reader {
                 && !self.catalog.replaces(other, chosen)
                 && self.catalog.abandoned_at(other).is_none()
         };
-        if let Some(other) = ranges
-            .iter()
-            .map(Range::timeline)
-            .rfind(|other| is_unrelated(*other))
+        if let Some(other) = ranges.iter().map(Range::timeline).rfind(|other| is_unrelated(*other))
         {
             let warning = message![
                 "WARNING: this state is that of timeline {chosen}, which is not known to be of the \
@@ -278,10 +260,7 @@ impl Reader {
             }
             let why = failure.error.message.cause();
             if is_latest && range.until > reached.time {
-                tracing::warn!(
-                    "WARNING: this state may lack writes after {}: {why}",
-                    reached.time
-                );
+                tracing::warn!("WARNING: this state may lack writes after {}: {why}", reached.time);
             } else {
                 tracing::debug!("another timeline does not help: {why}");
             }
@@ -300,9 +279,7 @@ impl Reader {
             Target::Latest | Target::Time(_) => choice.moment.map_or(Until::End, Until::Moment),
         };
         let progress = &self.loader.progress;
-        progress
-            .total
-            .store(bytes_to_read(choice), Ordering::Relaxed);
+        progress.total.store(bytes_to_read(choice), Ordering::Relaxed);
         progress.done.store(0, Ordering::Relaxed);
         let mut replay = self.start(catalog, choice.base).await?;
         let rolled = replay.roll(&choice.range.segments, until).await;
@@ -347,11 +324,7 @@ fn stands_in_for(reached: &Reached, unread: &Range<'_>, obstacle: Obstacle) -> b
     // A log that cannot be evaluated keeps arriving beside the watch that replaces it.
     let may_be_idle =
         reached.revision >= unread.revision_bound() || matches!(obstacle, Obstacle::Undecidable(_));
-    let lead_max = if may_be_idle {
-        SEGMENT_STEP_MAX
-    } else {
-        UPLOAD_DELAY_MAX
-    };
+    let lead_max = if may_be_idle { SEGMENT_STEP_MAX } else { UPLOAD_DELAY_MAX };
     reached.revision >= unread.certain_revision() && unread.until.since(reached.time) <= lead_max
 }
 
@@ -376,9 +349,7 @@ fn needs(choice: &Choice<'_>, object: ObjectId, span: Option<&Span>) -> bool {
 
 /// An upper bound, if the target is a revision.
 fn bytes_to_read(choice: &Choice<'_>) -> u64 {
-    let needed = choice
-        .moment
-        .map_or(usize::MAX, |moment| moment.segments_needed);
+    let needed = choice.moment.map_or(usize::MAX, |moment| moment.segments_needed);
     let log = choice.range.segments.iter().take(needed);
     let log = log.filter(|segment| segment.content.last >= choice.base.content.index);
     choice.base.bytes + log.map(|segment| segment.bytes).sum::<u64>()

@@ -191,10 +191,7 @@ impl Replay {
                 }
             }
             self.skipped.insert(source.segment.id());
-            self.loader
-                .progress
-                .done
-                .fetch_add(source.segment.bytes, Ordering::Relaxed);
+            self.loader.progress.done.fetch_add(source.segment.bytes, Ordering::Relaxed);
             // Yield, because an instance runs its uploads on the same thread.
             tokio::task::yield_now().await;
         }
@@ -206,9 +203,7 @@ impl Replay {
     }
 
     fn wanted(&self, log: &[&Object<Run>], until: Until) -> Wanted {
-        let end = until
-            .moment()
-            .map_or(log.len(), |moment| moment.segments_needed);
+        let end = until.moment().map_or(log.len(), |moment| moment.segments_needed);
         let needed = (0..end).filter(|place| self.needs(log[*place]));
         Wanted {
             places: needed.collect(),
@@ -227,9 +222,7 @@ impl Replay {
     fn can_do_without(&self, segment: &Object<Run>) -> bool {
         self.skipped.contains(&segment.id())
             || segment.content.time <= self.base.content.time
-                && segment
-                    .key
-                    .is_some_and(|key| !self.loader.store.key_ids().contains(&key))
+                && segment.key.is_some_and(|key| !self.loader.store.key_ids().contains(&key))
     }
 
     fn is_at(&self, until: Until) -> bool {
@@ -359,15 +352,9 @@ impl Replay {
             let why = format!("it does not continue the log at entry {}", self.index());
             ReadError::damaged(segment, &why)
         };
-        let known = self
-            .index()
-            .0
-            .checked_sub(arrival.record.after)
-            .ok_or_else(broken)?;
+        let known = self.index().0.checked_sub(arrival.record.after).ok_or_else(broken)?;
         let known = usize::try_from(known).map_err(|_| broken())?;
-        let last_known = arrival.entries[..known]
-            .last()
-            .map(|(fingerprint, _)| *fingerprint);
+        let last_known = arrival.entries[..known].last().map(|(fingerprint, _)| *fingerprint);
         let recorded = last_known.or(arrival.record.after_fingerprint.map(Fingerprint));
         match recorded.zip(self.fingerprint) {
             Some((recorded, applied)) if recorded != applied => Err(broken()),
@@ -381,10 +368,8 @@ impl Replay {
                 return Ok(self.pass_over(entry));
             }
             if omission.unknown.may_affect(entry, self.past.state.auth()) {
-                let why = format!(
-                    "entry {} depends on the users: {}",
-                    entry.index, omission.reason
-                );
+                let why =
+                    format!("entry {} depends on the users: {}", entry.index, omission.reason);
                 return Err(self.undecided(source, &why, None));
             }
         }
@@ -399,26 +384,17 @@ impl Replay {
         };
         let mut unknown = UnknownUsers::default();
         if self.may_omit_users && unknown.omit(entry) {
-            self.omission = Some(Omission {
-                time: self.time,
-                reason: error.to_string(),
-                unknown,
-            });
+            self.omission = Some(Omission { time: self.time, reason: error.to_string(), unknown });
             return Ok(self.pass_over(entry));
         }
-        let remedy = if error.is_version_ambiguity() {
-            Some(CHOOSE_VERSION)
-        } else {
-            None
-        };
+        let remedy = if error.is_version_ambiguity() { Some(CHOOSE_VERSION) } else { None };
         Err(self.undecided(source, &error, remedy))
     }
 
     fn pass_over(&mut self, entry: &Entry) -> Change {
-        self.past.state.restore_position(Position {
-            index: entry.index,
-            ..self.past.state.position()
-        });
+        self.past
+            .state
+            .restore_position(Position { index: entry.index, ..self.past.state.position() });
         Change::default()
     }
 

@@ -24,10 +24,8 @@ struct Pattern {
 impl Selection {
     pub fn new(prefixes: &[String], patterns: &[String]) -> Result<Self, Message> {
         if prefixes.iter().chain(patterns).any(String::is_empty) {
-            let text = message![
-                "--prefix or --pattern is empty",
-                hint = "--pattern='*' selects all keys"
-            ];
+            let text =
+                message!["--prefix or --pattern is empty", hint = "--pattern='*' selects all keys"];
             return Err(text);
         }
         let prefixes = prefixes
@@ -49,10 +47,7 @@ impl Selection {
 
     #[must_use]
     pub fn of_prefix(prefix: Bytes) -> Self {
-        Self {
-            prefixes: vec![prefix],
-            ..Self::default()
-        }
+        Self { prefixes: vec![prefix], ..Self::default() }
     }
 
     #[must_use]
@@ -90,10 +85,7 @@ impl Selection {
 
     /// True if a prefix or a pattern is this very key.
     pub(super) fn names(&self, key: &[u8]) -> bool {
-        let mut exact = self
-            .patterns
-            .iter()
-            .filter(|pattern| pattern.matches_one_key);
+        let mut exact = self.patterns.iter().filter(|pattern| pattern.matches_one_key);
         self.prefixes.iter().any(|prefix| prefix == key)
             || exact.any(|pattern| pattern.wildcard.is_match(key))
     }
@@ -151,14 +143,8 @@ mod tests {
         for byte in 0..=u8::MAX {
             let key = [b'a', byte, b'n'];
             let printed = [key.escaped()];
-            assert!(
-                Selection::new(&printed, &[]).unwrap().contains(&key),
-                "{printed:?}"
-            );
-            assert!(
-                Selection::new(&[], &printed).unwrap().contains(&key),
-                "{printed:?}"
-            );
+            assert!(Selection::new(&printed, &[]).unwrap().contains(&key), "{printed:?}");
+            assert!(Selection::new(&[], &printed).unwrap().contains(&key), "{printed:?}");
         }
         let stars = Selection::new(&[], &[r"\x2a\**".to_owned()]).unwrap();
         assert!(stars.contains(b"**a") && !stars.contains(b"a*") && !stars.contains(b"*a"));

@@ -73,11 +73,7 @@ impl Wanted {
             if segment.content.last >= self.from {
                 reached = reached.max(segment.content.last);
                 let versions = self.versions_of(segment.content, place);
-                sources.push(Ok(Source {
-                    segment,
-                    place,
-                    versions,
-                }));
+                sources.push(Ok(Source { segment, place, versions }));
             }
         }
         if reached < run.content.last {

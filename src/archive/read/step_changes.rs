@@ -22,14 +22,11 @@ pub(super) fn changes_of(
 ) -> Result<Option<KeyChanges>, Fatal> {
     let mut keys = Vec::new();
     for range in step.change.deletes.iter() {
-        keys.extend(
-            live.range::<[u8], _>(range.bounds())
-                .map(|(key, before)| KeyChange {
-                    key: key.clone(),
-                    before: Some(*before),
-                    after: None,
-                }),
-        );
+        keys.extend(live.range::<[u8], _>(range.bounds()).map(|(key, before)| KeyChange {
+            key: key.clone(),
+            before: Some(*before),
+            after: None,
+        }));
     }
     for deleted in &keys {
         live.remove(&deleted.key);
@@ -51,11 +48,7 @@ pub(super) fn changes_of(
         // The copy does not keep the segment's buffer alive.
         let key = Bytes::copy_from_slice(key);
         let before = live.insert(key.clone(), after);
-        keys.push(KeyChange {
-            key,
-            before,
-            after: Some(after),
-        });
+        keys.push(KeyChange { key, before, after: Some(after) });
     }
     Ok(describe(step, timeline, keys))
 }
@@ -150,8 +143,5 @@ pub(super) fn keys_to_delete(request: &Op) -> Vec<&Bytes> {
         }
     }
     deletions.retain(|deletion| deletion.range_end.is_empty());
-    deletions
-        .into_iter()
-        .map(|deletion| &deletion.key)
-        .collect()
+    deletions.into_iter().map(|deletion| &deletion.key).collect()
 }

@@ -62,10 +62,7 @@ pub async fn verify(reader: &Reader) -> Vec<Message> {
     }
     let unknown = reader.catalog.unknown.iter().map(|name| {
         let name = name.in_quotes();
-        message![
-            "the archive contains the foreign object {name}",
-            hint = "move it elsewhere"
-        ]
+        message!["the archive contains the foreign object {name}", hint = "move it elsewhere"]
     });
     problems
         .into_iter()
@@ -80,9 +77,7 @@ pub async fn verify(reader: &Reader) -> Vec<Message> {
 /// further member has shown that the log is right.
 async fn explain_doubted_bases(reader: &Reader, range: &Range<'_>) -> Vec<Fatal> {
     let catalog = &reader.catalog;
-    let unsettled = catalog
-        .dispute(range.timeline())
-        .map(|dispute| dispute.differing);
+    let unsettled = catalog.dispute(range.timeline()).map(|dispute| dispute.differing);
     let doubted = catalog
         .bases_of(range.timeline())
         .filter(|base| catalog.is_doubted(base.id()) && base.content.index <= range.last);
@@ -146,10 +141,7 @@ fn difference(rolled: &PastState, stored: &PastState, base: &Object<Base>) -> Op
         // Only the keys of a watch are exact at each revision.
         return None;
     } else if !stored.is_of_etcd_3_4
-        && ours
-            .leases()
-            .map(|(id, _)| id)
-            .ne(theirs.leases().map(|(id, _)| id))
+        && ours.leases().map(|(id, _)| id).ne(theirs.leases().map(|(id, _)| id))
     {
         "the leases".to_owned()
     } else if comparable(ours.auth()) != comparable(theirs.auth()) {

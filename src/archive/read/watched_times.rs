@@ -34,17 +34,11 @@ impl WatchedTimes {
         let first = stretch.first_revision().0.unsigned_abs();
         let last = stretch.revision_bound().0.unsigned_abs();
         let group = reader.whole_catalog().segments_of_group(timeline);
-        let overlapping = group
-            .filter(|segment| segment.timeline.is_watch())
-            .filter(|segment| {
-                segment.content.after.0.max(first) < segment.content.last.0.min(last)
-            });
+        let overlapping = group.filter(|segment| segment.timeline.is_watch()).filter(|segment| {
+            segment.content.after.0.max(first) < segment.content.last.0.min(last)
+        });
         let log = overlapping.copied().collect_vec();
-        let wanted = Wanted {
-            places: (0..log.len()).collect(),
-            log,
-            from: RaftIndex(first),
-        };
+        let wanted = Wanted { places: (0..log.len()).collect(), log, from: RaftIndex(first) };
         let reading = log::read(&reader.store, wanted).try_for_each(|decoded| {
             for arrival in decoded.arrivals {
                 let record = arrival.record;

@@ -37,10 +37,7 @@ impl Store {
                 break;
             }
         }
-        Ok(Access {
-            catalog,
-            refused_deletion,
-        })
+        Ok(Access { catalog, refused_deletion })
     }
 
     /// Writes, reads and deletes an empty object, as an instance would. Returns the error of a

@@ -42,15 +42,9 @@ impl Azure {
         let builder = configure(container, &inherited, file_content.as_deref())?;
         Ok(Self {
             container: container.clone(),
-            transport: Transport {
-                is_http: is_http(&builder),
-                ca_file: container.ca_file.clone(),
-            },
+            transport: Transport { is_http: is_http(&builder), ca_file: container.ca_file.clone() },
             inherited,
-            current: Mutex::new(Settings {
-                file_content,
-                builder,
-            }),
+            current: Mutex::new(Settings { file_content, builder }),
         })
     }
 
@@ -66,9 +60,8 @@ impl Service for Azure {
 
     fn build(&self, _: &Form, connector: Connector) -> object_store::Result<Box<dyn ObjectStore>> {
         let builder = self.current().builder.clone();
-        let builder = builder
-            .with_retry(connector.patience.retries())
-            .with_http_connector(connector);
+        let builder =
+            builder.with_retry(connector.patience.retries()).with_http_connector(connector);
         Ok(Box::new(builder.build()?))
     }
 
@@ -183,10 +176,7 @@ fn configure(
             None => error,
         }
     })?;
-    Ok(builder
-        .with_allow_http(true)
-        .with_account(account)
-        .with_container_name(&container.name))
+    Ok(builder.with_allow_http(true).with_account(account).with_container_name(&container.name))
 }
 
 fn is_http(builder: &MicrosoftAzureBuilder) -> bool {
@@ -203,9 +193,7 @@ fn check_has_credentials(builder: &MicrosoftAzureBuilder) -> Result<(), Message>
         && (has(Key::FederatedTokenFile) || has(Key::ClientSecret));
     let is_chosen = value(Key::CredentialType).is_some_and(|kind| kind != "auto")
         || value(Key::UseAzureCli).is_some_and(|is_used| is_used == "true");
-    let has_own = [Key::AccessKey, Key::SasKey, Key::Token, Key::MsiEndpoint]
-        .into_iter()
-        .any(has);
+    let has_own = [Key::AccessKey, Key::SasKey, Key::Token, Key::MsiEndpoint].into_iter().any(has);
     if has_own || has_application || is_chosen {
         return Ok(());
     }

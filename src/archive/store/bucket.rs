@@ -83,9 +83,7 @@ impl Clients {
             return Err(error);
         };
         // The virtual host may not exist, which is no reason to wait.
-        let response = send(self.client(&other, Patience::Brief)?)
-            .await
-            .map_err(|_| error)?;
+        let response = send(self.client(&other, Patience::Brief)?).await.map_err(|_| error)?;
         self.state().accepted = Some(other);
         Ok(response)
     }
@@ -104,10 +102,7 @@ impl Clients {
         if let Some(client) = state.built.get(&key) {
             return Ok(Arc::clone(client));
         }
-        let connector = Connector {
-            client: state.http.clone(),
-            patience,
-        };
+        let connector = Connector { client: state.http.clone(), patience };
         let objects = self.service.build(form, connector)?;
         let client = Arc::new(PrefixStore::new(objects, self.prefix.clone()));
         Ok(Arc::clone(state.built.entry(key).or_insert(client)))

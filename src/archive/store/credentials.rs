@@ -27,9 +27,7 @@ pub(super) fn environment() -> Variables {
 /// object_store panics at a value that is invalid in an HTTP header.
 pub(super) fn check_is_printable(name: &str, value: &str) -> Result<(), String> {
     if value.contains(|c: char| !c.is_ascii() || c.is_control()) {
-        Err(format!(
-            "{name} contains a character that is not printable ASCII"
-        ))
+        Err(format!("{name} contains a character that is not printable ASCII"))
     } else {
         Ok(())
     }

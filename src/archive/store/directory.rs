@@ -15,8 +15,7 @@ const ABANDONED_AFTER: Duration = Duration::from_secs(3600);
 
 /// object_store creates files by the umask, so their directory protects them from the start.
 pub(super) fn prepare(file: &Path) -> io::Result<()> {
-    file.parent()
-        .map_or(Ok(()), service_files::create_private_directory)
+    file.parent().map_or(Ok(()), service_files::create_private_directory)
 }
 
 /// Makes a new file private to the service's user. A share such as an SMB mount has fixed modes

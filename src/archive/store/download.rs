@@ -73,20 +73,15 @@ impl Store {
     ) -> Result<BoxStream<'_, Result<Bytes, ReadError>>, ReadError> {
         let failed = move |error: io::Error| self.read_failed(&object, &error);
         if object.bytes > C::BYTES_MAX {
-            let why = format!(
-                "its {} bytes are more than etcd-syncer writes",
-                object.bytes
-            );
+            let why = format!("its {} bytes are more than etcd-syncer writes", object.bytes);
             return Err(ReadError::damaged(&object, &why));
         }
         let path = &object_path(&object);
         let response = self.request(Operation::Other, |objects| async move {
             self.silence.wait(objects.get(path)).await
         });
-        let download = Download {
-            parts: response.await.map_err(failed)?.into_stream(),
-            hash: Box::default(),
-        };
+        let download =
+            Download { parts: response.await.map_err(failed)?.into_stream(), hash: Box::default() };
         let parts = stream::try_unfold(download, move |mut download| async move {
             let next = self.silence.wait(download.parts.try_next()).await;
             match next.map_err(failed)? {
@@ -110,9 +105,7 @@ impl Store {
         let reading = self.request(Operation::Other, |objects| async move {
             Ok(objects.get_range(path, 0..1).await.map(drop)?)
         });
-        reading
-            .await
-            .map_err(|error| self.read_failed(&base, &error))
+        reading.await.map_err(|error| self.read_failed(&base, &error))
     }
 
     fn read_failed<C: Content>(&self, object: &Object<C>, error: &io::Error) -> ReadError {
@@ -136,10 +129,7 @@ impl Store {
                 Fatal::new(Cause::Failed, text).with_id("archive-unavailable"),
             );
         }
-        ReadError::new(
-            Obstacle::Unavailable,
-            self.failed(&format!("read {object}"), error),
-        )
+        ReadError::new(Obstacle::Unavailable, self.failed(&format!("read {object}"), error))
     }
 }
 

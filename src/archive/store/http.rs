@@ -87,10 +87,7 @@ pub(super) fn client(is_http: bool, ca_file: Option<&String>) -> Result<HttpClie
         .http1_only()
         .redirect(reqwest::redirect::Policy::custom(|redirect| {
             let is_downgrade = redirect.url().scheme() == "http"
-                && redirect
-                    .previous()
-                    .iter()
-                    .any(|url| url.scheme() == "https");
+                && redirect.previous().iter().any(|url| url.scheme() == "https");
             if is_downgrade {
                 redirect.stop()
             } else {
@@ -127,10 +124,9 @@ impl HttpConnector for Connector {
     fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
         Ok(match self.patience {
             Patience::Brief | Patience::Seconds => self.client.clone(),
-            Patience::Minutes => HttpClient::new(Waiting {
-                client: self.client.clone(),
-                outage: Mutex::default(),
-            }),
+            Patience::Minutes => {
+                HttpClient::new(Waiting { client: self.client.clone(), outage: Mutex::default() })
+            }
         })
     }
 }
@@ -164,10 +160,7 @@ impl HttpService for Waiting {
             Err(error) => root_cause(error),
         };
         let now = Instant::now();
-        let outage = current.get_or_insert(Outage {
-            began: now,
-            next_report: now,
-        });
+        let outage = current.get_or_insert(Outage { began: now, next_report: now });
         let elapsed = (now - outage.began).as_secs();
         let limit = OUTAGE_MAX.as_secs();
         if elapsed >= limit {
@@ -191,10 +184,7 @@ fn is_temporary(status: StatusCode) -> bool {
 /// A wrong certificate or scheme does not go away by waiting.
 fn is_tls_failure(error: &(dyn Error + 'static)) -> bool {
     // `source` of an `io::Error` skips the error that it wraps.
-    let cause = match error
-        .downcast_ref::<io::Error>()
-        .and_then(io::Error::get_ref)
-    {
+    let cause = match error.downcast_ref::<io::Error>().and_then(io::Error::get_ref) {
         Some(wrapped) => Some(wrapped as &dyn Error),
         None => error.source(),
     };

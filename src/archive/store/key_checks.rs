@@ -55,11 +55,7 @@ impl Store {
     }
 
     fn with_encryption(self, encryption: Encryption) -> Self {
-        Self {
-            encryption,
-            agreement: Arc::default(),
-            ..self
-        }
+        Self { encryption, agreement: Arc::default(), ..self }
     }
 
     pub(crate) fn is_encrypted(&self) -> bool {
@@ -77,15 +73,11 @@ impl Store {
     /// The first key encrypts.
     #[must_use]
     pub fn key_ids(&self) -> Vec<KeyId> {
-        self.key_file()
-            .map(|file| file.keys().ids())
-            .unwrap_or_default()
+        self.key_file().map(|file| file.keys().ids()).unwrap_or_default()
     }
 
     pub(crate) fn encoder(&self) -> Encoder {
-        Encoder {
-            key: self.key_file().map(|file| file.keys().encrypting),
-        }
+        Encoder { key: self.key_file().map(|file| file.keys().encrypting) }
     }
 
     /// Fails unless the location is empty, or agrees with this store about encryption. The listing
@@ -128,8 +120,7 @@ impl Store {
             hint = "set it to the file with the archive's key. An archive without encryption \
                     needs a new URL"
         ];
-        self.agreement
-            .send_replace(Agreement::NeedsKey(text.clone()));
+        self.agreement.send_replace(Agreement::NeedsKey(text.clone()));
         key_error(text)
     }
 
@@ -151,12 +142,7 @@ impl Store {
         let known = self.key_ids();
         let uses = catalog.key_uses().into_iter();
         let missing = uses.filter(|used| !known.contains(&used.key));
-        let Some(KeyUse {
-            key,
-            objects,
-            from,
-            until,
-        }) = missing.max_by_key(|used| used.until)
+        let Some(KeyUse { key, objects, from, until }) = missing.max_by_key(|used| used.until)
         else {
             return Ok(());
         };

@@ -44,11 +44,7 @@ impl KeyFile {
         let ids = keys.ids();
         if self.keys.send_replace(keys).ids() != ids {
             let keys = ids.iter().join(",");
-            tracing::info!(
-                event = "archive-keys-reloaded",
-                keys,
-                "reloaded the archive's keys"
-            );
+            tracing::info!(event = "archive-keys-reloaded", keys, "reloaded the archive's keys");
         }
         Ok(())
     }

@@ -39,9 +39,7 @@ impl Store {
         }
         let listed = self.list_span(run.span()).await?;
         let segments = listed.unfolded_segments();
-        Ok(segments
-            .filter(|segment| segment.content.last <= run.content.last)
-            .collect())
+        Ok(segments.filter(|segment| segment.content.last <= run.content.last).collect())
     }
 
     /// The segments from the one that contains `index` on, and some before that one.
@@ -79,11 +77,7 @@ impl Store {
 
     /// A bucket lists its names in order, so its listing can end early. A directory's cannot.
     async fn list_batch(&self, span: Span, segments_max: usize) -> Result<Batch, Fatal> {
-        let log = &Path::from(format!(
-            "{}/{}",
-            directory_of(span.timeline),
-            Segment::DIRECTORY
-        ));
+        let log = &Path::from(format!("{}/{}", directory_of(span.timeline), Segment::DIRECTORY));
         if let Some((root, until)) = self.directory.as_ref().zip(span.until) {
             let catalog = self.list_files(root, log, span.from..until).await?;
             let rest = None;
@@ -95,10 +89,7 @@ impl Store {
         let is_ordered = self.directory.is_none();
         let listing = self.request(Operation::List, |objects| async move {
             let mut listing = objects.list_with_offset(Some(log), offset);
-            let mut batch = Batch {
-                catalog: Catalog::default(),
-                rest: None,
-            };
+            let mut batch = Batch { catalog: Catalog::default(), rest: None };
             while let Some(found) = self.silence.wait(listing.try_next()).await? {
                 // Azure's emulator ignores the offset.
                 if found.location <= *offset {

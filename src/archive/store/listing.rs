@@ -39,10 +39,7 @@ pub(crate) struct Listing {
 impl Listing {
     pub(crate) fn of(catalog: Catalog) -> Self {
         let log_begins = catalog.bases.iter().map(|base| base.content.time).min();
-        Self {
-            catalog,
-            log_begins,
-        }
+        Self { catalog, log_begins }
     }
 }
 
@@ -177,11 +174,8 @@ impl Store {
         let mut timelines = Vec::new();
         for format in [OBJECTS, WATCHED] {
             let names = self.list_subdirectories(&Path::from(format)).await?;
-            timelines.extend(
-                names
-                    .iter()
-                    .filter_map(|name| Timeline::parse(name.filename()?).ok()),
-            );
+            timelines
+                .extend(names.iter().filter_map(|name| Timeline::parse(name.filename()?).ok()));
         }
         let mut catalog = Catalog::default();
         // A timeline's first note is stored before its base, so this order cannot miss the note.
@@ -223,10 +217,7 @@ impl Store {
     /// Describes the whole archive, but takes its long chains of runs from the stored summaries, or
     /// from `known` if that has already read them.
     pub(crate) async fn list_summarised(&self, known: &Catalog) -> Result<Catalog, Fatal> {
-        let Outline {
-            timelines,
-            mut catalog,
-        } = self.list_without_segments().await?;
+        let Outline { timelines, mut catalog } = self.list_without_segments().await?;
         for timeline in timelines {
             let mut summary = None;
             if let Some(name) = catalog.unread_summary(timeline, known) {
@@ -246,21 +237,13 @@ impl Store {
     /// Lists the bases and notes, and each timeline at least from its last usable base on. That
     /// shows where each history ends, but may omit the log between earlier bases.
     pub async fn list_ends(&self) -> Result<Catalog, Fatal> {
-        let Outline {
-            timelines,
-            mut catalog,
-        } = self.list_without_segments().await?;
+        let Outline { timelines, mut catalog } = self.list_without_segments().await?;
         let unusable = catalog.unusable();
         for timeline in timelines {
-            if self
-                .add_summarised(&mut catalog, timeline, |_| false)
-                .await?
-            {
+            if self.add_summarised(&mut catalog, timeline, |_| false).await? {
                 continue;
             }
-            let last = catalog
-                .bases_of(timeline)
-                .rfind(|base| !unusable.contains(&base.id()));
+            let last = catalog.bases_of(timeline).rfind(|base| !unusable.contains(&base.id()));
             let index = last.map(|base| base.content.index).unwrap_or_default();
             catalog.extend(self.list_from(timeline, index).await?);
         }
@@ -270,10 +253,7 @@ impl Store {
     /// Has each segment around the time of `target` on its own. Of a long timeline without a
     /// summary, this omits the older part, which `target` and the states after it do not need.
     pub(crate) async fn list_for(&self, target: Target) -> Result<Listing, Fatal> {
-        let Outline {
-            timelines,
-            catalog: outline,
-        } = self.list_outline().await?;
+        let Outline { timelines, catalog: outline } = self.list_outline().await?;
         let has_target = |run: &Object<Run>| match target {
             Target::Time(time) => (run.content.first_time..=run.content.time).contains(&time),
             Target::Latest | Target::Revision(_) => false,
@@ -323,9 +303,7 @@ impl Store {
 
     async fn list_subdirectories(&self, parent: &Path) -> Result<Vec<Path>, Fatal> {
         let listing = self.request(Operation::List, |objects| async move {
-            self.silence
-                .wait(objects.list_with_delimiter(Some(parent)))
-                .await
+            self.silence.wait(objects.list_with_delimiter(Some(parent))).await
         });
         let listed = listing.await.map_err(|error| self.listing_failed(&error))?;
         Ok(listed.common_prefixes)

@@ -108,11 +108,7 @@ impl Store {
                 let prefix = format!("{}/{stream}", bucket.prefix.trim_end_matches('/'));
                 let prefix = Path::from_url_path(prefix).map_err(invalid)?;
                 let clients = Clients::new(bucket, prefix, &credentials::environment())?;
-                Ok(Self::of(
-                    Backend::Bucket(Arc::new(clients)),
-                    location,
-                    stream,
-                ))
+                Ok(Self::of(Backend::Bucket(Arc::new(clients)), location, stream))
             }
         }
     }
@@ -151,27 +147,18 @@ impl Store {
 
     /// The same store, for transfers that are expensive to start again.
     pub(super) fn patient(&self) -> Self {
-        Self {
-            patience: Patience::Minutes,
-            ..self.clone()
-        }
+        Self { patience: Patience::Minutes, ..self.clone() }
     }
 
     /// The same store, for a failover, which has only one chance to read it.
     pub fn retrying(self) -> Self {
-        Self {
-            patience: Patience::Seconds,
-            ..self
-        }
+        Self { patience: Patience::Seconds, ..self }
     }
 
     /// The same store, whose listings and reads all fail once it has been silent for `limit`.
     #[must_use]
     pub fn with_silence_limit(self, limit: Duration) -> Self {
-        Self {
-            silence: SilenceLimit::new(limit),
-            ..self
-        }
+        Self { silence: SilenceLimit::new(limit), ..self }
     }
 
     async fn request<T, F: Future<Output = io::Result<T>>>(
@@ -200,11 +187,7 @@ impl Store {
     }
 
     fn note_path(&self, note: &Note) -> Path {
-        let directory = if self.is_encrypted() {
-            OF_ENCRYPTED
-        } else {
-            ""
-        };
+        let directory = if self.is_encrypted() { OF_ENCRYPTED } else { "" };
         format!("{NOTES}/{directory}{note}").into()
     }
 
@@ -250,8 +233,7 @@ impl Store {
             io::Result::Ok(tag)
         };
         writing.await.map_err(|error| {
-            self.was_full
-                .fetch_or(response::is_full(&error), Ordering::Relaxed);
+            self.was_full.fetch_or(response::is_full(&error), Ordering::Relaxed);
             self.failed("write to the archive", &error)
         })
     }
@@ -264,9 +246,8 @@ impl Store {
     /// A locked bucket refuses to repeat an upload whose response was lost. The name has a checksum
     /// of the content, so an object of that name is the same object.
     async fn tag_if_stored(&self, path: &Path, bytes: u64) -> Option<Tag> {
-        let stored = self.request(Operation::Other, |objects| async move {
-            Ok(objects.head(path).await?)
-        });
+        let stored =
+            self.request(Operation::Other, |objects| async move { Ok(objects.head(path).await?) });
         let stored = stored.await.ok().filter(|stored| stored.size == bytes)?;
         Some(Tag::of(stored.e_tag.as_deref(), bytes))
     }
@@ -310,9 +291,7 @@ impl Store {
 
     pub(super) async fn remove_partial_files(&self) -> Result<(), Fatal> {
         for name in [OBJECTS, WATCHED, LONG_TERM] {
-            let removed = self
-                .in_directory(name, directory::remove_partial_files)
-                .await;
+            let removed = self.in_directory(name, directory::remove_partial_files).await;
             removed.map_err(|error| self.failed("delete from the archive", &error))?;
         }
         Ok(())
@@ -331,9 +310,7 @@ impl Store {
                 Ok(())
             }
         });
-        deleting
-            .await
-            .map_err(|error| self.failed("delete from the archive", &error))
+        deleting.await.map_err(|error| self.failed("delete from the archive", &error))
     }
 
     fn credentials_expiry(&self) -> Option<Timestamp> {
@@ -346,20 +323,14 @@ impl Store {
     fn failed(&self, what: &str, error: &(dyn std::error::Error + 'static)) -> Fatal {
         let (secrets, parts) = match &self.backend {
             Backend::Objects(_) => (Vec::new(), "permissions and free space"),
-            Backend::Bucket(clients) => (
-                clients.service.secrets(),
-                "endpoint, ca-file, bucket and credentials",
-            ),
+            Backend::Bucket(clients) => {
+                (clients.service.secrets(), "endpoint, ca-file, bucket and credentials")
+            }
         };
         let why = response::explain(&response::root_cause(error), &secrets);
-        let expired = self
-            .credentials_expiry()
-            .filter(|time| *time < Timestamp::now());
+        let expired = self.credentials_expiry().filter(|time| *time < Timestamp::now());
         let remedy = if let Some(time) = expired {
-            format!(
-                "renew the credentials of {}, which expired at {time}",
-                self.location
-            )
+            format!("renew the credentials of {}, which expired at {time}", self.location)
         } else if response::is_read_only(error) {
             format!("{} is read-only: {READ_ONLY_HINT}", self.location)
         } else {
@@ -371,11 +342,7 @@ impl Store {
 }
 
 fn format_of(timeline: Timeline) -> &'static str {
-    if timeline.is_watch() {
-        WATCHED
-    } else {
-        OBJECTS
-    }
+    if timeline.is_watch() { WATCHED } else { OBJECTS }
 }
 
 fn directory_of(timeline: Timeline) -> String {
@@ -383,11 +350,7 @@ fn directory_of(timeline: Timeline) -> String {
 }
 
 fn object_path<C: Content>(object: &Object<C>) -> Path {
-    let format = if object.is_long_term {
-        LONG_TERM
-    } else {
-        format_of(object.timeline)
-    };
+    let format = if object.is_long_term { LONG_TERM } else { format_of(object.timeline) };
     format!("{format}/{object}").into()
 }
 

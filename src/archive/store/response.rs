@@ -30,9 +30,7 @@ pub(super) fn root_cause(error: &(dyn Error + 'static)) -> String {
 
 fn has_code(error: &(dyn Error + 'static), codes: &[&str]) -> bool {
     let cause = root_cause(error);
-    codes
-        .iter()
-        .any(|code| cause.contains(&format!("<Code>{code}</Code>")))
+    codes.iter().any(|code| cause.contains(&format!("<Code>{code}</Code>")))
 }
 
 fn has_kind(error: &(dyn Error + 'static), kinds: &[ErrorKind]) -> bool {
@@ -59,10 +57,7 @@ pub(super) fn is_rejection(error: &(dyn Error + 'static)) -> bool {
 
 /// True if the object must first be restored from a storage class such as Glacier.
 pub(super) fn is_cold(error: &(dyn Error + 'static)) -> bool {
-    has_code(
-        error,
-        &["InvalidObjectState", "BlobArchived", "BlobBeingRehydrated"],
-    )
+    has_code(error, &["InvalidObjectState", "BlobArchived", "BlobBeingRehydrated"])
 }
 
 /// Keeps only the code and the message of a response. Its other elements can repeat the request,

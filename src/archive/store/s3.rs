@@ -26,12 +26,7 @@ impl S3 {
         let file = CredentialsFile::find(bucket, variables)?;
         let mut settings = variables.clone();
         settings.retain(|name, _| name.starts_with("AWS_"));
-        settings.extend(
-            bucket
-                .region
-                .clone()
-                .map(|region| ("AWS_REGION".to_owned(), region)),
-        );
+        settings.extend(bucket.region.clone().map(|region| ("AWS_REGION".to_owned(), region)));
         let mut builder = AmazonS3Builder::new();
         if let Some(file) = &file {
             settings.extend(file.read()?);
@@ -44,11 +39,7 @@ impl S3 {
             }
         }
         let inherited = [Key::S3Endpoint, Key::Endpoint].map(|key| builder.get_config_value(&key));
-        let endpoint = bucket
-            .endpoint
-            .iter()
-            .chain(inherited.iter().flatten())
-            .next();
+        let endpoint = bucket.endpoint.iter().chain(inherited.iter().flatten()).next();
         let endpoint = endpoint.map(|text| endpoint_url(text)).transpose()?;
         if let Some(endpoint) = &endpoint {
             builder = with_endpoint(builder, endpoint);
@@ -62,13 +53,8 @@ impl S3 {
         let is_http = endpoint.as_ref().is_some_and(|url| url.scheme() == "http");
         let ca_file = bucket.ca_file.as_ref().or(variables.get("AWS_CA_BUNDLE"));
         Ok(Self {
-            builder: builder
-                .with_bucket_name(&bucket.name)
-                .with_allow_http(is_http),
-            transport: Transport {
-                is_http,
-                ca_file: ca_file.cloned(),
-            },
+            builder: builder.with_bucket_name(&bucket.name).with_allow_http(is_http),
+            transport: Transport { is_http, ca_file: ca_file.cloned() },
             virtual_host: endpoint.and_then(|url| virtual_host(url, &bucket.name)),
             variables: settings,
             file,
@@ -120,11 +106,7 @@ impl Service for S3 {
 
     fn secrets(&self) -> Vec<String> {
         let renewed = self.file.as_ref().and_then(|file| file.read().ok());
-        renewed
-            .iter()
-            .chain([&self.variables])
-            .flat_map(s3_credentials::secrets)
-            .collect()
+        renewed.iter().chain([&self.variables]).flat_map(s3_credentials::secrets).collect()
     }
 }
 
@@ -136,8 +118,6 @@ fn with_endpoint(builder: AmazonS3Builder, endpoint: &Url) -> AmazonS3Builder {
 fn virtual_host(mut endpoint: Url, bucket: &str) -> Option<Url> {
     let domain = endpoint.domain()?;
     let domain = domain.strip_prefix(&format!("{bucket}.")).unwrap_or(domain);
-    endpoint
-        .set_host(Some(&format!("{bucket}.{domain}")))
-        .ok()?;
+    endpoint.set_host(Some(&format!("{bucket}.{domain}"))).ok()?;
     Some(endpoint)
 }

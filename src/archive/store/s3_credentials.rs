@@ -25,9 +25,7 @@ fn no_credentials() -> Message {
 }
 
 pub(super) fn secrets(variables: &Variables) -> impl Iterator<Item = String> {
-    let values = [TOKEN, SECRET_KEY, KEY_ID]
-        .into_iter()
-        .filter_map(|name| variables.get(name));
+    let values = [TOKEN, SECRET_KEY, KEY_ID].into_iter().filter_map(|name| variables.get(name));
     values.filter(|value| !value.is_empty()).cloned()
 }
 
@@ -78,17 +76,11 @@ impl CredentialsFile {
         if has_credentials && bucket.credentials_file.is_none() {
             return Ok(None);
         }
-        let default = variables
-            .get("HOME")
-            .map(|home| format!("{home}/.aws/credentials"));
+        let default = variables.get("HOME").map(|home| format!("{home}/.aws/credentials"));
         let default = default.filter(|path| std::path::Path::new(path).exists());
-        let path = bucket
-            .credentials_file
-            .as_ref()
-            .or(variables.get("AWS_SHARED_CREDENTIALS_FILE"));
-        let profile = variables
-            .get("AWS_PROFILE")
-            .map_or("default", String::as_str);
+        let path =
+            bucket.credentials_file.as_ref().or(variables.get("AWS_SHARED_CREDENTIALS_FILE"));
+        let profile = variables.get("AWS_PROFILE").map_or("default", String::as_str);
         let path = path.cloned().or(default);
         let metadata = variables.get("AWS_EC2_METADATA_DISABLED");
         if path.is_none() && metadata.is_some_and(|is_disabled| is_disabled == "false") {
@@ -102,11 +94,7 @@ impl CredentialsFile {
     }
 
     pub(super) fn read(&self) -> Result<Variables, String> {
-        let Self {
-            path,
-            profile: name,
-            ..
-        } = self;
+        let Self { path, profile: name, .. } = self;
         let text = std::fs::read_to_string(path);
         let text = text.map_err(|error| format!("cannot read {path}: {error}"))?;
         let keys = profile(&text, name);
@@ -125,10 +113,9 @@ impl CredentialProvider for CredentialsFile {
     type Credential = AwsCredential;
 
     async fn get_credential(&self) -> object_store::Result<Arc<AwsCredential>> {
-        let mut keys = self.read().map_err(|why| object_store::Error::Generic {
-            store: "S3",
-            source: why.into(),
-        })?;
+        let mut keys = self
+            .read()
+            .map_err(|why| object_store::Error::Generic { store: "S3", source: why.into() })?;
         Ok(Arc::new(AwsCredential {
             key_id: keys.remove(KEY_ID).unwrap_or_default(),
             secret_key: keys.remove(SECRET_KEY).unwrap_or_default(),
@@ -141,13 +128,9 @@ impl CredentialProvider for CredentialsFile {
 fn profile(text: &str, name: &str) -> Variables {
     let lines = text.trim_start_matches('\u{feff}').lines();
     let header = format!("[{name}]");
-    let lines = lines
-        .map(str::trim)
-        .skip_while(|line| *line != header)
-        .skip(1);
-    let pairs = lines
-        .take_while(|line| !line.starts_with('['))
-        .filter_map(|line| line.split_once('='));
+    let lines = lines.map(str::trim).skip_while(|line| *line != header).skip(1);
+    let pairs =
+        lines.take_while(|line| !line.starts_with('[')).filter_map(|line| line.split_once('='));
     let pairs = pairs.map(|(key, value)| (key.trim().to_uppercase(), value.trim().to_owned()));
     pairs.filter(|(name, _)| name.starts_with("AWS_")).collect()
 }

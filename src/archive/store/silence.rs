@@ -18,10 +18,7 @@ pub(super) struct SilenceLimit {
 
 impl SilenceLimit {
     pub(super) fn new(limit: Duration) -> Self {
-        Self {
-            limit: Some(limit),
-            is_exceeded: Arc::default(),
-        }
+        Self { limit: Some(limit), is_exceeded: Arc::default() }
     }
 
     /// Waits for a response, or for its next part.

@@ -15,28 +15,18 @@ use super::s3_credentials::CredentialsFile;
 use super::service::Operation;
 
 fn clients(pairs: &[(&str, &str)]) -> Result<Clients, Message> {
-    let bucket = Bucket {
-        name: "bucket".to_owned(),
-        ..Bucket::default()
-    };
+    let bucket = Bucket { name: "bucket".to_owned(), ..Bucket::default() };
     Clients::new(&bucket, "etcd".into(), &variables(pairs))
 }
 
 fn variables(pairs: &[(&str, &str)]) -> Variables {
-    pairs
-        .iter()
-        .map(|&(name, value)| (name.to_owned(), value.to_owned()))
-        .collect()
+    pairs.iter().map(|&(name, value)| (name.to_owned(), value.to_owned())).collect()
 }
 
 #[test]
 fn instance_metadata_is_used_only_on_request() {
-    let has = |pair| {
-        matches!(
-            CredentialsFile::find(&Bucket::default(), &variables(&[pair])),
-            Ok(None)
-        )
-    };
+    let has =
+        |pair| matches!(CredentialsFile::find(&Bucket::default(), &variables(&[pair])), Ok(None));
     assert!(has(("AWS_EC2_METADATA_DISABLED", "false")));
     for name in [
         "AWS_EC2_METADATA_DISABLED",
@@ -55,11 +45,7 @@ fn a_file_takes_precedence_over_the_instance_metadata() {
         ("AWS_EC2_METADATA_DISABLED", "false"),
         ("AWS_SHARED_CREDENTIALS_FILE", "/dev/null"),
     ]);
-    assert!(
-        CredentialsFile::find(&Bucket::default(), &given)
-            .unwrap()
-            .is_some()
-    );
+    assert!(CredentialsFile::find(&Bucket::default(), &given).unwrap().is_some());
 }
 
 #[test]
@@ -69,12 +55,7 @@ fn a_web_identity_token_for_a_private_store_is_not_sent_to_aws() {
         ("AWS_ROLE_ARN", "role"),
         ("AWS_ENDPOINT_URL", "http://127.0.0.1:1"),
     ];
-    assert!(
-        clients(&given)
-            .err()
-            .unwrap()
-            .contains("AWS_ENDPOINT_URL_STS")
-    );
+    assert!(clients(&given).err().unwrap().contains("AWS_ENDPOINT_URL_STS"));
     given.push(("AWS_ENDPOINT_URL_STS", "https://127.0.0.1:1"));
     assert!(clients(&given).is_ok());
 }
@@ -85,24 +66,18 @@ fn a_profile_is_read_from_a_file_as_windows_saves_it() {
     let text = "\u{feff}[own]\r\n# note\r\naws_access_key_id = id\r\naws_secret_access_key=a=b\r\n\
                 [default]\r\naws_access_key_id=other\r\n";
     std::fs::write(&file, text).unwrap();
-    let given = [
-        ("AWS_SHARED_CREDENTIALS_FILE", file.path().to_str().unwrap()),
-        ("AWS_PROFILE", "own"),
-    ];
+    let given =
+        [("AWS_SHARED_CREDENTIALS_FILE", file.path().to_str().unwrap()), ("AWS_PROFILE", "own")];
     let file = CredentialsFile::find(&Bucket::default(), &variables(&given)).unwrap();
     let found = file.unwrap().read().unwrap();
-    assert_eq!(
-        [&found["AWS_ACCESS_KEY_ID"], &found["AWS_SECRET_ACCESS_KEY"]],
-        ["id", "a=b"]
-    );
+    assert_eq!([&found["AWS_ACCESS_KEY_ID"], &found["AWS_SECRET_ACCESS_KEY"]], ["id", "a=b"]);
 }
 
 #[test]
 fn errors_show_no_credentials() {
-    for (id, endpoint) in [
-        ("SECRET\n.", "http://127.0.0.1:1"),
-        ("id", "http://a:SECRET@127.0.0.1:1"),
-    ] {
+    for (id, endpoint) in
+        [("SECRET\n.", "http://127.0.0.1:1"), ("id", "http://a:SECRET@127.0.0.1:1")]
+    {
         let given = [
             ("AWS_ACCESS_KEY_ID", id),
             ("AWS_SECRET_ACCESS_KEY", "SECRET"),

@@ -40,9 +40,7 @@ pub(super) struct BaseKeeper {
 impl BaseKeeper {
     pub(super) fn spawn(self) -> AbortOnDropHandle<()> {
         let inventory = &self.archiver.inventory;
-        inventory
-            .timeline
-            .send_replace(Some(self.recording.timeline));
+        inventory.timeline.send_replace(Some(self.recording.timeline));
         AbortOnDropHandle::new(tokio::spawn(async move {
             let upkeep = Upkeep {
                 archiver: &self.archiver,
@@ -68,10 +66,7 @@ impl BaseKeeper {
         loop {
             changes.mark_unchanged();
             if self.archiver.inventory.is_listed()
-                && self
-                    .archiver
-                    .uploader
-                    .has_uploaded_since(self.recording.started)
+                && self.archiver.uploader.has_uploaded_since(self.recording.started)
                 && self.why_due(&pace).is_some()
             {
                 sleep_until(pace.next).await;
@@ -97,11 +92,7 @@ impl BaseKeeper {
     /// returns, the primary may have compacted them, or may be lost.
     async fn snapshot_if_store_is_down(&self, pace: &mut Pace) {
         let is_waiting = || {
-            !self.has_base()
-                && !self
-                    .archiver
-                    .uploader
-                    .has_uploaded_since(self.recording.started)
+            !self.has_base() && !self.archiver.uploader.has_uploaded_since(self.recording.started)
         };
         let is_own = |kept: &KeptBase| kept.timeline == self.recording.timeline;
         let is_kept = self.archiver.kept_bases.borrow().iter().any(is_own);
@@ -120,9 +111,7 @@ impl BaseKeeper {
                 Err(error) => self.report_failure(error),
             }
             failures += 1;
-            due = pace
-                .next
-                .max(Instant::now() + RETRY_AFTER * failures.min(8));
+            due = pace.next.max(Instant::now() + RETRY_AFTER * failures.min(8));
         }
     }
 
@@ -199,11 +188,7 @@ impl BaseKeeper {
     }
 
     fn dispute(&self) -> Option<Dispute> {
-        self.archiver
-            .inventory
-            .catalog
-            .borrow()
-            .dispute(self.recording.timeline)
+        self.archiver.inventory.catalog.borrow().dispute(self.recording.timeline)
     }
 
     /// A member whose base could settle the open dispute, if there is a dispute and such a member.
@@ -248,9 +233,7 @@ impl BaseKeeper {
     }
 
     async fn store_base(&self, pace: &mut Pace, failures: u32) -> Result<(), Fatal> {
-        let Archiver {
-            inventory, loader, ..
-        } = &*self.archiver;
+        let Archiver { inventory, loader, .. } = &*self.archiver;
         let timeline = self.recording.timeline;
         let reason = self.why_due(pace);
         if reason == Some(BaseReason::Dispute) && self.unheard_member(failures).await?.is_none() {
@@ -260,11 +243,7 @@ impl BaseKeeper {
         // The previously active instance may have closed the gap, or taken the base.
         if failures == 0 {
             let is_new_range = matches!(reason, Some(BaseReason::Gap | BaseReason::Handover));
-            let extent = if is_new_range {
-                Extent::Outline
-            } else {
-                Extent::Newest
-            };
+            let extent = if is_new_range { Extent::Outline } else { Extent::Newest };
             inventory.refresh_extent(timeline, extent).await?;
         }
         let Some(reason) = self.why_due(pace) else {

@@ -11,12 +11,7 @@ use super::status::{Concern, Task};
 pub(super) const CHECK_KEYS_EVERY: Duration = Duration::from_secs(2);
 
 pub(super) async fn run(inventory: &Inventory) {
-    let Inventory {
-        store,
-        catalog,
-        status,
-        ..
-    } = inventory;
+    let Inventory { store, catalog, status, .. } = inventory;
     let mut catalog = catalog.subscribe();
     catalog.mark_changed();
     let mut missing_key = None;

@@ -44,9 +44,7 @@ impl Head {
         let failed = |failure| cluster.fatal("read", &failure);
         let header = cluster.find_reachable_endpoint().await.map_err(failed)?;
         let status = cluster.try_status().await.map_err(failed)?;
-        let revision = status
-            .header()
-            .map_or(header.revision, |header| header.revision());
+        let revision = status.header().map_or(header.revision, |header| header.revision());
         Ok(Self {
             cluster: header.cluster,
             index: RaftIndex(status.raft_index()),
@@ -66,9 +64,7 @@ pub async fn choose_member(primary: &Cluster, attempt: usize) -> Result<Cluster,
     let members = primary.endpoints().iter().map(|url| async {
         let member = primary.member(url).require_reachable().await?;
         let status = member.status().await?;
-        let is_leader = status
-            .header()
-            .is_some_and(|header| header.member_id() == status.leader());
+        let is_leader = status.header().is_some_and(|header| header.member_id() == status.leader());
         Ok::<_, Fatal>(Candidate { member, is_leader })
     });
     let mut members = join_all(members).await;

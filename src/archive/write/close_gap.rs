@@ -69,24 +69,14 @@ async fn try_find(
     loader: &Loader,
     timeline: Timeline,
 ) -> Result<Option<Seam>, ReadError> {
-    if !timeline.is_watch()
-        || inventory
-            .catalog
-            .borrow()
-            .bases_of(timeline)
-            .next()
-            .is_some()
-    {
+    if !timeline.is_watch() || inventory.catalog.borrow().bases_of(timeline).next().is_some() {
         return Ok(None);
     }
     let catalog = inventory.catalog.borrow().clone();
     let usable = catalog.usable_ranges();
     let ends = catalog.ends(&usable).into_iter();
     let end = ends.max_by_key(|end| (end.timeline().cluster == timeline.cluster, end.until));
-    let watched = catalog
-        .segments_of(timeline)
-        .next()
-        .and_then(Object::segment);
+    let watched = catalog.segments_of(timeline).next().and_then(Object::segment);
     let Some((end, watched)) = end.zip(watched) else {
         return Ok(None);
     };
@@ -94,9 +84,7 @@ async fn try_find(
     if revision < end.revision_bound() {
         // As for a restore, a later segment's etcd version may apply to earlier entries.
         let ranges = catalog.ranges();
-        let whole = ranges
-            .iter()
-            .find(|range| range.bases.contains(&end.last_base()));
+        let whole = ranges.iter().find(|range| range.bases.contains(&end.last_base()));
         let mut replay = Replay::start(loader, *end.last_base()).await?;
         let log = &whole.unwrap_or(end).segments;
         revision = replay.roll(log, Until::Index(end.last)).await?.revision;
@@ -125,17 +113,11 @@ impl Seam {
             // The watched cluster was promoted. Its revisions from before the promotion are a
             // standby's, and must not be archived as the primary's.
             Some(opening) if self.cluster != self.watched.timeline.cluster => {
-                let Opening {
-                    revision,
-                    replicated,
-                } = opening;
+                let Opening { revision, replicated } = opening;
                 // Only a freeze shows that the primary accepted no write after the archive's end.
                 let is_same_state =
                     replicated.frozen.is_some() && replicated.revision <= self.revision;
-                (
-                    revision,
-                    replicated.primary == self.cluster && is_same_state,
-                )
+                (revision, replicated.primary == self.cluster && is_same_state)
             }
             Some(opening) if opening.revision > self.revision => (opening.revision, false),
             _ if self.cluster == self.watched.timeline.cluster => (self.revision, true),
@@ -164,13 +146,9 @@ impl Seam {
         };
         let record = snapshot::value(database, record.value)
             .map_err(|error| snapshot::DatabaseError::from(error).into_io())?;
-        let promotion = StreamRecord::decode(&record)
-            .ok()
-            .and_then(StreamRecord::promotion);
-        Ok(promotion.map(|promotion| Opening {
-            revision: open.created,
-            replicated: promotion.checkpoint,
-        }))
+        let promotion = StreamRecord::decode(&record).ok().and_then(StreamRecord::promotion);
+        Ok(promotion
+            .map(|promotion| Opening { revision: open.created, replicated: promotion.checkpoint }))
     }
 
     /// `None` if the revisions are too large.
@@ -184,11 +162,7 @@ impl Seam {
         let mut backlog = Backlog {
             watched: self.watched,
             encoder: encoder.clone(),
-            ttls: contents
-                .leases
-                .iter()
-                .map(|lease| (lease.id.0, lease.ttl))
-                .collect(),
+            ttls: contents.leases.iter().map(|lease| (lease.id.0, lease.ttl)).collect(),
             leased_keys: BTreeMap::new(),
             first: after,
             last: after,
@@ -235,12 +209,7 @@ impl Backlog {
                 ids.insert(event.lease);
             }
         }
-        let with_ttl = |id| {
-            Some(LeaseTtl {
-                id,
-                seconds: *self.ttls.get(&id)?,
-            })
-        };
+        let with_ttl = |id| Some(LeaseTtl { id, seconds: *self.ttls.get(&id)? });
         ids.into_iter().filter_map(with_ttl).collect()
     }
 
@@ -262,11 +231,7 @@ impl Backlog {
         };
         self.frames.extend(segment::framed(&record));
         self.last = revision;
-        if self.frames.len() >= SEGMENT_BYTES {
-            self.end_segment()
-        } else {
-            Ok(())
-        }
+        if self.frames.len() >= SEGMENT_BYTES { self.end_segment() } else { Ok(()) }
     }
 
     fn end_segment(&mut self) -> io::Result<()> {

@@ -29,9 +29,7 @@ pub(super) async fn compare_new_bases(
     while let Some(comparison) = next() {
         match comparison.verdicts(&archiver.loader).await {
             Ok(verdicts) => {
-                verdicts
-                    .into_iter()
-                    .for_each(|note| inventory.add_verdict(note));
+                verdicts.into_iter().for_each(|note| inventory.add_verdict(note));
                 inventory.save_verdicts().await?;
             }
             Err(failure) => inventory.learn_from(failure).await?,
@@ -41,9 +39,7 @@ pub(super) async fn compare_new_bases(
     if contradictions.is_empty() {
         return Ok(());
     }
-    contradictions
-        .into_iter()
-        .for_each(|note| inventory.add_verdict(note));
+    contradictions.into_iter().for_each(|note| inventory.add_verdict(note));
     inventory.save_verdicts().await
 }
 
@@ -55,10 +51,7 @@ impl Comparison {
             let mut verdicts = [Verdict::Matches, Verdict::Differs].into_iter();
             !verdicts.any(|verdict| catalog.has_verdict(base.id(), verdict))
         };
-        catalog
-            .bases_of(timeline)
-            .skip(1)
-            .find(|base| is_open(base))?;
+        catalog.bases_of(timeline).skip(1).find(|base| is_open(base))?;
         let range = catalog.last_usable_range(timeline)?;
         let mut pairs = range.bases.iter().copied().tuple_windows();
         let (agreed, base) = pairs.find(|(_, base)| is_open(base))?;
@@ -71,10 +64,7 @@ impl Comparison {
     }
 
     async fn verdicts(&self, loader: &Loader) -> Result<Vec<Note>, ReadError> {
-        let note = |base: Object<Base>, verdict| Note::Verdict {
-            object: base.id(),
-            verdict,
-        };
+        let note = |base: Object<Base>, verdict| Note::Verdict { object: base.id(), verdict };
         let log = self.log.iter().collect_vec();
         let Some(what) = compare_with_log(loader, self.agreed, &log, self.base).await? else {
             return Ok(vec![note(self.base, Verdict::Matches)]);
@@ -83,9 +73,7 @@ impl Comparison {
         tracing::error!(event = "archive-base-differs", "{difference}");
         let mut notes = vec![note(self.base, Verdict::Differs)];
         if let Some(rival) = self.rival
-            && compare_with_log(loader, rival, &log, self.base)
-                .await?
-                .is_none()
+            && compare_with_log(loader, rival, &log, self.base).await?.is_none()
         {
             notes.extend([rival, self.base].map(|base| note(base, Verdict::Confirmed)));
         }

@@ -23,9 +23,7 @@ pub(super) async fn copy_all(archiver: &Archiver, bases: Vec<Object<Base>>) -> R
 
 /// The copy passes through this host, which verifies its checksum, and works for any size.
 async fn copy(archiver: &Archiver, base: Object<Base>) -> Result<(), ReadError> {
-    let Archiver {
-        inventory, loader, ..
-    } = archiver;
+    let Archiver { inventory, loader, .. } = archiver;
     let store = inventory.store.patient();
     let _disk = loader.disk.lock().await;
     let failed = |error: io::Error| loader.scratch.failed(&error);

@@ -72,15 +72,9 @@ pub trait EventStream: Send {
 
 pub enum Delivery {
     /// The events of whole, consecutive revisions.
-    Revisions {
-        events: Vec<KeyValue>,
-        leases: Vec<LeaseTtl>,
-    },
+    Revisions { events: Vec<KeyValue>, leases: Vec<LeaseTtl> },
     /// All leases, and the TTLs of those that are new.
-    Leases {
-        listed: LeaseList,
-        ttls: Vec<LeaseTtl>,
-    },
+    Leases { listed: LeaseList, ttls: Vec<LeaseTtl> },
     /// Every revision from before this time has been delivered.
     Complete(Instant),
 }

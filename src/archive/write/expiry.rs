@@ -41,13 +41,7 @@ pub(super) struct Expiry<'a> {
 
 impl<'a> Expiry<'a> {
     pub(super) fn new(archiver: &'a Archiver, recording: &'a Recording) -> Self {
-        Self {
-            archiver,
-            recording,
-            due: Instant::now(),
-            is_waiting: false,
-            intact: None,
-        }
+        Self { archiver, recording, due: Instant::now(), is_waiting: false, intact: None }
     }
 
     /// A failure is only a warning: the bucket may be locked, and the backup is complete anyway.
@@ -94,14 +88,9 @@ impl<'a> Expiry<'a> {
         };
         let archiver = self.archiver;
         let in_force = archiver.retention(own);
-        let configured = Retention {
-            policy: archiver.settings.policy,
-            ..in_force
-        };
+        let configured = Retention { policy: archiver.settings.policy, ..in_force };
         self.is_waiting = in_force.policy != configured.policy;
-        let notice = self
-            .is_waiting
-            .then(|| self.announce(own, in_force.policy, configured));
+        let notice = self.is_waiting.then(|| self.announce(own, in_force.policy, configured));
         Concern::ShortenedRetention.report(&archiver.inventory.status, notice);
         let mut expired = self.find_expired(own, in_force).await?;
         if expired.has_objects() {
@@ -137,12 +126,7 @@ impl<'a> Expiry<'a> {
     }
 
     fn announce(&self, own: Timeline, earlier: Policy, configured: Retention) -> Message {
-        let expired = self
-            .archiver
-            .inventory
-            .catalog
-            .borrow()
-            .expired(own, configured);
+        let expired = self.archiver.inventory.catalog.borrow().expired(own, configured);
         let times = expired.bases.iter().map(|base| base.content.time);
         let times = times.chain(expired.segments.iter().map(|segment| segment.content.time));
         let mut parts = Vec::new();
@@ -160,11 +144,7 @@ impl<'a> Expiry<'a> {
         let time = Timestamp((configured.now.0 / 1000 + wait) * 1000);
         let policy = configured.policy;
         let is_keep_removed = policy.keep.is_none() && !earlier.keep.is_none();
-        let removed = if is_keep_removed {
-            " without --archive-keep"
-        } else {
-            ""
-        };
+        let removed = if is_keep_removed { " without --archive-keep" } else { "" };
         let text = message![
             "{policy}{removed} is much shorter than before, and will delete {what} at {time}, or \
              sooner if the store reports that it is full",
@@ -186,11 +166,7 @@ impl<'a> Expiry<'a> {
             return Ok(expired);
         }
         inventory.refresh_extent(own, Extent::Newest).await?;
-        for timeline in expired
-            .timelines()
-            .into_iter()
-            .filter(|timeline| *timeline != own)
-        {
+        for timeline in expired.timelines().into_iter().filter(|timeline| *timeline != own) {
             inventory.refresh_extent(timeline, Extent::Newest).await?;
         }
         Ok(inventory.catalog.borrow().expired(own, retention))
@@ -226,21 +202,15 @@ impl<'a> Expiry<'a> {
         self.archiver.inventory.delete(part).await?;
         let base = part.bases.iter().chain(&part.long_term).join(" ");
         let segments = count_segments(&part.segments);
-        tracing::info!(
-            event = "archive-expired",
-            base,
-            segments,
-            "deleted expired objects"
-        );
+        tracing::info!(event = "archive-expired", base, segments, "deleted expired objects");
         Ok(())
     }
 
     /// Deletes no more than the uploads need, because the shorter policy may still be a typo.
     async fn free_space(&mut self, own: Timeline, configured: Retention) -> Result<(), ReadError> {
         let Inventory { store, status, .. } = &*self.archiver.inventory;
-        let is_failing = [Task::Upload, Task::Base]
-            .iter()
-            .any(|task| status.borrow().errors.contains_key(task));
+        let is_failing =
+            [Task::Upload, Task::Base].iter().any(|task| status.borrow().errors.contains_key(task));
         if !(store.take_was_full() && is_failing) {
             return Ok(());
         }
@@ -258,18 +228,11 @@ impl<'a> Expiry<'a> {
     async fn note_policy(&self, timeline: Timeline, configured: Retention) -> Result<(), Fatal> {
         let inventory = &self.archiver.inventory;
         let policy = configured.policy;
-        let noted = inventory
-            .catalog
-            .borrow()
-            .noted_policies(timeline, configured.now);
+        let noted = inventory.catalog.borrow().noted_policies(timeline, configured.now);
         if !noted.values().contains(&policy) {
-            inventory
-                .store_note(Note::Retention { timeline, policy })
-                .await?;
+            inventory.store_note(Note::Retention { timeline, policy }).await?;
         }
-        let longer = noted
-            .iter()
-            .filter(|(_, other)| policy.union(**other) != policy);
+        let longer = noted.iter().filter(|(_, other)| policy.union(**other) != policy);
         let outdated = longer.map(|(note, _)| *note);
         inventory.delete_notes(outdated.collect()).await
     }
@@ -283,24 +246,14 @@ impl<'a> Expiry<'a> {
                 return Ok(Some(self.recording.timeline));
             }
             let ranges = catalog.usable_ranges();
-            catalog
-                .ends(&ranges)
-                .iter()
-                .map(|end| *end.last_base())
-                .collect_vec()
+            catalog.ends(&ranges).iter().map(|end| *end.last_base()).collect_vec()
         };
         let Some(learner) = self.recording.learner else {
             return Ok(None);
         };
         for base in last_bases {
             if base.timeline.cluster == self.recording.timeline.cluster
-                && self
-                    .archiver
-                    .loader
-                    .load(base)
-                    .await?
-                    .membership
-                    .has_ever_had(learner)
+                && self.archiver.loader.load(base).await?.membership.has_ever_had(learner)
             {
                 return Ok(Some(base.timeline));
             }

@@ -77,10 +77,8 @@ impl FeedPolicy {
         match (self.last, choice) {
             (Choice::Own(Feed::Events), Choice::Own(Feed::Log)) => self.returned_at = Some(now),
             (Choice::Own(Feed::Log) | Choice::Nothing, Choice::Own(Feed::Events)) => {
-                let is_relapse = self
-                    .returned_at
-                    .take()
-                    .is_some_and(|at| now - at < RELAPSE_WITHIN);
+                let is_relapse =
+                    self.returned_at.take().is_some_and(|at| now - at < RELAPSE_WITHIN);
                 self.steady_after = if is_relapse {
                     STEADY_AFTER_MAX.min(self.steady_after * 2)
                 } else {
@@ -97,9 +95,7 @@ impl FeedPolicy {
     }
 
     fn choice_in(&self, situation: Situation, steady_for: Option<Duration>) -> Choice {
-        let Situation {
-            log, watch, other, ..
-        } = situation;
+        let Situation { log, watch, other, .. } = situation;
         let is_own_turn = self.is_recorder || situation.is_neglected;
         let is_resuming = situation.is_watch_interrupted
             && other.is_none()
@@ -181,16 +177,8 @@ mod tests {
         let mut choice = LOG;
         let choices = (20..7200).map(|second| {
             let situation = Situation {
-                log: if second % seconds < 20 {
-                    Health::Failing
-                } else {
-                    Health::Arriving
-                },
-                watch: if choice == WATCH {
-                    Health::Arriving
-                } else {
-                    Health::Absent
-                },
+                log: if second % seconds < 20 { Health::Failing } else { Health::Arriving },
+                watch: if choice == WATCH { Health::Arriving } else { Health::Absent },
                 is_watch_interrupted: false,
                 other: None,
                 can_watch: true,

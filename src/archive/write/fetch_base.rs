@@ -98,19 +98,11 @@ impl Snapshot {
             check_space(&file, 0).map_err(failed)?;
             return Err(error);
         }
-        Ok(Self {
-            file,
-            applied: Some(applied),
-            time: clock.now(),
-        })
+        Ok(Self { file, applied: Some(applied), time: clock.now() })
     }
 
     pub(super) fn users(&self) -> Result<AuthState, Fatal> {
-        let database = self
-            .file
-            .try_clone()
-            .and_then(DbFile::of)
-            .map_err(unreadable)?;
+        let database = self.file.try_clone().and_then(DbFile::of).map_err(unreadable)?;
         snapshot::auth(database).map_err(unreadable)
     }
 
@@ -119,9 +111,7 @@ impl Snapshot {
         description: Description,
         scratch: &Scratch,
     ) -> Result<Fetched, BaseError> {
-        let output = scratch
-            .create()
-            .map_err(|error| BaseError::Disk(scratch.failed(&error)))?;
+        let output = scratch.create().map_err(|error| BaseError::Disk(scratch.failed(&error)))?;
         let scratch = scratch.clone();
         let task = tokio::task::spawn_blocking(move || {
             let described = description.apply_to(&self).map_err(|error| {
@@ -134,8 +124,7 @@ impl Snapshot {
             let stored = description.encode(described, &self.file, output);
             stored.map_err(|error| BaseError::Disk(scratch.failed(&error)))
         });
-        task.await
-            .map_err(|_| BaseError::Unusable(Fatal::panicked()))?
+        task.await.map_err(|_| BaseError::Unusable(Fatal::panicked()))?
     }
 }
 
@@ -182,14 +171,8 @@ impl Description {
     ) -> io::Result<Fetched> {
         saved.rewind()?;
         let input = BufReader::with_capacity(1 << 20, saved);
-        let base = self
-            .encoder
-            .encode(self.timeline, base, input, &mut output)?;
+        let base = self.encoder.encode(self.timeline, base, input, &mut output)?;
         let ScratchFile(file) = output.into_inner()?;
-        Ok(Fetched {
-            base,
-            file,
-            backlog,
-        })
+        Ok(Fetched { base, file, backlog })
     }
 }

@@ -75,8 +75,7 @@ impl Inventory {
 
     /// Adds an object that this instance has stored.
     pub(super) fn add(&self, name: &str, bytes: u64, tag: Tag) {
-        self.catalog
-            .send_modify(|catalog| catalog.add(name, bytes, tag));
+        self.catalog.send_modify(|catalog| catalog.add(name, bytes, tag));
     }
 
     /// Fails with the key file of another archive. The entries then wait in the spool, so that the
@@ -96,9 +95,7 @@ impl Inventory {
     }
 
     pub(super) fn own_watch(&self) -> Option<Timeline> {
-        self.timeline
-            .borrow()
-            .filter(|timeline| timeline.is_watch())
+        self.timeline.borrow().filter(|timeline| timeline.is_watch())
     }
 
     pub(super) fn is_often_undecidable(&self) -> bool {
@@ -138,8 +135,7 @@ impl Inventory {
             Obstacle::Cold(object) if self.catalog.borrow().cold.contains(&object) => return,
             Obstacle::Cold(object) => self.shrink(|catalog| catalog.cold.extend([object])),
             Obstacle::Undecidable(object) => {
-                self.undecided_at
-                    .send_modify(|times| *times = [Some(Instant::now()), times[0]]);
+                self.undecided_at.send_modify(|times| *times = [Some(Instant::now()), times[0]]);
                 let verdict = Verdict::Undecidable;
                 self.add_verdict(Note::Verdict { object, verdict });
             }
@@ -156,17 +152,14 @@ impl Inventory {
             event = "archive-unrestorable",
             "a part of the archive cannot be restored: {why}"
         );
-        self.status
-            .send_modify(|status| status.obstacle = Some(message!["{why}"]));
+        self.status.send_modify(|status| status.obstacle = Some(message!["{why}"]));
     }
 
     /// Once a cold base is readable, the timeline's other cold objects get another attempt too.
     pub(super) fn mark_readable(&self, base: &Object<Base>) {
         self.catalog.send_if_modified(|catalog| {
             let was_cold = catalog.cold.contains(&base.id());
-            catalog
-                .cold
-                .retain(|object| !was_cold || object.timeline != base.timeline);
+            catalog.cold.retain(|object| !was_cold || object.timeline != base.timeline);
             was_cold
         });
     }
@@ -201,25 +194,20 @@ impl Inventory {
         if notes.is_empty() {
             return Ok(());
         }
-        let notes = Catalog {
-            notes,
-            ..Catalog::default()
-        };
+        let notes = Catalog { notes, ..Catalog::default() };
         self.delete(&notes).await
     }
 
     pub(super) fn add_verdict(&self, note: Note) {
         self.unsaved.send_modify(|unsaved| unsaved.extend([note]));
-        self.catalog
-            .send_modify(|catalog| catalog.notes.extend([note]));
+        self.catalog.send_modify(|catalog| catalog.notes.extend([note]));
     }
 
     pub(super) async fn save_verdicts(&self) -> Result<(), Fatal> {
         let notes = self.unsaved.borrow().clone();
         for note in notes {
             self.store.put_note(&note, Bytes::new()).await?;
-            self.unsaved
-                .send_modify(|unsaved| unsaved.retain(|other| *other != note));
+            self.unsaved.send_modify(|unsaved| unsaved.retain(|other| *other != note));
         }
         Ok(())
     }
@@ -241,8 +229,7 @@ impl Inventory {
     /// Unlike a verdict, any other note counts only once it is stored.
     pub(super) async fn store_note(&self, note: Note) -> Result<(), Fatal> {
         self.store.put_note(&note, Bytes::new()).await?;
-        self.catalog
-            .send_modify(|catalog| catalog.notes.extend([note]));
+        self.catalog.send_modify(|catalog| catalog.notes.extend([note]));
         Ok(())
     }
 }

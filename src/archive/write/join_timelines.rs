@@ -31,12 +31,7 @@ impl<'a> Joiner<'a> {
         timeline: Timeline,
         recording: Option<&'a Recording>,
     ) -> Self {
-        Self {
-            archiver,
-            timeline,
-            recording,
-            others: BTreeSet::new(),
-        }
+        Self { archiver, timeline, recording, others: BTreeSet::new() }
     }
 
     pub(super) async fn join_all(&mut self) -> Result<(), Fatal> {
@@ -47,9 +42,8 @@ impl<'a> Joiner<'a> {
             let has_caught_up = timeout(STOPPED_AFTER, self.catch_up()).await.is_ok();
             self.archiver.uploader.upload_all().await?;
             let later = inventory.catalog.borrow().clone();
-            let other = self
-                .next_candidate(&earlier)
-                .and_then(|other| earlier.last_usable_range(other));
+            let other =
+                self.next_candidate(&earlier).and_then(|other| earlier.last_usable_range(other));
             let own = later
                 .last_usable_range(self.timeline)
                 .filter(|range| self.recording.is_none() || later.reaches_end_of_log(range));
@@ -107,19 +101,14 @@ impl<'a> Joiner<'a> {
 
     /// True while a timeline remains to be compared.
     pub(super) fn has_work(&self) -> bool {
-        self.next_candidate(&self.archiver.inventory.catalog.borrow())
-            .is_some()
+        self.next_candidate(&self.archiver.inventory.catalog.borrow()).is_some()
     }
 
     /// Two logs never overlap, so only a link connects them.
     fn next_candidate(&self, catalog: &Catalog) -> Option<Timeline> {
         let own = self.timeline;
-        let has_watch = |member| {
-            catalog
-                .members_of(member)
-                .iter()
-                .any(|timeline| timeline.is_watch())
-        };
+        let has_watch =
+            |member| catalog.members_of(member).iter().any(|timeline| timeline.is_watch());
         let is_candidate = |other: &Timeline| {
             other.cluster == own.cluster
                 && !catalog.are_joined(*other, own)
@@ -127,11 +116,7 @@ impl<'a> Joiner<'a> {
                 && (has_watch(own) || has_watch(*other))
         };
         let first = catalog.bases_of(own).next()?;
-        catalog
-            .bases
-            .iter()
-            .map(|base| base.timeline)
-            .find(is_candidate)?;
+        catalog.bases.iter().map(|base| base.timeline).find(is_candidate)?;
         let ranges = catalog.usable_ranges();
         let ends = catalog.ends(&ranges).into_iter();
         let mut ends: Vec<_> = ends.map(Range::timeline).collect();

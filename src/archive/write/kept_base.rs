@@ -68,19 +68,11 @@ impl KeptBase {
         let time = snapshot.time;
         let path = directory.join(format!("base_{timeline}_{}", time.0));
         fs::rename(partial, &path)?;
-        Ok(Self {
-            timeline,
-            time,
-            path,
-        })
+        Ok(Self { timeline, time, path })
     }
 
     pub(super) fn open(&self) -> io::Result<Snapshot> {
-        Ok(Snapshot {
-            file: File::open(&self.path)?,
-            applied: None,
-            time: self.time,
-        })
+        Ok(Snapshot { file: File::open(&self.path)?, applied: None, time: self.time })
     }
 
     pub(super) fn remove(&self) -> io::Result<()> {
@@ -89,11 +81,7 @@ impl KeptBase {
 }
 
 fn copy(mut source: &File, path: &Path) -> io::Result<()> {
-    let mut file = File::options()
-        .write(true)
-        .create_new(true)
-        .mode(0o600)
-        .open(path)?;
+    let mut file = File::options().write(true).create_new(true).mode(0o600).open(path)?;
     check_space(&file, source.metadata()?.len())?;
     source.rewind()?;
     io::copy(&mut source, &mut file)?;
@@ -109,16 +97,10 @@ mod tests {
 
     #[test]
     fn the_file_of_an_earlier_process_is_found_and_replaced() {
-        let stored = concat!(
-            env!("CARGO_MANIFEST_DIR"),
-            "/../../fixtures/polled-users/latest.db"
-        );
+        let stored = concat!(env!("CARGO_MANIFEST_DIR"), "/../../fixtures/polled-users/latest.db");
         let directory = tempfile::tempdir().unwrap();
         let directory = directory.path();
-        for name in [
-            "base_cdf818194e3a8c32-we3cfcb0d3f7d29e1_1798667883147",
-            PARTIAL,
-        ] {
+        for name in ["base_cdf818194e3a8c32-we3cfcb0d3f7d29e1_1798667883147", PARTIAL] {
             fs::copy(stored, directory.join(name)).unwrap();
         }
         let earlier = KeptBase::find(directory).unwrap().remove(0);

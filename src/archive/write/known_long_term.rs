@@ -49,27 +49,21 @@ impl<'a> KnownLongTerm<'a> {
             let catalog = self.archiver.inventory.catalog.borrow();
             let ancestry = catalog.ancestry(own);
             let bases = catalog.long_term.iter().copied();
-            bases
-                .filter(|base| ancestry.contains(&base.timeline))
-                .collect()
+            bases.filter(|base| ancestry.contains(&base.timeline)).collect()
         };
         if self.saved.as_ref() == Some(&current) {
             return;
         }
         let bases = current.iter().map(|base| (base.to_string(), base.bytes));
-        self.file.save(&Stored {
-            bases: bases.collect(),
-        });
+        self.file.save(&Stored { bases: bases.collect() });
         self.saved = Some(current);
     }
 
     /// Returns the bases in the file.
     async fn report_missing(&self) -> Result<BTreeSet<Object<Base>>, Fatal> {
         let Stored { bases } = self.file.load();
-        let known: BTreeSet<Object<Base>> = bases
-            .iter()
-            .filter_map(|(name, bytes)| Object::parse(name, *bytes))
-            .collect();
+        let known: BTreeSet<Object<Base>> =
+            bases.iter().filter_map(|(name, bytes)| Object::parse(name, *bytes)).collect();
         let Inventory { catalog, lost, .. } = &*self.archiver.inventory;
         let missing = || &known - &catalog.borrow().long_term;
         if !missing().is_empty() {

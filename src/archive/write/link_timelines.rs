@@ -24,11 +24,7 @@ impl<'a> Linker<'a> {
         timeline: Timeline,
         recording: Option<&'a Recording>,
     ) -> Self {
-        Self {
-            archiver,
-            timeline,
-            joiner: Joiner::new(archiver, timeline, recording),
-        }
+        Self { archiver, timeline, joiner: Joiner::new(archiver, timeline, recording) }
     }
 
     /// Also links the predecessors that an earlier recording has left without a link.
@@ -42,10 +38,7 @@ impl<'a> Linker<'a> {
                 Joiner::new(self.archiver, pending, None).join_all().await?;
             }
             self.joiner.join_all().await?;
-            let Some(first) = self
-                .first_unlinked_base()
-                .filter(|_| !self.joiner.has_work())
-            else {
+            let Some(first) = self.first_unlinked_base().filter(|_| !self.joiner.has_work()) else {
                 break;
             };
             self.store_origin(first).await?;
@@ -67,9 +60,7 @@ impl<'a> Linker<'a> {
             }
         }
         let timeline = first.timeline;
-        inventory
-            .store_note(Note::Link { timeline, origin })
-            .await?;
+        inventory.store_note(Note::Link { timeline, origin }).await?;
         tracing::debug!(%timeline, %origin, "linked a timeline");
         Ok(())
     }

@@ -107,10 +107,7 @@ mod tests {
                 }
                 elapsed += ListingBudget::pause(total);
             }
-            assert!(
-                daily.iter().all(|bytes| *bytes < 1_000_000_000),
-                "{days}: {daily:?}"
-            );
+            assert!(daily.iter().all(|bytes| *bytes < 1_000_000_000), "{days}: {daily:?}");
         }
     }
 

@@ -40,10 +40,7 @@ impl Flips {
         if self.crc_change ^ other.crc_change >= self.crc_change {
             return self;
         }
-        Self {
-            bits: self.bits ^ other.bits,
-            crc_change: self.crc_change ^ other.crc_change,
-        }
+        Self { bits: self.bits ^ other.bits, crc_change: self.crc_change ^ other.crc_change }
     }
 }
 
@@ -54,9 +51,7 @@ pub(super) fn without_token(data: &Bytes) -> Bytes {
 fn replace_token(data: &[u8]) -> Option<Vec<u8>> {
     let token = Request::decode(data).ok()?.authenticate?.simple_token;
     let token = token.get(..TOKEN_BYTES)?;
-    let start = data
-        .windows(TOKEN_BYTES)
-        .rposition(|bytes| bytes == token)?;
+    let start = data.windows(TOKEN_BYTES).rposition(|bytes| bytes == token)?;
     let with_bits = |bits: u64| {
         let mut replaced = data.to_vec();
         for (place, byte) in replaced[start..][..TOKEN_BYTES].iter_mut().enumerate() {
@@ -69,15 +64,10 @@ fn replace_token(data: &[u8]) -> Option<Vec<u8>> {
     for bit in 0..TOKEN_BYTES * FREE_BITS {
         let bits = 1 << bit;
         let crc_change = crc32c::crc32c(&with_bits(bits)) ^ blank_crc;
-        let flips = basis
-            .iter()
-            .fold(Flips { bits, crc_change }, Flips::reduced_by);
+        let flips = basis.iter().fold(Flips { bits, crc_change }, Flips::reduced_by);
         basis.extend((flips.crc_change != 0).then_some(flips));
     }
-    let needed = Flips {
-        bits: 0,
-        crc_change: crc32c::crc32c(data) ^ blank_crc,
-    };
+    let needed = Flips { bits: 0, crc_change: crc32c::crc32c(data) ^ blank_crc };
     Some(with_bits(basis.iter().fold(needed, Flips::reduced_by).bits))
 }
 
@@ -100,17 +90,11 @@ mod tests {
                 simple_token: token,
                 ..Default::default()
             };
-            let request = InternalRaftRequest {
-                authenticate: Some(login),
-                ..Default::default()
-            };
+            let request = InternalRaftRequest { authenticate: Some(login), ..Default::default() };
             let data = Bytes::from(request.encode_to_vec());
             let stored = without_token(&data);
             assert_eq!(Fingerprint::of(&stored), Fingerprint::of(&data));
-            let login = InternalRaftRequest::decode(stored)
-                .unwrap()
-                .authenticate
-                .unwrap();
+            let login = InternalRaftRequest::decode(stored).unwrap().authenticate.unwrap();
             assert_eq!(login.name.len(), name_length);
             assert!(!login.simple_token.contains(char::is_lowercase));
         }
@@ -118,10 +102,7 @@ mod tests {
 
     #[test]
     fn other_entries_stay_as_they_are() {
-        let put = InternalRaftRequest {
-            put: Some(PutRequest::default()),
-            ..Default::default()
-        };
+        let put = InternalRaftRequest { put: Some(PutRequest::default()), ..Default::default() };
         for data in [put.encode_to_vec(), vec![], vec![0xff; 20]].map(Bytes::from) {
             assert_eq!(without_token(&data), data);
         }

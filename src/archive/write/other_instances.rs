@@ -40,12 +40,7 @@ impl OtherInstances {
             head,
             responds_since: now,
             sighting: None,
-            due: now
-                + if is_current {
-                    SEGMENT_STEP_MAX
-                } else {
-                    WRITE_STORED_WITHIN
-                },
+            due: now + if is_current { SEGMENT_STEP_MAX } else { WRITE_STORED_WITHIN },
             is_neglected: false,
         }
     }
@@ -92,21 +87,14 @@ mod tests {
     use super::*;
 
     fn head(revision: i64) -> Head {
-        Head {
-            cluster: ClusterId(1),
-            index: RaftIndex(0),
-            revision: Revision(revision),
-        }
+        Head { cluster: ClusterId(1), index: RaftIndex(0), revision: Revision(revision) }
     }
 
     #[test]
     fn a_segment_is_due_soon_after_a_write_and_later_while_the_primary_is_idle() {
         let start = Instant::now();
         let after = |seconds| start + Duration::from_secs(seconds);
-        let sighting = Some(Sighting {
-            timeline: Timeline::of_watch(ClusterId(1), 1),
-            at: start,
-        });
+        let sighting = Some(Sighting { timeline: Timeline::of_watch(ClusterId(1), 1), at: start });
         let mut others = OtherInstances::new(head(1), false, start);
         assert!(others.is_overdue(after(12)));
         others.observe(sighting, head(2), true, start);

@@ -98,11 +98,8 @@ impl Lookout {
             "it is unknown whether another instance still archives: its next segment is overdue, \
              and the store cannot be listed"
         ];
-        let finding = if is_in_doubt {
-            Err(doubt.with_id("archive-recorder-unknown"))
-        } else {
-            Ok(())
-        };
+        let finding =
+            if is_in_doubt { Err(doubt.with_id("archive-recorder-unknown")) } else { Ok(()) };
         Task::OtherInstance.report(&self.archiver.inventory.status, finding);
     }
 
@@ -123,9 +120,7 @@ impl Lookout {
     fn newest_foreign_segment(&self, cluster: ClusterId) -> Option<Object<Run>> {
         let inventory = &self.archiver.inventory;
         let own = inventory.own_watch();
-        let sighted = self
-            .last_sighting(cluster)
-            .map(|sighting| sighting.timeline);
+        let sighted = self.last_sighting(cluster).map(|sighting| sighting.timeline);
         let catalog = inventory.catalog.borrow();
         let foreign = catalog
             .segments
@@ -138,14 +133,9 @@ impl Lookout {
 
     fn last_sighting(&self, cluster: ClusterId) -> Option<Sighting> {
         let sightings = self.archiver.inventory.sightings.borrow();
-        let of_cluster = sightings
-            .iter()
-            .filter(|(timeline, _)| timeline.cluster == cluster);
+        let of_cluster = sightings.iter().filter(|(timeline, _)| timeline.cluster == cluster);
         // While a watch stands in for a log that is not steady yet, both are seen.
-        let sightings = of_cluster.map(|(timeline, at)| Sighting {
-            timeline: *timeline,
-            at: *at,
-        });
+        let sightings = of_cluster.map(|(timeline, at)| Sighting { timeline: *timeline, at: *at });
         sightings.max_by_key(|sighting| (sighting.at, sighting.timeline.feed))
     }
 

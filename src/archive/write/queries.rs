@@ -24,10 +24,7 @@ impl Archiver {
     #[must_use]
     pub fn last_cluster(&self) -> Option<ClusterId> {
         let catalog = self.inventory.catalog.borrow();
-        let newest = catalog
-            .segments
-            .iter()
-            .max_by_key(|segment| segment.content.time);
+        let newest = catalog.segments.iter().max_by_key(|segment| segment.content.time);
         newest.map(|segment| segment.timeline.cluster)
     }
 

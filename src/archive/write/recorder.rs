@@ -25,10 +25,8 @@ use crate::read::CONFIRMED_WITHIN;
 fn version_warning(versions: VersionRange) -> Option<Message> {
     let both = [versions.lowest, versions.highest].into_iter();
     let unknown = both.map(Rules::of).find_map(Result::err)?;
-    let warning = message![
-        "the archive records a watch instead of the raft log, because ",
-        unknown
-    ];
+    let warning =
+        message!["the archive records a watch instead of the raft log, because ", unknown];
     Some(warning.with_id("archive-etcd-version-unknown"))
 }
 
@@ -68,13 +66,7 @@ impl Recorder {
             started: Instant::now(),
             progress: progress.subscribe(),
         }));
-        Self {
-            archiver,
-            timeline: source.timeline,
-            end,
-            versions,
-            progress,
-        }
+        Self { archiver, timeline: source.timeline, end, versions, progress }
     }
 
     pub fn append(&mut self, entries: &[CommittedEntry]) {
@@ -102,14 +94,12 @@ impl Recorder {
     }
 
     fn write(&mut self, run: &[CommittedEntry], complete_at: Timestamp) {
-        let entries = run
-            .iter()
-            .map(|CommittedEntry { entry, .. }| raftpb::Entry {
-                r#type: entry.kind,
-                term: entry.term.0,
-                index: entry.index.0,
-                data: without_token(&entry.data),
-            });
+        let entries = run.iter().map(|CommittedEntry { entry, .. }| raftpb::Entry {
+            r#type: entry.kind,
+            term: entry.term.0,
+            index: entry.index.0,
+            data: without_token(&entry.data),
+        });
         let end = &mut self.end;
         let record = archivepb::Record {
             time: self.archiver.arrival_time().0,
@@ -121,10 +111,7 @@ impl Recorder {
             is_backlog: self.progress.borrow().confirmed_at.is_none() && !run.is_empty(),
             ..archivepb::Record::default()
         };
-        let origin = Origin {
-            timeline: self.timeline,
-            versions: Some(self.versions),
-        };
+        let origin = Origin { timeline: self.timeline, versions: Some(self.versions) };
         self.archiver.spool.append(origin, record);
         let Some(CommittedEntry { entry, members }) = run.last() else {
             return;

@@ -47,11 +47,7 @@ impl Recording {
     pub(super) async fn catch_up(&self) {
         let now = Some(Instant::now());
         let mut progress = self.progress.clone();
-        if progress
-            .wait_for(|progress| progress.confirmed_at >= now)
-            .await
-            .is_err()
-        {
+        if progress.wait_for(|progress| progress.confirmed_at >= now).await.is_err() {
             // The supervisor is about to drop the caller.
             std::future::pending::<()>().await;
         }

@@ -48,10 +48,7 @@ impl Part {
 
 /// The span from the start of this run to the end of its timeline.
 fn span_from(run: &Object<Run>) -> Span {
-    Span {
-        until: None,
-        ..run.span()
-    }
+    Span { until: None, ..run.span() }
 }
 
 impl Inventory {
@@ -109,12 +106,8 @@ impl Inventory {
     fn span_since_base(&self, timeline: Timeline) -> Span {
         let catalog = self.catalog.borrow();
         let range = catalog.last_usable_range(timeline);
-        let index = range
-            .map(|range| range.last_base().content.index)
-            .unwrap_or_default();
-        let first = catalog
-            .segments_of(timeline)
-            .find(|run| run.content.last >= index);
+        let index = range.map(|range| range.last_base().content.index).unwrap_or_default();
+        let first = catalog.segments_of(timeline).find(|run| run.content.last >= index);
         let after = first.map_or(index, |run| run.content.after.min(index));
         Span::after_index(timeline, after)
     }
@@ -177,8 +170,7 @@ impl Inventory {
         let folded = || {
             let catalog = self.catalog.borrow();
             let mut runs = catalog.segments_of(span.timeline);
-            runs.find(|run| run.is_folded() && run.span().overlaps(&span))
-                .map(Object::span)
+            runs.find(|run| run.is_folded() && run.span().overlaps(&span)).map(Object::span)
         };
         while let Some(of_run) = folded() {
             self.refresh_span(of_run).await?;
@@ -201,8 +193,7 @@ impl Inventory {
 
     async fn refresh_and_count(&self, part: Part, extent: Extent) -> Result<(), Fatal> {
         let objects = self.refresh_part(part).await?;
-        self.budget
-            .send_modify(|budget| budget.note(extent, objects, Instant::now()));
+        self.budget.send_modify(|budget| budget.note(extent, objects, Instant::now()));
         Ok(())
     }
 
@@ -235,18 +226,15 @@ impl Inventory {
         self.note_foreign_objects(part, &listed, &new);
         let changed = before.segments_of_changed_runs(&listed);
         if !changed.is_empty() {
-            self.unchecked
-                .send_modify(|all| all.segments.extend(changed));
+            self.unchecked.send_modify(|all| all.segments.extend(changed));
         }
         self.is_listed.store(true, Ordering::Relaxed);
         added.tags = std::mem::take(&mut listed.tags);
         added.read_summaries = std::mem::take(&mut listed.read_summaries);
         let update = |known: &mut Catalog| {
             let own = *self.timeline.borrow();
-            for base in gone
-                .bases
-                .intersection(&known.bases)
-                .filter(|base| Some(base.timeline) == own)
+            for base in
+                gone.bases.intersection(&known.bases).filter(|base| Some(base.timeline) == own)
             {
                 tracing::warn!(event = "base-missing", %base, "a base has disappeared");
             }
@@ -258,9 +246,7 @@ impl Inventory {
         } else {
             self.catalog.send_modify(update);
         }
-        damage
-            .iter()
-            .for_each(|failure| self.mark_unusable(failure));
+        damage.iter().for_each(|failure| self.mark_unusable(failure));
         Ok(count)
     }
 
@@ -279,10 +265,7 @@ impl Inventory {
     fn known_part(&self, part: Part) -> Catalog {
         let known = self.catalog.borrow();
         let bases = known.bases.iter().filter(|base| part.includes_base(base));
-        let long_term = known
-            .long_term
-            .iter()
-            .filter(|base| part.includes_base(base));
+        let long_term = known.long_term.iter().filter(|base| part.includes_base(base));
         let segments = known.segments.iter().filter(|run| part.includes_run(run));
         Catalog {
             bases: bases.copied().collect(),

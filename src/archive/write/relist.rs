@@ -75,11 +75,7 @@ fn bases_of_own_range(inventory: &Inventory) -> Vec<Object<Base>> {
     let range = timeline
         .filter(|own| catalog.bases.iter().any(|base| base.timeline != *own))
         .and_then(|own| catalog.last_usable_range(own));
-    range
-        .into_iter()
-        .flat_map(|range| range.bases)
-        .copied()
-        .collect()
+    range.into_iter().flat_map(|range| range.bases).copied().collect()
 }
 
 /// Probes the newest base, and one further base in each round. Long-term bases may be cold.
@@ -87,10 +83,7 @@ async fn probe_bases(inventory: &Inventory, timeline: Timeline, round: usize) {
     let probed = {
         let catalog = inventory.catalog.borrow();
         let ancestry = catalog.ancestry(timeline);
-        let own = catalog
-            .bases
-            .iter()
-            .filter(|base| ancestry.contains(&base.timeline));
+        let own = catalog.bases.iter().filter(|base| ancestry.contains(&base.timeline));
         let bases = Vec::from_iter(own);
         let in_turn = bases.get(round % bases.len().max(1)).copied();
         let newest = catalog.bases_of(timeline).next_back();

@@ -25,19 +25,11 @@ struct Position {
 
 impl Position {
     fn start_of(run: &Object<Run>) -> Self {
-        Self {
-            timeline: run.timeline,
-            index: run.content.after.0,
-            time: run.content.first_time.0,
-        }
+        Self { timeline: run.timeline, index: run.content.after.0, time: run.content.first_time.0 }
     }
 
     fn end_of(run: &Object<Run>) -> Self {
-        Self {
-            timeline: run.timeline,
-            index: run.content.last.0,
-            time: run.content.time.0,
-        }
+        Self { timeline: run.timeline, index: run.content.last.0, time: run.content.time.0 }
     }
 }
 
@@ -68,11 +60,7 @@ impl Step {
                 segments += next.content.segments as usize;
                 last = next;
             }
-            Some(Self {
-                span: first.span_through(last),
-                end: Position::end_of(last),
-                segments,
-            })
+            Some(Self { span: first.span_through(last), end: Position::end_of(last), segments })
         })
     }
 }

@@ -57,24 +57,13 @@ impl NewSummary {
         if is_intact && stored.is_some_and(|stored| stored.is_of(&content)) {
             return Ok(None);
         }
-        Ok(Some(Self {
-            timeline,
-            name: stored.unwrap_or_default().successor(&content),
-            content,
-        }))
+        Ok(Some(Self { timeline, name: stored.unwrap_or_default().successor(&content), content }))
     }
 
     async fn store(self, inventory: &Inventory) -> Result<(), Fatal> {
-        let Self {
-            timeline,
-            name,
-            content,
-        } = self;
+        let Self { timeline, name, content } = self;
         let note = |name| Note::Summary { timeline, name };
-        inventory
-            .store
-            .put_note(&note(name), content.into())
-            .await?;
+        inventory.store.put_note(&note(name), content.into()).await?;
         let mut replaced = BTreeSet::new();
         inventory.catalog.send_modify(|catalog| {
             let earlier = catalog.summaries_of(timeline).filter(|other| *other < name);

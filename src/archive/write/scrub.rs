@@ -95,19 +95,14 @@ async fn pass(archiver: &Archiver, file: &LocalNote, until: Timestamp) -> Progre
     let items = items_of_history(&inventory.catalog.borrow(), own);
     for item in items.iter().filter(|item| item.time() <= until) {
         wait_until_active(inventory).await;
-        file.save(&Progress {
-            unread_until: Some(item.time().0),
-            finished_at: None,
-        });
+        file.save(&Progress { unread_until: Some(item.time().0), finished_at: None });
         match item {
             Item::Base(base) => check(inventory, *base, |failure| failure).await,
             Item::Run(run) => check_run(inventory, *run).await,
         }
     }
-    let finished = Progress {
-        unread_until: None,
-        finished_at: Some(archiver.settings.clock.now().0),
-    };
+    let finished =
+        Progress { unread_until: None, finished_at: Some(archiver.settings.clock.now().0) };
     file.save(&finished);
     finished
 }
@@ -127,10 +122,7 @@ fn items_of_history(catalog: &Catalog, own: Timeline) -> Vec<Item> {
     let bases = bases.filter(|base| ancestry.contains(&base.timeline));
     let runs = catalog.segments.iter();
     let runs = runs.filter(|run| ancestry.contains(&run.timeline));
-    let items = bases
-        .copied()
-        .map(Item::Base)
-        .chain(runs.copied().map(Item::Run));
+    let items = bases.copied().map(Item::Base).chain(runs.copied().map(Item::Run));
     items.sorted_by_key(|item| Reverse(item.time())).collect()
 }
 

@@ -23,11 +23,7 @@ pub(super) struct Pace {
 
 impl Pace {
     pub(super) fn new(now: Instant) -> Self {
-        Self {
-            next: now,
-            next_member_search: now,
-            gap_pause: Duration::ZERO,
-        }
+        Self { next: now, next_member_search: now, gap_pause: Duration::ZERO }
     }
 
     pub(super) fn note_snapshot(&mut self, started: Instant, ended: Instant) {

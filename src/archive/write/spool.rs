@@ -116,11 +116,7 @@ impl Spool {
         });
         started.map_err(|error| unusable(&error))?;
         let queue = Arc::new(Semaphore::new(QUEUE_BYTES_MAX as usize));
-        Ok(Self {
-            jobs,
-            queue,
-            status,
-        })
+        Ok(Self { jobs, queue, status })
     }
 
     pub(super) fn append(&self, origin: Origin, record: Record) {
@@ -139,17 +135,12 @@ impl Spool {
     }
 
     fn reserve(&self, record: &Record) -> Option<OwnedSemaphorePermit> {
-        let entries = record
-            .entries
-            .iter()
-            .map(|entry| size_of_val(entry) + entry.data.len());
+        let entries = record.entries.iter().map(|entry| size_of_val(entry) + entry.data.len());
         let events = record.events.iter();
         let events = events.map(|event| size_of_val(event) + event.key.len() + event.value.len());
         let bytes = size_of_val(record) + entries.chain(events).sum::<usize>();
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
-        Arc::clone(&self.queue)
-            .try_acquire_many_owned(bytes.min(QUEUE_BYTES_MAX))
-            .ok()
+        Arc::clone(&self.queue).try_acquire_many_owned(bytes.min(QUEUE_BYTES_MAX)).ok()
     }
 
     /// Changes a file beside the spool after all earlier records are appended, without waiting.
@@ -173,9 +164,7 @@ impl Spool {
         job: impl FnOnce(&mut Files) -> io::Result<T> + Send + 'static,
     ) -> Result<T, Fatal> {
         let (result, received) = oneshot::channel();
-        let sent = self
-            .jobs
-            .send(Box::new(|files| drop(result.send(job(files)))));
+        let sent = self.jobs.send(Box::new(|files| drop(result.send(job(files)))));
         sent.map_err(|_| Fatal::panicked())?;
         // Unlike a plain await, a blocking task keeps a paused clock from running ahead.
         let received = tokio::task::spawn_blocking(|| received.blocking_recv().ok()).await;
@@ -213,11 +202,7 @@ impl Files {
         now: Instant,
     ) -> io::Result<()> {
         // After an error `end` stays unset, so no record follows a torn one.
-        let continues = lane.end.take()
-            == Some(LaneEnd {
-                origin,
-                index: record.after,
-            });
+        let continues = lane.end.take() == Some(LaneEnd { origin, index: record.after });
         let time = Timestamp(record.time);
         let previous = std::mem::replace(&mut lane.time, time);
         // The record after a step of the clock gets its own segment, whose name shows the step.
@@ -228,10 +213,7 @@ impl Files {
         if !continues || is_step || is_complete {
             self.close(lane.open.take())?;
         }
-        let open = lane
-            .open
-            .take()
-            .map_or_else(|| self.create(origin, time, now), Ok)?;
+        let open = lane.open.take().map_or_else(|| self.create(origin, time, now), Ok)?;
         let open = lane.open.insert(open);
         if !continues
             || segment::last_index(record) != record.after
@@ -242,10 +224,7 @@ impl Files {
         let frame = segment::framed(record);
         open.file.write_all(&frame)?;
         open.name.bytes += frame.len() as u64;
-        lane.end = Some(LaneEnd {
-            origin,
-            index: segment::last_index(record),
-        });
+        lane.end = Some(LaneEnd { origin, index: segment::last_index(record) });
         if is_step {
             self.close(lane.open.take())?;
         }
@@ -256,18 +235,9 @@ impl Files {
         service_files::create_private_directory(&self.directory)?;
         let name = SpoolFile::new(&self.directory, self.next_number, origin);
         self.next_number += 1;
-        let file = OpenOptions::new()
-            .append(true)
-            .create_new(true)
-            .mode(0o600)
-            .open(&name.path)?;
+        let file = OpenOptions::new().append(true).create_new(true).mode(0o600).open(&name.path)?;
         service_files::hand_over(&name.path)?;
-        Ok(OpenFile {
-            name,
-            file,
-            due: now + IDLE_SEGMENT_EVERY,
-            since,
-        })
+        Ok(OpenFile { name, file, due: now + IDLE_SEGMENT_EVERY, since })
     }
 
     fn close(&mut self, open: Option<OpenFile>) -> io::Result<()> {
@@ -276,8 +246,7 @@ impl Files {
             Some(open) => {
                 self.closed_bytes += open.name.bytes;
                 self.closed.push_back(open.name);
-                self.status
-                    .send_modify(|status| status.spool_bytes = self.closed_bytes);
+                self.status.send_modify(|status| status.spool_bytes = self.closed_bytes);
             }
             None => {}
         }
@@ -286,17 +255,9 @@ impl Files {
 
     /// Syncs the log's files from number `first` on. Returns the number to pass next time.
     pub(super) fn sync(&mut self, first: u64) -> io::Result<u64> {
-        let open = self
-            .lanes
-            .get(&Feed::Log)
-            .and_then(|lane| lane.open.as_ref());
+        let open = self.lanes.get(&Feed::Log).and_then(|lane| lane.open.as_ref());
         let open = open.map(|open| &open.name);
-        for file in self
-            .closed
-            .iter()
-            .chain(open)
-            .filter(|file| file.number >= first)
-        {
+        for file in self.closed.iter().chain(open).filter(|file| file.number >= first) {
             File::open(&file.path)?.sync_data()?;
         }
         Ok(open.map_or(self.next_number, |file| file.number))
@@ -317,8 +278,7 @@ impl Files {
     pub(super) fn remove(&mut self, file: &SpoolFile) -> io::Result<()> {
         self.closed.retain(|closed| closed.number != file.number);
         self.closed_bytes = self.closed.iter().map(|closed| closed.bytes).sum();
-        self.status
-            .send_modify(|status| status.spool_bytes = self.closed_bytes);
+        self.status.send_modify(|status| status.spool_bytes = self.closed_bytes);
         fs::remove_file(&file.path)
     }
 }

@@ -80,21 +80,10 @@ fn take_records(rest: &mut Bytes) -> Vec<Bytes> {
 
 impl SpoolFile {
     pub(super) fn new(directory: &Path, number: u64, origin: Origin) -> Self {
-        let versions = origin
-            .versions
-            .map(|range| format!("_{}_{}", range.lowest, range.highest));
-        let name = format!(
-            "{number}_{}{}",
-            origin.timeline,
-            versions.unwrap_or_default()
-        );
+        let versions = origin.versions.map(|range| format!("_{}_{}", range.lowest, range.highest));
+        let name = format!("{number}_{}{}", origin.timeline, versions.unwrap_or_default());
         let path = directory.join(name);
-        Self {
-            number,
-            origin,
-            path,
-            bytes: 0,
-        }
+        Self { number, origin, path, bytes: 0 }
     }
 
     /// The files of earlier processes, oldest first.
@@ -116,12 +105,7 @@ impl SpoolFile {
             timeline: Timeline::parse(timeline).ok()?,
             versions: parse_versions(versions)?,
         };
-        Some(Self {
-            number: number.parse().ok()?,
-            origin,
-            path,
-            bytes,
-        })
+        Some(Self { number: number.parse().ok()?, origin, path, bytes })
     }
 
     fn segment_of(&self, records: &[Bytes]) -> io::Result<Option<Segment>> {
@@ -154,11 +138,7 @@ impl SpoolFile {
             last_write(&records, counted)?
         };
         let last = written.or(has_base.then_some(segment.after));
-        Ok(last.map(|last| SpooledWrites {
-            timeline,
-            last,
-            time: segment.time,
-        }))
+        Ok(last.map(|last| SpooledWrites { timeline, last, time: segment.time }))
     }
 
     /// The segment with the file's intact records, if there are any. A crash can leave a torn one.
@@ -175,8 +155,6 @@ impl SpoolFile {
             return Ok(None);
         };
         let frames = &all[..all.len() - rest.len()];
-        encoder
-            .encode_segment(self.origin.timeline, content, frames)
-            .map(Some)
+        encoder.encode_segment(self.origin.timeline, content, frames).map(Some)
     }
 }

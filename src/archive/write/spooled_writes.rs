@@ -50,33 +50,17 @@ mod tests {
         let spool = data_dir.path().join(SPOOL_DIRECTORY);
         fs::create_dir(&spool).unwrap();
         let request = etcdpb::InternalRaftRequest {
-            header: Some(etcdpb::RequestHeader {
-                id: 1,
-                ..Default::default()
-            }),
+            header: Some(etcdpb::RequestHeader { id: 1, ..Default::default() }),
             ..Default::default()
         };
-        let put = etcdpb::InternalRaftRequest {
-            put: Some(Default::default()),
-            ..request.clone()
-        };
-        let login = etcdpb::InternalRaftRequest {
-            authenticate: Some(Default::default()),
-            ..request
-        };
+        let put = etcdpb::InternalRaftRequest { put: Some(Default::default()), ..request.clone() };
+        let login =
+            etcdpb::InternalRaftRequest { authenticate: Some(Default::default()), ..request };
         let entries =
-            [6, 7, 9]
-                .into_iter()
-                .zip([put, login.clone(), login])
-                .map(|(index, request)| raftpb::Entry {
-                    index,
-                    data: request.encode_to_vec().into(),
-                    ..Default::default()
-                });
-        let added = raftpb::ConfChange {
-            node_id: 2,
-            ..Default::default()
-        };
+            [6, 7, 9].into_iter().zip([put, login.clone(), login]).map(|(index, request)| {
+                raftpb::Entry { index, data: request.encode_to_vec().into(), ..Default::default() }
+            });
+        let added = raftpb::ConfChange { node_id: 2, ..Default::default() };
         let membership_change = raftpb::Entry {
             r#type: 1,
             index: 8,
@@ -85,11 +69,7 @@ mod tests {
         };
         let mut entries = Vec::from_iter(entries);
         entries.insert(2, membership_change);
-        let record = Record {
-            after: 5,
-            entries,
-            ..Record::default()
-        };
+        let record = Record { after: 5, entries, ..Record::default() };
         let name = "0_8cc9da78b36d1115-ca3bace83d7c593e_3.6.1_3.6.1";
         fs::write(spool.join(name), crate::segment::framed(&record)).unwrap();
         let last = |counted| last_spooled(data_dir.path(), counted).unwrap()[0].last;
@@ -107,15 +87,8 @@ mod tests {
             Vec::from_iter(segments.iter().map(|segment| segment.last.0))
         };
         let timeline = Timeline::of_watch(ClusterId(1), 1);
-        let mut record = Record {
-            after: 5,
-            ..Record::default()
-        };
-        fs::write(
-            spool.join(format!("0_{timeline}")),
-            crate::segment::framed(&record),
-        )
-        .unwrap();
+        let mut record = Record { after: 5, ..Record::default() };
+        fs::write(spool.join(format!("0_{timeline}")), crate::segment::framed(&record)).unwrap();
         assert!(ends().is_empty());
 
         let base = spool.join(format!("base_{timeline}_1"));
@@ -123,15 +96,8 @@ mod tests {
         assert_eq!(ends(), [5]);
         fs::remove_file(base).unwrap();
 
-        record.events.push(KeyValue {
-            mod_revision: 6,
-            ..KeyValue::default()
-        });
-        fs::write(
-            spool.join(format!("1_{timeline}")),
-            crate::segment::framed(&record),
-        )
-        .unwrap();
+        record.events.push(KeyValue { mod_revision: 6, ..KeyValue::default() });
+        fs::write(spool.join(format!("1_{timeline}")), crate::segment::framed(&record)).unwrap();
         assert_eq!(ends(), [6]);
     }
 }

@@ -107,13 +107,8 @@ impl ArchiveStatus {
 
 impl Task {
     /// The tasks that run only while this instance archives.
-    pub(super) const OF_TIMELINE: [Self; 5] = [
-        Self::Listing,
-        Self::Base,
-        Self::Verification,
-        Self::Link,
-        Self::Comparison,
-    ];
+    pub(super) const OF_TIMELINE: [Self; 5] =
+        [Self::Listing, Self::Base, Self::Verification, Self::Link, Self::Comparison];
 
     /// Withdraws the error of a task that has ended.
     pub(super) fn clear(self, status: &watch::Sender<ArchiveStatus>) {

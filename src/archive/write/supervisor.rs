@@ -102,10 +102,7 @@ impl Supervisor {
         let is_in_doubt =
             log_health != Health::Arriving || self.log_seen_at.elapsed() > DOUBTFUL_AFTER;
         self.keep_lookout(is_in_doubt || self.choice != Choice::Own(Feed::Log));
-        let others = self
-            .lookout
-            .as_ref()
-            .and_then(|lookout| *lookout.others.borrow());
+        let others = self.lookout.as_ref().and_then(|lookout| *lookout.others.borrow());
         if self.is_watch_superseded(others) {
             self.close_watch();
         }
@@ -115,9 +112,7 @@ impl Supervisor {
             is_watch_interrupted: log
                 .as_ref()
                 .is_some_and(|log| self.interrupted == Some(log.timeline.cluster)),
-            other: others
-                .and_then(|others| others.recorded())
-                .map(|timeline| timeline.feed),
+            other: others.and_then(|others| others.recorded()).map(|timeline| timeline.feed),
             can_watch: others.is_some_and(|others| self.has_waited_for_log(&others)),
             is_neglected: others.is_some_and(|others| others.is_neglected),
         };
@@ -171,9 +166,7 @@ impl Supervisor {
             return Health::Absent;
         };
         let recording = watch.recording.borrow();
-        match recording
-            .as_ref()
-            .is_some_and(|open| last_complete(open).elapsed() <= STOPPED_AFTER)
+        match recording.as_ref().is_some_and(|open| last_complete(open).elapsed() <= STOPPED_AFTER)
         {
             true => Health::Arriving,
             false => Health::Failing,
@@ -183,9 +176,7 @@ impl Supervisor {
     /// After an outage of the primary, the log needs some seconds to return. After a move, the new
     /// primary has no learner.
     fn has_waited_for_log(&self, others: &OtherInstances) -> bool {
-        let has_moved = self
-            .recorded
-            .is_some_and(|cluster| cluster != others.head.cluster);
+        let has_moved = self.recorded.is_some_and(|cluster| cluster != others.head.cluster);
         !self.archiver.setup.has_learner
             || has_moved
             || others.responds_since.elapsed() + DOUBTFUL_AFTER >= STOPPED_AFTER
@@ -196,11 +187,7 @@ impl Supervisor {
         let Some(watch) = &self.watch else {
             return false;
         };
-        let Some(own) = watch
-            .recording
-            .borrow()
-            .as_ref()
-            .map(|recording| recording.timeline)
+        let Some(own) = watch.recording.borrow().as_ref().map(|recording| recording.timeline)
         else {
             return false;
         };
@@ -208,16 +195,11 @@ impl Supervisor {
         let rival = others.and_then(|others| others.recorded());
         let rival = rival.filter(|rival| rival.is_watch() && *rival < own);
         let bases = catalog.bases.difference(&watch.earlier_bases);
-        let logs = bases
-            .map(|base| base.timeline)
-            .filter(|timeline| !timeline.is_watch());
+        let logs = bases.map(|base| base.timeline).filter(|timeline| !timeline.is_watch());
         // A base may also be new because the store was unavailable when the watch began.
         let is_replaced = self.choice == Choice::Own(Feed::Log)
             || others.is_some_and(|others| others.recorded().is_some());
-        is_replaced
-            && logs
-                .chain(rival)
-                .any(|timeline| catalog.are_joined(timeline, own))
+        is_replaced && logs.chain(rival).any(|timeline| catalog.are_joined(timeline, own))
     }
 
     fn keep_lookout(&mut self, is_needed: bool) {
@@ -267,22 +249,15 @@ impl Supervisor {
 
     fn keep_bases(&mut self, recording: Option<Recording>) {
         self.keeper.take_if(|keeper| {
-            recording
-                .as_ref()
-                .is_none_or(|chosen| !chosen.is_same(&keeper.recording))
+            recording.as_ref().is_none_or(|chosen| !chosen.is_same(&keeper.recording))
         });
         let Some(recording) = recording.filter(|_| self.keeper.is_none()) else {
             return;
         };
         self.recorded = Some(recording.timeline.cluster);
-        let keeper = BaseKeeper {
-            archiver: Arc::clone(&self.archiver),
-            recording: recording.clone(),
-        };
-        self.keeper = Some(RunningKeeper {
-            recording,
-            _task: keeper.spawn(),
-        });
+        let keeper =
+            BaseKeeper { archiver: Arc::clone(&self.archiver), recording: recording.clone() };
+        self.keeper = Some(RunningKeeper { recording, _task: keeper.spawn() });
     }
 
     fn publish(&self) {

@@ -17,16 +17,10 @@ use crate::segment_timing::UPLOAD_EVERY;
 /// Runs the tasks, which compress and hash, on a thread that replication does not use.
 pub fn start(archiver: &Arc<Archiver>) -> Result<(), Fatal> {
     let failed = |error| Fatal::new(Cause::Failed, format!("cannot start archiving: {error}"));
-    let runtime = Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .map_err(failed)?;
+    let runtime = Builder::new_current_thread().enable_all().build().map_err(failed)?;
     let running = run(Arc::clone(archiver));
     let thread = std::thread::Builder::new().name("archive".to_owned());
-    thread
-        .spawn(move || runtime.block_on(running))
-        .map(drop)
-        .map_err(failed)
+    thread.spawn(move || runtime.block_on(running)).map(drop).map_err(failed)
 }
 
 /// A feed is recorded even while the store is unavailable.
@@ -35,9 +29,7 @@ pub async fn run(archiver: Arc<Archiver>) {
     tokio::join!(
         supervisor.run(),
         check_keys::run(&archiver.inventory),
-        archiver
-            .shortening
-            .accept_confirmation(&archiver.inventory.status),
+        archiver.shortening.accept_confirmation(&archiver.inventory.status),
         archiver.uploader.keep_uploading(),
         tend_store(&archiver)
     );
@@ -46,10 +38,7 @@ pub async fn run(archiver: Arc<Archiver>) {
 /// The work that needs a listing. That takes minutes for an old archive without summaries.
 async fn tend_store(archiver: &Archiver) {
     let inventory = &archiver.inventory;
-    while Task::Listing
-        .report(&inventory.status, inventory.refresh().await)
-        .is_none()
-    {
+    while Task::Listing.report(&inventory.status, inventory.refresh().await).is_none() {
         sleep(UPLOAD_EVERY).await;
     }
     let verifier = Verifier::new(Arc::clone(inventory), archiver.loader.clone());

@@ -82,11 +82,7 @@ impl Upkeep<'_> {
     /// Returns false after a failure.
     async fn copy_bases(&self) -> bool {
         let retention = self.archiver.retention(self.timeline);
-        let bases = self
-            .inventory()
-            .catalog
-            .borrow()
-            .bases_to_copy(self.timeline, retention);
+        let bases = self.inventory().catalog.borrow().bases_to_copy(self.timeline, retention);
         let warning = copy_all(self.archiver, bases).await.err().map(|error| {
             message!["cannot store a long-term base: ", error].with_id("long-term-base-failed")
         });
@@ -97,9 +93,7 @@ impl Upkeep<'_> {
 
     /// The verdicts are stored, so a difference is also reported after a restart.
     fn report_dispute(&self, compared: Result<(), Fatal>) {
-        let Inventory {
-            catalog, status, ..
-        } = self.inventory();
+        let Inventory { catalog, status, .. } = self.inventory();
         let unsettled = catalog.borrow().unsettled(self.timeline);
         let problem = unsettled.or(compared.err().map(|error| error.message));
         Task::Comparison.report(status, problem.map_or(Ok(()), Err));
@@ -128,12 +122,7 @@ impl Upkeep<'_> {
 
     /// Reports lost states until they are restorable again, or too old to be kept.
     fn report_history(&self) {
-        let Inventory {
-            catalog,
-            lost,
-            status,
-            ..
-        } = self.inventory();
+        let Inventory { catalog, lost, status, .. } = self.inventory();
         let Retention { policy, now, .. } = self.archiver.retention(self.timeline);
         if !lost.borrow().is_empty() {
             let remaining = catalog.borrow().coverage(self.timeline);
@@ -168,10 +157,7 @@ impl Upkeep<'_> {
             let link = catalog
                 .link(timeline)
                 .filter(|link| catalog.are_joined(link.predecessor, self.timeline))?;
-            let origin = Origin::Follows(Link {
-                course: Course::Forks,
-                ..link
-            });
+            let origin = Origin::Follows(Link { course: Course::Forks, ..link });
             (link.course != Course::Forks).then_some(Note::Link { timeline, origin })
         });
         forks.collect()

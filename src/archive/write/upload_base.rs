@@ -20,11 +20,7 @@ pub(super) const RETRY_AFTER: Duration = Duration::from_secs(4);
 const LINK_ATTEMPTS: u32 = 5;
 
 pub(super) async fn upload_base(archiver: &Archiver, fetched: Fetched, reason: BaseReason) {
-    let Fetched {
-        base,
-        file,
-        backlog,
-    } = fetched;
+    let Fetched { base, file, backlog } = fetched;
     let inventory = &archiver.inventory;
     let store = inventory.store.patient();
     for StoredSegment { segment, content } in &backlog {
@@ -62,10 +58,8 @@ async fn until_stored<T, F: Future<Output = Result<T, Fatal>>>(
 /// Needs no primary.
 pub(super) async fn upload_kept_bases(archiver: &Archiver) {
     let mut waiting = archiver.kept_bases.subscribe();
-    while let Ok(Some(kept)) = waiting
-        .wait_for(|all| !all.is_empty())
-        .await
-        .map(|all| all.first().cloned())
+    while let Ok(Some(kept)) =
+        waiting.wait_for(|all| !all.is_empty()).await.map(|all| all.first().cloned())
     {
         until_stored(&archiver.inventory, || upload_kept(archiver, &kept)).await;
         // The file stays until then, so that a restarted instance repeats this step.
@@ -73,9 +67,7 @@ pub(super) async fn upload_kept_bases(archiver: &Archiver) {
         if let Err(error) = kept.remove() {
             tracing::warn!(%error, "cannot remove the base in --data-dir");
         }
-        archiver
-            .kept_bases
-            .send_modify(|all| all.retain(|other| *other != kept));
+        archiver.kept_bases.send_modify(|all| all.retain(|other| *other != kept));
     }
 }
 
@@ -94,9 +86,7 @@ async fn link_kept(archiver: &Archiver, kept: &KeptBase) {
 
 /// The file may be the only copy of the primary, so it is given up only if a retry cannot help.
 async fn upload_kept(archiver: &Archiver, kept: &KeptBase) -> Result<(), Fatal> {
-    let Archiver {
-        inventory, loader, ..
-    } = archiver;
+    let Archiver { inventory, loader, .. } = archiver;
     let timeline = kept.timeline;
     archiver.uploader.upload_all().await?;
     inventory.refresh().await?;

@@ -66,8 +66,7 @@ impl Uploader {
             let next = Instant::now() + UPLOAD_EVERY;
             let uploaded = Task::Upload.report(&self.inventory.status, self.upload(closing).await);
             if uploaded.is_none() && !matches!(*self.uploads.borrow(), Uploads::FailingSince(_)) {
-                self.uploads
-                    .send_replace(Uploads::FailingSince(Instant::now()));
+                self.uploads.send_replace(Uploads::FailingSince(Instant::now()));
             }
             let requested = timeout_at(next, self.requested.notified()).await;
             closing = requested.map_or(Closing::IfDue, |()| Closing::Always);
@@ -95,10 +94,7 @@ impl Uploader {
         let mut unfinished = self.uploading.lock().await;
         for closing in [Closing::Never, closing] {
             let now = Instant::now();
-            let pending = self
-                .spool
-                .run(move |files| files.pending(closing, now))
-                .await?;
+            let pending = self.spool.run(move |files| files.pending(closing, now)).await?;
             for file in pending {
                 let encoder = self.inventory.encoder().await?;
                 let earlier = unfinished.take().filter(|attempt| {
@@ -132,9 +128,7 @@ impl Uploader {
         if segment.timeline.is_watch() {
             self.inventory.announce(segment.timeline).await?;
         }
-        let before = self
-            .uploads
-            .send_replace(Uploads::SucceededAt(Instant::now()));
+        let before = self.uploads.send_replace(Uploads::SucceededAt(Instant::now()));
         if !matches!(before, Uploads::SucceededAt(_)) {
             self.inventory.recovered.notify_waiters();
         }
@@ -149,10 +143,8 @@ impl Uploader {
             return result;
         }
         let url = &self.inventory.store.location;
-        let text = message![
-            "cannot write to the archive within {SLOW_AFTER:?}",
-            hint = "check {url}"
-        ];
+        let text =
+            message!["cannot write to the archive within {SLOW_AFTER:?}", hint = "check {url}"];
         Task::Upload.report::<()>(&self.inventory.status, Err(text.with_id("archive-slow")));
         request.await
     }
@@ -164,9 +156,6 @@ impl Uploader {
             Ok(Err(error)) => error.to_string(),
             Err(_) => format!("not finished within {LAST_UPLOAD_WITHIN:?}"),
         };
-        tracing::warn!(
-            error,
-            "entries remain in the archive's spool until the next start"
-        );
+        tracing::warn!(error, "entries remain in the archive's spool until the next start");
     }
 }

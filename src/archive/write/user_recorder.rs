@@ -90,10 +90,7 @@ impl UserRecorder {
         let pause = Duration::from_secs(users.encoded_len() as u64 / REPEATED_BYTES_PER_SECOND);
         self.repeat_at = Instant::now() + pause.min(REPEAT_AFTER_MAX);
         self.recorded = Some(archived.auth);
-        Some(DueUsers {
-            users,
-            have_changed,
-        })
+        Some(DueUsers { users, have_changed })
     }
 }
 

@@ -130,34 +130,26 @@ impl Verifier {
         let Some(timeline) = *inventory.timeline.borrow() else {
             self.current = None;
             self.loading = None;
-            inventory
-                .status
-                .send_if_modified(|status| status.restorable.take().is_some());
+            inventory.status.send_if_modified(|status| status.restorable.take().is_some());
             return Vec::new();
         };
         let catalog = inventory.catalog.borrow();
         let ranges = catalog.usable_ranges();
-        let own = ranges
-            .iter()
-            .filter(|range| range.timeline() == timeline)
-            .collect_vec();
+        let own = ranges.iter().filter(|range| range.timeline() == timeline).collect_vec();
         let verified = self.current.as_deref().and_then(|replay| {
             let range = own.iter().find(|range| leads_to(range, replay))?;
             Some((*range, replay))
         });
         let unread = verified.map(|(range, replay)| {
-            let unread = range
-                .segments
-                .iter()
-                .filter(|segment| replay.needs(segment));
+            let unread = range.segments.iter().filter(|segment| replay.needs(segment));
             unread.map(|segment| **segment).collect_vec()
         });
         // Until its link is stored, `restore` cannot tell that this timeline is the latest.
         let is_linked = catalog.origin(timeline) != Some(Origin::Pending);
-        let ends = catalog.ends(&ranges).into_iter().map(|end| Rival {
-            timeline: end.timeline(),
-            until: end.until,
-        });
+        let ends = catalog
+            .ends(&ranges)
+            .into_iter()
+            .map(|end| Rival { timeline: end.timeline(), until: end.until });
         let rivals = ends.filter(|end| {
             !catalog.are_joined(end.timeline, timeline) && is_linked && !own.is_empty()
         });
@@ -167,9 +159,7 @@ impl Verifier {
             restorable(range, replay, catalog.gapless_since(&ranges, range))
         });
         let ancestry = catalog.ancestry(timeline);
-        let history = ranges
-            .iter()
-            .filter(|range| ancestry.contains(&range.timeline()));
+        let history = ranges.iter().filter(|range| ancestry.contains(&range.timeline()));
         inventory.status.send_modify(|status| {
             status.oldest = history.map(Range::from).min();
             // After a change of feed, the last range stands until the new one is verified.
@@ -181,11 +171,8 @@ impl Verifier {
                     && (earlier.timeline.is_watch() || timeline.is_watch())
                     && ranges.iter().any(is_intact)
             });
-            status.restorable = if is_current && is_linked {
-                reported
-            } else {
-                earlier.or(reported)
-            };
+            status.restorable =
+                if is_current && is_linked { reported } else { earlier.or(reported) };
             status.needs_base = !is_current || !is_linked;
             status.obstacle.take_if(|_| is_current);
             status.rivals = rivals.collect();
@@ -201,17 +188,12 @@ impl Verifier {
     fn load_last_base(&mut self, range: &Range<'_>) {
         let base = *range.last_base();
         self.loading.take_if(|loading| loading.base != base);
-        let is_loaded = self
-            .current
-            .as_ref()
-            .is_some_and(|replay| replay.base == base);
+        let is_loaded = self.current.as_ref().is_some_and(|replay| replay.base == base);
         if is_loaded || self.loading.is_some() {
             return;
         }
-        let log = range
-            .segments
-            .iter()
-            .filter(|segment| segment.content.last >= base.content.index);
+        let log =
+            range.segments.iter().filter(|segment| segment.content.last >= base.content.index);
         let log = log.map(|segment| **segment).collect_vec();
         let loader = self.loader.clone();
         let delay = self.delay;
@@ -230,16 +212,10 @@ impl Verifier {
 /// True if a restore from the range would still arrive at the replay's state.
 fn leads_to(range: &Range<'_>, replay: &Replay) -> bool {
     // A restore also applies a new etcd version to the entries shortly before it was noticed.
-    let mut unread = range
-        .segments
-        .iter()
-        .filter(|segment| replay.needs(segment));
+    let mut unread = range.segments.iter().filter(|segment| replay.needs(segment));
     let has_same_versions = replay.versions.is_none_or(|versions| {
         unread.all(|segment| {
-            segment
-                .content
-                .versions
-                .is_none_or(|own| own.union(versions) == versions)
+            segment.content.versions.is_none_or(|own| own.union(versions) == versions)
         })
     });
     range.bases.contains(&&replay.base) && replay.index() <= range.last && has_same_versions
@@ -255,9 +231,5 @@ fn restorable(range: &Range<'_>, replay: &Replay, from: Timestamp) -> Restorable
     } else {
         until
     };
-    Restorable {
-        timeline: range.timeline(),
-        from: from.min(until),
-        until,
-    }
+    Restorable { timeline: range.timeline(), from: from.min(until), until }
 }

@@ -60,15 +60,11 @@ impl WatchRecorder {
             let end = match self.open(position).await {
                 Ok(mut opened) => {
                     let position = position.insert(self.begin(&opened, position));
-                    let Err(end) = self
-                        .follow(&mut *opened.events, position, opened.is_resumed)
-                        .await;
+                    let Err(end) =
+                        self.follow(&mut *opened.events, position, opened.is_resumed).await;
                     end
                 }
-                Err(error) => WatchEnd {
-                    error,
-                    can_resume: true,
-                },
+                Err(error) => WatchEnd { error, can_resume: true },
             };
             position.take_if(|_| !end.can_resume);
             let error = self.archiver.complete(end.error);
@@ -83,10 +79,7 @@ impl WatchRecorder {
         let opened = self.primary.watch(position, self.failures).await?;
         let has_data = || {
             let catalog = self.archiver.inventory.catalog.borrow();
-            catalog
-                .ranges()
-                .iter()
-                .any(|range| range.certain_revision().0 > 1)
+            catalog.ranges().iter().any(|range| range.certain_revision().0 > 1)
         };
         let had_data = position.is_some_and(|position| position.revision.0 > 1);
         if opened.start.0 <= 1 && (had_data || has_data()) {
@@ -113,11 +106,7 @@ impl WatchRecorder {
             digest: resumed.and_then(|resumed| resumed.digest),
             index_lead: opened.index_lead,
         };
-        let current = self
-            .recording
-            .borrow()
-            .as_ref()
-            .map(|recording| recording.timeline);
+        let current = self.recording.borrow().as_ref().map(|recording| recording.timeline);
         if current == Some(timeline) {
             return position;
         }
@@ -187,31 +176,17 @@ impl WatchRecorder {
         is_backlog: bool,
     ) -> Result<(), WatchEnd> {
         let resent = events.partition_point(|event| event.mod_revision <= position.revision.0);
-        if resent > 0
-            && position
-                .digest
-                .is_some_and(|known| known != digest_of(&events[..resent]))
+        if resent > 0 && position.digest.is_some_and(|known| known != digest_of(&events[..resent]))
         {
-            let text = format!(
-                "revision {} is not the one that was archived",
-                position.revision
-            );
-            return Err(WatchEnd {
-                error: Fatal::new(Cause::Failed, text),
-                can_resume: false,
-            });
+            let text = format!("revision {} is not the one that was archived", position.revision);
+            return Err(WatchEnd { error: Fatal::new(Cause::Failed, text), can_resume: false });
         }
         events.drain(..resent);
         let Some((revision, last)) = by_revision(&events).last() else {
             return Ok(());
         };
         let digest = digest_of(last);
-        let record = Record {
-            events,
-            leases,
-            is_backlog,
-            ..Record::default()
-        };
+        let record = Record { events, leases, is_backlog, ..Record::default() };
         self.append(position, record);
         position.revision = revision;
         position.digest = Some(digest);
@@ -228,11 +203,8 @@ impl WatchRecorder {
             ..Record::default()
         };
         self.append(&position, record);
-        archiver
-            .spool
-            .in_directory(move |directory| position.save(directory));
-        self.progress
-            .send_modify(|progress| progress.confirmed_at = Some(time));
+        archiver.spool.in_directory(move |directory| position.save(directory));
+        self.progress.send_modify(|progress| progress.confirmed_at = Some(time));
         if was_behind || has_new_users {
             archiver.uploader.request_upload();
         }
@@ -242,10 +214,7 @@ impl WatchRecorder {
     }
 
     fn append(&self, position: &WatchPosition, content: Record) {
-        let origin = Origin {
-            timeline: position.timeline,
-            versions: None,
-        };
+        let origin = Origin { timeline: position.timeline, versions: None };
         let record = Record {
             time: self.archiver.arrival_time().0,
             after: position.revision.0.unsigned_abs(),

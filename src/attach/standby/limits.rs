@@ -56,27 +56,18 @@ pub(super) async fn of(
     urls.extend(advertised.filter(|url| !endpoints.contains(url)));
     let reachable = join_all(urls.into_iter().map(|url| connect_member(url, session))).await;
     // A member may have several URLs.
-    let reachable: BTreeMap<MemberId, ReachableMember> = reachable
-        .into_iter()
-        .flatten()
-        .map(|member| (member.id, member))
-        .collect();
-    let queries = members
-        .iter()
-        .filter(|member| !member.is_learner)
-        .map(|member| async {
-            let name = match member.name.as_str() {
-                "" => member.id.to_string(),
-                name => name.to_owned(),
-            };
-            let reachable = reachable.get(&member.id).ok_or_else(|| name.clone())?;
-            query_limits(reachable, &name).await.ok_or(name)
-        });
+    let reachable: BTreeMap<MemberId, ReachableMember> =
+        reachable.into_iter().flatten().map(|member| (member.id, member)).collect();
+    let queries = members.iter().filter(|member| !member.is_learner).map(|member| async {
+        let name = match member.name.as_str() {
+            "" => member.id.to_string(),
+            name => name.to_owned(),
+        };
+        let reachable = reachable.get(&member.id).ok_or_else(|| name.clone())?;
+        query_limits(reachable, &name).await.ok_or(name)
+    });
     let (members, unreachable) = join_all(queries).await.into_iter().partition_result();
-    ClusterLimits {
-        members,
-        unreachable,
-    }
+    ClusterLimits { members, unreachable }
 }
 
 /// The `--max-request-bytes` at each of the cluster's endpoints that responds.

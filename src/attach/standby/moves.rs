@@ -35,10 +35,7 @@ pub(super) async fn check(config: &Config, standby: &ClusterConfig, report: &mut
         Ok(None) => {}
         Ok(Some(found)) => report.warning("tokens", found, None),
         Err(error) => {
-            let found = message![
-                "cannot tell whether password logins survive a move: ",
-                error
-            ];
+            let found = message!["cannot tell whether password logins survive a move: ", error];
             report.warning("tokens", found, None);
         }
     }
@@ -105,11 +102,9 @@ async fn find_hanging_tokens(
         Some(ForeignToken::Awaited) => Some(warning),
         // A seed has auth disabled until replication starts.
         Some(ForeignToken::Ignored) | None if shows_jwt_flag(standby).await => None,
-        Some(ForeignToken::Ignored) | None => Some(message![
-            "unless the standby's members use JWT, ",
-            warning.cause(),
-            hint = CURE
-        ]),
+        Some(ForeignToken::Ignored) | None => {
+            Some(message!["unless the standby's members use JWT, ", warning.cause(), hint = CURE])
+        }
     })
 }
 

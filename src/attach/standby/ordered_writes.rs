@@ -29,10 +29,7 @@ pub(super) async fn check(
 ) -> Result<bool, Fatal> {
     let voters = members.iter().filter(|member| !member.is_learner);
     let advertised: Vec<&String> = voters.filter_map(|voter| voter.peer_urls.first()).collect();
-    let option = format!(
-        "--standby-peer-urls={}",
-        shell_word(&advertised.iter().join(","))
-    );
+    let option = format!("--standby-peer-urls={}", shell_word(&advertised.iter().join(",")));
     let Some(port) = &standby.peer_port else {
         let is_whole = config.replica.scope.is_whole();
         if is_whole
@@ -63,10 +60,7 @@ pub(super) async fn check(
         let found = "available only while a member in --standby-peer-urls is the leader";
         report.warning(WHAT, found, Some(remedy.into()));
     } else {
-        report.ok(
-            WHAT,
-            "the standby's leader accepts ordered writes on its peer port",
-        );
+        report.ok(WHAT, "the standby's leader accepts ordered writes on its peer port");
         return Ok(true);
     }
     Ok(false)

@@ -69,10 +69,7 @@ pub(super) async fn check(
         report_replaced(config, "", &standby_auth, report);
         return Ok(());
     };
-    let share = tenancy
-        .share(&primary_auth.to_state(), &standby_auth, &options.user)
-        .await?
-        .share;
+    let share = tenancy.share(&primary_auth.to_state(), &standby_auth, &options.user).await?.share;
     let copied = match names_of(&share.wanted) {
         names if names.is_empty() => "no user or role".to_owned(),
         names => list_of_names(&names),
@@ -82,10 +79,7 @@ pub(super) async fn check(
         (false, true) => "will be enabled",
         (false, false) => "stays disabled",
     };
-    report.ok(
-        "users",
-        format!("replicates {copied}; the standby's auth {auth}"),
-    );
+    report.ok("users", format!("replicates {copied}; the standby's auth {auth}"));
     if is_all && share.claimed.has_residents(primary) {
         report.warning("users", ALL_USERS, Some("set --users=scope".into()));
     }
@@ -96,10 +90,7 @@ pub(super) async fn check(
 }
 
 async fn read_auth(cluster: &mut EtcdStandby) -> Result<Store, Failure> {
-    Ok(Store {
-        enabled: cluster.is_auth_enabled().await?,
-        ..read_users(cluster).await?
-    })
+    Ok(Store { enabled: cluster.is_auth_enabled().await?, ..read_users(cluster).await? })
 }
 
 /// `None` without `--primary-endpoints`.

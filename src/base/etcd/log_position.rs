@@ -39,10 +39,7 @@ impl MemberIds {
                 .map(|member| member.id)
                 .collect()
         };
-        Self {
-            voters: ids(false),
-            learners: ids(true),
-        }
+        Self { voters: ids(false), learners: ids(true) }
     }
 
     #[must_use]
@@ -64,10 +61,7 @@ impl MemberIds {
 impl From<&ConfState> for MemberIds {
     fn from(state: &ConfState) -> Self {
         let ids = |numbers: &[u64]| numbers.iter().copied().map(MemberId).collect();
-        Self {
-            voters: ids(&state.voters),
-            learners: ids(&state.learners),
-        }
+        Self { voters: ids(&state.voters), learners: ids(&state.learners) }
     }
 }
 
@@ -83,19 +77,13 @@ mod tests {
                 index: RaftIndex(7),
                 term: Term(2),
                 fingerprint,
-                members: MemberIds {
-                    voters: vec![MemberId(large)],
-                    learners: vec![MemberId(9)],
-                },
+                members: MemberIds { voters: vec![MemberId(large)], learners: vec![MemberId(9)] },
             };
             let json = format!(
                 r#"{{"index":7,"term":2,"fingerprint":{stored},"voters":[{large}],"learners":[9]}}"#
             );
             assert_eq!(serde_json::to_string(&position).unwrap(), json);
-            assert_eq!(
-                serde_json::from_str::<LogPosition>(&json).unwrap(),
-                position
-            );
+            assert_eq!(serde_json::from_str::<LogPosition>(&json).unwrap(), position);
         }
     }
 }

@@ -67,10 +67,8 @@ struct Context {
 impl Membership {
     /// `group` is raft's configuration at the start of the log; `members` supplies the known URLs.
     pub fn new(members: impl IntoIterator<Item = Member>, group: &eraftpb::ConfState) -> Self {
-        let mut known: BTreeMap<MemberId, Member> = members
-            .into_iter()
-            .map(|member| (member.id, member))
-            .collect();
+        let mut known: BTreeMap<MemberId, Member> =
+            members.into_iter().map(|member| (member.id, member)).collect();
         let voters = group.get_voters().iter().map(|id| (*id, false));
         let learners = group.get_learners().iter().map(|id| (*id, true));
         for (id, is_learner) in voters.chain(learners) {
@@ -84,10 +82,7 @@ impl Membership {
             // raft's configuration overrides the member list.
             known.entry(member.id).or_insert(member).is_learner = is_learner;
         }
-        Self {
-            members: known,
-            ..Self::default()
-        }
+        Self { members: known, ..Self::default() }
     }
 
     /// Records ids that were removed earlier.
@@ -99,11 +94,7 @@ impl Membership {
 
     /// Records the name that a member publishes when it starts.
     pub fn set_name(&mut self, id: MemberId, name: &str) {
-        if let Some(member) = self
-            .members
-            .get_mut(&id)
-            .or(self.second_learners.get_mut(&id))
-        {
+        if let Some(member) = self.members.get_mut(&id).or(self.second_learners.get_mut(&id)) {
             name.clone_into(&mut member.name);
         }
     }
@@ -139,18 +130,11 @@ impl Membership {
         match change.r#type {
             0 => {
                 let context = parse(index, change)?;
-                if context.is_promote {
-                    Ok(self.promote(id))
-                } else {
-                    Ok(self.add(context.member))
-                }
+                if context.is_promote { Ok(self.promote(id)) } else { Ok(self.add(context.member)) }
             }
             1 => Ok(self.remove(id)),
             2 => Ok(self.update(id, parse(index, change)?.member.peer_urls)),
-            3 => Ok(self.add(Member {
-                is_learner: true,
-                ..parse(index, change)?.member
-            })),
+            3 => Ok(self.add(Member { is_learner: true, ..parse(index, change)?.member })),
             kind => Err(MembershipError::Kind { index, kind }),
         }
     }
@@ -244,11 +228,7 @@ impl fmt::Display for MemberChange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Added(member) => {
-                let kind = if member.is_learner {
-                    "learner"
-                } else {
-                    "voter"
-                };
+                let kind = if member.is_learner { "learner" } else { "voter" };
                 let urls = member.peer_urls.join(",");
                 write!(f, "{kind} {} was added with {urls}", member.id)
             }
@@ -304,18 +284,11 @@ mod tests {
 
     fn change(r#type: u32, node_id: u64, context: &str) -> raftpb::ConfChange {
         let context = bytes::Bytes::copy_from_slice(context.as_bytes());
-        raftpb::ConfChange {
-            id: 0,
-            r#type,
-            node_id,
-            context,
-        }
+        raftpb::ConfChange { id: 0, r#type, node_id, context }
     }
 
     fn apply(membership: &mut Membership, r#type: u32, id: u64, context: &str) -> MemberChange {
-        membership
-            .apply(RaftIndex(9), &change(r#type, id, context))
-            .unwrap()
+        membership.apply(RaftIndex(9), &change(r#type, id, context)).unwrap()
     }
 
     fn member(id: u64, url: &str, is_learner: bool) -> Member {
@@ -331,41 +304,16 @@ mod tests {
     #[test]
     fn members_are_added_updated_promoted_and_removed() {
         let mut of = Membership::default();
-        let voter = apply(
-            &mut of,
-            0,
-            7,
-            r#"{"id":7,"peerURLs":["http://a"],"name":"m1"}"#,
-        );
-        let named = Member {
-            name: "m1".to_owned(),
-            ..member(7, "http://a", false)
-        };
+        let voter = apply(&mut of, 0, 7, r#"{"id":7,"peerURLs":["http://a"],"name":"m1"}"#);
+        let named = Member { name: "m1".to_owned(), ..member(7, "http://a", false) };
         assert_eq!(voter, MemberChange::Added(named));
-        let learner = apply(
-            &mut of,
-            3,
-            8,
-            r#"{"id":8,"peerURLs":["http://b"],"isLearner":true}"#,
-        );
+        let learner = apply(&mut of, 3, 8, r#"{"id":8,"peerURLs":["http://b"],"isLearner":true}"#);
         assert_eq!(learner, MemberChange::Added(member(8, "http://b", true)));
         let moved = apply(&mut of, 2, 8, r#"{"id":8,"peerURLs":["http://c"]}"#);
-        assert_eq!(
-            moved,
-            MemberChange::Updated(MemberId(8), vec!["http://c".to_owned()])
-        );
-        let promoted = apply(
-            &mut of,
-            0,
-            8,
-            r#"{"id":8,"peerURLs":null,"isPromote":true}"#,
-        );
+        assert_eq!(moved, MemberChange::Updated(MemberId(8), vec!["http://c".to_owned()]));
+        let promoted = apply(&mut of, 0, 8, r#"{"id":8,"peerURLs":null,"isPromote":true}"#);
         assert_eq!(promoted, MemberChange::Promoted(MemberId(8)));
-        assert_eq!(
-            of.members[&MemberId(8)].peer_urls,
-            ["http://c"],
-            "a promotion keeps them"
-        );
+        assert_eq!(of.members[&MemberId(8)].peer_urls, ["http://c"], "a promotion keeps them");
         assert_eq!(apply(&mut of, 1, 8, ""), MemberChange::Removed(MemberId(8)));
     }
 
@@ -377,38 +325,13 @@ mod tests {
         );
         apply(&mut of, 1, 8, "");
         for (r#type, id, context, why) in [
-            (
-                0,
-                7,
-                r#"{"id":7,"peerURLs":["http://x"]}"#,
-                "the id is already in use",
-            ),
-            (
-                3,
-                8,
-                r#"{"id":8,"peerURLs":["http://x"]}"#,
-                "the id belongs to a removed member",
-            ),
-            (
-                3,
-                9,
-                r#"{"id":9,"peerURLs":["http://a"]}"#,
-                "a peer URL belongs to another member",
-            ),
-            (
-                0,
-                7,
-                r#"{"id":7,"isPromote":true}"#,
-                "the member is not a learner",
-            ),
+            (0, 7, r#"{"id":7,"peerURLs":["http://x"]}"#, "the id is already in use"),
+            (3, 8, r#"{"id":8,"peerURLs":["http://x"]}"#, "the id belongs to a removed member"),
+            (3, 9, r#"{"id":9,"peerURLs":["http://a"]}"#, "a peer URL belongs to another member"),
+            (0, 7, r#"{"id":7,"isPromote":true}"#, "the member is not a learner"),
             (0, 9, r#"{"id":9,"isPromote":true}"#, "no such member"),
             (1, 9, "", "no such member"),
-            (
-                2,
-                9,
-                r#"{"id":9,"peerURLs":["http://x"]}"#,
-                "no such member",
-            ),
+            (2, 9, r#"{"id":9,"peerURLs":["http://x"]}"#, "no such member"),
         ] {
             let refused = apply(&mut of, r#type, id, context);
             assert_eq!(refused, MemberChange::Refused(why));
@@ -440,22 +363,13 @@ mod tests {
         use eraftpb::ConfChangeType::{AddLearnerNode, AddNode, RemoveNode};
         let url = vec!["http://a".to_owned()];
         for (change, raft) in [
-            (
-                MemberChange::Added(member(7, "http://a", true)),
-                Some(AddLearnerNode),
-            ),
-            (
-                MemberChange::Added(member(7, "http://a", false)),
-                Some(AddNode),
-            ),
+            (MemberChange::Added(member(7, "http://a", true)), Some(AddLearnerNode)),
+            (MemberChange::Added(member(7, "http://a", false)), Some(AddNode)),
             (MemberChange::Promoted(MemberId(7)), Some(AddNode)),
             (MemberChange::Removed(MemberId(7)), Some(RemoveNode)),
             (MemberChange::Updated(MemberId(7), url), None),
         ] {
-            assert_eq!(
-                change.for_raft().map(|change| change.get_change_type()),
-                raft
-            );
+            assert_eq!(change.for_raft().map(|change| change.get_change_type()), raft);
         }
     }
 
@@ -489,18 +403,9 @@ mod tests {
             group(&[1, 1], &[3]),
             group(&[1, 3], &[3]),
             group(&[1, 0], &[3]),
-            eraftpb::ConfState {
-                voters_outgoing: vec![1],
-                ..group(&[1], &[3])
-            },
-            eraftpb::ConfState {
-                learners_next: vec![1],
-                ..group(&[1], &[3])
-            },
-            eraftpb::ConfState {
-                auto_leave: true,
-                ..group(&[1], &[3])
-            },
+            eraftpb::ConfState { voters_outgoing: vec![1], ..group(&[1], &[3]) },
+            eraftpb::ConfState { learners_next: vec![1], ..group(&[1], &[3]) },
+            eraftpb::ConfState { auto_leave: true, ..group(&[1], &[3]) },
         ] {
             assert!(check(&bad).is_err(), "{bad:?}");
         }
@@ -514,9 +419,6 @@ mod tests {
             of.apply(index, &change(4, 1, "{}")),
             Err(MembershipError::Kind { index, kind: 4 })
         );
-        assert_eq!(
-            of.apply(index, &change(0, 1, "no")),
-            Err(MembershipError::Context { index })
-        );
+        assert_eq!(of.apply(index, &change(0, 1, "no")), Err(MembershipError::Context { index }));
     }
 }

@@ -36,19 +36,13 @@ impl KeyRange {
 
     #[must_use]
     pub fn single(key: &Bytes) -> Self {
-        Self {
-            start: key.clone(),
-            end: Some(successor(key)),
-        }
+        Self { start: key.clone(), end: Some(successor(key)) }
     }
 
     /// Keys `k` with `start <= k < end`; None if that is empty.
     #[must_use]
     pub fn between(start: Bytes, end: Bytes) -> Option<Self> {
-        (start < end).then_some(Self {
-            start,
-            end: Some(end),
-        })
+        (start < end).then_some(Self { start, end: Some(end) })
     }
 
     /// Every key from `start` on.
@@ -64,10 +58,7 @@ impl KeyRange {
         while let Some(last) = end.pop() {
             if last < 0xff {
                 end.push(last + 1);
-                return Self {
-                    start: prefix.clone(),
-                    end: Some(end.into()),
-                };
+                return Self { start: prefix.clone(), end: Some(end.into()) };
             }
         }
         Self::from(prefix.clone())
@@ -134,10 +125,7 @@ impl KeyRange {
             (Some(end), None) | (None, Some(end)) => Some(end.clone()),
             (None, None) => None,
         };
-        Some(Self {
-            start: (&self.start).max(&other.start).clone(),
-            end,
-        })
+        Some(Self { start: (&self.start).max(&other.start).clone(), end })
     }
 
     /// The parts of this range outside `hole`: at most two, in ascending order.
@@ -151,10 +139,7 @@ impl KeyRange {
         if let Some(hole_end) = &hole.end
             && self.end.as_ref().is_none_or(|end| hole_end < end)
         {
-            parts.push(Self {
-                start: hole_end.clone(),
-                end: self.end.clone(),
-            });
+            parts.push(Self { start: hole_end.clone(), end: self.end.clone() });
         }
         parts
     }
@@ -166,19 +151,13 @@ impl KeyRange {
             (Some(a), Some(b)) => Some(a.max(b).clone()),
             (None, _) | (_, None) => None,
         };
-        Self {
-            start: (&self.start).min(&other.start).clone(),
-            end,
-        }
+        Self { start: (&self.start).min(&other.start).clone(), end }
     }
 
     /// The bounds in the form that `BTreeMap::range` accepts.
     #[must_use]
     pub fn bounds(&self) -> (Bound<&[u8]>, Bound<&[u8]>) {
-        let end = self
-            .end
-            .as_deref()
-            .map_or(Bound::Unbounded, Bound::Excluded);
+        let end = self.end.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
         (Bound::Included(self.start.as_ref()), end)
     }
 
@@ -245,10 +224,7 @@ mod tests {
 
     #[test]
     fn prefix_end_increments_the_last_byte_below_0xff() {
-        assert_eq!(
-            KeyRange::prefix(&Bytes::from_static(b"a/")),
-            range("a/", "a0")
-        );
+        assert_eq!(KeyRange::prefix(&Bytes::from_static(b"a/")), range("a/", "a0"));
         let top = KeyRange::prefix(&Bytes::from_static(&[b'a', 0xff]));
         assert_eq!(top.end().map(Bytes::as_ref), Some(b"b".as_ref()));
         assert_eq!(KeyRange::prefix(&Bytes::from_static(&[0xff])).end(), None);
@@ -257,10 +233,7 @@ mod tests {
     #[test]
     fn subtracting_a_range_leaves_the_parts_outside_it() {
         let all = KeyRange::from(Bytes::from_static(b"a"));
-        assert_eq!(
-            all.without(&range("c", "d")),
-            [range("a", "c"), KeyRange::from("d".into())]
-        );
+        assert_eq!(all.without(&range("c", "d")), [range("a", "c"), KeyRange::from("d".into())]);
         assert_eq!(range("a", "c").without(&range("c", "d")), [range("a", "c")]);
         assert_eq!(range("a", "d").without(&range("a", "b")), [range("b", "d")]);
         assert_eq!(range("a", "d").without(&all), []);

@@ -14,10 +14,7 @@ pub struct RevisionRange {
 impl RevisionRange {
     #[must_use]
     pub fn single(revision: Revision) -> Self {
-        Self {
-            first: revision,
-            last: revision,
-        }
+        Self { first: revision, last: revision }
     }
 
     pub fn parse(text: &str) -> Result<Self, &'static str> {
@@ -31,18 +28,12 @@ impl RevisionRange {
         if last < first {
             return Err("the earlier revision comes first");
         }
-        Ok(Self {
-            first: Revision(first),
-            last: Revision(last),
-        })
+        Ok(Self { first: Revision(first), last: Revision(last) })
     }
 
     #[must_use]
     pub fn including(self, revision: Revision) -> Self {
-        Self {
-            first: self.first.min(revision),
-            last: self.last.max(revision),
-        }
+        Self { first: self.first.min(revision), last: self.last.max(revision) }
     }
 }
 

@@ -87,11 +87,7 @@ struct Walk<'a> {
 
 impl<'a> Walk<'a> {
     fn of(name: &'a str) -> Self {
-        Self {
-            path: vec![name],
-            unknown: None,
-            left_out: StrippedParts::default(),
-        }
+        Self { path: vec![name], unknown: None, left_out: StrippedParts::default() }
     }
 
     fn check(&mut self, schema: &Schema, bytes: &[u8]) -> Result<(), SchemaError> {
@@ -143,12 +139,9 @@ impl<'a> Walk<'a> {
                 }
                 Ok(Some(_)) => None,
                 // Members cannot decode a truncated message either.
-                Err(
-                    damage @ SchemaError::Malformed {
-                        flaw: WireError::Truncated,
-                        ..
-                    },
-                ) => return Err(damage),
+                Err(damage @ SchemaError::Malformed { flaw: WireError::Truncated, .. }) => {
+                    return Err(damage);
+                }
                 Err(finding) if self.path.len() == 1 => return Err(finding),
                 Err(_) => {
                     self.left_out.fields = true;
@@ -170,10 +163,7 @@ impl<'a> Walk<'a> {
         schema: &Schema,
         fields: &mut WireFields<'b>,
     ) -> Result<Option<(&'static Field, Wire<'b>)>, SchemaError> {
-        let malformed = |flaw| SchemaError::Malformed {
-            path: self.path.join("."),
-            flaw,
-        };
+        let malformed = |flaw| SchemaError::Malformed { path: self.path.join("."), flaw };
         let Some((number, wire)) = fields.next_field().map_err(malformed)? else {
             return Ok(None);
         };

@@ -22,12 +22,7 @@ pub struct Version {
 impl Version {
     #[must_use]
     pub const fn new(major: u32, minor: u32, patch: u32) -> Self {
-        Self {
-            major,
-            minor,
-            patch,
-            is_final: true,
-        }
+        Self { major, minor, patch, is_final: true }
     }
 
     /// Parses `3.5.33`, or a pre-release such as `3.7.0-rc.1`. Ignores a `+build` suffix.
@@ -42,10 +37,8 @@ impl Version {
             let is_plain = !part.is_empty() && part.bytes().all(|b| b.is_ascii_digit());
             part.parse().ok().filter(|_| is_plain)
         });
-        let version = Self {
-            is_final,
-            ..Self::new(numbers.next()??, numbers.next()??, numbers.next()??)
-        };
+        let version =
+            Self { is_final, ..Self::new(numbers.next()??, numbers.next()??, numbers.next()??) };
         numbers.next().is_none().then_some(version)
     }
 
@@ -75,12 +68,8 @@ impl fmt::Display for Version {
 }
 
 /// The latest patch of each minor version whose rules the resolver knows.
-pub const LAST_KNOWN: [Version; 4] = [
-    Version::new(3, 4, 45),
-    Version::new(3, 5, 37),
-    Version::new(3, 6, 18),
-    Version::new(3, 7, 5),
-];
+pub const LAST_KNOWN: [Version; 4] =
+    [Version::new(3, 4, 45), Version::new(3, 5, 37), Version::new(3, 6, 18), Version::new(3, 7, 5)];
 
 impl Version {
     /// The latest patch of this minor version whose rules are known; `None` for a pre-release.
@@ -95,9 +84,7 @@ impl Version {
     /// like the latest known patch of its minor version.
     #[must_use]
     pub fn is_beyond_known(self) -> bool {
-        LAST_KNOWN
-            .iter()
-            .any(|known| known.minor == self.minor && *known < self)
+        LAST_KNOWN.iter().any(|known| known.minor == self.minor && *known < self)
     }
 }
 
@@ -109,10 +96,7 @@ mod tests {
     #[test]
     fn only_three_plain_numbers_are_a_version() {
         assert_eq!(Version::parse("3.5.33"), Some(Version::new(3, 5, 33)));
-        assert_eq!(
-            Version::parse("3.6.4+vendor-1"),
-            Some(Version::new(3, 6, 4))
-        );
+        assert_eq!(Version::parse("3.6.4+vendor-1"), Some(Version::new(3, 6, 4)));
         for bad in [
             "",
             "3",

@@ -92,10 +92,7 @@ impl<'a> WireFields<'a> {
 
     fn take(&mut self, length: u64) -> Result<&'a [u8], WireError> {
         let length = usize::try_from(length).map_err(|_| WireError::Truncated)?;
-        let (taken, rest) = self
-            .rest
-            .split_at_checked(length)
-            .ok_or(WireError::Truncated)?;
+        let (taken, rest) = self.rest.split_at_checked(length).ok_or(WireError::Truncated)?;
         self.rest = rest;
         Ok(taken)
     }
@@ -122,11 +119,7 @@ mod tests {
         );
         assert_eq!(
             fields(&[0x0d, 1, 2, 3, 4, 0x11, 1, 2, 3, 4, 5, 6, 7, 8, 0x18, 0]),
-            Ok(vec![
-                (1, Wire::Fixed),
-                (2, Wire::Fixed),
-                (3, Wire::Varint(0))
-            ])
+            Ok(vec![(1, Wire::Fixed), (2, Wire::Fixed), (3, Wire::Varint(0))])
         );
         assert_eq!(fields(&[]), Ok(vec![]));
         let most = [&[0x08], [0xff; 9].as_slice(), &[0x01]].concat();
@@ -139,15 +132,9 @@ mod tests {
         assert_eq!(fields(&[0x08, 0x80]), Err(WireError::Truncated));
         assert_eq!(fields(&[0x12, 0x03, b'h', b'i']), Err(WireError::Truncated));
         assert_eq!(fields(&[0x0d, 1, 2, 3]), Err(WireError::Truncated));
-        assert_eq!(
-            fields(&[0x09, 1, 2, 3, 4, 5, 6, 7]),
-            Err(WireError::Truncated)
-        );
+        assert_eq!(fields(&[0x09, 1, 2, 3, 4, 5, 6, 7]), Err(WireError::Truncated));
         for group in [3, 4, 6, 7] {
-            assert_eq!(
-                fields(&[0x08 | group]),
-                Err(WireError::WireType(1, group.into()))
-            );
+            assert_eq!(fields(&[0x08 | group]), Err(WireError::WireType(1, group.into())));
         }
         assert_eq!(fields(&[0x00, 0x00]), Err(WireError::Number(0)));
         let endless = [&[0x08], [0xff; 10].as_slice()].concat();

@@ -61,10 +61,7 @@ impl Command {
     /// The same command of etcdutl for etcd 3.4, where it is a part of etcdctl.
     #[must_use]
     pub fn without_etcdutl(self) -> Self {
-        Self {
-            program: "etcdctl",
-            ..self
-        }
+        Self { program: "etcdctl", ..self }
     }
 
     /// The etcdctl command that adds this stream's learner to the primary.
@@ -102,11 +99,7 @@ impl Command {
         }
         let has_direction =
             ["attach", "promote", "seed", "switch"].contains(&self.args[0].as_str());
-        if has_direction && !has("--to=") {
-            self.option("to", site)
-        } else {
-            self
-        }
+        if has_direction && !has("--to=") { self.option("to", site) } else { self }
     }
 
     /// Makes an etcdctl command log in as root, even if etcd-syncer logs in with a certificate.
@@ -135,9 +128,7 @@ impl Command {
 
     /// The program and its arguments, unquoted.
     pub fn words(&self) -> impl Iterator<Item = &str> {
-        [self.program]
-            .into_iter()
-            .chain(self.args.iter().map(String::as_str))
+        [self.program].into_iter().chain(self.args.iter().map(String::as_str))
     }
 
     /// Appends `--name=value`.

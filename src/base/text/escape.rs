@@ -57,11 +57,7 @@ fn without_markup(text: &str) -> String {
 #[must_use]
 pub fn printable(text: &str) -> String {
     let shown = text.chars().map(|c| {
-        if is_invisible(c) && c != '\t' {
-            c.escape_debug().to_string()
-        } else {
-            c.to_string()
-        }
+        if is_invisible(c) && c != '\t' { c.escape_debug().to_string() } else { c.to_string() }
     });
     shown.collect()
 }

@@ -71,10 +71,7 @@ pub trait ToMessage {
 impl Message {
     /// A message without hints and commands.
     pub fn plain(text: impl ToString) -> Self {
-        Self {
-            text: text.to_string(),
-            ..Self::default()
-        }
+        Self { text: text.to_string(), ..Self::default() }
     }
 
     /// Reads the one-line form, which another process has sent. The result has no commands, because
@@ -122,10 +119,7 @@ impl Message {
     /// Like `cause`, but keeps the identifier and the commands of the cause.
     #[must_use]
     pub fn without_hints(&self) -> Self {
-        Self {
-            id: self.id,
-            ..self.part(0..self.cause().len())
-        }
+        Self { id: self.id, ..self.part(0..self.cause().len()) }
     }
 
     pub fn hints(&self) -> impl Iterator<Item = Self> {
@@ -146,10 +140,7 @@ impl Message {
     pub fn start_hint(&mut self) {
         let start = self.text.len();
         self.text += HINT_PREFIX;
-        self.spans.push(Span {
-            bytes: start..self.text.len(),
-            kind: SpanKind::HintStart,
-        });
+        self.spans.push(Span { bytes: start..self.text.len(), kind: SpanKind::HintStart });
     }
 
     /// Appends text to the cause, before the hints.
@@ -226,27 +217,17 @@ impl Message {
     }
 
     fn hint_prefixes(&self) -> impl Iterator<Item = &Range<usize>> {
-        self.spans
-            .iter()
-            .filter(|span| span.kind == SpanKind::HintStart)
-            .map(|span| &span.bytes)
+        self.spans.iter().filter(|span| span.kind == SpanKind::HintStart).map(|span| &span.bytes)
     }
 
     /// `bytes` must not cut through a span.
     fn part(&self, bytes: Range<usize>) -> Self {
-        let spans = self
-            .spans
-            .iter()
-            .filter(|span| bytes.contains(&span.bytes.start))
-            .map(|span| Span {
+        let spans =
+            self.spans.iter().filter(|span| bytes.contains(&span.bytes.start)).map(|span| Span {
                 bytes: span.bytes.start - bytes.start..span.bytes.end - bytes.start,
                 kind: span.kind.clone(),
             });
-        Self {
-            spans: spans.collect(),
-            text: self.text[bytes].to_owned(),
-            id: None,
-        }
+        Self { spans: spans.collect(), text: self.text[bytes].to_owned(), id: None }
     }
 }
 
@@ -300,15 +281,8 @@ impl ToMessage for Message {
 impl ToMessage for Command {
     fn to_message(&self) -> Message {
         let text = format!("`{self}`");
-        let span = Span {
-            bytes: 0..text.len(),
-            kind: SpanKind::Command(self.clone()),
-        };
-        Message {
-            text,
-            spans: vec![span],
-            id: None,
-        }
+        let span = Span { bytes: 0..text.len(), kind: SpanKind::Command(self.clone()) };
+        Message { text, spans: vec![span], id: None }
     }
 }
 
@@ -368,11 +342,7 @@ mod tests {
 
     #[test]
     fn each_hint_gets_a_line() {
-        let message = message![
-            "no leader; retrying",
-            hint = "wait",
-            hint = "start a member"
-        ];
+        let message = message!["no leader; retrying", hint = "wait", hint = "start a member"];
         let lines = "no leader; retrying\n  hint: wait\n  hint: start a member";
         assert_eq!(message.with_hint_lines(), lines);
         assert_eq!(message.cause(), "no leader; retrying");

@@ -17,9 +17,7 @@ pub fn join_failures(failures: impl IntoIterator<Item = Message>) -> Message {
     let failures = Vec::from_iter(failures);
     let causes = Message::plain(failures.iter().map(Message::cause).join("; "));
     let hints = failures.iter().flat_map(Message::hints);
-    hints
-        .unique_by(ToString::to_string)
-        .fold(causes, Message::with_hint)
+    hints.unique_by(ToString::to_string).fold(causes, Message::with_hint)
 }
 
 /// Groups the errors of servers, each of which is given with the server's URL.
@@ -31,10 +29,8 @@ pub fn by_cause<'a>(errors: impl IntoIterator<Item = (&'a str, Message)>) -> Vec
     let mut groups: Vec<Group> = Vec::new();
     for (url, error) in errors {
         let authority = url.rsplit('/').next().unwrap_or(url);
-        let without_address = error.map(
-            |text| text.replace(url, "each").replace(authority, "each"),
-            |command| command,
-        );
+        let without_address = error
+            .map(|text| text.replace(url, "each").replace(authority, "each"), |command| command);
         let is_same = |group: &&mut Group| group.without_address == without_address;
         match groups.iter_mut().find(is_same) {
             Some(group) => {
@@ -43,10 +39,7 @@ pub fn by_cause<'a>(errors: impl IntoIterator<Item = (&'a str, Message)>) -> Vec
             }
             None => groups.push(Group {
                 without_address,
-                shared: SharedError {
-                    urls: url.to_owned(),
-                    error,
-                },
+                shared: SharedError { urls: url.to_owned(), error },
             }),
         }
     }
@@ -78,11 +71,8 @@ mod tests {
 
     #[test]
     fn hints_follow_all_causes_once() {
-        let failures = [
-            message!["a: x", hint = "h"],
-            message!["b: y"],
-            message!["c: x", hint = "h"],
-        ];
+        let failures =
+            [message!["a: x", hint = "h"], message!["b: y"], message!["c: x", hint = "h"]];
         assert_eq!(&*join_failures(failures), "a: x; b: y; c: x; hint: h");
     }
 }

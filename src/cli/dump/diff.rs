@@ -40,11 +40,7 @@ pub(super) fn dump(args: &Args, out: &mut impl Write) -> Result<(), Stop> {
     let read = |path| Database::read(path, args.skip_hash_check).map_err(Stop::CannotTell);
     let first = read(&args.first)?;
     let second = read(&args.second)?;
-    let mut lines = Lines {
-        out,
-        as_json: args.json,
-        totals: BTreeMap::new(),
-    };
+    let mut lines = Lines { out, as_json: args.json, totals: BTreeMap::new() };
     if !args.values_only {
         compare_items(&first, &second, args.show, &mut lines)?;
     }
@@ -84,9 +80,7 @@ fn compare_keys(
     args: &Args,
     lines: &mut Lines<'_, impl Write>,
 ) -> Result<(), Stop> {
-    let Args {
-        show, values_only, ..
-    } = *args;
+    let Args { show, values_only, .. } = *args;
     let own_keys = reserved::range();
     let key = DigestKey::new(&std::array::from_fn(|_| fastrand::u8(..)));
     let left = Side::of(first, &key)?;
@@ -197,9 +191,7 @@ impl<W: Write> Lines<'_, W> {
         }
         let is_both = mark == '!';
         let [first, second] = [first, second].map(Option::unwrap_or_default);
-        let names = first
-            .keys()
-            .chain(second.keys().filter(|name| !first.contains_key(*name)));
+        let names = first.keys().chain(second.keys().filter(|name| !first.contains_key(*name)));
         for field in names {
             match (first.get(field), second.get(field)) {
                 (Some(a), Some(b)) => write!(self.out, " {field}={a} -> {b}")?,
@@ -220,17 +212,10 @@ impl<W: Write> Lines<'_, W> {
         } else if self.totals.is_empty() {
             writeln!(self.out, "no difference")?;
         } else {
-            let totals: Vec<String> = self
-                .totals
-                .iter()
-                .map(|(kind, count)| format!("{kind} {count}"))
-                .collect();
+            let totals: Vec<String> =
+                self.totals.iter().map(|(kind, count)| format!("{kind} {count}")).collect();
             writeln!(self.out, "differences: {}", totals.join(", "))?;
         }
-        if self.totals.is_empty() {
-            Ok(())
-        } else {
-            Err(Stop::Differs)
-        }
+        if self.totals.is_empty() { Ok(()) } else { Err(Stop::Differs) }
     }
 }

@@ -51,11 +51,7 @@ pub(super) struct Database {
 impl Database {
     /// Opens and reads a database. `path` is a file or a member's data directory.
     pub(super) fn read(path: &Path, skip_hash_check: bool) -> Result<Self, Message> {
-        let path = if path.is_dir() {
-            path.join("member/snap/db")
-        } else {
-            path.to_owned()
-        };
+        let path = if path.is_dir() { path.join("member/snap/db") } else { path.to_owned() };
         let file = DbFile::open(&path).map_err(|error| error.to_message())?;
         let failed = |error: snapshot::DatabaseError| {
             let text = message![format!("{}: ", path.display()), error];
@@ -70,12 +66,7 @@ impl Database {
         if !skip_hash_check {
             snapshot::check_hash(&file).map_err(failed)?;
         }
-        Ok(Self {
-            path,
-            file,
-            form,
-            contents,
-        })
+        Ok(Self { path, file, form, contents })
     }
 }
 
@@ -89,31 +80,19 @@ pub(super) fn fields(value: Value) -> Fields {
     let Value::Object(fields) = value else {
         return Fields::new();
     };
-    fields
-        .into_iter()
-        .filter(|(_, value)| !value.is_null())
-        .collect()
+    fields.into_iter().filter(|(_, value)| !value.is_null()).collect()
 }
 
 impl Item {
     fn new(kind: &'static str, name: impl ToString, shown: Value) -> Self {
-        Self {
-            kind,
-            name: name.to_string(),
-            fields: fields(shown),
-            secret: None,
-        }
+        Self { kind, name: name.to_string(), fields: fields(shown), secret: None }
     }
 
     /// The item's fields, with its secret or a placeholder.
     pub(super) fn shown(&self, show: Show) -> Fields {
         let mut shown = self.fields.clone();
         if let Some(secret) = &self.secret {
-            let secret = if show.secrets {
-                text(secret.expose())
-            } else {
-                HIDDEN.to_owned()
-            };
+            let secret = if show.secrets { text(secret.expose()) } else { HIDDEN.to_owned() };
             shown.insert("password".to_owned(), secret.into());
         }
         shown
@@ -134,11 +113,7 @@ pub(super) fn items(contents: &Contents) -> Vec<Item> {
         items.push(Item::new("role", name, json!({"permissions": permissions})));
     }
     for (member, kind) in &contents.alarms {
-        items.push(Item::new(
-            "alarm",
-            format!("{member} {}", alarm(*kind)),
-            Value::Null,
-        ));
+        items.push(Item::new("alarm", format!("{member} {}", alarm(*kind)), Value::Null));
     }
     items.extend(leases(contents));
     for (revision, key) in &contents.reputs {
@@ -203,10 +178,7 @@ fn user(name: &str, user: &User) -> Item {
         Password::Hash(secret) | Password::Clear(secret) => Some(secret.clone()),
         Password::Digest(digest) => Some(Secret::new(digest.to_vec())),
     };
-    Item {
-        secret,
-        ..Item::new("user", name, shown)
-    }
+    Item { secret, ..Item::new("user", name, shown) }
 }
 
 fn permission(permission: &Permission) -> Value {

@@ -37,10 +37,9 @@ pub(super) fn main(command: &Command) -> Result<Exit, Fatal> {
         Ok(()) => Ok(Exit::Ok),
         // The reader closed the pipe, as `head` does.
         Err(Stop::Output(error)) if error.kind() == std::io::ErrorKind::BrokenPipe => Ok(Exit::Ok),
-        Err(Stop::Output(error)) => Err(Fatal::new(
-            Cause::Failed,
-            format!("cannot write the output: {error}"),
-        )),
+        Err(Stop::Output(error)) => {
+            Err(Fatal::new(Cause::Failed, format!("cannot write the output: {error}")))
+        }
         Err(Stop::Input(why)) => Err(Fatal::new(Cause::Failed, why)),
         Err(Stop::Differs) => Ok(Exit::Negative),
         Err(Stop::CannotTell(why)) => Err(Fatal::new(Cause::CannotTell, why)),

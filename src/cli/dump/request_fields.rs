@@ -31,9 +31,7 @@ fn filled<const N: usize>(pairs: [(&str, Value); N]) -> Fields {
         Value::Bool(true) | Value::Array(_) | Value::Object(_) => true,
     };
     let pairs = pairs.into_iter().filter(|(_, value)| is_filled(value));
-    pairs
-        .map(|(name, value)| (name.to_owned(), value))
-        .collect()
+    pairs.map(|(name, value)| (name.to_owned(), value)).collect()
 }
 
 fn keys(key: &Bytes, range_end: &Bytes) -> Fields {
@@ -135,11 +133,7 @@ impl Show {
                 ("hashed_password", secret(&request.hashed_password)),
                 (
                     "no_password",
-                    request
-                        .options
-                        .as_ref()
-                        .is_some_and(|options| options.no_password)
-                        .into(),
+                    request.options.as_ref().is_some_and(|options| options.no_password).into(),
                 ),
             ]),
             Op::AuthUserChangePassword(request) => filled([
@@ -218,13 +212,7 @@ impl Show {
     fn compare(self, compare: &Compare) -> Value {
         let mut shown = keys(&compare.key, &compare.range_end);
         let result = numbered(&["equal", "greater", "less", "not_equal"], compare.result);
-        let targets = [
-            "version",
-            "create_revision",
-            "mod_revision",
-            "value",
-            "lease",
-        ];
+        let targets = ["version", "create_revision", "mod_revision", "value", "lease"];
         shown.insert("result".to_owned(), result);
         shown.insert("target".to_owned(), numbered(&targets, compare.target));
         let (name, operand) = match &compare.target_union {

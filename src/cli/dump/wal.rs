@@ -201,26 +201,14 @@ fn summary(wal: &Wal<Directory>) -> Vec<(&'static str, Value)> {
 fn end(end: &WalEnd) -> String {
     match end {
         WalEnd::Clean => "clean".to_owned(),
-        WalEnd::Torn {
-            file,
-            offset,
-            problem,
-        } => format!("interrupted write in {file}, offset {offset}: {problem}"),
-        WalEnd::Suspect {
-            file,
-            offset,
-            problem,
-            records,
-        } => {
-            let what = problem.as_ref().map_or_else(
-                || "a length of zero".to_owned(),
-                |problem| problem.to_string(),
-            );
-            let after = if *records {
-                "records follow"
-            } else {
-                "more data follows"
-            };
+        WalEnd::Torn { file, offset, problem } => {
+            format!("interrupted write in {file}, offset {offset}: {problem}")
+        }
+        WalEnd::Suspect { file, offset, problem, records } => {
+            let what = problem
+                .as_ref()
+                .map_or_else(|| "a length of zero".to_owned(), |problem| problem.to_string());
+            let after = if *records { "records follow" } else { "more data follows" };
             format!("{what} in {file}, offset {offset}, and {after}")
         }
     }

@@ -55,13 +55,7 @@ impl<'a, W: Write> Lines<'a, W> {
         effects: Option<OfflineResolver>,
         commit_index: RaftIndex,
     ) -> Self {
-        Self {
-            out,
-            options,
-            effects,
-            commit_index,
-            totals: BTreeMap::new(),
-        }
+        Self { out, options, effects, commit_index, totals: BTreeMap::new() }
     }
 
     /// The evaluator of effects, for as long as they can be evaluated.
@@ -206,21 +200,11 @@ fn effect(resolved: &Resolved) -> Value {
     }
     let mut shown = Fields::new();
     shown.insert("revision".to_owned(), resolved.revision.0.into());
-    let puts: Vec<Value> = resolved
-        .change
-        .puts
-        .keys()
-        .map(|key| text(key).into())
-        .collect();
+    let puts: Vec<Value> = resolved.change.puts.keys().map(|key| text(key).into()).collect();
     if !puts.is_empty() {
         shown.insert("puts".to_owned(), puts.into());
     }
-    let deletes: Vec<Value> = resolved
-        .change
-        .deletes
-        .iter()
-        .map(request_fields::range)
-        .collect();
+    let deletes: Vec<Value> = resolved.change.deletes.iter().map(request_fields::range).collect();
     if !deletes.is_empty() {
         shown.insert("deletes".to_owned(), deletes.into());
     }

@@ -70,14 +70,10 @@ fn footer(command: &Command, has_index: bool) -> String {
         lines.push(SAMPLE_FILE.to_owned());
     }
     // Every command accepts --config, but those that inspect files ignore it.
-    let mut own_options = command
-        .get_arguments()
-        .filter(|option| !option.is_global_set());
+    let mut own_options = command.get_arguments().filter(|option| !option.is_global_set());
     if own_options.any(|option| option.get_env().is_some()) {
         let path = default_file::PATH;
-        lines.push(format!(
-            "Settings come from {path} or --config. More: --help-all."
-        ));
+        lines.push(format!("Settings come from {path} or --config. More: --help-all."));
     }
     if has_index {
         let index = command

@@ -12,31 +12,15 @@ struct Group {
 }
 
 const GROUPS: [Group; 5] = [
-    Group {
-        title: "Set up",
-        commands: &["seed", "attach", "run", "config", "detach"],
-        minor: &[],
-    },
+    Group { title: "Set up", commands: &["seed", "attach", "run", "config", "detach"], minor: &[] },
     Group {
         title: "Observe",
         commands: &["status", "check", "archive", "history", "show"],
         minor: &["dump"],
     },
-    Group {
-        title: "Move",
-        commands: &["switch", "promote", "rejoin", "drill"],
-        minor: &[],
-    },
-    Group {
-        title: "Recover",
-        commands: &["undo", "restore", "replay"],
-        minor: &["resync"],
-    },
-    Group {
-        title: "Other",
-        commands: &[],
-        minor: &["version", "completions", "man-pages"],
-    },
+    Group { title: "Move", commands: &["switch", "promote", "rejoin", "drill"], minor: &[] },
+    Group { title: "Recover", commands: &["undo", "restore", "replay"], minor: &["resync"] },
+    Group { title: "Other", commands: &[], minor: &["version", "completions", "man-pages"] },
 ];
 
 /// The list for `-h`, with the titles in a column of their own to fit one screen.
@@ -58,10 +42,8 @@ pub(super) fn with_headings(program: &Command) -> String {
         let mut lines = vec![format!("{style}{}:{style:#}", group.title)];
         for name in group.commands.iter().chain(group.minor) {
             lines.push(format!("  {name:13}{}", Summary::named(name).about));
-            let aliases = program
-                .find_subcommand(name)
-                .into_iter()
-                .flat_map(Command::get_visible_aliases);
+            let aliases =
+                program.find_subcommand(name).into_iter().flat_map(Command::get_visible_aliases);
             lines.extend(aliases.map(|alias| format!("  {:13}[alias: {alias}]", "")));
         }
         lines.join("\n")
@@ -83,9 +65,6 @@ mod tests {
             .flat_map(|group| [group.commands, group.minor].concat())
             .chain(["adopt-keys", "allow-deletions", "confirm-retention"]);
         let defined = program.get_subcommands().map(Command::get_name);
-        assert_eq!(
-            listed.sorted().collect_vec(),
-            defined.sorted().collect_vec()
-        );
+        assert_eq!(listed.sorted().collect_vec(), defined.sorted().collect_vec());
     }
 }

@@ -15,38 +15,17 @@ use summaries::Summary;
 /// `docs/reference/errors.md` has the same table.
 pub(super) const EXIT_CODES: [(u8, &str); 17] = [
     (0, "success, or stopped by SIGTERM or SIGINT"),
-    (
-        1,
-        "failure; not in sync; or the comparison found a difference",
-    ),
-    (
-        2,
-        "unknown result: no response, or the data to compare cannot be read",
-    ),
+    (1, "failure; not in sync; or the comparison found a difference"),
+    (2, "unknown result: no response, or the data to compare cannot be read"),
     (10, "the primary's peer URLs respond, but not as etcd peers"),
-    (
-        11,
-        "the primary's URLs, or the standby's, belong to different clusters",
-    ),
+    (11, "the primary's URLs, or the standby's, belong to different clusters"),
     (12, "the advertised peer URL belongs to a voter"),
     (13, "the primary and the standby are the same cluster"),
-    (
-        14,
-        "the standby has keys in scope not owned by this stream, or is promoted",
-    ),
-    (
-        15,
-        "the checkpoint is unreadable, or for another primary, scope or history",
-    ),
-    (
-        16,
-        "cannot resume from the checkpoint with this version or these files",
-    ),
+    (14, "the standby has keys in scope not owned by this stream, or is promoted"),
+    (15, "the checkpoint is unreadable, or for another primary, scope or history"),
+    (16, "cannot resume from the checkpoint with this version or these files"),
     (17, "the learner was removed from the primary"),
-    (
-        18,
-        "another instance or command took over, or the standby was promoted",
-    ),
+    (18, "another instance or command took over, or the standby was promoted"),
     (19, "replication had halted before the instance was stopped"),
     (20, "a listen address is in use or unusable"),
     (21, "a data directory is unusable or in use"),
@@ -102,11 +81,7 @@ fn full(command: Command) -> Command {
         .mut_args(|option| {
             let is_own = option.get_env().is_none() && !option.is_global_set()
                 || has_optional_standby && option.get_id() == "standby_endpoints";
-            let option = if is_own {
-                option.help_heading(None)
-            } else {
-                option
-            };
+            let option = if is_own { option.help_heading(None) } else { option };
             // An environment variable may contain a password by mistake.
             option.hide_env_values(true)
         })
@@ -142,16 +117,9 @@ mod tests {
     }
 
     fn printed(line: &str, is_terminal: bool) -> String {
-        let arguments: Vec<OsString> = ["etcd-syncer"]
-            .into_iter()
-            .chain(line.split(' '))
-            .map(OsString::from)
-            .collect();
-        let program = as_requested(
-            crate::cli::command().term_width(80),
-            &arguments,
-            is_terminal,
-        );
+        let arguments: Vec<OsString> =
+            ["etcd-syncer"].into_iter().chain(line.split(' ')).map(OsString::from).collect();
+        let program = as_requested(crate::cli::command().term_width(80), &arguments, is_terminal);
         let help = program.try_get_matches_from(arguments).unwrap_err();
         assert!(!help.use_stderr(), "{help}");
         let text = help.to_string();
@@ -166,10 +134,7 @@ mod tests {
             let places = ["\nSet up", "\nObserve", "\nMove", "\nRecover"]
                 .map(|title| text.find(title).expect(&text));
             assert!(places.is_sorted(), "{text}");
-            assert!(
-                !text.contains("Exit codes:") && !text.contains("ZooKeeper"),
-                "{text}"
-            );
+            assert!(!text.contains("Exit codes:") && !text.contains("ZooKeeper"), "{text}");
         }
         assert!(printed("--help-all", true).contains("Exit codes:"));
     }

@@ -19,10 +19,7 @@ impl Summary {
     }
 
     pub(super) fn named(name: &str) -> &'static Self {
-        SUBCOMMANDS
-            .iter()
-            .find(|summary| summary.command == name)
-            .unwrap_or(&PROGRAM)
+        SUBCOMMANDS.iter().find(|summary| summary.command == name).unwrap_or(&PROGRAM)
     }
 }
 
@@ -221,12 +218,7 @@ const SUBCOMMANDS: &[Summary] = &[
     Summary {
         command: "adopt-keys",
         about: "Decide who owns a shared stream's keys after a move",
-        options: &[
-            ("none", "Leave all of the keys to applications"),
-            YES,
-            STANDBY,
-            STREAM,
-        ],
+        options: &[("none", "Leave all of the keys to applications"), YES, STANDBY, STREAM],
         example: "etcd-syncer adopt-keys --standby-endpoints=http://10.1.0.1:2379",
     },
     Summary {
@@ -244,12 +236,7 @@ const SUBCOMMANDS: &[Summary] = &[
     Summary {
         command: "archive",
         about: "List or verify what the backup can restore",
-        options: &[
-            ("verify", "Also restore and compare"),
-            JSON,
-            ARCHIVE,
-            KEY_FILE,
-        ],
+        options: &[("verify", "Also restore and compare"), JSON, ARCHIVE, KEY_FILE],
         example: "etcd-syncer archive --verify",
     },
     Summary {
@@ -285,13 +272,7 @@ const SUBCOMMANDS: &[Summary] = &[
     Summary {
         command: "show",
         about: "Print a past value, and a Kubernetes object as YAML",
-        options: &[
-            UNTIL_TIME,
-            UNTIL_REVISION,
-            SNAPSHOT,
-            ("raw", "Write the stored bytes"),
-            JSON,
-        ],
+        options: &[UNTIL_TIME, UNTIL_REVISION, SNAPSHOT, ("raw", "Write the stored bytes"), JSON],
         example: "etcd-syncer show /app/a --until-time=10m",
     },
     Summary {

@@ -98,10 +98,7 @@ fn members(args: &Args, site: Option<&str>) -> Vec<InitialMember> {
         urls.extend((1..=3).map(|number| format!("http://HOST{number}:2380")));
     }
     let stem = site.unwrap_or("s");
-    let named = |(number, url)| InitialMember {
-        name: format!("{stem}{number}"),
-        peer_url: url,
-    };
+    let named = |(number, url)| InitialMember { name: format!("{stem}{number}"), peer_url: url };
     (1..).zip(urls).map(named).collect()
 }
 
@@ -114,9 +111,7 @@ struct CheckedRoles {
 /// Refuses to copy a site that is not the primary.
 fn check_roles(pair: &mut Pair) -> Result<CheckedRoles, Fatal> {
     let survey = etcd_syncer_command::runtime()?.block_on(pair.survey());
-    survey
-        .permit_seed()
-        .map_err(|error| error.completed(&pair.connections))?;
+    survey.permit_seed().map_err(|error| error.completed(&pair.connections))?;
     if survey.target.reading.is_err() && survey.unprotected().is_none() {
         let source = &survey.source.name;
         let target = &survey.target.name;
@@ -166,17 +161,11 @@ pub(super) fn main(
     let roles = pair.as_mut().map(check_roles).transpose()?;
     let primary_chosen_at = roles.as_ref().and_then(|roles| roles.primary_chosen_at);
     let join_command = roles.map(|roles| roles.join_command);
-    let site = sources
-        .file
-        .direction
-        .clone()
-        .map(|direction| direction.standby);
+    let site = sources.file.direction.clone().map(|direction| direction.standby);
     // Scripts rely on the names and directories in the JSON, so only the text adapts them.
     let named_site = site.as_deref().filter(|_| !args.json);
     let members = members(&args, named_site);
-    let is_installed = file
-        .as_ref()
-        .is_some_and(|file| file.path == Path::new(default_file::PATH));
+    let is_installed = file.as_ref().is_some_and(|file| file.path == Path::new(default_file::PATH));
     let destination = if is_installed && !args.json {
         Destination::Service
     } else {
@@ -184,14 +173,11 @@ pub(super) fn main(
     };
     let no_cluster = || Fatal::new(Cause::Usage, missing_cluster_id());
     let from = match args.from {
-        Some(file) => SeedSource::Saved {
-            file,
-            cluster: args.primary_cluster_id.ok_or_else(no_cluster)?,
-        },
+        Some(file) => {
+            SeedSource::Saved { file, cluster: args.primary_cluster_id.ok_or_else(no_cluster)? }
+        }
         None => {
-            let primary = args
-                .primary
-                .required(args.tls.min_version, missing_source())?;
+            let primary = args.primary.required(args.tls.min_version, missing_source())?;
             SeedSource::Primary(Box::new(primary))
         }
     };
@@ -209,28 +195,17 @@ pub(super) fn main(
         output: args.output,
         overwrite: args.force,
     };
-    let report = etcd_syncer_command::runtime()?.block_on(log_if_slow(
-        "copying the primary's database",
-        options.seed(),
-    ))?;
-    let mut next = NextSteps::of(
-        &report,
-        options.source,
-        &members,
-        destination,
-        connections.primary.clone(),
-    );
+    let report = etcd_syncer_command::runtime()?
+        .block_on(log_if_slow("copying the primary's database", options.seed()))?;
+    let mut next =
+        NextSteps::of(&report, options.source, &members, destination, connections.primary.clone());
     if file.is_some() {
         let standby = ConnectionFlags {
             endpoints: args.standby_endpoints.concat(),
             ..ConnectionFlags::default()
         };
-        let configured = Connections {
-            standby,
-            stream: options.stream,
-            config: file,
-            ..connections.clone()
-        };
+        let configured =
+            Connections { standby, stream: options.stream, config: file, ..connections.clone() };
         next.has_sites = join_command.is_some();
         next.attach = join_command.or_else(|| Some(configured.connect(Command::syncer("attach"))));
         next.run = configured.connect(Command::syncer("run"));

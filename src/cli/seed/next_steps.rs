@@ -42,10 +42,7 @@ impl<'a> NextSteps<'a> {
         // etcd derives the cluster id from the token, so it must differ from the primary's and
         // others'.
         let token = format!("seed-{}-{}", report.primary, report.revision);
-        let is_tls = report
-            .primary_peer_urls
-            .iter()
-            .any(|url| url.starts_with("https:"));
+        let is_tls = report.primary_peer_urls.iter().any(|url| url.starts_with("https:"));
         let scheme = if is_tls { "https" } else { "http" };
         let peer_urls = members
             .iter()
@@ -75,10 +72,8 @@ impl<'a> NextSteps<'a> {
             attach: None,
             has_sites: false,
             add_learner: source.needs_learner().then(|| {
-                let primary = ConnectionFlags {
-                    endpoints: report.primary_endpoints.clone(),
-                    ..primary
-                };
+                let primary =
+                    ConnectionFlags { endpoints: report.primary_endpoints.clone(), ..primary };
                 primary.add_learner(&report.stream, &format!("{scheme}://THIS_HOST:2390"))
             }),
             run,
@@ -108,10 +103,7 @@ pub(super) fn print(next: &NextSteps<'_>, out: &mut impl Write) -> io::Result<()
         return writeln!(out, "\nThen start replication:\n\n    {attach}\n    {run}");
     }
     if let Some(add) = &next.add_learner {
-        writeln!(
-            out,
-            "\nAdd the learner to the primary, unless it already exists:\n\n    {add}"
-        )?;
+        writeln!(out, "\nAdd the learner to the primary, unless it already exists:\n\n    {add}")?;
     }
     writeln!(
         out,
@@ -143,10 +135,9 @@ fn print_members(next: &NextSteps<'_>, out: &mut impl Write) -> io::Result<()> {
             "\nConfigure each member with that directory and quota, and start it:\n\n    \
              chown -R etcd: {SERVICE_DATA_DIR}\n    systemctl restart --no-block etcd"
         ),
-        Destination::CurrentDirectory => writeln!(
-            out,
-            "\nStart the members with these data directories. {OWNER_ADVICE}"
-        ),
+        Destination::CurrentDirectory => {
+            writeln!(out, "\nStart the members with these data directories. {OWNER_ADVICE}")
+        }
     }
 }
 
@@ -179,17 +170,12 @@ mod tests {
     #[test]
     fn report_of_a_seed() {
         let members = ["a=http://a:2380", "b=http://b:2380"].map(|text| member(text).unwrap());
-        let tls = changed(report(), |report| {
-            report.primary_peer_urls = strings(&["https://p:2380"])
-        });
+        let tls =
+            changed(report(), |report| report.primary_peer_urls = strings(&["https://p:2380"]));
         let mut cases = Cases::default();
         for (heading, report, source) in [
             ("raft source", report(), SourceKind::Raft),
-            (
-                "raft source; the primary's peers use TLS",
-                tls,
-                SourceKind::Raft,
-            ),
+            ("raft source; the primary's peers use TLS", tls, SourceKind::Raft),
             ("watch source", report(), SourceKind::Watch),
         ] {
             let next = NextSteps::of(
@@ -206,20 +192,14 @@ mod tests {
 
     #[test]
     fn each_member_gets_its_own_restore_command() {
-        let report = SeedReport {
-            primary_peer_urls: strings(&["http://p:2380;`x`'"]),
-            ..report()
-        };
+        let report = SeedReport { primary_peer_urls: strings(&["http://p:2380;`x`'"]), ..report() };
         let members = ["a=http://a:1", "b=http://b:1", "b=http://b:2"];
         let next = NextSteps::of(
             &report,
             SourceKind::Raft,
             &members.map(|text| member(text).unwrap()),
             Destination::CurrentDirectory,
-            ConnectionFlags {
-                user: Some("us".to_owned()),
-                ..ConnectionFlags::default()
-            },
+            ConnectionFlags { user: Some("us".to_owned()), ..ConnectionFlags::default() },
         );
         assert_eq!(
             Vec::from_iter(next.restore.iter().map(Command::to_string)),

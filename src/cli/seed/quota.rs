@@ -51,25 +51,16 @@ mod tests {
         let idle = Usage::default();
         assert_eq!(idle.standby_quota(Some(2 * GIB)), 3 * GIB);
         assert_eq!(idle.standby_quota(Some(10 * GIB)), 11 * GIB);
-        let busy = Usage {
-            uncompacted_revisions: 3_600_000,
-            ..idle
-        };
+        let busy = Usage { uncompacted_revisions: 3_600_000, ..idle };
         assert_eq!(busy.standby_quota(Some(2 * GIB)), 5 * GIB);
-        let leased = Usage {
-            leased_bytes: GIB / 2,
-            ..idle
-        };
+        let leased = Usage { leased_bytes: GIB / 2, ..idle };
         assert_eq!(leased.standby_quota(Some(2 * GIB)), 4 * GIB);
     }
 
     #[test]
     fn an_unknown_quota_is_etcds_default_or_twice_the_database() {
         assert_eq!(Usage::default().standby_quota(None), 3 * GIB);
-        let large = Usage {
-            database_bytes: 3 * GIB,
-            ..Usage::default()
-        };
+        let large = Usage { database_bytes: 3 * GIB, ..Usage::default() };
         assert_eq!(large.standby_quota(None), 7 * GIB);
     }
 }

@@ -174,9 +174,7 @@ impl SeedOptions {
         let key = reserved::checkpoint_key(&self.stream);
         records.push((key, Bytes::from(checkpoint.encode())));
         records.extend(
-            self.site
-                .clone()
-                .map(|name| (reserved::site_key(&self.stream), Bytes::from(name))),
+            self.site.clone().map(|name| (reserved::site_key(&self.stream), Bytes::from(name))),
         );
         if let Some(time) = self.primary_chosen_at {
             let key = reserved::other_open_key(&self.stream);
@@ -200,11 +198,8 @@ impl SeedOptions {
             users,
             quota_bytes: Usage::of(&contents, bytes).standby_quota(primary_quota),
             primary_peer_urls: voters().flat_map(|voter| voter.peer_urls.clone()).collect(),
-            primary_endpoints: self.endpoints(
-                voters()
-                    .flat_map(|voter| voter.client_urls.clone())
-                    .collect(),
-            ),
+            primary_endpoints: self
+                .endpoints(voters().flat_map(|voter| voter.client_urls.clone()).collect()),
         })
     }
 }
@@ -224,7 +219,5 @@ fn state(
         voters: 1,
     };
     let none = Digest::from_bytes([0; 16]);
-    Ok(contents.primary_state(settings, |place, _| {
-        digests.get(place).copied().unwrap_or(none)
-    }))
+    Ok(contents.primary_state(settings, |place, _| digests.get(place).copied().unwrap_or(none)))
 }

@@ -40,11 +40,8 @@ fn details(page: &Page) -> Option<String> {
         return None;
     }
     let primary = primary_name(page);
-    let standby = page
-        .standby_host
-        .as_deref()
-        .or(page.standby_cluster_id.as_deref())
-        .unwrap_or("standby");
+    let standby =
+        page.standby_host.as_deref().or(page.standby_cluster_id.as_deref()).unwrap_or("standby");
     if state == State::Promoted || page.phase == PhaseName::Promoted {
         if page.sites.is_empty() {
             return Some(format!("replication from {primary} to {standby} has ended"));
@@ -77,10 +74,7 @@ fn primary_name(page: &Page) -> &str {
     if !page.source.traits().has_revisions {
         return &page.source.name;
     }
-    page.primary_host
-        .as_deref()
-        .or(page.primary_cluster_id.as_deref())
-        .unwrap_or("primary")
+    page.primary_host.as_deref().or(page.primary_cluster_id.as_deref()).unwrap_or("primary")
 }
 
 fn lag(page: &Page) -> String {

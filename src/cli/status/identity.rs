@@ -24,10 +24,8 @@ impl Expected {
             return Some(message!["runs stream {found}, not {expected}"]);
         }
         let is_used = |url: &String| endpoints.iter().any(|used| address(used) == address(url));
-        let unused = self
-            .clusters
-            .iter()
-            .filter(|urls| !endpoints.is_empty() && !urls.iter().any(is_used));
+        let unused =
+            self.clusters.iter().filter(|urls| !endpoints.is_empty() && !urls.iter().any(is_used));
         let url = unused.flatten().next()?;
         Some(message!["is not configured for the cluster at {url}"])
     }

@@ -74,9 +74,7 @@ impl StatusClient {
         };
         let body = self.get(address, within).await.map_err(failed)?;
         let page = serde_json::from_slice(&body).map_err(|error| {
-            failed(message![
-                "the response is from another program or an older version ({error})"
-            ])
+            failed(message!["the response is from another program or an older version ({error})"])
         })?;
         Ok(Response { body, page })
     }

@@ -28,10 +28,7 @@ struct Row {
 
 impl Row {
     fn new(label: &'static str, text: Option<impl Into<Message>>) -> Self {
-        Self {
-            label,
-            text: text.map(Into::into),
-        }
+        Self { label, text: text.map(Into::into) }
     }
 }
 
@@ -73,21 +70,13 @@ fn details(
     let route = page.application_endpoint.as_ref();
     let mut lines: Vec<String> = rows(page, detail)
         .into_iter()
-        .chain([Row::new(
-            "clients",
-            route.map(|route| route.summary.clone()),
-        )])
+        .chain([Row::new("clients", route.map(|route| route.summary.clone()))])
         .chain([Row::new("TLS", certificates(page))])
         .filter_map(|row| Some(line(screen, row.label, &row.text?)))
         .collect();
     if is_replicating(page) {
         // The first rows of a source only describe its settings, so they give way first.
-        let rows = page
-            .source
-            .rows
-            .iter()
-            .filter(|row| !row.is_warning)
-            .tail(free_lines(&lines));
+        let rows = page.source.rows.iter().filter(|row| !row.is_warning).tail(free_lines(&lines));
         lines.extend(rows.map(|row| line(screen, &row.label, &row.text)));
     }
     lines.extend(notes.iter().chain(&warnings(page)).map(|warning| {
@@ -116,10 +105,7 @@ fn rows(page: &Page, detail: Detail) -> Vec<Row> {
     let headroom = Row::new("headroom", headroom(page).filter(|_| is_verbose));
     let has_differed = page.check.as_ref().is_some_and(|check| check.differed > 0);
     let stream = Row::new("stream", Some(stream(page)));
-    let archive = Row::new(
-        "archive",
-        page.archive.as_ref().map(|archive| archive.summary.clone()),
-    );
+    let archive = Row::new("archive", page.archive.as_ref().map(|archive| archive.summary.clone()));
     if page.verdict.state == State::RolesUndecided {
         return vec![stream, archive];
     }
@@ -131,12 +117,7 @@ fn rows(page: &Page, detail: Detail) -> Vec<Row> {
         // Only the active instance has current figures.
         let is_at_risk = page.not_in_sync.is_some() && page.loss.unknown.is_none();
         let at_risk = Row::new("at risk", is_at_risk.then(|| loss(page)));
-        return vec![
-            stream,
-            at_risk,
-            Row::new("instance", instance(page)),
-            archive,
-        ];
+        return vec![stream, at_risk, Row::new("instance", instance(page)), archive];
     }
     if page.only_archive().is_some() {
         return vec![stream, archive, headroom];
@@ -174,18 +155,13 @@ fn sync_state(page: &Page, detail: Detail, screen: Screen) -> Message {
     }
     // The row `stream` has the snapshot's progress.
     if page.not_in_sync_id.as_deref() == Some("snapshot-needed") {
-        return message![
-            screen.bad("no"),
-            ": the standby needs a snapshot of the primary"
-        ];
+        return message![screen.bad("no"), ": the standby needs a snapshot of the primary"];
     }
     message![screen.bad("no"), ": ", why]
 }
 
 fn active_snapshot(page: &Page) -> Option<&SnapshotPage> {
-    page.snapshot
-        .as_ref()
-        .filter(|snapshot| snapshot.is_under_way())
+    page.snapshot.as_ref().filter(|snapshot| snapshot.is_under_way())
 }
 
 /// The stream's name and state.
@@ -259,22 +235,12 @@ fn loss(page: &Page) -> Message {
 
 /// Describes how long this instance may be down before it needs a snapshot.
 fn headroom(page: &Page) -> Option<String> {
-    let headroom = page
-        .headroom
-        .as_ref()
-        .filter(|_| active_snapshot(page).is_none())?;
+    let headroom = page.headroom.as_ref().filter(|_| active_snapshot(page).is_none())?;
     if headroom.entries == 0 {
         return Some("none: resuming after a restart may need a snapshot".to_owned());
     }
-    let noun = if headroom.entries == 1 {
-        "entry"
-    } else {
-        "entries"
-    };
-    let duration = headroom
-        .seconds
-        .map(time)
-        .map(|time| format!(" ({time} at this write rate)"));
+    let noun = if headroom.entries == 1 { "entry" } else { "entries" };
+    let duration = headroom.seconds.map(time).map(|time| format!(" ({time} at this write rate)"));
     Some(format!(
         "{} log {noun}{}; a longer outage needs a snapshot",
         HumanCount(headroom.entries),
@@ -294,16 +260,12 @@ fn instance(page: &Page) -> Option<Message> {
     }
     // A halted instance may have lost the lock to one that replicates.
     if page.halted.is_some() {
-        return Some(message![
-            "{url} has halted; these figures ignore other instances"
-        ]);
+        return Some(message!["{url} has halted; these figures ignore other instances"]);
     }
     // Only a learner's peer URLs tell which other instances exist.
     let learner = page.members.iter().find(|member| member.is_us)?;
     let urls = learner.peer_urls.iter().map(String::as_str);
-    let others: Vec<&str> = urls
-        .filter(|other| canonical(other) != canonical(url))
-        .collect();
+    let others: Vec<&str> = urls.filter(|other| canonical(other) != canonical(url)).collect();
     let passive = match (others.join(", "), page.has_passive_instance) {
         (urls, _) if urls.is_empty() => "no passive instance is configured".to_owned(),
         (urls, true) => format!("passive: {urls}"),
@@ -368,11 +330,7 @@ fn standby(page: &Page) -> Option<String> {
     if page.source.traits().has_revisions && is_replicating(page) {
         parts.push(pluralize(count(page.primary_state.leases), "lease"));
     }
-    Some(if parts.is_empty() {
-        cluster
-    } else {
-        format!("{cluster}: {}", parts.join(", "))
-    })
+    Some(if parts.is_empty() { cluster } else { format!("{cluster}: {}", parts.join(", ")) })
 }
 
 fn check(page: &Page) -> Option<String> {
@@ -411,10 +369,8 @@ fn certificates(page: &Page) -> Option<String> {
             by_date.entry(date).or_default().push(&connection.link);
         }
     }
-    let dates = by_date
-        .iter()
-        .map(|(date, links)| format!("{date} ({})", links.join(", ")))
-        .join(", ");
+    let dates =
+        by_date.iter().map(|(date, links)| format!("{date} ({})", links.join(", "))).join(", ");
     (!dates.is_empty()).then(|| format!("certificate expiry: {dates}"))
 }
 
@@ -470,9 +426,7 @@ fn warnings(page: &Page) -> Vec<Message> {
     for connection in &page.certificates {
         let name = &connection.link;
         if !connection.is_verified && name != "status" {
-            warnings.push(message![
-                "certificate verification is disabled for {name} connections"
-            ]);
+            warnings.push(message!["certificate verification is disabled for {name} connections"]);
         }
         let alarm = connection.alarm.clone();
         warnings.extend(alarm.filter(|alarm| !warnings.contains(alarm)));
@@ -485,10 +439,7 @@ fn warnings(page: &Page) -> Vec<Message> {
     }
     for user in &users.not_carried {
         let name = user.user.in_quotes();
-        warnings.push(message![
-            "user {name} cannot log in to the standby: ",
-            user.why
-        ]);
+        warnings.push(message!["user {name} cannot log in to the standby: ", user.why]);
     }
     for lost in &users.permissions_not_carried {
         warnings.push(

@@ -170,10 +170,8 @@ pub(super) fn main(args: &Args, sources: &Sources) -> Result<Exit, Fatal> {
             ignore_broken_pipe(writeln!(out, "{text}"))?;
             return Ok(exit);
         }
-        let text = rendered.map_or_else(
-            |fatal| fatal.message.with_hint_lines(),
-            |rendered| rendered.text,
-        );
+        let text =
+            rendered.map_or_else(|fatal| fatal.message.with_hint_lines(), |rendered| rendered.text);
         let clear = if out.is_terminal() { CLEAR } else { "" };
         let written = writeln!(out, "{clear}{text}");
         if written.is_err() {
@@ -202,19 +200,13 @@ async fn print_roles(sources: &Sources) -> Result<(), Fatal> {
         Ok(None) => return Ok(()),
         Ok(Some(mut pair)) => {
             let survey = pair.survey().await;
-            let advice = pair
-                .connections
-                .complete(&pair.advice(&survey))
-                .with_hint_lines();
+            let advice = pair.connections.complete(&pair.advice(&survey)).with_hint_lines();
             let headline = if survey.has_split_brain() {
                 "SPLIT BRAIN: both clusters accept writes, and "
             } else {
                 ""
             };
-            format!(
-                "{headline}{advice}\n\n{}\n",
-                site_table(&SitePage::both(&survey))
-            )
+            format!("{headline}{advice}\n\n{}\n", site_table(&SitePage::both(&survey)))
         }
         Err(error) => message!["cannot read the roles: ", error].with_hint_lines(),
     };
@@ -267,10 +259,8 @@ fn standbys_of(files: &[PathBuf]) -> Result<Vec<Standby>, Fatal> {
             let mut endpoints = standby.endpoints().iter();
             endpoints.any(|url| config.endpoints.contains(url))
         };
-        let stream = ExpectedStream {
-            name: file.stream.name,
-            status_address: file.address.listen_status,
-        };
+        let stream =
+            ExpectedStream { name: file.stream.name, status_address: file.address.listen_status };
         if let Some(standby) = standbys.iter_mut().find(is_same) {
             standby.expected.push(stream);
         } else {
@@ -314,11 +304,7 @@ async fn render(args: &Args, view: &View, client: &StatusClient) -> Result<Rende
             let text = if args.json {
                 String::from_utf8_lossy(&body).into_owned()
             } else {
-                let detail = if args.verbose {
-                    Detail::Verbose
-                } else {
-                    Detail::Brief
-                };
+                let detail = if args.verbose { Detail::Verbose } else { Detail::Brief };
                 instance_text::of(&page, &warnings, detail, screen)
             };
             let exit = exit(&page);
@@ -326,25 +312,13 @@ async fn render(args: &Args, view: &View, client: &StatusClient) -> Result<Rende
             let of_archive = of_archive.map(|problem| {
                 message!["the standby is in sync, but the archive is not: ", problem]
             });
-            Ok(Rendered {
-                text,
-                exit,
-                reason: page.not_in_sync.or(of_archive),
-            })
+            Ok(Rendered { text, exit, reason: page.not_in_sync.or(of_archive) })
         }
         View::Standby(standby) => {
             let overview =
                 log_if_slow("reading the streams", standby.overview(client, address)).await?;
-            let text = if args.json {
-                pretty(&overview)?
-            } else {
-                overview.table(screen)
-            };
-            Ok(Rendered {
-                text,
-                exit: overview.exit(),
-                reason: None,
-            })
+            let text = if args.json { pretty(&overview)? } else { overview.table(screen) };
+            Ok(Rendered { text, exit: overview.exit(), reason: None })
         }
         View::Files(standbys) => render_standbys(args, standbys, client).await,
     }
@@ -357,9 +331,7 @@ async fn render_standbys(
     client: &StatusClient,
 ) -> Result<Rendered, Fatal> {
     let address = &args.address.listen_status;
-    let queries = standbys
-        .iter()
-        .map(|standby| standby.overview(client, address));
+    let queries = standbys.iter().map(|standby| standby.overview(client, address));
     let overviews = log_if_slow("reading the streams", join_all(queries)).await;
     let mut tables = Vec::new();
     let mut objects = Vec::new();
@@ -378,16 +350,9 @@ async fn render_standbys(
             }
         }
     }
-    let text = if args.json {
-        pretty(&json!({ "standbys": objects }))?
-    } else {
-        tables.join("\n\n")
-    };
-    Ok(Rendered {
-        text,
-        exit: exits.into_iter().fold(Exit::Ok, Exit::or_worse),
-        reason: None,
-    })
+    let text =
+        if args.json { pretty(&json!({ "standbys": objects }))? } else { tables.join("\n\n") };
+    Ok(Rendered { text, exit: exits.into_iter().fold(Exit::Ok, Exit::or_worse), reason: None })
 }
 
 fn pretty(value: &impl serde::Serialize) -> Result<String, Fatal> {

@@ -48,9 +48,7 @@ impl Standby {
     pub(super) fn new(standby: &ClusterConfig, primary: Option<&ClusterConfig>) -> Self {
         Self {
             cluster: standby.cluster(Role::STANDBY, Duration::ZERO),
-            promoted: standby
-                .as_promoted_user()
-                .cluster(Role::STANDBY, Duration::ZERO),
+            promoted: standby.as_promoted_user().cluster(Role::STANDBY, Duration::ZERO),
             primary: primary.map(|primary| primary.cluster(Role::PRIMARY, Duration::ZERO)),
             expected: Vec::new(),
         }
@@ -81,10 +79,7 @@ impl Standby {
         let mut streams: Vec<_> = stream::iter(stored)
             .map(async |stored| {
                 let lag = revisions_behind(&stored, &primary);
-                let configured = self
-                    .expected
-                    .iter()
-                    .find(|stream| stream.name == stored.name);
+                let configured = self.expected.iter().find(|stream| stream.name == stored.name);
                 let address = configured.map_or(address, |stream| &stream.status_address);
                 let writer = find_active(client, &stored, address, &standby).await;
                 Stream {
@@ -99,25 +94,15 @@ impl Standby {
             .collect()
             .await;
         streams.sort_by(|a, b| a.stored.name.cmp(&b.stored.name));
-        Ok(Overview {
-            streams,
-            missing_streams,
-            standby_cluster_id: standby,
-        })
+        Ok(Overview { streams, missing_streams, standby_cluster_id: standby })
     }
 
     async fn connect(&self) -> Result<Connected<'_>, Failure> {
         match self.cluster.find_reachable_endpoint().await {
-            Ok(header) => Ok(Connected {
-                cluster: &self.cluster,
-                header,
-            }),
+            Ok(header) => Ok(Connected { cluster: &self.cluster, header }),
             Err(failure @ Failure::Refused(_)) => {
                 let header = self.promoted.find_reachable_endpoint().await;
-                Ok(Connected {
-                    cluster: &self.promoted,
-                    header: header.map_err(|_| failure)?,
-                })
+                Ok(Connected { cluster: &self.promoted, header: header.map_err(|_| failure)? })
             }
             Err(failure) => Err(failure),
         }
@@ -136,10 +121,7 @@ fn revisions_behind(
     stream: &StoredStream,
     primary: &Result<ClusterHeader, Message>,
 ) -> Result<i64, Message> {
-    let checkpoint = stream
-        .checkpoint
-        .as_ref()
-        .ok_or("the checkpoint is unreadable")?;
+    let checkpoint = stream.checkpoint.as_ref().ok_or("the checkpoint is unreadable")?;
     if let Some(foreign) = checkpoint.foreign_primary {
         return Err(format!("{} has no revisions", foreign.name).into());
     }
@@ -154,12 +136,8 @@ fn revisions_behind(
 /// host of each known instance. A previous version publishes no address, and an idle aligned stream
 /// publishes a takeover only with its next write.
 fn guesses(stream: &StoredStream, given: &str) -> BTreeSet<String> {
-    let known: Vec<&str> = stream
-        .status_addresses
-        .iter()
-        .map(String::as_str)
-        .chain([given])
-        .collect();
+    let known: Vec<&str> =
+        stream.status_addresses.iter().map(String::as_str).chain([given]).collect();
     let mut addresses = BTreeSet::from([given.to_owned()]);
     let authorities = stream.replicas.iter().filter_map(|instance| {
         let (_, authority) = instance.url.split_once("://")?;
@@ -183,29 +161,19 @@ async fn find_active(
     if !stream.is_locked {
         return Err("no instance is running".into());
     }
-    let published = stream
-        .status_addresses
-        .iter()
-        .cloned()
-        .map(|address| (address, Duration::ZERO));
+    let published =
+        stream.status_addresses.iter().cloned().map(|address| (address, Duration::ZERO));
     let delay = GUESS_AFTER * u32::from(!stream.status_addresses.is_empty());
-    let guessed = guesses(stream, given)
-        .into_iter()
-        .map(|address| (address, delay));
+    let guessed = guesses(stream, given).into_iter().map(|address| (address, delay));
     let mut queries: FuturesUnordered<_> = published
         .chain(guessed)
         .map(async |(address, delay)| {
             tokio::time::sleep(delay).await;
-            let page = client
-                .fetch(&address, RESPONSE_TIMEOUT.saturating_sub(delay))
-                .await;
+            let page = client.fetch(&address, RESPONSE_TIMEOUT.saturating_sub(delay)).await;
             (address, page.map(|response| response.page))
         })
         .collect();
-    let first = stream
-        .status_addresses
-        .first()
-        .map_or(given, String::as_str);
+    let first = stream.status_addresses.first().map_or(given, String::as_str);
     let mut found = Err(message!["the active instance is not at {first}"]);
     while let Some((address, page)) = queries.next().await {
         match page {

@@ -154,12 +154,8 @@ impl Stream {
     /// Only the active instance can verify that a stream is in sync. A held lock proves nothing,
     /// because a halted instance holds it too.
     fn verdict(&self) -> Verdict<'_> {
-        let error = self
-            .stored
-            .error
-            .as_ref()
-            .or(self.writer_unknown.as_ref())
-            .map_or("", Message::cause);
+        let error =
+            self.stored.error.as_ref().or(self.writer_unknown.as_ref()).map_or("", Message::cause);
         let verdict = |in_sync, detail| Verdict { in_sync, detail };
         match (self.stored.state, &self.writer) {
             (StoredState::Promoted, _) => verdict(InSync::Promoted, "promoted"),
@@ -178,16 +174,9 @@ impl Stream {
 
     fn row(&self) -> Row {
         let Verdict { in_sync, detail } = self.verdict();
-        let address = self
-            .writer
-            .as_ref()
-            .map(|writer| writer.status_address.as_str());
+        let address = self.writer.as_ref().map(|writer| writer.status_address.as_str());
         let unless_promoted = |cell| {
-            if in_sync == InSync::Promoted {
-                NONE.to_owned()
-            } else {
-                cell
-            }
+            if in_sync == InSync::Promoted { NONE.to_owned() } else { cell }
         };
         let cells = [
             &self.stored.name,
@@ -197,10 +186,7 @@ impl Stream {
             address.unwrap_or(NONE),
             detail,
         ];
-        Row {
-            in_sync,
-            cells: cells.map(printable),
-        }
+        Row { in_sync, cells: cells.map(printable) }
     }
 
     /// The instance's figure comes first: the checkpoint of an idle prefix is behind on purpose.
@@ -261,11 +247,7 @@ mod tests {
         stream(name, |stream| {
             stream.stored.state = state;
             stream.stored.is_locked = is_locked;
-            let why = if is_locked {
-                "no response"
-            } else {
-                "no instance is running"
-            };
+            let why = if is_locked { "no response" } else { "no instance is running" };
             stream.writer = None;
             stream.writer_unknown = Some(why.into());
             if state == StoredState::Unreadable {
@@ -311,11 +293,7 @@ mod tests {
             silent("installing", Installing, true),
             silent("promoting", Promoting, false),
         ];
-        case(
-            "streams that are not in sync",
-            failing,
-            &["only-configured"],
-        );
+        case("streams that are not in sync", failing, &["only-configured"]);
         cases.assert("status_overview");
     }
 }

@@ -65,10 +65,7 @@ impl PrimaryMembers {
             return Self(Vec::new());
         };
         let members = primary.endpoints.iter().map(|endpoint| {
-            let config = ClusterConfig {
-                endpoints: vec![endpoint.clone()],
-                ..primary.clone()
-            };
+            let config = ClusterConfig { endpoints: vec![endpoint.clone()], ..primary.clone() };
             let leader_client = config.cluster(Role::PRIMARY, Duration::ZERO);
             let mut known = earlier.members.iter();
             let has_responded =
@@ -89,9 +86,7 @@ impl PrimaryMembers {
 
     pub(crate) async fn query(&self, patience: Patience) -> PrimaryStatus {
         let queries = self.0.iter().map(|member| member.query(patience));
-        PrimaryStatus {
-            members: future::join_all(queries).await,
-        }
+        PrimaryStatus { members: future::join_all(queries).await }
     }
 
     /// Like `query`, for a primary that `new_primary` replaces. Returns as soon as one member has
@@ -113,17 +108,13 @@ impl PrimaryMembers {
 impl Member {
     async fn query(&self, patience: Patience) -> QueriedMember {
         let response = self.request_all(patience).await;
-        self.has_responded
-            .store(response.is_ok(), Ordering::Relaxed);
+        self.has_responded.store(response.is_ok(), Ordering::Relaxed);
         if response.is_err() {
             // After a partition, the old connections can stay silent for a long time.
             self.client.switch_endpoint();
             self.leader_client.switch_endpoint();
         }
-        QueriedMember {
-            endpoint: self.client.endpoint().to_owned(),
-            response,
-        }
+        QueriedMember { endpoint: self.client.endpoint().to_owned(), response }
     }
 
     async fn request_all(&self, patience: Patience) -> Result<MemberResponse, QueryError> {
@@ -147,11 +138,7 @@ impl Member {
             // Without the list, the member's response proves nothing about the others.
             self.voters().await.unwrap_or_default()
         };
-        Ok(MemberResponse {
-            status,
-            has_quorum,
-            voters,
-        })
+        Ok(MemberResponse { status, has_quorum, voters })
     }
 
     /// The member's status, or `None` if the member denies access.
@@ -223,10 +210,7 @@ fn parse_status(response: &StatusResponse) -> Result<Status, QueryError> {
 
 /// etcd lists the active alarms in the `errors` field of a status response.
 fn stopped_by_errors(errors: &[String], version: &str) -> Vec<MemberId> {
-    let alarms: Vec<_> = errors
-        .iter()
-        .filter_map(|error| parse_alarm(error))
-        .collect();
+    let alarms: Vec<_> = errors.iter().filter_map(|error| parse_alarm(error)).collect();
     write_blocking_members(&alarms, nospace_lifts_corrupt(version))
 }
 
@@ -286,19 +270,13 @@ async fn failing_endpoints(cluster: &ClusterConfig) -> Vec<String> {
         let served = tokio::time::timeout(RESPONSE_TIMEOUT, confirm_quorum(&member)).await;
         (!matches!(served, Ok(Some(_)))).then(|| endpoint.clone())
     });
-    future::join_all(checks)
-        .await
-        .into_iter()
-        .flatten()
-        .collect()
+    future::join_all(checks).await.into_iter().flatten().collect()
 }
 
 /// Moves the failing endpoints to the end, and returns them.
 pub async fn sort_endpoints(cluster: &mut ClusterConfig) -> Vec<String> {
     let failing = failing_endpoints(cluster).await;
-    cluster
-        .endpoints
-        .sort_by_key(|endpoint| failing.contains(endpoint));
+    cluster.endpoints.sort_by_key(|endpoint| failing.contains(endpoint));
     failing
 }
 
@@ -319,10 +297,7 @@ mod tests {
         for (errors, is_stopped) in [
             (vec![no_space.clone(), corrupt.clone()], [true, true]),
             (vec![corrupt], [false, true]),
-            (
-                vec![no_space, "etcdserver: no leader".to_owned()],
-                [false, false],
-            ),
+            (vec![no_space, "etcdserver: no leader".to_owned()], [false, false]),
             (vec![damage], [true, true]),
             (vec![], [false, false]),
         ] {

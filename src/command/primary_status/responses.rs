@@ -145,8 +145,7 @@ impl PrimaryStatus {
     /// True if at least half of the voters have no leader, by every member list.
     fn rules_out_a_quorum(&self) -> bool {
         let is_leaderless = |voter: &&MemberId| {
-            self.statuses()
-                .any(|status| status.member == **voter && !status.has_leader)
+            self.statuses().any(|status| status.member == **voter && !status.has_leader)
         };
         let mut lists = self
             .responses()
@@ -171,20 +170,14 @@ impl PrimaryStatus {
 
     /// The endpoints with the unresponsive ones last, because requests try them in order.
     pub fn sorted_endpoints(&self) -> Vec<String> {
-        let members = self
-            .members
-            .iter()
-            .sorted_by_key(|member| member.response.is_err());
+        let members = self.members.iter().sorted_by_key(|member| member.response.is_err());
         members.map(|member| member.endpoint.clone()).collect()
     }
 
     /// Replaces the responses of the members of `cluster` with an error.
     pub fn disregard(&mut self, cluster: ClusterId, why: &QueryError) {
         for QueriedMember { response, .. } in &mut self.members {
-            let status = response
-                .as_ref()
-                .ok()
-                .and_then(|response| response.status.as_ref());
+            let status = response.as_ref().ok().and_then(|response| response.status.as_ref());
             if status.is_some_and(|status| status.cluster == cluster) {
                 *response = Err(why.clone());
             }
@@ -198,26 +191,20 @@ impl PrimaryStatus {
     }
 
     pub fn responses(&self) -> impl Iterator<Item = &MemberResponse> {
-        self.members
-            .iter()
-            .filter_map(|member| member.response.as_ref().ok())
+        self.members.iter().filter_map(|member| member.response.as_ref().ok())
     }
 
     /// The endpoint and the status of the first member whose status is current.
     pub fn serving(&self) -> Option<ReportedStatus<'_>> {
         self.members.iter().find_map(|member| {
             let status = member.response.as_ref().ok()?.current_status()?;
-            Some(ReportedStatus {
-                endpoint: &member.endpoint,
-                status,
-            })
+            Some(ReportedStatus { endpoint: &member.endpoint, status })
         })
     }
 
     /// The statuses of the members that accepted the login.
     pub fn statuses(&self) -> impl Iterator<Item = &Status> {
-        self.responses()
-            .filter_map(|response| response.status.as_ref())
+        self.responses().filter_map(|response| response.status.as_ref())
     }
 
     /// False if no member responded. The cause may be a network partition as well as a lost
@@ -242,9 +229,7 @@ impl PrimaryStatus {
     #[must_use]
     pub fn is_frozen_by(&self, member: MemberId) -> bool {
         self.writability() == Writability::FROZEN
-            && self
-                .current()
-                .all(|status| status.frozen_by.contains(&member))
+            && self.current().all(|status| status.frozen_by.contains(&member))
     }
 
     /// True if the primary is frozen for a different standby or stream.

@@ -38,10 +38,7 @@ impl Choice<'_> {
 
     async fn try_write(&self, cluster: &Cluster) -> Result<bool, Failure> {
         let stream = &self.survey.stream;
-        let surveyed_revision = self
-            .survey
-            .state(self.chosen)
-            .map_or(0, |state| state.revision);
+        let surveyed_revision = self.survey.state(self.chosen).map_or(0, |state| state.revision);
         let unchanged = [reserved::checkpoint_key(stream), reserved::open_key(stream)]
             .map(|key| Compare::mod_revision(key, CompareOp::Less, surveyed_revision + 1));
         let time = self.time.to_string();
@@ -57,28 +54,14 @@ impl Choice<'_> {
             ));
         }
         if !self.keeps_promotion {
-            let replaced = self
-                .survey
-                .state(self.chosen.other())
-                .map(|state| state.cluster);
+            let replaced = self.survey.state(self.chosen.other()).map(|state| state.cluster);
             let digest_key = std::array::from_fn(|_| fastrand::u8(..));
             let record = Promotion::as_is(replaced.unwrap_or_default(), digest_key, self.time);
             let ledger = reserved::ledger(stream).start().clone();
-            writes.push(TxnOp::delete(
-                ledger,
-                Some(DeleteOptions::new().with_prefix()),
-            ));
-            writes.push(TxnOp::put(
-                reserved::checkpoint_key(stream),
-                record.encode(),
-                None,
-            ));
+            writes.push(TxnOp::delete(ledger, Some(DeleteOptions::new().with_prefix())));
+            writes.push(TxnOp::put(reserved::checkpoint_key(stream), record.encode(), None));
         }
-        if cluster
-            .txn(&Txn::new().when(unchanged).and_then(writes))
-            .await?
-            .succeeded()
-        {
+        if cluster.txn(&Txn::new().when(unchanged).and_then(writes)).await?.succeeded() {
             return Ok(true);
         }
         // An earlier attempt may have succeeded without a response.
@@ -121,15 +104,8 @@ async fn change_guard(
     changes: Vec<TxnOp>,
 ) -> Result<(), Failure> {
     let is_same_claim = [
-        Compare::value(
-            reserved::open_key(stream),
-            CompareOp::Equal,
-            time.to_string(),
-        ),
+        Compare::value(reserved::open_key(stream), CompareOp::Equal, time.to_string()),
         Compare::version(reserved::guard_key(stream), CompareOp::Greater, 0),
     ];
-    cluster
-        .txn(&Txn::new().when(is_same_claim).and_then(changes))
-        .await
-        .map(drop)
+    cluster.txn(&Txn::new().when(is_same_claim).and_then(changes)).await.map(drop)
 }

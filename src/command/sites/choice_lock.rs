@@ -19,10 +19,8 @@ const WAIT_MAX: Duration = Duration::from_secs(10);
 pub async fn lock_choice(cluster: &Cluster, stream: &str) -> Result<HeldLeaseSignals, Fatal> {
     match HeldLeaseSignals::acquire(cluster, stream, LeaseSignal::Choosing, &[], WAIT_MAX).await {
         Err(Failure::AlreadyDone(_)) => {
-            let text = message![
-                "another command is changing the roles",
-                hint = "wait for it, or stop it"
-            ];
+            let text =
+                message!["another command is changing the roles", hint = "wait for it, or stop it"];
             Err(Fatal::new(Cause::ConcurrentMove, text))
         }
         held => held.map_err(|failure| cluster.fatal("lock the roles in", &failure)),

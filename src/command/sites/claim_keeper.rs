@@ -67,9 +67,9 @@ impl ClaimKeeper {
         let revision = last_revision_with(cluster, &site_key, known, state.revision).await?;
         match claim_at(cluster, &survey.stream, &survey[self.end].name, revision).await {
             // The revision is compacted.
-            Err(Failure::AlreadyDone(_)) => Ok(self
-                .settled
-                .and_then(|settled| settled.claim_inherited_by(state))),
+            Err(Failure::AlreadyDone(_)) => {
+                Ok(self.settled.and_then(|settled| settled.claim_inherited_by(state)))
+            }
             claim => claim,
         }
     }

@@ -81,15 +81,8 @@ impl Pair {
             return Ok(None);
         }
         let args: BothSites = sources.read()?;
-        let given = sources
-            .matches
-            .try_get_one::<String>("name")
-            .ok()
-            .flatten()
-            .cloned();
-        let stream = given
-            .or_else(|| sources.stream())
-            .unwrap_or(args.stream.name);
+        let given = sources.matches.try_get_one::<String>("name").ok().flatten().cloned();
+        let stream = given.or_else(|| sources.stream()).unwrap_or(args.stream.name);
         let primary = args.primary.check(args.standby.min_version())?;
         let standby = args.standby.check()?;
         let surveyor = if standby.topology().writes_to_primary {
@@ -97,18 +90,11 @@ impl Pair {
         } else {
             Surveyor::new(primary.as_ref(), &standby, &stream)
         };
-        Ok(Some(Self {
-            surveyor,
-            connections: standby.connections(primary.as_ref(), &stream),
-        }))
+        Ok(Some(Self { surveyor, connections: standby.connections(primary.as_ref(), &stream) }))
     }
 
     pub async fn survey(&mut self) -> Survey {
-        log_if_slow(
-            "reading the roles of the sites",
-            Box::pin(self.surveyor.discover()),
-        )
-        .await
+        log_if_slow("reading the roles of the sites", Box::pin(self.surveyor.discover())).await
     }
 
     /// The commands that change the roles need the file of the replication between the sites.
@@ -135,10 +121,7 @@ fn current_standby(sources: &Sources) -> Result<Option<String>, Fatal> {
 /// The end of the direction in `sources` that is to be the command's primary.
 pub fn choose(wanted: &Wanted<'_>, sources: &Sources) -> Result<End, Fatal> {
     let usage = |text: Message| Err(Fatal::new(Cause::Usage, text));
-    let Some(Direction {
-        primary, standby, ..
-    }) = &sources.file.direction
-    else {
+    let Some(Direction { primary, standby, .. }) = &sources.file.direction else {
         if let Wanted::To(_) = wanted {
             return usage(message![
                 "no sites are configured",
@@ -182,15 +165,9 @@ pub fn choose(wanted: &Wanted<'_>, sources: &Sources) -> Result<End, Fatal> {
             "primary"
         };
         let is_readable = |end| survey.state(end).is_some();
-        let finding = if End::BOTH.into_iter().all(is_readable) {
-            "found no"
-        } else {
-            "cannot identify the"
-        };
-        Fatal::new(
-            Cause::Failed,
-            message!["{finding} {role}: ", pair.advice(&survey)],
-        )
-        .completed(&pair.connections)
+        let finding =
+            if End::BOTH.into_iter().all(is_readable) { "found no" } else { "cannot identify the" };
+        Fatal::new(Cause::Failed, message!["{finding} {role}: ", pair.advice(&survey)])
+            .completed(&pair.connections)
     })
 }

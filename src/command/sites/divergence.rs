@@ -15,10 +15,7 @@ pub async fn record_divergence(
     let (Some(state), Some(primary)) = (survey.state(end), survey.state(end.other())) else {
         return Ok(false);
     };
-    let unmarked = SiteState {
-        has_diverged: false,
-        ..*state
-    };
+    let unmarked = SiteState { has_diverged: false, ..*state };
     if !state.has_diverged || !unmarked.is_ahead_of(primary) {
         return Ok(false);
     }

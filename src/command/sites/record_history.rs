@@ -80,8 +80,7 @@ pub(super) async fn claim_at(
     let open = read(reserved::open_key(stream)).await?;
     let guard = read(reserved::guard_key(stream)).await?;
     let chosen_at = open.as_ref().and_then(parse_time);
-    Ok(chosen_at.zip(guard).map(|(chosen_at, guard)| RoleClaim {
-        chosen_at,
-        policy: GuardPolicy::decode(&guard),
-    }))
+    Ok(chosen_at
+        .zip(guard)
+        .map(|(chosen_at, guard)| RoleClaim { chosen_at, policy: GuardPolicy::decode(&guard) }))
 }

@@ -84,21 +84,11 @@ fn contents_of(record: Option<&StreamRecord>, revision: i64) -> Contents {
 }
 
 pub(super) fn unreachable(why: &str) -> Unreadable {
-    Unreadable {
-        why: why.into(),
-        is_refused: false,
-        is_misnamed: false,
-        login_hint: None,
-    }
+    Unreadable { why: why.into(), is_refused: false, is_misnamed: false, login_hint: None }
 }
 
 pub(super) fn misnamed(why: String) -> Unreadable {
-    Unreadable {
-        why: Message::plain(why),
-        is_refused: false,
-        is_misnamed: true,
-        login_hint: None,
-    }
+    Unreadable { why: Message::plain(why), is_refused: false, is_misnamed: true, login_hint: None }
 }
 
 /// A site can lack its login after a restore, or if auth was enabled after its promotion.
@@ -136,11 +126,8 @@ impl SiteReader {
                 .as_user(&config.user)
                 .with_fallback_user(promoted_user(&config.user));
             let client = |session| {
-                let member = ClusterConfig {
-                    endpoints: vec![endpoint.clone()],
-                    session,
-                    ..config.clone()
-                };
+                let member =
+                    ClusterConfig { endpoints: vec![endpoint.clone()], session, ..config.clone() };
                 member.cluster(role.with_name("cluster"), Duration::ZERO)
             };
             MemberLogins {
@@ -182,10 +169,7 @@ impl SiteReader {
         if index != self.preferred.load(Ordering::Relaxed) {
             sleep(HEAD_START).await;
         }
-        let MemberLogins {
-            own: member,
-            promoted,
-        } = &self.members[index];
+        let MemberLogins { own: member, promoted } = &self.members[index];
         let reading = async {
             let read = match self.read_member(member).boxed().await {
                 // A compaction has passed the revision, or a promotion has replaced the user.
@@ -215,10 +199,7 @@ impl SiteReader {
                     .clone()
                     .filter(|_| failure.is_login_rejected() || failure.is_access_denied()),
                 is_misnamed: false,
-                is_refused: matches!(
-                    failure,
-                    Failure::Refused(_) | Failure::ConnectionRejected(_)
-                ),
+                is_refused: matches!(failure, Failure::Refused(_) | Failure::ConnectionRejected(_)),
             },
             Err(_) => unreachable(&format!("no response from {}", member.endpoint())),
         };
@@ -240,25 +221,15 @@ impl SiteReader {
             member.status_of(header.member),
         )
         .await?;
-        let alarms = Vec::from_iter(
-            status
-                .errors()
-                .iter()
-                .filter_map(|error| parse_alarm(error)),
-        );
+        let alarms = Vec::from_iter(status.errors().iter().filter_map(|error| parse_alarm(error)));
         let blocking = write_blocking_members(&alarms, nospace_lifts_corrupt(status.version()));
         let last = keys.record.as_ref().map(StreamRecord::checkpoint);
         // After a resync, the operator has accepted whatever history the primary has.
         let binding = last.filter(|last| !last.resync && !last.is_by_content());
-        let replicated = binding
-            .filter(|last| last.phase == Phase::Streaming)
-            .map(|last| Position {
+        let replicated =
+            binding.filter(|last| last.phase == Phase::Streaming).map(|last| Position {
                 revision: last.revision.0,
-                index: if last.source.traits().has_raft_index {
-                    last.index.0
-                } else {
-                    0
-                },
+                index: if last.source.traits().has_raft_index { last.index.0 } else { 0 },
             });
         let state = SiteState {
             index: status.raft_index(),
@@ -270,9 +241,7 @@ impl SiteReader {
             ),
             cluster: header.cluster,
             revision: header.revision,
-            frozen_by: blocking
-                .into_iter()
-                .find(|member| freeze::is_member(*member)),
+            frozen_by: blocking.into_iter().find(|member| freeze::is_member(*member)),
             alarm_by: alarms
                 .iter()
                 .map(|(member, _)| *member)
@@ -331,14 +300,10 @@ impl SiteReader {
                     partner: state.partner,
                 }),
             },
-            (None, _) | (_, None) if state.partner == Some(state.cluster) => Reading {
-                state: state.without_records(),
-                foreign: None,
-            },
-            _ => Reading {
-                state,
-                foreign: None,
-            },
+            (None, _) | (_, None) if state.partner == Some(state.cluster) => {
+                Reading { state: state.without_records(), foreign: None }
+            }
+            _ => Reading { state, foreign: None },
         }
     }
 
@@ -364,12 +329,6 @@ impl SiteReader {
             .or(separate)
             .transpose()
             .map_err(|why| Failure::Refused(Message::plain(why)))?;
-        Ok(StoredKeys {
-            record,
-            open,
-            other_open,
-            guard,
-            site,
-        })
+        Ok(StoredKeys { record, open, other_open, guard, site })
     }
 }

@@ -32,10 +32,7 @@ impl Surveyor {
     /// With this, `discover` finds the name of the sites' stream in their records.
     #[must_use]
     pub fn of_any_stream(source: Option<&ClusterConfig>, target: &ClusterConfig) -> Self {
-        Self {
-            discovers_stream: true,
-            ..Self::new(source, target, DEFAULT_STREAM)
-        }
+        Self { discovers_stream: true, ..Self::new(source, target, DEFAULT_STREAM) }
     }
 
     /// Like `read`, but first looks for the name of the stream if that is not configured.
@@ -57,10 +54,8 @@ impl Surveyor {
     /// Without its records, a standby would look like a primary. So a site counts as unreadable if
     /// the search for them fails.
     async fn find_stream(&self, survey: &mut Survey) -> Option<String> {
-        let sites = [
-            (self.source.as_ref(), &mut survey.source),
-            (Some(&self.target), &mut survey.target),
-        ];
+        let sites =
+            [(self.source.as_ref(), &mut survey.source), (Some(&self.target), &mut survey.target)];
         for (reader, site) in sites {
             let Some(reader) = reader.filter(|_| site.reading.is_ok()) else {
                 continue;
@@ -162,19 +157,10 @@ impl Surveyor {
             {
                 source = of_this_pair(*found, target.cluster);
             }
-            let name = self
-                .source
-                .as_ref()
-                .map_or("the old primary", |source| &source.name);
+            let name = self.source.as_ref().map_or("the old primary", |source| &source.name);
             let mut survey = Survey {
-                source: Site {
-                    name: name.to_owned(),
-                    reading: source,
-                },
-                target: Site {
-                    name: self.target.name.clone(),
-                    reading: target,
-                },
+                source: Site { name: name.to_owned(), reading: source },
+                target: Site { name: self.target.name.clone(), reading: target },
                 topology,
                 stream: self.target.stream.clone(),
             };
@@ -195,10 +181,7 @@ impl Surveyor {
         };
         let search = choice_in_history(member, &self.target.stream, state.revision);
         let reading = match timeout(READ_WITHIN, search).await {
-            Ok(Ok(time)) => Ok(SiteState {
-                chosen_at: survey.later_choice(end, time),
-                ..state
-            }),
+            Ok(Ok(time)) => Ok(SiteState { chosen_at: survey.later_choice(end, time), ..state }),
             Ok(Err(failure)) => Err(unreachable(failure.detail().cause())),
             Err(_) => Err(unreachable("no response to a read of its history")),
         };

@@ -3,22 +3,9 @@
 use etcd_syncer_status::SitePage;
 
 pub fn site_table(sites: &[SitePage]) -> String {
-    let width = sites
-        .iter()
-        .map(|site| site.name.len())
-        .fold(10, usize::max);
-    let mut lines = vec![format!(
-        "{:width$}  role       state           revision",
-        "site"
-    )];
-    for SitePage {
-        name,
-        role,
-        state,
-        revision,
-        ..
-    } in sites
-    {
+    let width = sites.iter().map(|site| site.name.len()).fold(10, usize::max);
+    let mut lines = vec![format!("{:width$}  role       state           revision", "site")];
+    for SitePage { name, role, state, revision, .. } in sites {
         let state = match state.as_str() {
             "has_checkpoint" => "has a copy".to_owned(),
             other => other.replace('_', " "),

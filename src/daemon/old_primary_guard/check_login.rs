@@ -59,12 +59,8 @@ async fn denial(old: &Cluster) -> Option<Failure> {
 }
 
 fn publish(context: &GuardContext<'_>, denial: Option<Failure>) {
-    let error = denial.map(|denial| {
-        message![
-            "its login could not freeze the old primary: ",
-            denial.detail()
-        ]
-    });
+    let error = denial
+        .map(|denial| message!["its login could not freeze the old primary: ", denial.detail()]);
     context.page.send_modify(|page| {
         if let Some(error) = error.as_ref().filter(|_| page.login_error.is_none()) {
             tracing::warn!(%error, "the guard is interrupted");

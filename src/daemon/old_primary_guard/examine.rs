@@ -54,8 +54,7 @@ impl OldPrimaryMembers {
 
     /// A member that had a quorum at the last examination.
     pub(super) fn serving(&self) -> Option<&Cluster> {
-        self.members
-            .client(&self.serving.borrow().as_ref()?.endpoint)
+        self.members.client(&self.serving.borrow().as_ref()?.endpoint)
     }
 
     pub(super) fn revision(&self) -> Option<i64> {
@@ -89,11 +88,12 @@ impl OldPrimaryMembers {
         };
         let found = found.unwrap_or_else(|why| Examination::unverifiable(why.detail()));
         let may_have_clients = found.finding != OldPrimaryFinding::Reused;
-        self.serving
-            .send_replace(may_have_clients.then(|| ServingMember {
+        self.serving.send_replace(
+            may_have_clients.then(|| ServingMember {
                 endpoint: endpoint.to_owned(),
                 revision: status.revision,
-            }));
+            }),
+        );
         (!is_excused || found.finding != OldPrimaryFinding::Writable).then_some(found)
     }
 }
@@ -153,11 +153,7 @@ async fn identify(
     status: &Status,
     sample: &HistorySample,
 ) -> Result<Examination, Failure> {
-    let replaced = Replaced {
-        survey,
-        last: context.last,
-        sample,
-    };
+    let replaced = Replaced { survey, last: context.last, sample };
     Ok(match replaced.identify(cluster, status).await? {
         Identity::OldPrimary => Examination::WRITABLE,
         Identity::Rejoined | Identity::Empty => Examination::reused(),

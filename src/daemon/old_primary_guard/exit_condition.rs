@@ -65,10 +65,7 @@ impl GuardDuties {
         self.was_frozen |= matches!(finding, OldPrimaryFinding::Frozen { .. });
         if !matches!(
             (self.finding, finding),
-            (
-                OldPrimaryFinding::Unreachable { .. },
-                OldPrimaryFinding::Unreachable { .. }
-            )
+            (OldPrimaryFinding::Unreachable { .. }, OldPrimaryFinding::Unreachable { .. })
         ) {
             self.finding = finding;
         }
@@ -128,14 +125,7 @@ mod tests {
             (false, alert, &[Writable], false, now, true),
             (false, alert, &[Writable], true, now, false),
             (false, freeze, &[lost], false, later, false),
-            (
-                false,
-                freeze,
-                &[lost, frozen(true), lost],
-                false,
-                later,
-                true,
-            ),
+            (false, freeze, &[lost, frozen(true), lost], false, later, true),
         ] {
             let mut duties = GuardDuties::new(is_planned, policy, true);
             findings.iter().for_each(|finding| duties.record(*finding));

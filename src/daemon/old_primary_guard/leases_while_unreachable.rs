@@ -80,8 +80,7 @@ impl Outage {
         }
         self.look_up(new, renewals).await?;
         let bridged = self.open.iter().filter(|lease| now < lease.renewed_until);
-        new.renew(&Vec::from_iter(bridged.map(|lease| lease.id)))
-            .await?;
+        new.renew(&Vec::from_iter(bridged.map(|lease| lease.id))).await?;
         let ids = Vec::from_iter(self.open.iter().map(|lease| lease.id));
         let ttls = new.remaining_ttls(&ids).await?;
         for (mut lease, ttl) in std::mem::take(&mut self.open).into_iter().zip(ttls) {
@@ -122,11 +121,7 @@ impl Outage {
             if !has_client && (!is_listed || ttl.granted > AWAITED_TTL_MAX) {
                 continue;
             }
-            let keys = if is_listed {
-                listed_keys(new, id).await?
-            } else {
-                Vec::new()
-            };
+            let keys = if is_listed { listed_keys(new, id).await? } else { Vec::new() };
             let ttl = seconds(ttl.granted);
             let bridge = if has_client { ttl } else { Duration::ZERO };
             if has_client || !keys.is_empty() {
@@ -156,11 +151,7 @@ impl Outage {
             keys = keys.join(", "),
             "{warning}"
         );
-        self.expired.push(LeaseLeftBehind {
-            id: lease.to_string(),
-            keys,
-            has_expired: true,
-        });
+        self.expired.push(LeaseLeftBehind { id: lease.to_string(), keys, has_expired: true });
     }
 }
 
@@ -188,9 +179,5 @@ pub(super) async fn listed_keys(cluster: &Cluster, lease: LeaseId) -> Result<Vec
         Err(failure) if failure.is_permission_denied() => Vec::new(),
         keys => keys?,
     };
-    Ok(keys
-        .iter()
-        .take(LISTED_KEYS)
-        .map(|key| key.escaped())
-        .collect())
+    Ok(keys.iter().take(LISTED_KEYS).map(|key| key.escaped()).collect())
 }

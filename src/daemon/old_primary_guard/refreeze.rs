@@ -49,15 +49,8 @@ pub(super) async fn guard(context: &GuardContext<'_>, members: &OldPrimaryMember
         let mut detail = examination.detail;
         let freezes = context.duties.borrow().policy == Some(GuardPolicy::Freeze);
         let is_lasting = finding == before
-            && matches!(
-                finding,
-                OldPrimaryFinding::Reused | OldPrimaryFinding::Unverifiable
-            );
-        let mut pause = if freezes && !is_lasting {
-            POLL_TO_FREEZE
-        } else {
-            POLL_TO_ALERT
-        };
+            && matches!(finding, OldPrimaryFinding::Reused | OldPrimaryFinding::Unverifiable);
+        let mut pause = if freezes && !is_lasting { POLL_TO_FREEZE } else { POLL_TO_ALERT };
         if finding == OldPrimaryFinding::Writable
             && freezes
             && let Some(old) = members.serving()
@@ -90,9 +83,7 @@ async fn is_rejoining(context: &GuardContext<'_>, new: &mut EtcdStandby) -> bool
 }
 
 fn report(context: &GuardContext<'_>, examination: &Examination) {
-    context
-        .duties
-        .send_modify(|duties| duties.record(examination.finding));
+    context.duties.send_modify(|duties| duties.record(examination.finding));
     let state = match examination.finding {
         OldPrimaryFinding::Pending | OldPrimaryFinding::Unverifiable => OldPrimaryState::Unknown,
         OldPrimaryFinding::Unreachable { .. } => OldPrimaryState::Unreachable,
@@ -108,10 +99,7 @@ fn report(context: &GuardContext<'_>, examination: &Examination) {
         if examination.finding == OldPrimaryFinding::Writable {
             tracing::error!("split brain: the old primary accepts writes");
         } else if examination.finding == OldPrimaryFinding::Unverifiable {
-            tracing::warn!(
-                reason,
-                "cannot check the server at the old primary's endpoints"
-            );
+            tracing::warn!(reason, "cannot check the server at the old primary's endpoints");
         } else {
             tracing::info!(reason, "the old primary is {}", state.name());
         }

@@ -143,16 +143,10 @@ impl LeaseGuard<'_> {
         }
         let outage = self.outage.get_or_insert_with(|| {
             let leases = self.renewals.suspend(Instant::now());
-            let leases = if self.may_have_clients {
-                leases
-            } else {
-                Vec::new()
-            };
+            let leases = if self.may_have_clients { leases } else { Vec::new() };
             Outage::new(leases, self.listed.clone())
         });
-        outage
-            .protect(self.new.cluster(), &mut self.renewals, duties.has_command)
-            .await
+        outage.protect(self.new.cluster(), &mut self.renewals, duties.has_command).await
     }
 
     /// Like `protect`, and keeps the leases alive while a request to the old primary hangs.
@@ -162,16 +156,8 @@ impl LeaseGuard<'_> {
         revision: Option<i64>,
     ) -> Result<usize, Failure> {
         let now = Instant::now();
-        if self
-            .bridge
-            .chosen_at
-            .is_none_or(|at| now >= at + SILENT_AFTER)
-        {
-            self.bridge.leases = self
-                .renewals
-                .possibly_renewed(now)
-                .take(LISTED_LEASES)
-                .collect();
+        if self.bridge.chosen_at.is_none_or(|at| now >= at + SILENT_AFTER) {
+            self.bridge.leases = self.renewals.possibly_renewed(now).take(LISTED_LEASES).collect();
             self.bridge.chosen_at = Some(now);
         }
         let new = Arc::clone(&self.bridge.new);
@@ -210,10 +196,7 @@ impl LeaseGuard<'_> {
                 ),
                 added => added?,
             }
-            self.last_search = Some(LeaseSearch {
-                revision,
-                at: Instant::now(),
-            });
+            self.last_search = Some(LeaseSearch { revision, at: Instant::now() });
         }
         Ok(count)
     }
@@ -226,10 +209,8 @@ impl LeaseGuard<'_> {
         let mut unknown = old.leases().await?;
         unknown.retain(|lease| !self.renewals.has(*lease));
         let reads = unknown.iter().map(|lease| old.keys_of_lease(*lease));
-        let keys: Vec<_> = stream::iter(Vec::from_iter(reads))
-            .buffered(READS_AT_ONCE)
-            .try_collect()
-            .await?;
+        let keys: Vec<_> =
+            stream::iter(Vec::from_iter(reads)).buffered(READS_AT_ONCE).try_collect().await?;
         for (lease, keys) in unknown.iter().zip(keys) {
             if keys.iter().any(|key| scope.contains(key)) {
                 self.renewals.add(*lease, Instant::now());
@@ -281,11 +262,7 @@ impl LeaseGuard<'_> {
                 has_expired,
                 "{warning}"
             );
-            let listed = LeaseLeftBehind {
-                id: lease.to_string(),
-                keys,
-                has_expired,
-            };
+            let listed = LeaseLeftBehind { id: lease.to_string(), keys, has_expired };
             self.listed.insert(lease, listed);
         }
         Ok(())
@@ -295,10 +272,8 @@ impl LeaseGuard<'_> {
     async fn has_lost_keys(&self, old: &Cluster, lease: LeaseId) -> Result<bool, Failure> {
         let scope = self.context.last.checked_scope();
         let scope = scope.map_err(|error| Failure::Refused(error.message))?;
-        let reads = future::try_join(
-            old.keys_of_lease(lease),
-            self.new.cluster().keys_of_lease(lease),
-        );
+        let reads =
+            future::try_join(old.keys_of_lease(lease), self.new.cluster().keys_of_lease(lease));
         match reads.await {
             Ok((held, moved)) => Ok(moved.is_empty() && held.iter().any(|key| scope.contains(key))),
             Err(failure) if failure.is_permission_denied() => Ok(false),
@@ -308,8 +283,7 @@ impl LeaseGuard<'_> {
 
     fn publish(&mut self) {
         let renewals = &self.renewals;
-        self.listed
-            .retain(|lease, _| renewals.is_left_behind(*lease));
+        self.listed.retain(|lease, _| renewals.is_left_behind(*lease));
         let has_leases = match &self.outage {
             Some(outage) => outage.needs_guard(),
             None => renewals.needs_guard(Instant::now()),

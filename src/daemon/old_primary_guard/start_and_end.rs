@@ -105,13 +105,7 @@ impl NewPrimary {
         let is_forgotten =
             stored.is_none() && LeaseSignal::Forgetting.is_raised(etcd, stream).await?;
         self.session = Some(session);
-        Ok(Records {
-            stored,
-            has_command,
-            is_locked,
-            policy,
-            is_forgotten,
-        })
+        Ok(Records { stored, has_command, is_locked, policy, is_forgotten })
     }
 }
 
@@ -143,10 +137,7 @@ impl Instance {
         }
         let guard = Box::pin(self.follow_promotion(standby.clone(), cause, ended));
         let next = self.context.stop.run_until_cancelled(guard).await;
-        self.context
-            .facts()
-            .promotion
-            .send_replace(PromotionPage::default());
+        self.context.facts().promotion.send_replace(PromotionPage::default());
         next.unwrap_or(Next::End(Ok(Exit::Ok)))
     }
 
@@ -218,11 +209,7 @@ impl Instance {
             }
         };
         tracing::info!("{message}");
-        Next::End(if cause.is_fenced() {
-            Ok(Exit::Stopped(cause))
-        } else {
-            ended
-        })
+        Next::End(if cause.is_fenced() { Ok(Exit::Stopped(cause)) } else { ended })
     }
 
     /// Retries until the records are read. Returns `None` if the cluster rejects both users and the
@@ -284,10 +271,7 @@ impl Instance {
             page: &self.context.facts().promotion,
             duties: watch::Sender::new(GuardDuties::new(is_planned, records.policy, has_endpoints)),
         };
-        self.context
-            .facts()
-            .standby
-            .send_replace(Some(context.new_id));
+        self.context.facts().standby.send_replace(Some(context.new_id));
         let standby = new.config.clone();
         tokio::select! {
             end = self.supervise(new, &context, records) => end,
@@ -341,9 +325,7 @@ impl Instance {
                 && !records.is_forgotten
                 && !new.config.topology().records_choices;
             // Only the records permit a freeze.
-            let policy = records
-                .policy
-                .or(are_records_lost.then_some(GuardPolicy::Alert));
+            let policy = records.policy.or(are_records_lost.then_some(GuardPolicy::Alert));
             context.duties.send_modify(|duties| {
                 duties.policy = policy;
                 duties.are_records_lost = are_records_lost;
@@ -368,16 +350,11 @@ impl Instance {
                 };
             }
             // The cluster was promoted or chosen again, with another ledger.
-            if records
-                .promotion()
-                .is_some_and(|now| now.checkpoint.ledger != context.last.ledger)
-            {
+            if records.promotion().is_some_and(|now| now.checkpoint.ledger != context.last.ledger) {
                 return GuardEnd::RecordChanged;
             }
-            if let Some(StoredRecord {
-                record: StreamRecord::Following(_),
-                guard,
-            }) = &records.stored
+            if let Some(StoredRecord { record: StreamRecord::Following(_), guard }) =
+                &records.stored
             {
                 unchanged = unchanged.filter(|seen| seen.guard == *guard);
                 let seen = unchanged.get_or_insert_with(|| UnchangedCheckpoint {

@@ -81,12 +81,7 @@ pub(super) async fn open(
 
 async fn read_head(primary: &Cluster) -> Result<Head, String> {
     let time_limit = RESPONSE_WITHIN * u32::try_from(primary.endpoints().len()).unwrap_or(1);
-    match log_if_slow(
-        "connecting to the primary",
-        timeout(time_limit, Head::read(primary)),
-    )
-    .await
-    {
+    match log_if_slow("connecting to the primary", timeout(time_limit, Head::read(primary))).await {
         Ok(response) => response.map_err(|error| error.message.cause().to_string()),
         Err(_) => Err("the primary does not respond".to_owned()),
     }
@@ -104,9 +99,8 @@ async fn wait(
         let reader = args.open_for(since).await?;
         let catalog = reader.whole_catalog();
         let ranges = catalog.ranges();
-        let of_primary = ranges
-            .iter()
-            .filter(|range| range.timeline().cluster == committed.cluster);
+        let of_primary =
+            ranges.iter().filter(|range| range.timeline().cluster == committed.cluster);
         let last = of_primary.clone().next_back().map(Range::timeline);
         let group = of_primary
             .filter(|range| last.is_some_and(|last| catalog.are_joined(last, range.timeline())));
@@ -120,9 +114,7 @@ async fn wait(
             // A busy primary has advanced since `committed` was read.
             Some(range)
                 if is_ahead(range, committed)
-                    && read_head(primary)
-                        .await
-                        .is_ok_and(|head| is_ahead(range, head)) =>
+                    && read_head(primary).await.is_ok_and(|head| is_ahead(range, head)) =>
             {
                 let why = "the primary is behind the archive, so it was emptied or restored";
                 Coverage::OtherHistory(why.to_owned())
@@ -145,11 +137,7 @@ async fn wait(
             || newest.is_none() && ranges.iter().any(is_recent);
         drop(ranges);
         if is_last_attempt || !may_catch_up {
-            return Ok(Opened {
-                reader,
-                coverage,
-                timeline: last,
-            });
+            return Ok(Opened { reader, coverage, timeline: last });
         }
         sleep(LIST_EVERY).await;
     }
@@ -165,10 +153,7 @@ fn is_ahead(range: &Range<'_>, head: Head) -> bool {
 
 fn distance(range: &Range<'_>, head: Head) -> String {
     if range.timeline().is_watch() {
-        pluralize(
-            head.revision.0.abs_diff(range.revision_bound().0),
-            "revision",
-        )
+        pluralize(head.revision.0.abs_diff(range.revision_bound().0), "revision")
     } else {
         pluralize(range.last.distance_to(head.index), "log entry")
     }

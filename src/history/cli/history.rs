@@ -53,19 +53,13 @@ pub fn main(args: &Args, file: Option<ConfigFile>) -> Result<Exit, Fatal> {
     }
     let primary = args.primary.clone().check(args.tls.min_version)?;
     let runtime = etcd_syncer_command::runtime()?;
-    let Opened {
-        reader, coverage, ..
-    } = runtime.block_on(async {
-        let cluster = primary
-            .as_ref()
-            .map(|primary| primary.cluster(Role::PRIMARY, Duration::ZERO));
+    let Opened { reader, coverage, .. } = runtime.block_on(async {
+        let cluster =
+            primary.as_ref().map(|primary| primary.cluster(Role::PRIMARY, Duration::ZERO));
         let since = Target::Time(args.since.minus(LOOK_BACK));
         catch_up::open(&args.reader, since, cluster.as_ref()).await
     })?;
-    let format = Format {
-        as_json: args.reader.json,
-        shows_values: args.show_values,
-    };
+    let format = Format { as_json: args.reader.json, shows_values: args.show_values };
     let mut listing = Listing::new(args.since, args.until, format);
     let scan = history(&reader, &selection, args.since, &mut listing);
     let problems = runtime.block_on(with_progress(&reader, scan))?;
@@ -80,9 +74,7 @@ pub fn main(args: &Args, file: Option<ConfigFile>) -> Result<Exit, Fatal> {
         }
         let connections = Connections {
             config: file,
-            ..primary
-                .map(|primary| primary.primary_connections())
-                .unwrap_or_default()
+            ..primary.map(|primary| primary.primary_connections()).unwrap_or_default()
         };
         if selection.is_everything() {
             print_wrapped(

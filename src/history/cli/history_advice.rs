@@ -32,9 +32,7 @@ pub(super) struct Advice<'a> {
 fn select_exactly(keys: &[impl AsRef<[u8]>]) -> KeyArgs {
     let printed = keys.iter().map(|key| key.as_ref().escaped());
     KeyArgs {
-        pattern: printed
-            .map(|key| key.replace('*', r"\x2a").replace('?', r"\x3f"))
-            .collect(),
+        pattern: printed.map(|key| key.replace('*', r"\x2a").replace('?', r"\x3f")).collect(),
         ..KeyArgs::default()
     }
 }
@@ -50,8 +48,7 @@ fn select_outside(outside: &Outside) -> KeyArgs {
     if prefixes.iter().any(|prefix| prefix.is_empty()) {
         keys.pattern.push("*".to_owned());
     } else {
-        keys.prefix
-            .extend(prefixes.iter().map(|prefix| prefix.escaped()));
+        keys.prefix.extend(prefixes.iter().map(|prefix| prefix.escaped()));
     }
     keys
 }
@@ -59,9 +56,7 @@ fn select_outside(outside: &Outside) -> KeyArgs {
 impl Advice<'_> {
     pub(super) fn print(&self, deletions: &Deletions, vanished: &[Vanished]) -> Result<(), Fatal> {
         let undo = self.undo_command("changes", "FIRST-LAST", self.args.timeline);
-        print_wrapped(&format!(
-            "To undo bad writes or any other revisions: `{undo}`"
-        ))?;
+        print_wrapped(&format!("To undo bad writes or any other revisions: `{undo}`"))?;
         for vanished in vanished {
             self.print_vanished(vanished)?;
         }
@@ -126,15 +121,9 @@ impl Advice<'_> {
                 open.len()
             ))?;
         }
-        let omitted = open
-            .iter()
-            .filter(|deletion| !shown.contains(deletion))
-            .collect_vec();
+        let omitted = open.iter().filter(|deletion| !shown.contains(deletion)).collect_vec();
         if let Some((first, last)) = omitted.first().zip(omitted.last()) {
-            let missing: usize = omitted
-                .iter()
-                .map(|deletion| deletion.activity.missing)
-                .sum();
+            let missing: usize = omitted.iter().map(|deletion| deletion.activity.missing).sum();
             print_wrapped(&format!(
                 "NO COMMAND is shown for {} of them, with {}, at revisions {} to {}.",
                 omitted.len(),
@@ -191,11 +180,7 @@ impl Advice<'_> {
             missing => format!("To undo {what} ({missing} still missing)"),
         };
         let undo = self.undo_of_activity("deletions", activity, self.keys);
-        let preview = if activity.missing == 0 {
-            " --show-values"
-        } else {
-            ""
-        };
+        let preview = if activity.missing == 0 { " --show-values" } else { "" };
         print_wrapped(&format!("\n{purpose}:\n\n    {undo}{preview}"))?;
         self.print_outside(deletion)?;
         if !deletion.replaced.is_empty() {
@@ -223,9 +208,7 @@ impl Advice<'_> {
         }
         for record in &deletion.uninstalled {
             let undo = self.undo_of_activity("changes", record, &select_exactly(&[&record.prefix]));
-            print_wrapped(&format!(
-                "\nTo mark its Helm release as deployed again:\n\n    {undo}"
-            ))?;
+            print_wrapped(&format!("\nTo mark its Helm release as deployed again:\n\n    {undo}"))?;
         }
         Self::print_doubts(deletion)
     }
@@ -289,11 +272,7 @@ impl Advice<'_> {
         activity: &Activity,
         keys: &KeyArgs,
     ) -> Command {
-        let advice = Advice {
-            keys,
-            connections: self.connections.clone(),
-            ..*self
-        };
+        let advice = Advice { keys, connections: self.connections.clone(), ..*self };
         let before = Revision(activity.revisions.first.0 - 1);
         advice.undo_command(
             option,
@@ -308,22 +287,14 @@ impl Advice<'_> {
         revisions: &str,
         timeline: Option<Timeline>,
     ) -> Command {
-        let Self {
-            keys,
-            args,
-            reader,
-            connections,
-            ..
-        } = self;
+        let Self { keys, args, reader, connections, .. } = self;
         let mut undo = keys.repeat_in(Command::syncer("undo").option(option, revisions));
         if let Some(timeline) = args.timeline.or(timeline) {
             undo = undo.option("timeline", timeline);
         }
         let undo = args.repeat_in(undo, reader, connections.config.as_ref());
         if connections.primary.endpoints.is_empty() {
-            connections
-                .connect(undo)
-                .option("primary-endpoints", "PRIMARY")
+            connections.connect(undo).option("primary-endpoints", "PRIMARY")
         } else {
             connections.connect(undo)
         }

@@ -117,12 +117,7 @@ impl Observer for Listing {
 
 impl Listing {
     pub(super) fn new(since: Timestamp, until: Option<Timestamp>, format: Format) -> Self {
-        Self {
-            since,
-            until,
-            format,
-            ..Self::default()
-        }
+        Self { since, until, format, ..Self::default() }
     }
 
     fn covers(&self, time: Timestamp) -> bool {
@@ -137,9 +132,7 @@ impl Listing {
     pub(super) fn deletions(&self) -> Deletions {
         let mut deletions = Deletions::of(&self.removals, self.since);
         if let Some(until) = self.until {
-            deletions
-                .unusual
-                .retain(|deletion| deletion.activity.from <= until);
+            deletions.unusual.retain(|deletion| deletion.activity.from <= until);
             deletions.routine.retain(|activity| activity.from <= until);
             deletions.backlogs.retain(|activity| activity.from <= until);
         }
@@ -156,27 +149,17 @@ impl Listing {
         let mut lines = listed.entries;
         lines.push(String::new());
         if is_summary {
-            let unusual = deletions
-                .unusual
-                .iter()
-                .map(|deletion| deletion.activity.clone())
-                .collect_vec();
+            let unusual =
+                deletions.unusual.iter().map(|deletion| deletion.activity.clone()).collect_vec();
             lines = table("The largest bursts of updates", &listed.updates.largest());
             lines.extend(table("Deletions", &unusual));
         }
-        lines.extend(table(
-            "Deletions that look routine, and get no command",
-            &deletions.routine,
-        ));
+        lines.extend(table("Deletions that look routine, and get no command", &deletions.routine));
         ignore_broken_pipe(writeln!(io::stdout(), "{}", lines.join("\n")))?;
         for notice in &self.dropped_updates {
             print_wrapped(notice)?;
         }
-        let starts = reader
-            .catalog
-            .ranges()
-            .into_iter()
-            .map(|range| range.from());
+        let starts = reader.catalog.ranges().into_iter().map(|range| range.from());
         let from = starts.min().unwrap_or_default().max(self.since);
         let end = end_of(reader);
         let until = self.until.map_or(end, |until| until.min(end));
@@ -220,12 +203,7 @@ fn describe_reach(reader: &Reader, since: Timestamp) -> String {
     let begins = reader.log_begins.unwrap_or_default();
     if begins < since {
         format!("The archive's log reaches back to {begins}. For earlier changes, pass --since.")
-    } else if reader
-        .catalog
-        .long_term
-        .iter()
-        .any(|base| base.content.time < begins)
-    {
+    } else if reader.catalog.long_term.iter().any(|base| base.content.time < begins) {
         "The archive has no earlier changes, only the states of its long-term bases.".to_owned()
     } else {
         "The archive has no earlier changes.".to_owned()

@@ -48,9 +48,7 @@ pub(super) fn json_rows(
         });
         if let Some(past) = values {
             for (name, version) in [("old_value", change.before), ("new_value", change.after)] {
-                row[name] = value(past, version)?
-                    .map(|value| base64::encode(&value))
-                    .into();
+                row[name] = value(past, version)?.map(|value| base64::encode(&value)).into();
             }
         }
         rows.push(row);
@@ -81,11 +79,7 @@ pub(super) fn entries(
         if let Some(past) = values {
             let before = value(past, change.before)?.unwrap_or_default();
             let after = value(past, change.after)?.unwrap_or_default();
-            lines.extend(
-                diff(&before, &after)
-                    .iter()
-                    .map(|line| format!("      {line}")),
-            );
+            lines.extend(diff(&before, &after).iter().map(|line| format!("      {line}")));
         }
         entries.push(lines.join("\n"));
     }
@@ -122,25 +116,14 @@ pub(super) fn table(title: &str, rows: &[Activity]) -> Vec<String> {
     if rows.is_empty() {
         return Vec::new();
     }
-    let head = [
-        "FROM",
-        "REVISIONS",
-        "USER",
-        "KEYS",
-        "MISSING",
-        "COMMON PREFIX",
-    ];
+    let head = ["FROM", "REVISIONS", "USER", "KEYS", "MISSING", "COMMON PREFIX"];
     let mut cells = vec![head.map(str::to_owned)];
     let shown = most_important(rows, ROWS_SHOWN, |row| row.missing);
     cells.extend(shown.iter().map(|row| {
         [
             row.from.to_string(),
             row.revisions.to_string(),
-            if row.user.is_empty() {
-                "-".to_owned()
-            } else {
-                row.user.in_quotes()
-            },
+            if row.user.is_empty() { "-".to_owned() } else { row.user.in_quotes() },
             row.keys.to_string(),
             row.missing.to_string(),
             row.prefix.in_quotes(),
@@ -149,17 +132,12 @@ pub(super) fn table(title: &str, rows: &[Activity]) -> Vec<String> {
     let width = |column: usize| cells.iter().map(|row| row[column].len()).max().unwrap_or(0);
     let mut lines = vec![format!("{title}:")];
     for row in &cells {
-        let mut padded = row
-            .iter()
-            .enumerate()
-            .map(|(column, cell)| format!("{cell:0$}", width(column)));
+        let mut padded =
+            row.iter().enumerate().map(|(column, cell)| format!("{cell:0$}", width(column)));
         lines.push(padded.join("  ").trim_end().to_owned());
     }
     if rows.len() > shown.len() {
-        lines.push(format!(
-            "and {} more, none with more missing keys",
-            rows.len() - shown.len()
-        ));
+        lines.push(format!("and {} more, none with more missing keys", rows.len() - shown.len()));
     }
     lines.push(String::new());
     lines

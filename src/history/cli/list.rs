@@ -86,9 +86,7 @@ impl Row {
             first_revision: range.first.content.revision,
             bases: range.bases.len(),
             entries: range.first.content.index.distance_to(range.last),
-            bytes: bases
-                .chain(range.segments.iter().map(|segment| segment.bytes))
-                .sum(),
+            bytes: bases.chain(range.segments.iter().map(|segment| segment.bytes)).sum(),
         }
     }
 }
@@ -126,19 +124,11 @@ pub fn main(args: &Args) -> Result<Exit, Fatal> {
         latest: ends.iter().map(|end| end.timeline()).collect(),
         stopped_at: until.filter(|until| Timestamp::now().since(*until) > CURRENT_WITHIN),
         gaps: reader.catalog.gaps(),
-        problems: args
-            .verify
-            .then(|| runtime.block_on(with_progress(&reader, verify(&reader)))),
+        problems: args.verify.then(|| runtime.block_on(with_progress(&reader, verify(&reader)))),
     };
     output::print(&listing, args.reader.json, print)?;
-    let has_problems = listing
-        .problems
-        .is_some_and(|problems| !problems.is_empty());
-    Ok(if has_problems {
-        Exit::Negative
-    } else {
-        Exit::Ok
-    })
+    let has_problems = listing.problems.is_some_and(|problems| !problems.is_empty());
+    Ok(if has_problems { Exit::Negative } else { Exit::Ok })
 }
 
 /// A restorable range, a point or a gap. The order of the fields sorts the listing by time.
@@ -156,9 +146,7 @@ fn describe_range(range: &Row) -> String {
         Feed::Events => pluralize(range.entries, "watched revision"),
     };
     let link = if range.group == range.timeline {
-        range
-            .predecessor
-            .map(|timeline| format!(", follows {timeline}"))
+        range.predecessor.map(|timeline| format!(", follows {timeline}"))
     } else {
         Some(format!(", same history as {}", range.group))
     };
@@ -193,11 +181,7 @@ fn print(listing: &Listing, out: &mut impl Write) -> io::Result<()> {
             point.time,
             point.revision,
             HumanBytes(point.bytes),
-            if point.is_contradicted {
-                ", MAY BE WRONG"
-            } else {
-                ""
-            }
+            if point.is_contradicted { ", MAY BE WRONG" } else { "" }
         ),
     });
     for period in ranges.chain(gaps).chain(points).sorted() {
@@ -210,10 +194,7 @@ fn print(listing: &Listing, out: &mut impl Write) -> io::Result<()> {
     for used in &listing.keys {
         let objects = pluralize(used.objects, "object");
         let KeyUse { key, until, .. } = used;
-        writeln!(
-            out,
-            "key         {key} is needed for {objects}, up to {until}"
-        )?;
+        writeln!(out, "key         {key} is needed for {objects}, up to {until}")?;
     }
     for key in &listing.unused_keys {
         writeln!(out, "key         {key} is needed for no object")?;

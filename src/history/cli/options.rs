@@ -67,11 +67,8 @@ impl ReaderArgs {
     /// Lists every object.
     pub(super) async fn open(&self) -> Result<Reader, Fatal> {
         let store = self.url.clone().open(&self.stream.name)?;
-        log_if_slow(
-            "listing the archive",
-            Reader::open(store, self.timeline, self.primary_version),
-        )
-        .await
+        log_if_slow("listing the archive", Reader::open(store, self.timeline, self.primary_version))
+            .await
     }
 
     /// Adds the options with which another command reads the same archive, unless `file` has them.
@@ -124,9 +121,7 @@ pub struct TargetArgs {
 
 impl TargetArgs {
     pub(super) fn target(&self) -> Option<Target> {
-        let revision = self
-            .until_revision
-            .map(|number| Target::Revision(Revision(number)));
+        let revision = self.until_revision.map(|number| Target::Revision(Revision(number)));
         revision.or(self.until_time.map(Target::Time))
     }
 }

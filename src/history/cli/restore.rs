@@ -84,9 +84,7 @@ pub fn main(
     let runtime = etcd_syncer_command::runtime()?;
     let file = &args.output;
     let target = args.target.target().unwrap_or(Target::Latest);
-    let pending = data_dir
-        .filter(|_| target == Target::Latest)
-        .and_then(PendingUploads::read);
+    let pending = data_dir.filter(|_| target == Target::Latest).and_then(PendingUploads::read);
     let reader = match &pending {
         Some(pending) => runtime.block_on(log_if_slow(
             "waiting for the instance's pending uploads",
@@ -95,19 +93,11 @@ pub fn main(
         None => runtime.block_on(args.reader.open_history_of(target))?,
     };
     if target == Target::Latest {
-        let command = args
-            .reader
-            .repeat_in(args.as_command(config), &reader, config);
-        runtime.block_on(restore_candidates::refuse_if_several(
-            &args.reader,
-            &reader,
-            &command,
-        ))?;
+        let command = args.reader.repeat_in(args.as_command(config), &reader, config);
+        runtime.block_on(restore_candidates::refuse_if_several(&args.reader, &reader, &command))?;
     }
-    let restored = runtime.block_on(with_progress(
-        &reader,
-        restore(&reader, target, file, args.force),
-    ))?;
+    let restored =
+        runtime.block_on(with_progress(&reader, restore(&reader, target, file, args.force)))?;
     if let Some(pending) = &pending {
         pending.warn_if_omitted(&restored.at);
     }
@@ -124,11 +114,8 @@ pub fn main(
         }
         tracing::warn!("{note}");
     }
-    let members = if args.initial_cluster.is_empty() {
-        &restored.members
-    } else {
-        &args.initial_cluster
-    };
+    let members =
+        if args.initial_cluster.is_empty() { &restored.members } else { &args.initial_cluster };
     // Another token gives another cluster ID, which keeps surviving members out.
     let token = format!("restored-{}", Timestamp::now().0);
     let mut restore = restore_commands(file, members, &token, Destination::CurrentDirectory);
@@ -136,12 +123,7 @@ pub fn main(
         restore = restore.into_iter().map(Command::without_etcdutl).collect();
     }
     output::print(
-        &Report {
-            file,
-            restored,
-            restore,
-            is_latest: target == Target::Latest,
-        },
+        &Report { file, restored, restore, is_latest: target == Target::Latest },
         args.reader.json,
         print,
     )?;
@@ -149,13 +131,7 @@ pub fn main(
 }
 
 fn print(report: &Report<'_>, out: &mut impl Write) -> io::Result<()> {
-    let Restored {
-        at,
-        keys,
-        leases,
-        users,
-        ..
-    } = &report.restored;
+    let Restored { at, keys, leases, users, .. } = &report.restored;
     writeln!(
         out,
         "{}: {}, {} and {} of cluster {} at revision {}, as of {}",
@@ -179,10 +155,7 @@ fn print(report: &Report<'_>, out: &mut impl Write) -> io::Result<()> {
          their caches.\n",
         report.restored.bump_revision
     )?;
-    report
-        .restore
-        .iter()
-        .try_for_each(|command| writeln!(out, "    {command}"))?;
+    report.restore.iter().try_for_each(|command| writeln!(out, "    {command}"))?;
     writeln!(out, "\n{}", initial_cluster::OWNER_ADVICE)?;
     writeln!(
         out,

@@ -106,10 +106,7 @@ async fn read(args: &Args) -> Result<Source, Fatal> {
 fn print_heading(args: &Args, at: &PastPosition, modified: Revision) -> io::Result<()> {
     let out = &mut io::stderr();
     let position = at.describe();
-    writeln!(
-        out,
-        "The value {position}. It was written at revision {modified}."
-    )?;
+    writeln!(out, "The value {position}. It was written at revision {modified}.")?;
     if let PastPosition::Archive(reached) = at {
         if args.target.target().is_none() {
             warn_if_old(reached.time, out)?;
@@ -120,17 +117,10 @@ fn print_heading(args: &Args, at: &PastPosition, modified: Revision) -> io::Resu
 }
 
 fn not_found(key: &[u8], source: &Source) -> Fatal {
-    let mut text = message![format!(
-        "{} did not exist {}",
-        key.in_quotes(),
-        source.at.describe()
-    )];
+    let mut text = message![format!("{} did not exist {}", key.in_quotes(), source.at.describe())];
     let keys = source.past.state.keys().map(|(other, _)| other);
     let similar = keys.filter(|other| other.starts_with(key) || name(other) == name(key));
-    let similar = similar
-        .take(SIMILAR_KEYS_SHOWN)
-        .map(<[u8]>::in_quotes)
-        .join(", ");
+    let similar = similar.take(SIMILAR_KEYS_SHOWN).map(<[u8]>::in_quotes).join(", ");
     if !similar.is_empty() {
         text = text.with_hint(format!("similar keys include {similar}"));
     }

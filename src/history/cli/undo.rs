@@ -90,12 +90,8 @@ impl Args {
     }
 
     fn extent(&self) -> Option<Extent> {
-        let deletions = self
-            .deletions
-            .map(|range| Extent::Range(Reverted::Deletions, range));
-        let changes = self
-            .changes
-            .map(|range| Extent::Range(Reverted::Changes, range));
+        let deletions = self.deletions.map(|range| Extent::Range(Reverted::Deletions, range));
+        let changes = self.changes.map(|range| Extent::Range(Reverted::Changes, range));
         let whole_file = self.file.snapshot.as_ref().map(|_| Target::Latest);
         let target = self.target.target().or(whole_file);
         deletions.or(changes).or(target.map(Extent::Until))
@@ -146,20 +142,14 @@ async fn run(
 ) -> Result<Exit, Fatal> {
     let cluster = log_if_slow("connecting to the primary", primary.connect(Role::PRIMARY)).await?;
     let header = cluster.find_reachable_endpoint().await;
-    let id = header
-        .map_err(|failure| cluster.fatal("read", &failure))?
-        .cluster;
+    let id = header.map_err(|failure| cluster.fatal("read", &failure))?.cluster;
     let name = primary.connection_flags.name(id);
     check_standby(args, primary, id).await?;
     let stream = &args.reader.stream.name;
     // The archive would never catch up with a frozen cluster.
     check_is_primary(&[], &cluster, primary, stream).await?;
     let read_plan = || Box::pin(args.plan(&cluster, selection, extent));
-    let Plan {
-        mut undo,
-        reader,
-        coverage,
-    } = read_plan().await?;
+    let Plan { mut undo, reader, coverage } = read_plan().await?;
 
     let mut values = args.show_values.then(CurrentValues::new);
     let preview = async {
@@ -176,11 +166,7 @@ async fn run(
         descends(&undo, reader.as_ref(), &cluster, id, stream).await
     };
     let is_related = log_if_slow("reading the keys", preview).await?;
-    let report = Report {
-        extent,
-        values,
-        as_json: args.reader.json,
-    };
+    let report = Report { extent, values, as_json: args.reader.json };
     let pending = undo.pending().count();
     let is_final = args.dry_run || pending == 0;
     if is_final || !report.as_json {
@@ -196,8 +182,7 @@ async fn run(
         tracing::warn!("WARNING: the free space is unknown, because no member reports a quota");
     }
     if !is_final {
-        undo.items
-            .retain(|item| report.as_json || item.state.is_pending());
+        undo.items.retain(|item| report.as_json || item.state.is_pending());
         if !args.yes {
             let question = format!("\nWrite {} to {name}?", pluralize(pending, "key"));
             confirm(&question, "undo cancelled: nothing was changed")?;
@@ -219,11 +204,7 @@ async fn run(
         write(&mut undo, &cluster, &report).await?;
     }
     let is_complete = undo.count(UndoState::Conflict) == 0 && undo.errors.is_empty();
-    Ok(if is_complete {
-        Exit::Ok
-    } else {
-        Exit::Negative
-    })
+    Ok(if is_complete { Exit::Ok } else { Exit::Negative })
 }
 
 /// Whether Kubernetes would keep the objects, and could read them.
@@ -238,8 +219,7 @@ async fn check_objects(undo: &Undo, cluster: &Cluster, is_forced: bool) -> Resul
 
 async fn write(undo: &mut Undo, cluster: &Cluster, report: &Report) -> Result<(), Fatal> {
     let applied = log_if_slow("writing the keys", undo.apply(cluster)).await;
-    undo.items
-        .retain(|item| report.as_json || !item.state.is_pending());
+    undo.items.retain(|item| report.as_json || !item.state.is_pending());
     report.print_result(undo)?;
     applied
 }
@@ -259,12 +239,7 @@ async fn check_standby(args: &Args, cluster: &ClusterConfig, id: ClusterId) -> R
     if is_known || args.force || args.file.snapshot.is_some() {
         return Ok(());
     }
-    let Some(successor) = args
-        .reader
-        .open_for(Target::Latest)
-        .await?
-        .replacement_of(id)
-    else {
+    let Some(successor) = args.reader.open_for(Target::Latest).await?.replacement_of(id) else {
         return Ok(());
     };
     let text = message![
@@ -284,11 +259,7 @@ fn check_is_unique(namespace: &Namespace, undo: &Undo) -> Result<(), Fatal> {
         return Ok(());
     };
     let text = message![
-        format!(
-            "--namespace matches both {} and {}",
-            one.in_quotes(),
-            other.in_quotes()
-        ),
+        format!("--namespace matches both {} and {}", one.in_quotes(), other.in_quotes()),
         hint = "select the keys of one Kubernetes cluster with --pattern"
     ];
     Err(Fatal::new(Cause::Failed, text).with_id("namespace-ambiguous"))
@@ -301,11 +272,7 @@ fn check_is_archived(
     name: &str,
     is_forced: bool,
 ) -> Result<(), Fatal> {
-    let latest = reader
-        .whole_catalog()
-        .ranges()
-        .last()
-        .map(|range| range.timeline().cluster);
+    let latest = reader.whole_catalog().ranges().last().map(|range| range.timeline().cluster);
     if latest == Some(id) || is_forced {
         return Ok(());
     }
@@ -320,25 +287,15 @@ fn check_is_archived(
 /// A key may have been restored, and then deleted on purpose, where the archive does not show it.
 /// An operator decides that at the prompt, and a script with an option.
 fn check_later_changes(undo: &Undo, args: &Args, is_reviewed: bool) -> Result<(), Fatal> {
-    let Some(reason) = undo
-        .unseen
-        .first()
-        .filter(|_| undo.count(UndoState::Missing) > 0)
-    else {
+    let Some(reason) = undo.unseen.first().filter(|_| undo.count(UndoState::Missing) > 0) else {
         return Ok(());
     };
-    let finding = message![
-        "the missing keys may have been deleted again on purpose: ",
-        reason
-    ];
+    let finding = message!["the missing keys may have been deleted again on purpose: ", reason];
     if is_reviewed || args.force || args.overwrite {
         tracing::warn!("WARNING: {finding}");
         return Ok(());
     }
-    let text = message![
-        finding,
-        hint = "check the preview, and pass --force to restore them"
-    ];
+    let text = message![finding, hint = "check the preview, and pass --force to restore them"];
     Err(Fatal::new(Cause::Failed, text).with_id("later-changes-unknown"))
 }
 
@@ -363,10 +320,7 @@ fn warn_of_skipped_updates(undo: &Undo) {
                  encryption hides whether that update marked it for deletion",
                 item.key.in_quotes()
             ),
-            hint = format!(
-                "if you changed it yourself, start the range at {}",
-                update.0 + 1
-            )
+            hint = format!("if you changed it yourself, start the range at {}", update.0 + 1)
         ];
         tracing::warn!("{warning}");
     }
@@ -396,10 +350,7 @@ fn check_start(undo: &Undo) -> Result<(), Fatal> {
 fn check_unrelated(undo: &Undo, name: &str, is_forced: bool) -> Result<(), Fatal> {
     let finding = match &undo.at {
         PastPosition::Archive(at) => {
-            format!(
-                "{name} is not known to descend from the archived timeline {}",
-                at.timeline
-            )
+            format!("{name} is not known to descend from the archived timeline {}", at.timeline)
         }
         PastPosition::Snapshot { snapshot, .. } => format!(
             "{snapshot} may be a snapshot of another cluster: the keys do not show that {name} \
@@ -412,10 +363,7 @@ fn check_unrelated(undo: &Undo, name: &str, is_forced: bool) -> Result<(), Fatal
         return Ok(());
     }
     let text = message![
-        format!(
-            "{finding}, and {} would be overwritten",
-            pluralize(overwritten, "key")
-        ),
+        format!("{finding}, and {} would be overwritten", pluralize(overwritten, "key")),
         hint = "check --primary-endpoints, and --archive or --snapshot",
         hint = "if both are right, pass --missing-only or --force"
     ];

@@ -49,20 +49,14 @@ pub(super) async fn of_archive(
         Ok::<_, Fatal>(opened)
     };
     let mut undo;
-    let Opened {
-        reader, coverage, ..
-    } = if let Extent::Until(target) = extent {
+    let Opened { reader, coverage, .. } = if let Extent::Until(target) = extent {
         let mut reader = args.open_for(since).await?;
         if reader.catalog.choose(target).is_err() {
             reader = open_latest().await?.reader;
         }
         undo = with_progress(&reader, Undo::plan(&reader, selection, extent, None)).await?;
         if !undo.items.iter().any(UndoItem::may_be_lock) {
-            return Ok(Plan {
-                undo,
-                reader: Some(reader),
-                coverage: None,
-            });
+            return Ok(Plan { undo, reader: Some(reader), coverage: None });
         }
         let latest = open_latest().await?;
         let releases = undo.find_releases(&latest.reader, selection, target, latest.timeline);
@@ -75,8 +69,7 @@ pub(super) async fn of_archive(
             Undo::plan(&latest.reader, selection, extent, latest.timeline),
         )
         .await?;
-        undo.unseen
-            .extend(latest.coverage.doubt().map(|doubt| message!["{doubt}"]));
+        undo.unseen.extend(latest.coverage.doubt().map(|doubt| message!["{doubt}"]));
         if let Coverage::OtherHistory(_) = latest.coverage {
             undo.include_lost_repairs();
         }
@@ -85,11 +78,7 @@ pub(super) async fn of_archive(
     if coverage.doubt().is_some() {
         undo.assume_releases();
     }
-    Ok(Plan {
-        undo,
-        reader: Some(reader),
-        coverage: Some(coverage),
-    })
+    Ok(Plan { undo, reader: Some(reader), coverage: Some(coverage) })
 }
 
 /// These keys are only listed, so a latest state that cannot be read does not prevent the undo.
@@ -104,11 +93,7 @@ pub(super) async fn add_created_keys(
         if let Some(doubt) = latest.coverage.doubt() {
             tracing::warn!("WARNING: the latest created keys may not be listed, because {doubt}");
         }
-        with_progress(
-            &latest.reader,
-            undo.add_created_keys(&latest.reader, selection),
-        )
-        .await
+        with_progress(&latest.reader, undo.add_created_keys(&latest.reader, selection)).await
     };
     if let Err(error) = Box::pin(adding).await {
         let why = error.message.cause();

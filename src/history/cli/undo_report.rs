@@ -21,12 +21,8 @@ use crate::{PastPosition, directory};
 
 /// The limit for each list. JSON has all keys, and whole values.
 const KEYS_SHOWN: usize = 20;
-const LEFT_TO_KUBERNETES: [UndoState; 4] = [
-    UndoState::UnfinishedJob,
-    UndoState::Hidden,
-    UndoState::Rebuilt,
-    UndoState::Transient,
-];
+const LEFT_TO_KUBERNETES: [UndoState; 4] =
+    [UndoState::UnfinishedJob, UndoState::Hidden, UndoState::Rebuilt, UndoState::Transient];
 
 pub(super) type CurrentValues = HashMap<Bytes, Vec<u8>>;
 
@@ -62,10 +58,9 @@ impl Report {
             return self.print_json(undo);
         }
         let mut heading = Vec::from(match self.extent {
-            Extent::Until(_) => format!(
-                "The keys {}. Keys created later are kept.\n",
-                undo.at.describe()
-            ),
+            Extent::Until(_) => {
+                format!("The keys {}. Keys created later are kept.\n", undo.at.describe())
+            }
             Extent::Range(Reverted::Deletions, range) => {
                 format!(
                     "The keys that were deleted at revision {range}. No other key is changed.\n"
@@ -89,11 +84,7 @@ impl Report {
                  or that is not a lock, select that key, and pass --overwrite.",
             )?;
         }
-        if undo
-            .items
-            .iter()
-            .any(|item| LEFT_TO_KUBERNETES.contains(&item.state))
-        {
+        if undo.items.iter().any(|item| LEFT_TO_KUBERNETES.contains(&item.state)) {
             print_wrapped(
                 "\nTo restore an object that is left to Kubernetes, pass its whole key as a \
                  --pattern. --dry-run --json lists those keys.",
@@ -112,30 +103,19 @@ impl Report {
     }
 
     pub(super) fn print_result(&self, undo: &Undo) -> Result<(), Fatal> {
-        if self.as_json {
-            self.print_json(undo)
-        } else {
-            print_keys(undo, None)
-        }
+        if self.as_json { self.print_json(undo) } else { print_keys(undo, None) }
     }
 
     fn print_json(&self, undo: &Undo) -> Result<(), Fatal> {
         let mut json = Json {
             at: &undo.at,
             keys: BTreeMap::new(),
-            errors: undo
-                .errors
-                .iter()
-                .map(|(key, reason)| (key.escaped(), reason))
-                .collect(),
+            errors: undo.errors.iter().map(|(key, reason)| (key.escaped(), reason)).collect(),
             written: undo.written,
             values: BTreeMap::new(),
         };
         for item in &undo.items {
-            json.keys
-                .entry(item.state)
-                .or_default()
-                .push(item.key.escaped());
+            json.keys.entry(item.state).or_default().push(item.key.escaped());
             if let Some(current) = &self.values {
                 let values = JsonValues {
                     old: old_value(undo, item)?.map(|value| base64::encode(&value)),
@@ -149,9 +129,7 @@ impl Report {
 }
 
 fn old_value(undo: &Undo, item: &UndoItem) -> Result<Option<Bytes>, Fatal> {
-    (item.state != UndoState::Created)
-        .then(|| undo.value_to_write(item))
-        .transpose()
+    (item.state != UndoState::Created).then(|| undo.value_to_write(item)).transpose()
 }
 
 fn title(state: UndoState) -> &'static str {
@@ -186,14 +164,8 @@ fn print_keys(undo: &Undo, values: Option<&CurrentValues>) -> Result<(), Fatal> 
     let mut lines = Vec::new();
     for (state, mut items) in lists {
         let written = undo.written.filter(|_| state == UndoState::Restored);
-        let at = written
-            .map(|range| format!(", at revision {range}"))
-            .unwrap_or_default();
-        lines.push(format!(
-            "\n{}: {}{at}",
-            title(state),
-            pluralize(items.len(), "key")
-        ));
+        let at = written.map(|range| format!(", at revision {range}")).unwrap_or_default();
+        lines.push(format!("\n{}: {}{at}", title(state), pluralize(items.len(), "key")));
         if matches!(
             state,
             UndoState::Restored
@@ -212,24 +184,14 @@ fn print_keys(undo: &Undo, values: Option<&CurrentValues>) -> Result<(), Fatal> 
         let is_failure = matches!(state, UndoState::Conflict | UndoState::Failed);
         let shown = if is_failure { items.len() } else { KEYS_SHOWN };
         for item in items.iter().take(shown) {
-            let reason = undo
-                .errors
-                .get(&item.key)
-                .map(|reason| format!(": {}", printable(reason)));
-            lines.push(format!(
-                "    {}{}",
-                item.key.escaped(),
-                reason.unwrap_or_default()
-            ));
+            let reason =
+                undo.errors.get(&item.key).map(|reason| format!(": {}", printable(reason)));
+            lines.push(format!("    {}{}", item.key.escaped(), reason.unwrap_or_default()));
             if let Some(values) = values
                 && let Some(old) = old_value(undo, item)?
             {
                 let current = values.get(&item.key).map_or(&[][..], Vec::as_slice);
-                lines.extend(
-                    diff(current, &old)
-                        .iter()
-                        .map(|line| format!("      {line}")),
-                );
+                lines.extend(diff(current, &old).iter().map(|line| format!("      {line}")));
             }
         }
         if items.len() > shown {
@@ -241,9 +203,7 @@ fn print_keys(undo: &Undo, values: Option<&CurrentValues>) -> Result<(), Fatal> 
         }
         if total > items.len() {
             let maintained = total - items.len();
-            lines.push(format!(
-                "    {maintained} that Kubernetes maintains by itself"
-            ));
+            lines.push(format!("    {maintained} that Kubernetes maintains by itself"));
         }
     }
     ignore_broken_pipe(writeln!(io::stdout(), "{}", lines.join("\n")))
@@ -252,13 +212,9 @@ fn print_keys(undo: &Undo, values: Option<&CurrentValues>) -> Result<(), Fatal> 
 /// Shows whether a long list has keys that do not belong to the accident.
 fn by_directory(items: &[&UndoItem]) -> Vec<String> {
     let counts = items.iter().counts_by(|item| directory(&item.key));
-    let heading = format!(
-        "  In {}, the largest first:",
-        pluralize(counts.len(), "directory")
-    );
-    let largest = counts
-        .into_iter()
-        .k_smallest_by_key(KEYS_SHOWN, |(name, count)| (Reverse(*count), *name));
+    let heading = format!("  In {}, the largest first:", pluralize(counts.len(), "directory"));
+    let largest =
+        counts.into_iter().k_smallest_by_key(KEYS_SHOWN, |(name, count)| (Reverse(*count), *name));
     let rows = largest.map(|(name, count)| format!("    {count:>7}  {}", name.in_quotes()));
     [heading].into_iter().chain(rows).collect()
 }

@@ -24,9 +24,7 @@ fn of_object(decoded: &Decoded, value: &[u8]) -> String {
     let note = decoded.note.as_ref().map(|note| format!("# {note}\n"));
     // Any client's text can look like a damaged object in JSON.
     let text = || value.starts_with(b"{").then(|| as_text(value));
-    note.into_iter()
-        .chain(decoded.to_yaml().or_else(text))
-        .collect()
+    note.into_iter().chain(decoded.to_yaml().or_else(text)).collect()
 }
 
 /// Escapes control characters other than newlines and tabs, and bytes that are no UTF-8.
@@ -62,17 +60,11 @@ pub(super) fn diff(from: &[u8], to: &[u8]) -> Vec<String> {
         }
     }
     let [from, to] = texts.map(|text| in_short_lines(&text));
-    let diff = TextDiff::configure()
-        .timeout(DIFF_WITHIN)
-        .diff_lines(&from, &to);
+    let diff = TextDiff::configure().timeout(DIFF_WITHIN).diff_lines(&from, &to);
     let mut lines = Vec::new();
     for operation in diff.grouped_ops(2).iter().flatten() {
         for change in diff.iter_changes(operation) {
-            lines.push(format!(
-                "{} {}",
-                change.tag(),
-                change.value().trim_end_matches('\n')
-            ));
+            lines.push(format!("{} {}", change.tag(), change.value().trim_end_matches('\n')));
         }
     }
     if lines.len() > DIFF_LINES_SHOWN {

@@ -78,12 +78,8 @@ impl Deletions {
         let mut verdicts = classify(all);
         let groups = group(all, &mut verdicts);
         let groups = join_possible_marks(all, join_steps(all, &groups));
-        let recent = groups
-            .iter()
-            .filter(|group| group.last.request.time >= since);
-        let unusual = recent
-            .filter_map(|group| group.describe(removals, &verdicts))
-            .collect();
+        let recent = groups.iter().filter(|group| group.last.request.time >= since);
+        let unusual = recent.filter_map(|group| group.describe(removals, &verdicts)).collect();
         for group in &groups {
             verdicts[group.whole_revisions(all)].fill(Verdict::Unusual);
         }
@@ -91,11 +87,7 @@ impl Deletions {
             let mut series = BTreeMap::<_, Vec<_>>::new();
             for (removal, verdict) in all.iter().zip(&verdicts) {
                 if *verdict == wanted && removal.request.time >= since {
-                    let name = (
-                        removal.stretch,
-                        &removal.request.user,
-                        collection(&removal.key),
-                    );
+                    let name = (removal.stretch, &removal.request.user, collection(&removal.key));
                     series.entry(name).or_default().push(removal);
                 }
             }
@@ -137,20 +129,13 @@ impl Group<'_> {
 
     fn possibly_marked(&self, encrypted: &EncryptedUpdates) -> Vec<Activity> {
         let objects = encrypted.by_key.iter().filter_map(|(key, updates)| {
-            let last = &updates
-                .back()
-                .filter(|update| self.is_near(&update.request))?
-                .request;
-            let first = updates
-                .iter()
-                .find(|update| self.is_near(&update.request))?;
+            let last = &updates.back().filter(|update| self.is_near(&update.request))?.request;
+            let first = updates.iter().find(|update| self.is_near(&update.request))?;
             let mut activity = Activity::begin(&first.request, key);
             activity.extend(last, key);
             Some(activity)
         });
-        objects
-            .sorted_by_key(|object| object.revisions.first)
-            .collect()
+        objects.sorted_by_key(|object| object.revisions.first).collect()
     }
 
     fn describe(&self, history: &Removals, verdicts: &[Verdict]) -> Option<Deletion> {
@@ -163,10 +148,7 @@ impl Group<'_> {
         let routine =
             indexes.filter(|index| verdicts[*index] != Verdict::Unusual && all[*index].is_missing);
         let earlier = removals.iter().filter_map(|removal| {
-            let mut updates = removal
-                .possible_marks
-                .iter()
-                .map(|update| update.request.revision);
+            let mut updates = removal.possible_marks.iter().map(|update| update.request.revision);
             updates.rfind(|update| *update < self.start.revision)
         });
         let visible = self.first.request.revision;
@@ -186,9 +168,8 @@ impl Group<'_> {
                 .map(|removal| removal.key.clone())
                 .collect()
         };
-        let is_unfinished = removals
-            .iter()
-            .any(|removal| removal.is_missing && removal.ended.is_none());
+        let is_unfinished =
+            removals.iter().any(|removal| removal.is_missing && removal.ended.is_none());
         let ends = removals.iter().filter_map(|removal| removal.ended);
         let last_end = ends.fold(activity.revisions.last, Revision::max);
         Some(Deletion {
@@ -261,11 +242,7 @@ fn group<'a>(all: &'a [Removal], verdicts: &mut [Verdict]) -> Vec<Group<'a>> {
             group.last = removal;
         } else {
             marked.clear();
-            groups.push(Group {
-                first: removal,
-                last: removal,
-                start: request,
-            });
+            groups.push(Group { first: removal, last: removal, start: request });
         }
         if removal.began_with_mark() && !is_content {
             marked.insert(name(&removal.key), removal);
@@ -276,17 +253,12 @@ fn group<'a>(all: &'a [Removal], verdicts: &mut [Verdict]) -> Vec<Group<'a>> {
 
 fn join_steps<'a>(all: &[Removal], groups: &[Group<'a>]) -> Vec<Group<'a>> {
     let is_missing = |group: &Group<'_>| {
-        all[group.whole_revisions(all)]
-            .iter()
-            .any(|removal| removal.is_missing)
+        all[group.whole_revisions(all)].iter().any(|removal| removal.is_missing)
     };
     let mut joined = Vec::new();
     let mut rest = groups;
     while let Some(first) = rest.first() {
-        let pace = rest
-            .get(1)
-            .map(|next| first.pause_before(next.start))
-            .unwrap_or_default();
+        let pace = rest.get(1).map(|next| first.pause_before(next.start)).unwrap_or_default();
         let steady = (pace * 2 / 3).max(PAUSE_MAX)..(pace * 3 / 2).min(STEP_PAUSE_MAX);
         let steps = rest.iter().tuple_windows().take_while(|(group, next)| {
             group.last.stretch == next.last.stretch
@@ -296,10 +268,7 @@ fn join_steps<'a>(all: &[Removal], groups: &[Group<'a>]) -> Vec<Group<'a>> {
         });
         let steps = 1 + steps.count();
         let count = if steps >= STEPS_MIN { steps } else { 1 };
-        joined.push(Group {
-            last: rest[count - 1].last,
-            ..*first
-        });
+        joined.push(Group { last: rest[count - 1].last, ..*first });
         rest = &rest[count..];
     }
     joined
@@ -321,20 +290,11 @@ fn join_possible_marks<'a>(all: &'a [Removal], groups: Vec<Group<'a>>) -> Vec<Gr
                 })
         };
         if let Some(previous) = joined.pop_if(is_after_mark) {
-            group = Group {
-                last: group.last,
-                ..previous
-            };
+            group = Group { last: group.last, ..previous };
         }
         let visible = &group.first.request;
-        let window = if group.first.began_with_mark() {
-            MARKS_WITHIN
-        } else {
-            PAUSE_MAX
-        };
-        let previous = joined
-            .last()
-            .filter(|previous| previous.last.stretch == group.last.stretch);
+        let window = if group.first.began_with_mark() { MARKS_WITHIN } else { PAUSE_MAX };
+        let previous = joined.last().filter(|previous| previous.last.stretch == group.last.stretch);
         for removal in removals {
             let mut updates = removal.possible_marks.iter().rev();
             let last = updates.find(|update| update.request.revision < visible.revision);
@@ -345,11 +305,8 @@ fn join_possible_marks<'a>(all: &'a [Removal], groups: Vec<Group<'a>>) -> Vec<Gr
             }) else {
                 continue;
             };
-            let mark = &updates
-                .take_while(|update| update.began_hook)
-                .last()
-                .unwrap_or(last)
-                .request;
+            let mark =
+                &updates.take_while(|update| update.began_hook).last().unwrap_or(last).request;
             if mark.revision < group.start.revision
                 && previous.is_none_or(|previous| previous.last.request.revision < mark.revision)
             {

@@ -37,10 +37,7 @@ impl EncryptedUpdates {
         let Some(before) = change.before else {
             return self.note_creation(&change.key, request);
         };
-        if change
-            .after
-            .is_none_or(|after| after.mark != DeletionMark::Hidden)
-        {
+        if change.after.is_none_or(|after| after.mark != DeletionMark::Hidden) {
             return;
         }
         if let Some(release) = helm_release_of(&change.key) {
@@ -57,10 +54,7 @@ impl EncryptedUpdates {
             self.last_updated_record = (!is_first).then(|| change.key.clone());
         }
         let updates = self.by_key.entry(change.key.clone()).or_default();
-        updates.push_back(PossibleMark {
-            request: Rc::clone(request),
-            began_hook: false,
-        });
+        updates.push_back(PossibleMark { request: Rc::clone(request), began_hook: false });
         forget_old(updates, request);
     }
 
@@ -83,10 +77,7 @@ impl EncryptedUpdates {
         deletion: &Request,
         created: Revision,
     ) -> bool {
-        let Some(updates) = self
-            .by_key
-            .get(record)
-            .filter(|_| helm_release_of(record).is_some())
+        let Some(updates) = self.by_key.get(record).filter(|_| helm_release_of(record).is_some())
         else {
             return false;
         };

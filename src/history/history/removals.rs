@@ -116,12 +116,8 @@ impl Clock {
     }
 
     fn time_of(&self, revision: Revision) -> Timestamp {
-        let earlier = self
-            .samples
-            .partition_point(|sample| sample.revision <= revision);
-        self.samples[..earlier]
-            .last()
-            .map_or(self.resumed, |sample| sample.time)
+        let earlier = self.samples.partition_point(|sample| sample.revision <= revision);
+        self.samples[..earlier].last().map_or(self.resumed, |sample| sample.time)
     }
 }
 
@@ -134,10 +130,7 @@ impl Removals {
         }
         self.clock.resume(keys, resumption.time);
         // A key whose repair was lost is missing again.
-        let lost = resumption
-            .rolled_back
-            .iter()
-            .filter(|change| change.after.is_none());
+        let lost = resumption.rolled_back.iter().filter(|change| change.after.is_none());
         let mut lost: HashSet<_> = lost.map(|change| &change.key).collect();
         for (index, removal) in self.all.iter_mut().enumerate().rev() {
             if lost.remove(&removal.key) {
@@ -185,16 +178,12 @@ impl Removals {
             self.all[index].ended.get_or_insert(request.revision);
             self.note_value(index, after.digest, Replacement::Created);
         } else if let Some(&index) = self.replaced.get(&change.key)
-            && change
-                .before
-                .is_none_or(|before| before.digest != after.digest)
+            && change.before.is_none_or(|before| before.digest != after.digest)
         {
             self.note_value(index, after.digest, Replacement::ChangedAgain);
         }
         if change.before.is_none() {
-            self.stretch
-                .last_creations
-                .insert(collection(&change.key), request.revision);
+            self.stretch.last_creations.insert(collection(&change.key), request.revision);
         }
         self.stretch.encrypted.note_put(change, request);
     }
@@ -211,9 +200,7 @@ impl Removals {
     }
 
     pub(super) fn encrypted_updates(&self, stretch: usize) -> &EncryptedUpdates {
-        self.earlier_updates
-            .get(stretch)
-            .unwrap_or(&self.stretch.encrypted)
+        self.earlier_updates.get(stretch).unwrap_or(&self.stretch.encrypted)
     }
 
     fn add(&mut self, change: &KeyChange, before: KeyVersion, request: &Rc<Request>) {

@@ -48,18 +48,11 @@ fn helm_actions(all: &[Removal]) -> Vec<Option<HelmAction>> {
         .into_group_map();
     let action = |removal: &Removal| {
         let revision = removal.request.revision;
-        let mut records = uninstalled
-            .get(helm_release_of(&removal.key)?)
-            .into_iter()
-            .flatten();
+        let mut records = uninstalled.get(helm_release_of(&removal.key)?).into_iter().flatten();
         let is_uninstall = records.any(|newest| {
             newest.created < revision && newest.ended.is_none_or(|end| revision <= end)
         });
-        Some(if is_uninstall {
-            HelmAction::Uninstall
-        } else {
-            HelmAction::Prune
-        })
+        Some(if is_uninstall { HelmAction::Uninstall } else { HelmAction::Prune })
     };
     all.iter().map(action).collect()
 }
@@ -73,12 +66,7 @@ pub(super) fn classify(all: &[Removal]) -> Vec<Verdict> {
         for (index, removal) in all.iter().enumerate() {
             let request = &removal.request;
             if verdicts[index] == Verdict::Unusual {
-                let name = (
-                    &request.user,
-                    request.kind,
-                    actions[index],
-                    kind_of_key(&removal.key),
-                );
+                let name = (&request.user, request.kind, actions[index], kind_of_key(&removal.key));
                 series.entry(name).or_default().push(index);
             }
         }
@@ -106,11 +94,8 @@ struct Usual {
 impl Usual {
     fn classify(&self, all: &[Removal], indexes: &[usize], verdicts: &mut [Verdict]) {
         let age_max = self.age * u32::from(FAR_MORE) + AGE_SLACK;
-        let young = indexes
-            .iter()
-            .copied()
-            .filter(|index| all[*index].age <= age_max)
-            .collect_vec();
+        let young =
+            indexes.iter().copied().filter(|index| all[*index].age <= age_max).collect_vec();
         let bursts = bursts(all, &young).collect_vec();
         // New keys keep arriving while a script deletes the old ones.
         let runs = bursts.chunk_by(|previous, next| {
@@ -125,16 +110,9 @@ impl Usual {
         }
         find_backlog(all, indexes, verdicts);
         // A deployment deletes its keys and writes them again, unless it fails in between.
-        let missing = indexes
-            .iter()
-            .rev()
-            .take_while(|index| all[**index].is_missing)
-            .count();
+        let missing = indexes.iter().rev().take_while(|index| all[**index].is_missing).count();
         let (earlier, last) = indexes.split_at(indexes.len() - missing);
-        let returned = earlier
-            .iter()
-            .filter(|index| !all[**index].is_missing)
-            .count();
+        let returned = earlier.iter().filter(|index| !all[**index].is_missing).count();
         if missing > 1 && returned > indexes.len() * 3 / 4 {
             assign(verdicts, last, Verdict::Doubtful);
         }
@@ -154,19 +132,13 @@ impl Usual {
         if generations.len() < GENERATIONS_MIN {
             return None;
         }
-        let largest = generations
-            .iter()
-            .map(|indexes| bursts(all, indexes).map(<[_]>::len).max());
-        let oldest = generations
-            .iter()
-            .map(|indexes| indexes.iter().map(|index| all[*index].age).max());
+        let largest = generations.iter().map(|indexes| bursts(all, indexes).map(<[_]>::len).max());
+        let oldest =
+            generations.iter().map(|indexes| indexes.iter().map(|index| all[*index].age).max());
         let middle = generations.len() / 2;
         // A slow accident raises the ages of many generations, but the bursts of only a few.
         let high = generations.len() * 99 / 100 - 2;
-        Some(Self {
-            burst: largest.sorted().nth(high)??,
-            age: oldest.sorted().nth(middle)??,
-        })
+        Some(Self { burst: largest.sorted().nth(high)??, age: oldest.sorted().nth(middle)?? })
     }
 }
 

@@ -52,9 +52,7 @@ impl Unselected {
             };
             self.forget_old(changes.time);
             self.kept.extend(self.recent.drain(..));
-            let remaining = self
-                .keeps_for
-                .saturating_sub(changes.time.since(self.last_selected));
+            let remaining = self.keeps_for.saturating_sub(changes.time.since(self.last_selected));
             self.keeps_for = remaining.max(duration);
             self.last_selected = changes.time;
         }
@@ -64,10 +62,8 @@ impl Unselected {
         let request = Request::of(changes);
         let keys = changes.keys.iter();
         let keys = keys.filter(|change| !changes.is_expected() && !change.is_background());
-        let losses = keys.map(|change| Loss {
-            key: change.key.clone(),
-            request: Rc::clone(&request),
-        });
+        let losses =
+            keys.map(|change| Loss { key: change.key.clone(), request: Rc::clone(&request) });
         if changes.time.since(self.last_selected) < self.keeps_for {
             self.kept.extend(losses);
         } else {
@@ -101,14 +97,9 @@ impl Unselected {
         for Loss { key, request } in losses {
             activity.extend(request, key);
             activity.keys += 1;
-            let prefix = prefixes
-                .entry(directory(key))
-                .or_insert_with(|| key.clone());
+            let prefix = prefixes.entry(directory(key)).or_insert_with(|| key.clone());
             shorten_to_common(prefix, key);
         }
-        Some(Outside {
-            activity,
-            prefixes: prefixes.into_values().collect(),
-        })
+        Some(Outside { activity, prefixes: prefixes.into_values().collect() })
     }
 }

@@ -30,10 +30,7 @@ fn shop() -> Model {
 #[test]
 fn no_undo_starts_a_replaced_pod_or_a_job_that_may_have_finished() {
     use UndoState::{Missing, Rebuilt, Transient, UnfinishedJob};
-    for (reverted, job) in [
-        (Reverted::Deletions, Missing),
-        (Reverted::Changes, UnfinishedJob),
-    ] {
+    for (reverted, job) in [(Reverted::Deletions, Missing), (Reverted::Changes, UnfinishedJob)] {
         for overwrite in [Overwrite::None, Overwrite::Damaged, Overwrite::All] {
             let mut model = shop();
             model.overwrite = Some(overwrite);
@@ -85,13 +82,7 @@ fn a_volume_belongs_to_its_namespace_only_while_that_is_terminating() {
 #[test]
 fn only_the_unselected_keys_around_a_deletion_are_reported() {
     let definition = "/registry/definitions/widgets";
-    let outside = [
-        "/long-before",
-        "/before",
-        "/widgets/a/1",
-        "/widgets/a/2",
-        "/long-after",
-    ];
+    let outside = ["/long-before", "/before", "/widgets/a/1", "/widgets/a/2", "/long-after"];
     let mut model = shop();
     for key in outside.into_iter().chain([definition, "/of-another-user"]) {
         model.put(key);

@@ -19,11 +19,7 @@ fn a_namespace_returns_without_marks_however_far_its_deletion_has_come() {
     // A hidden mark shows only once its key is deleted.
     for steps in [1, 2, 4, 5, 6, 7] {
         let mut model = Model::default();
-        let good = [
-            model.put(NAMESPACE),
-            model.put(POD),
-            model.put_with(SECRET, 0, Hidden),
-        ];
+        let good = [model.put(NAMESPACE), model.put(POD), model.put_with(SECRET, 0, Hidden)];
         let deletion = [
             (NAMESPACE, Some(Present)),
             (POD, Some(Present)),
@@ -41,11 +37,7 @@ fn a_namespace_returns_without_marks_however_far_its_deletion_has_come() {
             }
         }
         assert_eq!(model.undo_suggested(), 1);
-        assert_eq!(
-            [NAMESPACE, POD, SECRET].map(|key| model.value(key)),
-            good,
-            "{steps}"
-        );
+        assert_eq!([NAMESPACE, POD, SECRET].map(|key| model.value(key)), good, "{steps}");
     }
 }
 
@@ -78,10 +70,7 @@ fn a_slow_finalizer_joins_no_other_deletion() {
     }
     let revisions = model.deletions().unusual[1].activity.revisions;
     let states = model.undo(Reverted::Deletions, revisions);
-    assert_eq!(
-        states,
-        [UndoState::Missing, UndoState::Marked, UndoState::Missing]
-    );
+    assert_eq!(states, [UndoState::Missing, UndoState::Marked, UndoState::Missing]);
 }
 
 #[test]
@@ -134,11 +123,7 @@ fn an_encrypted_helm_release_returns_as_deployed() {
         for record in [&old, &old, &new, &old] {
             model.put_with(record, 0, Hidden);
         }
-        let good = [
-            model.value(&old),
-            model.put_with(&new, 0, Hidden),
-            model.put(POD),
-        ];
+        let good = [model.value(&old), model.put_with(&new, 0, Hidden), model.put(POD)];
         model.wait(3);
         model.put_with(&new, 0, Hidden);
         if has_hook {
@@ -154,11 +139,7 @@ fn an_encrypted_helm_release_returns_as_deployed() {
             model.delete(&new);
         }
         assert_eq!(model.undo_suggested(), 1);
-        assert_eq!(
-            [&old, &new, POD].map(|key| model.value(key)),
-            good,
-            "{has_hook}"
-        );
+        assert_eq!([&old, &new, POD].map(|key| model.value(key)), good, "{has_hook}");
     }
 }
 
@@ -186,12 +167,7 @@ fn the_pruning_of_helm_records_makes_no_uninstallation_routine() {
 }
 
 fn sizes(model: &Model) -> Vec<usize> {
-    model
-        .deletions()
-        .unusual
-        .iter()
-        .map(|deletion| deletion.activity.keys)
-        .collect()
+    model.deletions().unusual.iter().map(|deletion| deletion.activity.keys).collect()
 }
 
 #[test]
@@ -204,9 +180,7 @@ fn a_queue_is_kept_apart_from_an_accident() {
             model.delete(&key);
         }
     }
-    let backlog = (0..42)
-        .map(|number| format!("jobs/{number}"))
-        .collect::<Vec<_>>();
+    let backlog = (0..42).map(|number| format!("jobs/{number}")).collect::<Vec<_>>();
     for key in &backlog {
         model.put(key);
     }
@@ -245,12 +219,7 @@ fn keys_that_always_came_back_are_missed() {
         model.delete("b");
         if round == 2 {
             assert!(
-                model
-                    .deletions()
-                    .unusual
-                    .iter()
-                    .map(|deletion| deletion.replaced.len())
-                    .eq([2, 0])
+                model.deletions().unusual.iter().map(|deletion| deletion.replaced.len()).eq([2, 0])
             );
         }
     }
@@ -339,10 +308,7 @@ fn an_undo_that_a_failover_has_lost_works_again() {
     let accident = model.deletions().unusual.remove(0).activity;
     assert_eq!(accident.missing, 1);
     model.undo(Reverted::Deletions, accident.revisions);
-    assert_eq!(
-        ["lost", "revoked"].map(|key| model.value(key)),
-        [good, None]
-    );
+    assert_eq!(["lost", "revoked"].map(|key| model.value(key)), [good, None]);
 }
 
 #[test]
@@ -427,11 +393,9 @@ fn overwrite_removes_only_a_lease_that_the_range_attached_to_a_permanent_key() {
 
 #[test]
 fn a_conditional_deletion_may_be_deliberate_except_in_kubernetes() {
-    for (key, is_conditional, expected) in [
-        ("sync", true, true),
-        ("sync", false, false),
-        (POD, true, false),
-    ] {
+    for (key, is_conditional, expected) in
+        [("sync", true, true), ("sync", false, false), (POD, true, false)]
+    {
         let mut model = Model::default();
         model.put(key);
         model.is_conditional = is_conditional;

@@ -39,9 +39,7 @@ struct Move {
 
 impl Model {
     pub(super) fn next_revision(&self) -> Revision {
-        self.log
-            .last()
-            .map_or(Revision(2), |last| Revision(last.revision.0 + 1))
+        self.log.last().map_or(Revision(2), |last| Revision(last.revision.0 + 1))
     }
 
     pub(super) fn switch_over(&mut self) {
@@ -56,11 +54,7 @@ impl Model {
     fn move_to(&mut self, keys: KeyVersions, is_continuous: bool) {
         let rolled_back = KeyChange::between(&self.keys, &keys);
         self.keys.clone_from(&keys);
-        let moved = Move {
-            keys,
-            rolled_back,
-            is_continuous,
-        };
+        let moved = Move { keys, rolled_back, is_continuous };
         self.moves.insert(self.next_revision(), moved);
         self.put("moved");
     }
@@ -106,19 +100,9 @@ impl Model {
 
     fn write(&mut self, key: Bytes, mut version: KeyVersion) {
         version.modified = self.next_revision();
-        version.created = self
-            .keys
-            .get(&key)
-            .map_or(version.modified, |old| old.created);
+        version.created = self.keys.get(&key).map_or(version.modified, |old| old.created);
         let before = self.keys.insert(key.clone(), version);
-        self.commit(
-            RequestKind::Keys,
-            vec![KeyChange {
-                key,
-                before,
-                after: Some(version),
-            }],
-        );
+        self.commit(RequestKind::Keys, vec![KeyChange { key, before, after: Some(version) }]);
     }
 
     pub(super) fn delete(&mut self, key: &str) {
@@ -129,11 +113,7 @@ impl Model {
         let changes = keys
             .iter()
             .filter_map(|key| self.keys.remove_entry(key.as_bytes()))
-            .map(|(key, old)| KeyChange {
-                key,
-                before: Some(old),
-                after: None,
-            })
+            .map(|(key, old)| KeyChange { key, before: Some(old), after: None })
             .collect();
         self.commit(request, changes);
     }
@@ -177,11 +157,7 @@ impl Model {
 
     pub(super) fn undo(&mut self, reverted: Reverted, revisions: RevisionRange) -> Vec<UndoState> {
         let mut revert = Revert::new(reverted, revisions.last);
-        for changes in self
-            .log
-            .iter()
-            .filter(|changes| changes.revision >= revisions.first)
-        {
+        for changes in self.log.iter().filter(|changes| changes.revision >= revisions.first) {
             if let Some(resumption) = self.resumption_before(changes)
                 && changes.revision > revisions.last
             {

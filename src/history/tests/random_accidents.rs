@@ -49,11 +49,7 @@ impl Application {
     }
 
     fn put_data(&mut self, number: u32) {
-        let kind = if number.is_multiple_of(2) {
-            "config"
-        } else {
-            "orders"
-        };
+        let kind = if number.is_multiple_of(2) { "config" } else { "orders" };
         self.put(format!("/app/{kind}{}{number}", self.separator), 0);
     }
 
@@ -109,10 +105,7 @@ impl Application {
             .map(|key| String::from_utf8_lossy(key).into_owned())
             .collect_vec();
         self.model.user = user;
-        let Some(pause) = self
-            .random
-            .choice([None, Some(0), Some(1), Some(4), Some(20)])
-            .unwrap()
+        let Some(pause) = self.random.choice([None, Some(0), Some(1), Some(4), Some(20)]).unwrap()
         else {
             return self.model.delete_all(&keys, RequestKind::RangeDeletion);
         };

@@ -46,26 +46,15 @@ pub async fn check_is_primary(
     stream: &str,
 ) -> Result<bool, Fatal> {
     let unless_denied = |failure: Failure| {
-        if failure.is_access_denied() {
-            Ok(false)
-        } else {
-            Err(cluster.fatal("read", &failure))
-        }
+        if failure.is_access_denied() { Ok(false) } else { Err(cluster.fatal("read", &failure)) }
     };
     let is_frozen = cluster.try_status().await.map(|status| {
-        let mut alarms = status
-            .errors()
-            .iter()
-            .filter_map(|error| parse_alarm(error));
+        let mut alarms = status.errors().iter().filter_map(|error| parse_alarm(error));
         alarms.any(|(member, _)| freeze::is_member(member))
     });
     let is_standby = find_checkpoint(cluster, stream).await.map(|checkpoint| {
         let scope = checkpoint.and_then(|checkpoint| checkpoint.checked_scope().ok());
-        scope.is_some_and(|scope| {
-            items
-                .iter()
-                .any(|item| scope.to_primary(&item.key).is_some())
-        })
+        scope.is_some_and(|scope| items.iter().any(|item| scope.to_primary(&item.key).is_some()))
     });
     let is_known = is_frozen.is_ok() && is_standby.is_ok();
     let what = if is_frozen.or_else(unless_denied)? {
@@ -80,10 +69,7 @@ pub async fn check_is_primary(
     } else {
         "set --primary-endpoints to the current primary, or with --config add or remove --reverse"
     };
-    let text = message![
-        format!("the cluster at {} {what}", cluster.endpoint()),
-        hint = "{remedy}"
-    ];
+    let text = message![format!("the cluster at {} {what}", cluster.endpoint()), hint = "{remedy}"];
     Err(Fatal::new(Cause::Failed, text).with_id("not-the-primary"))
 }
 
@@ -167,12 +153,7 @@ pub async fn warn_of_running_controllers(undo: &Undo, cluster: &Cluster) -> Resu
         return Ok(());
     };
     // The user may have no permission for that key.
-    let lease = look_up(cluster, &[key])
-        .await?
-        .into_iter()
-        .flatten()
-        .flatten()
-        .next();
+    let lease = look_up(cluster, &[key]).await?.into_iter().flatten().flatten().next();
     let renewed_at = lease.and_then(|lease| renewal_time(lease.value()));
     let now = Timestamp::now().unix_seconds();
     if renewed_at.is_some_and(|time| now - (time as f64) < RENEWED_WITHIN_SECONDS) {
@@ -235,11 +216,7 @@ async fn read_possible_owners(
     cluster: &Cluster,
     dependents: &[&Object],
 ) -> Result<Vec<Object>, Fatal> {
-    let names: HashSet<_> = dependents
-        .iter()
-        .copied()
-        .flat_map(Object::owner_names)
-        .collect();
+    let names: HashSet<_> = dependents.iter().copied().flat_map(Object::owner_names).collect();
     let archived = undo.past.state.keys().map(|(key, _)| key);
     let mut keys: BTreeSet<&[u8]> = archived
         .chain(undo.items.iter().map(|item| &item.key[..]))
@@ -271,10 +248,7 @@ struct MemberSpace {
 pub async fn check_space(undo: &Undo, cluster: &Cluster) -> Result<bool, Fatal> {
     let members = cluster.endpoints().iter().map(|url| async {
         let member = cluster.member(url);
-        let status = timeout(STATUS_WITHIN, member.try_status())
-            .await
-            .ok()?
-            .ok()?;
+        let status = timeout(STATUS_WITHIN, member.try_status()).await.ok()?.ok()?;
         Some(MemberSpace {
             space: Space::of(&member, &status).await?,
             revision: status.header()?.revision(),

@@ -32,10 +32,7 @@ pub async fn check_decodable(undo: &Undo, cluster: &Cluster, is_forced: bool) ->
         }
     }
     if !encryption_keys.is_empty() {
-        let names = encryption_keys
-            .iter()
-            .map(|name| name.in_quotes())
-            .join(", ");
+        let names = encryption_keys.iter().map(|name| name.in_quotes()).join(", ");
         tracing::warn!(
             "WARNING: encrypted objects cannot be checked. The API server can list their resources \
              only if it still has their API versions, and the encryption keys {names}"

@@ -45,11 +45,7 @@ pub async fn descends(
     }
     let catalog = reader.whole_catalog();
     let is_descendant = |timeline: Timeline| catalog.ancestry(timeline).contains(&archived);
-    let record = cluster
-        .read(&reserved::checkpoint_key(stream))
-        .await
-        .ok()
-        .flatten();
+    let record = cluster.read(&reserved::checkpoint_key(stream)).await.ok().flatten();
     // A record names a log, which is not archived while a watch is.
     let was_watched = |promoted: Timeline| {
         let mut timelines = catalog.timelines().into_iter();
@@ -99,10 +95,7 @@ pub async fn descends(
 
 /// After the deletion of all keys, only the cluster's earlier revisions are left as evidence.
 async fn had_wanted_values(undo: &Undo, cluster: &Cluster) -> Result<bool, Fatal> {
-    let past = undo
-        .items
-        .iter()
-        .filter(|item| item.state != UndoState::Created);
+    let past = undo.items.iter().filter(|item| item.state != UndoState::Created);
     for item in past.clone().take(SAMPLE_KEYS) {
         let revision = item.wanted.modified.max(undo.at.revision());
         let found = match cluster.read_at(&item.key, revision.0).await {
@@ -127,20 +120,11 @@ async fn had_wanted_values(undo: &Undo, cluster: &Cluster) -> Result<bool, Fatal
 /// is no such key.
 async fn shares_writes(past: &PastState, cluster: &Cluster) -> Result<Option<bool>, Fatal> {
     let step = past.state.keys().len() / SAMPLE_KEYS + 1;
-    let keys = past
-        .state
-        .keys()
-        .step_by(step)
-        .map(|(key, _)| key)
-        .collect_vec();
+    let keys = past.state.keys().step_by(step).map(|(key, _)| key).collect_vec();
     if keys.is_empty() {
         return Ok(None);
     }
-    let found = look_up(cluster, &keys)
-        .await?
-        .into_iter()
-        .flatten()
-        .flatten();
+    let found = look_up(cluster, &keys).await?.into_iter().flatten().flatten();
     let old = found.filter(|live| live.mod_revision() <= past.state.position().revision.0);
     let verdicts = old.map(|live| {
         past.state.key(live.key()).is_some_and(|archived| {

@@ -170,10 +170,7 @@ impl Revert {
         if good.is_none() {
             item.state = UndoState::Created;
         }
-        let index = *self
-            .indexes
-            .entry(change.key.clone())
-            .or_insert(self.items.len());
+        let index = *self.indexes.entry(change.key.clone()).or_insert(self.items.len());
         self.later.remove(&index);
         match self.items.get_mut(index) {
             Some(earlier) => *earlier = item,

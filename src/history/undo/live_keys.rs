@@ -167,11 +167,7 @@ impl Undo {
 
     /// Writes the pending keys. After an error, the items still show what was written.
     pub async fn apply(&mut self, cluster: &Cluster) -> Result<(), Fatal> {
-        let pending = self
-            .items
-            .iter()
-            .positions(|item| item.state.is_pending())
-            .collect_vec();
+        let pending = self.items.iter().positions(|item| item.state.is_pending()).collect_vec();
         let mut batches = self.write_batches(&pending)?;
         batches.reverse();
         while let Some(batch) = batches.pop() {
@@ -222,16 +218,8 @@ impl Undo {
         let mut puts = Vec::new();
         for item in batch.iter().map(|index| &self.items[*index]) {
             let lease = PutOptions::new().with_lease(item.wanted.lease.0);
-            comparisons.push(Compare::mod_revision(
-                &*item.key,
-                CompareOp::Equal,
-                item.seen,
-            ));
-            puts.push(TxnOp::put(
-                &*item.key,
-                self.value_to_write(item)?,
-                Some(lease),
-            ));
+            comparisons.push(Compare::mod_revision(&*item.key, CompareOp::Equal, item.seen));
+            puts.push(TxnOp::put(&*item.key, self.value_to_write(item)?, Some(lease)));
         }
         Ok(Txn::new().when(comparisons).and_then(puts))
     }
@@ -258,10 +246,7 @@ impl Undo {
             self.items[*index].state = UndoState::Restored;
         }
         let revision = Revision(revision);
-        self.written = Some(
-            self.written
-                .unwrap_or(RevisionRange::single(revision))
-                .including(revision),
-        );
+        self.written =
+            Some(self.written.unwrap_or(RevisionRange::single(revision)).including(revision));
     }
 }

@@ -139,23 +139,14 @@ impl Undo {
                 format!("was deleted at revision {range}, other than with its lease")
             }
         };
-        let text = message![
-            "no selected key {what}",
-            hint = "check the selection and the revision"
-        ];
+        let text =
+            message!["no selected key {what}", hint = "check the selection and the revision"];
         Err(Fatal::new(Cause::Failed, text).with_id("nothing-selected"))
     }
 
     fn new(past: PastState, at: PastPosition, mut items: Vec<UndoItem>) -> Self {
         items.sort_by_cached_key(|item| item.wanted.created);
-        Self {
-            past,
-            at,
-            items,
-            errors: BTreeMap::new(),
-            written: None,
-            unseen: Vec::new(),
-        }
+        Self { past, at, items, errors: BTreeMap::new(), written: None, unseen: Vec::new() }
     }
 
     /// Reads which locks of the past state at `target` were released since.
@@ -168,15 +159,8 @@ impl Undo {
     ) -> Result<(), Fatal> {
         let locks = self.items.iter_mut().filter(|item| item.may_be_lock());
         let mut releases = Releases(locks.map(|item| (item.key.clone(), item)).collect());
-        let read = aftermath(
-            reader,
-            selection,
-            target,
-            self.at.revision(),
-            live,
-            &mut releases,
-        )
-        .await?;
+        let read =
+            aftermath(reader, selection, target, self.at.revision(), live, &mut releases).await?;
         if !read.shows_all_requests {
             self.assume_releases();
         }
@@ -189,19 +173,14 @@ impl Undo {
         latest: &Reader,
         selection: &Selection,
     ) -> Result<(), Fatal> {
-        let mut versions = latest
-            .state_at(Target::Latest)
-            .await?
-            .past
-            .versions(selection)?;
+        let mut versions = latest.state_at(Target::Latest).await?.past.versions(selection)?;
         for item in &self.items {
             versions.remove(&item.key);
         }
-        self.items
-            .extend(versions.into_iter().map(|(key, version)| UndoItem {
-                state: UndoState::Created,
-                ..UndoItem::new(key, version, Replaces::Nothing)
-            }));
+        self.items.extend(versions.into_iter().map(|(key, version)| UndoItem {
+            state: UndoState::Created,
+            ..UndoItem::new(key, version, Replaces::Nothing)
+        }));
         Ok(())
     }
 
@@ -241,10 +220,7 @@ impl Undo {
             .collect();
         let unwanted: HashSet<_> = later.possibly_unwanted().collect();
         for item in &mut self.items {
-            match skipped
-                .get(&item.key)
-                .filter(|_| item.state == UndoState::Missing)
-            {
+            match skipped.get(&item.key).filter(|_| item.state == UndoState::Missing) {
                 Some(UndoState::Lock) => item.state = UndoState::Lock,
                 Some(_) => item.state = UndoState::Conflict,
                 // The preview has not warned of this deletion.
@@ -295,22 +271,14 @@ impl Undo {
     /// keys, or the marked namespace of others. A pod that happened to be stopping shows nothing.
     #[must_use]
     pub fn starts_too_late_for(&self) -> Option<&Bytes> {
-        let past = self
-            .items
-            .iter()
-            .filter(|item| item.state != UndoState::Created);
-        let mut marked = past
-            .clone()
-            .filter(|item| item.wanted.is_marked())
-            .peekable();
+        let past = self.items.iter().filter(|item| item.state != UndoState::Created);
+        let mut marked = past.clone().filter(|item| item.wanted.is_marked()).peekable();
         let first = &marked.peek()?.key;
         if marked.clone().count() == past.count() {
             return Some(first);
         }
-        let parents: HashSet<_> = self
-            .pending()
-            .filter_map(|item| directory_name(&item.key))
-            .collect();
+        let parents: HashSet<_> =
+            self.pending().filter_map(|item| directory_name(&item.key)).collect();
         marked
             .map(|item| &item.key)
             .find(|key| parents.contains(name(key)) && directory_name(key) != Some(name(key)))

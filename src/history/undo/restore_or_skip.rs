@@ -126,9 +126,7 @@ impl UndoItem {
 
     /// A holder that has lost its lock to another lease will never release it.
     pub(super) fn note_holder(&mut self, change: &KeyChange) {
-        self.may_be_released |= change
-            .after
-            .is_some_and(|after| self.is_other_lease(after.lease));
+        self.may_be_released |= change.after.is_some_and(|after| self.is_other_lease(after.lease));
     }
 
     fn is_other_lease(&self, lease: LeaseId) -> bool {
@@ -201,8 +199,7 @@ impl UndoItem {
     }
 
     fn is_bad_write(&self, live: LiveKey) -> bool {
-        self.bad_write
-            .is_some_and(|bad| bad.modified == live.modified && bad.digest == live.digest)
+        self.bad_write.is_some_and(|bad| bad.modified == live.modified && bad.digest == live.digest)
     }
 
     /// True if the key exists, and only a lease keeps it from getting its old value.

@@ -37,9 +37,7 @@ static MESSAGES: LazyLock<HashMap<&str, Fields>> = LazyLock::new(|| {
     let lines = lines.collect_vec();
     let messages = lines.chunk_by(|_, next| next.starts_with(' '));
     let fields = |lines: &[&'static str]| lines.iter().copied().filter_map(parse).collect();
-    messages
-        .map(|lines| (lines[0], fields(&lines[1..])))
-        .collect()
+    messages.map(|lines| (lines[0], fields(&lines[1..]))).collect()
 });
 
 pub(super) fn of_message(name: &str) -> Option<&'static Fields> {
@@ -48,11 +46,8 @@ pub(super) fn of_message(name: &str) -> Option<&'static Fields> {
 
 /// The fields of an object whose kind is not in the table.
 pub(super) fn of_any_object() -> Fields {
-    let metadata = Field {
-        name: "metadata",
-        shape: Shape::One,
-        type_name: "meta.k8s.io/v1.ObjectMeta",
-    };
+    let metadata =
+        Field { name: "metadata", shape: Shape::One, type_name: "meta.k8s.io/v1.ObjectMeta" };
     Fields::from([(1, metadata)])
 }
 
@@ -66,11 +61,7 @@ fn parse(line: &'static str) -> Option<(u32, Field)> {
         "map" => Shape::Map,
         _ => return None,
     };
-    let field = Field {
-        name,
-        shape,
-        type_name,
-    };
+    let field = Field { name, shape, type_name };
     Some((number.parse().ok()?, field))
 }
 
@@ -86,10 +77,7 @@ mod tests {
         let simple = "string strings bytes bool int time microtime quantity intorstring json";
         for field in fields() {
             let is_simple = simple.split(' ').any(|name| name == field.type_name);
-            assert!(
-                is_simple || MESSAGES.contains_key(field.type_name),
-                "{field:?}"
-            );
+            assert!(is_simple || MESSAGES.contains_key(field.type_name), "{field:?}");
         }
     }
 }

@@ -53,19 +53,13 @@ impl Decoded {
     }
 
     fn unreadable(note: String) -> Self {
-        Self {
-            object: None,
-            note: Some(note),
-        }
+        Self { object: None, note: Some(note) }
     }
 
     fn of_json(value: &[u8]) -> Option<Self> {
         let mut object = serde_json::from_slice(&as_json(value)?).ok()?;
         served_version::convert(&mut object);
-        Some(Self {
-            object: Some(object),
-            note: None,
-        })
+        Some(Self { object: Some(object), note: None })
     }
 
     fn of_protobuf(envelope: &[u8]) -> Option<Self> {
@@ -80,9 +74,7 @@ impl Decoded {
         object.insert("kind".to_owned(), type_meta.kind.into());
         Some(Self {
             object: Some(object),
-            note: converter
-                .has_unknown_fields
-                .then(|| UNKNOWN_FIELDS.to_owned()),
+            note: converter.has_unknown_fields.then(|| UNKNOWN_FIELDS.to_owned()),
         })
     }
 
@@ -93,9 +85,7 @@ impl Decoded {
     /// In a diff, that annotation would repeat every change.
     #[must_use]
     pub fn without_last_applied(mut self) -> Self {
-        let annotations = self
-            .metadata()
-            .and_then(|metadata| metadata.get_mut("annotations"));
+        let annotations = self.metadata().and_then(|metadata| metadata.get_mut("annotations"));
         if let Some(Value::Object(annotations)) = annotations {
             annotations.remove(LAST_APPLIED);
         }

@@ -96,16 +96,9 @@ impl Converter {
         let mut object = Map::new();
         for WireField { number, content } in split(bytes)? {
             let field = known.get(&number);
-            if field
-                .and_then(|field| self.add(&mut object, field, content))
-                .is_none()
-            {
+            if field.and_then(|field| self.add(&mut object, field, content)).is_none() {
                 self.has_unknown_fields = true;
-                append(
-                    &mut object,
-                    &format!("#{number}"),
-                    content.of_unknown_type(),
-                );
+                append(&mut object, &format!("#{number}"), content.of_unknown_type());
             }
         }
         Some(object)
@@ -134,9 +127,7 @@ impl Converter {
                 let key = find(&entry, 1)?.text()?;
                 let value = find(&entry, 2).unwrap_or(Wire::Bytes(&[]));
                 let value = self.value(field.type_name, value)?;
-                let map = object
-                    .entry(field.name)
-                    .or_insert_with(|| Map::new().into());
+                let map = object.entry(field.name).or_insert_with(|| Map::new().into());
                 map.as_object_mut()?.insert(key, value);
             }
         }
@@ -155,9 +146,7 @@ impl Converter {
             "intorstring" => int_or_string(&content.fields()?)?,
             "strings" => {
                 let items = content.fields()?.into_iter();
-                items
-                    .map(|item| item.content.text())
-                    .collect::<Option<_>>()?
+                items.map(|item| item.content.text()).collect::<Option<_>>()?
             }
             "json" => match find(&content.fields()?, 1) {
                 Some(json) => serde_json::from_slice(json.bytes()?).ok()?,

@@ -15,10 +15,7 @@ struct Sample {
 fn samples() -> Vec<Sample> {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../fixtures/kubernetes");
     let mut paths = Vec::from_iter(directory.read_dir().unwrap().map(|it| it.unwrap().path()));
-    paths.retain(|path| {
-        path.extension()
-            .is_some_and(|extension| extension == "stored")
-    });
+    paths.retain(|path| path.extension().is_some_and(|extension| extension == "stored"));
     paths.sort();
     assert!(paths.len() >= 5, "{paths:?}");
     let samples = paths.iter().map(|path| {
@@ -42,17 +39,8 @@ fn in_field(number: u32, content: &[u8]) -> Vec<u8> {
 }
 
 fn stored(api_version: &str, kind: &str, body: &[u8]) -> Vec<u8> {
-    let type_meta = [
-        in_field(1, api_version.as_bytes()),
-        in_field(2, kind.as_bytes()),
-    ]
-    .concat();
-    [
-        b"k8s\0".to_vec(),
-        in_field(1, &type_meta),
-        in_field(2, body),
-    ]
-    .concat()
+    let type_meta = [in_field(1, api_version.as_bytes()), in_field(2, kind.as_bytes())].concat();
+    [b"k8s\0".to_vec(), in_field(1, &type_meta), in_field(2, body)].concat()
 }
 
 #[test]
@@ -82,9 +70,7 @@ fn the_fields_that_decide_are_read_from_real_objects() {
 
 #[test]
 fn the_renewal_of_a_real_lease_is_read() {
-    let times = samples()
-        .into_iter()
-        .filter_map(|sample| renewal_time(&sample.stored));
+    let times = samples().into_iter().filter_map(|sample| renewal_time(&sample.stored));
     assert_eq!(Vec::from_iter(times), [1_767_225_600]);
 }
 
@@ -96,13 +82,7 @@ fn an_unknown_field_or_kind_is_shown_by_numbers_with_a_note() {
         let expected =
             json!({"apiVersion": "v1", "kind": kind, "metadata": {"name": "name"}, "#99": ["new"]});
         assert_eq!(shown(&value), expected);
-        assert!(
-            Decoded::of(&value)
-                .unwrap()
-                .note
-                .unwrap()
-                .contains("by their numbers")
-        );
+        assert!(Decoded::of(&value).unwrap().note.unwrap().contains("by their numbers"));
     }
 }
 
@@ -111,10 +91,7 @@ fn an_unreadable_value_gets_a_note() {
     let deep_json = format!(r#"{{"apiVersion":{}"#, "[".repeat(1 << 20));
     let deep_cbor = [&b"\xd9\xd9\xf7"[..], &[0x81; 1 << 20]].concat();
     for (value, expected) in [
-        (
-            &b"k8s:enc:aescbc:v1:key\x1b:secret"[..],
-            r#""aescbc:v1:key\u{1b}""#,
-        ),
+        (&b"k8s:enc:aescbc:v1:key\x1b:secret"[..], r#""aescbc:v1:key\u{1b}""#),
         (b"k8s\0\x12\x09\x0a", "damaged"),
         (deep_json.as_bytes(), "too deeply nested"),
         (&deep_cbor, "too deeply nested"),
@@ -129,33 +106,17 @@ fn an_unreadable_value_gets_a_note() {
 #[test]
 fn cbor_keeps_its_numbers() {
     let cbor = b"\xd9\xd9\xf7\xa4\x41a\x21\x41b\xf9\x3e\x00\x41c\xf5\x41d\x81\x41x";
-    assert_eq!(
-        shown(cbor),
-        json!({"a": -2, "b": 1.5, "c": true, "d": ["x"]})
-    );
+    assert_eq!(shown(cbor), json!({"a": -2, "b": 1.5, "c": true, "d": ["x"]}));
 }
 
 #[test]
 fn text_survives_yaml_without_control_characters() {
-    let texts = [
-        "yes",
-        "1.0",
-        "010",
-        "",
-        " a",
-        "a: b",
-        "a\n",
-        " a\n\nb\n\n",
-        "\x1b[2J\n\u{9b}",
-    ];
+    let texts = ["yes", "1.0", "010", "", " a", "a: b", "a\n", " a\n\nb\n\n", "\x1b[2J\n\u{9b}"];
     for text in texts {
         let object = json!({"apiVersion": "v1", "data": {text: text}, "list": [text]});
         let value = object.to_string().into_bytes();
         let yaml = Decoded::of(&value).unwrap().to_yaml().unwrap();
-        assert!(
-            !yaml.contains(|c: char| c.is_control() && c != '\n'),
-            "{yaml}"
-        );
+        assert!(!yaml.contains(|c: char| c.is_control() && c != '\n'), "{yaml}");
         assert_eq!(shown(&value), object);
     }
 }
@@ -195,11 +156,7 @@ fn a_damaged_value_yields_an_object_or_a_note_and_no_control_character() {
             damage(&mut value, &mut random);
         }
         // These must not panic either.
-        for key in [
-            &b"/r/pods/shop/a"[..],
-            b"/r/jobs/shop/a",
-            b"/r/persistentvolumes/a",
-        ] {
+        for key in [&b"/r/pods/shop/a"[..], b"/r/jobs/shop/a", b"/r/persistentvolumes/a"] {
             let _results = (Category::of(key, &value), shop.contains(key, &value));
         }
         let _mark = DeletionMark::of(&value);

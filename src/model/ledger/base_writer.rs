@@ -83,10 +83,7 @@ impl BaseWriter {
         };
         self.cursor = next;
         let number = self.chunks;
-        let kind = Kind::Chunk {
-            generation: self.generation,
-            number: u64::from(number),
-        };
+        let kind = Kind::Chunk { generation: self.generation, number: u64::from(number) };
         // The list of users with unreplicated passwords is stored in the chunks that contain users.
         let unreplicated_passwords = change.auth.as_ref().map(|_| unreplicated_passwords);
         let body = change_codec::encode(&change, unreplicated_passwords, state.digest_key());
@@ -99,11 +96,7 @@ impl BaseWriter {
 
     fn next_auth(&mut self) -> (Change, Cursor) {
         let change = Arc::unwrap_or_clone(self.auth.pop_front().unwrap_or_default());
-        if self.auth.is_empty() {
-            (change, Cursor::Leases(None))
-        } else {
-            (change, Cursor::Auth)
-        }
+        if self.auth.is_empty() { (change, Cursor::Leases(None)) } else { (change, Cursor::Auth) }
     }
 }
 

@@ -22,31 +22,22 @@ pub(super) fn encode(
     unreplicated_passwords: Option<&BTreeSet<String>>,
     digest_key: &DigestKey,
 ) -> Vec<u8> {
-    let puts = change
-        .puts
-        .iter()
-        .map(|(key, row)| (key.as_ref(), &row.meta));
+    let puts = change.puts.iter().map(|(key, row)| (key.as_ref(), &row.meta));
     let granted = change.granted();
     let revoked = change.leases.iter().filter(|(_, ttl)| ttl.is_none());
     let reputs = change.reputs.iter();
     ledgerpb::Part {
         revoked: revoked.map(|(id, _)| id.0).collect(),
         deletes: change.deletes.iter().map(range_out).collect(),
-        granted: granted
-            .map(|(id, ttl)| ledgerpb::Lease { id: id.0, ttl })
-            .collect(),
+        granted: granted.map(|(id, ttl)| ledgerpb::Lease { id: id.0, ttl }).collect(),
         puts: (!change.puts.is_empty()).then(|| key_columns::encode(puts)),
         reputs: reputs
-            .map(|(revision, key)| ledgerpb::Reput {
-                revision: revision.0,
-                key: key.clone(),
-            })
+            .map(|(revision, key)| ledgerpb::Reput { revision: revision.0, key: key.clone() })
             .collect(),
         auth: change.auth.as_ref().map(|auth| auth_out(auth, digest_key)),
         alarms: change.alarms.as_ref().map(alarms_out),
-        not_carried: unreplicated_passwords.map(|users| ledgerpb::NotCarried {
-            users: users.iter().cloned().collect(),
-        }),
+        not_carried: unreplicated_passwords
+            .map(|users| ledgerpb::NotCarried { users: users.iter().cloned().collect() }),
     }
     .encode_to_vec()
 }
@@ -71,24 +62,15 @@ pub(super) fn decode(body: &[u8]) -> Result<DecodedRecord, RecordError> {
         return Err(RecordError::Malformed("unknown fields"));
     }
     let revoked = part.revoked.into_iter().map(|id| (LeaseId(id), None));
-    let granted = part
-        .granted
-        .into_iter()
-        .map(|lease| (LeaseId(lease.id), Some(lease.ttl)));
+    let granted = part.granted.into_iter().map(|lease| (LeaseId(lease.id), Some(lease.ttl)));
     let rows = key_columns::decode(&part.puts.unwrap_or_default())?.into_iter();
     let reputs = part.reputs.into_iter();
     let unreplicated_passwords = part.not_carried;
     let change = Change {
-        deletes: part
-            .deletes
-            .into_iter()
-            .map(range_in)
-            .collect::<Result<_, _>>()?,
+        deletes: part.deletes.into_iter().map(range_in).collect::<Result<_, _>>()?,
         leases: revoked.chain(granted).collect(),
         puts: rows.map(|(key, meta)| (key, meta.into())).collect(),
-        reputs: reputs
-            .map(|reput| (Revision(reput.revision), reput.key))
-            .collect(),
+        reputs: reputs.map(|reput| (Revision(reput.revision), reput.key)).collect(),
         auth: part.auth.map(auth_in).transpose()?,
         alarms: part.alarms.map(alarms_in).transpose()?,
     };
@@ -99,10 +81,7 @@ pub(super) fn decode(body: &[u8]) -> Result<DecodedRecord, RecordError> {
 }
 
 fn range_out(range: &KeyRange) -> ledgerpb::Range {
-    ledgerpb::Range {
-        key: range.start().clone(),
-        range_end: range.request_end(),
-    }
+    ledgerpb::Range { key: range.start().clone(), range_end: range.request_end() }
 }
 
 fn range_in(range: ledgerpb::Range) -> Result<KeyRange, RecordError> {
@@ -119,9 +98,7 @@ fn auth_out(auth: &AuthChange, digest_key: &DigestKey) -> ledgerpb::Auth {
         users: users
             .map(|(name, user)| user_out(name, user.as_ref(), auth.revision, digest_key))
             .collect(),
-        roles: roles
-            .map(|(name, role)| role_out(name, role.as_ref()))
-            .collect(),
+        roles: roles.map(|(name, role)| role_out(name, role.as_ref())).collect(),
         former: former_out(&auth.stale_users),
         first_written: auth.stale_users.first.clone().unwrap_or_default(),
     }
@@ -141,10 +118,7 @@ fn former_out(former: &StaleUsers) -> Vec<ledgerpb::Former> {
 
 fn former_in(former: Vec<ledgerpb::Former>, first: String) -> StaleUsers {
     let users = former.into_iter().map(|user| {
-        let former = StaleUser {
-            is_behind: user.is_behind,
-            is_visible: user.is_visible,
-        };
+        let former = StaleUser { is_behind: user.is_behind, is_visible: user.is_visible };
         (user.name, former)
     });
     StaleUsers {
@@ -160,20 +134,15 @@ fn user_out(
     auth_revision: u64,
     digest_key: &DigestKey,
 ) -> ledgerpb::User {
-    let mut out = ledgerpb::User {
-        name: name.to_owned(),
-        gone: user.is_none(),
-        ..ledgerpb::User::default()
-    };
+    let mut out =
+        ledgerpb::User { name: name.to_owned(), gone: user.is_none(), ..ledgerpb::User::default() };
     let Some(user) = user else {
         return out;
     };
     let mark = format!("password of {name} at {auth_revision}");
     let digest = user.password.to_digest(&mark, digest_key);
     out.has_password = digest.is_some();
-    out.password_digest = digest
-        .map(|digest| digest.to_vec().into())
-        .unwrap_or_default();
+    out.password_digest = digest.map(|digest| digest.to_vec().into()).unwrap_or_default();
     out.login = match user.login {
         Login::Password => 0,
         Login::NoPassword => 1,
@@ -235,11 +204,7 @@ fn user_in(user: ledgerpb::User) -> Result<User, RecordError> {
         2 => Login::Unspecified,
         _ => return Err(RecordError::Malformed("unknown login type")),
     };
-    Ok(User {
-        password,
-        login,
-        roles: user.roles,
-    })
+    Ok(User { password, login, roles: user.roles })
 }
 
 fn role_in(permissions: Vec<ledgerpb::Permission>, unordered: Vec<bytes::Bytes>) -> Role {
@@ -252,10 +217,7 @@ fn role_in(permissions: Vec<ledgerpb::Permission>, unordered: Vec<bytes::Bytes>)
 }
 
 fn alarms_out(alarms: &Alarms) -> ledgerpb::Alarms {
-    let raised = alarms.raised().map(|(member, kind)| ledgerpb::Alarm {
-        member: member.0,
-        kind,
-    });
+    let raised = alarms.raised().map(|(member, kind)| ledgerpb::Alarm { member: member.0, kind });
     let flags = |layers: Layers| vec![layers.auth, layers.capped, layers.corrupt];
     ledgerpb::Alarms {
         raised: raised.collect(),
@@ -268,17 +230,11 @@ fn alarms_in(alarms: ledgerpb::Alarms) -> Result<Alarms, RecordError> {
     let raised = alarms.raised.into_iter();
     let online = match alarms.online.as_slice() {
         [] => None,
-        &[auth, capped, corrupt] => Some(Layers {
-            auth,
-            capped,
-            corrupt,
-        }),
+        &[auth, capped, corrupt] => Some(Layers { auth, capped, corrupt }),
         _ => return Err(RecordError::Malformed("wrong number of layers")),
     };
     Ok(Alarms {
-        raised: raised
-            .map(|alarm| (MemberId(alarm.member), alarm.kind))
-            .collect(),
+        raised: raised.map(|alarm| (MemberId(alarm.member), alarm.kind)).collect(),
         online,
         restarts_seen: alarms.restarts_seen,
     })

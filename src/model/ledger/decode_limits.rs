@@ -16,10 +16,7 @@ struct Limits {
     numbers: usize,
 }
 
-const LIMITS: Limits = Limits {
-    elements: 4 << 20,
-    numbers: 32 << 20,
-};
+const LIMITS: Limits = Limits { elements: 4 << 20, numbers: 32 << 20 };
 
 #[derive(Clone, Copy)]
 enum Kind {
@@ -60,9 +57,8 @@ pub(super) fn check(body: &[u8]) -> Result<(), RecordError> {
 impl Counts {
     fn add(&mut self, message: &[u8], kinds: &[(u64, Kind)]) -> Result<(), RecordError> {
         let mut fields = WireFields::of(message);
-        while let Some((number, wire)) = fields
-            .next_field()
-            .map_err(|_| RecordError::Malformed("not a protobuf message"))?
+        while let Some((number, wire)) =
+            fields.next_field().map_err(|_| RecordError::Malformed("not a protobuf message"))?
         {
             let content = match wire {
                 Wire::Delimited(content) => content,
@@ -99,10 +95,7 @@ fn take(left: &mut usize, count: usize) -> Result<(), RecordError> {
 mod tests {
     use super::*;
 
-    const FEW: Limits = Limits {
-        elements: 40,
-        numbers: 320,
-    };
+    const FEW: Limits = Limits { elements: 40, numbers: 320 };
 
     fn check(body: &[u8]) -> Result<(), RecordError> {
         Counts(FEW).add(body, PART)
@@ -130,18 +123,10 @@ mod tests {
         let column = within(6, &vec![1; FEW.numbers + 1]);
         assert_eq!(check(&within(4, &column)), too_many);
         let auth = |content: &[u8]| check(&within(6, content));
-        for content in [
-            empty(3),
-            empty(4),
-            within(3, &empty(6)),
-            within(4, &empty(3)),
-        ] {
+        for content in [empty(3), empty(4), within(3, &empty(6)), within(4, &empty(3))] {
             assert_eq!(auth(&content), too_many);
         }
         assert_eq!(check(&within(7, &empty(1))), too_many);
-        assert_eq!(
-            check(b"\x0a\x05"),
-            Err(RecordError::Malformed("not a protobuf message"))
-        );
+        assert_eq!(check(b"\x0a\x05"), Err(RecordError::Malformed("not a protobuf message")));
     }
 }

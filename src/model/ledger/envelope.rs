@@ -68,12 +68,8 @@ pub(super) fn seal(kind: Kind, body: &[u8]) -> Bytes {
 
 /// Verifies a record's checksum and that it is `kind`, and returns its uncompressed body.
 pub(super) fn open(kind: Kind, record: &[u8]) -> Result<Vec<u8>, RecordError> {
-    let (header, content) = record
-        .split_at_checked(HEADER_BYTES)
-        .ok_or(RecordError::Damaged)?;
-    let (described, crc) = header
-        .split_at_checked(CRC_AT)
-        .ok_or(RecordError::Damaged)?;
+    let (header, content) = record.split_at_checked(HEADER_BYTES).ok_or(RecordError::Damaged)?;
+    let (described, crc) = header.split_at_checked(CRC_AT).ok_or(RecordError::Damaged)?;
     if crc32c::crc32c_append(crc32c::crc32c(described), content).to_le_bytes() != crc {
         return Err(RecordError::Damaged);
     }

@@ -50,10 +50,7 @@ impl Group {
             body.extend(encoded);
             count += 1;
         }
-        (count >= CHANGES_MIN).then_some(Self {
-            body,
-            changes: count,
-        })
+        (count >= CHANGES_MIN).then_some(Self { body, changes: count })
     }
 
     #[must_use]

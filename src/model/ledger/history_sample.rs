@@ -47,10 +47,7 @@ impl HistorySample {
     /// Each key is an `mvccpb.KeyValue` after its length.
     #[must_use]
     pub fn encode(&self) -> Bytes {
-        self.0
-            .iter()
-            .flat_map(KeyValue::encode_length_delimited_to_vec)
-            .collect()
+        self.0.iter().flat_map(KeyValue::encode_length_delimited_to_vec).collect()
     }
 
     /// Ends at the first damaged record: a smaller sample only identifies the primary less well.

@@ -66,9 +66,7 @@ impl RecordedOwnership {
             let public = primary.key(key)?;
             (public.modified == copy.modified).then(|| (Bytes::copy_from_slice(key), public.digest))
         });
-        let settled = primary
-            .digest_key()
-            .digest(&OwnershipRecord::Settled.encode());
+        let settled = primary.digest_key().digest(&OwnershipRecord::Settled.encode());
         let is_settled = primary
             .key(&reserved::ownership_key(stream))
             .is_none_or(|record| record.digest == settled);
@@ -93,11 +91,7 @@ mod tests {
     }
 
     fn key(name: &str, modified: i64) -> Key {
-        Key {
-            name: name.replace('@', reserved::PREFIX),
-            modified,
-            value: Bytes::new(),
-        }
+        Key { name: name.replace('@', reserved::PREFIX), modified, value: Bytes::new() }
     }
 
     fn primary(keys: impl IntoIterator<Item = Key>) -> PrimaryState {
@@ -139,11 +133,7 @@ mod tests {
         };
         assert_eq!(
             IncomingStream::all(&primary(names.map(|name| key(name, 2)))),
-            [
-                stream("chain", false, false),
-                stream("flat", true, false),
-                stream("zk", true, true),
-            ]
+            [stream("chain", false, false), stream("flat", true, false), stream("zk", true, true),]
         );
     }
 
@@ -161,19 +151,13 @@ mod tests {
         let recorded = RecordedOwnership::of(&state, "zk");
         assert_eq!(Vec::from_iter(recorded.keys.into_keys()), ["owned"]);
         assert!(recorded.is_complete);
-        assert_eq!(
-            RecordedOwnership::of(&state, "other"),
-            RecordedOwnership::default()
-        );
+        assert_eq!(RecordedOwnership::of(&state, "other"), RecordedOwnership::default());
     }
 
     #[test]
     fn ownership_is_incomplete_until_an_earlier_move_is_settled() {
         for record in OwnershipRecord::examples() {
-            let stored = Key {
-                value: record.encode(),
-                ..key("@zk/ownership", 2)
-            };
+            let stored = Key { value: record.encode(), ..key("@zk/ownership", 2) };
             let state = primary([key("@zk/checkpoint", 2), stored]);
             let is_complete = RecordedOwnership::of(&state, "zk").is_complete;
             assert_eq!(is_complete, record == OwnershipRecord::Settled);

@@ -24,8 +24,7 @@ pub(super) fn encode<'a>(rows: impl Iterator<Item = (&'a [u8], &'a KeyMeta)>) ->
         let shared = key.iter().zip(last).take_while(|(a, b)| a == b).count();
         let rest = key.get(shared..).unwrap_or_default();
         keys.shared.push(u32::try_from(shared).unwrap_or(u32::MAX));
-        keys.rest
-            .push(u32::try_from(rest.len()).unwrap_or(u32::MAX));
+        keys.rest.push(u32::try_from(rest.len()).unwrap_or(u32::MAX));
         rests.extend_from_slice(rest);
         let created = meta.created.0;
         let modified = meta.modified.0;
@@ -47,12 +46,7 @@ pub(super) fn encode<'a>(rows: impl Iterator<Item = (&'a [u8], &'a KeyMeta)>) ->
 
 pub(super) fn decode(keys: &ledgerpb::Keys) -> Result<Vec<(Bytes, KeyMeta)>, RecordError> {
     let count = keys.shared.len();
-    let columns = [
-        keys.rest.len(),
-        keys.modified.len(),
-        keys.created.len(),
-        keys.version.len(),
-    ];
+    let columns = [keys.rest.len(), keys.modified.len(), keys.created.len(), keys.version.len()];
     let has_leases = !keys.lease.is_empty();
     if columns.iter().any(|column| *column != count)
         || (has_leases && keys.lease.len() != count)
@@ -66,14 +60,8 @@ pub(super) fn decode(keys: &ledgerpb::Keys) -> Result<Vec<(Bytes, KeyMeta)>, Rec
     let mut last_modified = 0_i64;
     let mut total = 0_usize;
     let digests = keys.digests.chunks_exact(DIGEST_BYTES);
-    let columns = izip!(
-        &keys.shared,
-        &keys.rest,
-        &keys.modified,
-        &keys.created,
-        &keys.version,
-        digests
-    );
+    let columns =
+        izip!(&keys.shared, &keys.rest, &keys.modified, &keys.created, &keys.version, digests);
     for (row, (shared, rest, modified, created, version, digest)) in columns.enumerate() {
         let shared = usize::try_from(*shared).unwrap_or(usize::MAX);
         let rest = usize::try_from(*rest).unwrap_or(usize::MAX);
@@ -88,9 +76,7 @@ pub(super) fn decode(keys: &ledgerpb::Keys) -> Result<Vec<(Bytes, KeyMeta)>, Rec
         let key: Bytes = if shared == 0 {
             rest
         } else {
-            [last.get(..shared).unwrap_or_default(), &rest]
-                .concat()
-                .into()
+            [last.get(..shared).unwrap_or_default(), &rest].concat().into()
         };
         if row > 0 && key <= last {
             return Err(RecordError::Malformed("keys are out of order"));

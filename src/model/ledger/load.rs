@@ -36,11 +36,7 @@ impl Loaded {
     #[must_use]
     pub fn empty(state: PrimaryState, ledger: Ledger) -> Self {
         let landmarks = Landmarks::of(state.keys().map(|(key, _)| key));
-        Self {
-            state,
-            ledger,
-            landmarks,
-        }
+        Self { state, ledger, landmarks }
     }
 }
 
@@ -121,11 +117,7 @@ impl Loader {
             self.landmarks = earlier.landmarks.keys().to_vec();
             self.ledger.base_bytes = earlier.ledger.base_bytes;
             // After a fold, the sizes are estimates. They only determine when the next fold is due.
-            self.ledger.journal_bytes = if is_folded {
-                0
-            } else {
-                earlier.ledger.journal_bytes
-            };
+            self.ledger.journal_bytes = if is_folded { 0 } else { earlier.ledger.journal_bytes };
             self.ledger.unreplicated_passwords = earlier.ledger.unreplicated_passwords;
         }
         self
@@ -134,10 +126,7 @@ impl Loader {
     /// Loads only keys with a lease, which are usually a small minority.
     #[must_use]
     pub fn leased_keys_only(self) -> Self {
-        Self {
-            only_leased: true,
-            ..self
-        }
+        Self { only_leased: true, ..self }
     }
 
     /// The key of the next record to read; None when all have been read.
@@ -146,11 +135,7 @@ impl Loader {
         let stream = &self.ledger.stream;
         let place = self.ledger.extent();
         if self.chunks < place.base_chunks {
-            return Some(reserved::ledger_chunk(
-                stream,
-                place.generation,
-                self.chunks,
-            ));
+            return Some(reserved::ledger_chunk(stream, place.generation, self.chunks));
         }
         if self.journals < place.next_journal {
             return Some(reserved::ledger_journal(stream, self.journals));
@@ -165,9 +150,8 @@ impl Loader {
         if expected.as_ref() != Some(key) {
             return Err(LedgerDamage::Missing(expected.unwrap_or_default()));
         }
-        let mut change = self
-            .decode(record)
-            .map_err(|error| LedgerDamage::Record(key.clone(), error))?;
+        let mut change =
+            self.decode(record).map_err(|error| LedgerDamage::Record(key.clone(), error))?;
         for key in change.puts.keys() {
             self.puts += 1;
             if self.puts.is_multiple_of(Landmarks::SPACING) {
@@ -175,9 +159,7 @@ impl Loader {
             }
         }
         if self.only_leased {
-            let others = change
-                .puts
-                .extract_if(.., |_, row| row.meta.lease == LeaseId(0));
+            let others = change.puts.extract_if(.., |_, row| row.meta.lease == LeaseId(0));
             // A skipped key may have had a lease in an earlier record, so delete it.
             for (key, _) in others.filter(|(key, _)| self.state.key(key).is_some()) {
                 change.deletes.insert(KeyRange::single(&key));

@@ -380,11 +380,7 @@ impl Ledger {
             let [from, to] = [from, to].map(|number| reserved::ledger_journal(stream, number));
             KeyRange::between(from, to)
         });
-        let numbers = slices(
-            first,
-            end,
-            at_once.saturating_mul(GROUP_NUMBERS_PER_JOURNAL),
-        );
+        let numbers = slices(first, end, at_once.saturating_mul(GROUP_NUMBERS_PER_JOURNAL));
         let groups = numbers.filter_map(|(from, to)| groups(stream, from, to));
         self.obsolete_ranges.extend(journals.chain(groups));
     }

@@ -82,11 +82,8 @@ impl World {
         let lease = |id: u8| LeaseId(i64::from(id));
         match change {
             Step::Put(key, id) => {
-                let id = if self.state.lease(lease(*id)).is_some() {
-                    lease(*id)
-                } else {
-                    LeaseId(0)
-                };
+                let id =
+                    if self.state.lease(lease(*id)).is_some() { lease(*id) } else { LeaseId(0) };
                 let meta = KeyMeta {
                     created: Revision(self.revision / 2),
                     modified: Revision(self.revision),
@@ -117,17 +114,10 @@ impl World {
                     roles: vec!["r".to_owned(); usize::from(password % 3)],
                 });
                 let role = Role::restored(
-                    vec![Permission {
-                        kind: 2,
-                        key: name(*user),
-                        range_end: Bytes::new(),
-                    }],
+                    vec![Permission { kind: 2, key: name(*user), range_end: Bytes::new() }],
                     BTreeSet::from([name(*user)]),
                 );
-                let former = StaleUser {
-                    is_behind: true,
-                    is_visible: user % 2 == 0,
-                };
+                let former = StaleUser { is_behind: true, is_visible: user % 2 == 0 };
                 delta.auth = Some(AuthChange {
                     toggles: false,
                     enabled: user % 2 == 0,
@@ -143,11 +133,7 @@ impl World {
             Step::Alarm(raised) => {
                 delta.alarms = Some(Alarms {
                     raised: BTreeSet::from_iter(raised.then_some((MemberId(9), 1))),
-                    online: raised.then_some(Layers {
-                        auth: true,
-                        capped: false,
-                        corrupt: true,
-                    }),
+                    online: raised.then_some(Layers { auth: true, capped: false, corrupt: true }),
                     restarts_seen: *raised,
                 });
             }
@@ -210,10 +196,7 @@ impl World {
         }
         if is_replaced {
             self.ledger = self.load().unwrap().ledger;
-            self.ledger.set_sizes(LedgerSizes {
-                chunk_bytes: 1,
-                ..LedgerSizes::default()
-            });
+            self.ledger.set_sizes(LedgerSizes { chunk_bytes: 1, ..LedgerSizes::default() });
         }
     }
 
@@ -262,8 +245,7 @@ fn assert_same(loaded: &PrimaryState, state: &PrimaryState) {
     assert_eq!(loaded.alarms(), state.alarms());
     let reputs = |state: &PrimaryState| {
         let all = state.reputs().flat_map(|(revision, keys)| {
-            keys.map(move |key| (revision, key.to_vec()))
-                .collect::<Vec<_>>()
+            keys.map(move |key| (revision, key.to_vec())).collect::<Vec<_>>()
         });
         all.collect::<Vec<_>>()
     };
@@ -412,10 +394,7 @@ fn a_resumed_load_does_not_read_a_new_base() {
     let bases = reserved::ledger_bases(STREAM);
     world.records.retain(|key, _| !bases.contains(key));
     assert!(world.load().is_err());
-    assert_same(
-        &world.load_after(Some(earlier)).unwrap().state,
-        &world.state,
-    );
+    assert_same(&world.load_after(Some(earlier)).unwrap().state, &world.state);
 }
 
 #[test]
@@ -427,15 +406,8 @@ fn missing_or_misplaced_record_is_reported_by_key() {
     }
     let middle = reserved::ledger_journal(STREAM, 1);
     let kept = world.records.remove(&middle).unwrap();
-    assert_eq!(
-        world.load().unwrap_err(),
-        LedgerDamage::Missing(middle.clone())
-    );
-    let other = world
-        .records
-        .get(&reserved::ledger_journal(STREAM, 2))
-        .unwrap()
-        .clone();
+    assert_eq!(world.load().unwrap_err(), LedgerDamage::Missing(middle.clone()));
+    let other = world.records.get(&reserved::ledger_journal(STREAM, 2)).unwrap().clone();
     world.records.insert(middle.clone(), other);
     assert_eq!(
         world.load().unwrap_err(),
@@ -448,41 +420,22 @@ fn missing_or_misplaced_record_is_reported_by_key() {
 #[test]
 fn a_hash_or_password_is_not_in_the_ledger() {
     let secret = |text: &'static str| etcd_syncer_base::etcd::secret::Secret::new(text);
-    let user = |password| {
-        Some(User {
-            password,
-            login: Login::Password,
-            roles: Vec::new(),
-        })
-    };
+    let user = |password| Some(User { password, login: Login::Password, roles: Vec::new() });
     let auth = AuthChange {
         toggles: false,
         enabled: true,
         revision: 5,
         users: BTreeMap::from([
-            (
-                "a".to_owned(),
-                user(Password::Hash(secret("$2a$10$hashhash"))),
-            ),
-            (
-                "b".to_owned(),
-                user(Password::Clear(secret("hunter2hunter2"))),
-            ),
+            ("a".to_owned(), user(Password::Hash(secret("$2a$10$hashhash")))),
+            ("b".to_owned(), user(Password::Clear(secret("hunter2hunter2")))),
         ]),
         roles: BTreeMap::new(),
         stale_users: StaleUsers::default(),
     };
-    let delta = Change {
-        auth: Some(auth),
-        ..Change::default()
-    };
+    let delta = Change { auth: Some(auth), ..Change::default() };
     let body = change_codec::encode(&delta, None, &settings().digest_key);
     for shown in ["hashhash", "hunter2"] {
-        assert!(
-            !body
-                .windows(shown.len())
-                .any(|window| window == shown.as_bytes())
-        );
+        assert!(!body.windows(shown.len()).any(|window| window == shown.as_bytes()));
     }
     let auth = change_codec::decode(&body).unwrap().change.auth.unwrap();
     let is_digest = |user: &Option<User>| {

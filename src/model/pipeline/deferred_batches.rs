@@ -64,9 +64,7 @@ impl Pipeline {
             Some(MERGE_DELAY)
         } else {
             let mut changes = open.iter().filter_map(|update| update.change.auth.as_ref());
-            changes
-                .any(|change| change.toggles)
-                .then_some(AUTH_TOGGLE_DELAY_MAX)
+            changes.any(|change| change.toggles).then_some(AUTH_TOGGLE_DELAY_MAX)
         };
         (last.position.revision < next && is_small).then_some(time)
     }

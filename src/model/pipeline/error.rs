@@ -42,12 +42,7 @@ impl ToMessage for PipelineError {
                 message!["cannot build a batch: ", error].with_id("revision-too-large")
             }
             Self::Version(error) => error.to_message(),
-            Self::OutOfScope {
-                index,
-                kind,
-                key,
-                why,
-            } => message![
+            Self::OutOfScope { index, kind, key, why } => message![
                 "cannot evaluate entry {index} ({kind}): it has a less-than or greater-than \
                  comparison on the value of {key}, which is outside the stream's scope, and the \
                  primary did not provide that value: ",

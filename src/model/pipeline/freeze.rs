@@ -40,11 +40,7 @@ impl GuardPolicy {
     /// An unknown value, written by a later release, does not permit changing the old primary.
     #[must_use]
     pub fn decode(value: &[u8]) -> Self {
-        if value == Self::Freeze.encode() {
-            Self::Freeze
-        } else {
-            Self::Alert
-        }
+        if value == Self::Freeze.encode() { Self::Freeze } else { Self::Alert }
     }
 
     /// The policy that an instance applies. A promotion with a flat file names no site, and stores

@@ -19,10 +19,7 @@ use super::{CommittedEntry, PipelineError};
 #[derive(Clone, Debug)]
 pub enum Query {
     /// A question for every member, to which at least `members_min` must respond.
-    Members {
-        question: Question,
-        members_min: usize,
-    },
+    Members { question: Question, members_min: usize },
     /// The values that these keys have in the state. They are outside the stream's scope.
     Values(Vec<Bytes>),
     /// The current permissions of this role.
@@ -120,9 +117,7 @@ impl PrimaryLookup {
                 return halt("a later entry may have changed that permission".into());
             }
         }
-        let has_all = queue
-            .back()
-            .is_some_and(|last| last.entry.index >= reading.committed);
+        let has_all = queue.back().is_some_and(|last| last.entry.index >= reading.committed);
         Ok(has_all.then(|| reading.permissions.clone()))
     }
 
@@ -156,10 +151,7 @@ impl PrimaryLookup {
             LookupVerdict::Settled(outcome) => Ok(Some(state.resolve_as(*outcome, entry, values)?)),
             LookupVerdict::NeedsValues(keys) => Ok(Some(Resolution::NeedsValues(keys))),
             LookupVerdict::NeedsEvidence(question) => {
-                self.pending = Some(Query::Members {
-                    question,
-                    members_min,
-                });
+                self.pending = Some(Query::Members { question, members_min });
                 Ok(None)
             }
             LookupVerdict::NeedsEntries => Ok(None),

@@ -51,10 +51,7 @@ pub(super) struct Resolver {
 
 impl Resolver {
     pub(super) fn new(scope: Arc<Scope>) -> Self {
-        Self {
-            scope,
-            ..Self::default()
-        }
+        Self { scope, ..Self::default() }
     }
 
     /// The versions that may have applied the next entry; `None` if the rules are fixed.
@@ -99,8 +96,7 @@ impl Resolver {
         }
         match self.resolve(state, &entry)? {
             Some(Resolution::Done(resolved)) => {
-                self.liveness_probes
-                    .extend(liveness_probe::probe_in(&entry.op));
+                self.liveness_probes.extend(liveness_probe::probe_in(&entry.op));
                 self.has_v2_writes |= entry.op.writes_v2_key();
                 return Ok(self.finish(state, resolved, frozen));
             }
@@ -125,9 +121,7 @@ impl Resolver {
                 Err(error) if error.is_version_ambiguity() => error,
                 Err(error) if error.has_several_outcomes() => {
                     let queue = &self.queue;
-                    return self
-                        .lookup
-                        .resolve(state, entry, queue, &self.values, error);
+                    return self.lookup.resolve(state, entry, queue, &self.values, error);
                 }
                 Err(error) if error.problem == ResolveProblem::PermissionOrder => {
                     self.values.permissions =
@@ -146,11 +140,7 @@ impl Resolver {
             };
             let queue = &self.queue;
             let values = &self.values;
-            match self
-                .versions
-                .as_mut()
-                .map(|versions| versions.look_ahead(queue))
-            {
+            match self.versions.as_mut().map(|versions| versions.look_ahead(queue)) {
                 Some(LookAhead::Settled) => {}
                 Some(LookAhead::Later) => return Ok(None),
                 Some(LookAhead::Never) | None => {
@@ -211,15 +201,10 @@ impl Resolver {
     /// True if a queued entry clears an alarm of `member`.
     fn has_queued_thaw(&mut self, member: MemberId) -> bool {
         if self.thaw_search.member != member {
-            self.thaw_search = ThawSearch {
-                member,
-                reached: RaftIndex(0),
-            };
+            self.thaw_search = ThawSearch { member, reached: RaftIndex(0) };
         }
         let next = self.thaw_search.reached;
-        let searched = self
-            .queue
-            .partition_point(|waiting| waiting.entry.index < next);
+        let searched = self.queue.partition_point(|waiting| waiting.entry.index < next);
         let thaw = self.queue.range(searched..).find(|waiting| {
             let entry = entry::decode(&waiting.entry);
             matches!(entry.map(|entry| entry.op), Ok(Op::Alarm(alarm))

@@ -14,11 +14,8 @@ use crate::pipeline::resolve::{
 };
 use crate::pipeline::scope;
 
-const LIMITS: BatchLimits = BatchLimits {
-    batch_ops_max: 100,
-    batch_bytes_max: 1 << 20,
-    txn_ops_max: 128,
-};
+const LIMITS: BatchLimits =
+    BatchLimits { batch_ops_max: 100, batch_bytes_max: 1 << 20, txn_ops_max: 128 };
 
 fn settings() -> ResolverSettings {
     ResolverSettings {
@@ -46,39 +43,18 @@ fn part() -> Scope {
 }
 
 fn committed(index: u64, request: InternalRaftRequest) -> CommittedEntry {
-    let header = etcdpb::RequestHeader {
-        id: index,
-        ..Default::default()
-    };
-    let request = InternalRaftRequest {
-        header: Some(header),
-        ..request
-    };
+    let header = etcdpb::RequestHeader { id: index, ..Default::default() };
+    let request = InternalRaftRequest { header: Some(header), ..request };
     let data = request.encode_to_vec().into();
-    let entry = Committed {
-        index: RaftIndex(index),
-        term: Term(2),
-        kind: 0,
-        data,
-    };
-    CommittedEntry {
-        entry,
-        members: None,
-    }
+    let entry = Committed { index: RaftIndex(index), term: Term(2), kind: 0, data };
+    CommittedEntry { entry, members: None }
 }
 
 fn put(key: &str, value: &str) -> InternalRaftRequest {
     let key = key.to_owned().into();
     let value = value.to_owned().into();
-    let put = etcdpb::PutRequest {
-        key,
-        value,
-        ..Default::default()
-    };
-    InternalRaftRequest {
-        put: Some(put),
-        ..Default::default()
-    }
+    let put = etcdpb::PutRequest { key, value, ..Default::default() };
+    InternalRaftRequest { put: Some(put), ..Default::default() }
 }
 
 /// A Txn that puts `then` if the value of `key` is greater than `than`.
@@ -94,23 +70,15 @@ fn put_if_all_greater(keys: &[&str], than: &str, then: &str) -> InternalRaftRequ
         target_union: Some(etcdpb::compare::TargetUnion::Value(than.to_owned().into())),
         ..Default::default()
     };
-    let put = etcdpb::PutRequest {
-        key: then.to_owned().into(),
-        value: "v".into(),
-        ..Default::default()
-    };
-    let op = etcdpb::RequestOp {
-        request: Some(etcdpb::request_op::Request::RequestPut(put)),
-    };
+    let put =
+        etcdpb::PutRequest { key: then.to_owned().into(), value: "v".into(), ..Default::default() };
+    let op = etcdpb::RequestOp { request: Some(etcdpb::request_op::Request::RequestPut(put)) };
     let txn = etcdpb::TxnRequest {
         compare: keys.iter().map(compare).collect(),
         success: vec![op],
         ..Default::default()
     };
-    InternalRaftRequest {
-        txn: Some(txn),
-        ..Default::default()
-    }
+    InternalRaftRequest { txn: Some(txn), ..Default::default() }
 }
 
 fn unknown() -> InternalRaftRequest {
@@ -125,11 +93,7 @@ fn unknown() -> InternalRaftRequest {
 fn batch(pipeline: &mut Pipeline) -> (Vec<u64>, Vec<Write>) {
     match pipeline.poll().unwrap() {
         Polled::Batch(batch) => {
-            let indexes = batch
-                .updates()
-                .iter()
-                .map(|update| update.position.index.0)
-                .collect();
+            let indexes = batch.updates().iter().map(|update| update.position.index.0).collect();
             (indexes, batch.writes().collect())
         }
         other => panic!("{other:?}"),
@@ -158,19 +122,10 @@ fn queued_entries_form_one_batch() {
     assert_eq!(batch(&mut pipeline), expected);
     assert!(is_idle(&mut pipeline));
     assert_eq!(
-        (
-            pipeline.state().position().index,
-            pipeline.state().position().revision
-        ),
+        (pipeline.state().position().index, pipeline.state().position().revision),
         (RaftIndex(2), Revision(3))
     );
-    assert_eq!(
-        pipeline.tallies()["put"],
-        Tally {
-            with_effect: 2,
-            without_effect: 0
-        }
-    );
+    assert_eq!(pipeline.tallies()["put"], Tally { with_effect: 2, without_effect: 0 });
 }
 
 #[test]
@@ -183,10 +138,7 @@ fn history_is_kept_at_low_lag_and_skipped_while_catching_up() {
     let many = CATCH_UP_THRESHOLD_ENTRIES as u64 + 1;
     behind.push((1..=many).map(|index| committed(index, put("a", &index.to_string()))));
     let (indexes, writes) = batch(&mut behind);
-    assert_eq!(
-        (indexes.len() as u64, writes),
-        (many, vec![written("a", &many.to_string())])
-    );
+    assert_eq!((indexes.len() as u64, writes), (many, vec![written("a", &many.to_string())]));
 }
 
 #[test]
@@ -200,10 +152,7 @@ fn ordering_compare_reads_the_standby_after_earlier_writes() {
         ]);
         assert_eq!(batch(&mut pipeline), (vec![1], vec![written("a", value)]));
         let asked = pipeline.poll().unwrap();
-        assert!(
-            matches!(asked, Polled::Read(ref keys) if *keys == ["a"]),
-            "{asked:?}"
-        );
+        assert!(matches!(asked, Polled::Read(ref keys) if *keys == ["a"]), "{asked:?}");
         pipeline.provide_values([("a".into(), Some(Bytes::from(value)))]);
         let mut expected = vec![written("c", "3")];
         if outcome {
@@ -224,11 +173,7 @@ fn values_are_read_in_growing_chunks() {
         let mut pipeline = pipeline(HistoryPolicy::Last);
         let puts = names.iter().map(|name| put(name, value(name.as_bytes())));
         let entries = puts.chain([put_if_all_greater(&names, "k", "b")]);
-        pipeline.push(
-            (1..)
-                .zip(entries)
-                .map(|(index, entry)| committed(index, entry)),
-        );
+        pipeline.push((1..).zip(entries).map(|(index, entry)| committed(index, entry)));
         let mut read = Vec::new();
         while pipeline.queued() > 0 {
             match pipeline.poll().unwrap() {
@@ -255,10 +200,7 @@ fn values_are_read_in_growing_chunks() {
 #[test]
 fn wrong_value_in_the_standby_is_detected() {
     let mut pipeline = pipeline(HistoryPolicy::Auto);
-    pipeline.push([
-        committed(1, put("a", "m")),
-        committed(2, put_if_greater("a", "k", "b")),
-    ]);
+    pipeline.push([committed(1, put("a", "m")), committed(2, put_if_greater("a", "k", "b"))]);
     batch(&mut pipeline);
     assert!(matches!(pipeline.poll(), Ok(Polled::Read(_))));
     pipeline.provide_values([("a".into(), Some(Bytes::from("x")))]);
@@ -291,14 +233,8 @@ fn authenticate() -> InternalRaftRequest {
 }
 
 fn add_user(name: &str) -> InternalRaftRequest {
-    let add = etcdpb::AuthUserAddRequest {
-        name: name.to_owned(),
-        ..Default::default()
-    };
-    InternalRaftRequest {
-        auth_user_add: Some(add),
-        ..Default::default()
-    }
+    let add = etcdpb::AuthUserAddRequest { name: name.to_owned(), ..Default::default() };
+    InternalRaftRequest { auth_user_add: Some(add), ..Default::default() }
 }
 
 #[test]
@@ -316,18 +252,9 @@ fn auth_changes_get_their_own_batches_with_the_matching_state() {
     ]);
     let mut seen = Vec::new();
     while let Ok(Polled::Batch(batch)) = pipeline.poll() {
-        let indexes: Vec<u64> = batch
-            .updates()
-            .iter()
-            .map(|update| update.position.index.0)
-            .collect();
-        let users = pipeline
-            .state()
-            .auth()
-            .users()
-            .keys()
-            .cloned()
-            .collect::<String>();
+        let indexes: Vec<u64> =
+            batch.updates().iter().map(|update| update.position.index.0).collect();
+        let users = pipeline.state().auth().users().keys().cloned().collect::<String>();
         assert!(!batch.change().has_auth_changes() || batch.size().ops == 0);
         seen.push((indexes, batch.change().has_auth_changes().then_some(users)));
     }
@@ -349,10 +276,7 @@ fn keys_out_of_scope_only_advance_the_checkpoint() {
         range_end: "b".into(),
         ..Default::default()
     };
-    let delete = InternalRaftRequest {
-        delete_range: Some(delete),
-        ..Default::default()
-    };
+    let delete = InternalRaftRequest { delete_range: Some(delete), ..Default::default() };
     pipeline.push([
         committed(1, put("b", "1")),
         committed(2, put("a/x/1", "1")),
@@ -360,10 +284,7 @@ fn keys_out_of_scope_only_advance_the_checkpoint() {
     ]);
     assert_eq!(batch(&mut pipeline), (vec![1, 2, 3], vec![]));
     assert_eq!(
-        (
-            pipeline.state().position().index,
-            pipeline.state().position().revision
-        ),
+        (pipeline.state().position().index, pipeline.state().position().revision),
         (RaftIndex(3), Revision(4))
     );
     assert_eq!(pipeline.state().keys().len(), 3, "all are known");
@@ -379,12 +300,7 @@ fn keys_out_of_scope_only_advance_the_checkpoint() {
 
 #[test]
 fn update_deferred_to_the_next_batch_is_rewritten_once() {
-    let text = |texts: &[&str]| {
-        texts
-            .iter()
-            .map(|text| (*text).to_owned())
-            .collect::<Vec<_>>()
-    };
+    let text = |texts: &[&str]| texts.iter().map(|text| (*text).to_owned()).collect::<Vec<_>>();
     let names = scope::parse(&text(&["a", "b"]), &[], &text(&["a=b", "b=c"])).unwrap();
     let mut pipeline = scoped(Scope::new(names).unwrap(), HistoryPolicy::Keep);
     pipeline.push([committed(1, put("a", "1")), committed(2, put("a", "2"))]);
@@ -395,16 +311,10 @@ fn update_deferred_to_the_next_batch_is_rewritten_once() {
 #[test]
 fn value_is_read_under_its_standby_key() {
     let mut pipeline = scoped(part(), HistoryPolicy::Auto);
-    pipeline.push([
-        committed(1, put("a/1", "m")),
-        committed(2, put_if_greater("a/1", "k", "a/2")),
-    ]);
+    pipeline.push([committed(1, put("a/1", "m")), committed(2, put_if_greater("a/1", "k", "a/2"))]);
     batch(&mut pipeline);
     let asked = pipeline.poll().unwrap();
-    assert!(
-        matches!(asked, Polled::Read(ref names) if *names == ["copy/1"]),
-        "{asked:?}"
-    );
+    assert!(matches!(asked, Polled::Read(ref names) if *names == ["copy/1"]), "{asked:?}");
     let found = [("copy/1".into(), Some(Bytes::from("m")))];
     pipeline.provide_values(found);
     let expected = (vec![2], vec![written("copy/2", "v")]);
@@ -454,10 +364,7 @@ fn failed_compare_in_scope_decides_the_txn() {
         ]);
         batch(&mut pipeline);
         let asked = pipeline.poll().unwrap();
-        assert!(
-            matches!(asked, Polled::Read(ref names) if *names == ["copy/1"]),
-            "{asked:?}"
-        );
+        assert!(matches!(asked, Polled::Read(ref names) if *names == ["copy/1"]), "{asked:?}");
         pipeline.provide_values([("copy/1".into(), Some(Bytes::from(value)))]);
         if decides {
             assert_eq!(batch(&mut pipeline), (vec![3], vec![]));
@@ -473,10 +380,7 @@ fn failed_compare_in_scope_decides_the_txn() {
 /// Keys outside the scope are recorded in the ledger, so they count towards the batch size.
 #[test]
 fn batch_size_is_limited_even_if_no_key_is_in_scope() {
-    let limits = BatchLimits {
-        batch_bytes_max: 1_000,
-        ..LIMITS
-    };
+    let limits = BatchLimits { batch_bytes_max: 1_000, ..LIMITS };
     let state = PrimaryState::new(settings(), Position::START);
     let mut pipeline = Pipeline::new(state, Arc::new(part()), limits, HistoryPolicy::Last);
     pipeline.push((1..=100).map(|index| committed(index, put(&format!("b{index}"), "v"))));
@@ -501,11 +405,7 @@ fn aligned_standby_gets_no_extra_revision() {
     pipeline.push([committed(1, authenticate())]);
     assert_eq!(holds(&mut pipeline), None, "for as long as there is none");
     pipeline.push([committed(2, put("a", "1")), committed(3, put("b", "1"))]);
-    assert_eq!(
-        batch(&mut pipeline).0,
-        [1, 2],
-        "it goes with the next revision"
-    );
+    assert_eq!(batch(&mut pipeline).0, [1, 2], "it goes with the next revision");
     // The standby is one revision ahead.
     pipeline.align(Some(Alignment::Next(Revision(4))));
     assert_eq!(holds(&mut pipeline), Some(MERGE_DELAY));
@@ -535,10 +435,7 @@ fn a_value_is_read_while_entries_wait_for_a_revision() {
     pipeline.push([committed(1, put("a", "m"))]);
     assert_eq!(batch(&mut pipeline).0, [1]);
     pipeline.align(Some(Alignment::Next(Revision(3))));
-    pipeline.push([
-        committed(2, authenticate()),
-        committed(3, put_if_greater("a", "k", "b")),
-    ]);
+    pipeline.push([committed(2, authenticate()), committed(3, put_if_greater("a", "k", "b"))]);
     assert!(matches!(pipeline.poll(), Ok(Polled::Read(_))));
     pipeline.provide_values([("a".into(), Some("m".into()))]);
     assert_eq!(batch(&mut pipeline).0, [2, 3]);
@@ -550,11 +447,7 @@ fn a_backlog_of_any_length_goes_one_revision_at_a_time() {
     pipeline.push((1..=5_000).map(|index| committed(index, put(&(index % 3).to_string(), "1"))));
     for revision in (2..=5_001).map(Revision) {
         let batch = pipeline.poll_revision(revision).unwrap();
-        let made: Vec<_> = batch
-            .updates()
-            .iter()
-            .map(|update| update.position.revision)
-            .collect();
+        let made: Vec<_> = batch.updates().iter().map(|update| update.position.revision).collect();
         assert_eq!(made, [revision]);
     }
     assert!(pipeline.poll_revision(Revision(5_002)).is_none());
@@ -590,31 +483,20 @@ fn entry_beyond_the_last_revision_fails_after_the_last_batch() {
     pipeline.set_last_revision(Some(Revision(2)));
     pipeline.push([committed(1, put("a", "1")), committed(2, put("a", "2"))]);
     assert_eq!(batch(&mut pipeline).0, [1]);
-    assert!(matches!(
-        pipeline.poll(),
-        Err(PipelineError::BeyondLastRevision { .. })
-    ));
+    assert!(matches!(pipeline.poll(), Err(PipelineError::BeyondLastRevision { .. })));
 }
 
 fn alarm(action: i32, member: MemberId, kind: i32) -> InternalRaftRequest {
-    let alarm = etcdpb::AlarmRequest {
-        action,
-        member_id: member.0,
-        alarm: kind,
-    };
-    InternalRaftRequest {
-        alarm: Some(alarm),
-        ..Default::default()
-    }
+    let alarm = etcdpb::AlarmRequest { action, member_id: member.0, alarm: kind };
+    InternalRaftRequest { alarm: Some(alarm), ..Default::default() }
 }
 
 /// The index of the last entry in the next batch, and the freeze in effect at that entry.
 fn next(pipeline: &mut Pipeline) -> Option<(u64, Option<MemberId>)> {
     match pipeline.poll().unwrap() {
-        Polled::Batch(batch) => batch
-            .updates()
-            .last()
-            .map(|update| (update.position.index.0, update.frozen)),
+        Polled::Batch(batch) => {
+            batch.updates().last().map(|update| (update.position.index.0, update.frozen))
+        }
         Polled::Read(_) | Polled::LookUp(_) | Polled::Idle | Polled::Hold(_) => None,
     }
 }
@@ -646,21 +528,14 @@ fn writes_rejected_during_a_freeze_rarely_move_the_checkpoint() {
         pipeline.push(entries.map(|(index, request)| committed(index, request)));
     };
     push(&mut pipeline, 3);
-    assert_eq!(
-        next(&mut pipeline),
-        Some((3, None)),
-        "an alarm is no freeze"
-    );
+    assert_eq!(next(&mut pipeline), Some((3, None)), "an alarm is no freeze");
     push(&mut pipeline, 2);
     let frozen = next(&mut pipeline);
     assert_eq!(frozen, Some((5, Some(ours))), "somebody waits for it");
     for (last, count) in [(6, 1), (8, 2)] {
         push(&mut pipeline, count);
         let held = pipeline.poll().unwrap();
-        assert!(
-            matches!(held, Polled::Hold(Some(FROZEN_CHECKPOINT_DELAY))),
-            "{held:?}"
-        );
+        assert!(matches!(held, Polled::Hold(Some(FROZEN_CHECKPOINT_DELAY))), "{held:?}");
         pipeline.request_flush();
         assert_eq!(next(&mut pipeline), Some((last, Some(ours))));
     }
@@ -668,10 +543,7 @@ fn writes_rejected_during_a_freeze_rarely_move_the_checkpoint() {
     assert_eq!(next(&mut pipeline), Some((9, None)), "it is over");
     push(&mut pipeline, 2);
     assert_eq!(next(&mut pipeline), Some((11, None)));
-    assert!(
-        pipeline.state().keys().len() == 2,
-        "what was refused stays so"
-    );
+    assert!(pipeline.state().keys().len() == 2, "what was refused stays so");
 }
 
 /// Two switchovers may start at once, and the second must not move the checkpoint under the first.
@@ -680,20 +552,11 @@ fn second_freeze_does_not_replace_the_first() {
     let first = freeze::member(ClusterId(1), "s", 7);
     let second = freeze::member(ClusterId(1), "s", 6);
     let mut pipeline = pipeline(HistoryPolicy::Keep);
-    pipeline.push([
-        committed(1, alarm(RAISE, first, 1)),
-        committed(2, alarm(RAISE, first, 2)),
-    ]);
+    pipeline.push([committed(1, alarm(RAISE, first, 1)), committed(2, alarm(RAISE, first, 2))]);
     assert_eq!(next(&mut pipeline), Some((2, Some(first))));
-    pipeline.push([
-        committed(3, alarm(RAISE, second, 1)),
-        committed(4, alarm(RAISE, second, 2)),
-    ]);
+    pipeline.push([committed(3, alarm(RAISE, second, 1)), committed(4, alarm(RAISE, second, 2))]);
     let held = pipeline.poll().unwrap();
-    assert!(
-        matches!(held, Polled::Hold(Some(FROZEN_CHECKPOINT_DELAY))),
-        "{held:?}"
-    );
+    assert!(matches!(held, Polled::Hold(Some(FROZEN_CHECKPOINT_DELAY))), "{held:?}");
     pipeline.push([committed(5, alarm(CLEAR, first, 2))]);
     assert_eq!(next(&mut pipeline), Some((5, Some(second))));
 }
@@ -704,10 +567,7 @@ fn auth_changes_on_a_frozen_primary_wait_for_the_freeze_to_end() {
     let ours = freeze::member(ClusterId(1), "s", 7);
     let secured = |version| {
         let rules = Rules::of(version).unwrap();
-        let settings = ResolverSettings {
-            rules,
-            ..settings()
-        };
+        let settings = ResolverSettings { rules, ..settings() };
         let state = PrimaryState::new(settings, Position::START);
         let scope = Arc::new(Scope::all());
         let mut pipeline = Pipeline::new(state, scope, LIMITS, HistoryPolicy::Keep);
@@ -735,11 +595,7 @@ fn auth_changes_on_a_frozen_primary_wait_for_the_freeze_to_end() {
             add_user("u"),
             put("a", "refused"),
         ];
-        pipeline.push(
-            (1..)
-                .zip(entries)
-                .map(|(index, entry)| committed(index, entry)),
-        );
+        pipeline.push((1..).zip(entries).map(|(index, entry)| committed(index, entry)));
         pipeline
     };
     let users = |pipeline: &Pipeline| pipeline.state().auth().users().len();
@@ -753,10 +609,7 @@ fn auth_changes_on_a_frozen_primary_wait_for_the_freeze_to_end() {
     assert!(is_idle(&mut pipeline));
     assert_eq!(
         pipeline.resolver.thaw_search,
-        resolver::ThawSearch {
-            member: ours,
-            reached: RaftIndex(9)
-        },
+        resolver::ThawSearch { member: ours, reached: RaftIndex(9) },
         "not looked at again"
     );
     pipeline.push([committed(10, alarm(CLEAR, ours, 2))]);
@@ -776,25 +629,15 @@ fn entry_is_resolved_by_the_version_that_applied_it() {
         let mut pipeline = pipeline(HistoryPolicy::Keep);
         let before = Version::new(3, 4, 23);
         let now = Version::new(3, 5, 33);
-        let answer = VersionResponse {
-            member: MemberId(0),
-            runs: Some(now),
-            queried_at: RaftIndex(4),
-        };
-        let seen = MemberVersions {
-            running: VersionRange::exactly(now),
-            responses: vec![answer],
-        };
+        let answer =
+            VersionResponse { member: MemberId(0), runs: Some(now), queried_at: RaftIndex(4) };
+        let seen = MemberVersions { running: VersionRange::exactly(now), responses: vec![answer] };
         pipeline.set_apply_rules(
             ApplyRules::ByMemberVersions(seen),
             Some(VersionRange::exactly(before)),
             &[MemberId(0)],
         );
-        pipeline.push(
-            (1..)
-                .zip(log)
-                .map(|(index, request)| committed(index, request)),
-        );
+        pipeline.push((1..).zip(log).map(|(index, request)| committed(index, request)));
         pipeline
     };
     let raised = |pipeline: &Pipeline| pipeline.state().alarms().raised.len();
@@ -831,10 +674,7 @@ fn unknown_field_is_ignored_only_for_known_versions() {
     };
     let seen = |runs, answers| {
         let running = VersionRange::exactly(runs);
-        ApplyRules::ByMemberVersions(MemberVersions {
-            running,
-            responses: answers,
-        })
+        ApplyRules::ByMemberVersions(MemberVersions { running, responses: answers })
     };
     let started = |before| {
         let mut pipeline = pipeline(HistoryPolicy::Keep);
@@ -845,11 +685,8 @@ fn unknown_field_is_ignored_only_for_known_versions() {
         pipeline
     };
     let answer = |pipeline: &mut Pipeline, runs| {
-        let answer = VersionResponse {
-            member: MemberId(0),
-            runs: Some(runs),
-            queried_at: RaftIndex(1),
-        };
+        let answer =
+            VersionResponse { member: MemberId(0), runs: Some(runs), queried_at: RaftIndex(1) };
         pipeline.set_apply_rules(seen(runs, vec![answer]), None, &[MemberId(0)]);
     };
     let known = Version::new(3, 7, 5);
@@ -904,10 +741,7 @@ fn the_deepest_txn_fits_on_the_stack_of_a_thread() {
         let etcdpb::request_op::Request::RequestTxn(txn) = op else {
             panic!("no txn");
         };
-        InternalRaftRequest {
-            txn: Some(txn),
-            ..Default::default()
-        }
+        InternalRaftRequest { txn: Some(txn), ..Default::default() }
     };
     let resolved = move |is_enabled| {
         let mut state = PrimaryState::new(settings(), Position::START);

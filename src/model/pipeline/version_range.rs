@@ -12,17 +12,11 @@ pub struct VersionRange {
 impl VersionRange {
     #[must_use]
     pub fn exactly(version: Version) -> Self {
-        Self {
-            lowest: version,
-            highest: version,
-        }
+        Self { lowest: version, highest: version }
     }
 
     #[must_use]
     pub fn union(self, other: Self) -> Self {
-        Self {
-            lowest: self.lowest.min(other.lowest),
-            highest: self.highest.max(other.highest),
-        }
+        Self { lowest: self.lowest.min(other.lowest), highest: self.highest.max(other.highest) }
     }
 }

@@ -101,11 +101,7 @@ impl VersionRange {
     /// The versions under which an entry must be evaluated if the members ran any of this range.
     #[must_use]
     pub fn candidates(self) -> Vec<Version> {
-        CandidateVersions {
-            span: self,
-            is_query_pending: false,
-        }
-        .versions()
+        CandidateVersions { span: self, is_query_pending: false }.versions()
     }
 }
 
@@ -233,10 +229,7 @@ impl VersionTracker {
     /// Scans the queued entries for another restart of the queried members. If there is none before
     /// the query, the responses also apply to the next entry. Call after [`Self::select`].
     pub(super) fn look_ahead(&mut self, queue: &VecDeque<CommittedEntry>) -> LookAhead {
-        if self
-            .in_force
-            .is_some_and(|selected| selected.is_query_pending)
-        {
+        if self.in_force.is_some_and(|selected| selected.is_query_pending) {
             return LookAhead::Later;
         }
         let unconfirmed = self.unconfirmed();
@@ -280,16 +273,10 @@ impl VersionTracker {
             let response = member.response(id, &self.responses);
             union_of(
                 member.runs,
-                response
-                    .and_then(|response| response.runs)
-                    .map(VersionRange::exactly),
+                response.and_then(|response| response.runs).map(VersionRange::exactly),
             )
         });
-        let member = Member {
-            runs,
-            started: Some(index),
-            is_logged: true,
-        };
+        let member = Member { runs, started: Some(index), is_logged: true };
         self.members.insert(id, member);
     }
 
@@ -303,9 +290,7 @@ impl VersionTracker {
         }
         for id in &self.voters {
             let member = self.members.entry(*id).or_default();
-            member
-                .runs
-                .get_or_insert(self.before.union(VersionRange::exactly(version)));
+            member.runs.get_or_insert(self.before.union(VersionRange::exactly(version)));
         }
     }
 
@@ -335,12 +320,9 @@ impl VersionTracker {
     /// The voters that may have restarted again before they responded, each with the index at which
     /// it was queried.
     fn unconfirmed(&self) -> BTreeMap<MemberId, RaftIndex> {
-        let responses = self
-            .voting_members()
-            .filter_map(|(id, member)| member.response(id, &self.responses));
-        responses
-            .map(|response| (response.member, response.queried_at))
-            .collect()
+        let responses =
+            self.voting_members().filter_map(|(id, member)| member.response(id, &self.responses));
+        responses.map(|response| (response.member, response.queried_at)).collect()
     }
 
     /// Accepts all responses. Call it once no member is known to have restarted again before its
@@ -357,9 +339,7 @@ impl VersionTracker {
     pub(super) fn span(&self) -> VersionRange {
         // At the beginning of the log there is no sign of another version yet, so the version found
         // when joining is assumed for all members, as it is after a snapshot.
-        let is_beginning = self
-            .voting_members()
-            .all(|(_, member)| member.runs.is_none());
+        let is_beginning = self.voting_members().all(|(_, member)| member.runs.is_none());
         let spans = self.voting_members().filter_map(|(id, member)| {
             let response = member.response(id, &self.responses);
             let now = match (member.started, response) {
@@ -394,10 +374,7 @@ impl VersionTracker {
                 span = union_of(span, runs);
             }
         }
-        CandidateVersions {
-            span: span.unwrap_or(self.before),
-            is_query_pending,
-        }
+        CandidateVersions { span: span.unwrap_or(self.before), is_query_pending }
     }
 }
 
@@ -407,10 +384,7 @@ mod tests {
 
     const OLD: Version = Version::new(3, 4, 23);
     const NEW: Version = Version::new(3, 5, 33);
-    const BOTH: VersionRange = VersionRange {
-        lowest: OLD,
-        highest: NEW,
-    };
+    const BOTH: VersionRange = VersionRange { lowest: OLD, highest: NEW };
     const A: MemberId = MemberId(1);
     const B: MemberId = MemberId(2);
 
@@ -428,10 +402,8 @@ mod tests {
     /// rejects.
     #[test]
     fn restarted_member_may_run_any_patch_version() {
-        let candidates = CandidateVersions {
-            span: VersionRange::exactly(NEW),
-            is_query_pending: true,
-        };
+        let candidates =
+            CandidateVersions { span: VersionRange::exactly(NEW), is_query_pending: true };
         let rules = |version: &Version| Rules::of(*version).unwrap();
         let candidate_rules: Vec<Rules> = candidates.versions().iter().map(rules).collect();
         for version in ["3.4.23", "3.5.0", "3.5.27", "3.5.29", "3.6.8", "3.7.0"] {
@@ -449,11 +421,7 @@ mod tests {
     }
 
     fn pending(tracker: &VersionTracker) -> Vec<(MemberId, u64)> {
-        tracker
-            .unknown()
-            .into_iter()
-            .map(|(id, started)| (id, started.at.0))
-            .collect()
+        tracker.unknown().into_iter().map(|(id, started)| (id, started.at.0)).collect()
     }
 
     #[test]
@@ -469,10 +437,7 @@ mod tests {
         assert_eq!(of(&mut tracker, 16), None, "asked before it started");
         respond(&mut tracker, A, OLD, 15);
         assert_eq!(of(&mut tracker, 16), exactly(OLD), "it runs what it ran");
-        assert_eq!(
-            (pending(&tracker), tracker.span()),
-            (vec![], VersionRange::exactly(OLD))
-        );
+        assert_eq!((pending(&tracker), tracker.span()), (vec![], VersionRange::exactly(OLD)));
     }
 
     /// All members run the newest version, and one is downgraded while the instance shuts down.
@@ -487,10 +452,7 @@ mod tests {
         assert_eq!(pending(&next), [(A, 12), (B, 12)]);
         respond(&mut next, A, after, 13);
         respond(&mut next, B, before, 13);
-        let now = VersionRange {
-            lowest: after,
-            highest: before,
-        };
+        let now = VersionRange { lowest: after, highest: before };
         assert_eq!((of(&mut next, 14), next.span()), (Some(now), now));
     }
 

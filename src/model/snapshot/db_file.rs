@@ -21,20 +21,11 @@ pub struct DbFile {
 #[derive(Debug, thiserror::Error)]
 #[error("{}", self.to_message())]
 pub enum FileError {
-    Open {
-        path: PathBuf,
-        why: io::Error,
-    },
+    Open { path: PathBuf, why: io::Error },
     NoFile(PathBuf),
-    Compressed {
-        path: PathBuf,
-        program: &'static str,
-    },
+    Compressed { path: PathBuf, program: &'static str },
     InUse(PathBuf),
-    Lock {
-        path: PathBuf,
-        why: io::Error,
-    },
+    Lock { path: PathBuf, why: io::Error },
 }
 
 impl ToMessage for FileError {
@@ -52,10 +43,9 @@ impl ToMessage for FileError {
                 hint = "use `etcdctl snapshot save`, or stop that member"
             ]
             .with_id("database-in-use"),
-            Self::Lock { path, why } => message![format!(
-                "cannot lock {} against writes by etcd: {why}",
-                path.display()
-            )],
+            Self::Lock { path, why } => {
+                message![format!("cannot lock {} against writes by etcd: {why}", path.display())]
+            }
         }
     }
 }
@@ -64,10 +54,7 @@ impl DbFile {
     /// Takes a shared lock on a file from a data directory. bbolt needs an exclusive lock, so this
     /// detects a running etcd and keeps one from starting. A saved snapshot needs no lock.
     pub fn open(path: &Path) -> Result<Self, FileError> {
-        let failed = |why| FileError::Open {
-            path: path.to_owned(),
-            why,
-        };
+        let failed = |why| FileError::Open { path: path.to_owned(), why };
         // Opening a named pipe would wait for a writer.
         let metadata = path.metadata().map_err(failed)?;
         if !metadata.is_file() {
@@ -83,10 +70,7 @@ impl DbFile {
                 Ok(()) => {}
                 Err(TryLockError::WouldBlock) => return Err(FileError::InUse(path.to_owned())),
                 Err(TryLockError::Error(why)) => {
-                    return Err(FileError::Lock {
-                        path: path.to_owned(),
-                        why,
-                    });
+                    return Err(FileError::Lock { path: path.to_owned(), why });
                 }
             }
         }

@@ -60,10 +60,8 @@ pub fn revisions<S: PageSource>(
         if let Some(made) = open.take_if(|made| made.revision != at.main) {
             visit(made);
         }
-        let made = open.get_or_insert_with(|| RevisionChanges {
-            revision: at.main,
-            keys: BTreeMap::new(),
-        });
+        let made = open
+            .get_or_insert_with(|| RevisionChanges { revision: at.main, keys: BTreeMap::new() });
         made.keys.insert(Bytes::copy_from_slice(record.key), kept);
         Ok(())
     })?;

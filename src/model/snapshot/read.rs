@@ -32,9 +32,7 @@ pub fn read<S: PageSource>(source: S) -> Result<Contents, DatabaseError> {
     let revision = first.max(keyspace.last).max(compaction.revision());
     let has_lease = |id| leases.binary_search_by_key(&id, |lease| lease.id).is_ok();
     let named = keyspace.keys.iter().map(|key| key.lease);
-    let orphans = named
-        .filter(|id| *id != LeaseId(0) && !has_lease(*id))
-        .count();
+    let orphans = named.filter(|id| *id != LeaseId(0) && !has_lease(*id)).count();
     Ok(Contents {
         database: *database.meta(),
         raft,
@@ -91,10 +89,7 @@ impl<'a, S: PageSource> Buckets<'a, S> {
     pub(super) fn of(database: &'a Database<S>) -> Result<Self, DatabaseError> {
         let (walker, buckets) = database.buckets()?;
         let buckets = buckets.into_iter().map(|named| (named.name, named.bucket));
-        Ok(Self {
-            walker,
-            unread: buckets.collect(),
-        })
+        Ok(Self { walker, unread: buckets.collect() })
     }
 
     /// Visits each element of a bucket. Every etcd database has all of these buckets, so a missing
@@ -228,12 +223,7 @@ impl<'a, S: PageSource> Buckets<'a, S> {
             collector.take(at, &record, value)
         })?;
         let (keys, reputs) = collector.finish();
-        Ok(Keyspace {
-            keys,
-            reputs,
-            records,
-            last,
-        })
+        Ok(Keyspace { keys, reputs, records, last })
     }
 }
 

@@ -66,10 +66,7 @@ pub fn write_seed<S: PageSource, W: Write + Seek>(
 ) -> Result<W, SeedError> {
     let database = Database::open(source)?;
     let (walker, buckets) = database.buckets()?;
-    let mut seed = Seed {
-        walker,
-        writer: BboltWriter::new(out)?,
-    };
+    let mut seed = Seed { walker, writer: BboltWriter::new(out)? };
     for named in buckets {
         match &*named.name {
             b"key" => seed.keyspace(named.bucket, contents.revision, scope, own)?,
@@ -79,10 +76,7 @@ pub fn write_seed<S: PageSource, W: Write + Seek>(
         }
     }
     let auth_revision = contents.auth.revision().to_be_bytes();
-    seed.small(
-        "auth",
-        &[("authEnabled", &[0]), ("authRevision", &auth_revision)],
-    )?;
+    seed.small("auth", &[("authEnabled", &[0]), ("authRevision", &auth_revision)])?;
     let compaction = contents.compaction;
     let at = |revision: Option<Revision>| revision.map(|at| RecordKey::encode(at, 0));
     let finished = at(compaction.finished);
@@ -91,9 +85,7 @@ pub fn write_seed<S: PageSource, W: Write + Seek>(
         ("finishedCompactRev", finished.as_deref()),
         ("scheduledCompactRev", scheduled.as_deref()),
     ];
-    let compacted = compacted
-        .into_iter()
-        .filter_map(|(name, at)| Some((name, at?)));
+    let compacted = compacted.into_iter().filter_map(|(name, at)| Some((name, at?)));
     seed.small("meta", &compacted.collect::<Vec<_>>())?;
     for name in EMPTY {
         seed.small(name, &[])?;

@@ -29,13 +29,7 @@ impl<'a, S: PageSource + ?Sized, T: Copy> ValueReader<'a, S, T> {
     #[must_use]
     pub fn new(source: &'a S, mut wanted: Vec<(ValueAt, T)>) -> Self {
         wanted.sort_unstable_by_key(|(at, _)| *at);
-        Self {
-            source,
-            wanted,
-            next: 0,
-            buffer: Vec::new(),
-            buffer_at: 0,
-        }
+        Self { source, wanted, next: 0, buffer: Vec::new(), buffer_at: 0 }
     }
 
     pub fn next_value(&mut self) -> Result<Option<(T, &[u8])>, bbolt::BboltError> {

@@ -45,19 +45,12 @@ pub(super) fn main(
         return Ok(Exit::Ok);
     }
     if !args.yes {
-        confirm(
-            &format!("Make {chosen} the primary as it is?"),
-            "cancelled: nothing was changed",
-        )?;
+        confirm(&format!("Make {chosen} the primary as it is?"), "cancelled: nothing was changed")?;
     }
     let execution = plan.execute(printer(args.verbose, connections));
     let report = runtime.block_on(unless_interrupted(execution))?;
     output::print(&report, args.json, |report, out| {
-        writeln!(
-            out,
-            "\n{chosen} is the primary, at revision {}.",
-            report.revision
-        )?;
+        writeln!(out, "\n{chosen} is the primary, at revision {}.", report.revision)?;
         print_hook(report.on_open.as_ref(), out)?;
         print_route(report.application_endpoint.as_ref(), out)?;
         match connections.failback().filter(|_| !report.has_standby) {

@@ -29,10 +29,7 @@ impl Learner for ConfiguredLearner {
 
     async fn check(&self) -> Result<(), Fatal> {
         // The site is no standby yet, so only the primary is checked.
-        let of_primary = Config {
-            standby: None,
-            ..self.config.clone()
-        };
+        let of_primary = Config { standby: None, ..self.config.clone() };
         for_rejoin(of_primary, &[], true).await
     }
 

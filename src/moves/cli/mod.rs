@@ -151,29 +151,17 @@ pub struct Drill {
 
 impl Common {
     fn connections(&self, clusters: &Clusters, file: Option<ConfigFile>) -> Connections {
-        Connections {
-            config: file,
-            is_for_all_streams: self.all_streams,
-            ..clusters.connections()
-        }
+        Connections { config: file, is_for_all_streams: self.all_streams, ..clusters.connections() }
     }
 
     fn direction(&self) -> Wanted<'_> {
-        self.to.or(if self.abort {
-            Wanted::ToStandbyOfMove
-        } else {
-            Wanted::Missing
-        })
+        self.to.or(if self.abort { Wanted::ToStandbyOfMove } else { Wanted::Missing })
     }
 }
 
 impl Promote {
     pub fn direction(&self) -> Wanted<'_> {
-        if self.forget {
-            self.common.to.or(Wanted::ToServing)
-        } else {
-            self.common.direction()
-        }
+        if self.forget { self.common.to.or(Wanted::ToServing) } else { self.common.direction() }
     }
 }
 
@@ -184,10 +172,8 @@ impl Switch {
 }
 
 pub fn drill(args: Drill, connections: &mut Connections) -> Result<Exit, Fatal> {
-    let options = Clusters {
-        force: true,
-        ..Clusters::of_standby(args.standby.check()?, args.stream.name)
-    };
+    let options =
+        Clusters { force: true, ..Clusters::of_standby(args.standby.check()?, args.stream.name) };
     let drill_options = DrillOptions {
         etcd_dir: args.etcd_dir,
         dir: args.dir.unwrap_or_else(tempfile::env::temp_dir),
@@ -214,10 +200,7 @@ pub fn promote(
     connections: &mut Connections,
 ) -> Result<Exit, Fatal> {
     if args.forget {
-        let options = Clusters {
-            force: args.force,
-            ..options(&args.common)?
-        };
+        let options = Clusters { force: args.force, ..options(&args.common)? };
         *connections = options.connections();
         return forget(&args.common, &options);
     }
@@ -255,22 +238,11 @@ pub fn switch(
     if args.back {
         return switch_back::main(&args, sources, connections);
     }
-    let mut options = Clusters {
-        force: true,
-        ..options(&args.common)?
-    };
+    let mut options = Clusters { force: true, ..options(&args.common)? };
     options.handover.accepts_any_version = args.force;
     options.handover.abandons_v2_keys = args.force;
-    *connections = args
-        .common
-        .connections(&options, sources.config_file.clone());
-    run(
-        &args.common,
-        options,
-        connections,
-        MoveKind::Switchover,
-        args.hold,
-    )
+    *connections = args.common.connections(&options, sources.config_file.clone());
+    run(&args.common, options, connections, MoveKind::Switchover, args.hold)
 }
 
 fn options(args: &Common) -> Result<Clusters, Fatal> {

@@ -52,10 +52,7 @@ fn json<'a, T>(args: &Common, streams: &'a Streams, reports: &'a [T]) -> Json<'a
 /// Each stream has several connections.
 fn allow_many_connections() {
     let maximum = getrlimit(Resource::Nofile).maximum;
-    let limit = Rlimit {
-        current: maximum,
-        maximum,
-    };
+    let limit = Rlimit { current: maximum, maximum };
     if let Err(error) = setrlimit(Resource::Nofile, limit) {
         tracing::debug!(%error, "cannot raise the limit of open files");
     }
@@ -182,9 +179,7 @@ fn finish_dry_run(args: &Common, streams: &Streams, checks: &[Preflight]) -> Res
     let is_checked = |check: &Preflight| {
         check.forecast.is_primary_checked || check.assessment.promotion.is_some()
     };
-    let has_warnings = checks
-        .iter()
-        .any(|check| !check.forecast.caveats.is_empty());
+    let has_warnings = checks.iter().any(|check| !check.forecast.caveats.is_empty());
     let verdict = if !checks.iter().all(is_checked) {
         "nothing was changed. Make sure that no client can write to the primary."
     } else if has_warnings {
@@ -203,37 +198,22 @@ async fn execute(
     hold_for: Option<Duration>,
 ) -> Result<Exit, Fatal> {
     let failback = connections.failback();
-    let progress = RefCell::new(SharedProgress::new(
-        args.dialogue.verbose,
-        args.all_streams,
-        connections,
-    ));
+    let progress =
+        RefCell::new(SharedProgress::new(args.dialogue.verbose, args.all_streams, connections));
     let execution = plan.execute(|stream, step| progress.borrow_mut().show(stream, step));
     let streams = &plan.streams;
     let reports = several::with_common_figures(unless_interrupted(execution).await?);
-    let printed = output::print(
-        &json(args, streams, &reports),
-        args.dialogue.json,
-        |_, out| print_result(args, failback.as_ref(), streams, &reports, out),
-    );
+    let printed = output::print(&json(args, streams, &reports), args.dialogue.json, |_, out| {
+        print_result(args, failback.as_ref(), streams, &reports, out)
+    });
     // The leases must be renewed even if the terminal is closed.
     if let Some(time) = hold_for {
         hold(streams, time).await?;
     }
     printed?;
-    require_route(
-        reports
-            .iter()
-            .flat_map(|report| &report.application_endpoint),
-    )?;
-    let site = streams
-        .selected
-        .first()
-        .and_then(|clusters| clusters.standby.site());
-    exit_after_hook(
-        reports.into_iter().find_map(|report| report.on_open?.error),
-        site,
-    )
+    require_route(reports.iter().flat_map(|report| &report.application_endpoint))?;
+    let site = streams.selected.first().and_then(|clusters| clusters.standby.site());
+    exit_after_hook(reports.into_iter().find_map(|report| report.on_open?.error), site)
 }
 
 /// Fails if `--application-endpoint` has not reached the new primary in time.

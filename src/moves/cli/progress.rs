@@ -22,11 +22,7 @@ pub(super) struct Progress {
 
 impl Progress {
     pub(super) fn new(is_verbose: bool, connections: &Connections) -> Self {
-        Self {
-            connections: Box::new(connections.clone()),
-            is_verbose,
-            seconds: 0.0,
-        }
+        Self { connections: Box::new(connections.clone()), is_verbose, seconds: 0.0 }
     }
 
     /// Prints a step with the time since the previous line, unless the step is internal.
@@ -39,11 +35,8 @@ impl Progress {
             StepKind::Warning => "WARNING: ",
         };
         let what = self.connections.rename_options(&step.what);
-        let what = if self.is_verbose {
-            what.with_id(step.id).to_lines()
-        } else {
-            what.with_hint_lines()
-        };
+        let what =
+            if self.is_verbose { what.with_id(step.id).to_lines() } else { what.with_hint_lines() };
         let seconds = std::mem::take(&mut self.seconds);
         writeln!(out, "{seconds:>7.2} s  {prefix}{what}")
     }
@@ -65,10 +58,8 @@ impl SharedProgress {
     pub(super) fn new(is_verbose: bool, has_several: bool, connections: &Connections) -> Self {
         Self {
             progress: Progress::new(is_verbose, connections),
-            several: has_several.then(|| ShownSteps {
-                last_at: Instant::now(),
-                texts: BTreeSet::new(),
-            }),
+            several: has_several
+                .then(|| ShownSteps { last_at: Instant::now(), texts: BTreeSet::new() }),
         }
     }
 
@@ -85,9 +76,8 @@ impl SharedProgress {
                 step.kind = StepKind::Detail;
             }
             step.what = message!["stream ", stream.in_quotes(), ": ", step.what];
-            step.seconds = std::mem::replace(&mut shown.last_at, Instant::now())
-                .elapsed()
-                .as_secs_f64();
+            step.seconds =
+                std::mem::replace(&mut shown.last_at, Instant::now()).elapsed().as_secs_f64();
         }
         let _ignored = self.progress.print(&step, &mut io::stderr());
     }

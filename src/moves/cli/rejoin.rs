@@ -69,9 +69,7 @@ fn rejoin(
     }
     let mut reports = runtime.block_on(plan.execute(printer(args.verbose, connections)))?;
     let report = reports.pop().unwrap_or_default();
-    output::print(&report, args.json, |report, out| {
-        print(report, connections, out)
-    })?;
+    output::print(&report, args.json, |report, out| print(report, connections, out))?;
     Ok(Exit::Ok)
 }
 

@@ -47,17 +47,11 @@ pub(super) fn print_headline(
         count => format!("the data of {count} streams"),
     };
     let Some(others) = others else {
-        return writeln!(
-            out,
-            "\nCluster {cluster} now accepts writes. It contains {contents}."
-        );
+        return writeln!(out, "\nCluster {cluster} now accepts writes. It contains {contents}.");
     };
     let names: Vec<_> = reports.iter().map(|report| &report.stream).collect();
     let names = list_of_streams(&names);
-    writeln!(
-        out,
-        "\nOnly the keys of {names} were promoted in cluster {cluster}: {contents}."
-    )?;
+    writeln!(out, "\nOnly the keys of {names} were promoted in cluster {cluster}: {contents}.")?;
     writeln!(out, "WARNING: {}", others.with_hint_lines())
 }
 
@@ -97,15 +91,10 @@ pub(super) fn print_outcome(
         (false, false) if report.is_primary_needed => &[STILL_WRITABLE],
         (false, false) => &[NOT_FENCED],
     };
-    lines
-        .iter()
-        .try_for_each(|line| writeln!(out, "- {line}"))?;
+    lines.iter().try_for_each(|line| writeln!(out, "- {line}"))?;
     match failback.filter(|_| report.can_fail_back) {
         Some(rejoin) if cluster.topology().follows_roles => writeln!(out, "- {REJOIN} `{rejoin}`"),
-        Some(back) => writeln!(
-            out,
-            "- {NO_STANDBY}, or reuse the old primary with `{back}`"
-        ),
+        Some(back) => writeln!(out, "- {NO_STANDBY}, or reuse the old primary with `{back}`"),
         None => writeln!(out, "- {NO_STANDBY}"),
     }
 }
@@ -122,12 +111,7 @@ pub(super) fn print_hook(hook: Option<&HookReport>, out: &mut impl Write) -> io:
 }
 
 pub(super) fn print_route(route: Option<&RouteReport>, out: &mut impl Write) -> io::Result<()> {
-    let Some(RouteReport {
-        url,
-        error,
-        seconds,
-    }) = route
-    else {
+    let Some(RouteReport { url, error, seconds }) = route else {
         return Ok(());
     };
     let result = printable(error.as_deref().unwrap_or("leads to this cluster"));
@@ -135,19 +119,12 @@ pub(super) fn print_route(route: Option<&RouteReport>, out: &mut impl Write) -> 
 }
 
 pub(super) fn print_drill(report: &PromotionReport, out: &mut Vec<u8>) -> io::Result<()> {
-    writeln!(
-        out,
-        "\nA copy of the standby was promoted. It contained {}.",
-        contents(report)
-    )?;
+    writeln!(out, "\nA copy of the standby was promoted. It contained {}.", contents(report))?;
     writeln!(out, "A failover would report:")?;
     print_loss(report, out)?;
     print_clients(report, true, out)?;
     print_warnings(report, &ConnectionFlags::default(), out)?;
-    writeln!(
-        out,
-        "\nThis was a rehearsal: the copy was deleted, and neither cluster was changed."
-    )
+    writeln!(out, "\nThis was a rehearsal: the copy was deleted, and neither cluster was changed.")
 }
 
 fn contents(report: &PromotionReport) -> String {
@@ -200,15 +177,10 @@ fn print_warnings(
         |text: &dyn ToMessage| writeln!(out, "WARNING: {}", text.to_message().with_hint_lines());
     if report.leases.missing > 0 {
         let keys = pluralize(report.leases.missing, "key");
-        warn(&format!(
-            "this cluster is missing {keys} whose lease expired"
-        ))?;
+        warn(&format!("this cluster is missing {keys} whose lease expired"))?;
     }
-    let mut texts = report
-        .lost_keys
-        .iter()
-        .chain(&report.lost_locks)
-        .chain(&report.ownership_warnings);
+    let mut texts =
+        report.lost_keys.iter().chain(&report.lost_locks).chain(&report.ownership_warnings);
     texts.try_for_each(|text| warn(text))?;
     if let Some(user) = &report.elevated_user {
         warn(&user.warning())?;
@@ -229,17 +201,10 @@ fn print_warnings(
             etcdctl("auth enable")
         ])?;
     }
-    for user in locked_out
-        .iter()
-        .filter(|user| Some(*user) != report.user.as_ref())
-    {
+    for user in locked_out.iter().filter(|user| Some(*user) != report.user.as_ref()) {
         let change = etcdctl("user passwd").names([user]);
         let user = user.in_quotes();
-        warn(&message![
-            "user {user} needs a new password",
-            hint = "run ",
-            change
-        ])?;
+        warn(&message!["user {user} needs a new password", hint = "run ", change])?;
     }
     for alarm in &report.alarms {
         warn(&message![
@@ -250,10 +215,7 @@ fn print_warnings(
     }
     if let Some(user) = &report.user {
         let user = user.in_quotes();
-        writeln!(
-            out,
-            "etcd-syncer's user in this cluster is now {user}, with the same password."
-        )?;
+        writeln!(out, "etcd-syncer's user in this cluster is now {user}, with the same password.")?;
     }
     Ok(())
 }
@@ -273,14 +235,10 @@ fn print_clients(
     for line in report.clients.exceptions() {
         writeln!(out, "- {line}")?;
     }
-    match report
-        .told_up_to
-        .filter(|_| !report.clients.needs_restart())
-    {
-        Some(revision) if !report.is_planned => writeln!(
-            out,
-            "- this assumes that the primary did not get beyond revision {revision}"
-        )?,
+    match report.told_up_to.filter(|_| !report.clients.needs_restart()) {
+        Some(revision) if !report.is_planned => {
+            writeln!(out, "- this assumes that the primary did not get beyond revision {revision}")?
+        }
         Some(revision)
             if report.clients.lets_watches_resume() && !report.clients.keeps_watches() =>
         {

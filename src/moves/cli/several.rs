@@ -21,13 +21,7 @@ pub(super) fn merge<'a>(texts: impl IntoIterator<Item = (&'a str, Vec<u8>)>) -> 
                 known.streams.push(stream);
                 next = place + 1;
             } else {
-                lines.insert(
-                    next,
-                    Line {
-                        text: line.to_owned(),
-                        streams: vec![stream],
-                    },
-                );
+                lines.insert(next, Line { text: line.to_owned(), streams: vec![stream] });
                 next += 1;
             }
         }
@@ -44,10 +38,8 @@ pub(super) fn merge<'a>(texts: impl IntoIterator<Item = (&'a str, Vec<u8>)>) -> 
 
 /// Gives every report the figures that apply to the whole standby.
 pub(super) fn with_common_figures(mut reports: Vec<PromotionReport>) -> Vec<PromotionReport> {
-    let seconds = reports
-        .iter()
-        .filter_map(|report| report.seconds_without_writes)
-        .reduce(f64::max);
+    let seconds =
+        reports.iter().filter_map(|report| report.seconds_without_writes).reduce(f64::max);
     let cancelled = reports.iter().filter_map(|report| report.told_up_to).max();
     let hook = reports.iter().find_map(|report| report.on_open.clone());
     for report in &mut reports {

@@ -114,11 +114,7 @@ impl Summary<'_> {
         } else {
             "is not finished"
         };
-        row(
-            out,
-            "",
-            format!("its promotion started {} and {state}", ago(promotion.time)),
-        )
+        row(out, "", format!("its promotion started {} and {state}", ago(promotion.time)))
     }
 
     fn print_primary(&self, out: &mut impl Write) -> io::Result<()> {
@@ -146,22 +142,16 @@ impl Summary<'_> {
             Writability::Unable(Proof::Frozen) => "frozen",
             Writability::Unable(Proof::NoQuorum) => "no quorum",
         };
-        let cluster = self
-            .connections
-            .primary
-            .name(self.assessment.checkpoint.primary);
+        let cluster = self.connections.primary.name(self.assessment.checkpoint.primary);
         row(out, "Primary", format!("{cluster}, {state}"))?;
-        let members = primary
-            .members
-            .iter()
-            .filter_map(|QueriedMember { endpoint, response }| {
-                let text = match response {
-                    Ok(member) if member.status.is_some() && !self.is_detailed => return None,
-                    Ok(member) => describe_member(member).into(),
-                    Err(error) => error.to_message(),
-                };
-                Some((endpoint.as_str(), self.connections.rename_options(&text)))
-            });
+        let members = primary.members.iter().filter_map(|QueriedMember { endpoint, response }| {
+            let text = match response {
+                Ok(member) if member.status.is_some() && !self.is_detailed => return None,
+                Ok(member) => describe_member(member).into(),
+                Err(error) => error.to_message(),
+            };
+            Some((endpoint.as_str(), self.connections.rename_options(&text)))
+        });
         for shared in by_cause(members) {
             row(out, "", format!("{}: {}", shared.urls, shared.error))?;
         }
@@ -169,11 +159,7 @@ impl Summary<'_> {
     }
 
     fn data_loss(&self) -> String {
-        let Assessment {
-            checkpoint,
-            promotion,
-            ..
-        } = self.assessment;
+        let Assessment { checkpoint, promotion, .. } = self.assessment;
         if checkpoint.frozen.is_some() || (self.is_switchover && promotion.is_none()) {
             let is_granted = |promotion: &Promotion| promotion.step > PromotionStep::Fenced;
             return match promotion {
@@ -204,11 +190,7 @@ impl Summary<'_> {
 
     /// The writes that a new failover loses.
     fn lost_writes(&self) -> String {
-        let Assessment {
-            checkpoint,
-            primary,
-            ..
-        } = self.assessment;
+        let Assessment { checkpoint, primary, .. } = self.assessment;
         let denies_access = |member: &MemberResponse| member.status.is_none();
         let intact = primary.furthest_intact();
         let recoverable = intact.and_then(|member| member.status.ahead_of(checkpoint));
@@ -246,11 +228,7 @@ impl Summary<'_> {
     fn print_recovery(&self, out: &mut impl Write) -> io::Result<()> {
         let checkpoint = &self.assessment.checkpoint;
         if !self.recovery.data_dirs.is_empty() && checkpoint.frozen.is_none() {
-            row(
-                out,
-                "",
-                "unreplicated entries in --data-dir are recovered first",
-            )?;
+            row(out, "", "unreplicated entries in --data-dir are recovered first")?;
         }
         if let Some(end) = self.forecast.archive {
             let bound = if end.is_exact { "" } else { " at most" };
@@ -276,8 +254,7 @@ impl Summary<'_> {
             let text = format!(
                 "if etcd-syncer has exited or restarted, and the primary was etcd 3.5 or later, \
                  first run this in etcd-syncer's --data-dir: {}",
-                self.connections
-                    .complete(&replay_unfinished(checkpoint.primary))
+                self.connections.complete(&replay_unfinished(checkpoint.primary))
             );
             row(out, "Snapshot", text)?;
         }
@@ -288,11 +265,7 @@ impl Summary<'_> {
         let Some(clients) = self.forecast.clients else {
             return Ok(());
         };
-        row(
-            out,
-            "Clients",
-            clients.summary_with_logins(self.forecast.tokens_hang),
-        )?;
+        row(out, "Clients", clients.summary_with_logins(self.forecast.tokens_hang))?;
         let mut lines = Vec::from_iter(clients.exceptions().iter().map(ToString::to_string));
         let lost = self.assessment.lost_contact;
         if lost.seconds > 0 {
@@ -351,10 +324,7 @@ fn describe_member(member: &MemberResponse) -> String {
         (false, false) => "no quorum",
     };
     match &member.status {
-        Some(status) => format!(
-            "index {}, revision {}, {state}",
-            status.index, status.revision
-        ),
+        Some(status) => format!("index {}, revision {}, {state}", status.index, status.revision),
         None => format!(
             "denies access to its status (--primary-user, --primary-password-file), {state}"
         ),

@@ -44,14 +44,9 @@ pub(super) fn main(
     options.force = switch.force;
     *connections = Connections {
         config: sources.config_file.clone(),
-        ..options
-            .standby
-            .connections(Some(&options.primary), &options.stream)
+        ..options.standby.connections(Some(&options.primary), &options.stream)
     };
-    let is_reversed = sources
-        .config_file
-        .as_ref()
-        .is_some_and(|file| file.is_reversed);
+    let is_reversed = sources.config_file.as_ref().is_some_and(|file| file.is_reversed);
     if is_reversed && !args.all_streams {
         let of_run: RunArgs = sources.shared_options()?;
         options.learner = learner::configured(of_run.check()?);
@@ -74,11 +69,9 @@ fn rejoin(options: RejoinOptions, args: &Common, connections: &Connections) -> R
     }
     let reports = reports.iter().map(|report| json!(report)).collect();
     let text = several::merge(texts);
-    output::print(
-        &one_or_all(args.all_streams, reports),
-        args.dialogue.json,
-        |_, out| out.write_all(text.as_bytes()),
-    )?;
+    output::print(&one_or_all(args.all_streams, reports), args.dialogue.json, |_, out| {
+        out.write_all(text.as_bytes())
+    })?;
     print_next_steps(args, connections)
 }
 
@@ -122,11 +115,9 @@ fn print_next_steps(args: &Common, connections: &Connections) -> Result<Exit, Fa
     let command = |words| connections.connect(Command::syncer(words)).to_message();
     let start = match file {
         Some(file) if file.is_reversed => message!["start ", command("run")],
-        Some(_) => message![
-            "unless the instance is running, run ",
-            command("attach"),
-            " and start it"
-        ],
+        Some(_) => {
+            message!["unless the instance is running, run ", command("attach"), " and start it"]
+        }
         None => "run `etcd-syncer attach` and `etcd-syncer run` for each stream, with these \
                  endpoints, and with the peer URLs of the same clusters or --source watch"
             .into(),
@@ -146,11 +137,7 @@ fn print_next_steps(args: &Common, connections: &Connections) -> Result<Exit, Fa
 }
 
 fn one_or_all(is_all: bool, mut reports: Vec<Value>) -> Value {
-    if is_all {
-        json!({ "streams": reports })
-    } else {
-        reports.pop().unwrap_or_default()
-    }
+    if is_all { json!({ "streams": reports }) } else { reports.pop().unwrap_or_default() }
 }
 
 fn print_summary(
@@ -166,9 +153,7 @@ fn print_summary(
         texts.push((found.stream.as_str(), text));
     }
     super::summary::show(&several::merge(texts))?;
-    warnings
-        .iter()
-        .try_for_each(|warning| super::summary::show(&format!("WARNING: {warning}\n")))
+    warnings.iter().try_for_each(|warning| super::summary::show(&format!("WARNING: {warning}\n")))
 }
 
 fn describe(
@@ -181,22 +166,9 @@ fn describe(
     let new = connections.primary.name(found.new);
     let old_revision = found.old_revision;
     let new_revision = found.new_revision;
-    row(
-        out,
-        "Standby",
-        format!("{old}, the old primary, at revision {old_revision}"),
-    )?;
-    row(
-        out,
-        "Primary",
-        format!("{new}, the new primary, at revision {new_revision}"),
-    )?;
-    let LostWrites {
-        written,
-        deleted,
-        expired,
-        users,
-    } = &found.lost_writes;
+    row(out, "Standby", format!("{old}, the old primary, at revision {old_revision}"))?;
+    row(out, "Primary", format!("{new}, the new primary, at revision {new_revision}"))?;
+    let LostWrites { written, deleted, expired, users } = &found.lost_writes;
     let loss = match found.stage {
         Stage::Standby => "none: the old primary is already a standby",
         Stage::Claimed | Stage::Installing => {
@@ -212,11 +184,9 @@ fn describe(
         Stage::Replaced => "these unreplicated writes will be saved to a file, and overwritten:",
     };
     row(out, "Data loss", loss)?;
-    for (names, what) in [
-        (written, "written key"),
-        (deleted, "deleted key"),
-        (users, "user or role change"),
-    ] {
+    for (names, what) in
+        [(written, "written key"), (deleted, "deleted key"), (users, "user or role change")]
+    {
         if !names.is_empty() {
             let examples: Vec<&str> = names.iter().take(shown).map(String::as_str).collect();
             let more = if names.len() > shown { ", .." } else { "" };
@@ -253,11 +223,7 @@ pub(super) fn print(
         )?;
     }
     for user in &report.users_without_password {
-        writeln!(
-            out,
-            "WARNING: the password of user {} was not replicated.",
-            user.in_quotes()
-        )?;
+        writeln!(out, "WARNING: the password of user {} was not replicated.", user.in_quotes())?;
     }
     writeln!(
         out,
@@ -334,16 +300,10 @@ mod tests {
         };
         let mut cases = Cases::default();
         let mut case = |heading, report| {
-            cases.add(
-                heading,
-                &printed(|out| print(&report, &Connections::default(), out)),
-            )
+            cases.add(heading, &printed(|out| print(&report, &Connections::default(), out)))
         };
         case("a becomes an aligned standby of b", aligned);
-        case(
-            "not aligned; another writer; alice has no password",
-            unaligned,
-        );
+        case("not aligned; another writer; alice has no password", unaligned);
         cases.assert("failback_result");
     }
 }

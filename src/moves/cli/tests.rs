@@ -54,11 +54,7 @@ fn member(ahead: u8, has_quorum: bool, frozen_by: &[MemberId]) -> Response {
         database_bytes: 20_480,
         frozen_by: frozen_by.to_vec(),
     });
-    Ok(MemberResponse {
-        status,
-        has_quorum,
-        voters: vec![MemberId(1), MemberId(2)],
-    })
+    Ok(MemberResponse { status, has_quorum, voters: vec![MemberId(1), MemberId(2)] })
 }
 
 fn healthy(ahead: u8) -> Response {
@@ -74,14 +70,10 @@ fn down() -> Response {
 }
 
 fn failover(members: &[Response]) -> Input {
-    let members = members
-        .iter()
-        .cloned()
-        .zip(1..)
-        .map(|(response, number)| QueriedMember {
-            endpoint: format!("http://p{number}"),
-            response,
-        });
+    let members = members.iter().cloned().zip(1..).map(|(response, number)| QueriedMember {
+        endpoint: format!("http://p{number}"),
+        response,
+    });
     let assessment = Assessment {
         chosen_at: 0,
         lost_contact: LostContact::default(),
@@ -97,9 +89,7 @@ fn failover(members: &[Response]) -> Input {
             ..Checkpoint::initial(PRIMARY, [0; 32], Scope::all().prefixes().clone())
         },
         promotion: None,
-        primary: PrimaryStatus {
-            members: members.collect(),
-        },
+        primary: PrimaryStatus { members: members.collect() },
     };
     Input {
         assessment,
@@ -115,11 +105,7 @@ fn failover(members: &[Response]) -> Input {
 }
 
 fn switchover(clients: ClientImpact) -> Input {
-    Input {
-        clients: Some(clients),
-        is_switchover: true,
-        ..failover(&[healthy(0)])
-    }
+    Input { clients: Some(clients), is_switchover: true, ..failover(&[healthy(0)]) }
 }
 
 impl Input {
@@ -139,10 +125,8 @@ impl Input {
             strayed_keys: 0,
             rewritten_keys: 0,
         };
-        self.assessment.promotion = Some(StoredRecord {
-            record: promotion,
-            guard: Guard::WrittenAt(4),
-        });
+        self.assessment.promotion =
+            Some(StoredRecord { record: promotion, guard: Guard::WrittenAt(4) });
         self.clients = None;
         self
     }
@@ -199,11 +183,7 @@ fn summary_of_a_failover() {
     case("a survivor is 3 entries ahead", ahead());
     let accepted = ahead().with(|input| input.recovery.accepts_loss = true);
     case("the same with --accept-loss", accepted);
-    let no_login = Ok(MemberResponse {
-        status: None,
-        has_quorum: false,
-        voters: Vec::new(),
-    });
+    let no_login = Ok(MemberResponse { status: None, has_quorum: false, voters: Vec::new() });
     case("a survivor refuses the login", failover(&[no_login]));
     let live = || failover(&[healthy(1)]);
     case("--force: the primary is healthy, 1 entry ahead", live());
@@ -224,11 +204,8 @@ fn summary_of_a_failover() {
     let behind = || failover(&[]).with(|input| input.assessment.checkpoint.backlog = 70);
     case("the checkpoint records a backlog of 70 entries", behind());
     let installing = behind().with(|input| {
-        input.assessment.checkpoint.phase = Phase::Installing {
-            index: RaftIndex(80),
-            term: Term(2),
-            basis: Basis::Revisions,
-        };
+        input.assessment.checkpoint.phase =
+            Phase::Installing { index: RaftIndex(80), term: Term(2), basis: Basis::Revisions };
     });
     case("the same during a snapshot installation", installing);
     let interrupted = behind().resumed(PromotionStep::Fenced);
@@ -295,10 +272,7 @@ fn internal_steps_are_printed_only_if_verbose_or_slow() {
         let mut progress = Progress::new(is_verbose, &Connections::default());
         printed(|out| steps.iter().try_for_each(|step| progress.print(step, out)))
     };
-    assert_eq!(
-        print(false),
-        "   1.00 s  b\n   3.00 s  d\n   0.00 s  WARNING: e\n"
-    );
+    assert_eq!(print(false), "   1.00 s  b\n   3.00 s  d\n   0.00 s  WARNING: e\n");
     assert_eq!(print(true).matches(" [step]\n").count(), steps.len());
 }
 

@@ -90,10 +90,8 @@ impl Assessment {
         if self.promotion.is_some() || self.are_survivors_frozen {
             return None;
         }
-        let ahead = self
-            .primary
-            .statuses()
-            .map(|status| status.ahead_of(checkpoint).unwrap_or_default());
+        let ahead =
+            self.primary.statuses().map(|status| status.ahead_of(checkpoint).unwrap_or_default());
         ahead.max()
     }
 }
@@ -128,9 +126,7 @@ pub(crate) async fn require_free_space<S: Leases>(standby: &mut S) -> Result<(),
 }
 
 pub(crate) fn out_of_space(alarms: &[(MemberId, AlarmType)]) -> Option<Fatal> {
-    let (member, _) = alarms
-        .iter()
-        .find(|(_, kind)| *kind == AlarmType::Nospace)?;
+    let (member, _) = alarms.iter().find(|(_, kind)| *kind == AlarmType::Nospace)?;
     let message = message![
         "member {member} of the standby is out of space",
         hint =

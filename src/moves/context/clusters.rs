@@ -150,12 +150,10 @@ impl Clusters {
     pub(crate) async fn landmarks(&self, standby: &mut EtcdStandby) -> Landmarks {
         let ledger = self.ledger();
         let recorded = ledger.read(standby, &self.stream).await;
-        recorded
-            .map(|recorded| recorded.landmarks.clone())
-            .unwrap_or_else(|error| {
-                tracing::debug!(%error, "reading keys without the ledger's landmarks");
-                Landmarks::unavailable()
-            })
+        recorded.map(|recorded| recorded.landmarks.clone()).unwrap_or_else(|error| {
+            tracing::debug!(%error, "reading keys without the ledger's landmarks");
+            Landmarks::unavailable()
+        })
     }
 
     /// Takes over the stream from its current writer.
@@ -173,13 +171,9 @@ impl Clusters {
         &self,
     ) -> Result<Box<etcd_syncer_replica::Replica<EtcdStandby>>, Fatal> {
         let standby = self.standby().await?;
-        self.claim(
-            standby,
-            ReplicaStatus::default(),
-            Claimable::deferring_fence,
-        )
-        .await
-        .map(Box::new)
+        self.claim(standby, ReplicaStatus::default(), Claimable::deferring_fence)
+            .await
+            .map(Box::new)
     }
 
     async fn claim(
@@ -191,10 +185,7 @@ impl Clusters {
         let checkpoint = self.checkpoint(&mut standby).await?;
         let options = wait_for_stream::options(&self.standby, &self.stream, &checkpoint)?;
         let stop = CancellationToken::new();
-        let primary = ClaimedPrimary {
-            cluster: checkpoint.primary,
-            rules: Rules::newest(),
-        };
+        let primary = ClaimedPrimary { cluster: checkpoint.primary, rules: Rules::newest() };
         let cache = self.ledger();
         let searching = Claimable::inspect_cached(standby, options, primary, &cache, &stop, |_| {});
         let stopped = || Fatal::new(Cause::Failed, "stopped");
@@ -227,10 +218,8 @@ impl Clusters {
         if !self.group.is_all_streams() {
             return vec![self.clone()];
         }
-        let members = self.group.names().iter().map(|stream| Self {
-            stream: stream.clone(),
-            ..self.clone()
-        });
+        let members =
+            self.group.names().iter().map(|stream| Self { stream: stream.clone(), ..self.clone() });
         members.collect()
     }
 
@@ -247,8 +236,7 @@ impl Clusters {
     /// The connection options for the commands that messages suggest.
     #[must_use]
     pub fn connections(&self) -> Connections {
-        self.standby
-            .connections(self.primary.as_ref(), &self.stream)
+        self.standby.connections(self.primary.as_ref(), &self.stream)
     }
 
     /// Reads the stream's record, with the guard for replacing it. Fails if the record is
@@ -285,20 +273,14 @@ impl Clusters {
         &self,
         standby: &mut EtcdStandby,
     ) -> Result<Option<StreamRecord>, Fatal> {
-        Ok(self
-            .stored_record(standby)
-            .await?
-            .map(|stored| stored.record))
+        Ok(self.stored_record(standby).await?.map(|stored| stored.record))
     }
 
     pub(crate) async fn promotion(
         &self,
         standby: &mut EtcdStandby,
     ) -> Result<Option<Promotion>, Fatal> {
-        Ok(self
-            .record(standby)
-            .await?
-            .and_then(StreamRecord::promotion))
+        Ok(self.record(standby).await?.and_then(StreamRecord::promotion))
     }
 }
 

@@ -24,11 +24,7 @@ impl Clusters {
     /// The name under which the primary is frozen and unfrozen. A freeze for all streams belongs to
     /// none of them, so that a command for one stream cannot end it.
     pub(crate) fn freeze_owner(&self) -> &str {
-        if self.group.is_all_streams() {
-            freeze::ALL_STREAMS
-        } else {
-            &self.stream
-        }
+        if self.group.is_all_streams() { freeze::ALL_STREAMS } else { &self.stream }
     }
 
     /// The member id for this command's freeze.
@@ -38,12 +34,8 @@ impl Clusters {
 
     /// True if the command may rely on this freeze.
     pub(crate) fn owns_freeze(&self, member: MemberId, standby: ClusterId) -> bool {
-        let mut owners = self
-            .group
-            .promoted
-            .iter()
-            .map(String::as_str)
-            .chain([self.freeze_owner()]);
+        let mut owners =
+            self.group.promoted.iter().map(String::as_str).chain([self.freeze_owner()]);
         owners.any(|owner| freeze::is_for(member, standby, owner))
     }
 
@@ -66,11 +58,7 @@ impl Clusters {
         let is_begun = !alarms.is_empty() && alarms.iter().all(|(member, _)| is_own(member));
         let mut late = half_frozen_by(&alarms);
         late.retain(|member| is_own(member) && !alarms.contains(&(*member, AlarmType::Nospace)));
-        Ok(EarlierFreezes {
-            has_any: is_begun || !whole.is_empty(),
-            whole,
-            late,
-        })
+        Ok(EarlierFreezes { has_any: is_begun || !whole.is_empty(), whole, late })
     }
 
     /// The error for a primary that is frozen for another standby. Continuing could let clients

@@ -55,10 +55,7 @@ pub struct Group {
 impl Group {
     pub(crate) fn of(names: Vec<String>, promoted: Vec<String>) -> Arc<Self> {
         let streams = names.iter().map(|name| (name.clone(), Step::default()));
-        let state = State {
-            streams: streams.collect(),
-            furthest: Step::default(),
-        };
+        let state = State { streams: streams.collect(), furthest: Step::default() };
         Arc::new(Self {
             state: watch::Sender::new(state),
             names,

@@ -38,11 +38,7 @@ mod tests {
 
     #[test]
     fn the_margin_grows_with_the_time_and_the_rate() {
-        let margins = Margins {
-            entries: 0,
-            unseen_revisions: 5_000,
-            later_revisions: 0,
-        };
+        let margins = Margins { entries: 0, unseen_revisions: 5_000, later_revisions: 0 };
         for (seconds, revisions_per_second, unseen) in [
             (0, 1_000, 5_000),
             (240, 0, 29_000),
@@ -50,10 +46,7 @@ mod tests {
             (240, 1_000, 485_000),
             (u64::MAX, 0, u32::MAX),
         ] {
-            let lost = LostContact {
-                seconds,
-                revisions_per_second,
-            };
+            let lost = LostContact { seconds, revisions_per_second };
             assert_eq!(lost.unseen_revisions(margins), unseen, "{lost:?}");
         }
     }

@@ -37,11 +37,7 @@ impl Handover {
     }
 
     pub(crate) fn guard_policy(&self) -> GuardPolicy {
-        if self.fences_primary {
-            GuardPolicy::Freeze
-        } else {
-            GuardPolicy::Alert
-        }
+        if self.fences_primary { GuardPolicy::Freeze } else { GuardPolicy::Alert }
     }
 }
 

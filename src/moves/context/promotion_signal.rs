@@ -37,10 +37,7 @@ impl PromotionSignal {
                     renew(&options, &mut standby).await;
                 }
             });
-            StreamSignal {
-                clusters: clusters.clone(),
-                renewal: AbortOnDropHandle::new(renewing),
-            }
+            StreamSignal { clusters: clusters.clone(), renewal: AbortOnDropHandle::new(renewing) }
         });
         Self(join_all(beginning).await)
     }
@@ -51,9 +48,7 @@ impl PromotionSignal {
             drop(renewal);
             let lowering = async {
                 let mut standby = clusters.standby().await?;
-                LeaseSignal::Promoting
-                    .lower(&mut standby, &clusters.stream)
-                    .await
+                LeaseSignal::Promoting.lower(&mut standby, &clusters.stream).await
             };
             if tokio::time::timeout(LOWER_WITHIN, lowering).await != Ok(Ok(())) {
                 tracing::debug!("left the command's signal to expire");

@@ -52,12 +52,8 @@ pub struct Streams {
 
 impl Streams {
     pub(crate) async fn select(base: &Clusters, wanted: Wanted) -> Result<Self, Fatal> {
-        let StandbyConnection {
-            standby, cluster, ..
-        } = base
-            .connect_standby()
-            .await
-            .map_err(|failure| connection_error(base, failure))?;
+        let StandbyConnection { standby, cluster, .. } =
+            base.connect_standby().await.map_err(|failure| connection_error(base, failure))?;
         let stored = match stored_streams(standby.cluster()).await {
             // The list is only for a warning, which must not block a failover.
             Err(failure) if wanted == Wanted::One => {
@@ -75,10 +71,7 @@ impl Streams {
                 "cluster {cluster} has no stream from etcd",
                 hint = "pass the standby's client URLs with --standby-endpoints"
             ];
-            return Err(with_direction_hint(
-                Fatal::new(Cause::Failed, message),
-                &base.standby,
-            ));
+            return Err(with_direction_hint(Fatal::new(Cause::Failed, message), &base.standby));
         }
         let primaries = BTreeMap::from_iter(stored.iter().filter_map(|stream| {
             let primary = &stream.checkpoint.as_ref()?.primary_cluster_id;
@@ -103,27 +96,17 @@ impl Streams {
         for clusters in &mut selected {
             clusters.sharing = sharing;
         }
-        Ok(Self {
-            selected,
-            others,
-            wanted,
-            primaries,
-        })
+        Ok(Self { selected, others, wanted, primaries })
     }
 
     /// The index in `selected` of the stream that stands for all: one that replicates the cluster
     /// at `--primary-endpoints`, or else the first.
     pub(crate) fn representative(&self) -> usize {
-        self.selected
-            .iter()
-            .position(|clusters| clusters.primary.is_some())
-            .unwrap_or_default()
+        self.selected.iter().position(|clusters| clusters.primary.is_some()).unwrap_or_default()
     }
 
     fn is_all_streams(&self) -> bool {
-        self.selected
-            .iter()
-            .any(|clusters| clusters.group.is_all_streams())
+        self.selected.iter().any(|clusters| clusters.group.is_all_streams())
     }
 
     /// Fails if a switchover of the selected streams would lose the writes of another stream.
@@ -164,10 +147,7 @@ impl Streams {
     /// streams of another primary have passed their checks.
     fn refuse_healthy_primaries<T>(&self, results: &[Result<T, Fatal>]) -> Option<Fatal> {
         let primary_of = |stream: &str| self.primaries.get(stream);
-        let names = self
-            .selected
-            .iter()
-            .map(|clusters| clusters.stream.as_str());
+        let names = self.selected.iter().map(|clusters| clusters.stream.as_str());
         let failed = Vec::from_iter(
             names
                 .clone()
@@ -210,10 +190,8 @@ impl Streams {
             .await
             .map_err(|failure| primary.fatal("read the streams of", &failure))?;
         left.retain(|stream| {
-            let source = stream
-                .checkpoint
-                .as_ref()
-                .map(|checkpoint| &checkpoint.primary_cluster_id);
+            let source =
+                stream.checkpoint.as_ref().map(|checkpoint| &checkpoint.primary_cluster_id);
             stream.state == StoredState::Promoted
                 && source == Some(&standby.to_string())
                 && !first.group.names().contains(&stream.name)
@@ -237,11 +215,8 @@ impl Streams {
     /// The warning about the streams that still write to the standby, if there are any.
     #[must_use]
     pub fn warning(&self) -> Option<Message> {
-        let alternative = if self.is_all_streams() {
-            ""
-        } else {
-            ", or move all streams with --all-streams"
-        };
+        let alternative =
+            if self.is_all_streams() { "" } else { ", or move all streams with --all-streams" };
         (!self.others.is_empty()).then(|| {
             message![
                 format!(
@@ -257,10 +232,7 @@ impl Streams {
 
 #[must_use]
 pub fn list_of_streams(names: &[impl AsRef<str>]) -> String {
-    let mut shown = names
-        .iter()
-        .take(NAMES_MAX)
-        .map(|name| name.as_ref().escaped());
+    let mut shown = names.iter().take(NAMES_MAX).map(|name| name.as_ref().escaped());
     match names.len().saturating_sub(NAMES_MAX) {
         0 => shown.join(", "),
         more => format!("{} and {more} more", shown.join(", ")),
@@ -284,11 +256,7 @@ pub(crate) fn with_stream_name(clusters: &Clusters, error: Fatal) -> Fatal {
     let stream = clusters.stream.in_quotes();
     let connections = clusters.connections();
     let message = error.message.map_commands(|command| {
-        if command.is_promotion() {
-            command
-        } else {
-            connections.connect(command)
-        }
+        if command.is_promotion() { command } else { connections.connect(command) }
     });
     Fatal::new(error.cause, message!["stream {stream}: ", message])
 }
@@ -306,11 +274,8 @@ async fn group(
         checkpoint.is_some_and(|checkpoint| checkpoint.foreign_primary.is_some())
     };
     let mut streams: Vec<_> = stored.iter().filter(|stream| !is_foreign(stream)).collect();
-    let primaries: Vec<_> = streams
-        .iter()
-        .filter_map(|stream| primary_of(stream))
-        .unique()
-        .collect();
+    let primaries: Vec<_> =
+        streams.iter().filter_map(|stream| primary_of(stream)).unique().collect();
     let mut given = None;
     if primaries.len() > 1 {
         let status = PrimaryStatus::query(base.primary.as_ref()).await;
@@ -329,10 +294,7 @@ async fn group(
         return Err(Fatal::new(Cause::Usage, message));
     }
     let is_promoted = |stream: &&&StoredStream| stream.state == StoredState::Promoted;
-    let promoted = streams
-        .iter()
-        .filter(is_promoted)
-        .map(|stream| stream.name.clone());
+    let promoted = streams.iter().filter(is_promoted).map(|stream| stream.name.clone());
     let names = streams.iter().map(|stream| stream.name.clone());
     let group = Group::of(names.collect(), promoted.collect());
     let members = streams.into_iter().map(|stream| Clusters {
@@ -347,12 +309,7 @@ async fn group(
 #[cfg(test)]
 impl Streams {
     pub(crate) fn example(selected: Vec<Clusters>, others: Vec<String>) -> Self {
-        Self {
-            selected,
-            others,
-            wanted: Wanted::One,
-            primaries: BTreeMap::new(),
-        }
+        Self { selected, others, wanted: Wanted::One, primaries: BTreeMap::new() }
     }
 }
 

@@ -36,11 +36,7 @@ pub(crate) struct Promotable {
 
 /// Inspects both clusters and the archive, and fails if the standby must not be promoted.
 pub(crate) async fn assess(clusters: &Clusters, kind: MoveKind) -> Result<Promotable, Fatal> {
-    let StandbyConnection {
-        mut standby,
-        cluster,
-        ..
-    } = clusters.connect_standby().await?;
+    let StandbyConnection { mut standby, cluster, .. } = clusters.connect_standby().await?;
     let stored = clusters.stored_record(&mut standby).await?;
     if stored.is_none() && !clusters.standby.topology().follows_roles {
         return Err(clusters.no_stream_error(cluster));
@@ -50,9 +46,7 @@ pub(crate) async fn assess(clusters: &Clusters, kind: MoveKind) -> Result<Promot
     let stored = stored.ok_or_else(|| clusters.no_stream_error(cluster))?;
     let mut checkpoint = stored.record.checkpoint().clone();
     let promotion = stored.promotion();
-    let is_open = promotion
-        .as_ref()
-        .is_some_and(|stored| stored.record.is_open());
+    let is_open = promotion.as_ref().is_some_and(|stored| stored.record.is_open());
     let mut expected = checkpoint.primary;
     if is_open {
         primary.disregard_new_primary(cluster);
@@ -99,10 +93,7 @@ pub(crate) async fn assess(clusters: &Clusters, kind: MoveKind) -> Result<Promot
     if needs_password(clusters, &assessment, kind) {
         standby.cluster().check_password().await?;
     }
-    Ok(Promotable {
-        assessment,
-        archive: archive?,
-    })
+    Ok(Promotable { assessment, archive: archive? })
 }
 
 /// Only a failover from a primary that was not frozen can find later writes in the archive.
@@ -117,9 +108,7 @@ async fn preview_archive(
     }
     let is_fenced = assessment.promotion.is_some();
     let mut findings = Box::pin(check_archive(clusters, checkpoint, is_fenced)).await?;
-    let checking = Box::pin(refuse_growing_archive::check(
-        clusters, assessment, &findings,
-    ));
+    let checking = Box::pin(refuse_growing_archive::check(clusters, assessment, &findings));
     let doubt = log_if_slow("watching the archive for new writes", checking).await?;
     findings.warnings.extend(doubt);
     Ok(findings)
@@ -183,21 +172,11 @@ async fn identify_old_primary(
         return Ok(last.primary);
     };
     let found = status.cluster;
-    let StandbyConnection {
-        mut standby,
-        cluster: new_primary,
-        ..
-    } = clusters.connect_standby().await?;
+    let StandbyConnection { mut standby, cluster: new_primary, .. } =
+        clusters.connect_standby().await?;
     if !primary.accepts_writes() {
-        let is_own = status
-            .frozen_by
-            .iter()
-            .any(|by| clusters.owns_freeze(*by, new_primary));
-        return Ok(if is_own || survey.topology.identifies_by_name {
-            found
-        } else {
-            last.primary
-        });
+        let is_own = status.frozen_by.iter().any(|by| clusters.owns_freeze(*by, new_primary));
+        return Ok(if is_own || survey.topology.identifies_by_name { found } else { last.primary });
     }
     let replaced = Replaced {
         survey,
@@ -212,14 +191,7 @@ async fn identify_old_primary(
         Identity::Empty => QueryError::Silent("has none of the old primary's data".into()),
         Identity::Unknown => QueryError::Rejected(UNKNOWN_CLUSTER.into()),
     };
-    primary.disregard(
-        if survey.topology.identifies_by_name {
-            found
-        } else {
-            last.primary
-        },
-        &why,
-    );
+    primary.disregard(if survey.topology.identifies_by_name { found } else { last.primary }, &why);
     Ok(last.primary)
 }
 
@@ -241,10 +213,7 @@ fn require_cluster(
             ];
             return Err(Fatal::new(Cause::ClusterMismatch, message));
         }
-        primary.disregard(
-            other,
-            &QueryError::Rejected(message!["belongs to cluster {other}"]),
-        );
+        primary.disregard(other, &QueryError::Rejected(message!["belongs to cluster {other}"]));
     }
     Ok(())
 }
@@ -301,9 +270,8 @@ fn check_may_open(
     if !will_be_complete && !clusters.recovery.accepts_loss {
         return Err(not_promotable(&assessment.checkpoint, clusters));
     }
-    let is_for_another = assessment
-        .primary
-        .is_frozen_for_another(|by| clusters.owns_freeze(by, assessment.cluster));
+    let is_for_another =
+        assessment.primary.is_frozen_for_another(|by| clusters.owns_freeze(by, assessment.cluster));
     if is_for_another && !clusters.force {
         let error = Clusters::frozen_for_another();
         return Err(error.with_hint("if that standby is also lost, pass --force"));

@@ -34,12 +34,10 @@ pub(super) async fn check(
     }
     let can_wait = is_planned && assessment.primary.accepts_writes();
     let primary = clusters.primary.as_ref().filter(|_| can_wait);
-    let found = compare(clusters, primary)
-        .await
-        .unwrap_or_else(|error| Findings {
-            changes: Vec::new(),
-            warnings: vec![message!["could not check the standby's users: ", error]],
-        });
+    let found = compare(clusters, primary).await.unwrap_or_else(|error| Findings {
+        changes: Vec::new(),
+        warnings: vec![message!["could not check the standby's users: ", error]],
+    });
     if !found.changes.is_empty() {
         let message = message![
             "another client has changed the standby's users: ",

@@ -122,15 +122,10 @@ async fn shadowed(
     clusters: &Clusters,
     scope: &Scope,
 ) -> Result<Option<Message>, Failure> {
-    let landmarks = clusters
-        .landmarks(standby)
-        .await
-        .renamed(|key| scope.to_standby(key));
+    let landmarks = clusters.landmarks(standby).await.renamed(|key| scope.to_standby(key));
     let copies = Copies::of(&clusters.stream);
     let cluster = standby.cluster();
-    let survey = copies
-        .survey(cluster, scope.standby_ranges(), &landmarks)
-        .await?;
+    let survey = copies.survey(cluster, scope.standby_ranges(), &landmarks).await?;
     let mut owned = copies.owned(cluster, &survey.shadowed).await?;
     owned.retain(|_, key| !key.owner.is_stream());
     let keys = KeySample::of(owned.keys());
@@ -172,9 +167,7 @@ async fn removed_users_caveat(
     clusters: &Clusters,
     standby: &mut EtcdStandby,
 ) -> Result<Option<String>, Fatal> {
-    let primary_users = EtcdStandby::new(clusters.connect_primary().await?)
-        .users()
-        .await?;
+    let primary_users = EtcdStandby::new(clusters.connect_primary().await?).users().await?;
     if primary_users.is_empty() {
         return Ok(None);
     }

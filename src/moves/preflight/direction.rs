@@ -29,9 +29,7 @@ pub(crate) async fn check_direction(
         };
         if let Err(unreadable) = &survey.target.reading
             && !unreadable.is_refused
-            && retry
-                .wait_for_retry("the standby", &Failure::Unknown(unreadable.why.clone()))
-                .await
+            && retry.wait_for_retry("the standby", &Failure::Unknown(unreadable.why.clone())).await
         {
             continue;
         }

@@ -85,9 +85,6 @@ async fn version_at(
     };
     Ok(stored.and_then(|stored| {
         let record = StreamRecord::decode(&stored.value).ok()?;
-        Some(Version {
-            checkpoint: record.checkpoint().clone(),
-            written_at: stored.mod_revision,
-        })
+        Some(Version { checkpoint: record.checkpoint().clone(), written_at: stored.mod_revision })
     }))
 }

@@ -40,12 +40,7 @@ pub(crate) async fn users(
         return Ok(None);
     };
     let ledger = clusters.ledger();
-    let auth = ledger
-        .read(&mut standby, &clusters.stream)
-        .await?
-        .state
-        .auth()
-        .clone();
+    let auth = ledger.read(&mut standby, &clusters.stream).await?.state.auth().clone();
     let lacks_auth = auth.is_enabled() && !standby.is_auth_enabled().await?;
     let mut may_enable = false;
     let mut texts = if tenancy.selection() == UserSelection::None {
@@ -56,10 +51,7 @@ pub(crate) async fn users(
     } else {
         tenancy.inherit(&auth);
         let store = read_users(&mut standby).await?;
-        let share = tenancy
-            .share(&auth, &store, &clusters.standby.user)
-            .await?
-            .share;
+        let share = tenancy.share(&auth, &store, &clusters.standby.user).await?.share;
         if share.managed.is_none() {
             return Ok(None);
         }
@@ -77,10 +69,7 @@ async fn replaced_login(
     clusters: &Clusters,
     standby: &mut EtcdStandby,
 ) -> Result<Option<Caveat>, Fatal> {
-    let Some(user) = clusters
-        .user()
-        .filter(|_| !clusters.sharing.has_other_streams)
-    else {
+    let Some(user) = clusters.user().filter(|_| !clusters.sharing.has_other_streams) else {
         return Ok(None);
     };
     let old = user.in_quotes();

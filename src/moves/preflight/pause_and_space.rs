@@ -60,10 +60,7 @@ impl RewrittenSize {
             count: merged.len() as u64,
             sample: evenly(merged, reads_max).cloned().collect(),
         };
-        let puts = RepeatedPuts {
-            leased_keys: leased.count,
-            merged_keys: merged.count,
-        };
+        let puts = RepeatedPuts { leased_keys: leased.count, merged_keys: merged.count };
         for SampledKeys { count, sample } in [leased, merged] {
             let mut bytes = 0;
             let sampled = sample.len().max(1) as u64;
@@ -147,10 +144,7 @@ fn sample_leased(state: &PrimaryState, scope: &Scope, size: usize) -> SampledKey
         .collect();
     let chosen = evenly(&keys, size);
     let names = chosen.filter_map(|key| scope.to_standby(&Bytes::copy_from_slice(key)));
-    SampledKeys {
-        count: keys.len() as u64,
-        sample: names.collect(),
-    }
+    SampledKeys { count: keys.len() as u64, sample: names.collect() }
 }
 
 #[cfg(test)]
@@ -160,12 +154,8 @@ mod tests {
     /// The measurements come from the benchmark and from tests/soak/switchovers.rs.
     #[test]
     fn the_forecast_is_within_half_of_the_pauses_on_fast_and_slow_hosts() {
-        let pauses = [
-            (50_000, 100, 1.8),
-            (50_000, 100, 3.6),
-            (15_000, 5_100, 1.3),
-            (30_000, 5_100, 4.0),
-        ];
+        let pauses =
+            [(50_000, 100, 1.8), (50_000, 100, 3.6), (15_000, 5_100, 1.3), (30_000, 5_100, 4.0)];
         for (keys, bytes_per_key, measured) in pauses {
             let bytes = keys * bytes_per_key;
             let ratio = RewrittenSize { keys, bytes }.pause().as_secs_f64() / measured;

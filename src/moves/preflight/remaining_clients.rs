@@ -54,20 +54,17 @@ pub(crate) async fn find_renewals(
             sleep(POLL_EVERY).await;
         }
     }
-    let names = leases
-        .iter()
-        .filter(|(lease, _)| detector.is_left_behind(**lease))
-        .map(|(lease, key)| match key {
-            Some(key) => format!("lease {lease} with key {}", key.in_quotes()),
-            None => format!("lease {lease} without keys"),
+    let names =
+        leases.iter().filter(|(lease, _)| detector.is_left_behind(**lease)).map(|(lease, key)| {
+            match key {
+                Some(key) => format!("lease {lease} with key {}", key.in_quotes()),
+                None => format!("lease {lease} without keys"),
+            }
         });
     let count = detector.left_behind();
     Ok((count > 0).then(|| {
         let names = names.take(LEASES_NAMED).join(", ");
-        format!(
-            "clients still renew {} on the old primary: {names}",
-            pluralize(count, "lease")
-        )
+        format!("clients still renew {} on the old primary: {names}", pluralize(count, "lease"))
     }))
 }
 

@@ -34,10 +34,7 @@ pub(crate) async fn check_hook(
             Err(error.with_hint("correct the command, or disable it with --on-open="))
         }
         Err(error) => {
-            let text = message![
-                error,
-                hint = "move the clients manually after the promotion"
-            ];
+            let text = message![error, hint = "move the clients manually after the promotion"];
             Ok(Some(Caveat::new("hook", text)))
         }
     }
@@ -85,10 +82,7 @@ pub(crate) async fn check_route(
     let text = match RouteProbe::new(url, both).reached().await {
         Ok(reached) if reached == assessment.checkpoint.primary => return None,
         Ok(reached) => message!["{url} leads to cluster {reached}, which is not the primary"],
-        Err(why) => message![
-            "{url} leads to no cluster even before the switchover: ",
-            why
-        ],
+        Err(why) => message!["{url} leads to no cluster even before the switchover: ", why],
     };
     Some(Caveat::new("route", text))
 }
@@ -103,10 +97,7 @@ pub(crate) async fn check_tokens(
     let text = match &found {
         Ok(None) => return false,
         Ok(Some(why)) => why.clone(),
-        Err(error) => message![
-            "cannot tell whether clients with a password would hang: ",
-            error
-        ],
+        Err(error) => message!["cannot tell whether clients with a password would hang: ", error],
     };
     caveats.push(Caveat::new("tokens", text));
     found.is_ok()

@@ -25,11 +25,8 @@ pub(crate) async fn warning(
     clusters: &Clusters,
     assessment: &Assessment,
 ) -> Result<Option<Message>, Fatal> {
-    let keys = log_if_slow(
-        "looking for keys outside the streams",
-        find(clusters, assessment),
-    )
-    .await?;
+    let keys =
+        log_if_slow("looking for keys outside the streams", find(clusters, assessment)).await?;
     Ok((keys.count > 0).then(|| {
         message![
             "NO STREAM REPLICATES {keys}, which only the old primary has",
@@ -92,39 +89,23 @@ async fn find(clusters: &Clusters, assessment: &Assessment) -> Result<KeySample,
     if outside.is_empty() {
         return Ok(KeySample::default());
     }
-    let lost = || {
-        Fatal::new(
-            Cause::Failed,
-            "no member of the old primary reports its status",
-        )
-    };
+    let lost = || Fatal::new(Cause::Failed, "no member of the old primary reports its status");
     let (primary, ReportedStatus { endpoint, status }) = member.ok_or_else(lost)?;
     // A member without a quorum serves serializable reads.
-    let member = primary
-        .cluster(Role::PRIMARY, Duration::ZERO)
-        .member(endpoint);
+    let member = primary.cluster(Role::PRIMARY, Duration::ZERO).member(endpoint);
     let mut count = 0;
     let mut first = Vec::new();
     let landmarks = clusters.landmarks(&mut standby).await;
     for range in outside.iter().flat_map(|range| landmarks.split(range)) {
-        let options = over(&range, GetOptions::new())
-            .with_serializable()
-            .with_keys_only()
-            .with_limit(3);
+        let options =
+            over(&range, GetOptions::new()).with_serializable().with_keys_only().with_limit(3);
         let failed = |failure: Failure| member.fatal("read", &failure);
         let found = member.get(range.start(), options).await.map_err(failed)?;
         // `--on-open` may have pointed the URL at the new primary.
         let header = found.header();
-        header
-            .filter(|header| header.cluster_id() == status.cluster.0)
-            .ok_or_else(lost)?;
+        header.filter(|header| header.cluster_id() == status.cluster.0).ok_or_else(lost)?;
         count += found.count().unsigned_abs();
-        first.extend(
-            found
-                .kvs()
-                .iter()
-                .map(|found| Bytes::copy_from_slice(found.key())),
-        );
+        first.extend(found.kvs().iter().map(|found| Bytes::copy_from_slice(found.key())));
     }
     let mut keys = KeySample::of(first.iter());
     keys.count = count;

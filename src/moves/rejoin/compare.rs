@@ -81,13 +81,9 @@ impl RejoinOptions {
         let file = database::download(&both.new, &self.dir).await?;
         let settings = recorded.settings().clone();
         let mut current = database::read(&file, |source| database::state(source, settings)).await?;
-        let record = self
-            .as_standby(&self.standby)
-            .record(&mut both.old_keys)
-            .await?;
-        let replicated = record
-            .map(|record| record.checkpoint().revision)
-            .filter(|revision| revision.0 > 1);
+        let record = self.as_standby(&self.standby).record(&mut both.old_keys).await?;
+        let replicated =
+            record.map(|record| record.checkpoint().revision).filter(|revision| revision.0 > 1);
         // The old primary cannot have deleted a key that it never had.
         let known_until = replicated.unwrap_or(old.position().revision);
         let never_had = current
@@ -125,9 +121,7 @@ impl RejoinOptions {
         let mut recorded = state_at(&mut both.new_keys, &self.stream, promoted_at, wanted).await?;
         let is_new = records.stage() == Stage::Replaced;
         let is_unchanged = is_new
-            && promoted_at
-                .frozen
-                .is_some_and(|member| old.frozen_by.contains(&member))
+            && promoted_at.frozen.is_some_and(|member| old.frozen_by.contains(&member))
             && promoted_at.revision.0 == old.revision
             && !(recorded.auth().is_enabled() && both.old.alarms_disable_auth_checks().await?);
         let mut leases = leases_in_scope(&recorded, &records.scope);

@@ -24,9 +24,7 @@ pub(super) async fn download(
 ) -> Result<TemporaryDatabase, Fatal> {
     let database = create(directory)?;
     let file = database.as_file().try_clone();
-    cluster
-        .save(file.map_err(|error| unwritable(directory, &error))?)
-        .await?;
+    cluster.save(file.map_err(|error| unwritable(directory, &error))?).await?;
     Ok(database)
 }
 
@@ -39,15 +37,10 @@ pub(super) async fn read<T: Send + 'static>(
         let message = message!["cannot read a downloaded database: ", error];
         Fatal::new(Cause::Failed, message)
     };
-    let source = database
-        .as_file()
-        .try_clone()
-        .and_then(DbFile::of)
-        .map_err(|error| unreadable(&error))?;
+    let source =
+        database.as_file().try_clone().and_then(DbFile::of).map_err(|error| unreadable(&error))?;
     let result = tokio::task::spawn_blocking(move || reader(&source)).await;
-    result
-        .map_err(|_| Fatal::panicked())?
-        .map_err(|error| unreadable(&error))
+    result.map_err(|_| Fatal::panicked())?.map_err(|error| unreadable(&error))
 }
 
 /// The state in a database. It can be compared with any state that has the same `settings`.
@@ -59,9 +52,7 @@ pub(super) fn state(
     let contents = snapshot::read(source)?;
     let digests = snapshot::digests(source, &contents.keys, &settings.digest_key)?;
     let none = Digest::from_bytes([0; 16]);
-    Ok(contents.primary_state(settings, |index, _| {
-        digests.get(index).copied().unwrap_or(none)
-    }))
+    Ok(contents.primary_state(settings, |index, _| digests.get(index).copied().unwrap_or(none)))
 }
 
 /// Saves the old primary's database durably, readable only by its owner. Returns the path.
@@ -90,11 +81,7 @@ pub(super) async fn save(
 }
 
 fn copy(mut source: File, path: &Path) -> io::Result<()> {
-    let mut copy = File::options()
-        .write(true)
-        .create_new(true)
-        .mode(0o600)
-        .open(path)?;
+    let mut copy = File::options().write(true).create_new(true).mode(0o600).open(path)?;
     source.rewind()?;
     io::copy(&mut source, &mut copy)?;
     copy.sync_all()

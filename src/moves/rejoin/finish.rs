@@ -31,10 +31,7 @@ impl RejoinOptions {
                 .map_err(|failure| primary.fatal("end the guard in", &failure))?;
         }
         let survey = self.survey().await;
-        survey.require(
-            survey.roles() == Roles::Protected(End::Source),
-            "finish the rejoin",
-        )
+        survey.require(survey.roles() == Roles::Protected(End::Source), "finish the rejoin")
     }
 
     /// False if no instance has begun to replicate in time. One that waits for the snapshot of a
@@ -43,9 +40,7 @@ impl RejoinOptions {
         let site = self.as_standby(&self.standby);
         let mut standby = site.standby().await?;
         let deadline = Instant::now() + STARTS_WITHIN;
-        while !LeaseSignal::LeaderContact
-            .is_raised(&mut standby, &self.stream)
-            .await?
+        while !LeaseSignal::LeaderContact.is_raised(&mut standby, &self.stream).await?
             || site.checkpoint(&mut standby).await?.resync
         {
             if Instant::now() > deadline {

@@ -24,14 +24,7 @@ pub(super) async fn suspend(
 ) -> Result<HeldLeaseSignals, Failure> {
     let name = replaced.to_string();
     let others = [LeaseSignal::Rejoining];
-    HeldLeaseSignals::acquire(
-        &both.new,
-        &name,
-        LeaseSignal::Freezing,
-        &others,
-        Duration::MAX,
-    )
-    .await
+    HeldLeaseSignals::acquire(&both.new, &name, LeaseSignal::Freezing, &others, Duration::MAX).await
 }
 
 /// Deletes the guard key of every stream that was promoted from the old primary: a freeze by any of

@@ -34,10 +34,8 @@ impl OversizedPut {
         let oversized = |key: &[u8], value_bytes: u64| {
             // The ledger record repeats the key.
             let request_bytes = 2 * key.len() as u64 + value_bytes + METADATA_BYTES;
-            (request_bytes > limit && scope.contains(key)).then(|| Self {
-                request_bytes,
-                key: Bytes::copy_from_slice(key),
-            })
+            (request_bytes > limit && scope.contains(key))
+                .then(|| Self { request_bytes, key: Bytes::copy_from_slice(key) })
         };
         let mut largest = None;
         if replays {

@@ -49,13 +49,8 @@ impl RejoinOptions {
         both: &mut ClusterPair,
     ) -> Result<Vec<LeaseId>, Fatal> {
         let wanted = LedgerParts::Everything;
-        let recorded = state_at(
-            &mut both.new_keys,
-            &self.stream,
-            &records.promoted_at,
-            wanted,
-        )
-        .await?;
+        let recorded =
+            state_at(&mut both.new_keys, &self.stream, &records.promoted_at, wanted).await?;
         let moved = leases_in_scope(&recorded, &records.scope);
         let mut leases = both.old.leases().await?;
         leases.retain(|lease| moved.contains_key(lease));

@@ -75,21 +75,16 @@ fn changed(
     let is_same_role = |old: &Role, recorded: &Role| old.permissions() == recorded.permissions();
     let users: BTreeSet<&String> = old.users().keys().chain(recorded.users().keys()).collect();
     let roles: BTreeSet<&String> = old.roles().keys().chain(recorded.roles().keys()).collect();
-    let users = users
-        .into_iter()
-        .filter(|name| !own_users.contains(*name))
-        .filter(|name| {
-            let both = old.users().get(*name).zip(recorded.users().get(*name));
-            !both.is_some_and(|(old, recorded)| is_same_user(old, recorded))
-        });
+    let users = users.into_iter().filter(|name| !own_users.contains(*name)).filter(|name| {
+        let both = old.users().get(*name).zip(recorded.users().get(*name));
+        !both.is_some_and(|(old, recorded)| is_same_user(old, recorded))
+    });
     let roles = roles.into_iter().filter(|name| {
         let both = old.roles().get(*name).zip(recorded.roles().get(*name));
         !both.is_some_and(|(old, recorded)| is_same_role(old, recorded))
     });
     let users = users.map(|name| format!("user {name}"));
-    users
-        .chain(roles.map(|name| format!("role {name}")))
-        .collect()
+    users.chain(roles.map(|name| format!("role {name}"))).collect()
 }
 
 #[cfg(test)]
@@ -138,22 +133,12 @@ mod tests {
 
     #[test]
     fn unreplicated_writes_are_distinguished_from_expired_keys() {
-        let recorded = [
-            ("a", "1", 0),
-            ("b", "1", 0),
-            ("c", "1", 0),
-            ("held", "1", 5),
-        ];
+        let recorded = [("a", "1", 0), ("b", "1", 0), ("c", "1", 0), ("held", "1", 5)];
         let recorded = state(&recorded, &[("alice", "r"), ("bob", "r"), ("us", "root")]);
         let own_users = ["us".to_owned()];
         let of = |old: &PrimaryState| LostWrites::of(old, &recorded, &Scope::all(), &own_users);
         assert!(of(&recorded).is_empty());
-        let old = [
-            ("-etcd-syncer-meta-/s/x", "", 0),
-            ("a", "1", 0),
-            ("b", "2", 0),
-            ("d", "1", 0),
-        ];
+        let old = [("-etcd-syncer-meta-/s/x", "", 0), ("a", "1", 0), ("b", "2", 0), ("d", "1", 0)];
         let old = state(&old, &[("alice", "r"), ("bob", "other")]);
         let found = of(&old);
         assert_eq!(found.written, ["b", "d"]);

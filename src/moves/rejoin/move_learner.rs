@@ -21,9 +21,7 @@ impl RejoinOptions {
         });
         let urls = old.map_or(&recorded, |old| &old.peer_urls);
         // A list without this instance is from before the instances were moved.
-        let is_current = urls
-            .iter()
-            .any(|url| learner.urls().contains(&canonical(url)));
+        let is_current = urls.iter().any(|url| learner.urls().contains(&canonical(url)));
         let urls = if is_current { &urls[..] } else { &[] };
         learner.attach(urls).await?;
         if let Some(old) = old {
@@ -46,8 +44,6 @@ impl RejoinOptions {
         let mut keys = primary.standby().await?;
         let record = primary.record(&mut keys).await?;
         let holder = record.and_then(|record| record.checkpoint().holder.clone());
-        Ok(holder.map_or_else(Vec::new, |holder| {
-            [vec![holder.url], holder.others].concat()
-        }))
+        Ok(holder.map_or_else(Vec::new, |holder| [vec![holder.url], holder.others].concat()))
     }
 }

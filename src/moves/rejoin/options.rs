@@ -74,10 +74,8 @@ impl RejoinOptions {
         let new_id = new.cluster;
         let mut stored = stored_streams(new.standby.cluster()).await?;
         stored.retain(|stream| {
-            let primary = stream
-                .checkpoint
-                .as_ref()
-                .map(|checkpoint| &checkpoint.primary_cluster_id);
+            let primary =
+                stream.checkpoint.as_ref().map(|checkpoint| &checkpoint.primary_cluster_id);
             let is_moved = matches!(stream.state, StoredState::Promoted | StoredState::Promoting);
             is_moved && primary == Some(&old.to_string())
         });
@@ -89,19 +87,14 @@ impl RejoinOptions {
             ];
             return Err(Fatal::new(Cause::Failed, message));
         }
-        let options = stored.into_iter().map(|stream| Self {
-            stream: stream.name,
-            ..self.clone()
-        });
+        let options = stored.into_iter().map(|stream| Self { stream: stream.name, ..self.clone() });
         Ok(options.collect())
     }
 
     /// Reads both clusters' records, with the new primary as the source.
     pub(super) async fn survey(&self) -> Survey {
         let old = self.old_primary_config();
-        Surveyor::new(Some(&self.primary), old, &self.stream)
-            .read()
-            .await
+        Surveyor::new(Some(&self.primary), old, &self.stream).read().await
     }
 
     /// The old primary, with a login that works before the rejoin.
@@ -110,9 +103,7 @@ impl RejoinOptions {
     }
 
     fn old_primary_config(&self) -> &ClusterConfig {
-        self.borrowed_login
-            .as_ref()
-            .map_or(&self.standby, |login| &login.admin)
+        self.borrowed_login.as_ref().map_or(&self.standby, |login| &login.admin)
     }
 
     /// Wraps either cluster as the standby of a `Clusters`, to reuse its login and record helpers.

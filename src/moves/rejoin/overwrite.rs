@@ -54,11 +54,7 @@ pub(super) fn first_checkpoint(
     Checkpoint {
         index: Checkpoint::REJOIN_INDEX,
         revision: aligned_at.unwrap_or(initial.revision),
-        phase: Phase::Installing {
-            index: RaftIndex(0),
-            term: Term(0),
-            basis,
-        },
+        phase: Phase::Installing { index: RaftIndex(0), term: Term(0), basis },
         numbering: Numbering::new(aligned_at.is_some()),
         ..initial
     }
@@ -113,25 +109,17 @@ impl RejoinOptions {
         old.thaw(&old.half_frozen_by().await?).await?;
         steps.progress("old-primary-unfrozen", "unfroze the old primary");
         // Once their keys are detached, a repeated command could not find these leases.
-        let (moved, unreplicated): (Vec<_>, Vec<_>) = leases
-            .iter()
-            .copied()
-            .partition(|id| comparison.moved_leases.contains(id));
+        let (moved, unreplicated): (Vec<_>, Vec<_>) =
+            leases.iter().copied().partition(|id| comparison.moved_leases.contains(id));
         old.revoke(&unreplicated).await?;
         let count = leased.len();
         let gone = rejoining.detach(leased).await?;
         let detached = pluralize(count - gone.len(), "key");
-        steps.detail(
-            "keys-detached",
-            format!("detached {detached} from the old primary's leases"),
-        );
+        steps.detail("keys-detached", format!("detached {detached} from the old primary's leases"));
         // A client that has stayed loses its session before its lock expires in the new primary.
         old.revoke(&moved).await?;
         let revoked = pluralize(leases.len(), "lease");
-        steps.detail(
-            "leases-revoked",
-            format!("revoked {revoked} in the old primary"),
-        );
+        steps.detail("leases-revoked", format!("revoked {revoked} in the old primary"));
         state.apply(&Change::deleting(gone.iter().map(KeyRange::single)));
         rejoining.finish(&state).await?;
         steps.detail(
@@ -164,10 +152,7 @@ impl RejoinOptions {
         let old = old.cluster();
         let stream = &self.stream;
         let moved = StoredOwners::read(new).await?.owners;
-        update_owners(old, |owners| {
-            owners.reverse(&moved, (old_id, new_id), stream)
-        })
-        .await?;
+        update_owners(old, |owners| owners.reverse(&moved, (old_id, new_id), stream)).await?;
         let options = StoredOptions::read(new, stream).await?;
         if options != StoredOptions::read(old, stream).await? {
             let put = TxnOp::put(reserved::options_key(stream), options.encode(), None);
@@ -190,19 +175,12 @@ impl RejoinOptions {
         if copying == Copying::CurrentKeys {
             replica.skip_snapshot_history();
         }
-        replica
-            .install(target, Rules::newest())
-            .await
-            .map_err(|error| {
-                let halt = error.halt();
-                Fatal::new(halt.cause, halt.reason)
-            })?;
-        let tally = status
-            .install
-            .borrow()
-            .as_ref()
-            .map(|progress| progress.tally)
-            .unwrap_or_default();
+        replica.install(target, Rules::newest()).await.map_err(|error| {
+            let halt = error.halt();
+            Fatal::new(halt.cause, halt.reason)
+        })?;
+        let tally =
+            status.install.borrow().as_ref().map(|progress| progress.tally).unwrap_or_default();
         let revisions = tally.revisions;
         let puts = tally.puts;
         let deletes = tally.deletes;

@@ -71,20 +71,15 @@ pub struct Findings {
 impl StreamPlan {
     pub(super) fn lost_writes(&self) -> LostWrites {
         let comparison = self.comparison.as_ref();
-        comparison
-            .map(|comparison| comparison.lost_writes.clone())
-            .unwrap_or_default()
+        comparison.map(|comparison| comparison.lost_writes.clone()).unwrap_or_default()
     }
 }
 
 impl Rejoin {
     /// Runs the preflight checks of the stream in `options`, or of all streams that were moved.
     pub async fn check(options: RejoinOptions, is_all: bool) -> Result<Self, Fatal> {
-        let mut plan = log_if_slow(
-            "querying both clusters",
-            Self::read_records(options, is_all),
-        )
-        .await?;
+        let mut plan =
+            log_if_slow("querying both clusters", Self::read_records(options, is_all)).await?;
         if plan.has_work() {
             // Fails now if the directory is not writable.
             database::create(&plan.options.dir)?;
@@ -100,14 +95,9 @@ impl Rejoin {
         plan.warn_of_own_revisions();
         for stream in &plan.streams {
             let replaced = stream.records.replaced_streams.iter();
-            plan.warnings
-                .extend(replaced.map(|name| replaced_streams::warning(name)));
+            plan.warnings.extend(replaced.map(|name| replaced_streams::warning(name)));
         }
-        log_if_slow(
-            "looking for clients of the old primary",
-            plan.check_clients(),
-        )
-        .await?;
+        log_if_slow("looking for clients of the old primary", plan.check_clients()).await?;
         if let Some(learner) = plan.options.learner.as_ref().filter(|_| plan.has_work()) {
             log_if_slow("checking the primary for the learner", learner.check()).await?;
         }
@@ -133,28 +123,19 @@ impl Rejoin {
     /// False if the old primary is already the standby of every stream.
     #[must_use]
     pub fn has_work(&self) -> bool {
-        self.streams
-            .iter()
-            .any(|stream| stream.records.stage() != Stage::Standby)
+        self.streams.iter().any(|stream| stream.records.stage() != Stage::Standby)
     }
 
     async fn read_records(mut options: RejoinOptions, is_all: bool) -> Result<Self, Fatal> {
-        future::join(
-            sort_endpoints(&mut options.standby),
-            sort_endpoints(&mut options.primary),
-        )
-        .await;
+        future::join(sort_endpoints(&mut options.standby), sort_endpoints(&mut options.primary))
+            .await;
         options.borrowed_login =
             BorrowedLogin::find(&options.standby, &options.primary, &options.stream).await;
         if options.standby.topology().follows_roles {
             options.survey().await.permit_rejoin()?;
         }
         let mut both = options.connect_both().await?;
-        let selected = if is_all {
-            options.of_all_streams().await?
-        } else {
-            vec![options.clone()]
-        };
+        let selected = if is_all { options.of_all_streams().await? } else { vec![options.clone()] };
         let mut streams = Vec::new();
         for options in selected {
             let survey = options.survey().await;
@@ -178,10 +159,8 @@ impl Rejoin {
 
     pub(super) async fn compare(&mut self) -> Result<(), Fatal> {
         for stream in &mut self.streams {
-            stream.comparison = stream
-                .options
-                .compare(&stream.records, &mut self.both, &mut self.old)
-                .await?;
+            stream.comparison =
+                stream.options.compare(&stream.records, &mut self.both, &mut self.old).await?;
         }
         Ok(())
     }
@@ -202,11 +181,7 @@ impl Rejoin {
         else {
             return Ok(Copying::History);
         };
-        if self
-            .streams
-            .iter()
-            .any(|stream| stream.records.scope.is_whole())
-        {
+        if self.streams.iter().any(|stream| stream.records.scope.is_whole()) {
             require_quota(space, bytes)?;
         }
         let file = match fetched {
@@ -240,11 +215,8 @@ impl Rejoin {
         if !self.has_work() || new.status().await?.db_size().unsigned_abs() < TINY_DATABASE_BYTES {
             return Ok(());
         }
-        let (old_limits, new_limits) = future::join(
-            request_limits_at_endpoints(old),
-            request_limits_at_endpoints(new),
-        )
-        .await;
+        let (old_limits, new_limits) =
+            future::join(request_limits_at_endpoints(old), request_limits_at_endpoints(new)).await;
         let Some(limit) = old_limits.into_iter().min() else {
             tracing::warn!("cannot determine the old primary's --max-request-bytes");
             return Ok(());
@@ -284,11 +256,8 @@ impl Rejoin {
     fn warn_of_own_revisions(&mut self) {
         let records = &self.streams[0].records;
         let is_aligned = records.can_align(self.old.revision, self.new_revision);
-        if let Some(site) = self
-            .options
-            .standby
-            .site()
-            .filter(|_| records.needs_ledger() && !is_aligned)
+        if let Some(site) =
+            self.options.standby.site().filter(|_| records.needs_ledger() && !is_aligned)
         {
             self.warnings.push(format!(
                 "{site} gets its own revisions, so clients lose their watches and locks when they \
@@ -300,9 +269,8 @@ impl Rejoin {
     async fn check_clients(&mut self) -> Result<(), Fatal> {
         self.begin_observing_writers().await;
         let comparisons = self.streams.iter().flat_map(|stream| &stream.comparison);
-        let leases: BTreeMap<_, _> = comparisons
-            .flat_map(|comparison| comparison.leases.clone())
-            .collect();
+        let leases: BTreeMap<_, _> =
+            comparisons.flat_map(|comparison| comparison.leases.clone()).collect();
         let (renewals, writes) = future::join(
             find_renewals(&self.both.old, &leases),
             OptionFuture::from(self.writers.as_ref().map(RemainingWriters::observe)),

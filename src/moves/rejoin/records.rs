@@ -96,11 +96,7 @@ impl Records {
             && (!self.needs_ledger() || self.existing == later.existing);
         let message = "another command or instance has changed the stream since the clusters were \
                        compared";
-        if is_same {
-            Ok(())
-        } else {
-            Err(Fatal::new(Cause::ConcurrentMove, message))
-        }
+        if is_same { Ok(()) } else { Err(Fatal::new(Cause::ConcurrentMove, message)) }
     }
 }
 
@@ -131,13 +127,7 @@ impl RejoinOptions {
                     .await?
             }
         };
-        Ok(Records {
-            replaced_streams,
-            survey,
-            promoted_at,
-            scope,
-            existing,
-        })
+        Ok(Records { replaced_streams, survey, promoted_at, scope, existing })
     }
 
     pub(super) async fn connect_both(&self) -> Result<ClusterPair, Fatal> {
@@ -152,10 +142,7 @@ impl RejoinOptions {
             }
         };
         let new_id = new_login.cluster;
-        let new = new_login
-            .config
-            .connect(Role::PRIMARY.with_name(NEW))
-            .await?;
+        let new = new_login.config.connect(Role::PRIMARY.with_name(NEW)).await?;
         let old_login = self.old_primary().connect_standby().await?;
         let old_id = old_login.cluster;
         let old = old_login.config.connect(OLD_PRIMARY).await?;
@@ -192,15 +179,13 @@ impl RejoinOptions {
             .promotion(&mut both.new_keys)
             .await?
             .filter(|_| survey.contents(End::Source) == Some(Contents::Promoted));
-        let mut last = own
-            .map(|promotion| promotion.checkpoint)
-            .unwrap_or_else(|| {
-                Checkpoint::initial(
-                    both.old_id,
-                    std::array::from_fn(|_| fastrand::u8(..)),
-                    self.scope.clone(),
-                )
-            });
+        let mut last = own.map(|promotion| promotion.checkpoint).unwrap_or_else(|| {
+            Checkpoint::initial(
+                both.old_id,
+                std::array::from_fn(|_| fastrand::u8(..)),
+                self.scope.clone(),
+            )
+        });
         if last.index == RaftIndex(0) {
             last.scope = self.scope.clone();
         }
@@ -216,10 +201,7 @@ impl RejoinOptions {
         let old = both.old_id;
         let new = both.new_id;
         let failed = |what: Message| Fatal::new(Cause::Failed, what).with_hint(ROLES_HINT);
-        let record = self
-            .as_standby(&self.primary)
-            .promotion(&mut both.new_keys)
-            .await?;
+        let record = self.as_standby(&self.primary).promotion(&mut both.new_keys).await?;
         let Some(record) = record else {
             return Err(failed(message![
                 format!(
@@ -260,10 +242,7 @@ impl RejoinOptions {
         )?;
         // The failback of another stream may have deleted the guard key, so only the times count.
         let chosen_at = |end, promotion: &Promotion| {
-            survey
-                .state(end)
-                .and_then(|state| state.chosen_at)
-                .unwrap_or(promotion.time)
+            survey.state(end).and_then(|state| state.chosen_at).unwrap_or(promotion.time)
         };
         let is_later = rival
             .is_some_and(|rival| chosen_at(End::Target, &rival) >= chosen_at(End::Source, &record));
@@ -277,9 +256,7 @@ impl RejoinOptions {
     /// or an earlier failback has already made it a standby.
     async fn is_restored_old_primary(&self, both: &mut ClusterPair) -> Result<bool, Fatal> {
         let freezes = both.old.frozen_by().await?;
-        let is_frozen = freezes
-            .iter()
-            .any(|by| freeze::is_for(*by, both.new_id, &self.stream));
+        let is_frozen = freezes.iter().any(|by| freeze::is_for(*by, both.new_id, &self.stream));
         Ok(is_frozen || self.existing_checkpoint(both).await?.is_some())
     }
 
@@ -287,10 +264,7 @@ impl RejoinOptions {
         &self,
         both: &mut ClusterPair,
     ) -> Result<Option<Checkpoint>, Fatal> {
-        let record = self
-            .as_standby(&self.standby)
-            .record(&mut both.old_keys)
-            .await?;
+        let record = self.as_standby(&self.standby).record(&mut both.old_keys).await?;
         let Some(StreamRecord::Following(checkpoint)) = record else {
             return Ok(None);
         };
@@ -330,10 +304,7 @@ fn scope(promoted_at: &Checkpoint) -> Result<Scope, Fatal> {
 async fn clearable_alarms(old: &Cluster) -> Result<Vec<MemberId>, Fatal> {
     let mut alarms = old.alarms().await?;
     alarms.retain(|(member, _)| !freeze::is_member(*member));
-    if let Some((member, alarm)) = alarms
-        .iter()
-        .find(|(_, alarm)| *alarm != AlarmType::Nospace)
-    {
+    if let Some((member, alarm)) = alarms.iter().find(|(_, alarm)| *alarm != AlarmType::Nospace) {
         let message = message![
             "the old primary has an alarm ({alarm:?} on member {member})",
             hint = "replace that member, then clear the alarm"

@@ -132,9 +132,7 @@ impl Run<'_> {
     /// root and outlasts a rotation of the password. The database is fetched afterwards, so the
     /// user does not return to the old site.
     async fn delete_old_login(&mut self) -> Result<(), Fatal> {
-        let StreamPlan {
-            options, records, ..
-        } = self.stream();
+        let StreamPlan { options, records, .. } = self.stream();
         let name = promoted_user(&options.standby.user);
         let primary = &options.primary;
         let is_in_use = primary.user == name || promoted_user(&primary.user) == name;
@@ -161,17 +159,10 @@ impl Run<'_> {
         }
         self.plan.new_revision = self.plan.both.new.revision().await?;
         let options = &self.stream().options;
-        let primary = options
-            .as_standby(&options.primary)
-            .connect_standby()
-            .await?
-            .config;
+        let primary = options.as_standby(&options.primary).connect_standby().await?.config;
         let file = database::create(&options.dir)?;
         let target = fetch_target(&primary, file.as_file(), file.path(), u64::MAX).await?;
-        let what = format!(
-            "fetched the new primary's database, up to index {}",
-            target.index
-        );
+        let what = format!("fetched the new primary's database, up to index {}", target.index);
         self.steps.progress("database-fetched", what);
         // The new primary has grown while the operator read the findings.
         let copying = self.plan.check_space(Some(&file)).await?;
@@ -180,10 +171,7 @@ impl Run<'_> {
         }
         self.plan.copying = copying;
         self.plan.check_request_limit(Some(&file)).await?;
-        self.fetched = Some(Fetched {
-            target,
-            _file: file,
-        });
+        self.fetched = Some(Fetched { target, _file: file });
         Ok(())
     }
 
@@ -211,9 +199,7 @@ impl Run<'_> {
     /// Keeps the roles decided if the command is interrupted, and keeps instances from replicating
     /// until the step `ReleaseInstances`.
     async fn claim_for_primary(&mut self) -> Result<(), Fatal> {
-        let StreamPlan {
-            options, records, ..
-        } = self.stream();
+        let StreamPlan { options, records, .. } = self.stream();
         let survey = &records.survey;
         if !survey.topology.records_choices
             || survey.roles() == Roles::Protected(End::Source) && !self.plan.has_work()
@@ -250,8 +236,7 @@ impl Run<'_> {
         };
         let cluster = plan.both.old_id;
         let path = database::save(&file, &plan.options.dir, cluster, plan.old.revision).await?;
-        self.steps
-            .progress("old-database-saved", saved_message(&path, cluster));
+        self.steps.progress("old-database-saved", saved_message(&path, cluster));
         if lost != confirmed {
             let what = "the old primary has changed since the summary; the saved database has \
                         those writes too";
@@ -312,30 +297,17 @@ impl Run<'_> {
         let is_frozen = self.is_frozen();
         let plan = &mut self.plan;
         plan.both.old.thaw(&plan.both.full_members).await?;
-        let StreamPlan {
-            options,
-            records,
-            comparison,
-        } = &mut plan.streams[self.current];
+        let StreamPlan { options, records, comparison } = &mut plan.streams[self.current];
         let Some(comparison) = comparison.take().filter(|_| records.needs_ledger()) else {
-            return options
-                .clear_leftovers(records, &mut plan.both, self.claimed_at)
-                .await;
+            return options.clear_leftovers(records, &mut plan.both, self.claimed_at).await;
         };
         let is_aligned = records.can_align(plan.old.revision, plan.new_revision);
         let aligned_at = is_aligned.then_some(Revision(plan.old.revision));
-        let checkpoint = first_checkpoint(
-            plan.both.new_id,
-            &comparison,
-            &records.scope,
-            aligned_at,
-            is_frozen,
-        );
+        let checkpoint =
+            first_checkpoint(plan.both.new_id, &comparison, &records.scope, aligned_at, is_frozen);
         let replaced = records.replaced_streams.clone();
         let steps = &mut self.steps;
-        options
-            .unfreeze_as_standby(comparison, checkpoint, replaced, self.claimed_at, steps)
-            .await
+        options.unfreeze_as_standby(comparison, checkpoint, replaced, self.claimed_at, steps).await
     }
 
     async fn end_guard(&mut self) -> Result<(), Fatal> {
@@ -351,36 +323,26 @@ impl Run<'_> {
         }
         from_earlier_step(self.suspension.take())?.release().await;
         self.unlock().await;
-        self.steps
-            .detail("guard-ended", "ended the guard of the old primary");
+        self.steps.detail("guard-ended", "ended the guard of the old primary");
         Ok(())
     }
 
     async fn install(&mut self) -> Result<(), Fatal> {
-        let StreamPlan {
-            options, records, ..
-        } = &self.plan.streams[self.current];
+        let StreamPlan { options, records, .. } = &self.plan.streams[self.current];
         if let (Stage::Standby, Some(checkpoint)) = (records.stage(), &records.existing) {
-            self.steps
-                .progress("already-a-standby", "the old primary is already a standby");
+            self.steps.progress("already-a-standby", "the old primary is already a standby");
             self.report.set_position(checkpoint);
             return Ok(());
         }
         let both = &self.plan.both;
-        options
-            .reverse_ownership(records.promoted_at.primary, both.new_id)
-            .await?;
+        options.reverse_ownership(records.promoted_at.primary, both.new_id).await?;
         let target = from_earlier_step(self.fetched.as_ref())?.target.clone();
-        options
-            .install(target, self.plan.copying, &mut self.report, &mut self.steps)
-            .await
+        options.install(target, self.plan.copying, &mut self.report, &mut self.steps).await
     }
 
     /// With a partial scope, the revision also counts the writes of other tenants.
     async fn inspect(&mut self) -> Result<(), Fatal> {
-        let StreamPlan {
-            options, records, ..
-        } = self.stream();
+        let StreamPlan { options, records, .. } = self.stream();
         let has_tenants = !records.scope.is_whole() && !self.plan.old.is_frozen();
         if records.stage() != Stage::Standby && !has_tenants {
             self.report.has_other_writers = options.has_other_writers().await?;
@@ -420,11 +382,8 @@ impl Run<'_> {
             && let Err(why) = self.freeze_unless_standby().await
         {
             let why = why.message.cause();
-            state = message![
-                "THE OLD PRIMARY MAY ACCEPT WRITES, so keep clients away (",
-                why,
-                "): "
-            ];
+            state =
+                message!["THE OLD PRIMARY MAY ACCEPT WRITES, so keep clients away (", why, "): "];
         }
         if let Some(suspension) = self.suspension.take() {
             suspension.release().await;
@@ -458,10 +417,8 @@ impl Run<'_> {
         let stream = &self.stream().options.stream;
         let member = freeze::member(self.plan.both.new_id, stream, fastrand::u16(..));
         self.plan.both.old.freeze_again(member).await?;
-        self.steps.progress(
-            "old-primary-frozen",
-            "froze the old primary: it no longer accepts writes",
-        );
+        self.steps
+            .progress("old-primary-frozen", "froze the old primary: it no longer accepts writes");
         Ok(())
     }
 
@@ -470,10 +427,7 @@ impl Run<'_> {
         let stream = &mut self.plan.streams[self.current];
         let survey = stream.options.survey().await;
         stream.records.survey = survey.clone();
-        let now = stream
-            .options
-            .read_records(survey, &mut self.plan.both)
-            .await?;
+        let now = stream.options.read_records(survey, &mut self.plan.both).await?;
         stream.records.require_same(&now)
     }
 

@@ -36,9 +36,7 @@ impl Growth {
     /// An upper estimate that needs no download, for a new primary with a database of `bytes` that
     /// is `revisions` ahead. Each leased key may be written twice.
     pub(super) fn at_most(bytes: u64, revisions: u64) -> u64 {
-        bytes
-            .saturating_mul(2)
-            .saturating_add(revisions.saturating_mul(REVISION_BYTES))
+        bytes.saturating_mul(2).saturating_add(revisions.saturating_mul(REVISION_BYTES))
     }
 
     /// Adds a stream, whose state in the old primary is `old`. `new` is the new primary's database.
@@ -63,12 +61,9 @@ impl Growth {
             record(key, value_bytes.into())
         };
         // Detaching a key stores its value again.
-        let always = old
-            .leases()
-            .flat_map(|(_, lease)| Lease::keys(lease))
-            .map(current)
-            .sum::<u64>()
-            + old.keys().len() as u64 * LEDGER_BYTES;
+        let always =
+            old.leases().flat_map(|(_, lease)| Lease::keys(lease)).map(current).sum::<u64>()
+                + old.keys().len() as u64 * LEDGER_BYTES;
         let mut differences: u64 = old
             .keys()
             .filter(|(key, _)| contents.keys.find(key).is_none())
@@ -88,9 +83,7 @@ impl Growth {
                 for (key, version) in &revision.keys {
                     history += record(
                         key,
-                        version
-                            .as_ref()
-                            .map_or(0, |version| version.value.len() as u64),
+                        version.as_ref().map_or(0, |version| version.value.len() as u64),
                     );
                 }
             })?;
@@ -120,10 +113,7 @@ impl Growth {
 
 /// Fails if `attach` would refuse the old primary for a new primary whose database uses `bytes`.
 pub(super) fn require_quota(space: Space, bytes: u64) -> Result<(), Fatal> {
-    let as_copy = Space {
-        used: bytes,
-        ..space
-    };
+    let as_copy = Space { used: bytes, ..space };
     if !as_copy.is_nearly_full() {
         return Ok(());
     }
@@ -134,10 +124,7 @@ pub(super) fn require_quota(space: Space, bytes: u64) -> Result<(), Fatal> {
 /// Fails if a member that was full, and whose file has this size, would soon be full again. A
 /// frozen cluster cannot be compacted.
 pub(super) fn require_space_again(space: Space, file_bytes: u64) -> Result<(), Fatal> {
-    let file = Space {
-        used: file_bytes,
-        ..space
-    };
+    let file = Space { used: file_bytes, ..space };
     if file.is_nearly_full() {
         Err(too_small(file, "it has the alarm NOSPACE", file_bytes))
     } else {
@@ -162,10 +149,7 @@ mod tests {
 
     #[test]
     fn history_is_given_up_before_the_failback_is_refused() {
-        let growth = Growth {
-            with_history: 20_000_000,
-            without_history: 1_000_000,
-        };
+        let growth = Growth { with_history: 20_000_000, without_history: 1_000_000 };
         let choose = |quota| growth.choose(Space { used: 500, quota });
         assert_eq!(choose(40_000_500).unwrap(), Copying::History);
         assert_eq!(choose(40_000_499).unwrap(), Copying::CurrentKeys);

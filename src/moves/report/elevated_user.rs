@@ -19,10 +19,8 @@ impl ElevatedUser {
     pub(crate) fn find(primary: &AuthState, name: &str, access: StandbyLogin) -> Option<Self> {
         let user = primary.users().get(name)?;
         let is_root = user.roles.iter().any(|role| role == ROOT);
-        (access == StandbyLogin::Certificate && primary.is_enabled() && !is_root).then(|| Self {
-            name: name.to_owned(),
-            roles: user.roles.clone(),
-        })
+        (access == StandbyLogin::Certificate && primary.is_enabled() && !is_root)
+            .then(|| Self { name: name.to_owned(), roles: user.roles.clone() })
     }
 
     #[must_use]

@@ -41,11 +41,7 @@ impl Outcome {
     }
 
     fn new(kind: StepKind, id: &'static str, what: impl Into<Message>) -> Self {
-        Self {
-            kind,
-            id,
-            what: what.into(),
-        }
+        Self { kind, id, what: what.into() }
     }
 }
 
@@ -60,11 +56,7 @@ impl<'a> StepLog<'a> {
     /// Starts timing the first step. `show` is called for each finished step.
     #[must_use]
     pub fn new(show: &'a mut dyn FnMut(&FinishedStep)) -> Self {
-        Self {
-            since: Instant::now(),
-            done: Vec::new(),
-            show,
-        }
+        Self { since: Instant::now(), done: Vec::new(), show }
     }
 
     pub(crate) fn detail(&mut self, id: &'static str, what: impl Into<Message>) {
@@ -83,12 +75,7 @@ impl<'a> StepLog<'a> {
         let Outcome { kind, id, what } = outcome;
         let seconds = self.since.elapsed().as_secs_f64();
         self.since = Instant::now();
-        let done = FinishedStep {
-            id,
-            what,
-            seconds,
-            kind,
-        };
+        let done = FinishedStep { id, what, seconds, kind };
         (self.show)(&done);
         self.done.push(done);
     }

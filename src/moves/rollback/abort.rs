@@ -46,11 +46,7 @@ pub(crate) async fn abort_promotion(
     let in_standby = |error: Fatal| with_unfreeze_hint(clusters, &error);
     loop {
         let undone = undo_all(clusters, &mut steps).await;
-        let Some(Undone {
-            cluster,
-            was_frozen,
-        }) = undone.map_err(in_standby)?
-        else {
+        let Some(Undone { cluster, was_frozen }) = undone.map_err(in_standby)? else {
             let message = "cannot abort: the standby already accepts writes, and clients may have \
                            written to it";
             return Err(Fatal::new(Cause::Failed, message).with_aftermath(Aftermath::StandbyOpen));
@@ -68,9 +64,7 @@ pub(crate) async fn abort_promotion(
         }
         if kind == MoveKind::Failover
             && !was_frozen
-            && !PrimaryStatus::query(clusters.primary.as_ref())
-                .await
-                .has_quorum()
+            && !PrimaryStatus::query(clusters.primary.as_ref()).await.has_quorum()
         {
             let what = message![
                 "the primary is still unavailable",
@@ -79,9 +73,8 @@ pub(crate) async fn abort_promotion(
             steps.warning("primary-not-checked", what);
             return Ok(());
         }
-        let thaw = acquire_thaw_lock(clusters)
-            .await
-            .map_err(|failure| in_standby(failure.into()))?;
+        let thaw =
+            acquire_thaw_lock(clusters).await.map_err(|failure| in_standby(failure.into()))?;
         let thawing = thaw.finish(thaw_unless_fenced(clusters, cluster, &mut steps));
         if thawing.await? {
             return Ok(());
@@ -108,11 +101,7 @@ async fn undo_all(clusters: &Clusters, steps: &mut StepLog<'_>) -> Result<Option
     }
     let mut undone: Option<Undone> = None;
     for member in clusters.members() {
-        let Some(Undone {
-            cluster,
-            was_frozen,
-        }) = undo_in_standby(&member, steps).await?
-        else {
+        let Some(Undone { cluster, was_frozen }) = undo_in_standby(&member, steps).await? else {
             return Ok(None);
         };
         undone = Some(Undone {
@@ -128,11 +117,7 @@ async fn undo_in_standby(
     clusters: &Clusters,
     steps: &mut StepLog<'_>,
 ) -> Result<Option<Undone>, Fatal> {
-    let StandbyConnection {
-        mut standby,
-        cluster,
-        ..
-    } = clusters.connect_standby().await?;
+    let StandbyConnection { mut standby, cluster, .. } = clusters.connect_standby().await?;
     let stored = clusters
         .stored_record(&mut standby)
         .await?
@@ -144,10 +129,7 @@ async fn undo_in_standby(
         }
         restore_checkpoint(clusters, promotion, steps).await?;
     }
-    Ok(Some(Undone {
-        cluster,
-        was_frozen,
-    }))
+    Ok(Some(Undone { cluster, was_frozen }))
 }
 
 /// Unfreezes the primary. Returns false instead if another command has fenced the standby since the
@@ -158,10 +140,7 @@ async fn thaw_unless_fenced(
     steps: &mut StepLog<'_>,
 ) -> Result<bool, Fatal> {
     let promotions = clusters.promotions().await;
-    if !promotions
-        .map_err(|error| with_unfreeze_hint(clusters, &error))?
-        .is_empty()
-    {
+    if !promotions.map_err(|error| with_unfreeze_hint(clusters, &error))?.is_empty() {
         return Ok(false);
     }
     require_own_primary(clusters).await?;
@@ -192,12 +171,8 @@ pub(crate) async fn restore_checkpoint(
     record: StoredRecord<Promotion>,
     steps: &mut StepLog<'_>,
 ) -> Result<(), Fatal> {
-    let restoring = async {
-        take_over::resume(clusters, record)
-            .await?
-            .abort(clusters.user())
-            .await
-    };
+    let restoring =
+        async { take_over::resume(clusters, record).await?.abort(clusters.user()).await };
     let doing = "restoring the checkpoint";
     let needs_snapshot = limit(restoring, doing, RESTORE_DEADLINE, Some(clusters)).await?;
     steps.progress(
@@ -237,10 +212,7 @@ async fn thaw(
     } else {
         steps.progress(
             "primary-unfrozen",
-            message![
-                unfrozen_state(&alarms),
-                hint = "check that etcd-syncer is still running"
-            ],
+            message![unfrozen_state(&alarms), hint = "check that etcd-syncer is still running"],
         );
     }
     Ok(())

@@ -35,14 +35,8 @@ pub(crate) async fn roll_back(
     mut steps: StepLog<'_>,
 ) -> Fatal {
     let rollback = clusters.group.furthest().rule().rollback;
-    let is_fresh = assessments
-        .iter()
-        .all(|assessment| assessment.promotion.is_none());
-    let failure = FailedMove {
-        clusters,
-        assessments,
-        error,
-    };
+    let is_fresh = assessments.iter().all(|assessment| assessment.promotion.is_none());
+    let failure = FailedMove { clusters, assessments, error };
     match (rollback, kind) {
         (Rollback::Impossible, _) => failure.explain(
             Aftermath::StandbyOpen,
@@ -88,10 +82,7 @@ impl FailedMove<'_> {
         };
         let is_new = |record: &&Promotion| {
             let writer = record.checkpoint.writer;
-            let mut known = self
-                .assessments
-                .iter()
-                .flat_map(|assessment| &assessment.promotion);
+            let mut known = self.assessments.iter().flat_map(|assessment| &assessment.promotion);
             !self.clusters.group.is_own_writer(writer)
                 && known.all(|known| known.record.checkpoint.writer != writer)
         };
@@ -101,10 +92,8 @@ impl FailedMove<'_> {
         } else {
             "is promoting this standby, and any frozen primary remains so"
         };
-        let message = message![
-            "another command {what}",
-            hint = "run this command again to see the result"
-        ];
+        let message =
+            message!["another command {what}", hint = "run this command again to see the result"];
         Some(Fatal::new(Cause::ConcurrentMove, message).with_id("concurrent-promotion"))
     }
 
@@ -186,10 +175,8 @@ impl FailedMove<'_> {
             let mut standby = self.clusters.standby().await?;
             let mut records = Vec::new();
             for member in self.clusters.members() {
-                let record = member
-                    .stored_record(&mut standby)
-                    .await?
-                    .and_then(StoredRecord::promotion);
+                let record =
+                    member.stored_record(&mut standby).await?.and_then(StoredRecord::promotion);
                 records.extend(record.map(|record| (member, record)));
             }
             let group = &self.clusters.group;
@@ -228,11 +215,7 @@ impl FailedMove<'_> {
     fn may_be_frozen(&self, why: &Fatal) -> Fatal {
         let why = why.message.cause();
         let state = message!["THE PRIMARY MAY STILL BE FROZEN (", why, ")"];
-        self.explain(
-            Aftermath::PrimaryMayBeFrozen,
-            state,
-            self.retry_or_abort_hint(),
-        )
+        self.explain(Aftermath::PrimaryMayBeFrozen, state, self.retry_or_abort_hint())
     }
 
     /// The hint is empty if the error has its own choices, because a retry would not help then.

@@ -43,11 +43,7 @@ impl BorrowedLogin {
             ..cluster.clone()
         };
         log_in(&admin, stream).await.ok()?;
-        Some(Box::new(Self {
-            own: cluster.clone(),
-            admin,
-            stream: stream.to_owned(),
-        }))
+        Some(Box::new(Self { own: cluster.clone(), admin, stream: stream.to_owned() }))
     }
 
     /// Like `create_user`, for a site that becomes the primary. If the other site's user has the
@@ -56,10 +52,7 @@ impl BorrowedLogin {
         let Err(error) = self.create_user(steps).await else {
             return Ok(());
         };
-        let promoted = Self {
-            own: self.own.as_promoted_user(),
-            ..self.clone()
-        };
+        let promoted = Self { own: self.own.as_promoted_user(), ..self.clone() };
         promoted.create_user(steps).await.or(Err(error))
     }
 
@@ -76,12 +69,9 @@ impl BorrowedLogin {
             .map(|login| String::from_utf8_lossy(login.password.expose()));
         let password = password.as_deref();
         let adding = cluster.call_with_retry(|connection| async move {
-            let options = password
-                .is_none()
-                .then(|| UserAddOptions::new().with_no_pwd());
+            let options = password.is_none().then(|| UserAddOptions::new().with_no_pwd());
             let mut auth = connection.client.auth_client();
-            auth.user_add(user, password.unwrap_or_default(), options)
-                .await
+            auth.user_add(user, password.unwrap_or_default(), options).await
         });
         let failed = |failure: &Failure| cluster.fatal("create --standby-user in", failure);
         match adding.await {
@@ -91,21 +81,12 @@ impl BorrowedLogin {
             Ok(_) | Err(_) => {}
         }
         // A user of the same name with another password is not etcd-syncer's, and gets no role.
-        let own = self
-            .own
-            .starting_at(cluster.endpoint())
-            .cluster(OLD_PRIMARY, self.own.timeout);
+        let own = self.own.starting_at(cluster.endpoint()).cluster(OLD_PRIMARY, self.own.timeout);
         let connection = own.connection_without_login().await?;
-        own.log_in(&connection)
-            .await
-            .map_err(|failure| failed(&failure))?;
+        own.log_in(&connection).await.map_err(|failure| failed(&failure))?;
         cluster
             .call_with_retry(|connection| async move {
-                connection
-                    .client
-                    .auth_client()
-                    .user_grant_role(user, "root")
-                    .await
+                connection.client.auth_client().user_grant_role(user, "root").await
             })
             .await
             .map_err(|failure| failed(&failure))?;

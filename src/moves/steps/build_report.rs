@@ -70,9 +70,7 @@ pub(crate) async fn report(
             leased_keys: promoting.attached().keys as u64,
             merged_keys: record.rewritten_keys,
         },
-        told_up_to: record
-            .watches_cancelled_up_to()
-            .filter(|_| !promoting.keeps_history()),
+        told_up_to: record.watches_cancelled_up_to().filter(|_| !promoting.keeps_history()),
         is_planned: checkpoint.frozen.is_some(),
         lost_keys: Vec::new(),
         lost_locks: lost_locks(promoting.lost_locks()),
@@ -90,9 +88,7 @@ fn missing_at_least(
     checkpoint: &Checkpoint,
 ) -> Option<u64> {
     let missing = assessment.missing_after(checkpoint);
-    missing
-        .filter(|missing| *missing > 0 || !clusters.force)
-        .max(backlog(checkpoint))
+    missing.filter(|missing| *missing > 0 || !clusters.force).max(backlog(checkpoint))
 }
 
 fn describe_alarm((member, alarm): &(MemberId, AlarmType)) -> String {

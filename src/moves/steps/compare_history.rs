@@ -103,11 +103,7 @@ mod tests {
             (Unknown, Some(true), true, Same),
             (Different, Some(true), false, Different),
         ] {
-            let evidence = Evidence {
-                keys,
-                shares_learner,
-                is_superseded,
-            };
+            let evidence = Evidence { keys, shares_learner, is_superseded };
             assert_eq!(evidence.verdict(), expected);
         }
     }

@@ -50,11 +50,7 @@ impl LostPrimary {
 
     /// Fails if the primary has returned. Sends no request.
     pub(crate) fn require_not_returned(&self) -> Result<(), Fatal> {
-        if self.has_returned() {
-            Err(returned())
-        } else {
-            Ok(())
-        }
+        if self.has_returned() { Err(returned()) } else { Ok(()) }
     }
 
     /// Queries the primary now. Fails if it is running and not proven unable to write, or if the

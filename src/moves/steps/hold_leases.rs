@@ -93,10 +93,7 @@ pub async fn hold_leases(clusters: &Clusters, time: Duration) -> Result<usize, F
     let until = Instant::now() + time;
     let mut standby = clusters.standby().await?;
     let Some(record) = clusters.promotion(&mut standby).await? else {
-        return Err(Fatal::new(
-            Cause::Failed,
-            "the promotion record no longer exists",
-        ));
+        return Err(Fatal::new(Cause::Failed, "the promotion record no longer exists"));
     };
     let stream = &clusters.stream;
     let checkpoint = &record.checkpoint;

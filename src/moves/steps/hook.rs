@@ -86,11 +86,7 @@ async fn execute(
     // A command that exited in time may have left background processes on purpose, so keep them.
     group.0 = group.0.filter(|_| exit.is_err());
     drop(group);
-    let rest = if is_read {
-        Ok(Ok(()))
-    } else {
-        timeout(OUTPUT_ENDS_WITHIN, &mut reading).await
-    };
+    let rest = if is_read { Ok(Ok(())) } else { timeout(OUTPUT_ENDS_WITHIN, &mut reading).await };
     drop(reading);
     match rest {
         Ok(read) => read?,
@@ -130,33 +126,21 @@ pub(super) async fn run_on_open(
     opened: ClusterId,
     checkpoint: &Checkpoint,
 ) -> Option<HookReport> {
-    let on_open = clusters
-        .handover
-        .on_open
-        .as_ref()
-        .filter(|_| clusters.group.is_first(&clusters.stream))?;
+    let on_open =
+        clusters.handover.on_open.as_ref().filter(|_| clusters.group.is_first(&clusters.stream))?;
     let streams = clusters.members().into_iter().map(|member| member.stream);
     let kind = match checkpoint.frozen {
         Some(_) => "switchover",
         None => "failover",
     };
-    let primary = clusters
-        .primary
-        .iter()
-        .flat_map(|primary| &primary.endpoints);
+    let primary = clusters.primary.iter().flat_map(|primary| &primary.endpoints);
     let old_site = clusters.primary.as_ref().and_then(|primary| primary.site());
     let variables = [
         ("ON_OPEN_KIND", kind.to_owned()),
-        (
-            "ON_OPEN_SITE",
-            clusters.standby.site().unwrap_or_default().to_owned(),
-        ),
+        ("ON_OPEN_SITE", clusters.standby.site().unwrap_or_default().to_owned()),
         ("ON_OPEN_OLD_SITE", old_site.unwrap_or_default().to_owned()),
         ("ON_OPEN_STREAM", itertools::join(streams, ",")),
-        (
-            "ON_OPEN_STANDBY_ENDPOINTS",
-            clusters.standby.endpoints.join(","),
-        ),
+        ("ON_OPEN_STANDBY_ENDPOINTS", clusters.standby.endpoints.join(",")),
         ("ON_OPEN_PRIMARY_ENDPOINTS", itertools::join(primary, ",")),
         ("ON_OPEN_STANDBY_CLUSTER_ID", opened.to_string()),
         ("ON_OPEN_PRIMARY_CLUSTER_ID", checkpoint.primary.to_string()),
@@ -173,10 +157,7 @@ mod tests {
     use super::*;
 
     fn hook(command: &str) -> Hook {
-        Hook {
-            command: command.to_owned(),
-            timeout: Duration::from_secs(20),
-        }
+        Hook { command: command.to_owned(), timeout: Duration::from_secs(20) }
     }
 
     #[tokio::test]

@@ -19,14 +19,10 @@ use crate::report::promotion::ArchiveEnd;
 
 /// The limits are short, because clients are waiting. A store that has responded once may have
 /// writes, which are worth a few retries.
-const RECOVERY_LIMITS: ResponseLimits = ResponseLimits {
-    first: Duration::from_secs(3),
-    later: Duration::from_secs(10),
-};
-const PREFLIGHT_LIMITS: ResponseLimits = ResponseLimits {
-    first: Duration::from_secs(2),
-    later: Duration::from_secs(2),
-};
+const RECOVERY_LIMITS: ResponseLimits =
+    ResponseLimits { first: Duration::from_secs(3), later: Duration::from_secs(10) };
+const PREFLIGHT_LIMITS: ResponseLimits =
+    ResponseLimits { first: Duration::from_secs(2), later: Duration::from_secs(2) };
 /// A running instance stores an entry within this time.
 const UPLOADED_WITHIN: Duration = Duration::from_secs(5);
 const READ_SPOOL_EVERY: Duration = Duration::from_millis(250);
@@ -127,17 +123,10 @@ pub(crate) async fn check_archive(
         return Err(Fatal::new(Cause::Failed, text).with_id("archive-ahead"));
     }
     if let Some(lost) = end.take_if(|_| is_fenced) {
-        warnings.push(message![
-            "{cause}",
-            restore_hint(clusters, Some(lost.timeline), None)
-        ]);
+        warnings.push(message!["{cause}", restore_hint(clusters, Some(lost.timeline), None)]);
     }
     warnings.extend(not_uploaded);
-    Ok(ArchiveFindings {
-        end,
-        last_arrival,
-        warnings,
-    })
+    Ok(ArchiveFindings { end, last_arrival, warnings })
 }
 
 /// Reads [`ArchiveFindings::last_arrival`] again.
@@ -149,9 +138,7 @@ pub(super) async fn read_last_arrival(
         return Ok(None);
     };
     let candidates = archive.candidates(checkpoint).await?.into_iter();
-    Ok(candidates
-        .filter_map(|candidate| candidate.remainder.last_arrival())
-        .max())
+    Ok(candidates.filter_map(|candidate| candidate.remainder.last_arrival()).max())
 }
 
 fn end_of(candidate: &Candidate, checkpoint: &Checkpoint) -> ArchiveEnd {
@@ -160,16 +147,9 @@ fn end_of(candidate: &Candidate, checkpoint: &Checkpoint) -> ArchiveEnd {
     // An entry creates at most one revision.
     let entries = index_in(timeline, checkpoint).distance_to(last);
     let bound = Revision(checkpoint.revision.0.saturating_add_unsigned(entries));
-    let bound = candidate
-        .state
-        .map_or(bound, |state| bound.min(state.revision_bound));
+    let bound = candidate.state.map_or(bound, |state| bound.min(state.revision_bound));
     let certain = candidate.certain_revision();
-    ArchiveEnd {
-        timeline,
-        last,
-        revision: bound.max(certain),
-        is_exact: bound <= certain,
-    }
+    ArchiveEnd { timeline, last, revision: bound.max(certain), is_exact: bound <= certain }
 }
 
 fn key_warning(candidate: &Candidate, checkpoint: &Checkpoint, error: Fatal) -> Message {
@@ -184,11 +164,7 @@ fn key_warning(candidate: &Candidate, checkpoint: &Checkpoint, error: Fatal) -> 
 
 /// Counts writes as the timeline does.
 pub(super) fn amount_of(count: u64, timeline: Timeline) -> String {
-    let unit = if timeline.is_watch() {
-        "revision"
-    } else {
-        "entry"
-    };
+    let unit = if timeline.is_watch() { "revision" } else { "entry" };
     pluralize(count, unit)
 }
 
@@ -267,9 +243,9 @@ pub(crate) async fn archive_can_complete(clusters: &Clusters, checkpoint: &Check
         }
     };
     match finding.await {
-        Ok(found) => found
-            .iter()
-            .any(|candidate| candidate.is_related && candidate.state.is_some()),
+        Ok(found) => {
+            found.iter().any(|candidate| candidate.is_related && candidate.state.is_some())
+        }
         Err(error) => {
             tracing::warn!("cannot complete the snapshot from the archive: {error}");
             false
@@ -287,14 +263,12 @@ impl OpenArchive {
     }
 
     fn check_keys(&self, candidate: &Candidate) -> Result<(), Fatal> {
-        self.writes
-            .check_keys(&candidate.remainder, candidate.state)
+        self.writes.check_keys(&candidate.remainder, candidate.state)
     }
 
     /// True if the later writes may include the accident that a restore has undone.
     pub(super) fn is_abandoned(&self) -> bool {
-        self.successor
-            .is_some_and(|successor| successor.has_diverged)
+        self.successor.is_some_and(|successor| successor.has_diverged)
     }
 }
 
@@ -344,10 +318,7 @@ pub(super) fn restore_hint(
         if let Some(path) = key_file {
             list = list.option("archive-key-file", path);
         }
-        return message![
-            hint = "find the primary's last timeline for a restore with ",
-            list
-        ];
+        return message![hint = "find the primary's last timeline for a restore with ", list];
     };
     let mut restore = Command::syncer("restore")
         .arg("archived.db")

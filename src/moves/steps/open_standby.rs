@@ -165,10 +165,7 @@ async fn raise_revision<S: Standby>(
     let raised = log_if_slow("raising the revision", promoting.raise_revision(seen)).await?;
     match raised {
         Some(revision) if promoting.keeps_history() => {
-            steps.detail(
-                "revision-raised",
-                format!("raised the revision to {revision}"),
-            );
+            steps.detail("revision-raised", format!("raised the revision to {revision}"));
         }
         Some(revision) => steps.detail(
             "revision-raised",

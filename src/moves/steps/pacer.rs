@@ -42,10 +42,7 @@ struct Replication<'a> {
 impl<'a> Pacer<'a> {
     /// A pacer that never waits, for a standby without an exact history to protect.
     pub(crate) fn unlimited() -> Self {
-        Self {
-            replication: None,
-            slice: usize::MAX,
-        }
+        Self { replication: None, slice: usize::MAX }
     }
 
     pub(super) async fn beside_replication(
@@ -86,11 +83,7 @@ impl<'a> Pacer<'a> {
             // The round trips to a distant standby delay the command, and not the instance.
             let limit = SLICE_TIME + ROUND_TRIPS * replication.round_trip;
             replication.catch_up().await?;
-            let next = if took > limit {
-                self.slice / 2
-            } else {
-                self.slice + self.slice / 2
-            };
+            let next = if took > limit { self.slice / 2 } else { self.slice + self.slice / 2 };
             self.slice = next.clamp(SLICE_MIN, SLICE_MAX);
         }
         Ok(result)

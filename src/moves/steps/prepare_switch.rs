@@ -306,11 +306,7 @@ pub(crate) async fn switchover_impact(
         None if gap > RAISED_MAX => ClientImpact::Below,
         None => ClientImpact::Ahead,
     };
-    Ok(SwitchoverImpact {
-        clients,
-        has_auth: recorded.state.auth().is_enabled(),
-        findings,
-    })
+    Ok(SwitchoverImpact { clients, has_auth: recorded.state.auth().is_enabled(), findings })
 }
 
 /// Does the slow work that does not disturb clients, and returns with the standby following
@@ -383,11 +379,7 @@ async fn prepare_at(
         enables_auth: recorded.state.auth().is_enabled(),
     };
     drop(recorded);
-    log_if_slow(
-        "granting leases",
-        grant_leases(&mut standby, keeper, &leases, pacer),
-    )
-    .await?;
+    log_if_slow("granting leases", grant_leases(&mut standby, keeper, &leases, pacer)).await?;
     steps.detail(
         "leases-granted-early",
         format!("granted {}, without keys", pluralize(leases.len(), "lease")),
@@ -444,9 +436,7 @@ async fn raise_revision(
     let to = revision + i64::from(clusters.margins.later_revisions);
     // The checkpoint keeps changing, so the guard is that the standby has not been opened.
     let unopened = (reserved::open_key(&clusters.stream), 0);
-    let raised = standby
-        .raise_revision(&padding, Some(&unopened), to)
-        .await?;
+    let raised = standby.raise_revision(&padding, Some(&unopened), to).await?;
     let what = format!("raised the standby's revision to {raised}");
     Ok(Some(Outcome::detail("revision-raised-early", what)))
 }

@@ -64,13 +64,8 @@ pub(crate) async fn recover(
     );
     let waiting = log_if_slow("waiting for replication to stop", waiting);
     // Replication from a primary that has returned never stops.
-    let index = unless_returned(lost_primary, waiting)
-        .await
-        .ok_or_else(returned)??;
-    steps.progress(
-        "replication-stopped",
-        format!("replication has stopped at index {index}"),
-    );
+    let index = unless_returned(lost_primary, waiting).await.ok_or_else(returned)??;
+    steps.progress("replication-stopped", format!("replication has stopped at index {index}"));
     let mut recovered = Recovered {
         entries: recover_entries(clusters, assessment, steps).await?,
         revision: Revision(assessment.primary.revision().unwrap_or_default()),
@@ -132,28 +127,18 @@ pub(crate) async fn secure_primary(
             steps.warning("fence-primary-ignored", NOT_GUARDED);
         } else if assessment.primary.accepts_writes() {
             match freeze_primary(clusters, assessment).await {
-                Ok(()) => steps.progress(
-                    "primary-frozen",
-                    "froze the primary: it no longer accepts writes",
-                ),
+                Ok(()) => steps
+                    .progress("primary-frozen", "froze the primary: it no longer accepts writes"),
                 Err(error) => steps.warning(
                     "primary-not-frozen",
-                    message![
-                        "COULD NOT FREEZE THE PRIMARY: ",
-                        error,
-                        hint = "stop its members"
-                    ],
+                    message!["COULD NOT FREEZE THE PRIMARY: ", error, hint = "stop its members"],
                 ),
             }
         } else if assessment.primary.writability() == Writability::UNVERIFIABLE {
             let why = assessment.primary.problems();
             steps.warning(
                 "primary-not-frozen",
-                message![
-                    "DID NOT FREEZE THE PRIMARY: ",
-                    why,
-                    hint = "stop its members"
-                ],
+                message!["DID NOT FREEZE THE PRIMARY: ", why, hint = "stop its members"],
             );
         }
     }
@@ -177,10 +162,7 @@ pub(crate) async fn mark_if_diverged(
     survey: &Survey,
     steps: &mut StepLog<'_>,
 ) {
-    if let Some(replaced) = clusters
-        .primary
-        .as_ref()
-        .filter(|_| survey.topology.records_divergence)
+    if let Some(replaced) = clusters.primary.as_ref().filter(|_| survey.topology.records_divergence)
         && let Err(error) = record_divergence(survey, End::Source, replaced).await
     {
         let text = message!["cannot write to ", survey.source.name, ": ", error];

@@ -131,18 +131,10 @@ impl IndexGoal {
     }
 
     fn target(self, clusters: &Clusters) -> RaftIndex {
-        RaftIndex(
-            self.primary
-                .0
-                .saturating_add(clusters.margins.entries.into()),
-        )
+        RaftIndex(self.primary.0.saturating_add(clusters.margins.entries.into()))
     }
 
     fn entries_max(self) -> u64 {
-        if self.is_planned {
-            SWITCHOVER_ENTRIES_MAX
-        } else {
-            FAILOVER_ENTRIES_MAX
-        }
+        if self.is_planned { SWITCHOVER_ENTRIES_MAX } else { FAILOVER_ENTRIES_MAX }
     }
 }

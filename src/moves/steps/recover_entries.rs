@@ -70,20 +70,14 @@ pub(crate) async fn recover_entries(
     {
         steps.warning(
             "last-poll-failed",
-            message![
-                "users and leases without keys are as of the last poll: ",
-                error
-            ],
+            message!["users and leases without keys are as of the last poll: ", error],
         );
         return Ok(recovered);
     }
     let fetched = fetched.map_err(|error| {
         let missing = pluralize(missing, "entry");
         let cause = error.message.cause();
-        let message = message![
-            "cannot recover {missing} from {endpoint} ({cause})",
-            hint = REMEDY
-        ];
+        let message = message!["cannot recover {missing} from {endpoint} ({cause})", hint = REMEDY];
         Fatal::new(error.cause, message)
     })?;
     // Without a raft index, there is no position from which to replay.
@@ -100,15 +94,9 @@ pub(crate) async fn recover_entries(
         );
         return Ok(missing);
     }
-    let from = files::ReplayFrom::Snapshot {
-        file: fetched.path().to_owned(),
-        wal: None,
-    };
+    let from = files::ReplayFrom::Snapshot { file: fetched.path().to_owned(), wal: None };
     let report = replay(clusters, from, &checkpoint, steps).await?;
-    steps.progress(
-        "recovered-from-member",
-        describe(endpoint, &checkpoint, &report),
-    );
+    steps.progress("recovered-from-member", describe(endpoint, &checkpoint, &report));
     Ok(recovered + entries(&checkpoint, &report))
 }
 
@@ -192,9 +180,7 @@ async fn replay(
     checkpoint: &Checkpoint,
     steps: &mut StepLog<'_>,
 ) -> Result<files::ReplayReport, Fatal> {
-    let versions = checkpoint
-        .etcd_versions
-        .filter(|span| span.lowest == span.highest);
+    let versions = checkpoint.etcd_versions.filter(|span| span.lowest == span.highest);
     let options = files::ReplayOptions {
         from,
         primary_version: versions.map(|span| span.lowest),
@@ -231,17 +217,13 @@ async fn fetch<'a>(
         );
         Fatal::new(Cause::Failed, message)
     };
-    let member = primary
-        .cluster(Role::PRIMARY, Duration::ZERO)
-        .member(endpoint);
+    let member = primary.cluster(Role::PRIMARY, Duration::ZERO).member(endpoint);
     let file = clusters
         .group
         .snapshot
         .get_or_try_init(async || {
             let file = TemporaryDatabase::create_in(&tempfile::env::temp_dir()).map_err(failed)?;
-            member
-                .save(file.as_file().try_clone().map_err(failed)?)
-                .await?;
+            member.save(file.as_file().try_clone().map_err(failed)?).await?;
             Ok::<_, Fatal>(file)
         })
         .await?;
@@ -273,8 +255,5 @@ fn describe(source: &str, checkpoint: &Checkpoint, report: &files::ReplayReport)
         ],
     };
     let entries = pluralize(entries, "entry");
-    message![
-        "recovered {entries} from {source}, up to revision {revision}",
-        skipped
-    ]
+    message!["recovered {entries} from {source}, up to revision {revision}", skipped]
 }

@@ -107,10 +107,7 @@ pub(crate) async fn recover_from_archive(
     let checked = match open(clusters, &before, Purpose::Recovery).await {
         Ok(Some(opened)) => {
             if let Some(successor) = opened.successor {
-                steps.warning(
-                    "primary-was-restored",
-                    successor_warning(clusters, successor),
-                );
+                steps.warning("primary-was-restored", successor_warning(clusters, successor));
             }
             if opened.is_abandoned() {
                 return Ok(result);
@@ -128,18 +125,14 @@ pub(crate) async fn recover_from_archive(
     };
     let reached = read_checkpoint(clusters).await?;
     if let Err(error) = checked {
-        steps.warning(
-            "archive-not-checked",
-            unchecked_warning(clusters, &before, &error),
-        );
+        steps.warning("archive-not-checked", unchecked_warning(clusters, &before, &error));
         if forecast.is_some_and(|end| end.last > index_in(end.timeline, &reached)) {
             result.shortfall = Some(shortfall(&reached, &error.message.cause().into()));
         }
     }
     // A standby that cannot be promoted at all has a more important error.
-    result.shortfall = spool_warning(&spooled, &reached)
-        .or(result.shortfall)
-        .filter(|_| reached.is_promotable());
+    result.shortfall =
+        spool_warning(&spooled, &reached).or(result.shortfall).filter(|_| reached.is_promotable());
     Ok(result)
 }
 
@@ -237,11 +230,7 @@ impl<'a> Recovery<'a> {
         let may_install = !self.clusters.recovery.accepts_loss && accepts_state(&self.checkpoint);
         let may_compare = may_install && candidate.state.is_some() && !self.was_restored;
         let mut attempt = Attempt {
-            history: if candidate.is_related {
-                History::Same
-            } else {
-                History::Unknown
-            },
+            history: if candidate.is_related { History::Same } else { History::Unknown },
             index: index_in(timeline, &self.checkpoint),
             revision: candidate.certain_revision(),
         };
@@ -250,17 +239,12 @@ impl<'a> Recovery<'a> {
             Some(state) if may_install && candidate.is_related || may_compare => {
                 let installed = self.install(state, last, &mut attempt).await;
                 // The later failure is the better explanation, unless the first has a remedy.
-                self.obstacle
-                    .take_if(|first| installed.is_err() && first.hints().next().is_none());
+                self.obstacle.take_if(|first| installed.is_err() && first.hints().next().is_none());
                 self.record_attempt(installed).await?;
                 self.result.recovered += self.checkpoint.revision.0.abs_diff(before.0);
             }
             Some(_) | None => {
-                let why = if candidate.state.is_some() {
-                    OTHER_HISTORY
-                } else {
-                    GAP
-                };
+                let why = if candidate.state.is_some() { OTHER_HISTORY } else { GAP };
                 let why = self.why_not_writable().unwrap_or(why);
                 self.obstacle.get_or_insert_with(|| why.into());
             }

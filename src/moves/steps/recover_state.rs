@@ -40,9 +40,7 @@ impl Candidate {
         if self.remainder.timeline.is_watch() {
             return Revision(self.remainder.last.0.cast_signed());
         }
-        self.state
-            .map(|state| state.base.content.revision)
-            .unwrap_or_default()
+        self.state.map(|state| state.base.content.revision).unwrap_or_default()
     }
 }
 
@@ -61,13 +59,7 @@ pub(super) fn index_in_primary(checkpoint: &Checkpoint) -> RaftIndex {
         return checkpoint.index;
     }
     let lead = checkpoint.source.index_lead().unwrap_or_default();
-    RaftIndex(
-        checkpoint
-            .revision
-            .0
-            .unsigned_abs()
-            .saturating_add_signed(lead),
-    )
+    RaftIndex(checkpoint.revision.0.unsigned_abs().saturating_add_signed(lead))
 }
 
 /// False for a standby whose ledger could not show that a state has another history.
@@ -83,9 +75,7 @@ pub(super) async fn candidates(
     checkpoint: &Checkpoint,
 ) -> Result<Vec<Candidate>, Fatal> {
     let logs = archive.logs_after(index_in_primary(checkpoint)).await?;
-    let watches = archive
-        .watches_after(Revision(checkpoint.revision.0 + 1))
-        .await?;
+    let watches = archive.watches_after(Revision(checkpoint.revision.0 + 1)).await?;
     // An interrupted installation has removed the learner, which names the standby's timeline.
     // Such a standby has no state to lose, and the installation still compares the histories.
     let was_interrupted = !checkpoint.is_consistent() && !checkpoint.source.traits().has_raft_index;
@@ -112,20 +102,10 @@ pub(super) async fn candidates(
 /// The users of a state, which are written separately because an installation skips them.
 pub(super) fn users_of(past: &PastState, reached: &Reached, state: LastState) -> ArchivedUsers {
     // Until its first poll, a watch has only the users of its base.
-    let without_poll = if reached.timeline.is_watch() {
-        state.base.content.time
-    } else {
-        reached.time
-    };
-    let time = reached
-        .users_until
-        .or(reached.users_polled_at)
-        .unwrap_or(without_poll);
-    ArchivedUsers {
-        auth: past.state.auth().clone(),
-        polled_at: time,
-        complete_at: time,
-    }
+    let without_poll =
+        if reached.timeline.is_watch() { state.base.content.time } else { reached.time };
+    let time = reached.users_until.or(reached.users_polled_at).unwrap_or(without_poll);
+    ArchivedUsers { auth: past.state.auth().clone(), polled_at: time, complete_at: time }
 }
 
 /// A half-installed state cannot be promoted, so nothing is written unless everything fits.
@@ -163,10 +143,7 @@ async fn require_request_fits(clusters: &Clusters, bytes: usize) -> Result<(), F
         Err(Failure::TooLarge(_)) if standby.can_propose(bytes).await => Ok(()),
         Err(Failure::TooLarge(why)) => {
             let enough = (bytes + TRANSACTION_BYTES).next_multiple_of(1 << 10);
-            let why = message![
-                why,
-                hint = "set --max-request-bytes={enough} on the standby"
-            ];
+            let why = message![why, hint = "set --max-request-bytes={enough} on the standby"];
             Err(Failure::TooLarge(why).into())
         }
         Err(failure) => Err(failure.into()),
@@ -192,11 +169,7 @@ impl SavedState {
         past.write_database(past.state.position().revision, out)
             .and_then(|mut out| out.flush())
             .map_err(failed)?;
-        let mut saved = Self {
-            database,
-            changed_bytes: 0,
-            largest_bytes: 0,
-        };
+        let mut saved = Self { database, changed_bytes: 0, largest_bytes: 0 };
         for (key, meta) in past.state.keys() {
             if meta.modified > replicated && scope.contains(key) {
                 let bytes = key.len() + past.value(meta)?.len() + KEY_BYTES;

@@ -34,12 +34,7 @@ impl Room {
     pub(super) async fn measure(standby: EtcdStandby, scope: &Scope) -> Result<Self, Fatal> {
         let space = read_space(&standby).await?;
         let reserve = space.map_or(0, reserve_of);
-        Ok(Self {
-            reserve,
-            may_compact: scope.is_whole() && !scope.is_shared(),
-            space,
-            standby,
-        })
+        Ok(Self { reserve, may_compact: scope.is_whole() && !scope.is_shared(), space, standby })
     }
 
     /// Returns how many writes of these sizes fit now, at least one. Compacts the standby if not

@@ -31,9 +31,7 @@ pub(crate) async fn check(
     archive: &ArchiveFindings,
 ) -> Result<Option<Message>, Fatal> {
     let now = clusters.clock.now();
-    let last = archive
-        .last_arrival
-        .filter(|last| now.since(*last) < RECENT);
+    let last = archive.last_arrival.filter(|last| now.since(*last) < RECENT);
     let is_in_doubt = !clusters.force && !assessment.primary.writability().is_known();
     let Some(last) = last.filter(|_| is_in_doubt) else {
         return Ok(None);
@@ -45,11 +43,7 @@ pub(crate) async fn check(
     ];
     match is_growing(now, last, read).await {
         Ok(false) => Ok(Some(doubt)),
-        Err(error) => Ok(Some(message![
-            doubt,
-            "; cannot look for later writes: ",
-            error
-        ])),
+        Err(error) => Ok(Some(message![doubt, "; cannot look for later writes: ", error])),
         Ok(true) => {
             let text = message![
                 "the primary accepts writes: they are still arriving in the archive. Clients would \

@@ -104,11 +104,8 @@ pub(super) fn unverifiable(primary: &PrimaryStatus) -> Fatal {
         hint = "or pass --force and lose all later writes to the primary"
     ];
     // Scripts know a rejected connection by the second identifier, whatever its cause.
-    let id = if primary.has_response() {
-        "primary-unverifiable"
-    } else {
-        "primary-certificate-error"
-    };
+    let id =
+        if primary.has_response() { "primary-unverifiable" } else { "primary-certificate-error" };
     Fatal::new(Cause::Failed, message).with_id(id)
 }
 

@@ -39,10 +39,7 @@ async fn unverified(clusters: &Clusters, standby: &mut EtcdStandby) -> Result<Un
     let checkpoint = clusters.checkpoint(standby).await?;
     let scope = checkpoint.checked_scope()?;
     let (keys, until) = unverified_keys(standby, &clusters.stream, &scope).await?;
-    Ok(Unverified {
-        keys: KeySample::of(keys.iter()),
-        until,
-    })
+    Ok(Unverified { keys: KeySample::of(keys.iter()), until })
 }
 
 /// Waits until the running instance has repaired all stray writes, and returns the point up to
@@ -96,15 +93,10 @@ pub(crate) async fn repair(
     steps: &mut StepLog<'_>,
 ) -> Result<(), Fatal> {
     // Skip a lost primary, where each request would wait for its timeout.
-    let primary = clusters
-        .primary
-        .as_ref()
-        .filter(|_| assessment.primary.has_quorum());
+    let primary = clusters.primary.as_ref().filter(|_| assessment.primary.has_quorum());
     let primary = primary.map(|primary| primary.members());
     let path = temporary_stray_file();
-    let report = promoting
-        .repair_strays(since, primary.as_ref(), &path)
-        .await?;
+    let report = promoting.repair_strays(since, primary.as_ref(), &path).await?;
     let repaired = KeySample::of(report.repaired.iter());
     let left = KeySample::of(report.left.iter());
     let file = path.display();

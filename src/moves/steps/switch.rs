@@ -134,10 +134,7 @@ impl Switchover {
             self.primary.freeze(self.own).await
         };
         clusters.group.freeze_once(freezing).await?;
-        steps.progress(
-            "primary-frozen",
-            "froze the primary: it no longer accepts writes",
-        );
+        steps.progress("primary-frozen", "froze the primary: it no longer accepts writes");
         Ok(())
     }
 

@@ -37,13 +37,8 @@ pub(crate) async fn take_stream(
     steps: &mut StepLog<'_>,
 ) -> Result<Replica<EtcdStandby>, Fatal> {
     let mut standby = clusters.standby().await?;
-    let read_at = stored_checkpoint(&mut standby, &clusters.stream)
-        .await?
-        .written_at;
-    let replica = match clusters
-        .take_over_stream(standby, ReplicaStatus::default())
-        .await
-    {
+    let read_at = stored_checkpoint(&mut standby, &clusters.stream).await?.written_at;
+    let replica = match clusters.take_over_stream(standby, ReplicaStatus::default()).await {
         Ok(replica) => replica,
         Err(error) => take_from_active_writer(clusters, read_at, error).await?,
     };
@@ -80,9 +75,7 @@ async fn take_from_active_writer(
     let fencing = resync::fence_writer(&mut standby, &clusters.stream, None);
     // If that fails too, the first error is the more informative one.
     fencing.await.map_err(|_| error)?;
-    clusters
-        .take_over_stream(standby, ReplicaStatus::default())
-        .await
+    clusters.take_over_stream(standby, ReplicaStatus::default()).await
 }
 
 /// Takes over a promotion, which fences the command that began it.

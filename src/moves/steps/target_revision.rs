@@ -47,10 +47,7 @@ pub(crate) async fn failover_impact(
         _ if is_exact => ClientImpact::Beyond,
         _ => ClientImpact::Ahead,
     };
-    Ok(FailoverImpact {
-        clients,
-        missing_revisions,
-    })
+    Ok(FailoverImpact { clients, missing_revisions })
 }
 
 pub(crate) fn outgoing_primary(
@@ -61,11 +58,7 @@ pub(crate) fn outgoing_primary(
     let revision = checkpoint.revision.0;
     let is_frozen = checkpoint.frozen.is_some();
     let received = revision + i64::from(u32::try_from(checkpoint.backlog).unwrap_or(u32::MAX));
-    let last_known = assessment
-        .primary
-        .revision()
-        .unwrap_or_default()
-        .max(received);
+    let last_known = assessment.primary.revision().unwrap_or_default().max(received);
     OutgoingPrimary {
         // If the standby has replicated the freeze, no client has seen a later revision. Otherwise
         // the primary may have accepted writes after its last known revision, so add a margin.

@@ -54,11 +54,7 @@ pub(crate) async fn acquire_thaw_lock(clusters: &Clusters) -> Result<ThawLock, F
             Some(Err(failure)) => return Err(failure),
             Some(Ok(())) | None => Some(lease),
         };
-        return Ok(ThawLock {
-            standby,
-            lease,
-            until,
-        });
+        return Ok(ThawLock { standby, lease, until });
     }
 }
 
@@ -68,10 +64,7 @@ pub(crate) async fn wait_for_thaw(clusters: &Clusters) -> Result<(), Failure> {
     let mut standby = clusters.standby().await?;
     let deadline = Instant::now() + RETRY_FOR;
     loop {
-        match standby
-            .is_granted(thaw_lease_id(clusters.freeze_owner()))
-            .await
-        {
+        match standby.is_granted(thaw_lease_id(clusters.freeze_owner())).await {
             Ok(false) => return Ok(()),
             Ok(true) => {}
             Err(failure) if failure.is_retryable() && Instant::now() < deadline => {

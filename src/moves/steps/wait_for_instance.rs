@@ -70,11 +70,7 @@ pub(crate) async fn wait_until_idle(
     let mut last_change = started;
     let mut last_busy = started;
     let mut idle_polls = 0;
-    let mut auth = AuthProgress {
-        revision: None,
-        polled_at: started,
-        changed_at: started,
-    };
+    let mut auth = AuthProgress { revision: None, polled_at: started, changed_at: started };
     loop {
         idle_polls += 1;
         if request_merging(standby, stream).await {
@@ -82,10 +78,8 @@ pub(crate) async fn wait_until_idle(
             idle_polls = 0;
         }
         let is_drained = is_drained(standby, stream).await;
-        let StoredCheckpoint {
-            checkpoint,
-            written_at,
-        } = stored_checkpoint(standby, stream).await?;
+        let StoredCheckpoint { checkpoint, written_at } =
+            stored_checkpoint(standby, stream).await?;
         if written_at != last_written_at {
             last_written_at = written_at;
             last_change = Instant::now();

@@ -33,18 +33,14 @@ pub(super) async fn write_entries(
     let scope = replica.checkpoint().checked_scope()?;
     let standby = clusters.standby().await?;
     let mut room = Room::measure(standby, &scope).await?;
-    let by_version = log
-        .segments
-        .chunk_by(|previous, next| previous.content.versions == next.content.versions);
+    let by_version =
+        log.segments.chunk_by(|previous, next| previous.content.versions == next.content.versions);
     for segments in by_version.flat_map(|same| same.chunks(SEGMENTS_AT_ONCE)) {
         let rules = rules_of(&segments[0])?;
         let mut reached = replica.checkpoint().index.0;
         let readable = archive.read_until_failure(segments).await;
-        let entries = readable
-            .records
-            .into_iter()
-            .flat_map(|record| record.entries)
-            .filter(|entry| {
+        let entries =
+            readable.records.into_iter().flat_map(|record| record.entries).filter(|entry| {
                 let is_next = entry.index == reached + 1;
                 reached += u64::from(is_next);
                 is_next
@@ -75,10 +71,8 @@ pub(super) async fn write_revisions(
 ) -> Result<(), Fatal> {
     let mut replica = clusters.continue_stream().await?;
     let scope = replica.checkpoint().checked_scope()?;
-    let is_same_history = watched.is_same_history
-        || archive
-            .starts_with(watched, replica.state(), &scope)
-            .await?;
+    let is_same_history =
+        watched.is_same_history || archive.starts_with(watched, replica.state(), &scope).await?;
     let mut archived = ArchivedUpdates::new(replica.state(), is_same_history);
     let standby = clusters.standby().await?;
     let mut room = Room::measure(standby, &scope).await?;
@@ -113,30 +107,18 @@ pub(super) async fn write_revisions(
     }
     for update in archived.finish() {
         adopt_checkpoint(&mut replica);
-        replica
-            .apply(update)
-            .await
-            .map_err(|error| Fatal::new(error.cause(), error))?;
+        replica.apply(update).await.map_err(|error| Fatal::new(error.cause(), error))?;
     }
     end
 }
 
 fn rules_of(segment: &Object<Segment>) -> Result<Rules, Fatal> {
-    let versions = segment
-        .content
-        .versions
-        .iter()
-        .flat_map(|range| range.candidates());
+    let versions = segment.content.versions.iter().flat_map(|range| range.candidates());
     let mut rules = versions.map(|version| Rules::of(version).ok());
     let first = rules.next().flatten();
     first
         .filter(|_| rules.all(|other| other == first))
-        .ok_or_else(|| {
-            Fatal::new(
-                Cause::Failed,
-                "the etcd version that applied them is unknown",
-            )
-        })
+        .ok_or_else(|| Fatal::new(Cause::Failed, "the etcd version that applied them is unknown"))
 }
 
 async fn write(
@@ -157,6 +139,5 @@ async fn write(
         interrupted: CancellationToken::new(),
     };
     let end: FollowEnd = replica.follow(input, &CancellationToken::new()).await;
-    end.halt()
-        .map_or(Ok(()), |halt| Err(Fatal::new(halt.cause, halt.reason)))
+    end.halt().map_or(Ok(()), |halt| Err(Fatal::new(halt.cause, halt.reason)))
 }

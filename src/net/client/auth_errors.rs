@@ -14,10 +14,7 @@ const LOGIN_MISSING: &str = "login-missing";
 /// True for an error that a change of the cluster's users or roles can end.
 #[must_use]
 pub fn is_access_error(message: &Message) -> bool {
-    matches!(
-        message.id(),
-        Some(LOGIN_REJECTED | ROOT_ROLE_MISSING | LOGIN_MISSING)
-    )
+    matches!(message.id(), Some(LOGIN_REJECTED | ROOT_ROLE_MISSING | LOGIN_MISSING))
 }
 
 impl Cluster {
@@ -116,10 +113,8 @@ impl Cluster {
             self.session.credentials().map(|user| user.name.clone())
         };
         // On a standby, the client certificate's user may not exist yet.
-        let certified = self
-            .session
-            .certificate_user()
-            .filter(|_| self.options.role == Role::PRIMARY);
+        let certified =
+            self.session.certificate_user().filter(|_| self.options.role == Role::PRIMARY);
         match named.or(certified) {
             Some(user) => {
                 let grant = Command::etcdctl(self.options.role.side, "user grant-role");

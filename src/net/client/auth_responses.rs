@@ -12,11 +12,7 @@ pub(super) fn is_rejected(status: &Status) -> bool {
 /// True if the request was not executed because it needs a new token.
 #[must_use]
 pub fn requires_login(message: &str) -> bool {
-    let errors = [
-        KnownError::InvalidAuthToken,
-        KnownError::OldAuthRevision,
-        KnownError::UserEmpty,
-    ];
+    let errors = [KnownError::InvalidAuthToken, KnownError::OldAuthRevision, KnownError::UserEmpty];
     errors.iter().any(|error| error.is_in(message))
 }
 

@@ -107,28 +107,19 @@ impl AuthSession {
     /// Sets a fallback password, which is tried if the cluster rejects the first one.
     #[must_use]
     pub fn with_fallback_password(self, second_password: Option<Secret>) -> Self {
-        Self {
-            second_password,
-            ..self
-        }
+        Self { second_password, ..self }
     }
 
     /// Sets the file that is read again whenever the cluster rejects the password.
     #[must_use]
     pub fn with_password_file(self, password_file: Option<PasswordFile>) -> Self {
-        Self {
-            password_file,
-            ..self
-        }
+        Self { password_file, ..self }
     }
 
     /// Sets a user with the same password, which is tried if the cluster rejects the first.
     #[must_use]
     pub fn with_fallback_user(self, name: String) -> Self {
-        Self {
-            second_user: Some(name),
-            ..self
-        }
+        Self { second_user: Some(name), ..self }
     }
 
     /// Returns a session for another user, with the same password and TLS configuration. It logs in
@@ -136,18 +127,13 @@ impl AuthSession {
     /// certificate's user.
     #[must_use]
     pub fn as_user(&self, name: &str) -> Self {
-        let credentials = self.credentials.clone().map(|ours| Credentials {
-            name: name.to_owned(),
-            ..ours
-        });
+        let credentials =
+            self.credentials.clone().map(|ours| Credentials { name: name.to_owned(), ..ours });
         let session = Self::new(credentials)
             .with_fallback_password(self.second_password.clone())
             .with_password_file(self.password_file.clone())
             .with_tls(self.tls.clone());
-        let is_other = self
-            .credentials
-            .as_ref()
-            .is_some_and(|user| user.name != name);
+        let is_other = self.credentials.as_ref().is_some_and(|user| user.name != name);
         session.token.lock_state().is_refused = is_other && self.certificate_user().is_some();
         Self {
             second_user: self.second_user.clone().filter(|_| !is_other),
@@ -177,9 +163,7 @@ impl AuthSession {
     /// True if the password file has become unusable since start-up.
     #[must_use]
     pub fn is_password_file_unusable(&self) -> bool {
-        self.password_file
-            .as_ref()
-            .is_some_and(|file| file.read().is_none())
+        self.password_file.as_ref().is_some_and(|file| file.read().is_none())
     }
 
     /// The session that a new process would have, if the password file no longer contains the
@@ -240,10 +224,7 @@ impl AuthSession {
             Some(network) => network.connect(endpoint),
             None => GrpcService::new(EndpointChannel::new(endpoint, self.tls.clone(), timeouts)?),
         };
-        let channel = WithToken {
-            channel,
-            token: self.token.clone(),
-        };
+        let channel = WithToken { channel, token: self.token.clone() };
         let boxed = GrpcService::new(channel.clone());
         let options = ConnectOptions::new().with_require_leader(leader_required);
         let client = Client::from_channel(etcd_client::Channel::Custom(boxed), Some(options));
@@ -300,9 +281,7 @@ impl AuthSession {
     pub fn is_login_due(&self) -> bool {
         let held = self.token.lock_state();
         let is_old = held.text.is_some()
-            && held
-                .fresh_at
-                .is_none_or(|fresh_at| fresh_at.elapsed() > TOKEN_AGE_MAX);
+            && held.fresh_at.is_none_or(|fresh_at| fresh_at.elapsed() > TOKEN_AGE_MAX);
         (held.is_refused || is_old) && self.has_user()
     }
 
@@ -383,9 +362,7 @@ impl AuthSession {
         });
         match login.await {
             Ok(Ok(outcome)) => outcome,
-            Ok(Err(_)) => Err(Status::deadline_exceeded(format!(
-                "nothing within {timeout:?}"
-            ))),
+            Ok(Err(_)) => Err(Status::deadline_exceeded(format!("nothing within {timeout:?}"))),
             Err(error) => Err(Status::cancelled(error.to_string())),
         }
     }
@@ -460,10 +437,7 @@ mod tests {
     use super::*;
 
     fn session(token: &str) -> AuthSession {
-        let credentials = Credentials {
-            name: "n".to_owned(),
-            password: Secret::new("p"),
-        };
+        let credentials = Credentials { name: "n".to_owned(), password: Secret::new("p") };
         let session = AuthSession::new(Some(credentials));
         *session.token.lock_state() = TokenState::of("n", token).unwrap();
         session
@@ -478,10 +452,7 @@ mod tests {
             assert!(!simple.is_login_due());
             assert!(simple.token.header().is_some(), "used");
         }
-        assert!(
-            jwt.token.header().is_some(),
-            "a JWT does not live longer by that"
-        );
+        assert!(jwt.token.header().is_some(), "a JWT does not live longer by that");
         assert!(jwt.is_login_due());
         tokio::time::advance(TOKEN_AGE_MAX * 2).await;
         assert!(simple.is_login_due(), "not used for too long");

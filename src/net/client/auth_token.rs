@@ -116,10 +116,7 @@ impl Service<Request<Body>> for WithToken {
             return self.channel.call(request);
         };
         request.headers_mut().insert("token", token);
-        let mut pending = InFlightRequest {
-            token: self.token.clone(),
-            sent: Some(Instant::now()),
-        };
+        let mut pending = InFlightRequest { token: self.token.clone(), sent: Some(Instant::now()) };
         let response = self.channel.call(request);
         Box::pin(async move {
             let response = response.await;
@@ -144,17 +141,11 @@ impl InFlightRequest {
 
 impl Drop for InFlightRequest {
     fn drop(&mut self) {
-        if self
-            .sent
-            .is_none_or(|sent| sent.elapsed() < TOKEN_SUSPECT_AFTER)
-        {
+        if self.sent.is_none_or(|sent| sent.elapsed() < TOKEN_SUSPECT_AFTER) {
             return;
         }
         let mut held = self.token.lock_state();
-        if held
-            .trusted_since
-            .is_some_and(|since| since.elapsed() > SUSPECT_LOGIN_EVERY)
-        {
+        if held.trusted_since.is_some_and(|since| since.elapsed() > SUSPECT_LOGIN_EVERY) {
             (held.is_login_advised, held.trusted_since) = (true, Some(Instant::now()));
         }
     }

@@ -26,9 +26,8 @@ impl Cluster {
         if self.accepts_password_hashes().await != Ok(true) {
             return Ok(None);
         }
-        let status: etcdpb::AuthStatusResponse = self
-            .send_with_retry(AUTH_STATUS, &etcdpb::AuthStatusRequest {})
-            .await?;
+        let status: etcdpb::AuthStatusResponse =
+            self.send_with_retry(AUTH_STATUS, &etcdpb::AuthStatusRequest {}).await?;
         Ok(Some((status.enabled, status.auth_revision)))
     }
 
@@ -39,9 +38,7 @@ impl Cluster {
     pub fn accepts_password_hashes(&self) -> BoxFuture<'_, Result<bool, Failure>> {
         Box::pin(async move {
             let version = self.try_status().await?.version().to_owned();
-            let mut numbers = version
-                .split('.')
-                .map(|part| part.parse::<u32>().unwrap_or(0));
+            let mut numbers = version.split('.').map(|part| part.parse::<u32>().unwrap_or(0));
             match (numbers.next(), numbers.next()) {
                 (Some(3), Some(minor)) => self.is_at_least_3_5(minor).await,
                 (Some(major), Some(_)) => Ok(major > 3),
@@ -78,10 +75,7 @@ impl Cluster {
             self.endpoint_state().no_version_since = None;
             return Ok(is_at_least_3_5);
         }
-        let since = *self
-            .endpoint_state()
-            .no_version_since
-            .get_or_insert_with(Instant::now);
+        let since = *self.endpoint_state().no_version_since.get_or_insert_with(Instant::now);
         if since.elapsed() < CLUSTER_VERSION_TIMEOUT {
             return Err(Failure::NotApplied(
                 "its members have not agreed on a cluster version yet, so it is unknown whether \

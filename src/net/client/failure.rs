@@ -175,10 +175,7 @@ impl Failure {
     /// True if a retry at another endpoint may succeed.
     #[must_use]
     pub fn is_retryable(&self) -> bool {
-        matches!(
-            self,
-            Self::NotApplied(_) | Self::Unknown(_) | Self::ConnectionRejected(_)
-        )
+        matches!(self, Self::NotApplied(_) | Self::Unknown(_) | Self::ConnectionRejected(_))
     }
 }
 
@@ -217,11 +214,10 @@ impl ToMessage for Failure {
             }
             Self::TooLarge(what) => message!["the request is too large for the standby: ", what]
                 .with_id("request-too-large"),
-            Self::TooManyOps(what) => message![
-                "the transaction has too many operations for the standby: ",
-                what
-            ]
-            .with_id("too-many-operations"),
+            Self::TooManyOps(what) => {
+                message!["the transaction has too many operations for the standby: ", what]
+                    .with_id("too-many-operations")
+            }
             Self::AlreadyDone(what) => message!["already done: ", what].with_id("already-done"),
         }
     }
@@ -293,14 +289,8 @@ mod tests {
     #[test]
     fn an_unknown_user_is_no_sign_of_an_unreachable_member() {
         let denied = |code, text| Failure::from_status(code, text).is_access_denied();
-        assert!(denied(
-            Code::FailedPrecondition,
-            "etcdserver: user name not found"
-        ));
-        assert!(denied(
-            Code::PermissionDenied,
-            "etcdserver: permission denied"
-        ));
+        assert!(denied(Code::FailedPrecondition, "etcdserver: user name not found"));
+        assert!(denied(Code::PermissionDenied, "etcdserver: permission denied"));
         assert!(!denied(Code::Unavailable, "etcdserver: no leader"));
     }
 
@@ -316,16 +306,8 @@ mod tests {
     #[test]
     fn etcd_errors_are_classified_by_message_and_code() {
         for (code, message, expected) in [
-            (
-                Code::ResourceExhausted,
-                "etcdserver: mvcc: database space exceeded",
-                "no space",
-            ),
-            (
-                Code::ResourceExhausted,
-                "etcdserver: too many requests",
-                "not applied",
-            ),
+            (Code::ResourceExhausted, "etcdserver: mvcc: database space exceeded", "no space"),
+            (Code::ResourceExhausted, "etcdserver: too many requests", "not applied"),
             (
                 Code::ResourceExhausted,
                 "grpc: received message larger than max (3 vs. 2)",
@@ -336,96 +318,40 @@ mod tests {
                 "Error, decoded message length too large: found 3 bytes, the limit is: 2 bytes",
                 "too large",
             ),
-            (
-                Code::InvalidArgument,
-                "etcdserver: request is too large",
-                "too large",
-            ),
+            (Code::InvalidArgument, "etcdserver: request is too large", "too large"),
             (
                 Code::InvalidArgument,
                 "etcdserver: too many operations in txn request",
                 "too many ops",
             ),
-            (
-                Code::InvalidArgument,
-                "etcdserver: duplicate key given in txn request",
-                "refused",
-            ),
-            (
-                Code::InvalidArgument,
-                "etcdserver: key not found",
-                "diverged",
-            ),
-            (
-                Code::NotFound,
-                "etcdserver: requested lease not found",
-                "lease not found",
-            ),
-            (
-                Code::FailedPrecondition,
-                "etcdserver: lease already exists",
-                "already",
-            ),
-            (
-                Code::OutOfRange,
-                "etcdserver: mvcc: required revision has been compacted",
-                "already",
-            ),
+            (Code::InvalidArgument, "etcdserver: duplicate key given in txn request", "refused"),
+            (Code::InvalidArgument, "etcdserver: key not found", "diverged"),
+            (Code::NotFound, "etcdserver: requested lease not found", "lease not found"),
+            (Code::FailedPrecondition, "etcdserver: lease already exists", "already"),
+            (Code::OutOfRange, "etcdserver: mvcc: required revision has been compacted", "already"),
             (
                 Code::OutOfRange,
                 "etcdserver: mvcc: required revision is a future revision",
                 "refused",
             ),
-            (
-                Code::OutOfRange,
-                "etcdserver: too large lease TTL",
-                "refused",
-            ),
+            (Code::OutOfRange, "etcdserver: too large lease TTL", "refused"),
             (Code::Unknown, "not a primary lessor", "not applied"),
             (Code::Unavailable, "etcdserver: no leader", "not applied"),
             (Code::Unknown, "raft proposal dropped", "not applied"),
-            (
-                Code::Unavailable,
-                "etcdserver: request timed out",
-                "unknown",
-            ),
+            (Code::Unavailable, "etcdserver: request timed out", "unknown"),
             (
                 Code::Unavailable,
                 "etcdserver: request timed out, possibly due to previous leader failure",
                 "unknown",
             ),
-            (
-                Code::DeadlineExceeded,
-                "context deadline exceeded",
-                "unknown",
-            ),
+            (Code::DeadlineExceeded, "context deadline exceeded", "unknown"),
             (Code::Unavailable, "connection refused", "unknown"),
-            (
-                Code::PermissionDenied,
-                "etcdserver: permission denied",
-                "refused",
-            ),
+            (Code::PermissionDenied, "etcdserver: permission denied", "refused"),
             (Code::DataLoss, "etcdserver: corrupt cluster", "not applied"),
-            (
-                Code::Unauthenticated,
-                "etcdserver: invalid auth token",
-                "not applied",
-            ),
-            (
-                Code::InvalidArgument,
-                "etcdserver: revision of auth store is old",
-                "not applied",
-            ),
-            (
-                Code::Unknown,
-                "auth: revision in header is old",
-                "not applied",
-            ),
-            (
-                Code::InvalidArgument,
-                "etcdserver: user name is empty",
-                "not applied",
-            ),
+            (Code::Unauthenticated, "etcdserver: invalid auth token", "not applied"),
+            (Code::InvalidArgument, "etcdserver: revision of auth store is old", "not applied"),
+            (Code::Unknown, "auth: revision in header is old", "not applied"),
+            (Code::InvalidArgument, "etcdserver: user name is empty", "not applied"),
             (
                 Code::InvalidArgument,
                 "etcdserver: authentication failed, invalid user ID or password",

@@ -81,11 +81,9 @@ impl KnownError {
             Self::InvalidAuthManagement => &["invalid auth management"],
             Self::NoSpace => &["database space exceeded"],
             Self::Corrupt => &["corrupt cluster"],
-            Self::RequestTooLarge => &[
-                "request is too large",
-                "larger than max",
-                "message length too large",
-            ],
+            Self::RequestTooLarge => {
+                &["request is too large", "larger than max", "message length too large"]
+            }
             Self::TooManyOps => &["too many operations in txn request"],
             Self::KeyNotFound => &["key not found"],
             Self::Compacted => &["required revision has been compacted"],

@@ -132,10 +132,7 @@ impl Cluster {
         let mut answer = self.get_large(key, options).await?;
         Ok(answer.take_kvs().into_iter().next().map(|kv| {
             let mod_revision = kv.mod_revision();
-            StoredValue {
-                value: kv.into_key_value().1.into(),
-                mod_revision,
-            }
+            StoredValue { value: kv.into_key_value().1.into(), mod_revision }
         }))
     }
 
@@ -146,9 +143,7 @@ impl Cluster {
         mut visit: impl FnMut(KeyValue) + Send + 'a,
     ) -> BoxFuture<'a, Result<(), Failure>> {
         let read = move |key: Bytes| async move { self.get_large(&key, GetOptions::new()).await };
-        let mut responses = stream::iter(keys)
-            .map(read)
-            .buffer_unordered(CONCURRENT_READS);
+        let mut responses = stream::iter(keys).map(read).buffer_unordered(CONCURRENT_READS);
         Box::pin(async move {
             while let Some(response) = responses.next().await {
                 response?.take_kvs().into_iter().for_each(&mut visit);
@@ -169,16 +164,11 @@ impl Cluster {
 
     pub async fn revision(&self) -> Result<i64, Fatal> {
         let header = self.read_header().await;
-        Ok(header
-            .map_err(|failure| self.fatal("read", &failure))?
-            .revision)
+        Ok(header.map_err(|failure| self.fatal("read", &failure))?.revision)
     }
 }
 
 fn about(header: Option<&ResponseHeader>) -> Result<ClusterHeader, Failure> {
     let header = header.ok_or_else(|| Failure::Unknown("a response without a header".into()))?;
-    Ok(ClusterHeader {
-        cluster: ClusterId(header.cluster_id()),
-        revision: header.revision(),
-    })
+    Ok(ClusterHeader { cluster: ClusterId(header.cluster_id()), revision: header.revision() })
 }

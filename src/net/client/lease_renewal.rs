@@ -98,9 +98,7 @@ impl Cluster {
 
     async fn renew_on_one_stream(&self, leases: &[LeaseId]) -> Result<Vec<Option<i64>>, Failure> {
         let distinct = BTreeSet::from_iter(leases.iter().copied());
-        let mut renewals = self
-            .call(|to| Renewals::start(to, distinct.clone()))
-            .await?;
+        let mut renewals = self.call(|to| Renewals::start(to, distinct.clone())).await?;
         while !renewals.pending.is_empty() {
             let is_overtaken = renewals.ttls.contains_key(&NO_LEASE);
             let receiving = self.attempt(renewals.receive());

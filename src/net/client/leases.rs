@@ -117,10 +117,7 @@ impl Cluster {
                 let answer = self.time_to_live(lease, false).await?;
                 Ok((lease, answer.map(|answer| answer.granted_ttl)))
             });
-            stream::iter(asked)
-                .buffer_unordered(IN_FLIGHT_MAX)
-                .try_collect()
-                .await
+            stream::iter(asked).buffer_unordered(IN_FLIGHT_MAX).try_collect().await
         })
     }
 
@@ -139,10 +136,7 @@ impl Cluster {
                     term: Term(response.header.map_or(0, |header| header.raft_term)),
                 }))
             });
-            stream::iter(asked)
-                .buffered(IN_FLIGHT_MAX)
-                .try_collect()
-                .await
+            stream::iter(asked).buffered(IN_FLIGHT_MAX).try_collect().await
         })
     }
 

@@ -70,8 +70,7 @@ impl Cluster {
 
     /// Like `alarms`, but returns the `Failure`, for a caller that retries.
     pub async fn try_alarms(&self) -> Result<Vec<(MemberId, AlarmType)>, Failure> {
-        self.alarm(AlarmAction::Get, MemberId(0), AlarmType::None)
-            .await
+        self.alarm(AlarmAction::Get, MemberId(0), AlarmType::None).await
     }
 
     /// Like `alarms`, with `member` in the request. etcd passes every alarm request through raft,
@@ -112,9 +111,7 @@ impl Cluster {
         });
         let answer = asked.await?;
         let alarms = answer.alarms().iter();
-        Ok(alarms
-            .map(|alarm| (MemberId(alarm.member_id()), alarm.alarm()))
-            .collect())
+        Ok(alarms.map(|alarm| (MemberId(alarm.member_id()), alarm.alarm())).collect())
     }
 
     /// Lists the members, sorted by id.
@@ -226,9 +223,7 @@ impl Cluster {
             let mut client = connection.client.maintenance_client();
             let asked = tokio::time::timeout(HASH_KV_TIMEOUT, client.hash_kv(revision)).await;
             let answer = asked.map_err(|_| {
-                failed(Failure::Unknown(message![
-                    "no response within {HASH_KV_TIMEOUT:?}"
-                ]))
+                failed(Failure::Unknown(message!["no response within {HASH_KV_TIMEOUT:?}"]))
             })?;
             answer.map_err(|error| failed(Failure::of(&error)))
         })

@@ -55,11 +55,7 @@ pub struct MemberSurvey<T> {
 
 impl<T> Default for MemberSurvey<T> {
     fn default() -> Self {
-        Self {
-            responses: BTreeMap::new(),
-            errors: BTreeMap::new(),
-            voters: None,
-        }
+        Self { responses: BTreeMap::new(), errors: BTreeMap::new(), voters: None }
     }
 }
 
@@ -98,8 +94,7 @@ impl<T> MemberSurvey<T> {
             let endpoint = client.endpoint().to_owned();
             match result {
                 Ok(FromMember { member, value }) => {
-                    self.responses
-                        .insert(member, AtEndpoint { endpoint, value });
+                    self.responses.insert(member, AtEndpoint { endpoint, value });
                     responding.push(client);
                 }
                 Err(failure) => {
@@ -115,9 +110,7 @@ impl<T> MemberSurvey<T> {
     fn is_direct(&self, endpoint: &str) -> bool {
         let voters = self.voters.iter().flatten();
         let urls = voters.flat_map(|voter| &voter.client_urls);
-        urls.filter(|url| canonical(url) == canonical(endpoint))
-            .count()
-            == 1
+        urls.filter(|url| canonical(url) == canonical(endpoint)).count() == 1
     }
 }
 

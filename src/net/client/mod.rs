@@ -96,16 +96,8 @@ pub struct Role {
 }
 
 impl Role {
-    pub const PRIMARY: Self = Self {
-        name: "primary",
-        options: "--primary-",
-        side: Side::Primary,
-    };
-    pub const STANDBY: Self = Self {
-        name: "standby",
-        options: "--standby-",
-        side: Side::Standby,
-    };
+    pub const PRIMARY: Self = Self { name: "primary", options: "--primary-", side: Side::Primary };
+    pub const STANDBY: Self = Self { name: "standby", options: "--standby-", side: Side::Standby };
 
     /// Changes the name used in messages, and keeps the option prefix.
     #[must_use]
@@ -152,9 +144,7 @@ struct EndpointState {
 
 impl std::fmt::Debug for Cluster {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Cluster")
-            .field("options", &self.options)
-            .finish_non_exhaustive()
+        f.debug_struct("Cluster").field("options", &self.options).finish_non_exhaustive()
     }
 }
 
@@ -162,11 +152,7 @@ impl Cluster {
     /// A login by this client is shared with all clones of `session`.
     #[must_use]
     pub fn new(options: ClusterOptions, session: AuthSession) -> Self {
-        Self {
-            options,
-            session,
-            endpoint_state: Mutex::default(),
-        }
+        Self { options, session, endpoint_state: Mutex::default() }
     }
 
     /// Returns a client for a single endpoint, which does not require the member to have a leader.
@@ -198,15 +184,9 @@ impl Cluster {
     /// Returns a client with another login, which starts at the current endpoint.
     #[must_use]
     pub fn with_session(&self, session: AuthSession) -> Self {
-        let state = EndpointState {
-            endpoint: self.endpoint_state().endpoint,
-            ..EndpointState::default()
-        };
-        Self {
-            options: self.options.clone(),
-            session,
-            endpoint_state: Mutex::new(state),
-        }
+        let state =
+            EndpointState { endpoint: self.endpoint_state().endpoint, ..EndpointState::default() };
+        Self { options: self.options.clone(), session, endpoint_state: Mutex::new(state) }
     }
 
     #[must_use]
@@ -228,9 +208,7 @@ impl Cluster {
     #[must_use]
     pub fn endpoint(&self) -> &str {
         let endpoints = &self.options.endpoints;
-        endpoints
-            .get(self.endpoint_state().endpoint)
-            .map_or("no endpoint", String::as_str)
+        endpoints.get(self.endpoint_state().endpoint).map_or("no endpoint", String::as_str)
     }
 
     /// Drops the connection and switches to the next endpoint.
@@ -251,10 +229,7 @@ impl Cluster {
     /// Switches to `endpoint`, if it is among the configured ones.
     fn switch_to(&self, endpoint: &str) {
         let endpoints = &self.options.endpoints;
-        if let Some(at) = endpoints
-            .iter()
-            .position(|configured| configured == endpoint)
-        {
+        if let Some(at) = endpoints.iter().position(|configured| configured == endpoint) {
             let mut state = self.endpoint_state();
             if state.endpoint != at {
                 state.endpoint = at;
@@ -265,9 +240,7 @@ impl Cluster {
 
     fn endpoint_state(&self) -> MutexGuard<'_, EndpointState> {
         // Poisoning is harmless: lock holders only assign fields.
-        self.endpoint_state
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.endpoint_state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Sends a request to the current endpoint. Repeats it once, after a login, if the cluster
@@ -352,8 +325,7 @@ impl Cluster {
         Q: prost::Message + Clone + Send + Sync + 'static,
         A: prost::Message + Default + Send + Sync + 'static,
     {
-        self.call_with_retry(|to| send_raw(to, path, request.clone()))
-            .await
+        self.call_with_retry(|to| send_raw(to, path, request.clone())).await
     }
 
     /// Awaits one request under the timeout and classifies its error, without login or retry. For
@@ -430,10 +402,8 @@ impl Cluster {
 
     fn connect(&self) -> BoxFuture<'_, Result<Connection, Failure>> {
         Box::pin(async move {
-            let timeouts = ChannelTimeouts {
-                connect: self.options.timeout,
-                ping: Some(PING_EVERY),
-            };
+            let timeouts =
+                ChannelTimeouts { connect: self.options.timeout, ping: Some(PING_EVERY) };
             let endpoint = self.endpoint();
             let needs_leader = self.options.needs_leader;
             let connected = self.session.connect(endpoint, needs_leader, timeouts).await;
@@ -486,8 +456,7 @@ impl Cluster {
     }
 
     fn annotate_with_endpoint(&self, what: &impl ToMessage) -> Message {
-        what.to_message()
-            .with_detail(&format!(" from {}", self.endpoint()))
+        what.to_message().with_detail(&format!(" from {}", self.endpoint()))
     }
 
     /// Builds the error "cannot `what` the primary" (or standby), with the reason for the failure.

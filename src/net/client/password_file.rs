@@ -17,10 +17,7 @@ impl PasswordFile {
     /// `read` returns `None` while the file is unusable.
     #[must_use]
     pub fn new(read: impl Fn() -> Option<Secret> + Send + Sync + 'static) -> Self {
-        Self {
-            read: Arc::new(read),
-            accepted: watch::Sender::default(),
-        }
+        Self { read: Arc::new(read), accepted: watch::Sender::default() }
     }
 
     pub(super) fn read(&self) -> Option<Secret> {

@@ -19,19 +19,13 @@ pub struct PeerUrls {
 impl PeerUrls {
     #[must_use]
     pub fn configured(urls: Vec<String>) -> Self {
-        Self {
-            known: Arc::new(Mutex::new(urls)),
-            discovery: None,
-        }
+        Self { known: Arc::new(Mutex::new(urls)), discovery: None }
     }
 
     /// With `is_tls`, a URL without TLS is never used.
     #[must_use]
     pub fn discovered(cluster: Cluster, is_tls: bool) -> Self {
-        Self {
-            known: Arc::default(),
-            discovery: Some((Arc::new(cluster), is_tls)),
-        }
+        Self { known: Arc::default(), discovery: Some((Arc::new(cluster), is_tls)) }
     }
 
     /// Empty before the first discovery.

@@ -148,9 +148,7 @@ impl MemberClients {
                 match answers {
                     Ok(found) => {
                         let found = found.into_iter();
-                        return found
-                            .map(|stored| stored.map(|stored| stored.value))
-                            .collect();
+                        return found.map(|stored| stored.map(|stored| stored.value)).collect();
                     }
                     Err(_) => member.switch_endpoint(),
                 }
@@ -164,12 +162,7 @@ impl MemberClients {
     pub async fn granted_ttl(&self, lease: LeaseId) -> Result<Option<i64>, Failure> {
         let found =
             self.first_response(|member| async move { member.describe_leases(&[lease]).await });
-        Ok(found
-            .await?
-            .into_iter()
-            .flatten()
-            .next()
-            .map(|lease| lease.ttl))
+        Ok(found.await?.into_iter().flatten().next().map(|lease| lease.ttl))
     }
 
     /// Returns an upper bound for the index of every entry that was committed before the call.
@@ -228,11 +221,7 @@ impl Cluster {
     async fn read_status_twice(&self) -> Result<(ClusterId, StatusReading), Failure> {
         let (cluster, member, first) = parse_status(&self.try_status().await?)?;
         let (_, _, second) = parse_status(&self.status_of(member).await?)?;
-        let reading = StatusReading {
-            member,
-            first,
-            second,
-        };
+        let reading = StatusReading { member, first, second };
         Ok((cluster, reading))
     }
 }

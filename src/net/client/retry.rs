@@ -101,10 +101,6 @@ mod tests {
         assert!(attempts > 5, "{attempts}");
         let took = began.elapsed();
         assert!((4..=5).contains(&took.as_secs()), "{took:?}");
-        assert!(
-            !RetryTimer::new(Duration::ZERO)
-                .wait_for_retry("a test", &"no")
-                .await
-        );
+        assert!(!RetryTimer::new(Duration::ZERO).wait_for_retry("a test", &"no").await);
     }
 }

@@ -34,10 +34,7 @@ impl Cluster {
             let options = WatchOptions::new()
                 .with_range(range.request_end())
                 .with_start_revision(from.unwrap_or_default().0);
-            let mut client = to
-                .client
-                .watch_client()
-                .max_decoding_message_size(RESPONSE_BYTES_MAX);
+            let mut client = to.client.watch_client().max_decoding_message_size(RESPONSE_BYTES_MAX);
             let mut stream = client.watch(range.start().clone(), Some(options)).await?;
             let created = stream.message().await?;
             Ok((stream, created))
@@ -51,11 +48,7 @@ impl Cluster {
 impl Watch {
     /// Waits for the next response, without a timeout. Cancel safe.
     pub async fn receive(&mut self) -> Result<WatchMessage, Failure> {
-        let response = self
-            .0
-            .message()
-            .await
-            .map_err(|error| Failure::of(&error))?;
+        let response = self.0.message().await.map_err(|error| Failure::of(&error))?;
         let response = require_open(response.map(|response| response.0))?;
         if response.compact_revision > 0 {
             return Ok(WatchMessage::Compacted(Revision(response.compact_revision)));
@@ -76,10 +69,7 @@ impl Watch {
     }
 
     pub async fn request_progress(&mut self) -> Result<(), Failure> {
-        self.0
-            .request_progress()
-            .await
-            .map_err(|error| Failure::of(&error))
+        self.0.request_progress().await.map_err(|error| Failure::of(&error))
     }
 }
 

@@ -45,13 +45,7 @@ const REMOVED_INTERVAL: Duration = Duration::from_secs(5);
 /// Reads one stream of one member until the member is removed or the transport stops.
 pub(super) async fn run(shared: Arc<TransportState>, link: Arc<MemberLink>, kind: StreamKind) {
     let ended = link.ended.clone();
-    let mut dialer = Dialer {
-        shared,
-        link,
-        kind,
-        failures: 0,
-        reported: None,
-    };
+    let mut dialer = Dialer { shared, link, kind, failures: 0, reported: None };
     ended.run_until_cancelled(dialer.run()).await;
     tracing::debug!(member = %dialer.link.id, kind = kind.name(), "stopped dialling");
 }
@@ -100,10 +94,7 @@ impl Dialer {
         let mut versions = self.shared.versions.subscribe();
         let identity = (*identity.wait_for(Option::is_some).await.ok()?)?;
         let versions = (*versions.wait_for(Option::is_some).await.ok()?)?;
-        Some(Sender {
-            identity,
-            version: versions.server,
-        })
+        Some(Sender { identity, version: versions.server })
     }
 
     async fn dial(&mut self, identity: Identity, version: Version) -> DialOutcome {
@@ -112,9 +103,7 @@ impl Dialer {
         };
         let call = handshake::dial(identity, version, self.kind, self.link.id);
         let config = &self.shared.config;
-        let opened = call
-            .open(config.tls.as_ref(), &url, config.response_timeout)
-            .await;
+        let opened = call.open(config.tls.as_ref(), &url, config.response_timeout).await;
         let exchange = match opened {
             Ok(exchange) => exchange,
             Err(error) => {
@@ -129,16 +118,9 @@ impl Dialer {
         {
             return self.stream(exchange, identity).await;
         }
-        let reply = timeout(
-            config.response_timeout,
-            exchange.read(handshake::REFUSAL_BYTES_MAX),
-        )
-        .await;
-        let body = reply
-            .ok()
-            .and_then(Result::ok)
-            .map(|reply| reply.body)
-            .unwrap_or_default();
+        let reply =
+            timeout(config.response_timeout, exchange.read(handshake::REFUSAL_BYTES_MAX)).await;
+        let body = reply.ok().and_then(Result::ok).map(|reply| reply.body).unwrap_or_default();
         let response = handshake::classify_dial_response(status, &headers, &body, identity);
         self.handle_refusal(response).await
     }
@@ -178,10 +160,9 @@ impl Dialer {
         let member = self.link.id;
         let limit_bytes = self.shared.config.frame_bytes_max;
         let (mut decoder, channel) = match self.kind {
-            StreamKind::MsgApp => (
-                StreamDecoder::msgapp(member, identity.us, limit_bytes),
-                Channel::MsgApp,
-            ),
+            StreamKind::MsgApp => {
+                (StreamDecoder::msgapp(member, identity.us, limit_bytes), Channel::MsgApp)
+            }
             StreamKind::Message => (StreamDecoder::message(limit_bytes), Channel::Message),
         };
         loop {
@@ -202,9 +183,7 @@ impl Dialer {
             decoder.push(&chunk);
             while let Some(frame) = decoder.next_frame()? {
                 if let Frame::Message(message) = frame {
-                    self.shared
-                        .handle_message(identity.us, member, message)
-                        .await;
+                    self.shared.handle_message(identity.us, member, message).await;
                 }
             }
         }
@@ -299,10 +278,7 @@ mod tests {
         for (failures, least) in (1..).zip(bounds) {
             let pause = backoff(failures);
             let least = Duration::from_millis(least);
-            assert!(
-                pause >= least && pause <= least * 5 / 4,
-                "{failures}: {pause:?}"
-            );
+            assert!(pause >= least && pause <= least * 5 / 4, "{failures}: {pause:?}");
         }
         assert!(backoff(u32::MAX) <= Duration::from_millis(1250));
     }

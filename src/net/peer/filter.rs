@@ -77,10 +77,7 @@ pub enum Refused {
     #[error("term {term} exceeds the highest received from a leader, {highest}")]
     Term { term: Term, highest: Term },
     #[error("index {index} exceeds the durable index, {durable}")]
-    NotDurable {
-        index: RaftIndex,
-        durable: RaftIndex,
-    },
+    NotDurable { index: RaftIndex, durable: RaftIndex },
     #[error("index {index} exceeds the recipient's last known index, {shown}")]
     BeyondLeaderLog { index: RaftIndex, shown: RaftIndex },
     #[error("the heartbeat context did not come from the recipient")]
@@ -243,13 +240,8 @@ impl Filter {
             return Err(Refused::Shape);
         }
         self.check_term(message.term)?;
-        let was_sent = |state: &MemberState| {
-            state
-                .contexts
-                .iter()
-                .rev()
-                .any(|sent| *sent == message.context)
-        };
+        let was_sent =
+            |state: &MemberState| state.contexts.iter().rev().any(|sent| *sent == message.context);
         let is_echo = message.context.is_empty() || self.members.get(&to).is_some_and(was_sent);
         is_echo.then_some(()).ok_or(Refused::Context)
     }
@@ -289,8 +281,7 @@ impl MemberState {
                 self.contexts.pop_front();
             }
             // Copied, because a slice would keep the whole receive buffer alive.
-            self.contexts
-                .push_back(Bytes::copy_from_slice(&message.context));
+            self.contexts.push_back(Bytes::copy_from_slice(&message.context));
         }
     }
 

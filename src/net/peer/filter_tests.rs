@@ -19,14 +19,7 @@ fn received(kind: MessageKind, term: u64, index: u64) -> Message {
 }
 
 fn outgoing(kind: MessageKind, term: u64, index: u64) -> Message {
-    Message {
-        r#type: kind.number(),
-        from: US.0,
-        to: PEER.0,
-        term,
-        index,
-        ..Message::default()
-    }
+    Message { r#type: kind.number(), from: US.0, to: PEER.0, term, index, ..Message::default() }
 }
 
 /// A filter with durable index 50 that has seen a leader of term 3 with entries up to 100.
@@ -73,19 +66,13 @@ fn ack_is_limited_by_durable_index_and_leader_log() {
     assert_eq!(check(&mut filter, &ack(100)), Ok(()));
     let index = RaftIndex(101);
     let shown = RaftIndex(100);
-    assert_eq!(
-        check(&mut filter, &ack(101)),
-        Err(Refused::BeyondLeaderLog { index, shown })
-    );
+    assert_eq!(check(&mut filter, &ack(101)), Err(Refused::BeyondLeaderLog { index, shown }));
     // The same member can have a shorter log when it leads a later term.
     let again = received(MessageKind::App, 4, 60);
     filter.note_received(PEER, MessageKind::App, &again);
     let index = RaftIndex(100);
     let shown = RaftIndex(60);
-    assert_eq!(
-        check(&mut filter, &ack(100)),
-        Err(Refused::BeyondLeaderLog { index, shown })
-    );
+    assert_eq!(check(&mut filter, &ack(100)), Err(Refused::BeyondLeaderLog { index, shown }));
 }
 
 #[test]
@@ -134,11 +121,7 @@ fn heartbeat_response_context_is_an_echo_or_empty() {
     assert_eq!(check(&mut filter, &answer), Ok(()));
     for wrong in ["1", "1234567", "123456789", "12345679"] {
         answer.context = Bytes::from_static(wrong.as_bytes());
-        assert_eq!(
-            check(&mut filter, &answer),
-            Err(Refused::Context),
-            "{wrong}"
-        );
+        assert_eq!(check(&mut filter, &answer), Err(Refused::Context), "{wrong}");
     }
 }
 

@@ -72,12 +72,7 @@ pub(super) fn dial(
 pub(super) fn post(identity: Identity, version: Version, body: Bytes) -> HttpCall {
     let mut headers = request_headers(identity, version, None);
     put(&mut headers, CONTENT_TYPE, "application/protobuf");
-    HttpCall {
-        method: Method::POST,
-        path: "/raft".into(),
-        headers,
-        body,
-    }
+    HttpCall { method: Method::POST, path: "/raft".into(), headers, body }
 }
 
 /// Builds `POST /raft` for a sender that is not a member. Omits `X-Server-From`, which would make
@@ -233,9 +228,7 @@ fn version_header(headers: &HeaderMap, name: &HeaderName) -> Result<Version, Hea
     if !headers.contains_key(name) {
         return Ok(version::ABSENT);
     }
-    text(headers, name)
-        .and_then(Version::parse)
-        .ok_or(HeaderRefusal::IncompatibleVersion)
+    text(headers, name).and_then(Version::parse).ok_or(HeaderRefusal::IncompatibleVersion)
 }
 
 fn text<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Option<&'a str> {
@@ -253,17 +246,12 @@ fn put(headers: &mut HeaderMap, name: HeaderName, value: &str) {
 mod tests {
     use super::*;
 
-    const IDENTITY: Identity = Identity {
-        cluster: ClusterId(0x1db5_8371_7a90_2f9c),
-        us: MemberId(0x0535_bc51_9408_92e3),
-    };
+    const IDENTITY: Identity =
+        Identity { cluster: ClusterId(0x1db5_8371_7a90_2f9c), us: MemberId(0x0535_bc51_9408_92e3) };
     const OURS: Version = Version::new(3, 5, 1);
 
     fn dial() -> HeaderMap {
-        let from_member = Identity {
-            us: MemberId(7),
-            ..IDENTITY
-        };
+        let from_member = Identity { us: MemberId(7), ..IDENTITY };
         request_headers(from_member, Version::new(3, 4, 23), Some(IDENTITY.us))
     }
 
@@ -299,21 +287,9 @@ mod tests {
     fn each_invalid_header_gets_the_matching_error() {
         let cases = [
             (SERVER_VERSION, None, HeaderRefusal::IncompatibleVersion),
-            (
-                SERVER_VERSION,
-                Some("2.3.8"),
-                HeaderRefusal::IncompatibleVersion,
-            ),
-            (
-                SERVER_VERSION,
-                Some("3.4"),
-                HeaderRefusal::IncompatibleVersion,
-            ),
-            (
-                MIN_CLUSTER_VERSION,
-                Some("3.6.0"),
-                HeaderRefusal::IncompatibleVersion,
-            ),
+            (SERVER_VERSION, Some("2.3.8"), HeaderRefusal::IncompatibleVersion),
+            (SERVER_VERSION, Some("3.4"), HeaderRefusal::IncompatibleVersion),
+            (MIN_CLUSTER_VERSION, Some("3.6.0"), HeaderRefusal::IncompatibleVersion),
             (CLUSTER_ID, None, HeaderRefusal::ClusterMismatch),
             (CLUSTER_ID, Some("1"), HeaderRefusal::ClusterMismatch),
             (RAFT_TO, None, HeaderRefusal::ToMismatch),
@@ -336,45 +312,18 @@ mod tests {
         let ours = response_headers(IDENTITY, OURS);
         let mut strange = HeaderMap::new();
         strange.insert(CLUSTER_ID, HeaderValue::from_static("2"));
-        let stranger = DialResponse::ClusterMismatch {
-            theirs: Some(ClusterId(2)),
-        };
+        let stranger = DialResponse::ClusterMismatch { theirs: Some(ClusterId(2)) };
         let cases = [
             (200, &ours, "", DialResponse::Streaming),
-            (
-                404,
-                &ours,
-                "error sender not found\n",
-                DialResponse::NotKnownYet,
-            ),
-            (
-                404,
-                &ours,
-                "404 page not found\n",
-                DialResponse::Unexpected(StatusCode::NOT_FOUND),
-            ),
+            (404, &ours, "error sender not found\n", DialResponse::NotKnownYet),
+            (404, &ours, "404 page not found\n", DialResponse::Unexpected(StatusCode::NOT_FOUND)),
             (410, &ours, "removed member\n", DialResponse::Removed),
             (410, &strange, "removed member\n", stranger),
-            (
-                410,
-                &HeaderMap::new(),
-                "",
-                DialResponse::Unexpected(StatusCode::GONE),
-            ),
+            (410, &HeaderMap::new(), "", DialResponse::Unexpected(StatusCode::GONE)),
             (412, &strange, "cluster ID mismatch\n", stranger),
             (412, &ours, "to field mismatch\n", DialResponse::ToMismatch),
-            (
-                412,
-                &ours,
-                "incompatible version\n",
-                DialResponse::IncompatibleVersion,
-            ),
-            (
-                405,
-                &ours,
-                "",
-                DialResponse::Unexpected(StatusCode::METHOD_NOT_ALLOWED),
-            ),
+            (412, &ours, "incompatible version\n", DialResponse::IncompatibleVersion),
+            (405, &ours, "", DialResponse::Unexpected(StatusCode::METHOD_NOT_ALLOWED)),
         ];
         for (status, headers, body, wanted) in cases {
             let status = StatusCode::from_u16(status).unwrap();

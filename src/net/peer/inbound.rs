@@ -15,10 +15,7 @@ pub enum Inbound {
     /// A member of the primary reports that the learner was removed. Removal is permanent.
     Removed { by: MemberId },
     /// A different cluster responds at a member's URL.
-    ClusterMismatch {
-        at: MemberId,
-        theirs: Option<ClusterId>,
-    },
+    ClusterMismatch { at: MemberId, theirs: Option<ClusterId> },
     /// A message has a field unknown to this release of etcd-syncer. No further entry may be
     /// applied.
     Unknown { from: MemberId, what: String },

@@ -55,9 +55,7 @@ impl Flags {
     /// The match index of `member`. Only the leader reports it.
     #[must_use]
     pub fn acknowledged_by(&self, member: MemberId) -> Option<RaftIndex> {
-        let index = self
-            .raft
-            .pointer(&format!("/progress/{:x}/match", member.0));
+        let index = self.raft.pointer(&format!("/progress/{:x}/match", member.0));
         index?.as_u64().map(RaftIndex)
     }
 

@@ -25,10 +25,7 @@ use crate::tls::{Tls, is_caused_by_rejection};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Lookup {
     Found(Enrollment),
-    NotListed {
-        cluster: ClusterId,
-        members: Vec<Member>,
-    },
+    NotListed { cluster: ClusterId, members: Vec<Member> },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -76,12 +73,7 @@ impl ToMessage for JoinError {
                 .with_id("primary-unreachable"),
             Self::NoAnswer(causes) => message!["no member of the primary responds: ", causes]
                 .with_id("primary-unreachable"),
-            Self::DifferentClusters {
-                first_url,
-                first,
-                other_url,
-                other,
-            } => message![
+            Self::DifferentClusters { first_url, first, other_url, other } => message![
                 "{first_url} belongs to cluster {first}, but {other_url} belongs to cluster \
                  {other}",
                 hint = "specify the peer URLs of one cluster only"
@@ -134,9 +126,7 @@ impl Causes {
 impl ToMessage for Causes {
     fn to_message(&self) -> Message {
         join_by_cause(
-            self.0
-                .iter()
-                .map(|FailedUrl { url, error }| (url.as_str(), error.with_causes())),
+            self.0.iter().map(|FailedUrl { url, error }| (url.as_str(), error.with_causes())),
         )
     }
 }
@@ -157,10 +147,7 @@ pub async fn find_self(
     let mut requests: FuturesUnordered<_> = primary_peer_urls
         .iter()
         .map(|url| async move {
-            Response {
-                url: url.clone(),
-                listing: fetch_members(tls, url, limit).await,
-            }
+            Response { url: url.clone(), listing: fetch_members(tls, url, limit).await }
         })
         .collect();
     let mut responses = Vec::new();
@@ -212,9 +199,8 @@ fn evaluate_responses(
         return Err(JoinError::NoAnswer(Causes(causes)));
     };
     let cluster = first.cluster;
-    if let Some((other_url, other)) = listings
-        .iter()
-        .find(|(_, listing)| listing.cluster != cluster)
+    if let Some((other_url, other)) =
+        listings.iter().find(|(_, listing)| listing.cluster != cluster)
     {
         return Err(JoinError::DifferentClusters {
             first_url: first_url.clone(),
@@ -235,17 +221,11 @@ fn evaluate_responses(
                 let found = Box::new(found);
                 return Err(JoinError::Voter { url, found });
             }
-            return Ok(Evaluation {
-                lookup: Lookup::Found(found),
-                url: url.clone(),
-            });
+            return Ok(Evaluation { lookup: Lookup::Found(found), url: url.clone() });
         }
     }
     let members = first.members.clone();
-    Ok(Evaluation {
-        lookup: Lookup::NotListed { cluster, members },
-        url: first_url.clone(),
-    })
+    Ok(Evaluation { lookup: Lookup::NotListed { cluster, members }, url: first_url.clone() })
 }
 
 fn find_in<'a>(
@@ -253,20 +233,13 @@ fn find_in<'a>(
     advertised_url: &str,
 ) -> Result<Option<&'a Member>, JoinError> {
     let url = trimmed(advertised_url);
-    let mut matching = listing
-        .members
-        .iter()
-        .filter(|member| member.has_peer_url(url));
+    let mut matching = listing.members.iter().filter(|member| member.has_peer_url(url));
     let Some(us) = matching.next() else {
         return Ok(None);
     };
     let url = url.to_owned();
     if let Some(other) = matching.next() {
-        return Err(JoinError::Ambiguous {
-            first: us.id,
-            other: other.id,
-            url,
-        });
+        return Err(JoinError::Ambiguous { first: us.id, other: other.id, url });
     }
     if !us.is_learner && !us.name.is_empty() {
         let name = us.name.escaped();
@@ -296,36 +269,24 @@ mod tests {
     fn response(url: &str, cluster: u64, members: &[Member]) -> Response {
         let cluster = ClusterId(cluster);
         let members = members.to_vec();
-        Response {
-            url: url.into(),
-            listing: Ok(MemberListing { cluster, members }),
-        }
+        Response { url: url.into(), listing: Ok(MemberListing { cluster, members }) }
     }
 
     fn silent(url: &str) -> Response {
-        Response {
-            url: url.into(),
-            listing: Err(FetchError::NoCluster),
-        }
+        Response { url: url.into(), listing: Err(FetchError::NoCluster) }
     }
 
     #[test]
     fn learner_is_found_by_its_advertised_url() {
         let listed = [member(1, "http://a", false), member(2, "http://us", true)];
-        let responses = vec![
-            silent("x"),
-            response("y", 5, &listed[..1]),
-            response("z", 5, &listed),
-        ];
+        let responses =
+            vec![silent("x"), response("y", 5, &listed[..1]), response("z", 5, &listed)];
         let Evaluation { lookup, url } = evaluate_responses(responses, "http://us/").unwrap();
         assert_eq!(url, "z");
         let Lookup::Found(found) = lookup else {
             panic!("{lookup:?}");
         };
-        let identity = Identity {
-            cluster: ClusterId(5),
-            us: MemberId(2),
-        };
+        let identity = Identity { cluster: ClusterId(5), us: MemberId(2) };
         assert_eq!(found.identity, identity);
         assert_eq!(found.members, listed);
     }
@@ -336,23 +297,14 @@ mod tests {
         let Evaluation { lookup, .. } =
             evaluate_responses(vec![response("y", 5, &listed)], "http://us").unwrap();
         let members = listed.to_vec();
-        assert_eq!(
-            lookup,
-            Lookup::NotListed {
-                cluster: ClusterId(5),
-                members
-            }
-        );
+        assert_eq!(lookup, Lookup::NotListed { cluster: ClusterId(5), members });
     }
 
     #[test]
     fn invalid_member_lists_are_errors() {
         let voter = vec![response("y", 5, &[member(2, "http://us", false)])];
-        let twice = vec![response(
-            "y",
-            5,
-            &[member(2, "http://us", true), member(3, "http://us/", true)],
-        )];
+        let twice =
+            vec![response("y", 5, &[member(2, "http://us", true), member(3, "http://us/", true)])];
         let two_clusters = vec![response("y", 5, &[]), response("z", 6, &[])];
         let mut running = member(2, "http://us", false);
         running.name = "m2".into();
@@ -367,10 +319,7 @@ mod tests {
                 "member 2 with URL http://us is a voter; hint: remove it with `etcdctl \
                  --endpoints=PRIMARY member remove 2`, and add it again with --learner",
             ),
-            (
-                twice,
-                "members 2 and 3 both have the URL http://us; hint: remove the wrong member",
-            ),
+            (twice, "members 2 and 3 both have the URL http://us; hint: remove the wrong member"),
             (
                 two_clusters,
                 "y belongs to cluster 5, but z belongs to cluster 6; hint: specify the peer URLs \

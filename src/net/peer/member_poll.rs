@@ -33,10 +33,7 @@ use super::voter_acks::is_voter;
 pub(super) async fn run(shared: Arc<TransportState>) {
     let mut joined = shared.identity.subscribe();
     loop {
-        let identity = joined
-            .wait_for(Option::is_some)
-            .await
-            .map(|identity| *identity);
+        let identity = joined.wait_for(Option::is_some).await.map(|identity| *identity);
         let Ok(Some(identity)) = identity else {
             return;
         };
@@ -93,9 +90,7 @@ impl RemovalDetector {
         omitted_by: &[MemberId],
     ) -> Option<MemberId> {
         self.listed_by.extend(listed_by);
-        let former = omitted_by
-            .iter()
-            .find(|member| self.listed_by.contains(member));
+        let former = omitted_by.iter().find(|member| self.listed_by.contains(member));
         let Some(former) = former.filter(|_| listed_by.is_empty()) else {
             self.omitted_since = None;
             return None;
@@ -124,12 +119,7 @@ impl Poll {
         let mut listings = Vec::new();
         let mut listed_by = Vec::new();
         let mut omitted_by = Vec::new();
-        for MemberResponse {
-            member,
-            listing,
-            versions,
-        } in responses
-        {
+        for MemberResponse { member, listing, versions } in responses {
             if let Some(versions) = versions {
                 self.versions.insert(member, versions);
             }
@@ -187,16 +177,9 @@ impl Poll {
                 })
             };
             self.versions.retain(|id, _| is_voter(id));
-            self.versions
-                .values()
-                .min_by_key(|versions| versions.server)
-                .copied()
+            self.versions.values().min_by_key(|versions| versions.server).copied()
         };
-        let running: BTreeSet<_> = self
-            .versions
-            .values()
-            .map(|versions| versions.server)
-            .collect();
+        let running: BTreeSet<_> = self.versions.values().map(|versions| versions.server).collect();
         self.shared.voter_versions.send_replace(running);
         if lowest.is_some() {
             self.shared.versions.send_replace(lowest);
@@ -213,26 +196,16 @@ struct MemberResponse {
 
 async fn poll_member(shared: &TransportState, link: &Arc<MemberLink>) -> MemberResponse {
     let Some(url) = link.url() else {
-        return MemberResponse {
-            member: link.id,
-            listing: None,
-            versions: None,
-        };
+        return MemberResponse { member: link.id, listing: None, versions: None };
     };
     let tls = shared.config.tls.as_ref();
     let limit = shared.config.response_timeout;
-    let (listing, versions) = tokio::join!(
-        fetch_members(tls, &url, limit),
-        fetch_version(tls, &url, limit),
-    );
+    let (listing, versions) =
+        tokio::join!(fetch_members(tls, &url, limit), fetch_version(tls, &url, limit),);
     if listing.is_err() && versions.is_err() {
         link.next_url();
     }
-    MemberResponse {
-        member: link.id,
-        listing: listing.ok(),
-        versions: versions.ok(),
-    }
+    MemberResponse { member: link.id, listing: listing.ok(), versions: versions.ok() }
 }
 
 /// The union of the lists; the first record of each member wins.

@@ -121,9 +121,7 @@ pub async fn fetch_members(
 /// proves nothing about another. Its own record gets client URLs only when it has caught up.
 fn is_from_flags(members: &[Member], url: &str) -> bool {
     let url = url.trim_end_matches('/');
-    let own = members
-        .iter()
-        .find(|member| member.peer_urls.iter().any(|own| own == url));
+    let own = members.iter().find(|member| member.peer_urls.iter().any(|own| own == url));
     let is_unpublished = |member: &Member| member.client_urls.is_empty();
     // The member may have been queried under a host name other than the one it lists.
     let are_all_new = || {
@@ -253,13 +251,7 @@ mod tests {
         for text in ["2026-01-31T04:12:09.5+01:00", "2026-01-30T21:42:09.5-05:30"] {
             assert_eq!(parse_time(text), Some(utc), "{text}");
         }
-        for bad in [
-            "",
-            "x",
-            "2026-01-31T04:12:09",
-            "2026-01-31T04:12:09+x:00",
-            "Zürich",
-        ] {
+        for bad in ["", "x", "2026-01-31T04:12:09", "2026-01-31T04:12:09+x:00", "Zürich"] {
             assert_eq!(parse_time(bad), None, "{bad}");
         }
     }

@@ -51,10 +51,7 @@ impl ReachabilityProbe<'_> {
     /// A synthetic member id, derived from the cluster id and the URL.
     fn sender(&self) -> Identity {
         let text = format!("{}{}", self.cluster, self.url);
-        Identity {
-            cluster: self.cluster,
-            us: MemberId(xxh3_64(text.as_bytes()).max(1)),
-        }
+        Identity { cluster: self.cluster, us: MemberId(xxh3_64(text.as_bytes()).max(1)) }
     }
 
     /// Asks `member` to connect back. Success means only that it accepted the request, not that it
@@ -88,10 +85,7 @@ impl ReachabilityProbe<'_> {
 
     /// Connects to the URL from this host.
     pub async fn connect_to_self(&self, sender_id: MemberId) -> Result<(), FetchError> {
-        let caller = Identity {
-            us: sender_id,
-            ..self.sender()
-        };
+        let caller = Identity { us: sender_id, ..self.sender() };
         let mut call = HttpCall::get("/version");
         call.headers = handshake::request_headers(caller, Version::new(3, 4, 0), None);
         self.send(self.url, call).await.map(drop)
@@ -108,9 +102,7 @@ impl ReachabilityProbe<'_> {
     }
 
     async fn send(&self, url: &str, call: HttpCall) -> Result<Reply, FetchError> {
-        Ok(call
-            .send(self.tls, url, self.limit, handshake::REFUSAL_BYTES_MAX)
-            .await?)
+        Ok(call.send(self.tls, url, self.limit, handshake::REFUSAL_BYTES_MAX).await?)
     }
 }
 

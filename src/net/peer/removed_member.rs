@@ -67,16 +67,8 @@ async fn query_one_member(
     let Some(versions) = joined.versions else {
         return Ok(None);
     };
-    let former_identity = Identity {
-        us: former,
-        cluster,
-    };
-    let call = handshake::dial(
-        former_identity,
-        versions.server,
-        StreamKind::Message,
-        member,
-    );
+    let former_identity = Identity { us: former, cluster };
+    let call = handshake::dial(former_identity, versions.server, StreamKind::Message, member);
     let exchange = call.open(tls, url, limit).await?;
     if exchange.response.status().is_success() {
         return Ok(Some(MemberHistory::Present));

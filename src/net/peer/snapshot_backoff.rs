@@ -30,10 +30,8 @@ impl SnapshotBackoff {
     pub(super) fn begin(&mut self, now: Instant, min: Duration, max: Duration) -> BackoffPeriod {
         let doublings = self.failures.min(20);
         self.failures = self.failures.saturating_add(1);
-        let pause = BackoffPeriod {
-            since: now,
-            until: now + min.saturating_mul(1 << doublings).min(max),
-        };
+        let pause =
+            BackoffPeriod { since: now, until: now + min.saturating_mul(1 << doublings).min(max) };
         self.last = Some(pause);
         pause
     }
@@ -60,9 +58,7 @@ mod tests {
         let start = Instant::now();
         let mut pauses = SnapshotBackoff::default();
         let mut waits = |count: usize| -> Vec<u64> {
-            (0..count)
-                .map(|_| (pauses.begin(start, MIN, MAX).until - start).as_secs())
-                .collect()
+            (0..count).map(|_| (pauses.begin(start, MIN, MAX).until - start).as_secs()).collect()
         };
         assert_eq!(waits(40)[..6], [5, 10, 20, 40, 60, 60]);
         pauses.reset();

@@ -135,10 +135,7 @@ impl TransportState {
         if pre_join_senders.len() >= PRE_JOIN_SENDERS_MAX {
             pre_join_senders.clear();
         }
-        pre_join_senders.insert(PreJoinSender {
-            cluster,
-            url: url.to_owned(),
-        });
+        pre_join_senders.insert(PreJoinSender { cluster, url: url.to_owned() });
     }
 
     pub(super) fn filter(&self) -> MutexGuard<'_, Filter> {

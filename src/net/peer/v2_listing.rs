@@ -49,10 +49,7 @@ impl V2Listing {
             Err(FetchError::NoPeerPort) => return Ok(Self::Disabled),
             Err(
                 FetchError::Http(HttpError::TooLong { .. })
-                | FetchError::Status {
-                    status: StatusCode::UNAUTHORIZED,
-                    ..
-                },
+                | FetchError::Status { status: StatusCode::UNAUTHORIZED, .. },
             ) => return Ok(Self::Unreadable),
             reply => reply?,
         };

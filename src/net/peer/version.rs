@@ -55,10 +55,7 @@ mod tests {
     #[test]
     fn undecided_cluster_version_is_parsed_and_printed() {
         let decided = ClusterVersion::Decided(Version::new(3, 5, 0));
-        for (text, version) in [
-            ("not_decided", ClusterVersion::Undecided),
-            ("3.5.0", decided),
-        ] {
+        for (text, version) in [("not_decided", ClusterVersion::Undecided), ("3.5.0", decided)] {
             assert_eq!(ClusterVersion::parse(text), Some(version));
             assert_eq!(version.to_string(), text);
         }

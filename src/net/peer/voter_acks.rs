@@ -28,9 +28,7 @@ use super::message_kind::MessageKind;
 /// turns a learner into a voter: immediately in the member list, and in raft after a later restart
 /// (`membership/cluster.go` UpdateRaftAttributes).
 pub(super) fn is_voter(us: MemberId, members: &[Member]) -> bool {
-    members
-        .iter()
-        .any(|member| member.id == us && !member.is_learner)
+    members.iter().any(|member| member.id == us && !member.is_learner)
 }
 
 /// Builds the response that acknowledges a leader's message in full.
@@ -44,10 +42,9 @@ pub(super) fn acknowledge(us: MemberId, kind: MessageKind, message: &Message) ->
             index: message.last_index(),
             ..MessageKind::AppResp.response_to(us, message)
         }),
-        (MessageKind::Snap, Some(snapshot)) => Some(Message {
-            index: snapshot.index,
-            ..MessageKind::AppResp.response_to(us, message)
-        }),
+        (MessageKind::Snap, Some(snapshot)) => {
+            Some(Message { index: snapshot.index, ..MessageKind::AppResp.response_to(us, message) })
+        }
         _ => None,
     }
 }
@@ -104,16 +101,10 @@ mod tests {
             context: bytes::Bytes::from_static(b"12345678"),
             entries: entries
                 .iter()
-                .map(|index| Entry {
-                    index: *index,
-                    ..Entry::default()
-                })
+                .map(|index| Entry { index: *index, ..Entry::default() })
                 .collect(),
             snapshot: Some(Snapshot {
-                metadata: Some(SnapshotMetadata {
-                    index: 20,
-                    ..SnapshotMetadata::default()
-                }),
+                metadata: Some(SnapshotMetadata { index: 20, ..SnapshotMetadata::default() }),
                 ..Snapshot::default()
             }),
             ..Message::default()
@@ -125,10 +116,7 @@ mod tests {
             (MessageKind::Heartbeat, &[], MessageKind::HeartbeatResp, 0),
         ] {
             let response = acknowledge(us, kind, &message(entries)).unwrap();
-            assert_eq!(
-                (response.r#type, response.index),
-                (response_kind.number(), index)
-            );
+            assert_eq!((response.r#type, response.index), (response_kind.number(), index));
             assert_eq!((response.to, response.from, response.term), (1, 9, 4));
             assert_eq!(response.context.is_empty(), kind != MessageKind::Heartbeat);
         }

@@ -65,21 +65,14 @@ impl Certificate {
     pub(super) fn matches_host(&self, host: &str) -> bool {
         let wanted_address = host.parse::<IpAddr>().ok();
         let name = host.strip_suffix('.').unwrap_or(host);
-        self.hosts
-            .iter()
-            .any(|named| match (named, wanted_address) {
-                (Host::Address(named), Some(wanted)) => {
-                    named.to_canonical() == wanted.to_canonical()
-                }
-                (Host::Name(named), None) => match named
-                    .strip_prefix("*.")
-                    .zip(name.split_once('.'))
-                {
-                    Some((parent, (_, wanted))) => parent.eq_ignore_ascii_case(wanted),
-                    None => named.eq_ignore_ascii_case(name) || named.eq_ignore_ascii_case(host),
-                },
-                _ => false,
-            })
+        self.hosts.iter().any(|named| match (named, wanted_address) {
+            (Host::Address(named), Some(wanted)) => named.to_canonical() == wanted.to_canonical(),
+            (Host::Name(named), None) => match named.strip_prefix("*.").zip(name.split_once('.')) {
+                Some((parent, (_, wanted))) => parent.eq_ignore_ascii_case(wanted),
+                None => named.eq_ignore_ascii_case(name) || named.eq_ignore_ascii_case(host),
+            },
+            _ => false,
+        })
     }
 
     /// True if the certificate lists no hosts and its common name matches `host`.
@@ -88,11 +81,7 @@ impl Certificate {
             return false;
         };
         let hosts = vec![name.parse().map_or(Host::Name(name), Host::Address)];
-        Self {
-            hosts,
-            ..self.clone()
-        }
-        .matches_host(host)
+        Self { hosts, ..self.clone() }.matches_host(host)
     }
 
     /// When expiry warnings start: a tenth of the lifetime before expiry, but at most two weeks.
@@ -126,8 +115,7 @@ fn time(time: ASN1Time) -> SystemTime {
 
 pub(super) fn address(bytes: &[u8]) -> Option<IpAddr> {
     let v4 = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
-    v4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from))
-        .ok()
+    v4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok()
 }
 
 #[allow(clippy::wildcard_enum_match_arm, reason = "all others are no hosts")]

@@ -55,10 +55,9 @@ pub enum CertificateFault {
 impl ToMessage for CertificateFault {
     fn to_message(&self) -> Message {
         match self {
-            Self::Expired { at } => message![
-                format!("expired at {}", shown(*at)),
-                hint = "renew the certificate"
-            ],
+            Self::Expired { at } => {
+                message![format!("expired at {}", shown(*at)), hint = "renew the certificate"]
+            }
             Self::NotYetValid { from, now } => message![
                 format!(
                     "is not valid before {}, but the local time is {}",
@@ -86,22 +85,15 @@ impl ToMessage for CertificateFault {
                 "is not valid for a {role}",
                 hint = "issue a certificate with {role}Auth in its extended key usage"
             ],
-            Self::Revoked { serial, list } => message![format!(
-                "is revoked: its serial number {} is in {list}",
-                hex(serial)
-            )],
-            Self::NotAllowed {
-                option,
-                allowed,
-                found,
-            } => message![format!(
-                "is for {found}, but {option} allows only {}",
-                allowed.join(", ")
-            )],
-            Self::Ca { name, fault } => message![
-                format!("depends on the CA {}, which ", name.in_quotes()),
-                fault
-            ],
+            Self::Revoked { serial, list } => {
+                message![format!("is revoked: its serial number {} is in {list}", hex(serial))]
+            }
+            Self::NotAllowed { option, allowed, found } => {
+                message![format!("is for {found}, but {option} allows only {}", allowed.join(", "))]
+            }
+            Self::Ca { name, fault } => {
+                message![format!("depends on the CA {}, which ", name.in_quotes()), fault]
+            }
             Self::Unusable(why) => message!["cannot be used: ", why],
         }
     }

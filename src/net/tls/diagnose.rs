@@ -143,9 +143,7 @@ impl ConnectionInfo {
             }
         }
         let found = timeout(DIAGNOSIS_TIMEOUT, self.why_closed(is_grpc)).await;
-        found.ok().flatten().unwrap_or(ConnectionError::HungUp {
-            who: self.who.clone(),
-        })
+        found.ok().flatten().unwrap_or(ConnectionError::HungUp { who: self.who.clone() })
     }
 
     async fn why_closed(&self, is_grpc: bool) -> Option<ConnectionError> {

@@ -91,12 +91,7 @@ impl ToMessage for ConnectionError {
             Self::LocalCertificate { who, name, fault } => {
                 message!["{who} rejected the connection: {name} ", fault]
             }
-            Self::LocalCertificateUntrusted {
-                who,
-                name,
-                alert,
-                issuer,
-            } => message![
+            Self::LocalCertificateUntrusted { who, name, alert, issuer } => message![
                 "{who} rejected {name} ({alert:?})",
                 hint = format!(
                     "it does not trust {}, the CA that signed the certificate: check that this is \
@@ -151,9 +146,9 @@ impl ConnectionError {
             | Self::Unreachable { .. }
             | Self::ConnectTimeout(..)
             | Self::HungUp { .. } => false,
-            Self::Other { why, .. } => why
-                .get_ref()
-                .is_some_and(|inner| inner.is::<rustls::Error>()),
+            Self::Other { why, .. } => {
+                why.get_ref().is_some_and(|inner| inner.is::<rustls::Error>())
+            }
             Self::PeerPort { .. }
             | Self::RemoteCertificate { .. }
             | Self::LocalCertificate { .. }
@@ -181,10 +176,7 @@ pub struct Diagnosis {
 
 impl From<&ConnectionError> for Diagnosis {
     fn from(error: &ConnectionError) -> Self {
-        Self {
-            message: error.to_message(),
-            is_rejection: error.is_rejection(),
-        }
+        Self { message: error.to_message(), is_rejection: error.is_rejection() }
     }
 }
 
@@ -199,10 +191,7 @@ impl Diagnosis {
             return Some(error.into());
         }
         // The source of an I/O error skips the error that it wraps.
-        match error
-            .downcast_ref::<io::Error>()
-            .and_then(io::Error::get_ref)
-        {
+        match error.downcast_ref::<io::Error>().and_then(io::Error::get_ref) {
             Some(wrapped) => Self::find(wrapped),
             None => error.source().and_then(Self::find),
         }
@@ -233,19 +222,13 @@ mod tests {
         let at = std::time::UNIX_EPOCH;
         let fault = CertificateFault::Expired { at };
         for (error, expected) in [
-            (
-                ConnectionError::RemoteCertificate { who: who(), fault },
-                true,
-            ),
+            (ConnectionError::RemoteCertificate { who: who(), fault }, true),
             (ConnectionError::PlainServer { who: who() }, true),
             (ConnectionError::TlsServer { who: who() }, true),
             (other(io::Error::other(alert)), true),
             (other(io::ErrorKind::UnexpectedEof.into()), false),
             (ConnectionError::HungUp { who: who() }, false),
-            (
-                ConnectionError::ConnectTimeout(who(), Duration::ZERO),
-                false,
-            ),
+            (ConnectionError::ConnectTimeout(who(), Duration::ZERO), false),
         ] {
             let copy = Diagnosis::from(&error);
             assert_eq!(is_caused_by_rejection(&copy), expected, "{copy}");

@@ -80,10 +80,7 @@ pub struct Reply {
 
 impl HttpCall {
     pub fn get(path: impl Into<String>) -> Self {
-        Self {
-            path: path.into(),
-            ..Self::default()
-        }
+        Self { path: path.into(), ..Self::default() }
     }
 
     /// Sends the request and waits for the response headers, all within `limit`.
@@ -143,10 +140,7 @@ impl HttpCall {
                 sender,
                 _task: AbortOnDropHandle::new(tokio::spawn(connection)),
             };
-            Ok(Exchange {
-                response: answering.await?,
-                connection,
-            })
+            Ok(Exchange { response: answering.await?, connection })
         })
     }
 
@@ -214,9 +208,5 @@ async fn read(response: Response<Incoming>, limit_bytes: usize) -> Result<Reply,
         }
         whole.extend_from_slice(&chunk);
     }
-    Ok(Reply {
-        status: head.status,
-        headers: head.headers,
-        body: whole.freeze(),
-    })
+    Ok(Reply { status: head.status, headers: head.headers, body: whole.freeze() })
 }

@@ -84,10 +84,7 @@ impl HttpServer {
     /// For a caller that reports [`Self::refusals`] itself.
     #[must_use]
     pub fn without_warnings(self) -> Self {
-        Self {
-            logs_refusals: false,
-            ..self
-        }
+        Self { logs_refusals: false, ..self }
     }
 
     /// The number of open connections.

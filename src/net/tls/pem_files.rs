@@ -21,37 +21,23 @@ use super::x509::Parsed;
 #[derive(Debug, thiserror::Error)]
 #[error("{}", self.to_message())]
 pub enum FilesError {
-    Read {
-        option: &'static str,
-        path: PathBuf,
-        source: std::io::Error,
-    },
-    Content {
-        option: &'static str,
-        path: PathBuf,
-        why: String,
-    },
-    Generate {
-        link: Link,
-        why: String,
-    },
+    Read { option: &'static str, path: PathBuf, source: std::io::Error },
+    Content { option: &'static str, path: PathBuf, why: String },
+    Generate { link: Link, why: String },
 }
 
 impl ToMessage for FilesError {
     fn to_message(&self) -> Message {
         match self {
-            Self::Read {
-                option,
-                path,
-                source,
-            } => message![format!("cannot read {option} {}: {source}", shown(path))],
+            Self::Read { option, path, source } => {
+                message![format!("cannot read {option} {}: {source}", shown(path))]
+            }
             Self::Content { option, path, why } => {
                 message![format!("{option} {}: {why}", path.display())]
             }
-            Self::Generate { link, why } => message![format!(
-                "cannot create a certificate for {}: {why}",
-                link.name()
-            )],
+            Self::Generate { link, why } => {
+                message![format!("cannot create a certificate for {}: {why}", link.name())]
+            }
         }
     }
 }
@@ -98,19 +84,13 @@ impl Material {
                 let name = format!("the CA in {}", path.display());
                 let last = named(&name, &roots).max_by_key(|(_, root)| root.not_after);
                 dated.extend(last);
-                let issuer = own
-                    .as_ref()
-                    .and_then(|own| issuer_of(&own.key.cert, &roots));
+                let issuer = own.as_ref().and_then(|own| issuer_of(&own.key.cert, &roots));
                 dated.extend(issuer.map(|issuer| (name, issuer)));
                 Some(trust(settings, path, roots, files.revoked.as_deref())?)
             }
             _ => None,
         };
-        Ok(Self {
-            own,
-            trust,
-            monitored: dated,
-        })
+        Ok(Self { own, trust, monitored: dated })
     }
 }
 
@@ -148,16 +128,10 @@ impl PemFiles {
 
 fn read(option: &'static str, path: &Path) -> Result<Vec<u8>, FilesError> {
     use std::io::Read as _;
-    let failed = |source| FilesError::Read {
-        option,
-        path: path.to_owned(),
-        source,
-    };
+    let failed = |source| FilesError::Read { option, path: path.to_owned(), source };
     let mut bytes = Vec::new();
     let file = std::fs::File::open(path).map_err(failed)?;
-    file.take(FILE_BYTES_MAX)
-        .read_to_end(&mut bytes)
-        .map_err(failed)?;
+    file.take(FILE_BYTES_MAX).read_to_end(&mut bytes).map_err(failed)?;
     Ok(bytes)
 }
 
@@ -173,11 +147,7 @@ pub fn shown(path: &Path) -> String {
 
 /// `why` must not quote the file, which may contain a key.
 fn content(option: &'static str, path: &Path, why: impl Into<String>) -> FilesError {
-    FilesError::Content {
-        option,
-        path: path.to_owned(),
-        why: why.into(),
-    }
+    FilesError::Content { option, path: path.to_owned(), why: why.into() }
 }
 
 /// Describes a PEM error. The library's own messages quote the file, which may contain a key.
@@ -213,11 +183,7 @@ fn certificates(
     let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&separated(bytes)).collect();
     let found = found.map_err(|error| content(option, path, malformed(&error)))?;
     if found.is_empty() {
-        return Err(content(
-            option,
-            path,
-            "the file contains no PEM certificate",
-        ));
+        return Err(content(option, path, "the file contains no PEM certificate"));
     }
     Ok(found)
 }
@@ -270,11 +236,7 @@ impl LocalIdentity {
         let options = link.options();
         let certificate = chain.first().and_then(Certificate::read);
         let certificate = certificate.ok_or_else(|| {
-            content(
-                options.cert,
-                &pair.cert,
-                "the file is not an X.509 certificate",
-            )
+            content(options.cert, &pair.cert, "the file is not an X.509 certificate")
         })?;
         let key = PrivateKeyDer::from_pem_slice(&separated(key)).map_err(|_| {
             let why = "the file contains no PEM private key, or the key is encrypted";
@@ -291,11 +253,7 @@ impl LocalIdentity {
             };
             content(options.key, &pair.key, why)
         })?;
-        Ok(Self {
-            name,
-            certificate,
-            key: Arc::new(key),
-        })
+        Ok(Self { name, certificate, key: Arc::new(key) })
     }
 }
 
@@ -307,16 +265,9 @@ fn trust(
 ) -> Result<Trust, FilesError> {
     let option = settings.link.options().trusted_ca;
     // A CA bundle may contain unusable certificates. They are ignored unless all are unusable.
-    let malformed = roots
-        .iter()
-        .filter(|der| Parsed::new(der).is_none())
-        .count();
+    let malformed = roots.iter().filter(|der| Parsed::new(der).is_none()).count();
     if malformed == roots.len() {
-        return Err(content(
-            option,
-            path,
-            "the file contains no usable CA certificate",
-        ));
+        return Err(content(option, path, "the file contains no usable CA certificate"));
     }
     if malformed > 0 {
         tracing::warn!(option, path = %path.display(), malformed, "ignored malformed CAs");
@@ -353,11 +304,7 @@ fn serials(
     let mut serials = BTreeSet::new();
     for list in lists {
         let (_, list) = CertificateRevocationList::from_der(&list).map_err(|_| {
-            content(
-                option,
-                path,
-                "the file contains no certificate revocation list",
-            )
+            content(option, path, "the file contains no certificate revocation list")
         })?;
         let revoked = list.iter_revoked_certificates();
         serials.extend(revoked.map(|revoked| without_zeros(revoked.raw_serial()).to_vec()));
@@ -379,31 +326,20 @@ mod tests {
             CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap()
         });
         let key = KeyPair::generate().unwrap();
-        let own = CertificateParams::default()
-            .signed_by(&key, &in_use)
-            .unwrap();
+        let own = CertificateParams::default().signed_by(&key, &in_use).unwrap();
         let files = PemFiles {
             cert: Some(own.pem().into_bytes()),
             key: Some(key.serialize_pem().into_bytes()),
-            trusted_ca: Some(
-                [retired.pem(), in_use.pem(), next.pem()]
-                    .concat()
-                    .into_bytes(),
-            ),
+            trusted_ca: Some([retired.pem(), in_use.pem(), next.pem()].concat().into_bytes()),
             revoked: None,
         };
         let settings = TlsSettings {
-            pair: Some(KeyPairPaths {
-                cert: "own.crt".into(),
-                key: "own.key".into(),
-            }),
+            pair: Some(KeyPairPaths { cert: "own.crt".into(), key: "own.key".into() }),
             trusted_ca: Some("ca.crt".into()),
             ..TlsSettings::new(Link::Peer)
         };
         let monitored = Material::of(&settings, &files).unwrap().monitored;
-        let expiries = monitored
-            .iter()
-            .map(|(_, certificate)| certificate.not_after);
+        let expiries = monitored.iter().map(|(_, certificate)| certificate.not_after);
         assert_eq!(expiries.min(), Some(date_time_ymd(2030, 1, 1).into()));
     }
 }

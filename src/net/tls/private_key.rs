@@ -32,9 +32,7 @@ pub(super) fn certified(
         Err(_) => Arc::new(P521::read(key.secret_der()).ok_or(KeyError::Unsupported)?),
     };
     let public = key.public_key().ok_or(KeyError::Unsupported)?;
-    let leaf = chain
-        .first()
-        .and_then(|der| X509Certificate::from_der(der).ok());
+    let leaf = chain.first().and_then(|der| X509Certificate::from_der(der).ok());
     if leaf.is_none_or(|(_, leaf)| leaf.public_key().raw != public.as_ref()) {
         return Err(KeyError::Mismatch);
     }

@@ -20,10 +20,9 @@ pub(super) const ALERT: u8 = 0x15;
 
 pub(super) async fn speaks_tls(server: SocketAddr) -> bool {
     match client_hello(server) {
-        Some(greeting) => matches!(
-            first_response_byte(server, &greeting).await,
-            Some(HANDSHAKE | ALERT)
-        ),
+        Some(greeting) => {
+            matches!(first_response_byte(server, &greeting).await, Some(HANDSHAKE | ALERT))
+        }
         None => false,
     }
 }

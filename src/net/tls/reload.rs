@@ -86,10 +86,7 @@ impl Tls {
             unfit: None,
             servers: ServerCertificates::default(),
         };
-        Ok(Self {
-            settings: Arc::new(settings),
-            state: Arc::new(Mutex::new(state)),
-        })
+        Ok(Self { settings: Arc::new(settings), state: Arc::new(Mutex::new(state)) })
     }
 
     fn state(&self) -> MutexGuard<'_, TlsState> {
@@ -154,10 +151,7 @@ impl Tls {
 
     pub fn files(&self) -> impl Iterator<Item = &PathBuf> {
         let settings = &*self.settings;
-        let pair = settings
-            .pair
-            .iter()
-            .flat_map(|pair| [&pair.cert, &pair.key]);
+        let pair = settings.pair.iter().flat_map(|pair| [&pair.cert, &pair.key]);
         pair.chain(&settings.trusted_ca).chain(&settings.revoked)
     }
 
@@ -194,14 +188,8 @@ impl Tls {
         let unusable = state.unusable.as_ref();
         let unusable = unusable.filter(|(_, since)| since.elapsed() >= REPLACEMENT_GRACE);
         let unusable = unusable.map(|(why, _)| message!["cannot use the new certificates: ", why]);
-        let unfit = state
-            .unfit
-            .as_ref()
-            .map(|why| message!["new connections will fail: ", why]);
-        let renewal = unusable.or(unfit).map(|text| CertificateAlarm {
-            is_expired: false,
-            text,
-        });
+        let unfit = state.unfit.as_ref().map(|why| message!["new connections will fail: ", why]);
+        let renewal = unusable.or(unfit).map(|text| CertificateAlarm { is_expired: false, text });
         let of_server = state.servers.first_to_expire();
         let monitored = state.material.monitored.iter().chain(&of_server);
         let first = monitored.min_by_key(|(_, certificate)| certificate.not_after);
@@ -226,10 +214,7 @@ impl Material {
     }
 
     fn not_yet_valid(&self, now: SystemTime) -> Option<Message> {
-        let late = self
-            .monitored
-            .iter()
-            .find(|(_, certificate)| certificate.not_before > now);
+        let late = self.monitored.iter().find(|(_, certificate)| certificate.not_before > now);
         late.map(|(name, certificate)| {
             let from = certificate.not_before;
             message!["{name} ", CertificateFault::NotYetValid { from, now }]
@@ -245,16 +230,10 @@ fn expiry_alarm(
     let at = certificate.not_after;
     if now > at {
         let text = message!["{name} ", CertificateFault::Expired { at }];
-        return Some(CertificateAlarm {
-            is_expired: true,
-            text,
-        });
+        return Some(CertificateAlarm { is_expired: true, text });
     }
     (now >= certificate.warn_from()).then(|| CertificateAlarm {
         is_expired: false,
-        text: message![
-            format!("{name} expires at {}", shown(at)),
-            hint = "renew the certificate"
-        ],
+        text: message![format!("{name} expires at {}", shown(at)), hint = "renew the certificate"],
     })
 }

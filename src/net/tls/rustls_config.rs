@@ -46,10 +46,7 @@ pub fn client_trusting(roots: Vec<CertificateDer<'static>>) -> Result<ClientConf
         allowed_hosts: Vec::new(),
         accepts_common_name: false,
     };
-    let material = Material {
-        trust: Some(trust),
-        ..Material::default()
-    };
+    let material = Material { trust: Some(trust), ..Material::default() };
     client(MinVersion::Tls12, &Verifier::new(&Arc::new(material)), None)
 }
 

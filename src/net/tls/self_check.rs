@@ -48,21 +48,15 @@ impl Material {
     ) -> Option<CertificateFault> {
         let own = self.own.as_ref()?;
         let trust = self.trust.as_ref()?;
-        let host = settings
-            .advertised_host
-            .as_deref()
-            .map(ServerName::try_from);
+        let host = settings.advertised_host.as_deref().map(ServerName::try_from);
         let presenter = match (role, &host) {
             (TlsRole::Client, _) => Presenter::Client,
             (TlsRole::Server, Some(Ok(host))) => Presenter::Server(host),
             (TlsRole::Server, _) => return None,
         };
         let fault = trust.check(&own.key.cert, presenter, now).err()?;
-        (!matches!(
-            fault,
-            CertificateFault::UnknownCa { .. } | CertificateFault::Ca { .. }
-        ))
-        .then_some(fault)
+        (!matches!(fault, CertificateFault::UnknownCa { .. } | CertificateFault::Ca { .. }))
+            .then_some(fault)
     }
 }
 
@@ -71,9 +65,7 @@ impl LocalIdentity {
     /// address.
     pub(super) async fn check_address(&self, seen: IpAddr) -> Option<CertificateFault> {
         let is_named = self.certificate.matches_address(seen).await;
-        (!is_named).then(|| CertificateFault::WrongAddress {
-            seen,
-            named: self.certificate.hosts.clone(),
-        })
+        (!is_named)
+            .then(|| CertificateFault::WrongAddress { seen, named: self.certificate.hosts.clone() })
     }
 }

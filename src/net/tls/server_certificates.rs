@@ -77,11 +77,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn each_member_behind_an_address_counts_until_it_is_renewed_or_gone() {
         let mut servers = ServerCertificates::default();
-        for (host, years, earliest) in [
-            ("a", [2110, 2000], 2110),
-            ("b", [2130, 2120], 2110),
-            ("a", [2140, 2140], 2120),
-        ] {
+        for (host, years, earliest) in
+            [("a", [2110, 2000], 2110), ("b", [2130, 2120], 2110), ("a", [2140, 2140], 2120)]
+        {
             servers.note("balancer:2379", &years.map(|year| certificate(host, year)));
             let (_, first) = servers.first_to_expire().unwrap();
             assert_eq!(first.not_after, date_time_ymd(earliest, 1, 1));

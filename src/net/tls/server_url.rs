@@ -31,10 +31,9 @@ impl ToMessage for UrlError {
             Self::Port => {
                 message!["the port must be a number up to 65535, as in https://10.0.0.1:2380"]
             }
-            Self::Scheme(scheme) => message![
-                "the URL scheme {scheme}:// is not supported",
-                hint = "use https or http"
-            ],
+            Self::Scheme(scheme) => {
+                message!["the URL scheme {scheme}:// is not supported", hint = "use https or http"]
+            }
             Self::Login => message![
                 "the URL contains a user or password, which etcd ignores",
                 hint = "remove it, and set --standby-user and --standby-password-file, or \
@@ -57,10 +56,7 @@ impl Target {
             scheme => return Err(UrlError::Scheme(scheme.into())),
         };
         let authority = uri.authority().ok_or(UrlError::Malformed)?;
-        let host = authority
-            .host()
-            .trim_start_matches('[')
-            .trim_end_matches(']');
+        let host = authority.host().trim_start_matches('[').trim_end_matches(']');
         if host.is_empty() {
             return Err(UrlError::Malformed);
         }
@@ -104,21 +100,12 @@ mod tests {
         for bad in ["", "10.0.0.1:2380", "/raft", "http://", "unix://h:1"] {
             assert!(Target::parse(bad).is_err(), "{bad:?}");
         }
-        for port in [
-            "http://h:x",
-            "http://h:99999",
-            "http://h:",
-            "http://[::1]:x",
-        ] {
+        for port in ["http://h:x", "http://h:99999", "http://h:", "http://[::1]:x"] {
             assert_eq!(Target::parse(port), Err(UrlError::Port), "{port:?}");
         }
-        for login in [
-            "http://u:p@h:1",
-            "https://p@h",
-            "http://u:p/w@h",
-            "u:p#w@h:1",
-            "http://u:p w@h",
-        ] {
+        for login in
+            ["http://u:p@h:1", "https://p@h", "http://u:p/w@h", "u:p#w@h:1", "http://u:p w@h"]
+        {
             assert_eq!(Target::parse(login), Err(UrlError::Login), "{login:?}");
         }
     }

@@ -41,11 +41,7 @@ impl Link {
 
     /// Only the two peer links have a revocation list.
     pub(super) fn crl_option(self) -> &'static str {
-        if self == Self::StandbyPeer {
-            "--standby-peer-crl-file"
-        } else {
-            "--peer-crl-file"
-        }
+        if self == Self::StandbyPeer { "--standby-peer-crl-file" } else { "--peer-crl-file" }
     }
 
     #[must_use]

@@ -80,10 +80,7 @@ impl Stream {
             };
             let addresses = lookup_host((target.host.as_str(), target.port)).await;
             let addresses: Vec<_> = addresses
-                .map_err(|why| ConnectionError::Unresolved {
-                    host: target.host.clone(),
-                    why,
-                })?
+                .map_err(|why| ConnectionError::Unresolved { host: target.host.clone(), why })?
                 .collect();
             let tcp = TcpStream::connect(addresses.as_slice()).await;
             let tcp = tcp.map_err(unreachable)?;
@@ -239,9 +236,7 @@ impl AsyncRead for Stream {
             && let Some(who) = this.grpc_server.take()
         {
             // An HTTP/1 response to a gRPC client indicates a peer port.
-            let _known = this
-                .refusal
-                .set(Diagnosis::from(&ConnectionError::PeerPort { who }));
+            let _known = this.refusal.set(Diagnosis::from(&ConnectionError::PeerPort { who }));
         }
         let is_alert = first == Some(ALERT) && matches!(this.inner, Either::Left(_));
         if first.is_some() && !is_alert {
@@ -267,8 +262,7 @@ impl AsyncWrite for Stream {
         cx: &mut Context<'_>,
         slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        self.get_mut()
-            .poll_output(cx, |inner, cx| inner.poll_write_vectored(cx, slices))
+        self.get_mut().poll_output(cx, |inner, cx| inner.poll_write_vectored(cx, slices))
     }
 
     fn is_write_vectored(&self) -> bool {

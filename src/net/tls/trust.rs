@@ -53,11 +53,7 @@ impl Trust {
         let chain: Option<Vec<_>> = chain.iter().map(|der| Parsed::new(der)).collect();
         let chain = chain.ok_or_else(malformed)?;
         let (leaf, intermediates) = chain.split_first().ok_or_else(malformed)?;
-        let roots: Vec<_> = self
-            .roots
-            .iter()
-            .filter_map(|der| Parsed::new(der))
-            .collect();
+        let roots: Vec<_> = self.roots.iter().filter_map(|der| Parsed::new(der)).collect();
         let rules = ChainRules {
             roots: &roots,
             trusted: &self.trusted,
@@ -70,10 +66,7 @@ impl Trust {
         x509::verify(leaf, intermediates, &rules)?;
         // Name constraints do not apply to a common name, so matching by it could bypass them.
         let by_common_name = self.accepts_common_name
-            && !roots
-                .iter()
-                .chain(intermediates)
-                .any(Parsed::constrains_names);
+            && !roots.iter().chain(intermediates).any(Parsed::constrains_names);
         if let Presenter::Server(host) = presenter
             && !leaf.summary.matches_host(&host.to_str())
             && !(by_common_name && leaf.summary.matches_common_name_only(&host.to_str()))
@@ -101,11 +94,7 @@ impl Trust {
     fn check_allowed(&self, certificate: &Certificate) -> Result<(), CertificateFault> {
         let refusal = |option, allowed: &[String], found| {
             let allowed = allowed.to_vec();
-            CertificateFault::NotAllowed {
-                option,
-                allowed,
-                found,
-            }
+            CertificateFault::NotAllowed { option, allowed, found }
         };
         let name = certificate.common_name.clone().unwrap_or_default();
         if !self.allowed_names.is_empty() && !self.allowed_names.contains(&name) {

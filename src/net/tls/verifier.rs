@@ -51,9 +51,7 @@ impl Verifier {
             return Ok(());
         };
         let chain: Vec<_> = std::iter::once(leaf).chain(signers).cloned().collect();
-        trust
-            .check(&chain, presenter, SystemTime::now())
-            .map_err(|fault| self.refuse(fault))
+        trust.check(&chain, presenter, SystemTime::now()).map_err(|fault| self.refuse(fault))
     }
 
     /// Verifies the handshake signature, which proves that the remote end has its certificate's

@@ -50,10 +50,9 @@ pub enum BadResponse {
 impl ToMessage for BadResponse {
     fn to_message(&self) -> Message {
         match self {
-            Self::Malformed => message![
-                "not a ZooKeeper response",
-                hint = "specify the client port, usually 2181"
-            ],
+            Self::Malformed => {
+                message!["not a ZooKeeper response", hint = "specify the client port, usually 2181"]
+            }
             Self::NeedsLogin => message![
                 "the server requires a login",
                 hint = "set --zookeeper-user and --zookeeper-password-file if it accepts the \
@@ -256,18 +255,12 @@ pub struct Read {
 impl Read {
     #[must_use]
     pub fn data(path: Bytes) -> Self {
-        Self {
-            part: NodePart::Data,
-            path,
-        }
+        Self { part: NodePart::Data, path }
     }
 
     #[must_use]
     pub fn children(path: Bytes) -> Self {
-        Self {
-            part: NodePart::Children,
-            path,
-        }
+        Self { part: NodePart::Children, path }
     }
 }
 
@@ -405,12 +398,7 @@ impl Incoming {
                 let path = Bytes::copy_from_slice(&buffer(&mut body)?);
                 Ok(Self::Event(Read { part, path }))
             }
-            _ => Ok(Self::Reply(Reply {
-                xid,
-                zxid,
-                code,
-                body,
-            })),
+            _ => Ok(Self::Reply(Reply { xid, zxid, code, body })),
         }
     }
 }

@@ -121,12 +121,7 @@ impl Connection {
                 let _dropped = incoming.send(Err(reason));
             }
         });
-        Ok(Self {
-            requests,
-            replies,
-            events,
-            xid: 0,
-        })
+        Ok(Self { requests, replies, events, xid: 0 })
     }
 
     /// Sends the requests together and waits for their replies. Not cancel safe.
@@ -141,9 +136,8 @@ impl Connection {
         let _failed = self.requests.send(frames);
         let mut replies = Vec::new();
         for xid in xids {
-            let reply = within(REPLY_TIMEOUT, self.replies.recv())
-                .await?
-                .ok_or(Disconnect::Closed)??;
+            let reply =
+                within(REPLY_TIMEOUT, self.replies.recv()).await?.ok_or(Disconnect::Closed)??;
             if reply.xid != xid {
                 return Err(BadResponse::Malformed.into());
             }
@@ -177,9 +171,7 @@ impl Connection {
 }
 
 async fn within<T>(time: Duration, work: impl Future<Output = T>) -> Result<T, Disconnect> {
-    timeout(time, work)
-        .await
-        .map_err(|_| Disconnect::Silent(time))
+    timeout(time, work).await.map_err(|_| Disconnect::Silent(time))
 }
 
 async fn send(writer: &mut (impl AsyncWrite + Unpin), frames: &[u8]) -> io::Result<()> {

@@ -79,10 +79,7 @@ impl Ensemble {
             }
         }
         reasons.sort_by_key(ToString::to_string);
-        Err(message![
-            "cannot connect to ZooKeeper: ",
-            join_failures(reasons)
-        ])
+        Err(message!["cannot connect to ZooKeeper: ", join_failures(reasons)])
     }
 
     async fn log_in(&self, server: &Target, zxid: i64) -> Result<Connection, Disconnect> {
@@ -151,10 +148,7 @@ impl ZooKeeperSession {
             [read] if is_one_shot => request(read),
             _ => Request::multi_read(chunk.iter().map(request)),
         });
-        let replies = self
-            .connection
-            .call_all(&requests.collect::<Vec<_>>())
-            .await?;
+        let replies = self.connection.call_all(&requests.collect::<Vec<_>>()).await?;
         let mut outcomes = Vec::with_capacity(reads.len());
         for (reply, chunk) in replies.into_iter().zip(chunks) {
             self.zxid = self.zxid.max(reply.zxid);
@@ -170,10 +164,7 @@ impl ZooKeeperSession {
     pub fn take_events(&mut self) -> Vec<Read> {
         let events = self.connection.take_events().into_iter();
         let relative = |event: Read| {
-            Some(Read {
-                part: event.part,
-                path: path::relative(&self.chroot, &event.path)?,
-            })
+            Some(Read { part: event.part, path: path::relative(&self.chroot, &event.path)? })
         };
         events.filter_map(relative).collect()
     }
@@ -186,9 +177,6 @@ impl ZooKeeperSession {
 
 impl From<Disconnect> for Fatal {
     fn from(reason: Disconnect) -> Self {
-        Self::new(
-            Cause::CannotTell,
-            message!["cannot read ZooKeeper: ", reason],
-        )
+        Self::new(Cause::CannotTell, message!["cannot read ZooKeeper: ", reason])
     }
 }

@@ -142,10 +142,7 @@ impl Aligner {
     fn note_revision(&mut self, checkpoint: &mut Checkpoint, at: i64) {
         let foreign = at - self.standby_revision - 1;
         self.standby_revision = at;
-        let ahead = self
-            .owed_revisions(checkpoint)
-            .map_or(0, |owed| -owed)
-            .max(0);
+        let ahead = self.owed_revisions(checkpoint).map_or(0, |owed| -owed).max(0);
         if ahead > 0 {
             let index = checkpoint.index;
             let primary = checkpoint.revision;
@@ -288,8 +285,7 @@ impl Aligner {
         let began = Instant::now();
         let owed = self.owed_revisions(checkpoint).unwrap_or(0).max(0);
         let count = self.padding.next_round(checkpoint.revision, owed);
-        self.pad(writer, stream, self.standby_revision + count)
-            .await?;
+        self.pad(writer, stream, self.standby_revision + count).await?;
         self.padding.record_duration(began.elapsed());
         Ok(())
     }
@@ -322,9 +318,7 @@ pub(super) fn padding_target(
 ) -> Option<i64> {
     let needed = batch.needs_revision().filter(|_| checkpoint.is_aligned())?;
     let missing = needed.0 - 1 - standby_revision;
-    (1..=PADDED_FOR_LEASE_MAX)
-        .contains(&missing)
-        .then_some(needed.0 - 1)
+    (1..=PADDED_FOR_LEASE_MAX).contains(&missing).then_some(needed.0 - 1)
 }
 
 fn log_too_far_below(checkpoint: &Checkpoint, standby_revision: i64) {

@@ -94,19 +94,12 @@ impl<S: Standby + Leases> Replica<S> {
             }
             let grouped = ledger.extent().grouped as usize;
             let group = group.as_ref().filter(|group| grouped < group.changes());
-            let before = effects
-                .last()
-                .map_or(&self.checkpoint, |last| &last.checkpoint);
+            let before = effects.last().map_or(&self.checkpoint, |last| &last.checkpoint);
             let folds_ledger = may_fold && standby_revision % step_every == 0;
             // An oversized batch ends the chain, and is split when it is written alone.
-            let Ok(PreparedTxn { link, effect }) = self.prepare(
-                batch,
-                before,
-                &ledger,
-                standby_revision,
-                folds_ledger,
-                group,
-            ) else {
+            let Ok(PreparedTxn { link, effect }) =
+                self.prepare(batch, before, &ledger, standby_revision, folds_ledger, group)
+            else {
                 break;
             };
             ledger.mark_written(effect.ledger_writes.clone());

@@ -22,10 +22,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
     /// them.
     pub(crate) async fn publish_covered(&mut self) {
         let open = self.pipeline.open_updates();
-        let covered = open
-            .last()
-            .map(|update| update.position.index)
-            .unwrap_or_default();
+        let covered = open.last().map(|update| update.position.index).unwrap_or_default();
         if send_if_changed(&self.status.covered, covered) {
             self.status.history.send_modify(|history| {
                 for update in open {

@@ -9,10 +9,7 @@ use etcd_syncer_model::pipeline::scope::Scope;
 /// primary's revision `at`.
 pub(crate) fn is_exact(batch: &Batch, scope: &Scope, at: i64) -> bool {
     let fits = |update: &Update| {
-        let is_part = matches!(
-            update.origin,
-            UpdateOrigin::Difference | UpdateOrigin::Correction
-        );
+        let is_part = matches!(update.origin, UpdateOrigin::Difference | UpdateOrigin::Correction);
         let is_due = !is_part && update.position.revision.0 == at;
         !update.is_merged && (is_due || !update.change.has_writes(scope))
     };

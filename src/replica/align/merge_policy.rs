@@ -131,9 +131,8 @@ impl MergePolicy {
 
     fn decide_auto(&mut self, backlog: BacklogSample) -> Decision {
         let BacklogSample { now, received, .. } = backlog;
-        let until_deadline = backlog
-            .deadline
-            .map(|deadline| deadline.saturating_duration_since(now));
+        let until_deadline =
+            backlog.deadline.map(|deadline| deadline.saturating_duration_since(now));
         let limit = until_deadline.unwrap_or_default().max(LIVE_LAG_MAX);
         if backlog.is_owing {
             self.stage = Stage::Merged(now);
@@ -217,10 +216,7 @@ mod tests {
 
     const LIMIT: Duration = Duration::from_secs(30);
     const FIXED: ReplayLimit = ReplayLimit::Fixed(LIMIT);
-    const ABSENCE: [Step; 2] = [
-        (0, 50_000, false, Exact),
-        (200, 50_000, false, TooLong(LIMIT)),
-    ];
+    const ABSENCE: [Step; 2] = [(0, 50_000, false, Exact), (200, 50_000, false, TooLong(LIMIT))];
 
     const fn millis(millis: u64) -> Duration {
         Duration::from_millis(millis)
@@ -286,10 +282,7 @@ mod tests {
 
     #[test]
     fn a_fixed_limit_also_applies_to_merged_batches() {
-        let steps = [
-            (201, 150_000, true, Merged),
-            (202, 150_100, true, MergedFully),
-        ];
+        let steps = [(201, 150_000, true, Merged), (202, 150_100, true, MergedFully)];
         play(FIXED, 0, ABSENCE.into_iter().chain(steps));
     }
 

@@ -25,11 +25,7 @@ pub(super) struct Padding {
 
 impl Default for Padding {
     fn default() -> Self {
-        Self {
-            revision: Revision(0),
-            limit: 4 * EXTRA,
-            last: EXTRA,
-        }
+        Self { revision: Revision(0), limit: 4 * EXTRA, last: EXTRA }
     }
 }
 
@@ -37,11 +33,8 @@ impl Padding {
     /// The size of the next round, when the checkpoint is at `revision`.
     pub(super) fn next_round(&mut self, revision: Revision, owed: i64) -> i64 {
         let added = revision.0 - std::mem::replace(&mut self.revision, revision).0;
-        let wanted = if added > 0 {
-            added + owed / DEBT_SHARE + EXTRA
-        } else {
-            2 * self.last + EXTRA
-        };
+        let wanted =
+            if added > 0 { added + owed / DEBT_SHARE + EXTRA } else { 2 * self.last + EXTRA };
         self.last = wanted.min(self.limit).min(owed);
         self.last
     }

@@ -36,14 +36,8 @@ impl<S: Standby + Leases> Replica<S> {
         };
         let standby = self.writer.standby();
         let chain_len_max = standby.chain_len_max();
-        let hurried = is_hurried(
-            standby,
-            &self.options.stream,
-            &self.control.is_shutting_down,
-        );
-        self.aligner
-            .decide_merge(backlog, chain_len_max, hurried)
-            .await
+        let hurried = is_hurried(standby, &self.options.stream, &self.control.is_shutting_down);
+        self.aligner.decide_merge(backlog, chain_len_max, hurried).await
     }
 
     /// While replication is halted at an entry, the primary continues to accept writes. Records the
@@ -51,9 +45,7 @@ impl<S: Standby + Leases> Replica<S> {
     pub async fn record_backlog_while_halted(&mut self) -> Infallible {
         while self.is_halted {
             tokio::time::sleep(UNAPPLIED_CHECK_EVERY).await;
-            let behind = self
-                .checkpoint
-                .distance_to(*self.control.primary_revision.borrow());
+            let behind = self.checkpoint.distance_to(*self.control.primary_revision.borrow());
             if behind > self.checkpoint.backlog && self.is_hurried().await {
                 self.try_record_unapplied().await;
             }
@@ -71,10 +63,7 @@ impl<S: Standby + Leases> Replica<S> {
         };
         // The outcome of the write may be unknown, so no further write is safe.
         self.is_halted = false;
-        tracing::warn!(
-            error,
-            "cannot record the unapplied entries in the checkpoint"
-        );
+        tracing::warn!(error, "cannot record the unapplied entries in the checkpoint");
     }
 
     /// Writes the checkpoint solely to record entries that cannot be applied, so that a promotion
@@ -95,12 +84,7 @@ impl<S: Standby + Leases> Replica<S> {
 
     pub(crate) async fn is_hurried(&mut self) -> bool {
         let standby = self.writer.standby();
-        is_hurried(
-            standby,
-            &self.options.stream,
-            &self.control.is_shutting_down,
-        )
-        .await
+        is_hurried(standby, &self.options.stream, &self.control.is_shutting_down).await
     }
 }
 

@@ -44,11 +44,7 @@ impl ReplayRate {
             self.0.pop_front();
         }
         let per_entry = took.checked_div(clamped(entries));
-        self.0.extend(per_entry.map(|per_entry| Sample {
-            ended: now,
-            took,
-            per_entry,
-        }));
+        self.0.extend(per_entry.map(|per_entry| Sample { ended: now, took, per_entry }));
     }
 
     /// The time to write `entries` entries, or `None` without enough recent samples. Outliers are

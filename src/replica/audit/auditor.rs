@@ -125,10 +125,7 @@ impl Auditor {
 
     /// When the audit next has work to do.
     pub(crate) fn due(&self) -> Option<Instant> {
-        self.comparison_due()
-            .into_iter()
-            .chain(self.next_restore)
-            .min()
+        self.comparison_due().into_iter().chain(self.next_restore).min()
     }
 
     fn comparison_due(&self) -> Option<Instant> {
@@ -233,12 +230,7 @@ impl Auditor {
         self.found.finished = Some(now);
         let found = self.found;
         let every = self.every.unwrap_or_default();
-        self.next = now
-            + if found.has_repaired() {
-                every.min(SOON)
-            } else {
-                every
-            };
+        self.next = now + if found.has_repaired() { every.min(SOON) } else { every };
         // The status shows every result, so log only the first one and changes.
         if (found.differed, found.left) != (previous.differed, previous.left)
             || previous.finished.is_none()
@@ -341,10 +333,7 @@ fn suspects(
     read_at: Revision,
 ) -> Vec<Bytes> {
     let is_old = |difference: &Difference| {
-        difference
-            .expected
-            .as_ref()
-            .is_none_or(|expected| expected.meta.modified <= read_at)
+        difference.expected.as_ref().is_none_or(|expected| expected.meta.modified <= read_at)
     };
     differences(scope, state, range, page)
         .into_iter()

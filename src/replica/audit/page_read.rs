@@ -27,17 +27,9 @@ impl PageRead {
     pub(super) fn start(standby: &impl Standby, request: PageRequest, revision: Revision) -> Self {
         let read = standby.read_in_background(request.clone());
         let began = Instant::now();
-        let task = tokio::spawn(async move {
-            Ok(TimedPage {
-                keys: read.await?,
-                took: began.elapsed(),
-            })
-        });
-        Self {
-            request,
-            revision,
-            task: AbortOnDropHandle::new(task),
-        }
+        let task =
+            tokio::spawn(async move { Ok(TimedPage { keys: read.await?, took: began.elapsed() }) });
+        Self { request, revision, task: AbortOnDropHandle::new(task) }
     }
 
     pub(super) fn is_finished(&self) -> bool {

@@ -32,9 +32,7 @@ impl<S: Standby + Leases> Replica<S> {
             Some(AuditStep::ComparePage) if !self.pipeline.has_unbatched_writes() => {}
             Some(AuditStep::ComparePage) | None => return Ok(()),
             Some(AuditStep::PollRequest) => {
-                let poll = self
-                    .auditor
-                    .poll_request(&mut self.writer, &self.options.stream);
+                let poll = self.auditor.poll_request(&mut self.writer, &self.options.stream);
                 if stop.run_until_cancelled(poll).await.transpose()? == Some(true) {
                     tracing::info!("received a request to compare the standby with the ledger");
                     self.request_audit();
@@ -115,16 +113,13 @@ impl<S: Standby + Leases> Replica<S> {
     fn read_page(&mut self) -> bool {
         let scope = &self.options.scope;
         let state = self.pipeline.state();
-        self.auditor
-            .read_page(self.writer.standby(), &self.checkpoint, scope, state)
+        self.auditor.read_page(self.writer.standby(), &self.checkpoint, scope, state)
     }
 
     async fn compare_page(&mut self) -> Result<Option<Vec<Difference>>, WriteError> {
         let scope = &self.options.scope;
         let state = self.pipeline.state();
-        self.auditor
-            .compare_page(&mut self.writer, &self.checkpoint, scope, state)
-            .await
+        self.auditor.compare_page(&mut self.writer, &self.checkpoint, scope, state).await
     }
 
     async fn finish_pass(&mut self) -> Result<(), CommitError> {
@@ -136,17 +131,13 @@ impl<S: Standby + Leases> Replica<S> {
         let previous = self.status.follow.borrow().last_audit;
         let pass = self.auditor.finish_pass(previous);
         let audited = pass.result.misaligned_leased_keys;
-        self.aligner
-            .recount_misaligned_keys(pass.misaligned_at_start, audited);
-        self.status
-            .follow
-            .send_modify(|view| view.last_audit = pass.result);
+        self.aligner.recount_misaligned_keys(pass.misaligned_at_start, audited);
+        self.status.follow.send_modify(|view| view.last_audit = pass.result);
         if !pass.completes_request {
             return Ok(());
         }
         let key = reserved::repair_key(&self.options.stream);
-        self.repair(vec![Write::Delete(KeyRange::single(&key))])
-            .await
+        self.repair(vec![Write::Delete(KeyRange::single(&key))]).await
     }
 
     async fn repair_keys(
@@ -161,17 +152,12 @@ impl<S: Standby + Leases> Replica<S> {
         tracing::error!(
             event = "keys-differ",
             keys = count,
-            first = differences
-                .first()
-                .map(|difference| difference.name.escaped()),
+            first = differences.first().map(|difference| difference.name.escaped()),
             "stray writes: another client changed keys in the standby"
         );
         self.auditor.note_differing(count);
         if self.stray_repair.is_tracking() {
-            let names: Vec<_> = differences
-                .into_iter()
-                .map(|difference| difference.name)
-                .collect();
+            let names: Vec<_> = differences.into_iter().map(|difference| difference.name).collect();
             let left = self.repair_strays(&names, primary).await?;
             self.auditor.note_unrepaired(left);
             return Ok(());

@@ -116,19 +116,14 @@ async fn past_moves(cluster: &Cluster, options: &ReplicaOptions) -> Result<Vec<P
         let promotion = record
             .and_then(|stored| StreamRecord::decode(&stored.value).ok())
             .and_then(StreamRecord::promotion);
-        let promoted_scope = promotion
-            .as_ref()
-            .and_then(|promotion| promotion.checkpoint.checked_scope().ok());
+        let promoted_scope =
+            promotion.as_ref().and_then(|promotion| promotion.checkpoint.checked_scope().ok());
         if promoted_scope.is_some_and(|scope| scope.overlap(&options.scope).is_none()) {
             continue;
         }
         // The opening writes both keys, but a rejoin of the other site writes `open` again.
         let sample = cluster.read(&reserved::sample_key(&stream)).await?;
-        moves.push(PastMove {
-            opened_at: sample.unwrap_or(open).mod_revision,
-            stream,
-            promotion,
-        });
+        moves.push(PastMove { opened_at: sample.unwrap_or(open).mod_revision, stream, promotion });
     }
     Ok(moves)
 }

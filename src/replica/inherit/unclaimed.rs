@@ -39,10 +39,7 @@ impl StoredOwnership {
                 hint = "use the etcd-syncer version that wrote it"
             ])
         })?;
-        Ok(Some(Self {
-            record,
-            written_at: stored.mod_revision,
-        }))
+        Ok(Some(Self { record, written_at: stored.mod_revision }))
     }
 }
 
@@ -76,9 +73,7 @@ pub async fn unclaimed_keys(
     };
     let ranges = scope.standby_ranges();
     let landmarks = Landmarks::unavailable();
-    copies
-        .scan(cluster, ranges, &landmarks, Detail::Revisions, collect)
-        .await?;
+    copies.scan(cluster, ranges, &landmarks, Detail::Revisions, collect).await?;
     let existing = copies.owned(cluster, &candidates).await?.into_iter();
     let unclaimed = existing.filter_map(|(key, OwnedKey { pair, owner })| {
         let is_in_source = pair.ownership() == Ownership::Shadowed;

@@ -98,17 +98,8 @@ impl ToMessage for ContactError {
                         with its own --initial-cluster-token"
             ]
             .with_id("same-cluster"),
-            Self::NotEmpty {
-                cluster,
-                stream,
-                keys,
-            } => not_empty_message(*cluster, stream, keys),
-            Self::Promoted {
-                cluster,
-                stream,
-                primary,
-                index,
-            } => message![
+            Self::NotEmpty { cluster, stream, keys } => not_empty_message(*cluster, stream, keys),
+            Self::Promoted { cluster, stream, primary, index } => message![
                 "standby {cluster} was promoted at index {index} of {primary} and is now a \
                  primary, so stream {stream:?} has ended",
                 hint = "give that cluster a standby (runbook rejoin.md)"
@@ -120,43 +111,28 @@ impl ToMessage for ContactError {
                 hint = "after a replay or resync, start this instance again"
             ]
             .with_id("taken-over-by-command"),
-            Self::OtherPrimary {
-                stream,
-                found: ClusterId::UNKNOWN,
-                ..
-            } => message![
+            Self::OtherPrimary { stream, found: ClusterId::UNKNOWN, .. } => message![
                 "stream {stream:?} was replayed from a snapshot without a cluster ID, so no \
                  primary's log can continue it",
                 hint = "use an empty standby"
             ]
             .with_id("checkpoint-of-another-primary"),
-            Self::OtherPrimary {
-                stream,
-                found,
-                expected,
-            } => message![
+            Self::OtherPrimary { stream, found, expected } => message![
                 "the checkpoint of stream {stream:?} belongs to primary {found}, but the \
                  configured primary is {expected}",
                 hint = "specify the correct primary, or use another --stream and an empty standby"
             ]
             .with_id("checkpoint-of-another-primary"),
-            Self::OtherScope {
-                stream,
-                found,
-                expected,
-            } => message![
+            Self::OtherScope { stream, found, expected } => message![
                 "the checkpoint of stream {stream:?} has a different scope: it was created with \
                  {found}, but this instance is configured for {expected}",
                 hint = "restore the prefix options, or use another --stream whose scope has no \
                         keys in the standby yet"
             ]
             .with_id("scope-changed"),
-            Self::OtherStream {
-                stream,
-                other,
-                shared,
-                time,
-            } => overlap_message(stream, other, shared, *time),
+            Self::OtherStream { stream, other, shared, time } => {
+                overlap_message(stream, other, shared, *time)
+            }
             Self::TooManyRanges { ranges, most } => message![
                 "the scope has {ranges} key ranges on the standby, but one transaction can check \
                  at most {most}",

@@ -57,13 +57,7 @@ pub async fn first_contact<S: Standby>(
     if guard == Guard::EmptyScope && ranges > most {
         return Err(ContactError::TooManyRanges { ranges, most });
     }
-    Ok(Contact {
-        guard,
-        checkpoint,
-        cluster,
-        revision,
-        txn_ops_max,
-    })
+    Ok(Contact { guard, checkpoint, cluster, revision, txn_ops_max })
 }
 
 /// Fails with [`ContactError::Promoted`] if the standby was promoted.
@@ -138,16 +132,9 @@ async fn check_scope_empty<S: Standby>(
     if claim.scope.is_shared() {
         return Ok(());
     }
-    let keys = standby
-        .foreign_keys(KEYS_SHOWN)
-        .await
-        .map_err(contact_error)?;
+    let keys = standby.foreign_keys(KEYS_SHOWN).await.map_err(contact_error)?;
     if !keys.is_empty() {
-        return Err(ContactError::NotEmpty {
-            cluster,
-            stream: claim.stream.to_owned(),
-            keys,
-        });
+        return Err(ContactError::NotEmpty { cluster, stream: claim.stream.to_owned(), keys });
     }
     Ok(())
 }

@@ -112,10 +112,7 @@ async fn load_existing<S: Standby>(
                     seconds = started.elapsed().as_secs_f64(),
                     "resuming from the checkpoint"
                 );
-                return Ok(Some(StreamState {
-                    checkpoint: checkpoint.clone(),
-                    stored,
-                }));
+                return Ok(Some(StreamState { checkpoint: checkpoint.clone(), stored }));
             }
             Err(LoadError::Damaged(damaged)) => {
                 tracing::error!(
@@ -151,10 +148,7 @@ pub(crate) async fn load_again<S: Standby>(
 ) -> Result<Option<StreamState>, Fatal> {
     // The state is empty in this case, and the checkpoint already refers to its new ledger.
     if checkpoint.is_by_content() && before.ledger.extent() == &checkpoint.ledger {
-        return Ok(Some(StreamState {
-            checkpoint,
-            stored: before,
-        }));
+        return Ok(Some(StreamState { checkpoint, stored: before }));
     }
     let rules = before.state.settings().rules;
     drop(before);
@@ -173,10 +167,7 @@ fn new_stream(claim: &Claim<'_>, contact: &Contact, rules: Rules) -> StreamState
     let ledger = Ledger::new(claim.stream, None, &digest_key);
     // The log starts with the entries that add the initial members.
     let state = PrimaryState::new(settings(digest_key, rules, 1), Position::START);
-    StreamState {
-        checkpoint,
-        stored: Loaded::empty(state, ledger),
-    }
+    StreamState { checkpoint, stored: Loaded::empty(state, ledger) }
 }
 
 /// Discards the ledger, so that the next snapshot is compared with the standby's keys.
@@ -189,10 +180,7 @@ pub(crate) fn without_ledger(stream: &str, checkpoint: &Checkpoint, rules: Rules
     checkpoint.resync = false;
     let voters = checkpoint.voters.len().max(1);
     let state = PrimaryState::new(settings(digest_key, rules, voters), Position::START);
-    StreamState {
-        checkpoint,
-        stored: Loaded::empty(state, ledger),
-    }
+    StreamState { checkpoint, stored: Loaded::empty(state, ledger) }
 }
 
 fn new_digest_key() -> DigestKey {
@@ -200,20 +188,13 @@ fn new_digest_key() -> DigestKey {
 }
 
 fn settings(digest_key: DigestKey, rules: Rules, voters: usize) -> ResolverSettings {
-    ResolverSettings {
-        digest_key,
-        lease_ttl_min: DEFAULT_LEASE_TTL_MIN,
-        rules,
-        voters,
-    }
+    ResolverSettings { digest_key, lease_ttl_min: DEFAULT_LEASE_TTL_MIN, rules, voters }
 }
 
 fn loader(stream: &str, checkpoint: &Checkpoint, rules: Rules, earlier: Option<Loaded>) -> Loader {
     // The members may have run a different etcd version when the state was recorded.
     let before = checkpoint.etcd_versions.map(|versions| versions.lowest);
-    let rules = before
-        .and_then(|version| Rules::of(version).ok())
-        .unwrap_or(rules);
+    let rules = before.and_then(|version| Rules::of(version).ok()).unwrap_or(rules);
     let extent = checkpoint.ledger.clone();
     let voters = checkpoint.voters.len().max(1);
     let settings = settings(DigestKey::new(&extent.digest_key), rules, voters);

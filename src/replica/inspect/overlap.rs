@@ -59,20 +59,16 @@ pub(super) async fn find_overlap<S: Standby>(
 }
 
 fn shared(stream: &str, record: &Bytes, scope: &Scope) -> Result<Option<Overlap>, ContactError> {
-    let record = StreamRecord::decode(record).map_err(|why| ContactError::Unreadable {
-        stream: stream.to_owned(),
-        why,
-    })?;
+    let record = StreamRecord::decode(record)
+        .map_err(|why| ContactError::Unreadable { stream: stream.to_owned(), why })?;
     // Until a promotion has opened the cluster, it can still be aborted.
     let is_open = record.is_open();
     let record = record.checkpoint();
     if is_open || scope.is_shared() && record.scope.mode.is_shared() {
         return Ok(None);
     }
-    let theirs = Scope::new(record.scope.clone()).map_err(|why| ContactError::UnreadableScope {
-        stream: stream.to_owned(),
-        why,
-    })?;
+    let theirs = Scope::new(record.scope.clone())
+        .map_err(|why| ContactError::UnreadableScope { stream: stream.to_owned(), why })?;
     Ok(scope.overlap(&theirs).map(|keys| Overlap {
         stream: stream.to_owned(),
         keys,

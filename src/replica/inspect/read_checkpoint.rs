@@ -22,19 +22,13 @@ impl StoredRecord {
     /// Returns `None` while the stream is replicating.
     #[must_use]
     pub fn promotion(self) -> Option<StoredRecord<Promotion>> {
-        Some(StoredRecord {
-            record: self.record.promotion()?,
-            guard: self.guard,
-        })
+        Some(StoredRecord { record: self.record.promotion()?, guard: self.guard })
     }
 }
 
 impl StoredRecord<Result<StreamRecord, CheckpointError>> {
     pub fn decoded(self) -> Result<StoredRecord, CheckpointError> {
-        Ok(StoredRecord {
-            record: self.record?,
-            guard: self.guard,
-        })
+        Ok(StoredRecord { record: self.record?, guard: self.guard })
     }
 }
 
@@ -54,12 +48,8 @@ pub async fn read_record(
     let Some(stored) = standby.read(&key).await? else {
         return Ok(None);
     };
-    let found = standby
-        .read_revisions(&BoundedRange::single(&key), 1)
-        .await?;
-    let created = found
-        .first()
-        .map_or(0, |(_, revisions)| revisions.created.0);
+    let found = standby.read_revisions(&BoundedRange::single(&key), 1).await?;
+    let created = found.first().map_or(0, |(_, revisions)| revisions.created.0);
     let promotion = Promotion::decode_separate(&stored.value, created);
     Ok(Some(StoredRecord {
         record: promotion.map(StreamRecord::Promoted),
@@ -103,11 +93,8 @@ pub async fn read_guard_policy(
 /// a promotion.
 pub fn decode_active_checkpoint(record: &[u8], promoted: Cause) -> Result<Checkpoint, Fatal> {
     Checkpoint::decode(record).map_err(|error| {
-        let cause = if error == CheckpointError::Promoted {
-            promoted
-        } else {
-            Cause::ForeignCheckpoint
-        };
+        let cause =
+            if error == CheckpointError::Promoted { promoted } else { Cause::ForeignCheckpoint };
         Fatal::new(cause, error.to_string())
     })
 }

@@ -38,11 +38,7 @@ impl RecordedState {
     }
 
     pub(super) fn into_loaded(self) -> Loaded {
-        Loaded {
-            state: self.state,
-            ledger: self.ledger,
-            landmarks: self.landmarks,
-        }
+        Loaded { state: self.state, ledger: self.ledger, landmarks: self.landmarks }
     }
 }
 

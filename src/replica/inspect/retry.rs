@@ -21,10 +21,7 @@ pub(crate) struct StandbyRetry {
 
 impl Default for StandbyRetry {
     fn default() -> Self {
-        Self {
-            backoff: Backoff::new(FIRST_WAIT, LONGEST_WAIT),
-            last_message: String::new(),
-        }
+        Self { backoff: Backoff::new(FIRST_WAIT, LONGEST_WAIT), last_message: String::new() }
     }
 }
 

@@ -75,11 +75,7 @@ impl<S: PageSource> Diff<'_, S> {
     ) -> Result<PrimaryState, bbolt::BboltError> {
         let locks = self.new_locks();
         // The standby is padded to a part's revision, and must not pass those of the locks.
-        let first_revision = if locks.is_empty() {
-            self.contents.revision
-        } else {
-            ANY_REVISION
-        };
+        let first_revision = if locks.is_empty() { self.contents.revision } else { ANY_REVISION };
         let leases = new_leases(self.contents, self.before);
         for part in leases.split_until(&|part| part.leases.len() <= LEASES_MAX) {
             send(part, first_revision, *tally);
@@ -88,9 +84,8 @@ impl<S: PageSource> Diff<'_, S> {
         self.send_locks(&locks, &mut digests, tally, &mut send)?;
         let mut position = 0;
         let live = self.contents.keys.iter();
-        let mut pairs = live
-            .merge_join_by(self.before.keys(), |live, (key, _)| live.key.cmp(key))
-            .peekable();
+        let mut pairs =
+            live.merge_join_by(self.before.keys(), |live, (key, _)| live.key.cmp(key)).peekable();
         while pairs.peek().is_some() {
             let mut change = Change::default();
             let mut wanted = Vec::new();
@@ -188,9 +183,7 @@ impl<S: PageSource> Diff<'_, S> {
     fn is_new_lock(&self, live: &LiveKey<'_>) -> bool {
         let is_recreated = |old: &KeyMeta| {
             old.created != live.created
-                && self
-                    .replicated
-                    .is_some_and(|replicated| live.created > replicated)
+                && self.replicated.is_some_and(|replicated| live.created > replicated)
         };
         is_lock_key(live.key, live.lease)
             && self.scope.contains(live.key)
@@ -216,11 +209,8 @@ impl<S: PageSource> Diff<'_, S> {
     ) -> Result<(), bbolt::BboltError> {
         let mut values = ValueReader::new(self.source, wanted);
         while let Some((position, value)) = values.next_value()? {
-            let Some((live, digest)) = self
-                .contents
-                .keys
-                .get(position)
-                .zip(digests.get_mut(position))
+            let Some((live, digest)) =
+                self.contents.keys.get(position).zip(digests.get_mut(position))
             else {
                 continue;
             };

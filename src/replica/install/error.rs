@@ -60,11 +60,7 @@ impl ToMessage for InstallError {
                 Command::syncer("resync")
             ]
             .with_id("history-lower-revision"),
-            Self::Rewritten {
-                key,
-                revision,
-                replicated,
-            } => message![
+            Self::Rewritten { key, revision, replicated } => message![
                 "the snapshot differs from the standby in {key}, written at revision {revision} \
                  (the standby has replicated up to revision {replicated}): the primary was \
                  restored from a backup or from old files. The standby is not modified, because it \
@@ -83,10 +79,9 @@ impl ToMessage for InstallError {
                 "a key in the snapshot is too large for one request to the standby: ",
                 failure.to_message().without_id()
             ],
-            Self::Panicked => message![
-                "the snapshot reader panicked",
-                hint = "see the log for details"
-            ],
+            Self::Panicked => {
+                message!["the snapshot reader panicked", hint = "see the log for details"]
+            }
         }
     }
 }

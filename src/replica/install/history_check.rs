@@ -39,10 +39,7 @@ pub fn contradiction<'a>(
         } else {
             earlier.is_none().then_some(meta.created)
         };
-        Some(DivergentWrite {
-            revision: revision?,
-            key: Bytes::copy_from_slice(key),
-        })
+        Some(DivergentWrite { revision: revision?, key: Bytes::copy_from_slice(key) })
     })
 }
 
@@ -56,9 +53,8 @@ pub(super) fn never_written(
 ) -> Result<Option<DivergentWrite>, DatabaseError> {
     // An empty etcd cluster starts at revision 1, which writes no key.
     let history = snapshot.compaction.revision().0.max(1) + 1..=snapshot.revision.0;
-    let pairs = merge_join_by(before.keys(), snapshot.keys.iter(), |(key, _), live| {
-        (*key).cmp(live.key)
-    });
+    let pairs =
+        merge_join_by(before.keys(), snapshot.keys.iter(), |(key, _), live| (*key).cmp(live.key));
     let mut gone: BTreeMap<Bytes, Revision> = pairs
         .filter_map(EitherOrBoth::just_left)
         .filter(|(key, meta)| history.contains(&meta.modified.0) && known.contains(key))
@@ -73,9 +69,7 @@ pub(super) fn never_written(
             }
         })?;
     }
-    Ok(gone
-        .pop_first()
-        .map(|(key, revision)| DivergentWrite { key, revision }))
+    Ok(gone.pop_first().map(|(key, revision)| DivergentWrite { key, revision }))
 }
 
 /// Ignores the leases: a database may name a lease that no longer exists.

@@ -73,10 +73,7 @@ pub(super) fn start(
     baseline: Baseline,
     settings: ResolverSettings,
     bytes_max: usize,
-) -> (
-    JoinHandle<Result<(), InstallError>>,
-    mpsc::Receiver<ReaderEvent>,
-) {
+) -> (JoinHandle<Result<(), InstallError>>, mpsc::Receiver<ReaderEvent>) {
     let (sender, events) = mpsc::channel(QUEUE_LEN);
     let target = target.clone();
     let reader =
@@ -127,25 +124,16 @@ fn read(
     // The receiver is dropped when a write to the standby fails, and reports that error itself.
     let send = |event| events.blocking_send(event).is_ok();
     send(ReaderEvent::Contents { keys, revision });
-    let at = |revision| Position {
-        revision,
-        ..Position::START
-    };
+    let at = |revision| Position { revision, ..Position::START };
     let replicated = at(baseline.replicated_revision.unwrap_or_default());
     let mut last = Update::new(UpdateOrigin::History, replicated, Change::default());
     let mut tally = InstallCounts::default();
     let replays = || baseline.replays.load(Ordering::Relaxed);
     if replays() && replay_history::has_history_since(&contents, replicated.revision) {
-        replay_history::replay(
-            &source,
-            &contents,
-            &mut baseline.before,
-            &mut last,
-            |update| {
-                tally.revisions += 1;
-                send(ReaderEvent::Update(Box::new(update), tally)) && replays()
-            },
-        )?;
+        replay_history::replay(&source, &contents, &mut baseline.before, &mut last, |update| {
+            tally.revisions += 1;
+            send(ReaderEvent::Update(Box::new(update), tally)) && replays()
+        })?;
     }
     let diff = Diff {
         source: &source,
@@ -160,25 +148,16 @@ fn read(
         let update = Update::new(UpdateOrigin::Difference, at(revision), change);
         send(ReaderEvent::Update(Box::new(update), tally));
     })?;
-    last.change
-        .merge(&remaining_change(&baseline.before, &state));
+    last.change.merge(&remaining_change(&baseline.before, &state));
     let ids = |members: &[MemberId]| members.iter().map(|id| id.0).collect::<Vec<_>>();
     let end = Update {
         // Keys may have been created and deleted in the skipped revisions.
         is_merged: last.is_merged || last.position.revision != revision,
         members: Some((ids(&target.voters), ids(&target.learners)).into()),
         frozen: state.alarms().frozen_by(),
-        ..Update::new(
-            UpdateOrigin::Installed(target.term),
-            state.position(),
-            last.change,
-        )
+        ..Update::new(UpdateOrigin::Installed(target.term), state.position(), last.change)
     };
-    send(ReaderEvent::End(Box::new(FinalUpdate {
-        update: end,
-        state,
-        tally,
-    })));
+    send(ReaderEvent::End(Box::new(FinalUpdate { update: end, state, tally })));
     Ok(())
 }
 
@@ -193,11 +172,7 @@ fn keep_polled(
     let has_older_users = contents.auth.revision() < baseline.before.auth().revision();
     // With a term, raft replication continues from the snapshot, and needs exactly its state.
     if target.term > Term(0) {
-        return if has_older_users {
-            Err(InstallError::OlderUsers)
-        } else {
-            Ok(())
-        };
+        return if has_older_users { Err(InstallError::OlderUsers) } else { Ok(()) };
     }
     if has_older_users {
         contents.auth = baseline.before.auth().clone();
@@ -251,11 +226,9 @@ fn check(
     }
     match found {
         None => Ok(()),
-        Some(DivergentWrite { key, revision }) => Err(InstallError::Rewritten {
-            key: DisplayKey(key),
-            revision,
-            replicated,
-        }),
+        Some(DivergentWrite { key, revision }) => {
+            Err(InstallError::Rewritten { key: DisplayKey(key), revision, replicated })
+        }
     }
 }
 
@@ -271,10 +244,7 @@ mod tests {
         written.write_all(&[7; 64]).unwrap();
         let (events, receiver) = mpsc::channel(1);
         let file = DbFile::open(written.path()).unwrap();
-        let source = CancellableFile {
-            file,
-            events: &events,
-        };
+        let source = CancellableFile { file, events: &events };
         let mut buffer = [0; 64];
         source.read_exact_at(&mut buffer, 0).unwrap();
         assert_eq!(buffer, [7; 64]);

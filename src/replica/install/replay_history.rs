@@ -46,9 +46,7 @@ pub(super) fn replay<S: PageSource + ?Sized>(
     let replicated = last.position.revision;
     let compacted = contents.compaction.revision();
     last.is_merged = replicated < compacted;
-    let gap = last
-        .is_merged
-        .then(|| gap(source, before, replicated, compacted));
+    let gap = last.is_merged.then(|| gap(source, before, replicated, compacted));
     let mut continues = true;
     let mut replay = |changes: RevisionChanges| {
         if !continues {
@@ -75,9 +73,7 @@ fn gap<S: PageSource + ?Sized>(
     replicated: Revision,
     compacted: Revision,
 ) -> Result<RevisionChanges, snapshot::DatabaseError> {
-    let deleted = before
-        .keys()
-        .map(|(key, _)| (Bytes::copy_from_slice(key), None));
+    let deleted = before.keys().map(|(key, _)| (Bytes::copy_from_slice(key), None));
     let mut keys: BTreeMap<_, _> = deleted.collect();
     snapshot::revisions(source, Revision(0), |changes| {
         if changes.revision <= replicated {
@@ -86,10 +82,7 @@ fn gap<S: PageSource + ?Sized>(
             keys.extend(changes.keys);
         }
     })?;
-    Ok(RevisionChanges {
-        revision: compacted,
-        keys,
-    })
+    Ok(RevisionChanges { revision: compacted, keys })
 }
 
 fn change(changes: RevisionChanges, before: &PrimaryState) -> Change {
@@ -103,9 +96,7 @@ fn change(changes: RevisionChanges, before: &PrimaryState) -> Change {
         // minimum, so that the key still expires if the standby is promoted before the revocation
         // is replayed.
         if record.lease != LeaseId(0) && before.lease(record.lease).is_none() {
-            change
-                .leases
-                .insert(record.lease, Some(DEFAULT_LEASE_TTL_MIN));
+            change.leases.insert(record.lease, Some(DEFAULT_LEASE_TTL_MIN));
         }
         let meta = KeyMeta {
             created: record.created,

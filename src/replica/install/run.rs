@@ -75,9 +75,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         target: SnapshotFile,
         rules: Rules,
     ) -> Result<(), InstallError> {
-        self.status
-            .install
-            .send_replace(Some(initial_progress(&target)));
+        self.status.install.send_replace(Some(initial_progress(&target)));
         let settings = ResolverSettings {
             rules,
             voters: target.voters.len().max(1),
@@ -93,10 +91,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
             self.checkpoint.numbering = Numbering::Own;
         }
         let baseline = self.load_baseline(basis, &settings).await?;
-        let mut pending = Pending {
-            replays: Arc::clone(&baseline.replays),
-            ..Pending::default()
-        };
+        let mut pending = Pending { replays: Arc::clone(&baseline.replays), ..Pending::default() };
         let bytes_max = self.options.batch_bytes_max;
         let (reader, mut events) = start(&target, baseline, settings, bytes_max);
         let mut is_complete = false;
@@ -111,11 +106,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
                     self.publish_install(|progress| progress.tally = tally);
                 }
                 ReaderEvent::End(end) => {
-                    let FinalUpdate {
-                        update,
-                        state,
-                        tally,
-                    } = *end;
+                    let FinalUpdate { update, state, tally } = *end;
                     self.replay_chain(&mut pending).await?;
                     self.commit_parts(&mut pending).await?;
                     self.publish_install(|progress| progress.tally = tally);
@@ -125,8 +116,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
                     if had_auth || self.state().auth().is_used() {
                         self.reconcile_auth().await?;
                     }
-                    self.commit(pending.with(update, &self.options.scope))
-                        .await?;
+                    self.commit(pending.with(update, &self.options.scope)).await?;
                     self.reset_compactor();
                     is_complete = true;
                 }
@@ -159,11 +149,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
             %revision, keys,
             "read the snapshot, writing the differences"
         );
-        self.checkpoint.phase = Phase::Installing {
-            index: target.index,
-            term: target.term,
-            basis,
-        };
+        self.checkpoint.phase = Phase::Installing { index: target.index, term: target.term, basis };
         self.publish_install(|progress| {
             progress.stage = Stage::Writing;
             progress.keys = keys;
@@ -180,11 +166,8 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         let by_ledger = self.take_state();
         let scope = Arc::clone(&self.options.scope);
         let source = self.checkpoint.source.traits();
-        let ledger_scope = if source.has_scoped_ledger {
-            Arc::clone(&scope)
-        } else {
-            Arc::default()
-        };
+        let ledger_scope =
+            if source.has_scoped_ledger { Arc::clone(&scope) } else { Arc::default() };
         // A standby that used to be a primary has its checkpoint at the first entry, and has not
         // followed this log.
         let is_followed = self.checkpoint.index > RaftIndex(1);
@@ -286,9 +269,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
             && let Some(created) = revision_of_locks(&update.change)
             && self.checkpoint.distance_to(created) <= PADDED_FOR_LOCKS_MAX
         {
-            self.aligner
-                .pad(&mut self.writer, &self.options.stream, created.0 - 1)
-                .await?;
+            self.aligner.pad(&mut self.writer, &self.options.stream, created.0 - 1).await?;
         }
         Ok(())
     }
@@ -300,8 +281,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         if count == 0 {
             return Ok(());
         }
-        self.commit(std::mem::take(&mut pending.chain).batches)
-            .await?;
+        self.commit(std::mem::take(&mut pending.chain).batches).await?;
         self.publish_install(|progress| progress.stage = Stage::Replaying);
         let left = usize::try_from(pending.revision.0 - self.checkpoint.revision.0).unwrap_or(0);
         self.aligner.note_exact_write(count, started);

@@ -21,11 +21,8 @@ pub(crate) async fn state_from_keys<S: Standby>(
     settings: ResolverSettings,
 ) -> Result<PrimaryState, WriteError> {
     let digest_key = settings.digest_key.clone();
-    let nowhere = Position {
-        index: RaftIndex(0),
-        revision: Revision(0),
-        compact_revision: Revision(-1),
-    };
+    let nowhere =
+        Position { index: RaftIndex(0), revision: Revision(0), compact_revision: Revision(-1) };
     let mut state = PrimaryState::new(settings, nowhere);
     for range in scope.standby_ranges() {
         let mut pages = Pages::new(range.clone(), Landmarks::unavailable());

@@ -51,10 +51,7 @@ impl<S: Standby + Leases> Replica<S> {
             self.checkpoint.phase = Phase::BY_CONTENT;
         }
         self.repair(Vec::new()).await?;
-        tracing::info!(
-            keys = count,
-            "detached keys from the leases that an older version granted"
-        );
+        tracing::info!(keys = count, "detached keys from the leases that an older version granted");
         if let Some(key) = missing.first() {
             tracing::warn!(
                 keys = missing.len(),
@@ -71,9 +68,7 @@ impl<S: Standby + Leases> Replica<S> {
         keys: &[Bytes],
         missing: &mut BTreeSet<Bytes>,
     ) -> Result<(), CommitError> {
-        let puts = keys
-            .iter()
-            .map(|key| Write::attach(key.clone(), LeaseId(0)));
+        let puts = keys.iter().map(|key| Write::attach(key.clone(), LeaseId(0)));
         match self.repair(puts.collect()).await {
             Ok(()) => Ok(()),
             // One of the keys has expired since it was read.
@@ -90,6 +85,5 @@ impl<S: Standby + Leases> Replica<S> {
 fn leased_keys(scope: &Scope, state: &PrimaryState, ended: LeaseId) -> BTreeSet<Bytes> {
     let leases = state.leases().filter(|(id, _)| *id != ended);
     let keys = leases.flat_map(|(_, lease)| Lease::keys(lease));
-    keys.filter_map(|key| scope.to_standby(&Bytes::copy_from_slice(key)))
-        .collect()
+    keys.filter_map(|key| scope.to_standby(&Bytes::copy_from_slice(key))).collect()
 }

@@ -280,8 +280,6 @@ async fn try_acquire<S: Standby + Leases>(
 
 /// The peer URLs of the other instances, as recorded by the last holder.
 fn urls(last: Option<&Holder>, own_url: &str) -> Vec<String> {
-    let urls = last
-        .into_iter()
-        .flat_map(|last| [&last.url].into_iter().chain(&last.others));
+    let urls = last.into_iter().flat_map(|last| [&last.url].into_iter().chain(&last.others));
     urls.filter(|url| *url != own_url).cloned().collect()
 }

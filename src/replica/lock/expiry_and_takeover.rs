@@ -55,11 +55,7 @@ impl HeldLock {
 
     /// Fails if the lock may have expired.
     pub(super) fn check(&self, now: Instant) -> Result<(), Lost> {
-        if now < self.ends_at() {
-            Ok(())
-        } else {
-            Err(Lost::Late(self.ttl))
-        }
+        if now < self.ends_at() { Ok(()) } else { Err(Lost::Late(self.ttl)) }
     }
 
     /// Applies the result of a renewal that was sent at `sent` and completed at `now`. `ttl` is
@@ -112,12 +108,7 @@ pub(super) enum WaiterAction {
 
 impl LockWaiter {
     pub(super) fn new(replica: u64) -> Self {
-        Self {
-            replica,
-            writer: None,
-            has_listened: false,
-            closed: 0,
-        }
+        Self { replica, writer: None, has_listened: false, closed: 0 }
     }
 
     pub(super) fn next(&mut self, is_free: bool, checkpoint: Option<&Checkpoint>) -> WaiterAction {
@@ -126,11 +117,7 @@ impl LockWaiter {
         if holder == Some(None) && before.is_some() && before != self.writer {
             return WaiterAction::GiveUp;
         }
-        if is_free {
-            WaiterAction::Take
-        } else {
-            WaiterAction::Wait
-        }
+        if is_free { WaiterAction::Take } else { WaiterAction::Wait }
     }
 
     /// Whether the holder of a taken lock has exited. `last` is the last holder that wrote the
@@ -149,11 +136,7 @@ impl LockWaiter {
         }
         let ours = last.filter(|last| last.replica == self.replica);
         ours.is_some_and(|ours| {
-            let probes_needed = if ours.others.is_empty() {
-                1
-            } else {
-                PROBES_FOR_OWN_LOCK
-            };
+            let probes_needed = if ours.others.is_empty() { 1 } else { PROBES_FOR_OWN_LOCK };
             self.closed >= probes_needed
         })
     }
@@ -260,45 +243,20 @@ mod tests {
         let other = 2;
         type Case<'a> = (&'a str, Option<Holder>, &'a [PortState], Option<usize>);
         let cases: &[Case<'_>] = &[
-            (
-                "it ended",
-                holder(other, &["us"]),
-                &[Listening, Closed],
-                Some(1),
-            ),
-            (
-                "before it wrote",
-                holder(us, &["other"]),
-                &[Listening, Closed],
-                Some(1),
-            ),
+            ("it ended", holder(other, &["us"]), &[Listening, Closed], Some(1)),
+            ("before it wrote", holder(us, &["other"]), &[Listening, Closed], Some(1)),
             ("nobody has written", None, &[Listening, Closed], Some(1)),
             ("only once", holder(other, &["us"]), &[Closed; 9], None),
-            (
-                "its host is gone",
-                holder(other, &["us"]),
-                &[Listening, Unknown, Unknown],
-                None,
-            ),
+            ("its host is gone", holder(other, &["us"]), &[Listening, Unknown, Unknown], None),
             ("we are alone", holder(us, &[]), &[Closed], Some(0)),
-            (
-                "we are started again",
-                holder(us, &["other"]),
-                &[Closed; 9],
-                Some(4),
-            ),
+            ("we are started again", holder(us, &["other"]), &[Closed; 9], Some(4)),
             (
                 "and the other one is faster",
                 holder(us, &["other"]),
                 &[Closed, Closed, Closed, Closed, Listening, Listening],
                 None,
             ),
-            (
-                "nobody can tell",
-                holder(us, &["other"]),
-                &[Unknown; 9],
-                None,
-            ),
+            ("nobody can tell", holder(us, &["other"]), &[Unknown; 9], None),
         ];
         for (name, last, seen, expected) in cases {
             let mut line = LockWaiter::new(us);

@@ -18,10 +18,7 @@ impl<S: Standby + Auth> Promoting<S> {
     pub async fn abort(mut self, own_user: Option<&str>) -> Result<bool, Fatal> {
         self.restore_saved_candidates().await?;
         // No instance has written this checkpoint.
-        let mut checkpoint = Checkpoint {
-            holder: None,
-            ..self.record.checkpoint.clone()
-        };
+        let mut checkpoint = Checkpoint { holder: None, ..self.record.checkpoint.clone() };
         if self.record.step > PromotionStep::Fenced && self.detach_keys().await? > 0 {
             checkpoint.request_resync();
         }

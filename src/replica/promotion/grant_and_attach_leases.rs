@@ -58,22 +58,14 @@ impl<S: Standby> Promoting<S> {
     /// The leased keys that are known to have expired in the standby.
     #[must_use]
     pub fn expired_keys(&self) -> BTreeSet<Bytes> {
-        let keys = self
-            .lease_keeper
-            .expired()
-            .into_iter()
-            .flat_map(|lease| self.keys_of(lease));
+        let keys = self.lease_keeper.expired().into_iter().flat_map(|lease| self.keys_of(lease));
         keys.chain(self.missing.iter().cloned()).collect()
     }
 
     /// The keys whose leases this process renews, those with the shortest TTL first.
     #[must_use]
     pub fn renewed_keys(&self) -> Vec<Bytes> {
-        self.lease_keeper
-            .leases()
-            .into_iter()
-            .flat_map(|lease| self.keys_of(lease))
-            .collect()
+        self.lease_keeper.leases().into_iter().flat_map(|lease| self.keys_of(lease)).collect()
     }
 
     #[must_use]
@@ -81,11 +73,7 @@ impl<S: Standby> Promoting<S> {
         let leases = self.state.leases().flat_map(|(_, lease)| lease.keys());
         let count = leases.filter(|key| self.scope.contains(key)).count();
         let missing = self.expired_keys().len();
-        Attached {
-            leases: moved_leases(&self.state).len(),
-            keys: count - missing,
-            missing,
-        }
+        Attached { leases: moved_leases(&self.state).len(), keys: count - missing, missing }
     }
 
     /// Sets the leases of keys, keeping their values. Returns the number of missing keys.
@@ -103,11 +91,7 @@ impl<S: Standby> Promoting<S> {
 
     /// Detaches the keys from their leases. Returns the number of keys that have already expired.
     pub(super) async fn detach_keys(&mut self) -> Result<usize, WriteError> {
-        let without = self
-            .keys_of_leases()
-            .into_iter()
-            .map(|(key, _)| (key, LeaseId(0)))
-            .collect();
+        let without = self.keys_of_leases().into_iter().map(|(key, _)| (key, LeaseId(0))).collect();
         self.put_leases(without).await
     }
 }
@@ -123,14 +107,11 @@ impl<S: Standby + Leases> Promoting<S> {
         let landmarks = key_diff::landmarks(&self.scope, &self.state);
         let mut wait = RetryTimer::new(RETRY_FOR);
         loop {
-            let keys = self
-                .retry(async |this| this.standby().reclaim(&landmarks).await)
-                .await?;
+            let keys = self.retry(async |this| this.standby().reclaim(&landmarks).await).await?;
             if keys.is_empty() {
                 return Ok(());
             }
-            self.put_leases(keys.into_iter().map(|key| (key, LeaseId(0))).collect())
-                .await?;
+            self.put_leases(keys.into_iter().map(|key| (key, LeaseId(0))).collect()).await?;
             let why = Failure::NotApplied("other clients keep changing these keys".into());
             if !wait.wait_for_retry("the shared keys", &why).await {
                 return Err(WriteError::Refused(why));
@@ -147,11 +128,7 @@ impl<S: Standby + Leases> Promoting<S> {
         let is_first = self.record.step < PromotionStep::Granted;
         self.retry(async |this| {
             let others = lease_keeper.grant(this.standby(), &wanted).await?;
-            if is_first {
-                this.revoke_obsolete_leases(others).await
-            } else {
-                Ok(())
-            }
+            if is_first { this.revoke_obsolete_leases(others).await } else { Ok(()) }
         })
         .await?;
         if is_first {
@@ -170,15 +147,9 @@ impl<S: Standby + Leases> Promoting<S> {
             return Ok(());
         }
         let command = LeaseSignal::Promoting.lease(&self.stream);
-        let own_leases = [
-            lock_lease_id(&self.stream),
-            thaw_lease_id(&self.stream),
-            command,
-        ];
-        let others: Vec<LeaseId> = others
-            .into_iter()
-            .filter(|lease| !own_leases.contains(lease))
-            .collect();
+        let own_leases = [lock_lease_id(&self.stream), thaw_lease_id(&self.stream), command];
+        let others: Vec<LeaseId> =
+            others.into_iter().filter(|lease| !own_leases.contains(lease)).collect();
         revoke_without_keys(self.standby(), others).await
     }
 
@@ -194,9 +165,7 @@ impl<S: Standby + Leases> Promoting<S> {
         while let Some(puts) = attacher.next_puts() {
             let written = self.write_step(step, puts).await;
             if let Err(WriteError::Refused(gone @ Failure::LeaseNotFound(_))) = &written
-                && wait
-                    .wait_for_retry("an expired lease to be granted again", gone)
-                    .await
+                && wait.wait_for_retry("an expired lease to be granted again", gone).await
             {
                 self.grant_leases().await?;
                 // Keys that were already attached have expired with the lease.
@@ -243,14 +212,9 @@ impl<S: Standby + Leases> Promoting<S> {
     /// resume their keepalives.
     pub async fn renew_leases(&mut self) -> Result<(), WriteError> {
         let lease_keeper = self.lease_keeper.clone();
-        self.retry(async |this| lease_keeper.renew(this.standby()).await)
-            .await?;
+        self.retry(async |this| lease_keeper.renew(this.standby()).await).await?;
         // Once the standby is open, a client may have deleted a key.
-        if self.record.is_open() {
-            Ok(())
-        } else {
-            self.find_lost_keys().await
-        }
+        if self.record.is_open() { Ok(()) } else { self.find_lost_keys().await }
     }
 
     /// Looks up the keys of the leases that were renewed too late.

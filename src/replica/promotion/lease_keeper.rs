@@ -54,10 +54,7 @@ impl RenewalSchedule {
     /// The leases with a third of their TTL elapsed, which is when etcd's client renews. The most
     /// overdue come first.
     fn due(&self, now: Instant) -> Vec<LeaseId> {
-        let all = self
-            .kept
-            .iter()
-            .map(|(id, renewed)| (renewed.due_at(), renewed.ttl, *id));
+        let all = self.kept.iter().map(|(id, renewed)| (renewed.due_at(), renewed.ttl, *id));
         let due = all.filter(|(due_at, ..)| due_at.is_none_or(|due_at| due_at <= now));
         due.sorted_unstable().map(|(_, _, id)| id).collect()
     }
@@ -112,10 +109,7 @@ impl LeaseKeeper {
     /// The leases being kept alive, those with the shortest TTL first.
     pub(super) fn leases(&self) -> Vec<LeaseId> {
         let schedule = self.schedule();
-        let leases = schedule
-            .kept
-            .iter()
-            .sorted_by_key(|(_, renewed)| renewed.ttl);
+        let leases = schedule.kept.iter().sorted_by_key(|(_, renewed)| renewed.ttl);
         leases.map(|(lease, _)| *lease).collect()
     }
 
@@ -141,9 +135,7 @@ impl LeaseKeeper {
     pub fn missing(&self, wanted: &BTreeMap<LeaseId, i64>) -> Vec<(LeaseId, i64)> {
         let schedule = self.schedule();
         let leases = wanted.iter().map(|(lease, ttl)| (*lease, *ttl));
-        leases
-            .filter(|(lease, ttl)| !schedule.has(*lease, *ttl))
-            .collect()
+        leases.filter(|(lease, ttl)| !schedule.has(*lease, *ttl)).collect()
     }
 
     /// The kept leases for which `exists` is false: they have ended on the primary.
@@ -327,10 +319,6 @@ mod tests {
         assert_eq!(schedule.due(at(21)), [long]);
         assert_eq!(schedule.due(at(22)), [long, short]);
         schedule.renewed(&[long, short], &[None, None], at(22), at(26));
-        assert_eq!(
-            schedule.expired,
-            [short, unknown].into(),
-            "the other was revoked"
-        );
+        assert_eq!(schedule.expired, [short, unknown].into(), "the other was revoked");
     }
 }

@@ -96,10 +96,7 @@ impl ContendedLocks {
         let rounds = in_rounds(misplaced, |(number, _)| *number).into_iter();
         let keys =
             |round: Vec<(usize, &Bytes)>| round.iter().map(|&(_, key)| key.clone()).collect();
-        LockOrder {
-            misplaced: rounds.map(keys).collect(),
-            misleads_waiters,
-        }
+        LockOrder { misplaced: rounds.map(keys).collect(), misleads_waiters }
     }
 }
 
@@ -111,10 +108,10 @@ mod tests {
 
     fn compare(on_primary: &[i64], in_standby: &[i64]) -> LockOrder {
         let key = |number: usize| Bytes::from(number.to_string());
-        let candidates = on_primary.iter().enumerate().map(|(number, at)| Candidate {
-            key: key(number),
-            on_primary: Revision(*at),
-        });
+        let candidates = on_primary
+            .iter()
+            .enumerate()
+            .map(|(number, at)| Candidate { key: key(number), on_primary: Revision(*at) });
         let created = in_standby.iter().enumerate();
         let created = created.map(|(number, at)| (key(number), Revision(*at)));
         ContendedLocks(vec![candidates.collect()]).compare(&created.collect())
@@ -124,10 +121,7 @@ mod tests {
     fn creating_the_misplaced_keys_again_restores_every_order() {
         for before in std::iter::repeat_n(1..=4, 4).multi_cartesian_product() {
             let order = compare(&[10, 11, 12, 13], &before);
-            assert_eq!(
-                order.misplaced.is_empty(),
-                before.is_sorted_by(|one, next| one < next)
-            );
+            assert_eq!(order.misplaced.is_empty(), before.is_sorted_by(|one, next| one < next));
             let mut after = before.clone();
             for (revision, round) in (20..).zip(&order.misplaced) {
                 for key in round {

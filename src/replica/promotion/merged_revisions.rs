@@ -44,11 +44,7 @@ impl<S: Standby> Promoting<S> {
         let can_watches_resume = seen == last.0;
         // Pad past `seen`, so that no key gets a mod revision that a client associates with a lost
         // value.
-        let to = if seen - last.0 <= PADDING_MAX {
-            seen
-        } else {
-            last.0
-        };
+        let to = if seen - last.0 <= PADDING_MAX { seen } else { last.0 };
         let at = self.writer.raise_revision(&self.stream, to).await?;
         if self.record.checkpoint.merged().is_none() {
             return Ok(0);
@@ -60,15 +56,9 @@ impl<S: Standby> Promoting<S> {
                 checkpoint: &this.record.checkpoint,
                 state: &this.state,
             };
-            this.scan
-                .update(this.writer.standby(), expected, last)
-                .await
+            this.scan.update(this.writer.standby(), expected, last).await
         });
-        let RevisionDiff {
-            keys,
-            with_other_history,
-            misaligned_leased_keys,
-        } = scan.await?;
+        let RevisionDiff { keys, with_other_history, misaligned_leased_keys } = scan.await?;
         let count = keys.len();
         self.record.strayed_keys = misaligned_leased_keys.len() as u64;
         self.lost_locks = misaligned_leased_keys;
@@ -105,11 +95,7 @@ impl<S: Standby> Promoting<S> {
     /// Compacts the standby past its merged revisions, unless `raise_revision` has done so. Returns
     /// the compact revision.
     pub async fn compact_merged(&mut self) -> Result<Option<i64>, WriteError> {
-        let merged = self
-            .record
-            .checkpoint
-            .merged()
-            .filter(|_| !self.keeps_history);
+        let merged = self.record.checkpoint.merged().filter(|_| !self.keeps_history);
         let Some(merged) = merged.filter(|merged| self.record.raised_to <= merged.last.0) else {
             return Ok(None);
         };

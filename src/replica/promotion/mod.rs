@@ -107,10 +107,7 @@ impl<S: Standby> Replica<S> {
     pub async fn fence(mut self, last_holder: Option<Holder>) -> Result<Promoting<S>, WriteError> {
         self.aligner.limit_gap_for_move(&mut self.checkpoint);
         let record = Promotion {
-            checkpoint: Checkpoint {
-                holder: last_holder,
-                ..self.checkpoint
-            },
+            checkpoint: Checkpoint { holder: last_holder, ..self.checkpoint },
             time: unix_now(),
             step: PromotionStep::Fenced,
             fenced_at: self.aligner.standby_revision() + 1,
@@ -128,9 +125,7 @@ impl<S: Standby> Replica<S> {
             self.options.scope,
             self.txn_ops_max,
         );
-        promoting
-            .write_step(PromotionStep::Fenced, Vec::new())
-            .await?;
+        promoting.write_step(PromotionStep::Fenced, Vec::new()).await?;
         Ok(promoting)
     }
 }
@@ -178,14 +173,9 @@ impl<S: Standby> Promoting<S> {
         let scope = record.checkpoint.checked_scope()?;
         standby.set_scope(stream, &scope);
         let txn_ops_max = standby.txn_ops_max().await?;
-        let loaded = load_ledger(
-            &mut standby,
-            stream,
-            &record.checkpoint,
-            LedgerParts::Everything,
-            None,
-        )
-        .await?;
+        let loaded =
+            load_ledger(&mut standby, stream, &record.checkpoint, LedgerParts::Everything, None)
+                .await?;
         record.checkpoint.writer = writer_id;
         let key = reserved::checkpoint_key(stream);
         let writer = StreamWriter::new(standby, key, guard, watch::Sender::default());
@@ -257,14 +247,11 @@ impl<S: Standby> Promoting<S> {
 
     /// The error for a write that timed out.
     fn timeout_error(&self) -> WriteError {
-        let why = self.writer.blocking_error().map_or_else(
-            || "the standby does not respond".into(),
-            |failure| failure.message,
-        );
-        let message = message![
-            "nothing was written within {WRITE_TIMEOUT:?}: ",
-            why.without_id()
-        ];
+        let why = self
+            .writer
+            .blocking_error()
+            .map_or_else(|| "the standby does not respond".into(), |failure| failure.message);
+        let message = message!["nothing was written within {WRITE_TIMEOUT:?}: ", why.without_id()];
         WriteError::Refused(Failure::Unknown(message))
     }
 

@@ -25,8 +25,7 @@ impl<S: Standby> Promoting<S> {
         if stored.await?.is_none() {
             return Ok(false);
         }
-        self.write_step(PromotionStep::Open, vec![self.guard_policy_write()])
-            .await?;
+        self.write_step(PromotionStep::Open, vec![self.guard_policy_write()]).await?;
         Ok(true)
     }
 

@@ -22,8 +22,7 @@ impl<S: Standby> Promoting<S> {
     /// from a revision of the primary are cancelled instead of hanging. `None` if that would take
     /// too long.
     pub async fn raise_revision(&mut self, seen: i64) -> Result<Option<i64>, WriteError> {
-        self.retry(async |this| this.try_raise_revision(seen).await)
-            .await
+        self.retry(async |this| this.try_raise_revision(seen).await).await
     }
 
     async fn try_raise_revision(&mut self, seen: i64) -> Result<Option<i64>, Failure> {
@@ -41,18 +40,12 @@ impl<S: Standby> Promoting<S> {
         }
         let raised = standby.raise_revision(&padding, guard.as_ref(), to).await?;
         if raised < to {
-            return Err(Failure::NotApplied(
-                "the promotion's record has changed".into(),
-            ));
+            return Err(Failure::NotApplied("the promotion's record has changed".into()));
         }
         if !self.keeps_history {
             // An earlier step has padded an aligned standby.
             let checkpoint = &self.record.checkpoint;
-            let last_write = if checkpoint.is_aligned() {
-                checkpoint.revision.0
-            } else {
-                current
-            };
+            let last_write = if checkpoint.is_aligned() { checkpoint.revision.0 } else { current };
             compact_within_quota(standby, raised, last_write).await?;
         }
         self.record.raised_to = raised;

@@ -62,10 +62,7 @@ impl<S: Standby> Rejoining<S> {
             site: None,
             primary_chosen_at: None,
             replaced_streams: Vec::new(),
-            checkpoint: Checkpoint {
-                writer: fastrand::u64(1..),
-                ..checkpoint
-            },
+            checkpoint: Checkpoint { writer: fastrand::u64(1..), ..checkpoint },
             batch: 0,
             is_cleared: false,
             txn_ops_max,
@@ -74,21 +71,14 @@ impl<S: Standby> Rejoining<S> {
 
     #[must_use]
     pub fn for_site(self, site: Option<&str>, primary_chosen_at: Option<u64>) -> Self {
-        Self {
-            site: site.map(str::to_owned),
-            primary_chosen_at,
-            ..self
-        }
+        Self { site: site.map(str::to_owned), primary_chosen_at, ..self }
     }
 
     /// Deletes the records of these streams together with the first checkpoint, which also fences
     /// their instances.
     #[must_use]
     pub fn replacing(self, replaced_streams: Vec<String>) -> Self {
-        Self {
-            replaced_streams,
-            ..self
-        }
+        Self { replaced_streams, ..self }
     }
 
     /// Writes the first checkpoint, and detaches keys from their leases. Returns the keys that no
@@ -165,15 +155,10 @@ impl<S: Standby> Rejoining<S> {
             let why = "too many changes to the old primary".into();
             return Err(WriteError::Refused(Failure::TooManyOps(why)));
         };
-        let checkpoint = Checkpoint {
-            batch: self.batch,
-            time: unix_now(),
-            ..checkpoint
-        };
+        let checkpoint = Checkpoint { batch: self.batch, time: unix_now(), ..checkpoint };
         let written = self.writer.write(writes, checkpoint.encode()).await?;
         if has_events {
-            self.checkpoint
-                .note_merged(checkpoint.revision, written.revision);
+            self.checkpoint.note_merged(checkpoint.revision, written.revision);
         }
         Ok(())
     }

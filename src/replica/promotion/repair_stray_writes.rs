@@ -57,18 +57,14 @@ impl<S: Standby> Promoting<S> {
                     let standby = this.writer.standby().client();
                     match History::of(standby, &this.stream, &this.scope) {
                         Some(history) => {
-                            strays
-                                .plan_repair(history, &this.state, primary, chunk)
-                                .await
+                            strays.plan_repair(history, &this.state, primary, chunk).await
                         }
                         None => Ok(Vec::new()),
                     }
                 })
                 .await?;
-            let written: Vec<Bytes> = writes
-                .iter()
-                .map(|write| write.first_key().clone())
-                .collect();
+            let written: Vec<Bytes> =
+                writes.iter().map(|write| write.first_key().clone()).collect();
             self.write_repairs(writes).await?;
             strays.note_repaired(&written);
             for key in chunk.iter().cloned() {
@@ -109,9 +105,7 @@ impl<S: Standby> Promoting<S> {
                 let note = |difference: Difference| keys.extend([difference.name]);
                 history.compare(&this.state, 0, note).await?;
             }
-            found
-                .writes
-                .retain(|write| write.matters(&this.scope, &this.state));
+            found.writes.retain(|write| write.matters(&this.scope, &this.state));
             strays.add_history(found.writes, reading.now.revision).await;
             keys.extend(strays.keys().cloned());
             Ok(keys)
@@ -180,9 +174,7 @@ impl<S: Standby> Promoting<S> {
         };
         let since = self.verified.unwrap_or(until.verified());
         let mut found = history.writes_or_unknown(since, until).await;
-        found
-            .writes
-            .retain(|write| write.value.is_some() || !is_leased(&write.key));
+        found.writes.retain(|write| write.value.is_some() || !is_leased(&write.key));
         keys.extend(found.writes.into_iter().map(|write| write.key));
         if found.is_partial {
             // With a partial scope, other writers are normal, and do not justify reading all keys.

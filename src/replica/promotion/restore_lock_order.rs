@@ -33,9 +33,7 @@ pub(super) async fn read_lock_order(
     let keys = locks.keys();
     let landmarks = Landmarks::of(keys.iter().copied()).renamed(|key| scope.to_standby(key));
     let ranges = state.ranges_of(keys.into_iter());
-    let ranges = ranges
-        .iter()
-        .flat_map(|range| scope.ranges_to_standby(range));
+    let ranges = ranges.iter().flat_map(|range| scope.ranges_to_standby(range));
     let parts = Vec::from_iter(ranges.flat_map(|range| landmarks.split(&range)));
     let mut created = BTreeMap::new();
     for part in parts {
@@ -91,8 +89,7 @@ impl<S: Standby + Leases> Promoting<S> {
                 writes.push(Write::Delete(KeyRange::single(&key)));
                 creations.extend(self.creation(key, value));
             }
-            self.write_repairs(std::mem::replace(&mut writes, creations))
-                .await?;
+            self.write_repairs(std::mem::replace(&mut writes, creations)).await?;
         }
         self.write_repairs(writes).await
     }
@@ -105,9 +102,7 @@ impl<S: Standby> Promoting<S> {
         let prefix_len = range.start().len();
         let mut pages = Pages::new(range, Landmarks::unavailable());
         while !pages.is_finished() {
-            let page = self
-                .retry(async |this| pages.next(this.standby()).await)
-                .await?;
+            let page = self.retry(async |this| pages.next(this.standby()).await).await?;
             let creations = page
                 .into_iter()
                 .flat_map(|saved| self.creation(saved.key.slice(prefix_len..), saved.value));

@@ -35,8 +35,7 @@ impl RevisionDiff {
             };
             if state.lease(known.lease).is_some() {
                 let is_misaligned = copy.created != known.created;
-                diff.misaligned_leased_keys
-                    .extend(is_misaligned.then(|| key.clone()));
+                diff.misaligned_leased_keys.extend(is_misaligned.then(|| key.clone()));
             } else if copy.modified <= last && copy.modified != known.modified {
                 diff.keys.extend(scope.to_standby(key));
             } else if copy.modified <= last {

@@ -76,17 +76,9 @@ impl RevisionScan {
         } else {
             scanned.read_all(standby, expected).await?;
         }
-        let copies = kept
-            .insert(scanned)
-            .differing
-            .iter()
-            .filter_map(|(key, copy)| Some((key, (*copy)?)));
-        Ok(RevisionDiff::of(
-            copies,
-            expected.scope,
-            expected.state,
-            last,
-        ))
+        let copies =
+            kept.insert(scanned).differing.iter().filter_map(|(key, copy)| Some((key, (*copy)?)));
+        Ok(RevisionDiff::of(copies, expected.scope, expected.state, last))
     }
 }
 
@@ -106,9 +98,7 @@ impl Scanned {
         let is_changed = |meta: &KeyMeta| meta.modified > self.revision;
         // A repair counts as a merge, and can restore a missing key.
         let known = self.differing.iter().filter(|(key, copy)| {
-            state
-                .key(key)
-                .is_some_and(|meta| copy.is_none() || is_changed(meta))
+            state.key(key).is_some_and(|meta| copy.is_none() || is_changed(meta))
         });
         let mut keys: Vec<_> = known.map(|(key, _)| key.clone()).collect();
         // Without another merge, a key that was equal has stayed equal.
@@ -129,12 +119,8 @@ impl Scanned {
         Expected { scope, state, .. }: Expected<'_>,
         keys: Vec<Bytes>,
     ) -> Result<(), Failure> {
-        let names = keys
-            .iter()
-            .filter_map(|key| scope.to_standby(key))
-            .collect();
-        self.differing
-            .extend(keys.into_iter().map(|key| (key, None)));
+        let names = keys.iter().filter_map(|key| scope.to_standby(key)).collect();
+        self.differing.extend(keys.into_iter().map(|key| (key, None)));
         standby
             .read_each(names, |kv, copy| {
                 if let Some(key) = scope.to_primary(&kv.key) {

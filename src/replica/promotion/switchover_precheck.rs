@@ -76,9 +76,7 @@ pub async fn scan_revisions(
     recorded: &RecordedState,
     scan: &RevisionScan,
 ) -> Result<(), Fatal> {
-    revision_diff(standby, stream, recorded, scan)
-        .await
-        .map(drop)
+    revision_diff(standby, stream, recorded, scan).await.map(drop)
 }
 
 async fn revision_diff(
@@ -98,9 +96,7 @@ async fn revision_diff(
         checkpoint,
         state: &recorded.state,
     };
-    Ok(scan
-        .update(standby, expected, Revision(recorded.written_at))
-        .await?)
+    Ok(scan.update(standby, expected, Revision(recorded.written_at)).await?)
 }
 
 /// Fails if keys have vanished from the standby since the last audit.
@@ -124,14 +120,8 @@ async fn check_count(
     let keys = recorded.state.keys().filter(|(key, _)| scope.contains(key));
     let mut missing = i64::try_from(keys.count()).unwrap_or(i64::MAX);
     let landmarks = recorded.landmarks.renamed(|key| scope.to_standby(key));
-    for range in scope
-        .standby_ranges()
-        .iter()
-        .flat_map(|range| landmarks.split(range))
-    {
-        let options = over(&range, GetOptions::new())
-            .with_count_only()
-            .with_revision(at);
+    for range in scope.standby_ranges().iter().flat_map(|range| landmarks.split(range)) {
+        let options = over(&range, GetOptions::new()).with_count_only().with_revision(at);
         match standby.cluster().get(range.start(), options).await {
             Ok(response) => missing -= response.count(),
             // For example after a compaction, which must not prevent a switchover.

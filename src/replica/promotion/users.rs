@@ -13,8 +13,7 @@ impl<S: Standby + Auth> Promoting<S> {
     /// otherwise still be applied. Does nothing if auth is disabled, for root, which cannot be
     /// deleted, or for a user without the root role, which cannot manage users.
     pub async fn change_user(&mut self, own_user: &str) -> Result<Option<String>, WriteError> {
-        self.retry(async |this| this.try_change_user(own_user).await)
-            .await
+        self.retry(async |this| this.try_change_user(own_user).await).await
     }
 
     /// Sets the password of the stream's user while auth is disabled. A seed may have brought a
@@ -109,23 +108,12 @@ pub async fn is_replaceable<S: Auth>(standby: &mut S, own_user: &str) -> Result<
 
 /// Creates user `new` with the root role, logs in as that user, and deletes user `old`.
 async fn replace_user<S: Auth>(standby: &mut S, old: &str, new: &str) -> Result<(), Failure> {
-    let add = AuthCall::AddUser {
-        name: new.to_owned(),
-        first: FirstPassword::OwnUser,
-    };
-    let grant = AuthCall::GrantRole {
-        user: new.to_owned(),
-        role: "root".to_owned(),
-    };
+    let add = AuthCall::AddUser { name: new.to_owned(), first: FirstPassword::OwnUser };
+    let grant = AuthCall::GrantRole { user: new.to_owned(), role: "root".to_owned() };
     // The user may already exist with an old password, replicated from a primary that was itself
     // promoted.
-    let password = AuthCall::SetPassword {
-        name: new.to_owned(),
-        password: NewPassword::OwnUser,
-    };
-    let remove = AuthCall::DeleteUser {
-        name: old.to_owned(),
-    };
+    let password = AuthCall::SetPassword { name: new.to_owned(), password: NewPassword::OwnUser };
+    let remove = AuthCall::DeleteUser { name: old.to_owned() };
     for call in [add, password, grant] {
         change(standby, call).await?;
     }

@@ -27,16 +27,8 @@ pub(crate) async fn look_up(
     let mut wait = RetryTimer::new(RETRY_FOR);
     loop {
         let attempt = match &query {
-            Query::Members {
-                question,
-                members_min,
-            } => {
-                let query = MemberQuery {
-                    members,
-                    members_min: *members_min,
-                    primary,
-                    state,
-                };
+            Query::Members { question, members_min } => {
+                let query = MemberQuery { members, members_min: *members_min, primary, state };
                 query.ask(question).await
             }
             Query::Values(keys) => read_values(members, state, keys).await,
@@ -79,9 +71,7 @@ async fn read_values(
         let value = read.await?.map(|stored| stored.value);
         let Some(value) = value.filter(|value| Some(state.digest_key().digest(value)) == expected)
         else {
-            return Ok(Err(message![
-                "its history no longer has the value of revision {revision}"
-            ]));
+            return Ok(Err(message!["its history no longer has the value of revision {revision}"]));
         };
         values.insert(key.clone(), value);
     }

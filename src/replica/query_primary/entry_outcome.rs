@@ -52,10 +52,7 @@ impl MemberQuery<'_> {
         &self,
         question: &Question,
     ) -> Result<Result<Response, Message>, Failure> {
-        let origin = Origin {
-            cluster: self.primary,
-            revision: self.state.position().revision,
-        };
+        let origin = Origin { cluster: self.primary, revision: self.state.position().revision };
         let index = self.state.position().index.next();
         tracing::info!(%index, "querying the primary for the outcome of an entry");
         match question {
@@ -130,20 +127,14 @@ fn common_presence(survey: &MemberSurvey<Presence>) -> Result<Presence, Message>
         )));
     }
     // If any member has compacted the revision, the others may not be a majority.
-    Ok(survey
-        .values()
-        .copied()
-        .min()
-        .unwrap_or(Presence::Compacted))
+    Ok(survey.values().copied().min().unwrap_or(Presence::Compacted))
 }
 
 /// Waits until the member has applied every entry that etcd-syncer has received.
 async fn catch_up(member: &Cluster, origin: Origin) -> Result<Responder, Failure> {
     let responder = member.catch_up(b"-").await?;
     if responder.cluster != origin.cluster || responder.revision < origin.revision.0 {
-        return Err(Failure::Refused(
-            "the member has a different history".into(),
-        ));
+        return Err(Failure::Refused("the member has a different history".into()));
     }
     Ok(responder)
 }
@@ -157,17 +148,13 @@ async fn find_write(
     origin: Origin,
     check: &WriteCheck,
 ) -> Result<FromMember<Presence>, Failure> {
-    let Responder {
-        member, revision, ..
-    } = catch_up(cluster, origin).await?;
+    let Responder { member, revision, .. } = catch_up(cluster, origin).await?;
     let respond = |value| Ok(FromMember { member, value });
     if revision < check.revision.0 {
         return respond(Presence::Absent);
     }
     for ExpectedRange { range, key } in &check.ranges {
-        let options = over(range, GetOptions::new())
-            .with_revision(check.revision.0)
-            .with_limit(1);
+        let options = over(range, GetOptions::new()).with_revision(check.revision.0).with_limit(1);
         let response = match cluster.get_large(range.start(), options).await {
             Err(failure) if failure.is_compacted() => return respond(Presence::Compacted),
             response => response?,
@@ -200,10 +187,7 @@ async fn read_current(
         facts.extend(read_fact(cluster, responder, subject).await?);
     }
     let last = commit_index(cluster, catch_up(cluster, origin).await?.member).await?;
-    Ok(FromMember {
-        member: responder.member,
-        value: Reading { first, last, facts },
-    })
+    Ok(FromMember { member: responder.member, value: Reading { first, last, facts } })
 }
 
 /// `None` if the primary's version does not report the subject.
@@ -224,16 +208,10 @@ async fn read_fact(
                     Err(failure) if failure.is_compacted() => true,
                     read => read.map(|_| false)?,
                 };
-            Fact::Compaction {
-                revision,
-                is_reached,
-            }
+            Fact::Compaction { revision, is_reached }
         }
         Subject::AuthStatus => match cluster.auth_status().await? {
-            Some((is_enabled, revision)) => Fact::AuthStatus {
-                is_enabled,
-                revision,
-            },
+            Some((is_enabled, revision)) => Fact::AuthStatus { is_enabled, revision },
             None => return Ok(None),
         },
         Subject::User(name) => {

@@ -31,19 +31,13 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         if !self.can_correct_ttls() {
             return Ok(());
         }
-        self.ttl_checks
-            .query_if_due(primary, self.pipeline.state())
-            .await;
+        self.ttl_checks.query_if_due(primary, self.pipeline.state()).await;
         let state = self.pipeline.state_mut();
         let ttls = self.ttl_checks.apply_mismatch(state);
         if !ttls.is_empty() {
-            let update = Update::new(
-                UpdateOrigin::Correction,
-                state.position(),
-                Change::granting(ttls),
-            );
-            self.commit_or_stop(vec![self.batch([update])], stop)
-                .await?;
+            let update =
+                Update::new(UpdateOrigin::Correction, state.position(), Change::granting(ttls));
+            self.commit_or_stop(vec![self.batch([update])], stop).await?;
         }
         Ok(())
     }

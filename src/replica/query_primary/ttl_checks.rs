@@ -74,8 +74,7 @@ impl TtlChecks {
 
     /// When to query next. `None` if there is nothing to query.
     pub(crate) fn due(&self) -> Option<Instant> {
-        self.due
-            .filter(|_| !self.leases.is_empty() && self.mismatch.is_none())
+        self.due.filter(|_| !self.leases.is_empty() && self.mismatch.is_none())
     }
 
     pub(super) fn clear(&mut self) {
@@ -104,10 +103,7 @@ impl TtlChecks {
             return Vec::new();
         };
         if mismatch.granted > mismatch.recorded {
-            tracing::info!(
-                seconds = mismatch.granted,
-                "detected the primary's minimum lease TTL"
-            );
+            tracing::info!(seconds = mismatch.granted, "detected the primary's minimum lease TTL");
             state.set_lease_ttl_min(mismatch.granted)
         } else {
             // The minimum has dropped: the members now have a different election timeout.
@@ -129,9 +125,7 @@ impl TtlChecks {
 
     /// Takes the mismatch, once the log has reached its index without another grant of the lease.
     fn confirmed(&mut self, index: RaftIndex) -> Option<TtlMismatch> {
-        let mismatch = self
-            .mismatch
-            .take_if(|mismatch| mismatch.committed <= index)?;
+        let mismatch = self.mismatch.take_if(|mismatch| mismatch.committed <= index)?;
         if mismatch.granted > mismatch.recorded {
             self.leases.clear();
         }
@@ -168,12 +162,8 @@ mod tests {
     fn checks(granted: i64) -> TtlChecks {
         let mut checks = TtlChecks::default();
         checks.add([(1, 60), (2, 5), (3, 6), (4, 75)].map(|(id, ttl)| (LeaseId(id), ttl)));
-        checks.mismatch = Some(TtlMismatch {
-            lease: LeaseId(2),
-            recorded: 5,
-            granted,
-            committed: RaftIndex(9),
-        });
+        checks.mismatch =
+            Some(TtlMismatch { lease: LeaseId(2), recorded: 5, granted, committed: RaftIndex(9) });
         checks
     }
 
@@ -193,18 +183,8 @@ mod tests {
         let mut checks = checks(8);
         checks.add([(LeaseId(2), 8)]);
         assert_eq!(checks.confirmed(RaftIndex(9)), None);
-        let ttl_of = |id: LeaseId| {
-            [None, Some(60), Some(8), None]
-                .get(id.0 as usize)
-                .copied()?
-        };
-        assert_eq!(
-            checks.shortest(ttl_of),
-            Some(RecordedLease {
-                ttl: 8,
-                id: LeaseId(2)
-            })
-        );
+        let ttl_of = |id: LeaseId| [None, Some(60), Some(8), None].get(id.0 as usize).copied()?;
+        assert_eq!(checks.shortest(ttl_of), Some(RecordedLease { ttl: 8, id: LeaseId(2) }));
         assert_eq!(checks.shortest(|_| None), None);
     }
 }

@@ -29,10 +29,7 @@ pub async fn compact_within_quota(
         && needs_steps(cluster).await?
     {
         let compacted = member_metric(cluster, COMPACTED_METRIC).await;
-        for step in steps(
-            compacted.map_or(0, u64::cast_signed),
-            last_write.min(revision),
-        ) {
+        for step in steps(compacted.map_or(0, u64::cast_signed), last_write.min(revision)) {
             standby.compact(step).await?;
         }
     }
@@ -56,10 +53,7 @@ async fn needs_steps(cluster: &Cluster) -> Result<bool, Failure> {
 /// Evenly spaced revisions between the two, which are excluded.
 fn steps(compacted: i64, last: i64) -> Vec<i64> {
     let stride = (last - compacted).max(0) / STEPS + 1;
-    (1..STEPS)
-        .map(|step| compacted + step * stride)
-        .filter(|revision| *revision < last)
-        .collect()
+    (1..STEPS).map(|step| compacted + step * stride).filter(|revision| *revision < last).collect()
 }
 
 #[cfg(test)]

@@ -34,9 +34,7 @@ pub(super) async fn member_metric(cluster: &Cluster, name: &str) -> Option<u64> 
 }
 
 fn parse(metrics: &str, name: &str) -> Option<u64> {
-    let value = metrics
-        .lines()
-        .find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+    let value = metrics.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
     let number = format!("{:.0}", value?.parse::<f64>().ok()?);
     number.parse().ok().filter(|number| *number > 0)
 }

@@ -91,9 +91,7 @@ pub async fn read_all_revisions<S: Standby>(
 ) -> Result<(), Failure> {
     let mut pager = Pager::new(range.clone(), REVISIONS, landmarks.clone());
     while let Some(request) = pager.request() {
-        let page = standby
-            .read_revisions(&request.range, request.limit)
-            .await?;
+        let page = standby.read_revisions(&request.range, request.limit).await?;
         pager.advance(&request, PageSummary::of_keys(&request, &page));
         for (key, revisions) in page {
             visit(key, revisions);

@@ -36,11 +36,7 @@ pub(super) fn txn(transaction: &Transaction, scope: &[KeyRange]) -> TxnRequest {
         let separate = KeyRange::single(&promotion_key(key));
         success.push(write_op(&Write::Delete(separate)));
     }
-    TxnRequest {
-        compare: guard(transaction, scope),
-        success,
-        failure: Vec::new(),
-    }
+    TxnRequest { compare: guard(transaction, scope), success, failure: Vec::new() }
 }
 
 /// The requests for the links of a chain.
@@ -61,10 +57,7 @@ pub(super) fn links(transaction: &Transaction) -> impl ExactSizeIterator<Item = 
 /// written at revision `to` or later, so delayed or duplicated copies cannot overshoot.
 pub(super) fn padding(key: &Bytes, record: Option<&(Bytes, i64)>, to: i64) -> TxnRequest {
     let holds = record.map(|(key, at)| equal(key, TargetUnion::ModRevision(*at)));
-    let is_short = Compare {
-        result: LESS,
-        ..equal(key, TargetUnion::ModRevision(to))
-    };
+    let is_short = Compare { result: LESS, ..equal(key, TargetUnion::ModRevision(to)) };
     TxnRequest {
         compare: holds.into_iter().chain([is_short]).collect(),
         success: operations(key, &Bytes::new(), &[]),
@@ -75,19 +68,13 @@ pub(super) fn padding(key: &Bytes, record: Option<&(Bytes, i64)>, to: i64) -> Tx
 /// A transaction that succeeds and creates a raft entry, but no revision.
 pub(super) fn no_op() -> TxnRequest {
     let inner = unexecuted_put(&Bytes::from_static(b"-"));
-    TxnRequest {
-        success: vec![of(Request::RequestTxn(inner))],
-        ..TxnRequest::default()
-    }
+    TxnRequest { success: vec![of(Request::RequestTxn(inner))], ..TxnRequest::default() }
 }
 
 /// A put whose condition never holds. etcd still sends it through raft, and checks its permission
 /// and the quota.
 pub(super) fn unexecuted_put(key: &Bytes) -> TxnRequest {
-    let never = Compare {
-        result: LESS,
-        ..equal(key, TargetUnion::Version(0))
-    };
+    let never = Compare { result: LESS, ..equal(key, TargetUnion::Version(0)) };
     TxnRequest {
         compare: vec![never],
         success: operations(key, &Bytes::new(), &[]),
@@ -108,11 +95,7 @@ pub(super) fn conditional_txn(
     transaction: &Transaction,
     ops: &[Nested<Conditional>],
 ) -> TxnRequest {
-    let bare = Transaction {
-        writes: Vec::new(),
-        links: Vec::new(),
-        ..transaction.clone()
-    };
+    let bare = Transaction { writes: Vec::new(), links: Vec::new(), ..transaction.clone() };
     let mut request = txn(&bare, &[]);
     request.success.extend(ops.iter().map(conditional));
     request
@@ -130,11 +113,7 @@ fn conditional(nested: &Nested<Conditional>) -> RequestOp {
             (vec![unchanged], vec![op])
         }
     };
-    of(Request::RequestTxn(TxnRequest {
-        compare,
-        success,
-        failure: Vec::new(),
-    }))
+    of(Request::RequestTxn(TxnRequest { compare, success, failure: Vec::new() }))
 }
 
 /// A `--max-request-bytes` that admits the request, rounded up to whole KiB.
@@ -150,11 +129,7 @@ fn guard(transaction: &Transaction, scope: &[KeyRange]) -> Vec<Compare> {
         Guard::WrittenAt(at) => {
             let value = transaction.replaces.clone().map(TargetUnion::Value);
             let revision = (!transaction.is_link).then_some(TargetUnion::ModRevision(at));
-            revision
-                .into_iter()
-                .chain(value)
-                .map(|expected| equal(key, expected))
-                .collect()
+            revision.into_iter().chain(value).map(|expected| equal(key, expected)).collect()
         }
         Guard::SeparatePromotion(at) => {
             vec![equal(&promotion_key(key), TargetUnion::ModRevision(at))]
@@ -163,10 +138,9 @@ fn guard(transaction: &Transaction, scope: &[KeyRange]) -> Vec<Compare> {
         Guard::EmptyScope => {
             // etcd applies a range comparison to every key in the range. Existing keys have a
             // version above 0, so this holds only if the range is empty.
-            let empty = scope.iter().map(|range| Compare {
-                range_end: range.request_end(),
-                ..absent(range.start())
-            });
+            let empty = scope
+                .iter()
+                .map(|range| Compare { range_end: range.request_end(), ..absent(range.start()) });
             no_record().into_iter().chain(empty).collect()
         }
     }
@@ -194,15 +168,11 @@ fn equal(key: &Bytes, to: TargetUnion) -> Compare {
 
 fn operations(key: &Bytes, record: &Bytes, writes: &[Nested<Write>]) -> Vec<RequestOp> {
     let record = write_op(&Write::put(key.clone(), record.clone()));
-    std::iter::once(record)
-        .chain(writes.iter().map(operation))
-        .collect()
+    std::iter::once(record).chain(writes.iter().map(operation)).collect()
 }
 
 fn of(request: Request) -> RequestOp {
-    RequestOp {
-        request: Some(request),
-    }
+    RequestOp { request: Some(request) }
 }
 
 fn operation(nested: &Nested<Write>) -> RequestOp {

@@ -50,10 +50,7 @@ pub(crate) struct FoundWrites {
 
 impl FoundWrites {
     pub(super) fn unknown() -> Self {
-        Self {
-            writes: Vec::new(),
-            is_partial: true,
-        }
+        Self { writes: Vec::new(), is_partial: true }
     }
 }
 
@@ -85,11 +82,7 @@ impl<'a> History<'a> {
         scope: &'a Scope,
     ) -> Option<Self> {
         let cluster = cluster.filter(|_| !scope.is_shared())?;
-        Some(Self {
-            cluster,
-            stream,
-            scope,
-        })
+        Some(Self { cluster, stream, scope })
     }
 
     /// Reads the current watermark with one linearizable read, which adds nothing to the raft log.
@@ -149,9 +142,7 @@ impl<'a> History<'a> {
             Ok(FoundWrites::unknown())
         };
         let late = || {
-            Failure::Unknown(message![
-                "reading the history did not finish within {READ_WITHIN:?}"
-            ])
+            Failure::Unknown(message!["reading the history did not finish within {READ_WITHIN:?}"])
         };
         let found = timeout(READ_WITHIN, reading).await;
         found.unwrap_or_else(|_| Err(late()))
@@ -233,14 +224,9 @@ impl<'a> History<'a> {
     pub(super) async fn read_at(self, key: &Bytes, revision: i64) -> Result<StrayWrite, Failure> {
         let options = GetOptions::new().with_revision(revision);
         let mut response = self.cluster.get_large(key, options).await?;
-        let missing = || storagepb::KeyValue {
-            key: key.clone(),
-            ..storagepb::KeyValue::default()
-        };
+        let missing = || storagepb::KeyValue { key: key.clone(), ..storagepb::KeyValue::default() };
         let found = response.take_kvs().pop();
-        Ok(found
-            .map_or_else(missing, |kv| to_stored_key_value(kv.0))
-            .into())
+        Ok(found.map_or_else(missing, |kv| to_stored_key_value(kv.0)).into())
     }
 
     /// Compares all keys at `revision` (0 means the latest) with `state`.
@@ -257,15 +243,9 @@ impl<'a> History<'a> {
                 let options = over(&request.range, GetOptions::new())
                     .with_limit(request.api_limit())
                     .with_revision(revision);
-                let mut response = self
-                    .cluster
-                    .get_large(request.range.start(), options)
-                    .await?;
-                let page: Vec<KeyValue> = response
-                    .take_kvs()
-                    .into_iter()
-                    .map(KeyValue::from)
-                    .collect();
+                let mut response = self.cluster.get_large(request.range.start(), options).await?;
+                let page: Vec<KeyValue> =
+                    response.take_kvs().into_iter().map(KeyValue::from).collect();
                 let last = page.last().filter(|_| response.more());
                 let summary = PageSummary {
                     keys: page.len(),
@@ -340,10 +320,7 @@ async fn read_up_to(
             Some(WatchMessage::Events(events)) => {
                 quiet_since = quiet_since.map(|_| Instant::now());
                 reached = events.last().map_or(reached, |event| event.mod_revision);
-                events
-                    .into_iter()
-                    .map(StrayWrite::from)
-                    .for_each(&mut visit);
+                events.into_iter().map(StrayWrite::from).for_each(&mut visit);
             }
         }
     }
@@ -363,9 +340,7 @@ pub async fn unverified_keys(
         return Ok((BTreeSet::new(), None));
     };
     let reading = history.reading().await?;
-    let found = history
-        .writes_or_unknown(reading.verified(), &reading)
-        .await;
+    let found = history.writes_or_unknown(reading.verified(), &reading).await;
     let mut keys: BTreeSet<Bytes> = found.writes.into_iter().map(|write| write.key).collect();
     if found.is_partial {
         let known = read_recorded_state(standby, stream, LedgerParts::Everything).await?;

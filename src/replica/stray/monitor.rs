@@ -41,10 +41,7 @@ impl Monitor {
                 run(history, since, sender).await;
             }
         });
-        Self {
-            findings,
-            _task: AbortOnDropHandle::new(task),
-        }
+        Self { findings, _task: AbortOnDropHandle::new(task) }
     }
 }
 

@@ -48,12 +48,7 @@ pub(crate) struct Strays {
 
 impl Strays {
     pub(crate) fn new(file: Option<PathBuf>, view: watch::Sender<StrayStatus>) -> Self {
-        Self {
-            file,
-            suspects: Suspects::default(),
-            unsaved: Vec::new(),
-            view,
-        }
+        Self { file, suspects: Suspects::default(), unsaved: Vec::new(), view }
     }
 
     pub(crate) fn keys(&self) -> impl ExactSizeIterator<Item = &Bytes> {
@@ -149,9 +144,7 @@ impl Strays {
             return Ok(Vec::new());
         }
         let earlier = join_all(
-            differences
-                .iter()
-                .map(|difference| self.earlier_value(history, state, difference)),
+            differences.iter().map(|difference| self.earlier_value(history, state, difference)),
         )
         .await;
         let mut writes = Vec::new();
@@ -179,9 +172,11 @@ impl Strays {
         revisions.push(meta.modified.0);
         for revision in revisions {
             match history.read_at(&difference.name, revision).await {
-                Ok(StrayWrite {
-                    value: Some(value), ..
-                }) if state.digest_key().digest(&value) == meta.digest => return Some(value),
+                Ok(StrayWrite { value: Some(value), .. })
+                    if state.digest_key().digest(&value) == meta.digest =>
+                {
+                    return Some(value);
+                }
                 Ok(_) => {}
                 Err(failure) => tracing::debug!(
                     %failure,

@@ -22,9 +22,7 @@ impl<S: Standby + Leases> Replica<S> {
         if let Some(finding) = finding {
             // After a promotion, the clients' writes are not stray.
             if !finding.found.writes.is_empty() {
-                stop.run_until_cancelled(self.writer.check_fence())
-                    .await
-                    .transpose()?;
+                stop.run_until_cancelled(self.writer.check_fence()).await.transpose()?;
             }
             let scope = &self.options.scope;
             let state = self.pipeline.state();
@@ -70,9 +68,7 @@ impl<S: Standby + Leases> Replica<S> {
             self.stray_repair.pause_after_step(began, count, left);
         }
         if self.stray_repair.is_settled() {
-            self.status
-                .follow
-                .send_modify(|view| view.last_audit.left = 0);
+            self.status.follow.send_modify(|view| view.last_audit.left = 0);
             if self.stray_repair.advance_watermark() {
                 self.repair(Vec::new()).await?;
             }
@@ -92,17 +88,11 @@ impl<S: Standby + Leases> Replica<S> {
         let Some(history) = History::of(standby, &self.options.stream, &self.options.scope) else {
             return Ok(keys.len());
         };
-        let Some(writes) = self
-            .stray_repair
-            .plan_repair(history, state, primary, keys)
-            .await
+        let Some(writes) = self.stray_repair.plan_repair(history, state, primary, keys).await
         else {
             return Ok(keys.len());
         };
-        let repaired: Vec<Bytes> = writes
-            .iter()
-            .map(|write| write.first_key().clone())
-            .collect();
+        let repaired: Vec<Bytes> = writes.iter().map(|write| write.first_key().clone()).collect();
         if !writes.is_empty() {
             self.repair(writes).await?;
         }

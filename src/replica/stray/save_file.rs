@@ -39,10 +39,7 @@ pub(super) fn append(path: &Path, writes: &[StrayWrite]) -> io::Result<()> {
     service_files::hand_over(path)?;
     let before = file.metadata()?;
     if before.len() >= FILE_BYTES_MAX {
-        let full = format!(
-            "the file has reached its limit of {} MiB",
-            FILE_BYTES_MAX >> 20
-        );
+        let full = format!("the file has reached its limit of {} MiB", FILE_BYTES_MAX >> 20);
         return Err(io::Error::other(full));
     }
     if before.permissions().mode() & 0o777 != MODE {
@@ -90,10 +87,8 @@ mod tests {
         append(&path, &[StrayWrite::example("b", 0, None)]).unwrap();
 
         let text = std::fs::read_to_string(&path).unwrap();
-        let lines: Vec<Value> = text
-            .lines()
-            .map(|line| serde_json::from_str(line).unwrap())
-            .collect();
+        let lines: Vec<Value> =
+            text.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
         let fields = ["operation", "key", "key_base64", "value_base64", "revision"];
         let shown = |line: &Value| json!(fields.map(|field| &line[field]));
         assert_eq!(shown(&lines[0]), json!(["put", "a\\n", "YQo=", "b25l", 5]));
@@ -109,10 +104,7 @@ mod tests {
         let file = File::create(&path).unwrap();
         file.set_len(FILE_BYTES_MAX).unwrap();
         let error = append(&path, &[StrayWrite::example("a", 5, None)]).unwrap_err();
-        assert_eq!(
-            error.to_string(),
-            "the file has reached its limit of 64 MiB"
-        );
+        assert_eq!(error.to_string(), "the file has reached its limit of 64 MiB");
         assert_eq!(file.metadata().unwrap().len(), FILE_BYTES_MAX);
     }
 }

@@ -254,11 +254,7 @@ impl StrayRepair {
 
     /// Schedules the next step, after one that took `count` keys and `left` some unrepaired.
     pub(super) fn pause_after_step(&mut self, began: Instant, count: usize, left: usize) {
-        let factor = if left < count {
-            PAUSE_FACTOR
-        } else {
-            PAUSE_FACTOR_WITHOUT_PROGRESS
-        };
+        let factor = if left < count { PAUSE_FACTOR } else { PAUSE_FACTOR_WITHOUT_PROGRESS };
         self.next_step = Instant::now() + began.elapsed() * factor;
     }
 
@@ -302,9 +298,7 @@ impl StrayRepair {
     /// Records which of `keys` were `repaired`, and returns the number that are still suspect.
     pub(super) fn note_repaired(&mut self, keys: &[Bytes], repaired: &[Bytes]) -> usize {
         self.strays.note_repaired(repaired);
-        keys.iter()
-            .filter(|key| self.strays.is_suspect(key))
-            .count()
+        keys.iter().filter(|key| self.strays.is_suspect(key)).count()
     }
 
     /// False while compacting at `revision` could discard stray writes that are not found yet, or

@@ -61,12 +61,7 @@ impl StrayWrite {
 
     #[cfg(test)]
     pub(super) fn example(key: &'static str, revision: i64, value: Option<&'static str>) -> Self {
-        Self {
-            key: key.into(),
-            revision,
-            value: value.map(Bytes::from),
-            lease: LeaseId(0),
-        }
+        Self { key: key.into(), revision, value: value.map(Bytes::from), lease: LeaseId(0) }
     }
 }
 
@@ -122,10 +117,7 @@ impl Suspects {
     fn add(&mut self, write: &StrayWrite) {
         let first = write.revision;
         let last = write.revision;
-        let span = self
-            .keys
-            .entry(write.key.clone())
-            .or_insert(Span { first, last });
+        let span = self.keys.entry(write.key.clone()).or_insert(Span { first, last });
         span.first = span.first.min(first);
         span.last = span.last.max(last);
     }

@@ -41,10 +41,7 @@ impl Watermark {
     pub(super) fn decode(value: &[u8]) -> Option<Self> {
         let (revision, own) = std::str::from_utf8(value).ok()?.split_once(' ')?;
         let number = |text: &str| text.parse().ok().filter(|number| *number >= 0);
-        Some(Self {
-            revision: number(revision)?,
-            own: number(own)?,
-        })
+        Some(Self { revision: number(revision)?, own: number(own)? })
     }
 }
 
@@ -63,15 +60,10 @@ impl WatermarkReading {
     /// `seed` or an upgrade, that is the last checkpoint. Later padding then looks like another
     /// client's writes, which costs one read of the history.
     pub(crate) fn verified(&self) -> Watermark {
-        let stored = self
-            .stored
-            .filter(|stored| stored.revision <= self.now.revision);
+        let stored = self.stored.filter(|stored| stored.revision <= self.now.revision);
         stored.unwrap_or(match self.checkpoint_at {
             0 => self.now,
-            revision => Watermark {
-                revision,
-                ..self.now
-            },
+            revision => Watermark { revision, ..self.now },
         })
     }
 }
@@ -124,11 +116,7 @@ mod tests {
     fn without_a_usable_watermark_the_checkpoint_is_the_baseline() {
         let verified = |checkpoint_at, stored| {
             let now = at(20, 9);
-            let reading = WatermarkReading {
-                now,
-                checkpoint_at,
-                stored,
-            };
+            let reading = WatermarkReading { now, checkpoint_at, stored };
             reading.verified()
         };
         assert_eq!(verified(18, Some(at(12, 5))), at(12, 5));

@@ -19,9 +19,7 @@ impl StoredOptions {
     pub async fn read(cluster: &Cluster, stream: &str) -> Result<Self, Failure> {
         let key = reserved::options_key(stream);
         let stored = cluster.read(&key).await?;
-        stored.map_or(Ok(Self::default()), |stored| {
-            super::owners::decode(&key, &stored.value)
-        })
+        stored.map_or(Ok(Self::default()), |stored| super::owners::decode(&key, &stored.value))
     }
 
     #[must_use]

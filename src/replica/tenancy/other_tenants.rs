@@ -76,13 +76,7 @@ impl Tenancy {
             return Ok(None);
         }
         let selection = StoredOptions::read(cluster, stream).await?.users;
-        Ok(Self::with(
-            cluster,
-            stream,
-            checkpoint.primary,
-            scope,
-            selection,
-        ))
+        Ok(Self::with(cluster, stream, checkpoint.primary, scope, selection))
     }
 
     fn with(
@@ -139,10 +133,7 @@ impl Tenancy {
             owners: &stored.owners,
             store,
         };
-        Ok(TenantShare {
-            share: tenant.share(auth),
-            stored,
-        })
+        Ok(TenantShare { share: tenant.share(auth), stored })
     }
 
     pub async fn neighbours(&mut self) -> Result<Neighbours, Failure> {
@@ -154,10 +145,7 @@ impl Tenancy {
         self.known.extend(owners.streams().cloned());
         self.find_new_streams().await?;
         loop {
-            let OtherStreams {
-                mut neighbours,
-                mut outside,
-            } = self.read_streams().await?;
+            let OtherStreams { mut neighbours, mut outside } = self.read_streams().await?;
             neighbours.has_residents |=
                 self.has_residents || self.scope.is_shared() || owners.has_residents(self.primary);
             let has_key = !neighbours.has_residents
@@ -180,22 +168,17 @@ impl Tenancy {
     async fn read_streams(&self) -> Result<OtherStreams, Failure> {
         let mut outside = RangeSet::from_iter([KeyRange::from(Bytes::from_static(b"\0"))]);
         outside.remove(&reserved::range());
-        let mut remove = |scope: &Scope| {
-            scope
-                .standby_ranges()
-                .iter()
-                .for_each(|range| outside.remove(range))
-        };
+        let mut remove =
+            |scope: &Scope| scope.standby_ranges().iter().for_each(|range| outside.remove(range));
         remove(&self.scope);
         let others = self.known.iter().filter(|name| **name != self.stream);
         let keys = others.map(|name| reserved::checkpoint_key(name)).collect();
         let mut neighbours = Neighbours::default();
         self.cluster
             .read_each(keys, |kv| {
-                let (Some(name), Ok(record)) = (
-                    reserved::stream_of(kv.key()),
-                    StreamRecord::decode(kv.value()),
-                ) else {
+                let (Some(name), Ok(record)) =
+                    (reserved::stream_of(kv.key()), StreamRecord::decode(kv.value()))
+                else {
                     neighbours.has_residents = true;
                     return;
                 };
@@ -208,17 +191,11 @@ impl Tenancy {
                     Some(scope) => remove(&scope),
                     None => neighbours.has_residents = true,
                 }
-                let neighbour = Neighbour {
-                    primary: checkpoint.primary,
-                    is_promoted,
-                };
+                let neighbour = Neighbour { primary: checkpoint.primary, is_promoted };
                 neighbours.streams.insert(name.to_owned(), neighbour);
             })
             .await?;
-        Ok(OtherStreams {
-            neighbours,
-            outside,
-        })
+        Ok(OtherStreams { neighbours, outside })
     }
 
     pub(crate) fn set_guard(&mut self, checkpoint_written_at: i64) {
@@ -240,9 +217,7 @@ impl Tenancy {
         if checkpoint.is_some_and(|checkpoint| checkpoint.mod_revision == self.guard) {
             Ok(false)
         } else {
-            Err(Failure::Refused(
-                "another process has taken over the stream".into(),
-            ))
+            Err(Failure::Refused("another process has taken over the stream".into()))
         }
     }
 

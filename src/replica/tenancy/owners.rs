@@ -25,10 +25,7 @@ impl StoredOwners {
         let Some(stored) = cluster.read(&key).await? else {
             return Ok(Self::default());
         };
-        Ok(Self {
-            owners: decode(&key, &stored.value)?,
-            mod_revision: stored.mod_revision,
-        })
+        Ok(Self { owners: decode(&key, &stored.value)?, mod_revision: stored.mod_revision })
     }
 
     /// Stores `new`. False if the record has changed, or `guard` does not hold.

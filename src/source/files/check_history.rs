@@ -80,9 +80,7 @@ impl HistoryCheck<'_> {
     /// `None` unless the standby has a position in the primary's log. After `resync`, it may be of
     /// any history. The plan checks a standby that a watch has written.
     fn standby(&self) -> Option<StateInput<'_>> {
-        let Self {
-            checkpoint, state, ..
-        } = *self;
+        let Self { checkpoint, state, .. } = *self;
         let has_position = checkpoint.source.traits().has_raft_index
             && checkpoint.index > RaftIndex(0)
             && !checkpoint.is_by_content()
@@ -108,27 +106,13 @@ impl HistoryCheck<'_> {
         let index = observed.index.min(recovery.bound());
         if let Some(membership) = recovery.membership_at(index)? {
             let members = MemberIds::from(&membership.conf_state());
-            compare(
-                &observed,
-                &Observation {
-                    index,
-                    members,
-                    ..Observation::default()
-                },
-            )?;
+            compare(&observed, &Observation { index, members, ..Observation::default() })?;
         }
         match recovery.database(RaftIndex(u64::MAX)) {
             Some(own) => {
                 let MemberDatabase { path, file, .. } = own.database;
                 let contents = &read(own.database)?;
-                self.compare_states(
-                    input,
-                    StateInput::Database {
-                        path,
-                        file,
-                        contents,
-                    },
-                )
+                self.compare_states(input, StateInput::Database { path, file, contents })
             }
             None if recovery.starts_empty()? => self.compare_states(input, StateInput::Empty),
             None => Ok(Agreement::Unproven),
@@ -163,10 +147,7 @@ fn compare_directories(first: &MemberDir, second: &MemberDir) -> Result<Agreemen
         .max(first.wal().first())
         .max(second.wal().first());
     let mut agreement = Agreement::Unproven;
-    for (one, other) in first
-        .entries(start, last)?
-        .zip(second.entries(start, last)?)
-    {
+    for (one, other) in first.entries(start, last)?.zip(second.entries(start, last)?) {
         let [one, other] = [one?, other?].map(|entry| observations::of_entry(&entry));
         agreement = agreement.max(compare(&one, &other)?);
     }
@@ -193,16 +174,8 @@ fn names(recovery: &Recovery) -> String {
 
 impl SavedSnapshot {
     fn input(&self) -> StateInput<'_> {
-        let Self {
-            path,
-            file,
-            contents,
-        } = self;
-        StateInput::Database {
-            path,
-            file,
-            contents,
-        }
+        let Self { path, file, contents } = self;
+        StateInput::Database { path, file, contents }
     }
 }
 
@@ -222,10 +195,7 @@ impl Pair {
             }
             None => "omit --wal, or pass the data directory of a member with its database".into(),
         };
-        Self {
-            names: format!("{} and {log}", saved.path.display()),
-            remedy,
-        }
+        Self { names: format!("{} and {log}", saved.path.display()), remedy }
     }
 
     fn of_standby_and(files: &str) -> Self {
@@ -256,11 +226,8 @@ impl Pair {
             Err(CheckError::Unreadable(fatal)) => return Err(fatal),
             Err(CheckError::Conflict(conflict)) => conflict,
         };
-        let cause = if conflict == Conflict::Voters {
-            Cause::ClusterMismatch
-        } else {
-            Cause::CannotResume
-        };
+        let cause =
+            if conflict == Conflict::Voters { Cause::ClusterMismatch } else { Cause::CannotResume };
         let message = message![
             "{names} belong to different histories, as after a restore from a backup: {conflict}",
             hint = self.remedy

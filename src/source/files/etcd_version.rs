@@ -26,9 +26,7 @@ pub(super) fn rules(source: &ReplayFiles) -> Result<Rules, Fatal> {
 
 /// Guesses the patch version: a cluster's own files record only the minor version.
 fn guess_version(cluster: Option<&str>) -> Result<Version, Fatal> {
-    let known = cluster
-        .and_then(Version::parse)
-        .and_then(Version::last_known);
+    let known = cluster.and_then(Version::parse).and_then(Version::last_known);
     let Some(version) = known else {
         let message = message![
             format!(

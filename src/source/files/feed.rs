@@ -112,9 +112,7 @@ impl FileFeed {
             && let Some(SentChunk { last, bytes }) = self.in_flight.pop_front()
         {
             let reached = self.durable.wait_for(|durable| *durable >= last);
-            Handle::current()
-                .block_on(reached)
-                .map_err(|_| ReplicaStopped)?;
+            Handle::current().block_on(reached).map_err(|_| ReplicaStopped)?;
             self.in_flight_bytes -= bytes;
         }
         Ok(())

@@ -81,10 +81,7 @@ impl ReplayFiles {
         &self,
         checkpoint: &Checkpoint,
     ) -> Result<impl Iterator<Item = Result<CommittedEntry, Fatal>>, Fatal> {
-        let after = self
-            .recovery
-            .as_ref()
-            .map(|files| files.entries_after(checkpoint));
+        let after = self.recovery.as_ref().map(|files| files.entries_after(checkpoint));
         let entries = match after.transpose() {
             Ok(entries) => entries,
             Err(RecoveryError::NothingNew { checkpoint, bound }) => {
@@ -140,10 +137,7 @@ impl ReplayFiles {
         let Some(recovery) = &self.recovery else {
             return Ok(Vec::new());
         };
-        let selected = self
-            .dirs()
-            .iter()
-            .find(|dir| Some(dir.member()) == self.applied_tail);
+        let selected = self.dirs().iter().find(|dir| Some(dir.member()) == self.applied_tail);
         let mut tails = Vec::new();
         for tail in &self.tails {
             let first = tail.first.max(checkpoint.index.next());
@@ -173,18 +167,12 @@ impl SavedSnapshot {
         let contents = snapshot::read(&file).map_err(|error| unreadable(path, &error))?;
         snapshot::check_hash(&file).map_err(|error| unreadable(path, &error))?;
         if contents.raft.index == RaftIndex(0) {
-            let message = format!(
-                "{}: the database does not record its last applied index",
-                path.display()
-            );
+            let message =
+                format!("{}: the database does not record its last applied index", path.display());
             return Err(Fatal::new(Cause::Failed, message));
         }
         let path = path.to_owned();
-        Ok(Self {
-            path,
-            file,
-            contents,
-        })
+        Ok(Self { path, file, contents })
     }
 }
 

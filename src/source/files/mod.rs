@@ -97,10 +97,7 @@ pub async fn run(
     let source = block_in_place(|| ReplayFiles::open(&options))?;
     let primary = source.cluster(options.primary_cluster)?;
     let rules = etcd_version::rules(&source)?;
-    let claimed = ClaimedPrimary {
-        cluster: primary,
-        rules,
-    };
+    let claimed = ClaimedPrimary { cluster: primary, rules };
     let found = inspect(standby, &options, claimed, &stop).await?;
     let plan =
         block_in_place(|| ReplayPlan::of(&source, found.checkpoint(), found.is_first(), &options))?;
@@ -108,10 +105,7 @@ pub async fn run(
         files: &source,
         checkpoint: found.checkpoint(),
         state: found.state(),
-        settings: ResolverSettings {
-            rules,
-            ..found.state().settings().clone()
-        },
+        settings: ResolverSettings { rules, ..found.state().settings().clone() },
         installed: plan.install.as_ref().map(|target| target.path.as_path()),
     };
     for warning in block_in_place(|| check.run())? {
@@ -126,10 +120,7 @@ pub async fn run(
     let tails = block_in_place(|| source.undetermined(&plan.checkpoint))?;
     let from = found.checkpoint().index;
     let status = ReplicaStatus::default();
-    let mut replica = found
-        .take(status.clone(), &stop)
-        .await?
-        .ok_or_else(stopped)?;
+    let mut replica = found.take(status.clone(), &stop).await?.ok_or_else(stopped)?;
     let installed = plan.install.as_ref().map(|target| target.index);
     if let Some(target) = plan.install {
         tracing::info!(index = %target.index, "installing {}", target.path.display());
@@ -152,9 +143,7 @@ pub async fn run(
     }
     let checkpoint = replica.checkpoint();
     let view = status.follow.borrow();
-    let undetermined = tails
-        .into_iter()
-        .flat_map(|tail| tail.split_at(checkpoint.index));
+    let undetermined = tails.into_iter().flat_map(|tail| tail.split_at(checkpoint.index));
     Ok(ReplayReport {
         stream: options.replica.stream,
         primary,
@@ -197,10 +186,7 @@ async fn inspect(
 /// The error of a replay that a signal has stopped.
 #[must_use]
 pub fn stopped() -> Fatal {
-    let message = message![
-        "replay was interrupted",
-        hint = "run the same command again to resume"
-    ];
+    let message = message!["replay was interrupted", hint = "run the same command again to resume"];
     Fatal::new(Cause::Failed, message)
 }
 
@@ -236,10 +222,7 @@ async fn apply_entries(
         let index = checkpoint.index;
         let revision = checkpoint.revision;
         let place = format!("the standby is at index {index}, revision {revision}");
-        Fatal::new(
-            cause,
-            message!["replay stopped ({place}): ", reason].without_id(),
-        )
+        Fatal::new(cause, message!["replay stopped ({place}): ", reason].without_id())
     };
     match &end {
         etcd_syncer_replica::FollowEnd::Closed => match feed_result {
@@ -255,9 +238,7 @@ async fn apply_entries(
         | etcd_syncer_replica::FollowEnd::Version(_)
         | etcd_syncer_replica::FollowEnd::Write(_)
         | etcd_syncer_replica::FollowEnd::TooLarge { .. } => {
-            let halt = end
-                .halt()
-                .ok_or_else(|| failed(Cause::Failed, &stopped()))?;
+            let halt = end.halt().ok_or_else(|| failed(Cause::Failed, &stopped()))?;
             let error = failed(halt.cause, &halt.reason);
             Err(if end.needs_later_snapshot() {
                 error.with_hint("to get past the entry, replay a database that was saved after it")

@@ -49,12 +49,10 @@ impl StateInput<'_> {
     ) -> Result<OfflineResolver, Fatal> {
         match self {
             Self::Empty => Ok(OfflineResolver::empty(settings.clone(), compared)),
-            Self::Database {
-                path,
-                file,
-                contents,
-            } => OfflineResolver::of_database(file, contents, settings.clone(), compared)
-                .map_err(|error| unreadable(path, &error.into())),
+            Self::Database { path, file, contents } => {
+                OfflineResolver::of_database(file, contents, settings.clone(), compared)
+                    .map_err(|error| unreadable(path, &error.into()))
+            }
             Self::Standby { state, .. } => Ok(OfflineResolver::new((*state).clone(), compared)),
         }
     }
@@ -88,10 +86,7 @@ fn of_checkpoint(checkpoint: &Checkpoint) -> Observation<'static> {
         fingerprint: checkpoint.fingerprint,
         // An installation advances the revision before the index.
         revision: (checkpoint.phase == Phase::Streaming).then_some(checkpoint.revision),
-        members: MemberIds {
-            voters: Vec::new(),
-            learners,
-        },
+        members: MemberIds { voters: Vec::new(), learners },
         ..Observation::default()
     }
 }
@@ -114,10 +109,7 @@ pub(super) fn of_log(
     dir: &MemberDir,
     index: RaftIndex,
 ) -> Result<Observation<'static>, RecoveryError> {
-    let mut observation = Observation {
-        index,
-        ..Observation::default()
-    };
+    let mut observation = Observation { index, ..Observation::default() };
     if (dir.wal().first()..=dir.last().index).contains(&index)
         && let Some(entry) = dir.entries(index, index)?.next()
     {
@@ -154,10 +146,8 @@ impl ReplayFiles {
         }
         let mut earlier = inputs[0].load(settings, compared)?;
         earlier.set_rules(settings.rules);
-        if let Some(voters) = recovery
-            .map(|recovery| voters_at(recovery, from))
-            .transpose()?
-            .flatten()
+        if let Some(voters) =
+            recovery.map(|recovery| voters_at(recovery, from)).transpose()?.flatten()
         {
             earlier.set_voters(voters);
         }

@@ -46,17 +46,11 @@ pub(super) enum Conflict {
     #[error("only the older one has ever had learner {0}")]
     Learner(MemberId),
     #[error("term {earlier} contradicts term {later}")]
-    Terms {
-        earlier: AtIndex<Term>,
-        later: AtIndex<Term>,
-    },
+    Terms { earlier: AtIndex<Term>, later: AtIndex<Term> },
     #[error("they have different requests in entry {0}")]
     Entry(RaftIndex),
     #[error("revision {earlier} contradicts revision {later}")]
-    Revisions {
-        earlier: AtIndex<Revision>,
-        later: AtIndex<Revision>,
-    },
+    Revisions { earlier: AtIndex<Revision>, later: AtIndex<Revision> },
     #[error("they disagree about key {key} at revision {revision}")]
     Key { key: DisplayKey, revision: Revision },
     #[error("they have different users or roles at entry {0}")]
@@ -125,19 +119,13 @@ fn check_precedes(earlier: &Observation<'_>, later: &Observation<'_>) -> Result<
     if let (Some(from), Some(to)) = (earlier.term, later.term)
         && to < from
     {
-        return Err(Conflict::Terms {
-            earlier: earlier.at(from),
-            later: later.at(to),
-        });
+        return Err(Conflict::Terms { earlier: earlier.at(from), later: later.at(to) });
     }
     if let (Some(from), Some(to)) = (earlier.revision, later.revision) {
         // An entry creates at most one revision.
         let entries = earlier.index.distance_to(later.index);
         if to < from || to.0.abs_diff(from.0) > entries {
-            return Err(Conflict::Revisions {
-                earlier: earlier.at(from),
-                later: later.at(to),
-            });
+            return Err(Conflict::Revisions { earlier: earlier.at(from), later: later.at(to) });
         }
     }
     if let (Some(from), Some(to)) = (earlier.state, later.state) {
@@ -177,10 +165,7 @@ mod tests {
     use super::*;
 
     fn at(index: u64) -> Observation<'static> {
-        Observation {
-            index: RaftIndex(index),
-            ..Observation::default()
-        }
+        Observation { index: RaftIndex(index), ..Observation::default() }
     }
 
     /// Also asserts that the order of the arguments does not matter.
@@ -228,20 +213,13 @@ mod tests {
             let is_possible =
                 (0..=entries).contains(&revisions) && (terms == 0 || terms > 0 && entries > 0);
             let expected = is_possible.then_some(Agreement::Unproven);
-            assert_eq!(
-                agreement(&observed(10, 2, 5), &later),
-                expected,
-                "{later:?}"
-            );
+            assert_eq!(agreement(&observed(10, 2, 5), &later), expected, "{later:?}");
         }
     }
 
     #[test]
     fn only_the_same_unique_entry_is_a_proof() {
-        let checkpoint = Observation {
-            fingerprint: Some(Fingerprint(7)),
-            ..at(10)
-        };
+        let checkpoint = Observation { fingerprint: Some(Fingerprint(7)), ..at(10) };
         for (index, fingerprint, is_unique_entry, expected) in [
             (10, 7, true, Some(Agreement::Proven)),
             (10, 7, false, Some(Agreement::Unproven)),
@@ -251,33 +229,21 @@ mod tests {
             (11, 8, true, Some(Agreement::Unproven)),
         ] {
             let fingerprint = Some(Fingerprint(fingerprint));
-            let log = Observation {
-                fingerprint,
-                is_unique_entry,
-                ..at(index)
-            };
+            let log = Observation { fingerprint, is_unique_entry, ..at(index) };
             assert_eq!(agreement(&checkpoint, &log), expected, "{log:?}");
         }
     }
 
     #[test]
     fn a_later_database_must_know_the_earlier_members() {
-        let members = MemberIds {
-            voters: vec![MemberId(1), MemberId(2)],
-            learners: vec![MemberId(9)],
-        };
+        let members =
+            MemberIds { voters: vec![MemberId(1), MemberId(2)], learners: vec![MemberId(9)] };
         let log = Observation { members, ..at(10) };
-        for (index, known, is_possible) in [
-            (10, &[1, 9][..], true),
-            (11, &[1, 2], false),
-            (10, &[3, 9], false),
-            (9, &[3], true),
-        ] {
+        for (index, known, is_possible) in
+            [(10, &[1, 9][..], true), (11, &[1, 2], false), (10, &[3, 9], false), (9, &[3], true)]
+        {
             let all_members = Some(known.iter().copied().map(MemberId).collect());
-            let database = Observation {
-                all_members,
-                ..at(index)
-            };
+            let database = Observation { all_members, ..at(index) };
             let expected = is_possible.then_some(Agreement::Unproven);
             assert_eq!(agreement(&log, &database), expected, "{database:?}");
         }
@@ -299,10 +265,7 @@ mod tests {
             (state(8, &["a"]), Some(Agreement::Unproven)),
             (state(8, &["x"]), None),
         ] {
-            let found = agreement(
-                &Observation::of_state(&first),
-                &Observation::of_state(&second),
-            );
+            let found = agreement(&Observation::of_state(&first), &Observation::of_state(&second));
             assert_eq!(found, expected, "{second:?}");
         }
     }

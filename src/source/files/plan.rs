@@ -58,10 +58,7 @@ impl ReplayPlan {
         let usable = database.filter(is_usable);
         // A standby that must be compared by content may be of any history.
         if !is_first && !stored.is_by_content() {
-            let settled = Checkpoint {
-                phase: Phase::Streaming,
-                ..stored.clone()
-            };
+            let settled = Checkpoint { phase: Phase::Streaming, ..stored.clone() };
             let log_continues = source.log_continues_from(&settled)?;
             if log_continues && !is_interrupted {
                 return Self::continuing(source, stored);
@@ -95,18 +92,12 @@ impl ReplayPlan {
             return Err(older_database_error(&database.path, &installed, stored));
         }
         drop(source.entries(&installed)?);
-        Ok(Self {
-            install: Some(target),
-            checkpoint: installed,
-        })
+        Ok(Self { install: Some(target), checkpoint: installed })
     }
 
     fn continuing(source: &ReplayFiles, stored: &Checkpoint) -> Result<Self, Fatal> {
         drop(source.entries(stored)?);
-        Ok(Self {
-            install: None,
-            checkpoint: stored.clone(),
-        })
+        Ok(Self { install: None, checkpoint: stored.clone() })
     }
 }
 
@@ -173,9 +164,8 @@ fn older_database_error(path: &Path, installed: &Checkpoint, stored: &Checkpoint
 
 /// A replay cannot roll the standby back.
 fn check_until(stored: &Checkpoint, options: &ReplayOptions) -> Result<(), Fatal> {
-    let index = options
-        .until_index
-        .filter(|until| *until < stored.index && !stored.source.is_watch());
+    let index =
+        options.until_index.filter(|until| *until < stored.index && !stored.source.is_watch());
     let revision = options
         .until_revision
         .filter(|until| *until < stored.revision && stored.index > RaftIndex(0));
@@ -260,11 +250,7 @@ impl ReplayFiles {
         database: &Installable<'_>,
         primary: ClusterId,
     ) -> Result<SnapshotFile, Fatal> {
-        let Installable {
-            path,
-            contents,
-            dir,
-        } = database;
+        let Installable { path, contents, dir } = database;
         let index = contents.raft.index;
         let MemberIds { voters, learners } = self.members_at(database, index)?;
         // The file may have been deleted or locked meanwhile.
@@ -286,13 +272,7 @@ impl ReplayFiles {
             ];
             Fatal::new(Cause::CannotResume, message)
         })?;
-        Ok(SnapshotFile {
-            path: path.clone(),
-            index,
-            term,
-            voters,
-            learners,
-        })
+        Ok(SnapshotFile { path: path.clone(), index, term, voters, learners })
     }
 
     /// Returns the voters and learners at a database's index.

@@ -79,12 +79,7 @@ const LISTED_MAX: usize = 1_000;
 
 impl PendingTail {
     pub(super) fn new(member: MemberId) -> Self {
-        let tail = Tail {
-            member,
-            is_applied: false,
-            count: 0,
-            listed: Vec::new(),
-        };
+        let tail = Tail { member, is_applied: false, count: 0, listed: Vec::new() };
         Self { tail, selected: 0 }
     }
 
@@ -131,10 +126,7 @@ impl TailEntry {
 }
 
 /// The keys that an operation may change.
-#[allow(
-    clippy::wildcard_enum_match_arm,
-    reason = "no other operation names keys"
-)]
+#[allow(clippy::wildcard_enum_match_arm, reason = "no other operation names keys")]
 fn keys(op: &Op) -> Vec<KeyRange> {
     match op {
         Op::Put(put) => vec![KeyRange::single(&put.key)],
@@ -196,10 +188,7 @@ mod tests {
         for to in [4, 10] {
             assert_eq!(split(3, 3, to), [(false, 3, Some(11))]);
         }
-        assert_eq!(
-            split(1_500, 1_500, 1_210),
-            [(true, 1_200, Some(11)), (false, 300, None)]
-        );
+        assert_eq!(split(1_500, 1_500, 1_210), [(true, 1_200, Some(11)), (false, 300, None)]);
         assert_eq!(split(0, 0, 13), []);
     }
 

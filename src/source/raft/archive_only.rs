@@ -26,10 +26,7 @@ const SYNC_EVERY: Duration = Duration::from_millis(50);
 const RETRY_AFTER: Duration = Duration::from_secs(3);
 
 fn not_configured() -> Fatal {
-    Fatal::new(
-        Cause::Usage,
-        "without a standby, --archive and --primary-endpoints are required",
-    )
+    Fatal::new(Cause::Usage, "without a standby, --archive and --primary-endpoints are required")
 }
 
 impl ActiveLearner<'_> {
@@ -39,12 +36,7 @@ impl ActiveLearner<'_> {
         member: MemberId,
         inbox: mpsc::Receiver<Inbound>,
     ) -> Result<Stop, Stop> {
-        let archiver = self
-            .context
-            .control
-            .archiver
-            .get()
-            .ok_or_else(not_configured)?;
+        let archiver = self.context.control.archiver.get().ok_or_else(not_configured)?;
         let position = self
             .context
             .unless_stopped(self.find_position(archiver, member))
@@ -93,12 +85,7 @@ impl ActiveLearner<'_> {
         {
             return Ok(saved);
         }
-        let primary = self
-            .context
-            .config
-            .primary
-            .as_ref()
-            .ok_or_else(not_configured)?;
+        let primary = self.context.config.primary.as_ref().ok_or_else(not_configured)?;
         loop {
             let query =
                 async { Position::current(&primary.connect(Role::PRIMARY).await?, member).await };
@@ -120,10 +107,7 @@ impl ActiveLearner<'_> {
     ) -> Result<(), Fatal> {
         let mut tap = self.tap_at(cluster, &position)?;
         let mut synced = 0;
-        while let Some(Some(first)) = self
-            .context
-            .unless_stopped(channels.deliveries.recv())
-            .await
+        while let Some(Some(first)) = self.context.unless_stopped(channels.deliveries.recv()).await
         {
             let mut next = Some(first);
             let mut snapshot = None;
@@ -137,10 +121,7 @@ impl ActiveLearner<'_> {
                         snapshot = Some(installed);
                     }
                     Delivery::LogFromStart(_) => {
-                        return Err(Fatal::new(
-                            Cause::Failed,
-                            "the learner has lost its position",
-                        ));
+                        return Err(Fatal::new(Cause::Failed, "the learner has lost its position"));
                     }
                 }
                 next = channels.deliveries.try_recv().ok();
@@ -167,7 +148,6 @@ impl ActiveLearner<'_> {
             .filter_map(|version| Version::parse(version))
             .map(VersionRange::exactly)
             .reduce(VersionRange::union);
-        self.tap(timeline, at.learner, at.end.clone(), versions)
-            .ok_or_else(not_configured)
+        self.tap(timeline, at.learner, at.end.clone(), versions).ok_or_else(not_configured)
     }
 }

@@ -30,18 +30,13 @@ pub(super) struct Position {
 }
 
 fn unusable(directory: &Path, error: &io::Error) -> Fatal {
-    let remedy = if matches!(
-        error.kind(),
-        ErrorKind::InvalidData | ErrorKind::UnexpectedEof
-    ) {
+    let remedy = if matches!(error.kind(), ErrorKind::InvalidData | ErrorKind::UnexpectedEof) {
         "if the file is damaged, delete it to start a new timeline"
     } else {
         "check the permissions and free space of --data-dir"
     };
-    let text = message![
-        format!("cannot use {}: {error}", directory.join(FILE).display()),
-        hint = remedy
-    ];
+    let text =
+        message![format!("cannot use {}: {error}", directory.join(FILE).display()), hint = remedy];
     Fatal::new(Cause::DataDir, text)
 }
 
@@ -91,9 +86,7 @@ impl Position {
             fs::rename(partial, owned.join(FILE))?;
             File::open(owned)?.sync_all()
         });
-        task.await
-            .map_err(|_| Fatal::panicked())?
-            .map_err(|error| unusable(directory, &error))
+        task.await.map_err(|_| Fatal::panicked())?.map_err(|error| unusable(directory, &error))
     }
 
     pub(super) fn outdated(directory: &Path) -> Fatal {
@@ -122,10 +115,7 @@ impl Position {
         let index = RaftIndex(member.status().await?.raft_applied_index());
         let term = member.status().await?.raft_term();
         if term != before.raft_term() || members != member.member_list().await? {
-            return Err(Fatal::new(
-                Cause::Failed,
-                "the primary's leader or members are changing",
-            ));
+            return Err(Fatal::new(Cause::Failed, "the primary's leader or members are changing"));
         }
         if !members.iter().any(|member| member.id == learner) {
             let text = message![

@@ -66,16 +66,11 @@ impl ActiveLearner<'_> {
             .chain(running(&self.transport))
             .reduce(VersionRange::union)?;
         let connect = Box::new(move || {
-            control
-                .with_discovered(primary.clone())
-                .cluster(Role::PRIMARY, Duration::ZERO)
+            control.with_discovered(primary.clone()).cluster(Role::PRIMARY, Duration::ZERO)
         });
         let identity = Identity::Learner(learner);
-        let source = LogSource {
-            timeline,
-            learner,
-            snapshots: Arc::new(LivePrimary { connect, identity }),
-        };
+        let source =
+            LogSource { timeline, learner, snapshots: Arc::new(LivePrimary { connect, identity }) };
         let recorder = Arc::new(Mutex::new(Recorder::new(archiver, source, end, versions)));
         let confirm_loop = keep_confirming(
             Arc::clone(&recorder),
@@ -83,19 +78,14 @@ impl ActiveLearner<'_> {
             self.transport.clone(),
         );
         let _confirm_task = AbortOnDropHandle::new(tokio::spawn(confirm_loop));
-        Some(ArchiveTap {
-            recorder,
-            _confirm_task,
-        })
+        Some(ArchiveTap { recorder, _confirm_task })
     }
 }
 
 fn running(transport: &Transport) -> Option<VersionRange> {
     let at_join = transport.versions().map(|versions| versions.server);
     let versions = transport.voter_versions().into_iter().chain(at_join);
-    versions
-        .map(VersionRange::exactly)
-        .reduce(VersionRange::union)
+    versions.map(VersionRange::exactly).reduce(VersionRange::union)
 }
 
 async fn keep_confirming(
@@ -132,12 +122,8 @@ fn current_commit_index(facts: &InstanceFacts) -> Option<CommitIndex> {
     let (since, heard) = learner.following_since.zip(learner.last_heard)?;
     // A learner that waits for its standby gets heartbeats, but no new commit index.
     let is_receiving = facts.replica.write_error.borrow().is_none()
-        && learner
-            .behind_since
-            .is_none_or(|since| since.elapsed() < 4 * CONFIRM_EVERY);
+        && learner.behind_since.is_none_or(|since| since.elapsed() < 4 * CONFIRM_EVERY);
     let is_current = heard >= since + COMMIT_INDEX_KNOWN_AFTER && heard.elapsed() < CONFIRM_EVERY;
-    (is_receiving && is_current).then(|| CommitIndex {
-        index: RaftIndex(facts.committed()),
-        heard_at: heard,
-    })
+    (is_receiving && is_current)
+        .then(|| CommitIndex { index: RaftIndex(facts.committed()), heard_at: heard })
 }

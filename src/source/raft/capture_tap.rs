@@ -22,10 +22,7 @@ impl ActiveLearner<'_> {
             return Ok(());
         };
         if state.capture.is_none() {
-            let us = Metadata {
-                member: state.member,
-                cluster: checkpoint.primary,
-            };
+            let us = Metadata { member: state.member, cluster: checkpoint.primary };
             // A log belongs to one learner, and each move between sites brings a new one.
             let directory = if self.context.config.topology().follows_roles {
                 path.join(us.member.to_string())
@@ -34,10 +31,7 @@ impl ActiveLearner<'_> {
             };
             tracing::info!(directory = %directory.display(), "capturing the log");
             let capture = Capture::start(directory, us).map_err(|error| {
-                Fatal::new(
-                    Cause::Failed,
-                    format!("cannot start the capture thread: {error}"),
-                )
+                Fatal::new(Cause::Failed, format!("cannot start the capture thread: {error}"))
             })?;
             state.capture = Some(capture);
         }

@@ -31,10 +31,7 @@ impl ActiveLearner<'_> {
         standby.cluster().find_reachable_endpoint().await.ok()?;
         let stream = &self.context.config.replica.stream;
         // Errors are ignored, as the next attempt follows within seconds.
-        let primary = find_checkpoint(standby.cluster(), stream)
-            .await
-            .ok()??
-            .primary;
+        let primary = find_checkpoint(standby.cluster(), stream).await.ok()??.primary;
         let urls: Vec<String> = senders
             .into_iter()
             .filter(|sender| sender.cluster == primary)
@@ -83,11 +80,7 @@ pub(super) async fn client_urls(
 
 /// The voters' client URLs in the member list, except those that would give up TLS.
 pub(super) fn advertised_urls(transport: &Transport, configured: &ClusterConfig) -> Vec<String> {
-    let voters = transport
-        .members()
-        .into_iter()
-        .filter(|member| !member.is_learner);
+    let voters = transport.members().into_iter().filter(|member| !member.is_learner);
     let urls = voters.flat_map(|member| member.client_urls);
-    urls.filter(|url| is_as_secure(url, &configured.endpoints))
-        .collect()
+    urls.filter(|url| is_as_secure(url, &configured.endpoints)).collect()
 }

@@ -134,10 +134,7 @@ mod tests {
     use super::*;
 
     fn put(version: i64) -> Latest {
-        Latest::Events(vec![KeyValue {
-            version,
-            ..KeyValue::default()
-        }])
+        Latest::Events(vec![KeyValue { version, ..KeyValue::default() }])
     }
 
     /// The members whose snapshot is refused, of a primary with `voters`.

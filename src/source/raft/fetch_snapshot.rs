@@ -94,10 +94,7 @@ pub(crate) async fn fetch(
 ) -> Result<DatabaseOrigin, Fatal> {
     let mut causes = Vec::new();
     for endpoint in &primary.endpoints {
-        let member = ClusterConfig {
-            endpoints: vec![endpoint.clone()],
-            ..primary.clone()
-        };
+        let member = ClusterConfig { endpoints: vec![endpoint.clone()], ..primary.clone() };
         match fetch_from(&member, file, freshness, bytes_max).await {
             Ok(origin) => return Ok(origin),
             Err(fatal) => causes.push(fatal.message),
@@ -192,10 +189,7 @@ async fn fetch_from(
         cluster: before.cluster,
         metadata: Some(MemberMetadata {
             members: before.members,
-            term: term.map(|term| KnownTerm {
-                first: before.applied,
-                term,
-            }),
+            term: term.map(|term| KnownTerm { first: before.applied, term }),
         }),
     })
 }
@@ -245,10 +239,7 @@ impl MemberStatus {
 impl DatabaseOrigin {
     /// The origin of a saved snapshot, of which only the cluster id is known.
     pub fn of(cluster: ClusterId) -> Self {
-        Self {
-            cluster,
-            metadata: None,
-        }
+        Self { cluster, metadata: None }
     }
 
     /// The last entry that the database is known to contain.
@@ -276,8 +267,7 @@ impl DatabaseOrigin {
     }
 
     pub fn member_ids(&self, contents: &Contents) -> MemberIds {
-        self.reported_member_ids()
-            .unwrap_or_else(|| contents.member_ids())
+        self.reported_member_ids().unwrap_or_else(|| contents.member_ids())
     }
 
     /// The voters and the learners, as the running member reported them.
@@ -289,23 +279,11 @@ impl DatabaseOrigin {
     fn target(&self, path: &Path, raft: &RaftPosition) -> Result<SnapshotFile, Fatal> {
         let MemberIds { voters, learners } = self.reported_member_ids().unwrap_or_default();
         let LastEntry { term, index } = self.last_entry(raft)?;
-        Ok(SnapshotFile {
-            path: path.to_owned(),
-            index,
-            term,
-            voters,
-            learners,
-        })
+        Ok(SnapshotFile { path: path.to_owned(), index, term, voters, learners })
     }
 
     pub fn voters<'a>(&'a self, contents: &'a Contents) -> impl Iterator<Item = &'a Member> {
-        let reported = self
-            .metadata
-            .as_ref()
-            .and_then(|metadata| metadata.members.as_ref());
-        reported
-            .unwrap_or(&contents.cluster.members)
-            .iter()
-            .filter(|member| !member.is_learner)
+        let reported = self.metadata.as_ref().and_then(|metadata| metadata.members.as_ref());
+        reported.unwrap_or(&contents.cluster.members).iter().filter(|member| !member.is_learner)
     }
 }

@@ -30,12 +30,7 @@ impl ActiveLearner<'_> {
     /// waits for the transfer. The stall is visible only at the leader's client URL.
     pub(super) async fn abort_stalling_transfers(&self) -> Infallible {
         if let Some(members) = self.context.primary_members() {
-            join_all(
-                members
-                    .each()
-                    .map(|member| self.abort_transfer_if_stalled(member)),
-            )
-            .await;
+            join_all(members.each().map(|member| self.abort_transfer_if_stalled(member))).await;
         }
         std::future::pending().await
     }
@@ -57,8 +52,7 @@ impl ActiveLearner<'_> {
                 Ok(member) => seen.extend(member),
                 // A stalled member other than the leader must not abort every transfer.
                 Err(stalled) if seen.iter().eq([&leader]) => {
-                    self.transport
-                        .fail_snapshot(leader, Message::plain(stalled));
+                    self.transport.fail_snapshot(leader, Message::plain(stalled));
                 }
                 Err(_) => {
                     tracing::debug!(endpoint = endpoint.endpoint(), "a member is not responding");
@@ -78,15 +72,10 @@ impl ActiveLearner<'_> {
             remedy
         ];
         tracing::warn!("{message}");
-        let step = message![
-            "waiting for a snapshot of the primary",
-            hint = "if none arrives, ",
-            remedy
-        ];
+        let step =
+            message!["waiting for a snapshot of the primary", hint = "if none arrives, ", remedy];
         self.context.control.report(Event::WaitsForSnapshot(step));
-        self.context
-            .unless_stopped(channels.deliveries.recv())
-            .await?
+        self.context.unless_stopped(channels.deliveries.recv()).await?
     }
 
     /// Installs a snapshot. Returns early if the learner stops.
@@ -106,11 +95,7 @@ impl ActiveLearner<'_> {
             voters: at.members.voters,
             learners: at.members.learners,
         };
-        let rules = state
-            .apply_rules
-            .borrow()
-            .clone()
-            .and_then(|current| current.rules());
+        let rules = state.apply_rules.borrow().clone().and_then(|current| current.rules());
         let rules = match rules {
             Ok(rules) => rules,
             Err(error) => return Break(Stop::Halt(Halt::new(Cause::Halted, &error))),
@@ -147,11 +132,7 @@ impl ActiveLearner<'_> {
         &self,
         replica: &mut Replica<EtcdStandby>,
     ) -> ControlFlow<Stop> {
-        match self
-            .context
-            .unless_stopped(replica.reset_to_log_start())
-            .await
-        {
+        match self.context.unless_stopped(replica.reset_to_log_start()).await {
             Some(Ok(())) => Continue(()),
             Some(Err(error)) => Break(Stop::Halt(Halt::new(error.cause(), &error))),
             None => Break(Stop::Cancelled),

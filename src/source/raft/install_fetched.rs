@@ -78,9 +78,7 @@ impl ActiveLearner<'_> {
         };
         let step = "fetching a snapshot of the primary to compare with the standby";
         tracing::info!(event = "fetching-snapshot", "{step}");
-        self.context
-            .control
-            .report(Event::WaitsForSnapshot(step.into()));
+        self.context.control.report(Event::WaitsForSnapshot(step.into()));
         let data_dir = &self.context.config.data_dir;
         unfinished_snapshot::discard(data_dir).await;
         let diverged = DivergedMembers::find(&primary).await;
@@ -146,10 +144,7 @@ impl ActiveLearner<'_> {
         ))
         .await;
         let target = with_root_hint(primary, fetched).await?;
-        Ok(Fetched {
-            _file: file,
-            target,
-        })
+        Ok(Fetched { _file: file, target })
     }
 
     /// How to get past a halt at an entry.

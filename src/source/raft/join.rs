@@ -76,16 +76,10 @@ impl ActiveLearner<'_> {
         let mut backoff = Backoff::new(FIRST_WAIT, LONGEST_WAIT);
         loop {
             let request = look_up_and_publish(self.peers, self.context.facts());
-            let lookup = self
-                .context
-                .unless_stopped(request)
-                .await
-                .ok_or(Stop::Cancelled)?;
+            let lookup = self.context.unless_stopped(request).await.ok_or(Stop::Cancelled)?;
             if let Err(JoinError::NoAnswer(_) | JoinError::NotDiscovered(_)) = &lookup
-                && let Some(Some(found)) = self
-                    .context
-                    .unless_stopped(self.find_through_inbound_peers())
-                    .await
+                && let Some(Some(found)) =
+                    self.context.unless_stopped(self.find_through_inbound_peers()).await
             {
                 return Ok(found);
             }
@@ -96,9 +90,7 @@ impl ActiveLearner<'_> {
                 // The previously active instance has had the voter removed.
                 Ok(Lookup::NotListed { .. }) if *self.transport.is_voter().borrow() => {
                     let why = "it had been promoted to a voter".to_owned();
-                    return Err(removed(&self.context.config, &self.transport, why)
-                        .await
-                        .into());
+                    return Err(removed(&self.context.config, &self.transport, why).await.into());
                 }
                 Ok(Lookup::NotListed { cluster, members }) => {
                     let advice = async {
@@ -116,10 +108,7 @@ impl ActiveLearner<'_> {
                             }
                         }
                     };
-                    self.context
-                        .unless_stopped(advice)
-                        .await
-                        .ok_or(Stop::Cancelled)?
+                    self.context.unless_stopped(advice).await.ok_or(Stop::Cancelled)?
                 }
                 Err(JoinError::Voter { found, .. }) => return Ok(*found),
                 Err(error) => match join_cause(&error) {
@@ -132,10 +121,7 @@ impl ActiveLearner<'_> {
                 tracing::info!("releasing the lock, because a passive instance can take over");
                 return Err(Stop::Yield);
             }
-            self.context
-                .unless_stopped(sleep(backoff.next_wait()))
-                .await
-                .ok_or(Stop::Cancelled)?;
+            self.context.unless_stopped(sleep(backoff.next_wait())).await.ok_or(Stop::Cancelled)?;
         }
     }
 
@@ -204,16 +190,14 @@ pub(super) async fn primary_connection_flags(
     members: &[Member],
 ) -> ConnectionFlags {
     let known = config.primary.as_ref();
-    let mut flags = known.map_or_else(ConnectionFlags::default, |known| {
-        known.connection_flags.clone()
-    });
+    let mut flags =
+        known.map_or_else(ConnectionFlags::default, |known| known.connection_flags.clone());
     if flags.endpoints.is_empty() {
         let urls = members.iter().flat_map(|member| &member.client_urls);
         flags.endpoints = urls.cloned().collect();
     }
-    let session = known
-        .map(|known| known.session.clone())
-        .unwrap_or_else(|| AuthSession::new(None));
+    let session =
+        known.map(|known| known.session.clone()).unwrap_or_else(|| AuthSession::new(None));
     let members = MemberClients::new(flags.endpoints.clone(), &session);
     flags.user = members.requires_password().await.then(|| "root".to_owned());
     flags
@@ -250,11 +234,9 @@ fn join_cause(error: &JoinError) -> Option<Cause> {
         }
         // If every URL responds, but not as a peer does, the URLs are wrong: client URLs, for
         // example.
-        JoinError::NoAnswer(causes) => causes
-            .0
-            .iter()
-            .all(|failed| !failed.error.is_temporary())
-            .then_some(Cause::NotAPeer),
+        JoinError::NoAnswer(causes) => {
+            causes.0.iter().all(|failed| !failed.error.is_temporary()).then_some(Cause::NotAPeer)
+        }
     }
 }
 
@@ -262,11 +244,7 @@ fn join_cause(error: &JoinError) -> Option<Cause> {
 pub async fn look_up(peers: &RaftSettings) -> Result<Lookup, JoinError> {
     let tls = peers.tls.as_ref();
     let own_url = &peers.advertise;
-    let urls = peers
-        .urls
-        .get(None)
-        .await
-        .map_err(JoinError::NotDiscovered)?;
+    let urls = peers.urls.get(None).await.map_err(JoinError::NotDiscovered)?;
     let found = member_lookup::find_self(tls, &urls, own_url, JOIN_TIMEOUT).await;
     // The members may have been replaced. The next attempt uses the new ones.
     if found.is_err()
@@ -290,9 +268,7 @@ async fn look_up_and_publish(
         Err(JoinError::NotDiscovered(why)) => Reach::Silent(why.clone().without_id()),
         Ok(_) | Err(_) => Reach::Serving,
     };
-    facts
-        .checks
-        .send_modify(|checks| checks.primary_peers = reach);
+    facts.checks.send_modify(|checks| checks.primary_peers = reach);
     found
 }
 

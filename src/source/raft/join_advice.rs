@@ -26,12 +26,7 @@ impl ToMessage for NotListed<'_> {
     fn to_message(&self) -> Message {
         let cluster = self.cluster;
         let url = self.url;
-        let Connections {
-            primary,
-            stream,
-            peer_urls,
-            ..
-        } = self.connections;
+        let Connections { primary, stream, peer_urls, .. } = self.connections;
         let mut advice = message!["no member of the primary {cluster} has the peer URL {url}"];
         let Some(learner) = self.members.iter().find(|member| member.is_learner) else {
             let add = self.connections.connect(Command::add_learner());
@@ -40,9 +35,7 @@ impl ToMessage for NotListed<'_> {
         };
         let id = learner.id;
         let urls = learner.peer_urls.join(",").escaped();
-        advice.push(&format!(
-            ", and learner {id} with {urls} occupies the learner slot"
-        ));
+        advice.push(&format!(", and learner {id} with {urls} occupies the learner slot"));
         let host = url.rsplit_once(':').map_or(url, |(host, _)| host);
         let listen_url = format!("{host}:{}", self.listen_port);
         if learner.peer_urls.contains(&listen_url) {
@@ -54,18 +47,11 @@ impl ToMessage for NotListed<'_> {
         }
         if !self.is_waiting {
             let replace = primary.set_urls(self.version, id, stream, peer_urls);
-            advice.push(&message![
-                hint = "if that learner is this instance, run ",
-                replace
-            ]);
+            advice.push(&message![hint = "if that learner is this instance, run ", replace]);
         }
         let add = primary.add_urls(self.version, learner, stream, url);
-        message![
-            advice,
-            hint = "if that learner is another instance of this stream, ",
-            add
-        ]
-        .with_id("learner-slot-occupied")
+        message![advice, hint = "if that learner is another instance of this stream, ", add]
+            .with_id("learner-slot-occupied")
     }
 }
 
@@ -130,18 +116,13 @@ mod tests {
     fn a_mistyped_port_is_pointed_out_first() {
         let advice = active_advice(&[member(2, "http://us:2391", true)], "3.7.0", false);
         let first = advice.split("; hint: ").nth(1).unwrap();
-        assert!(
-            first.contains("--advertise-peer-url=http://us:2391"),
-            "{advice}"
-        );
+        assert!(first.contains("--advertise-peer-url=http://us:2391"), "{advice}");
     }
 
     #[test]
     fn member_update_is_advised_only_if_the_version_keeps_the_learner_flag() {
-        let members = [
-            member(1, "http://a:2380", false),
-            member(0xabc, "http://localhost:2390", true),
-        ];
+        let members =
+            [member(1, "http://a:2380", false), member(0xabc, "http://localhost:2390", true)];
         let beginning = "no member of the primary c has the peer URL http://us:2390, and learner \
                          abc with http://localhost:2390 occupies the learner slot; hint: if that \
                          learner is this instance, run `etcdctl --endpoints=http://a:2379 member ";
@@ -170,10 +151,7 @@ mod tests {
         for (release, restarts) in [("3.4.45", true), ("3.7.0", false)] {
             let said = advice(&members, release, false, true);
             assert_eq!(said.matches("--peer-urls=").count(), 1, "{said}");
-            assert!(
-                said.contains("=http://writer:2390,http://us:2390`"),
-                "{said}"
-            );
+            assert!(said.contains("=http://writer:2390,http://us:2390`"), "{said}");
             assert_eq!(said.contains("start"), restarts, "{said}");
         }
     }

@@ -64,10 +64,7 @@ impl PrimaryVersion {
 
     /// The initial versions, before any member is queried again.
     pub(super) fn initial_versions(self) -> MemberVersions {
-        MemberVersions {
-            running: VersionRange::exactly(self.version),
-            responses: Vec::new(),
-        }
+        MemberVersions { running: VersionRange::exactly(self.version), responses: Vec::new() }
     }
 
     /// Queries a member's version whenever it becomes unknown, until the replica drops the receiver
@@ -136,9 +133,7 @@ impl VersionQuery {
     fn has_other_leader(&self, member: MemberId, queried_at: Instant) -> bool {
         let learner = self.learner.borrow();
         learner.leader.is_some_and(|leader| leader != member)
-            && learner
-                .last_heard
-                .is_some_and(|heard| heard > queried_at + GONE_AFTER / 2)
+            && learner.last_heard.is_some_and(|heard| heard > queried_at + GONE_AFTER / 2)
     }
 
     /// Queries a member's version until it is confirmed, or the member counts as gone.
@@ -156,11 +151,7 @@ impl VersionQuery {
             let is_gone = runs.is_none() && began.elapsed() > GONE_AFTER;
             let is_outvoted = !started.is_logged || self.has_other_leader(member, began);
             if runs.is_some() && runs == last || is_gone && is_outvoted {
-                return VersionResponse {
-                    member,
-                    runs,
-                    queried_at: commit_index,
-                };
+                return VersionResponse { member, runs, queried_at: commit_index };
             }
             if is_gone && !std::mem::replace(&mut has_warned, true) {
                 tracing::warn!(
@@ -170,12 +161,7 @@ impl VersionQuery {
                 );
             }
             last = runs.or(last);
-            sleep(if runs.is_some() {
-                CONFIRMED_AFTER
-            } else {
-                RETRY_INTERVAL
-            })
-            .await;
+            sleep(if runs.is_some() { CONFIRMED_AFTER } else { RETRY_INTERVAL }).await;
         }
     }
 }

@@ -61,10 +61,7 @@ impl PeerListener {
                 done => break done?,
             }
         };
-        Ok(Self {
-            state: Mutex::new(State::Bound(socket)),
-            closed: CancellationToken::new(),
-        })
+        Ok(Self { state: Mutex::new(State::Bound(socket)), closed: CancellationToken::new() })
     }
 
     /// Starts accepting connections for `transport`, unless the port is already open.

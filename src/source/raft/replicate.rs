@@ -104,14 +104,9 @@ impl ActiveLearner<'_> {
         let transport = self.transport.clone();
         let mut learner = Learner::new(member, limit, transport, channels);
         if let Some(start) = start {
-            learner
-                .follow(start)
-                .map_err(|error| Fatal::new(Cause::Failed, error))?;
+            learner.follow(start).map_err(|error| Fatal::new(Cause::Failed, error))?;
         }
-        let channels = LearnerChannels {
-            deliveries,
-            durable,
-        };
+        let channels = LearnerChannels { deliveries, durable };
         Ok((learner, channels))
     }
 
@@ -132,11 +127,7 @@ impl ActiveLearner<'_> {
                 self.await_snapshot(channels).await
             };
             let (result, installed) = match delivery {
-                Some(Delivery::Snapshot {
-                    database,
-                    at,
-                    installed,
-                }) => {
+                Some(Delivery::Snapshot { database, at, installed }) => {
                     let result = self.install(state, replica, database, at, channels).await;
                     (result, installed)
                 }
@@ -225,11 +216,7 @@ impl ActiveLearner<'_> {
     async fn publish_other_instances(&self, learner: MemberId) -> Infallible {
         loop {
             let urls = self.other_instances(&self.transport.members(), learner);
-            self.context
-                .control
-                .replica
-                .other_instances
-                .send_replace(urls);
+            self.context.control.replica.other_instances.send_replace(urls);
             tokio::time::sleep(CHECK_EVERY).await;
         }
     }

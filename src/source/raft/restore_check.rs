@@ -37,11 +37,7 @@ impl ActiveLearner<'_> {
             RecordedLearner::Member(former) if former == us => None,
             RecordedLearner::Member(former) => {
                 let query = self.query_former_member(joined, former);
-                let history = self
-                    .context
-                    .unless_stopped(query)
-                    .await
-                    .ok_or(Stop::Cancelled)??;
+                let history = self.context.unless_stopped(query).await.ok_or(Stop::Cancelled)??;
                 self.context.contacting("contacting the standby");
                 learner::check_member_history(us, former, index, history)
             }
@@ -49,10 +45,7 @@ impl ActiveLearner<'_> {
         };
         Ok(evidence.map(|evidence| crate::NewHistory {
             evidence: evidence.to_string(),
-            halt: Halt::new(
-                Cause::ForeignCheckpoint,
-                &learner::LearnerError::from(evidence),
-            ),
+            halt: Halt::new(Cause::ForeignCheckpoint, &learner::LearnerError::from(evidence)),
             needs_restart: false,
         }))
     }
@@ -81,9 +74,7 @@ impl ActiveLearner<'_> {
             }
             // Another instance may be able to reach members that know the former member id.
             let step = "checking whether the primary still has the standby's history";
-            self.context
-                .control
-                .report(Event::WaitsForPrimary(step.into()));
+            self.context.control.report(Event::WaitsForPrimary(step.into()));
             tokio::time::sleep(backoff.next_wait()).await;
         }
     }

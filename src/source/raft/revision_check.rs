@@ -110,9 +110,7 @@ fn publish_members(
     let urls = discover_urls::advertised_urls(transport, client);
     let in_use = control.with_discovered(client.clone()).endpoints;
     if urls.iter().any(|url| in_use.contains(url)) {
-        control
-            .primary_members
-            .send_replace(Some(MemberUrls { cluster, urls }));
+        control.primary_members.send_replace(Some(MemberUrls { cluster, urls }));
     }
 }
 
@@ -156,9 +154,5 @@ fn warn_of_outdated_endpoints(urls: &[String]) {
         hint = "update the option or repair the proxy, because promote and switch use only the \
                 configured URLs"
     ];
-    tracing::warn!(
-        event = "primary-endpoints-outdated",
-        members = urls.join(","),
-        "{message}"
-    );
+    tracing::warn!(event = "primary-endpoints-outdated", members = urls.join(","), "{message}");
 }

@@ -63,13 +63,7 @@ impl<'a> RaftSession<'a> {
             Err(unknown) => return Err(unknown.into()),
         };
         learner.check_standby_is_not_primary(&joined)?;
-        Ok(Self {
-            learner,
-            joined,
-            version,
-            inbox: Some(inbox),
-            tasks: JoinSet::new(),
-        })
+        Ok(Self { learner, joined, version, inbox: Some(inbox), tasks: JoinSet::new() })
     }
 
     /// Connects the transport to the members, and starts checking their revisions and versions.
@@ -81,25 +75,18 @@ impl<'a> RaftSession<'a> {
             let transport = transport.clone();
             let control = Arc::clone(&context.control);
             let primary = joined.identity.cluster;
-            self.tasks
-                .spawn(revision_check::watch(client, primary, transport, control));
+            self.tasks.spawn(revision_check::watch(client, primary, transport, control));
         }
-        let (rules_sender, apply_rules) = watch::channel(Ok(ApplyRules::ByMemberVersions(
-            self.version.initial_versions(),
-        )));
+        let (rules_sender, apply_rules) =
+            watch::channel(Ok(ApplyRules::ByMemberVersions(self.version.initial_versions())));
         transport.join(joined.identity, joined.members.clone(), joined.versions);
         let unknown = context.facts().replica.unknown_versions.subscribe();
         let version_query = VersionQuery {
             transport: transport.clone(),
             learner: context.facts().learner.subscribe(),
         };
-        self.tasks
-            .spawn(self.version.follow(version_query, unknown, rules_sender));
-        ReplicationState {
-            member: joined.identity.us,
-            apply_rules,
-            capture: None,
-        }
+        self.tasks.spawn(self.version.follow(version_query, unknown, rules_sender));
+        ReplicationState { member: joined.identity.us, apply_rules, capture: None }
     }
 
     async fn run(&mut self, replica: &mut Replica<EtcdStandby>) -> Result<Stop, Stop> {
@@ -135,9 +122,7 @@ impl Session for RaftSession<'_> {
             member: Some(identity.us),
             rules: self.version.rules,
             sees_all_revisions: true,
-            other_instances: self
-                .learner
-                .other_instances(&self.joined.members, identity.us),
+            other_instances: self.learner.other_instances(&self.joined.members, identity.us),
             silence_max: Some(SILENCE_MAX),
         }
     }
@@ -150,19 +135,10 @@ impl Session for RaftSession<'_> {
         let Some(inbox) = self.inbox.take() else {
             return Stop::Yield;
         };
-        let Enrollment {
-            identity,
-            members,
-            versions,
-            ..
-        } = &self.joined;
-        self.learner
-            .transport
-            .join(*identity, members.clone(), *versions);
-        let (Ok(stop) | Err(stop)) = self
-            .learner
-            .archive(identity.cluster, identity.us, inbox)
-            .await;
+        let Enrollment { identity, members, versions, .. } = &self.joined;
+        self.learner.transport.join(*identity, members.clone(), *versions);
+        let (Ok(stop) | Err(stop)) =
+            self.learner.archive(identity.cluster, identity.us, inbox).await;
         stop
     }
 

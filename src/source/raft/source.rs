@@ -59,10 +59,7 @@ impl RaftSource {
             ..peer::TransportConfig::default()
         });
         let log_retention_poll = context.config.primary.as_ref().map(|primary| {
-            context
-                .facts()
-                .proof
-                .send_replace(Some(RevisionVerifier::default()));
+            context.facts().proof.send_replace(Some(RevisionVerifier::default()));
             let primary = primary.cluster(Role::PRIMARY, Duration::ZERO);
             tokio::spawn(etcd_syncer_status::poll_log_retention(
                 Arc::clone(context.board()),
@@ -129,9 +126,7 @@ impl RaftSource {
             {
                 tracing::warn!("this passive instance would be unable to take over: {why}");
             }
-            let period = blocker
-                .as_ref()
-                .map_or(CHECK_URL_EVERY, |_| CHECK_MISSING_URL_EVERY);
+            let period = blocker.as_ref().map_or(CHECK_URL_EVERY, |_| CHECK_MISSING_URL_EVERY);
             facts.takeover_blocker.send_replace(blocker);
             sleep(period).await;
         }
@@ -150,11 +145,8 @@ impl Source for RaftSource {
         }
         // A transport serves one session. For another one, the source is opened again.
         let inbox = self.inbox.lock().await.take().ok_or(Stop::Yield)?;
-        let learner = ActiveLearner {
-            context,
-            peers: &self.peers,
-            transport: self.transport.clone(),
-        };
+        let learner =
+            ActiveLearner { context, peers: &self.peers, transport: self.transport.clone() };
         Ok(Box::new(RaftSession::join(learner, inbox).await?))
     }
 
@@ -188,11 +180,7 @@ impl Source for RaftSource {
     }
 
     async fn close(&self, outcome: Result<Outcome, Fatal>) -> Result<Outcome, Fatal> {
-        let Context {
-            config,
-            control,
-            stop,
-        } = &self.context;
+        let Context { config, control, stop } = &self.context;
         let was_active = self.inbox.lock().await.is_none();
         let outcome = match outcome {
             Ok(Outcome::LockLost | Outcome::Yielded) if was_active && self.is_voter() => {

@@ -39,14 +39,9 @@ fn count_other_voters(
     members: &[Member],
     reachable: &BTreeSet<MemberId>,
 ) -> OtherVoters {
-    let voters = members
-        .iter()
-        .filter(|member| !member.is_learner && member.id != us);
+    let voters = members.iter().filter(|member| !member.is_learner && member.id != us);
     let (up, down): (Vec<_>, Vec<_>) = voters.partition(|member| reachable.contains(&member.id));
-    OtherVoters {
-        up: up.len(),
-        down: down.len(),
-    }
+    OtherVoters { up: up.len(), down: down.len() }
 }
 
 #[cfg(test)]

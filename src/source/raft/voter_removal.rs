@@ -95,10 +95,7 @@ pub(super) async fn make_removal_durable(config: &Config, transport: &Transport)
     if let Some(us) = us.filter(|_| config.primary.is_some() && *transport.is_voter().borrow())
         && let Err(why) = remove(config, transport, us).await
     {
-        tracing::warn!(
-            reason = &*why,
-            "cannot confirm that the member removal is durable"
-        );
+        tracing::warn!(reason = &*why, "cannot confirm that the member removal is durable");
     }
 }
 
@@ -109,7 +106,7 @@ async fn remove(config: &Config, transport: &Transport, us: MemberId) -> Result<
     };
     if !transport.was_contacted() {
         return Err(
-            "no member of the primary has connected to this instance under that member id".into(),
+            "no member of the primary has connected to this instance under that member id".into()
         );
     }
     if !has_quorum_without(us, &transport.members(), &transport.reachable_members()) {
@@ -147,16 +144,10 @@ pub(super) async fn acknowledge_until_removed(
     stop: &CancellationToken,
 ) -> Result<Cause, Fatal> {
     transport.set_muted(true);
-    let why = transport
-        .identity()
-        .map(|identity| member_lookup::JoinError::Voter {
-            url: config.url(),
-            found: Box::new(Enrollment {
-                identity,
-                members: transport.members(),
-                versions: None,
-            }),
-        });
+    let why = transport.identity().map(|identity| member_lookup::JoinError::Voter {
+        url: config.url(),
+        found: Box::new(Enrollment { identity, members: transport.members(), versions: None }),
+    });
     let why = why.map(|why| why.to_message()).unwrap_or_default();
     let reason = config.connections().complete(&why);
     tracing::error!(event = reason.id(), %reason, "replication has halted");
@@ -184,8 +175,7 @@ impl ActiveLearner<'_> {
             transport: self.transport.clone(),
         }));
         self.transport.set_muted(true);
-        self.transport
-            .join(found.identity, found.members.clone(), found.versions);
+        self.transport.join(found.identity, found.members.clone(), found.versions);
         let context = self.context;
         let cause = acknowledge_until_removed(
             &context.config,

@@ -40,9 +40,5 @@ fn is_needed(joined: &Joined) -> bool {
     let transport = &joined.transport;
     let is_voter = *transport.is_voter().borrow() && transport.removed_by().borrow().is_none();
     is_voter
-        && is_needed_for_quorum(
-            joined.member,
-            &transport.members(),
-            &transport.reachable_members(),
-        )
+        && is_needed_for_quorum(joined.member, &transport.members(), &transport.reachable_members())
 }

@@ -35,9 +35,7 @@ pub struct ArchivedCluster {
 impl ArchivedCluster {
     /// `config` has the cluster's current endpoints.
     pub fn new(config: impl Fn() -> ClusterConfig + Send + Sync + 'static) -> Self {
-        Self {
-            config: Arc::new(config),
-        }
+        Self { config: Arc::new(config) }
     }
 }
 
@@ -79,12 +77,7 @@ impl CurrentPrimary for ArchivedCluster {
         known: Option<PolledUsers>,
         directory: &Path,
     ) -> Box<dyn UserPolls> {
-        Box::new(Polls::new(
-            Arc::clone(&self.config),
-            cluster,
-            known,
-            directory,
-        ))
+        Box::new(Polls::new(Arc::clone(&self.config), cluster, known, directory))
     }
 }
 
@@ -98,11 +91,7 @@ async fn resumable(
         position.timeline.cluster == primary.id
             && (0..=CATCH_UP_MAX).contains(&(head.0 - position.revision.0))
     });
-    let expect_lead = |lead| {
-        primary
-            .progress
-            .send_modify(|progress| progress.index_lead = lead)
-    };
+    let expect_lead = |lead| primary.progress.send_modify(|progress| progress.index_lead = lead);
     expect_lead(position.and_then(|position| position.index_lead));
     match primary.check_history().await {
         Ok(()) => Ok(position.map(|position| position.revision)),
@@ -157,10 +146,7 @@ async fn keep_reading(primary: WatchedPrimary, readings: watch::Sender<Option<Re
         sleep(READ_HEAD_EVERY).await;
         let queried_at = Instant::now();
         if let Ok(revision) = primary.head().await {
-            readings.send_replace(Some(Reading {
-                revision,
-                queried_at,
-            }));
+            readings.send_replace(Some(Reading { revision, queried_at }));
         }
     }
 }
@@ -174,9 +160,8 @@ impl EventStream for Events {
             return Ok(polled);
         }
         let revisions = loop {
-            if let Some(reading) = self
-                .awaited
-                .take_if(|reading| reading.revision <= self.delivered)
+            if let Some(reading) =
+                self.awaited.take_if(|reading| reading.revision <= self.delivered)
             {
                 self.is_confirmed = true;
                 return Ok(Delivery::Complete(reading.queried_at));
@@ -189,17 +174,12 @@ impl EventStream for Events {
                 taken = self.reader.take() => break taken.map_err(end_of)?,
             }
         };
-        let last = revisions
-            .last()
-            .map_or(self.delivered, |group| group.revision);
+        let last = revisions.last().map_or(self.delivered, |group| group.revision);
         self.delivered = last;
         self.primary.progress.send_modify(|progress| {
             progress.note_durable(last);
         });
-        let events = revisions
-            .into_iter()
-            .flat_map(|group| group.events)
-            .collect_vec();
+        let events = revisions.into_iter().flat_map(|group| group.events).collect_vec();
         let leases = self.leases.of_events(&events).await;
         Ok(Delivery::Revisions { events, leases })
     }
@@ -207,10 +187,7 @@ impl EventStream for Events {
 
 fn end_of(interruption: Interruption) -> WatchEnd {
     WatchEnd {
-        can_resume: !matches!(
-            interruption,
-            Interruption::NeedsCopy(_) | Interruption::Gap { .. }
-        ),
+        can_resume: !matches!(interruption, Interruption::NeedsCopy(_) | Interruption::Gap { .. }),
         error: interruption.into(),
     }
 }

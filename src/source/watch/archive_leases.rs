@@ -63,10 +63,7 @@ impl LeaseQueries {
             self.described.remove(id);
         }
         let ids = &attached | &detached;
-        let unknown = ids
-            .iter()
-            .copied()
-            .filter(|id| !self.recent.contains_key(id));
+        let unknown = ids.iter().copied().filter(|id| !self.recent.contains_key(id));
         let read = with_timeout(self.read_ttls(unknown.collect())).await;
         let read = self.or_start_over(read);
         self.recent.extend(read);
@@ -96,19 +93,14 @@ impl LeaseQueries {
         let listed = BTreeSet::from_iter(self.primary.cluster.leases().await?);
         self.described.retain(|id| listed.contains(id));
         let new = listed.difference(&self.described).copied();
-        let ttls = self
-            .read_ttls(new.take(TTLS_PER_POLL_MAX).collect())
-            .await?;
+        let ttls = self.read_ttls(new.take(TTLS_PER_POLL_MAX).collect()).await?;
         if ttls.is_empty() && self.known.as_ref() == Some(&listed) {
             return Ok(None);
         }
         let ids = listed.iter().map(|id| id.0).collect();
         self.described.extend(ttls.keys());
         self.known = Some(listed);
-        Ok(Some(Delivery::Leases {
-            listed: LeaseList { ids },
-            ttls: to_records(ttls.iter()),
-        }))
+        Ok(Some(Delivery::Leases { listed: LeaseList { ids }, ttls: to_records(ttls.iter()) }))
     }
 
     /// A deletion's event has no lease. The end of a lease deletes only that lease's keys, so one
@@ -132,14 +124,9 @@ impl LeaseQueries {
 
     async fn lease_before(&self, deletion: &KeyValue) -> Result<LeaseId, Failure> {
         // With `keys_only`, etcd 3.7 omits the lease.
-        let options = GetOptions::new()
-            .with_serializable()
-            .with_revision(deletion.mod_revision - 1);
-        let response = self
-            .primary
-            .cluster
-            .get_large(&deletion.key, options)
-            .await?;
+        let options =
+            GetOptions::new().with_serializable().with_revision(deletion.mod_revision - 1);
+        let response = self.primary.cluster.get_large(&deletion.key, options).await?;
         Ok(LeaseId(response.kvs().first().map_or(0, |key| key.lease())))
     }
 
@@ -161,8 +148,7 @@ impl LeaseQueries {
 }
 
 fn to_records<'a>(ttls: impl Iterator<Item = (&'a LeaseId, &'a i64)>) -> Vec<LeaseTtl> {
-    ttls.map(|(id, &seconds)| LeaseTtl { id: id.0, seconds })
-        .collect()
+    ttls.map(|(id, &seconds)| LeaseTtl { id: id.0, seconds }).collect()
 }
 
 async fn with_timeout<T>(query: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {

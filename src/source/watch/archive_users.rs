@@ -79,28 +79,16 @@ impl Polls {
         } else if let Some(why) = &self.poller.snapshot_error {
             return Err(Fatal::new(Cause::Failed, why.clone()));
         }
-        let lagging = || {
-            Fatal::new(
-                Cause::Failed,
-                "the snapshot is from a member that is behind",
-            )
-        };
+        let lagging = || Fatal::new(Cause::Failed, "the snapshot is from a member that is behind");
         let complete_at = self.complete_at.ok_or_else(lagging)?;
         self.primary = Some(primary);
-        Ok(PolledUsers {
-            auth: self.auth.clone(),
-            polled_at,
-            complete_at,
-        })
+        Ok(PolledUsers { auth: self.auth.clone(), polled_at, complete_at })
     }
 
     async fn last_index(&self, primary: &WatchedPrimary) -> Result<RaftIndex, Fatal> {
         let head = Head::read(&primary.cluster).await?;
         if head.cluster != self.cluster {
-            let other = Interruption::OtherCluster {
-                found: head.cluster,
-                expected: self.cluster,
-            };
+            let other = Interruption::OtherCluster { found: head.cluster, expected: self.cluster };
             return Err(other.into());
         }
         Ok(head.index)

@@ -27,10 +27,7 @@ impl ArchivedUpdates {
     pub fn new(state: &PrimaryState, is_same_history: bool) -> Self {
         Self {
             mirror: Mirror::new(state, None),
-            leases: state
-                .leases()
-                .map(|(id, lease)| (id, lease.ttl()))
-                .collect(),
+            leases: state.leases().map(|(id, lease)| (id, lease.ttl())).collect(),
             is_same_history,
         }
     }
@@ -82,9 +79,6 @@ impl ArchivedUpdates {
         ttls.extend(self.leases.iter().map(|(id, ttl)| (*id, Some(*ttl))));
         let mut parts = split_change(change_from_poll(&self.mirror.leases, ttls));
         parts.retain(|part| !part.is_empty());
-        parts
-            .into_iter()
-            .map(|part| self.mirror.update(part))
-            .collect()
+        parts.into_iter().map(|part| self.mirror.update(part)).collect()
     }
 }

@@ -52,15 +52,9 @@ impl WatchSession<'_> {
     async fn announce(&self, standby: &mut EtcdStandby) -> Result<bool, Failure> {
         let stream = &self.context.config.replica.stream;
         if self.context.facts().replica.follow.borrow().batches > 0 {
-            return LeaseSignal::Watching
-                .lower(standby, stream)
-                .await
-                .map(|()| false);
+            return LeaseSignal::Watching.lower(standby, stream).await.map(|()| false);
         }
-        LeaseSignal::Watching
-            .raise(standby, stream)
-            .await
-            .map(|()| true)
+        LeaseSignal::Watching.raise(standby, stream).await.map(|()| true)
     }
 
     /// True while a poll is under way for a command.
@@ -83,9 +77,6 @@ impl WatchSession<'_> {
         if progress.borrow().is_poll_requested || self.lacks_users(&progress.borrow()) {
             return Ok(true);
         }
-        LeaseSignal::Poll
-            .lower(standby, stream)
-            .await
-            .map(|()| false)
+        LeaseSignal::Poll.lower(standby, stream).await.map(|()| false)
     }
 }

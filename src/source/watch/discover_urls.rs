@@ -19,10 +19,7 @@ const POLL_EVERY: Duration = Duration::from_secs(2);
 /// Publishes the members' URLs when those in use are outdated. Runs until dropped.
 pub(super) async fn follow_members(configured: ClusterConfig, control: Arc<Control>) {
     let connect = |endpoints: Vec<String>| {
-        let client = ClusterConfig {
-            endpoints,
-            ..configured.clone()
-        };
+        let client = ClusterConfig { endpoints, ..configured.clone() };
         client.cluster(Role::PRIMARY, Duration::ZERO)
     };
     let mut in_use = connect(control.with_discovered(configured.clone()).endpoints);
@@ -77,10 +74,7 @@ async fn read(cluster: &Cluster) -> Result<Option<MemberUrls>, Failure> {
         let request =
             cluster.call(|to| async move { to.client.cluster_client().member_list().await });
         result = request.await.map(|response| {
-            let voters = response
-                .members()
-                .iter()
-                .filter(|member| !member.is_learner());
+            let voters = response.members().iter().filter(|member| !member.is_learner());
             let urls = voters
                 .flat_map(|member| member.client_urls())
                 .filter(|url| is_as_secure(url, cluster.endpoints()));

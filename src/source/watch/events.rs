@@ -127,10 +127,8 @@ pub(super) struct RevisionEvents {
 
 impl RevisionEvents {
     pub(super) fn bytes(&self) -> usize {
-        let events = self
-            .events
-            .iter()
-            .map(|event| EVENT_BYTES + event.key.len() + event.value.len());
+        let events =
+            self.events.iter().map(|event| EVENT_BYTES + event.key.len() + event.value.len());
         REVISION_BYTES + events.sum::<usize>()
     }
 
@@ -165,25 +163,17 @@ impl RevisionSequence {
         events: Vec<KeyValue>,
     ) -> Result<Vec<RevisionEvents>, Interruption> {
         let mut revisions = Vec::new();
-        for (revision, events) in &events
-            .into_iter()
-            .chunk_by(|event| Revision(event.mod_revision))
+        for (revision, events) in &events.into_iter().chunk_by(|event| Revision(event.mod_revision))
         {
             if revision < self.last || (revision == self.last && !self.repeats) {
                 continue;
             }
             if self.is_dense && revision.0 - 1 > self.last.0 {
-                return Err(Interruption::Gap {
-                    last: self.last,
-                    next: revision,
-                });
+                return Err(Interruption::Gap { last: self.last, next: revision });
             }
             self.last = revision;
             self.repeats = false;
-            revisions.push(RevisionEvents {
-                revision,
-                events: events.collect(),
-            });
+            revisions.push(RevisionEvents { revision, events: events.collect() });
         }
         Ok(revisions)
     }
@@ -193,10 +183,7 @@ impl RevisionSequence {
         (!self.is_dense && revision > self.last).then(|| {
             self.last = revision;
             self.repeats = false;
-            RevisionEvents {
-                revision,
-                events: Vec::new(),
-            }
+            RevisionEvents { revision, events: Vec::new() }
         })
     }
 }
@@ -206,23 +193,15 @@ mod tests {
     use super::*;
 
     fn accepted(is_dense: bool, responses: &[&[i64]]) -> Result<Vec<(i64, usize)>, Interruption> {
-        let mut sequence = RevisionSequence {
-            last: Revision(5),
-            repeats: true,
-            is_dense,
-        };
+        let mut sequence = RevisionSequence { last: Revision(5), repeats: true, is_dense };
         let mut all = Vec::new();
         for response in responses {
-            let events = response.iter().map(|&mod_revision| KeyValue {
-                mod_revision,
-                ..KeyValue::default()
-            });
+            let events = response
+                .iter()
+                .map(|&mod_revision| KeyValue { mod_revision, ..KeyValue::default() });
             all.extend(sequence.accept(events.collect())?);
         }
-        Ok(all
-            .iter()
-            .map(|group| (group.revision.0, group.events.len()))
-            .collect())
+        Ok(all.iter().map(|group| (group.revision.0, group.events.len())).collect())
     }
 
     #[test]
@@ -236,12 +215,8 @@ mod tests {
 
     #[test]
     fn only_a_prefix_may_skip_revisions() {
-        let gap = |last, next| {
-            Err(Interruption::Gap {
-                last: Revision(last),
-                next: Revision(next),
-            })
-        };
+        let gap =
+            |last, next| Err(Interruption::Gap { last: Revision(last), next: Revision(next) });
         assert_eq!(accepted(true, &[&[7]]), gap(5, 7));
         assert_eq!(accepted(true, &[&[5], &[6, 8]]), gap(6, 8));
         assert_eq!(accepted(false, &[&[7, 9]]), Ok(vec![(7, 1), (9, 1)]));

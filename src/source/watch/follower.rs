@@ -47,13 +47,7 @@ impl<'a> Follower<'a> {
         idle: IdleScope,
         updates: mpsc::UnboundedSender<Vec<Update>>,
     ) -> Self {
-        Self {
-            primary,
-            options,
-            mirror: Mutex::new(mirror),
-            idle: Mutex::new(idle),
-            updates,
-        }
+        Self { primary, options, mirror: Mutex::new(mirror), idle: Mutex::new(idle), updates }
     }
 
     /// Replicates until an error that reopening the watch cannot fix. `reader` is the watch that
@@ -116,10 +110,7 @@ impl<'a> Follower<'a> {
         if updates.is_empty() {
             return;
         }
-        if let Some(last) = updates
-            .iter()
-            .rfind(|update| update.change.has_auth_changes())
-        {
+        if let Some(last) = updates.iter().rfind(|update| update.change.has_auth_changes()) {
             progress.send_modify(|progress| progress.users_changed = last.position.index);
         }
         // A replica that has stopped reports the reason itself.
@@ -151,10 +142,7 @@ impl<'a> Follower<'a> {
                     // `self.primary` keeps the sender alive, so this returns only when the buffer
                     // has drained.
                     drop(
-                        progress
-                            .subscribe()
-                            .wait_for(|progress| progress.held_bytes <= half)
-                            .await,
+                        progress.subscribe().wait_for(|progress| progress.held_bytes <= half).await,
                     );
                 }
                 Interruption::Gap { last, .. } if last_gap.replace(last) == Some(last) => {
@@ -202,16 +190,12 @@ impl<'a> Follower<'a> {
             ));
         }
         primary.check_history().await?;
-        primary
-            .progress
-            .send_modify(|progress| progress.note_head(head, queried_at));
+        primary.progress.send_modify(|progress| progress.note_head(head, queried_at));
         let mut reader = match reader {
             Some(reader) => reader,
             None => self.resume(replicated, head).await?,
         };
-        primary
-            .progress
-            .send_modify(|progress| progress.error = None);
+        primary.progress.send_modify(|progress| progress.error = None);
         tracing::info!(
             revision = %replicated,
             endpoint = primary.cluster.endpoint(),
@@ -222,9 +206,7 @@ impl<'a> Follower<'a> {
         while self.mirror().revision() < head || !self.check_key_count(primary).await? {
             self.accept(reader.take().await?).await;
         }
-        primary
-            .progress
-            .send_modify(|progress| progress.verified = Some(head));
+        primary.progress.send_modify(|progress| progress.verified = Some(head));
         self.flush();
         if self.mirror().position().index.0 == 0 {
             // Send an empty update, so that the stream of an empty primary also counts as started.
@@ -273,16 +255,10 @@ impl<'a> Follower<'a> {
             return Reader::open(primary, Some(replicated)).await;
         }
         let mut reader = Reader::open(primary, Some(replicated)).await?;
-        let revisions = timeout(RESEND_TIMEOUT, reader.take())
-            .await
-            .unwrap_or(Ok(Vec::new()))?;
-        let repeated = revisions
-            .first()
-            .filter(|first| first.revision == replicated);
-        let is_same = repeated.map(|repeated| {
-            self.mirror()
-                .matches_last_revision(repeated, &primary.scope)
-        });
+        let revisions = timeout(RESEND_TIMEOUT, reader.take()).await.unwrap_or(Ok(Vec::new()))?;
+        let repeated = revisions.first().filter(|first| first.revision == replicated);
+        let is_same =
+            repeated.map(|repeated| self.mirror().matches_last_revision(repeated, &primary.scope));
         if is_same == Some(true) {
             self.accept(revisions).await;
             return Ok(reader);
@@ -291,18 +267,16 @@ impl<'a> Follower<'a> {
             drop(reader);
             primary.check_visible(replicated, usize::MAX).await?;
         }
-        Err(
-            if is_same.is_some() && primary.has_revision(previous).await? {
-                Interruption::NewHistory(
-                    message!["revision {replicated} has different events on the primary"]
-                        .with_id("history-other-events"),
-                )
-            } else {
-                Interruption::NeedsCopy(message![
-                    "the primary no longer has the events of revision {replicated}"
-                ])
-            },
-        )
+        Err(if is_same.is_some() && primary.has_revision(previous).await? {
+            Interruption::NewHistory(
+                message!["revision {replicated} has different events on the primary"]
+                    .with_id("history-other-events"),
+            )
+        } else {
+            Interruption::NeedsCopy(message![
+                "the primary no longer has the events of revision {replicated}"
+            ])
+        })
     }
 
     async fn accept(&self, mut revisions: Vec<RevisionEvents>) {

@@ -32,10 +32,7 @@ use crate::blocking::block_in_place;
 /// The lowest index of a copy: 0 and 1 denote a standby that has never replicated anything.
 pub const FIRST_INDEX: RaftIndex = RaftIndex(2);
 
-const PAGE_SIZE: PageSize = PageSize::Bytes {
-    target: 2 << 20,
-    first_limit: 16,
-};
+const PAGE_SIZE: PageSize = PageSize::Bytes { target: 2 << 20, first_limit: 16 };
 
 pub struct CompletedCopy {
     /// Delivers all revisions after the file's revision, and possibly some earlier ones.
@@ -66,10 +63,7 @@ impl WatchedPrimary {
         let reader = self.watch_from_now().await?;
         let why = match self.snapshot(file, attempt).await? {
             Ok(()) => {
-                return Ok(CompletedCopy {
-                    reader,
-                    no_snapshot: None,
-                });
+                return Ok(CompletedCopy { reader, no_snapshot: None });
             }
             Err(SnapshotError::Refused(why)) => why,
             Err(why @ (SnapshotError::TooLarge(_) | SnapshotError::File(_))) => {
@@ -92,15 +86,11 @@ impl WatchedPrimary {
         file.set_len(0)?;
         file.rewind()?;
         block_in_place(|| spool.compose(revision, slots, &ttls, file))?;
-        Ok(CompletedCopy {
-            reader,
-            no_snapshot: Some(why),
-        })
+        Ok(CompletedCopy { reader, no_snapshot: Some(why) })
     }
 
     async fn watch_from_now(&self) -> Result<Reader, Interruption> {
-        self.progress
-            .send_modify(|progress| progress.free_up_to(Revision(i64::MAX)));
+        self.progress.send_modify(|progress| progress.free_up_to(Revision(i64::MAX)));
         self.check_history().await?;
         Reader::open(self, None).await
     }
@@ -119,9 +109,7 @@ impl WatchedPrimary {
         let contents = async {
             // Use a separate connection: on a slow network the download would delay the watch's
             // reads.
-            self.connect()
-                .download(file.try_clone()?, self.snapshot_bytes_max)
-                .await?;
+            self.connect().download(file.try_clone()?, self.snapshot_bytes_max).await?;
             (attempt.on_received)();
             contents_of(file).await
         };
@@ -162,11 +150,8 @@ impl WatchedPrimary {
                     page => page?,
                 };
                 let before = spool.bytes;
-                let slots = spool.store(
-                    page.take_kvs()
-                        .into_iter()
-                        .map(|kv| to_stored_key_value(kv.0)),
-                )?;
+                let slots =
+                    spool.store(page.take_kvs().into_iter().map(|kv| to_stored_key_value(kv.0)))?;
                 let last = slots.last().filter(|_| page.more());
                 let summary = PageSummary {
                     keys: slots.len(),
@@ -174,39 +159,26 @@ impl WatchedPrimary {
                     continues_after: last.map(|(key, _)| key.as_ref()),
                 };
                 pager.advance(&request, summary);
-                merge.add_page(
-                    Revision(page.header().map_or(0, ResponseHeader::revision)),
-                    slots,
-                );
+                merge.add_page(Revision(page.header().map_or(0, ResponseHeader::revision)), slots);
                 if !reader.has_more() {
                     continue;
                 }
             } else if let Some(revision) = merge.revision() {
-                return Ok(SpooledKeys {
-                    revision,
-                    slots: merge.into_records(),
-                });
+                return Ok(SpooledKeys { revision, slots: merge.into_records() });
             }
             for group in reader.take().await? {
                 merge.add_events(group.revision, spool.store(group.events.into_iter())?);
-                self.progress
-                    .send_modify(|progress| progress.free_up_to(group.revision));
+                self.progress.send_modify(|progress| progress.free_up_to(group.revision));
             }
         }
     }
 
     /// Fetches the TTLs of the leases that have keys. The first poll finds the other leases.
     async fn ttls_of(&self, slots: &[Slot]) -> Result<BTreeMap<LeaseId, i64>, Failure> {
-        let leases: BTreeSet<LeaseId> = slots
-            .iter()
-            .map(|slot| slot.lease)
-            .filter(|id| id.0 != 0)
-            .collect();
+        let leases: BTreeSet<LeaseId> =
+            slots.iter().map(|slot| slot.lease).filter(|id| id.0 != 0).collect();
         let ttls = self.cluster.granted_ttls(Vec::from_iter(leases)).await?;
-        Ok(ttls
-            .into_iter()
-            .map(|(id, ttl)| (id, ttl.unwrap_or(UNKNOWN_TTL)))
-            .collect())
+        Ok(ttls.into_iter().map(|(id, ttl)| (id, ttl.unwrap_or(UNKNOWN_TTL))).collect())
     }
 }
 
@@ -267,9 +239,7 @@ impl Spool {
             };
             self.bytes += encoded.len() as u64;
             if self.bytes > self.bytes_max {
-                return Err(io::Error::other(
-                    SnapshotError::TooLarge(self.bytes_max).to_message(),
-                ));
+                return Err(io::Error::other(SnapshotError::TooLarge(self.bytes_max).to_message()));
             }
             self.file.write_all(&encoded)?;
             Ok((record.key, (record.version > 0).then_some(slot)))
@@ -288,9 +258,7 @@ impl Spool {
         slots.sort_by_key(|slot| slot.modified);
         let records = slots.iter().map(|slot| {
             let mut record = vec![0; slot.bytes];
-            self.file
-                .get_ref()
-                .read_exact_at(&mut record, slot.offset)?;
+            self.file.get_ref().read_exact_at(&mut record, slot.offset)?;
             Ok((slot.modified, record))
         });
         snapshot::write_compacted(revision, records, ttls, None, BufWriter::new(out))?.flush()

@@ -48,9 +48,7 @@ impl IdleScope {
 
     /// Adds watched revisions of `bytes` in all. Returns the updates to write now.
     pub(super) fn push(&mut self, updates: Vec<Update>, bytes: usize, now: Instant) -> Vec<Update> {
-        let has_writes = updates
-            .iter()
-            .any(|update| update.change.has_writes(&self.scope));
+        let has_writes = updates.iter().any(|update| update.change.has_writes(&self.scope));
         self.deferred.extend(updates);
         self.bytes += bytes;
         let revisions = self.range().map_or(0, |range| range.last.0 - range.after.0);
@@ -102,10 +100,7 @@ mod tests {
     use crate::watch::next_update;
 
     fn idle_scope(catch_up_max: usize) -> IdleScope {
-        let prefixes = Prefixes {
-            include: vec!["/a/".into()],
-            ..Prefixes::default()
-        };
+        let prefixes = Prefixes { include: vec!["/a/".into()], ..Prefixes::default() };
         let scope = Arc::new(Scope::new(prefixes).unwrap());
         IdleScope::new(scope, Revision(10), catch_up_max)
     }
@@ -129,25 +124,15 @@ mod tests {
         assert!(idle.push(delete("/b/2", 12), 1, now).is_empty());
         assert_eq!(
             idle.range(),
-            Some(DeferredRevisions {
-                after: Revision(10),
-                last: Revision(12)
-            })
+            Some(DeferredRevisions { after: Revision(10), last: Revision(12) })
         );
         let released = idle.push(delete("/a/1", 13), 1, now).into_iter();
-        assert!(
-            released
-                .map(|update| update.position.revision.0)
-                .eq(11..=13)
-        );
+        assert!(released.map(|update| update.position.revision.0).eq(11..=13));
         assert_eq!(idle.range(), None);
         assert!(idle.push(delete("/b/3", 14), 1, now).is_empty());
         assert_eq!(
             idle.range(),
-            Some(DeferredRevisions {
-                after: Revision(13),
-                last: Revision(14)
-            })
+            Some(DeferredRevisions { after: Revision(13), last: Revision(14) })
         );
     }
 
@@ -183,8 +168,7 @@ mod tests {
             Some(etcd_syncer_base::etcd::ids::MemberId(1))));
         assert!(is_due(0, &|progress| progress.error = Some("closed".into())));
         assert!(is_due(3, &|progress| progress.last_contact = Some(start)));
-        assert!(is_due(0, &|progress| progress.awaited_until =
-            Some(start + AGE_MAX)));
+        assert!(is_due(0, &|progress| progress.awaited_until = Some(start + AGE_MAX)));
         assert!(!is_due(1, &|progress| progress.awaited_until = Some(start)));
     }
 }

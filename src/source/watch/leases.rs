@@ -28,10 +28,7 @@ pub struct KnownLease {
 
 impl From<&Lease> for KnownLease {
     fn from(lease: &Lease) -> Self {
-        Self {
-            ttl: lease.ttl(),
-            keys: lease.keys().len(),
-        }
+        Self { ttl: lease.ttl(), keys: lease.keys().len() }
     }
 }
 
@@ -57,10 +54,7 @@ pub(super) fn possibly_keyless(
     let mut lost = BTreeMap::<LeaseId, usize>::new();
     for event in revisions.iter().flat_map(|group| &group.events) {
         lost.entry(LeaseId(event.lease)).or_default();
-        if let Some(known) = keys
-            .get(&event.key)
-            .filter(|known| known.lease.0 != event.lease)
-        {
+        if let Some(known) = keys.get(&event.key).filter(|known| known.lease.0 != event.lease) {
             *lost.entry(known.lease).or_default() += 1;
         }
     }
@@ -96,8 +90,5 @@ pub fn change_from_poll(known: &KnownLeases, mut leases: Ttls) -> Change {
         let old = known.get(id).map(|lease| lease.ttl);
         old != *ttl && (is_keyless(known, *id) || (old == Some(UNKNOWN_TTL) && ttl.is_some()))
     });
-    Change {
-        leases,
-        ..Change::default()
-    }
+    Change { leases, ..Change::default() }
 }

@@ -40,10 +40,7 @@ pub(super) fn index_lead(checkpoint: &Checkpoint) -> Option<i64> {
 pub fn split_change(change: Change) -> Vec<Change> {
     let fits = |part: &Change| {
         part.leases.len() <= LEASES_PER_UPDATE
-            && part
-                .auth
-                .as_ref()
-                .is_none_or(|auth| auth.count() <= USERS_PER_UPDATE)
+            && part.auth.as_ref().is_none_or(|auth| auth.count() <= USERS_PER_UPDATE)
     };
     change.split_until(&fits)
 }
@@ -51,15 +48,8 @@ pub fn split_change(change: Change) -> Vec<Change> {
 /// Returns an update with the next index and the same revision as `after`.
 #[must_use]
 pub fn next_update(after: Position, fingerprint: Option<Fingerprint>, change: Change) -> Update {
-    let position = Position {
-        index: after.index.next(),
-        ..after
-    };
-    Update::new(
-        UpdateOrigin::Entry(Term(0), fingerprint.unwrap_or(UNSEEN)),
-        position,
-        change,
-    )
+    let position = Position { index: after.index.next(), ..after };
+    Update::new(UpdateOrigin::Entry(Term(0), fingerprint.unwrap_or(UNSEEN)), position, change)
 }
 
 /// The primary's state after the last update that was sent. The replica's state cannot be used
@@ -121,18 +111,11 @@ impl Mirror {
     /// True if the resent events of the last revision match the mirror. Keys out of scope may be
     /// missing from the mirror, because the user may have lacked permission to read them earlier.
     pub(super) fn matches_last_revision(&self, group: &RevisionEvents, scope: &Scope) -> bool {
-        let change = self.net_effect(
-            group
-                .events
-                .iter()
-                .filter(|event| scope.contains(&event.key)),
-        );
+        let change =
+            self.net_effect(group.events.iter().filter(|event| scope.contains(&event.key)));
         let is_same = [UNSEEN, group.fingerprint()].contains(&self.fingerprint);
         is_same
-            && change
-                .deletes
-                .iter()
-                .all(|range| self.keys.range(range).next().is_none())
+            && change.deletes.iter().all(|range| self.keys.range(range).next().is_none())
             && change.puts.iter().all(|(key, row)| {
                 let is_same = |known: KeyState| known == key_state(&row.meta, known.is_attached);
                 self.keys.get(key).is_some_and(is_same)
@@ -153,44 +136,23 @@ impl Mirror {
             if id.0 != 0 && is_keyless(&self.leases, id) {
                 let known = self.leases.get(&id).map(|lease| lease.ttl);
                 let ttl = ttls.get(&id).copied().flatten().unwrap_or(UNKNOWN_TTL);
-                change
-                    .leases
-                    .extend((known != Some(ttl)).then_some((id, Some(ttl))));
+                change.leases.extend((known != Some(ttl)).then_some((id, Some(ttl))));
             }
         }
-        let previous = group
-            .events
-            .iter()
-            .filter_map(|event| self.keys.get(&event.key));
-        let ended: BTreeSet<LeaseId> = previous
-            .map(|meta| meta.lease)
-            .filter(|id| ttls.get(id) == Some(&None))
-            .collect();
+        let previous = group.events.iter().filter_map(|event| self.keys.get(&event.key));
+        let ended: BTreeSet<LeaseId> =
+            previous.map(|meta| meta.lease).filter(|id| ttls.get(id) == Some(&None)).collect();
         let is_merged = group.revision.0 != self.revision().0 + 1;
-        self.keyless.restore_position(Position {
-            revision: group.revision,
-            ..self.position()
-        });
+        self.keyless.restore_position(Position { revision: group.revision, ..self.position() });
         let puts = change.puts.iter();
-        self.digests = puts
-            .map(|(key, row)| (key.clone(), row.meta.digest))
-            .collect();
-        self.fingerprint = if sees_all_keys {
-            group.fingerprint()
-        } else {
-            UNSEEN
-        };
+        self.digests = puts.map(|(key, row)| (key.clone(), row.meta.digest)).collect();
+        self.fingerprint = if sees_all_keys { group.fingerprint() } else { UNSEEN };
         let mut update = self.update(change);
-        let ended = change_from_poll(
-            &self.leases,
-            ended.into_iter().map(|id| (id, None)).collect(),
-        );
+        let ended =
+            change_from_poll(&self.leases, ended.into_iter().map(|id| (id, None)).collect());
         self.apply(&ended);
         update.change.merge(&ended);
-        Update {
-            is_merged,
-            ..update
-        }
+        Update { is_merged, ..update }
     }
 
     /// Applies a change that creates no revision, and returns its update.
@@ -219,10 +181,7 @@ impl Mirror {
             self.set_key(key, Some(&row.meta));
         }
         if change.auth.is_some() {
-            self.keyless.apply(&Change {
-                auth: change.auth.clone(),
-                ..Change::default()
-            });
+            self.keyless.apply(&Change { auth: change.auth.clone(), ..Change::default() });
         }
     }
 
@@ -245,10 +204,7 @@ impl Mirror {
     /// Records a compaction, which is sent with the next update. A separate update could cost an
     /// aligned standby a revision.
     pub(super) fn compact(&mut self, compact_revision: Revision) {
-        self.keyless.restore_position(Position {
-            compact_revision,
-            ..self.position()
-        });
+        self.keyless.restore_position(Position { compact_revision, ..self.position() });
     }
 
     fn net_effect<'a>(&self, events: impl IntoIterator<Item = &'a KeyValue>) -> Change {
@@ -282,11 +238,7 @@ mod tests {
 
     /// A revision that creates a key with `LEASE`, or deletes the key.
     fn group(revision: i64, key: &'static str, value: Option<&'static str>) -> RevisionEvents {
-        let deletion = KeyValue {
-            key: key.into(),
-            mod_revision: revision,
-            ..KeyValue::default()
-        };
+        let deletion = KeyValue { key: key.into(), mod_revision: revision, ..KeyValue::default() };
         let event = match value {
             Some(value) => KeyValue {
                 create_revision: revision,
@@ -297,10 +249,7 @@ mod tests {
             },
             None => deletion,
         };
-        RevisionEvents {
-            revision: Revision(revision),
-            events: vec![event],
-        }
+        RevisionEvents { revision: Revision(revision), events: vec![event] }
     }
 
     #[test]
@@ -356,15 +305,9 @@ mod tests {
     fn an_id_that_is_granted_again_gets_its_new_ttl() {
         let mut mirror = mirror();
         mirror.advance(&group(2, "a", Some("v")), &[(LEASE, Some(10))].into(), true);
-        assert_eq!(
-            possibly_keyless(&mirror.keys, &mirror.leases, &[group(3, "b", Some("v"))]),
-            []
-        );
+        assert_eq!(possibly_keyless(&mirror.keys, &mirror.leases, &[group(3, "b", Some("v"))]), []);
         let again = [group(3, "a", None), group(4, "a", Some("v"))];
-        assert_eq!(
-            possibly_keyless(&mirror.keys, &mirror.leases, &again),
-            [LEASE]
-        );
+        assert_eq!(possibly_keyless(&mirror.keys, &mirror.leases, &again), [LEASE]);
         for group in &again {
             mirror.advance(group, &[(LEASE, Some(20))].into(), true);
         }

@@ -67,10 +67,8 @@ pub(super) async fn verify(
             if current.is_ok_and(|sample| sample.first.iter().any(is_contained)) {
                 return Ok(());
             }
-            let why = message![
-                "cannot verify the snapshot against a range read: ",
-                failure.detail()
-            ];
+            let why =
+                message!["cannot verify the snapshot against a range read: ", failure.detail()];
             return Err(Interruption::Snapshot(why));
         }
     };
@@ -89,9 +87,8 @@ pub(super) async fn verify(
 
 /// Verifies a saved snapshot with a serializable read, as its member may have no quorum.
 pub async fn verify_saved(member: &Cluster, file: &File) -> Result<(), Interruption> {
-    let contents = contents_of(file)
-        .await
-        .map_err(|why| Interruption::Snapshot(why.to_message()))?;
+    let contents =
+        contents_of(file).await.map_err(|why| Interruption::Snapshot(why.to_message()))?;
     verify(member, GetOptions::new().with_serializable(), &contents).await
 }
 
@@ -107,15 +104,9 @@ impl WatchedPrimary {
         let Some(before) = before.filter(|keys| *keys <= keys_max) else {
             return Ok(());
         };
-        if self
-            .is_same_at(revision, Revision(revision.0 - 1), before)
-            .await?
-            != Some(true)
-        {
+        if self.is_same_at(revision, Revision(revision.0 - 1), before).await? != Some(true) {
             return Ok(());
         }
-        Err(Interruption::Namespace(message![
-            "revision {revision} changed no visible key"
-        ]))
+        Err(Interruption::Namespace(message!["revision {revision} changed no visible key"]))
     }
 }

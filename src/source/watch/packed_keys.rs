@@ -131,18 +131,12 @@ fn find(base: &[u8], chunk: &[u8], key: &[u8]) -> Slot {
         match (entry.prefix, entry.suffix).cmp(&(head, tail)) {
             Ordering::Less => at = entry.end,
             Ordering::Equal => {
-                return Slot {
-                    place: at..entry.end,
-                    state: Some(entry.state()),
-                };
+                return Slot { place: at..entry.end, state: Some(entry.state()) };
             }
             Ordering::Greater => break,
         }
     }
-    Slot {
-        place: at..at,
-        state: None,
-    }
+    Slot { place: at..at, state: None }
 }
 
 struct Entry<'a> {
@@ -202,12 +196,7 @@ fn entries<'a>(base: &'a [u8], chunk: &'a [u8]) -> impl Iterator<Item = Entry<'a
         (suffix, rest) = rest.split_at(bytes);
         let bytes = length(&mut rest)?;
         (numbers, rest) = rest.split_at(bytes);
-        Some(Entry {
-            prefix,
-            suffix,
-            numbers,
-            end: chunk.len() - rest.len(),
-        })
+        Some(Entry { prefix, suffix, numbers, end: chunk.len() - rest.len() })
     })
 }
 
@@ -231,9 +220,7 @@ mod tests {
     use super::*;
 
     fn key(rng: &mut Rng) -> Vec<u8> {
-        let tail = (0..rng.usize(1..6))
-            .map(|_| [0, 1, b'a', 0xff][rng.usize(..4)])
-            .collect_vec();
+        let tail = (0..rng.usize(1..6)).map(|_| [0, 1, b'a', 0xff][rng.usize(..4)]).collect_vec();
         [vec![b'a'; 200 * rng.usize(..2)], tail].concat()
     }
 
@@ -296,11 +283,8 @@ mod tests {
                 let key = format!("/registry/pods/default/pod-{number:010}");
                 packed.set(key.as_bytes(), Some(state));
             }
-            let bytes: usize = packed
-                .chunks
-                .iter()
-                .map(|(base, all)| 32 + base.len() + all.len())
-                .sum();
+            let bytes: usize =
+                packed.chunks.iter().map(|(base, all)| 32 + base.len() + all.len()).sum();
             assert!(bytes < 20 * packed.len(), "{bytes}");
         }
     }

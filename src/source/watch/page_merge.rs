@@ -20,11 +20,7 @@ pub(super) struct PageMerge<T> {
 impl<T> PageMerge<T> {
     /// The watch must deliver every revision after `start`.
     pub(super) fn new(start: Revision) -> Self {
-        Self {
-            keys: BTreeMap::new(),
-            watched: start,
-            read: start,
-        }
+        Self { keys: BTreeMap::new(), watched: start, read: start }
     }
 
     pub(super) fn add_page(&mut self, revision: Revision, page: Vec<(Bytes, Option<T>)>) {
@@ -59,12 +55,8 @@ mod tests {
     /// Three writes to two keys; each key's page read at any revision, and added at any moment.
     #[test]
     fn any_order_of_pages_and_events_gives_the_state_at_one_revision() {
-        let writes = (0..3)
-            .map(|_| iproduct!(0..2_usize, [true, false]))
-            .multi_cartesian_product();
-        let pages = (0..2)
-            .map(|_| iproduct!(0..4_usize, 0..4_usize))
-            .multi_cartesian_product();
+        let writes = (0..3).map(|_| iproduct!(0..2_usize, [true, false])).multi_cartesian_product();
+        let pages = (0..2).map(|_| iproduct!(0..4_usize, 0..4_usize)).multi_cartesian_product();
         for (writes, pages) in iproduct!(writes, pages) {
             let mut states = vec![[Some((0, 0)), None]];
             for (at, &(key, is_put)) in writes.iter().enumerate() {

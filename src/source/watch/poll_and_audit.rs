@@ -57,9 +57,7 @@ impl Follower<'_> {
             let was_requested = is_requested();
             let polled = self.poll_users(&primary, users).await;
             if was_requested && polled.is_ok() {
-                primary
-                    .progress
-                    .send_modify(|progress| progress.is_poll_requested = false);
+                primary.progress.send_modify(|progress| progress.is_poll_requested = false);
             }
             let has_failed = polled.is_err();
             let since = Instant::now();
@@ -156,8 +154,7 @@ impl Follower<'_> {
         };
         let to_query = leases::to_poll(&self.mirror().leases, &listed);
         let ttls = primary.cluster.granted_ttls(to_query).await?;
-        self.send_polled(|mirror| leases::change_from_poll(&mirror.leases, ttls))
-            .await;
+        self.send_polled(|mirror| leases::change_from_poll(&mirror.leases, ttls)).await;
         Ok(warning)
     }
 
@@ -169,8 +166,7 @@ impl Follower<'_> {
             Err(failure) if failure.is_permission_denied() => return Ok(Some(not_root_warning())),
             new => new?,
         };
-        self.send_polled(|mirror| users_change(&mirror.keyless, &new))
-            .await;
+        self.send_polled(|mirror| users_change(&mirror.keyless, &new)).await;
         Ok(users.warning.clone())
     }
 
@@ -180,9 +176,7 @@ impl Follower<'_> {
         primary.check_history().await?;
         self.check_key_count(primary).await?;
         let at = self.mirror().position();
-        let compacted = primary
-            .compact_revision(at.compact_revision, at.revision)
-            .await?;
+        let compacted = primary.compact_revision(at.compact_revision, at.revision).await?;
         self.mirror().compact(compacted);
         Ok(None)
     }
@@ -230,32 +224,21 @@ impl Follower<'_> {
     ) -> Result<Option<KeyRange>, Interruption> {
         let (revision, mut mirrored) = {
             let mirror = self.mirror();
-            let keys = mirror
-                .keys
-                .range(range)
-                .take(AUDIT_PAGE_KEYS + 1)
-                .map(|(key, meta)| {
-                    (
-                        Bytes::from(key),
-                        [meta.created.0, meta.modified.0, meta.version],
-                    )
-                });
+            let keys = mirror.keys.range(range).take(AUDIT_PAGE_KEYS + 1).map(|(key, meta)| {
+                (Bytes::from(key), [meta.created.0, meta.modified.0, meta.version])
+            });
             (mirror.revision(), keys.collect::<Vec<_>>())
         };
         let next = mirrored.drain(mirrored.len().min(AUDIT_PAGE_KEYS)..).next();
         let (page, rest) = BoundedRange::before(range, next.map(|(key, _)| key));
-        let options = GetOptions::new()
-            .with_keys_only()
-            .with_limit(AUDIT_PAGE_KEYS as i64 + 1);
+        let options = GetOptions::new().with_keys_only().with_limit(AUDIT_PAGE_KEYS as i64 + 1);
         let Some(on_primary) = primary.read_at(&page, revision, options).await? else {
             return Ok(Some(range.clone()));
         };
-        let on_primary = on_primary.kvs().iter().map(|kv| {
-            (
-                kv.key(),
-                [kv.create_revision(), kv.mod_revision(), kv.version()],
-            )
-        });
+        let on_primary = on_primary
+            .kvs()
+            .iter()
+            .map(|kv| (kv.key(), [kv.create_revision(), kv.mod_revision(), kv.version()]));
         if on_primary.eq(mirrored.iter().map(|(key, fields)| (key.as_ref(), *fields))) {
             Ok(rest)
         } else {

@@ -98,18 +98,13 @@ impl WatchedPrimary {
     /// connection (etcd issue 15402).
     #[must_use]
     pub(super) fn with_own_connection(&self) -> Self {
-        Self {
-            cluster: Arc::new(self.connect()),
-            ..self.clone()
-        }
+        Self { cluster: Arc::new(self.connect()), ..self.clone() }
     }
 
     /// Returns a new connection that tries the current endpoint first.
     pub(super) fn connect(&self) -> Cluster {
         let mut client = self.client.clone();
-        client
-            .endpoints
-            .sort_by_key(|endpoint| endpoint != self.cluster.endpoint());
+        client.endpoints.sort_by_key(|endpoint| endpoint != self.cluster.endpoint());
         client.cluster(Role::PRIMARY, Duration::ZERO)
     }
 
@@ -155,10 +150,7 @@ impl WatchedPrimary {
         if found != expected {
             return Err(Interruption::OtherCluster { found, expected });
         }
-        Ok(MemberHead {
-            member: member_of(Some(header)),
-            revision: Revision(header.revision()),
-        })
+        Ok(MemberHead { member: member_of(Some(header)), revision: Revision(header.revision()) })
     }
 
     /// Polls for a freeze, which produces no event. Also keeps the lag up to date while no watch is
@@ -202,12 +194,7 @@ impl WatchedPrimary {
         &self,
         from: Option<Revision>,
     ) -> Result<OpenedWatch, Interruption> {
-        match self
-            .cluster
-            .watch(&self.range, from)
-            .await
-            .map_err(Interruption::from)
-        {
+        match self.cluster.watch(&self.range, from).await.map_err(Interruption::from) {
             Err(Interruption::Unreachable(why)) if self.head().await.is_ok() => {
                 Err(Interruption::NoWatch(why))
             }
@@ -257,10 +244,8 @@ impl WatchedPrimary {
         earlier: Revision,
         count: usize,
     ) -> Result<Option<bool>, Failure> {
-        let newer = GetOptions::new()
-            .with_keys_only()
-            .with_limit(1)
-            .with_min_mod_revision(earlier.0 + 1);
+        let newer =
+            GetOptions::new().with_keys_only().with_limit(1).with_min_mod_revision(earlier.0 + 1);
         let now = self.read_parts_at(&self.range, revision, newer).await?;
         Ok(now.map(|newer| !newer.has_keys && newer.count == count))
     }

@@ -71,11 +71,7 @@ impl WatchSession<'_> {
         adopt_checkpoint(replica);
         self.primary.expect_history_of(replica.checkpoint());
         // Each watch and each copy checks again, and reports a failure.
-        if let Some(Err(error)) = self
-            .context
-            .unless_stopped(self.primary.check_history())
-            .await
-        {
+        if let Some(Err(error)) = self.context.unless_stopped(self.primary.check_history()).await {
             tracing::debug!(%error, "the primary's history is not confirmed yet");
         }
         let Break(stop) = self.follow_and_compare(replica).await;
@@ -91,9 +87,7 @@ impl WatchSession<'_> {
         let mut backoff = Backoff::new(FIRST_WAIT, COMPARE_WAIT_MAX);
         loop {
             let began = Instant::now();
-            replica.record_source(RecordedSource::Watch(
-                self.primary.progress.borrow().index_lead,
-            ));
+            replica.record_source(RecordedSource::Watch(self.primary.progress.borrow().index_lead));
             let why = if replica.checkpoint().phase == checkpoint::Phase::Streaming {
                 self.follow(replica, reader, &mut users).await?
             } else {
@@ -102,10 +96,7 @@ impl WatchSession<'_> {
             if began.elapsed() > COMPARE_WAIT_MAX {
                 backoff.reset();
             }
-            tracing::warn!(
-                reason = &*why,
-                "comparing the standby with a copy of the primary"
-            );
+            tracing::warn!(reason = &*why, "comparing the standby with a copy of the primary");
             self.primary.progress.send_modify(|progress| {
                 progress.comparisons += 1;
                 progress.users_changed = RaftIndex(0);
@@ -114,10 +105,7 @@ impl WatchSession<'_> {
             });
             let comparison = self.compare(replica, why, backoff.next_wait());
             reader = Some(
-                self.context
-                    .unless_stopped(comparison)
-                    .await
-                    .unwrap_or(Break(Stop::Cancelled))?,
+                self.context.unless_stopped(comparison).await.unwrap_or(Break(Stop::Cancelled))?,
             );
         }
     }

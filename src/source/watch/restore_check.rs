@@ -29,8 +29,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(300);
 impl WatchedPrimary {
     /// Makes later checks compare the primary with the history of this checkpoint.
     pub fn expect_history_of(&self, checkpoint: &Checkpoint) {
-        self.progress
-            .send_modify(|progress| progress.index_lead = index_lead(checkpoint));
+        self.progress.send_modify(|progress| progress.index_lead = index_lead(checkpoint));
     }
 
     /// Fails if the lead has decreased; otherwise records the current lead.

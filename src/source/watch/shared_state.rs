@@ -80,10 +80,7 @@ impl Progress {
     pub(super) fn note_head(&mut self, head: Revision, queried_at: Instant) {
         if head > self.head {
             self.head = head;
-            self.reported_heads.push_back(ReportedHead {
-                revision: head,
-                queried_at,
-            });
+            self.reported_heads.push_back(ReportedHead { revision: head, queried_at });
         }
         self.last_contact = self.last_contact.max(Some(queried_at));
     }
@@ -93,11 +90,7 @@ impl Progress {
         // A failed read closes the watch within seconds, so an event counts as contact with the
         // primary.
         self.last_contact = Some(now);
-        self.buffered.push_back(BufferedRevision {
-            revision,
-            received_at: now,
-            bytes,
-        });
+        self.buffered.push_back(BufferedRevision { revision, received_at: now, bytes });
         self.held_bytes += bytes;
     }
 
@@ -109,16 +102,10 @@ impl Progress {
 
     /// Records that the revisions up to `revision` are no longer buffered.
     pub(super) fn free_up_to(&mut self, revision: Revision) {
-        let count = self
-            .buffered
-            .iter()
-            .take_while(|buffered| buffered.revision <= revision)
-            .count();
-        self.held_bytes -= self
-            .buffered
-            .drain(..count)
-            .map(|buffered| buffered.bytes)
-            .sum::<usize>();
+        let count =
+            self.buffered.iter().take_while(|buffered| buffered.revision <= revision).count();
+        self.held_bytes -=
+            self.buffered.drain(..count).map(|buffered| buffered.bytes).sum::<usize>();
     }
 
     /// Records that the standby has reached `revision`. Returns when the oldest unreplicated

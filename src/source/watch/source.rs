@@ -34,10 +34,8 @@ pub(crate) struct WatchSource {
 
 impl WatchSource {
     pub(crate) fn new(context: &Context, primary: &ClusterConfig, settings: WatchSettings) -> Self {
-        let member_poll = tokio::spawn(follow_members(
-            primary.clone(),
-            Arc::clone(&context.control),
-        ));
+        let member_poll =
+            tokio::spawn(follow_members(primary.clone(), Arc::clone(&context.control)));
         Self {
             primary: primary.clone(),
             settings,
@@ -66,10 +64,7 @@ impl WatchSource {
 impl Source for WatchSource {
     async fn connect<'a>(&'a self, context: &'a Context) -> Result<Box<dyn Session + 'a>, Stop> {
         let connection = self.connect_with_retry(context);
-        let mut primary = context
-            .unless_stopped(connection)
-            .await
-            .ok_or(Stop::Cancelled)?;
+        let mut primary = context.unless_stopped(connection).await.ok_or(Stop::Cancelled)?;
         primary.held_bytes_max = context.config.receive_bytes_max;
         primary.snapshot_bytes_max = context.config.snapshot_bytes_max;
         primary.is_namespace = self.is_namespace.load(Ordering::Relaxed);

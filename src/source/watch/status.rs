@@ -49,11 +49,7 @@ impl WatchSession<'_> {
             }
             facts.source.send_replace(view);
             let head = progress.borrow().head;
-            self.context
-                .control
-                .replica
-                .primary_revision
-                .send_replace(head);
+            self.context.control.replica.primary_revision.send_replace(head);
             tokio::time::sleep(PUBLISH_EVERY).await;
         }
     }
@@ -171,11 +167,8 @@ fn why_not_in_sync(progress: &Progress, durable: Revision) -> Option<Message> {
                 .with_id("catching-up"),
         );
     }
-    let polls = [
-        ("keys", &progress.keys),
-        ("leases", &progress.leases),
-        ("users", &progress.users),
-    ];
+    let polls =
+        [("keys", &progress.keys), ("leases", &progress.leases), ("users", &progress.users)];
     polls.into_iter().find_map(|(name, poll)| match poll {
         Poll::Pending => Some(
             message!["the primary's {name} have not been polled yet"].with_id("not-polled-yet"),

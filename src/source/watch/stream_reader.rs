@@ -53,11 +53,7 @@ impl Reader {
         let (sender, revisions) = mpsc::unbounded_channel();
         let task = ReaderTask {
             primary: primary.clone(),
-            sequence: RevisionSequence {
-                last: start,
-                repeats: from.is_some(),
-                is_dense,
-            },
+            sequence: RevisionSequence { last: start, repeats: from.is_some(), is_dense },
             start,
             behind_max: head.0 - start.0 + LAG_GROWTH_MAX,
             trusts_progress,
@@ -67,11 +63,7 @@ impl Reader {
             sender,
         };
         let task = AbortOnDropHandle::new(tokio::spawn(Box::pin(task.run(watch))));
-        Ok(Self {
-            start,
-            revisions,
-            task,
-        })
+        Ok(Self { start, revisions, task })
     }
 
     pub(super) fn has_more(&self) -> bool {
@@ -82,12 +74,7 @@ impl Reader {
     /// safe. Must not be called again after an error.
     pub(super) async fn take(&mut self) -> Result<Vec<RevisionEvents>, Interruption> {
         let mut revisions = Vec::new();
-        if self
-            .revisions
-            .recv_many(&mut revisions, REVISIONS_PER_TAKE)
-            .await
-            > 0
-        {
+        if self.revisions.recv_many(&mut revisions, REVISIONS_PER_TAKE).await > 0 {
             return Ok(revisions);
         }
         match (&mut self.task).await {
@@ -182,11 +169,8 @@ impl ReaderTask {
     fn deliver(&self, revisions: Vec<RevisionEvents>) -> Result<(), Interruption> {
         let now = Instant::now();
         for group in revisions {
-            let payload: usize = group
-                .events
-                .iter()
-                .map(|event| event.key.len() + event.value.len())
-                .sum();
+            let payload: usize =
+                group.events.iter().map(|event| event.key.len() + event.value.len()).sum();
             self.primary.progress.send_modify(|progress| {
                 // Do not count the resent revision: if it filled the buffer, it would close every
                 // new watch.
@@ -262,10 +246,7 @@ impl ReaderTask {
         };
         let is_same = primary.is_same_at(head, last, count).await?;
         let is_unchanged = is_same.ok_or_else(compacted)?;
-        self.counted = is_unchanged.then_some(KeyCount {
-            revision: head,
-            count,
-        });
+        self.counted = is_unchanged.then_some(KeyCount { revision: head, count });
         Ok(is_unchanged)
     }
 }

@@ -67,23 +67,15 @@ impl LastPoll {
         let last = parts.pop().unwrap_or_default();
         let index = self.primary.cluster.index().await?;
         adopt_checkpoint(replica);
-        for (change, frozen) in parts
-            .into_iter()
-            .map(|part| (part, None))
-            .chain([(last, Some(frozen))])
+        for (change, frozen) in
+            parts.into_iter().map(|part| (part, None)).chain([(last, Some(frozen))])
         {
-            let mut update = next_update(
-                replica.state().position(),
-                replica.checkpoint().fingerprint,
-                change,
-            );
+            let mut update =
+                next_update(replica.state().position(), replica.checkpoint().fingerprint, change);
             // Record the primary's real index: the standby's raft index is raised beyond it later.
             update.position.index = update.position.index.max(index);
             update.frozen = frozen;
-            replica
-                .apply(update)
-                .await
-                .map_err(|error| Fatal::new(error.cause(), error))?;
+            replica.apply(update).await.map_err(|error| Fatal::new(error.cause(), error))?;
         }
         let step = message!["read leases and users of the frozen primary"];
         Ok(match self.users.warning {
@@ -119,10 +111,7 @@ impl LastPoll {
         let to_poll = leases::to_poll(&recorded, &cluster.leases().await?);
         let mut change = leases::change_from_poll(&recorded, cluster.granted_ttls(to_poll).await?);
         self.users.skip_snapshot_pause();
-        change.merge(&users_change(
-            state,
-            &self.users.read(&self.primary, &self.auth).await?,
-        ));
+        change.merge(&users_change(state, &self.users.read(&self.primary, &self.auth).await?));
         Ok(change)
     }
 }
@@ -180,11 +169,7 @@ pub async fn install_saved(
 
 /// The step that reports leases whose TTL the watch may not have read before the primary was lost.
 pub fn unknown_ttls(replica: &Replica<EtcdStandby>) -> Option<String> {
-    let count = replica
-        .state()
-        .leases()
-        .filter(|(_, lease)| lease.ttl() == UNKNOWN_TTL)
-        .count();
+    let count = replica.state().leases().filter(|(_, lease)| lease.ttl() == UNKNOWN_TTL).count();
     (count > 0 && replica.checkpoint().source.is_watch()).then(|| {
         format!(
             "a TTL of {UNKNOWN_TTL} s is assumed for up to {} whose TTL is unknown",

@@ -73,10 +73,7 @@ impl UserPoller {
 
     /// Notes that the known users are from a snapshot that was taken for another purpose.
     pub(super) fn note_snapshot(&mut self, taken_at: Instant) {
-        self.last_attempt = Some(SnapshotAttempt {
-            at: taken_at,
-            pause: Duration::ZERO,
-        });
+        self.last_attempt = Some(SnapshotAttempt { at: taken_at, pause: Duration::ZERO });
     }
 
     /// Lets the next change trigger a snapshot immediately, unless the last snapshot failed.
@@ -128,24 +125,15 @@ impl UserPoller {
         if is_current && listed == *known {
             return Ok(listed);
         }
-        let has_unread = listed
-            .users()
-            .values()
-            .any(|user| user.password == UNKNOWN_PASSWORD);
+        let has_unread = listed.users().values().any(|user| user.password == UNKNOWN_PASSWORD);
         let has_changed = status.is_some() || has_unread || listed != *known;
         if self.is_due(has_changed || self.snapshot_error.is_some()) {
-            match self
-                .snapshot(member.cluster(), primary.snapshot_bytes_max)
-                .await
-            {
+            match self.snapshot(member.cluster(), primary.snapshot_bytes_max).await {
                 // The snapshot is from a lagging member; the next poll retries.
                 Ok(auth) if status.is_some_and(|(_, revision)| auth.revision() < revision) => {}
                 Ok(auth) => return Ok(auth),
                 Err(why) => {
-                    self.last_attempt = Some(SnapshotAttempt {
-                        at: Instant::now(),
-                        pause: MINUTE,
-                    });
+                    self.last_attempt = Some(SnapshotAttempt { at: Instant::now(), pause: MINUTE });
                     self.snapshot_error = Some(why.without_id());
                 }
             }
@@ -164,15 +152,9 @@ impl UserPoller {
     /// Without an auth revision a password change is invisible, so snapshots are also taken
     /// periodically.
     fn is_due(&self, has_changed: bool) -> bool {
-        self.last_attempt
-            .is_none_or(|SnapshotAttempt { at, pause }| {
-                at.elapsed()
-                    >= if has_changed {
-                        pause
-                    } else {
-                        (24 * pause).max(10 * MINUTE)
-                    }
-            })
+        self.last_attempt.is_none_or(|SnapshotAttempt { at, pause }| {
+            at.elapsed() >= if has_changed { pause } else { (24 * pause).max(10 * MINUTE) }
+        })
     }
 
     /// Reads the users with their password hashes from a snapshot of `member`.
@@ -183,10 +165,7 @@ impl UserPoller {
     ) -> Result<AuthState, Message> {
         let status = member.status().await.map_err(|error| error.to_message())?;
         let unwritable = |error: std::io::Error| {
-            message![
-                format!("cannot write to {}: ", self.temp_dir.display()),
-                error
-            ]
+            message![format!("cannot write to {}: ", self.temp_dir.display()), error]
         };
         let file = tempfile::tempfile_in(&self.temp_dir).map_err(unwritable)?;
         check_space(&file, status.db_size().unsigned_abs()).map_err(unwritable)?;
@@ -196,10 +175,7 @@ impl UserPoller {
             .map_err(|why| message!["cannot save a snapshot: ", why])?;
         // One second per megabyte.
         let pause = Duration::from_micros(bytes).min(60 * MINUTE);
-        self.last_attempt = Some(SnapshotAttempt {
-            at: Instant::now(),
-            pause,
-        });
+        self.last_attempt = Some(SnapshotAttempt { at: Instant::now(), pause });
         self.snapshot_error = None;
         users_of(&file).await.map_err(|error| error.to_message())
     }
@@ -212,14 +188,7 @@ fn listed(store: Store, known: &AuthState, revision: u64) -> AuthState {
         let (password, login) = user.map_or((UNKNOWN_PASSWORD, Login::Password), |user| {
             (user.password.clone(), user.login)
         });
-        auth.insert_user(
-            name,
-            User {
-                password,
-                login,
-                roles: Vec::from_iter(roles),
-            },
-        );
+        auth.insert_user(name, User { password, login, roles: Vec::from_iter(roles) });
     }
     for (name, permissions) in store.roles {
         // For the role root, etcd returns a permission that it does not store.
@@ -239,18 +208,11 @@ pub fn users_change(state: &PrimaryState, new: &AuthState) -> Change {
     let known = state.auth();
     let mut auth = AuthChange::between(known, new);
     let comparable = |user: &User| {
-        (
-            user.password.to_digest("", state.digest_key()),
-            user.login,
-            user.roles.clone(),
-        )
+        (user.password.to_digest("", state.digest_key()), user.login, user.roles.clone())
     };
     auth.users.retain(|name, user| {
         known.users().get(name).map(comparable) != user.as_ref().map(comparable)
     });
     let has_changed = auth.count() > 0 || known.revision() != new.revision();
-    Change {
-        auth: has_changed.then_some(auth),
-        ..Change::default()
-    }
+    Change { auth: has_changed.then_some(auth), ..Change::default() }
 }

@@ -81,26 +81,19 @@ pub async fn compare(
 ) -> Result<Comparison, Fatal> {
     let roots = &scope.prefixes().include;
     let copies = Copies::of(stream.unwrap_or_default());
-    let mut session = ensemble
-        .connect(roots, 0)
-        .await
-        .map_err(|reason| Fatal::new(Cause::CannotTell, reason))?;
+    let mut session =
+        ensemble.connect(roots, 0).await.map_err(|reason| Fatal::new(Cause::CannotTell, reason))?;
     let mut tree = read(&mut session, roots, Some(scope)).await?;
     let nodes = tree.len();
     let mut findings = BTreeMap::new();
     let landmarks = Landmarks::of(tree.keys().map(AsRef::as_ref));
-    let scan = copies.scan(
-        standby,
-        scope.standby_ranges(),
-        &landmarks,
-        Detail::Values,
-        |key, pair| {
+    let scan =
+        copies.scan(standby, scope.standby_ranges(), &landmarks, Detail::Values, |key, pair| {
             findings.extend(
                 Finding::of(tree.remove(&key).as_ref(), &pair, stream.is_none())
                     .map(|finding| (key, finding)),
             );
-        },
-    );
+        });
     scan.await?;
     findings.extend(tree.into_keys().map(|path| (path, Finding::Missing)));
     let began = Instant::now();
@@ -127,11 +120,7 @@ pub async fn compare(
     let foreign = paths_with(&findings, |finding| finding == Finding::Foreign);
     let unclaimed = copies.unclaimed(standby, &foreign).await?;
     findings.extend(unclaimed.into_iter().map(|key| (key, Finding::Leftover)));
-    Ok(Comparison {
-        nodes,
-        zxid: session.zxid,
-        findings,
-    })
+    Ok(Comparison { nodes, zxid: session.zxid, findings })
 }
 
 fn paths_with(findings: &BTreeMap<Bytes, Finding>, is_wanted: fn(Finding) -> bool) -> Vec<Bytes> {

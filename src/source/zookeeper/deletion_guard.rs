@@ -118,10 +118,7 @@ impl DeletionGuard {
         let peak = self.peak();
         if has_lost(peak, live, ONE_HALF) {
             self.trend = None;
-            self.hold = Some(Hold {
-                since: now.as_secs(),
-                before: Some(peak),
-            });
+            self.hold = Some(Hold { since: now.as_secs(), before: Some(peak) });
             return false;
         }
         // A loss of over 10 % may be the start of a mass deletion. Wait until the count stops
@@ -141,11 +138,7 @@ impl DeletionGuard {
         now: Duration,
         is_new_extreme: fn(&u64, &u64) -> bool,
     ) -> Option<Trend> {
-        let new = |began| Trend {
-            began,
-            nodes,
-            last_moved: now,
-        };
+        let new = |began| Trend { began, nodes, last_moved: now };
         self.trend = is_trending.then(|| match self.trend {
             Some(trend) if !is_new_extreme(&nodes, &trend.nodes) => trend,
             Some(trend) if now < trend.last_moved + STABLE_AFTER => new(trend.began),
@@ -161,10 +154,9 @@ impl DeletionGuard {
             Some(peak) if peak.second == now.as_secs() => {
                 peak.census = highest(peak.census, previous)
             }
-            Some(_) | None => self.peaks.push_back(Peak {
-                second: now.as_secs(),
-                census: previous,
-            }),
+            Some(_) | None => {
+                self.peaks.push_back(Peak { second: now.as_secs(), census: previous })
+            }
         }
         let oldest = now.saturating_sub(WINDOW).as_secs();
         self.peaks.retain(|peak| peak.second >= oldest);
@@ -172,10 +164,7 @@ impl DeletionGuard {
 
     /// The highest count within the window.
     pub(super) fn peak(&self) -> Census {
-        self.peaks
-            .iter()
-            .map(|peak| peak.census)
-            .fold(self.last, highest)
+        self.peaks.iter().map(|peak| peak.census).fold(self.last, highest)
     }
 }
 
@@ -193,10 +182,7 @@ mod tests {
         };
         let mut brake = DeletionGuard::new(Duration::from_secs(hold_for), census(stored), None);
         let verdicts = counts.iter().map(|(second, count)| {
-            match (
-                brake.allows(census(*count), Duration::from_secs(*second)),
-                brake.hold,
-            ) {
+            match (brake.allows(census(*count), Duration::from_secs(*second)), brake.hold) {
                 (true, _) => '+',
                 (false, None) => '.',
                 (false, Some(_)) => 'H',
@@ -207,30 +193,14 @@ mod tests {
 
     #[test]
     fn waves_of_expiries_are_held_back_until_the_hold_expires() {
-        let counts = [
-            (0, 950),
-            (2, 800),
-            (4, 500),
-            (6, 499),
-            (15, 0),
-            (16, 0),
-            (17, 0),
-        ];
+        let counts = [(0, 950), (2, 800), (4, 500), (6, 499), (15, 0), (16, 0), (17, 0)];
         assert_eq!(play(10, 1_000, &counts), "+..HH++");
         assert_eq!(play(0, 1_000, &counts), "+++++++");
     }
 
     #[test]
     fn a_hold_outlasts_the_return_of_the_providers() {
-        let counts = [
-            (0, 0),
-            (5, 600),
-            (20, 600),
-            (21, 910),
-            (23, 990),
-            (25, 990),
-            (26, 990),
-        ];
+        let counts = [(0, 0), (5, 600), (20, 600), (21, 910), (23, 990), (25, 990), (26, 990)];
         assert_eq!(play(600, 1_000, &counts), "HHHHHH+");
     }
 

@@ -64,21 +64,14 @@ pub(super) async fn follow(
             replica.standby_revision()
         };
     }
-    let outside = replica
-        .state()
-        .keys()
-        .filter(|(key, _)| !scope.contains(key))
-        .count();
+    let outside = replica.state().keys().filter(|(key, _)| !scope.contains(key)).count();
     let mut follower = Follower {
         mirror: Mirror::new(scope, settings.hold_deletions, &mark, replica.state()),
         started: Instant::now(),
         started_since_epoch: SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default(),
         fence_checked_at: Instant::now(),
         backoff: Backoff::new(Duration::from_millis(10), Duration::from_secs(1)),
-        view: ZooKeeperView {
-            outside,
-            ..ZooKeeperView::default()
-        },
+        view: ZooKeeperView { outside, ..ZooKeeperView::default() },
         settings,
         replica,
         show,
@@ -94,12 +87,7 @@ pub(super) async fn follow(
             Err(Interruption::ZooKeeper(reason)) => {
                 follower.failed(
                     "zookeeper-disconnected",
-                    message![
-                        "lost the connection to ZooKeeper at ",
-                        session.server,
-                        ": ",
-                        reason
-                    ],
+                    message!["lost the connection to ZooKeeper at ", session.server, ": ", reason],
                 );
             }
         }
@@ -179,8 +167,7 @@ impl Follower<'_> {
             watches = ?session.watches,
             "connected to ZooKeeper"
         );
-        self.mirror
-            .connected(session.watches, session.zxid, self.replica.state());
+        self.mirror.connected(session.watches, session.zxid, self.replica.state());
         self.view.server = session.server.clone();
         self.view.watches = session.watches;
         self.view.error = None;
@@ -235,19 +222,14 @@ impl Follower<'_> {
         let change = Change {
             puts: self.mirror.apply_outcomes(outcomes, self.replica.state()),
             ..Change::deleting(
-                self.mirror
-                    .deletions(session.zxid, self.now())
-                    .iter()
-                    .map(KeyRange::single),
+                self.mirror.deletions(session.zxid, self.now()).iter().map(KeyRange::single),
             )
         };
         if self.settings.logs_events {
             log_events(&change);
         }
         self.replica.standby().adopt(if is_first_copy {
-            Adoption::SameValue {
-                before: self.mirror.mark().began_at,
-            }
+            Adoption::SameValue { before: self.mirror.mark().began_at }
         } else {
             Adoption::Never
         });
@@ -267,9 +249,7 @@ impl Follower<'_> {
     /// Periodic work on the standby that no event triggers: auditing keys, checking the fence, and
     /// serving operator requests.
     async fn maintain_standby(&mut self) -> Result<(), etcd_syncer_replica::CommitError> {
-        self.replica
-            .audit_step(None, &CancellationToken::new())
-            .await?;
+        self.replica.audit_step(None, &CancellationToken::new()).await?;
         self.mirror.rewrite(self.replica.take_damaged());
         if !is_due(&mut self.fence_checked_at, SYNC_EVERY) {
             return Ok(());
@@ -298,10 +278,7 @@ impl Follower<'_> {
             _ if !is_current => return Ok(Ok(())),
             Request::AllowDeletions => {
                 self.mirror.allow_deletions(self.replica.state());
-                format!(
-                    "allowed the deletion of {}",
-                    pluralize(self.mirror.missing(), "key")
-                )
+                format!("allowed the deletion of {}", pluralize(self.mirror.missing(), "key"))
             }
             Request::Compare => {
                 self.mirror.compare(self.replica.state());

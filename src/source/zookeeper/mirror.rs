@@ -180,11 +180,7 @@ impl Mirror {
     /// The number of pending reads that may reveal a change. Excludes a periodic comparison, which
     /// is not expected to find any.
     pub(super) fn backlog(&self) -> usize {
-        if self.is_compared() {
-            self.round.len()
-        } else {
-            self.reads_left()
-        }
+        if self.is_compared() { self.round.len() } else { self.reads_left() }
     }
 
     pub(super) fn rewrite(&mut self, keys: Vec<Bytes>) {
@@ -209,12 +205,9 @@ impl Mirror {
 
     pub(super) fn next_batch(&mut self) -> Vec<Read> {
         let of_comparison = self.comparison.next_batch().into_iter();
-        self.in_flight = of_comparison
-            .map(|read| (read, ReadOrigin::Comparison))
-            .collect();
+        self.in_flight = of_comparison.map(|read| (read, ReadOrigin::Comparison)).collect();
         let of_events = self.round.next_batch().into_iter();
-        self.in_flight
-            .extend(of_events.map(|read| (read, ReadOrigin::Round)));
+        self.in_flight.extend(of_events.map(|read| (read, ReadOrigin::Round)));
         self.in_flight.keys().cloned().collect()
     }
 
@@ -229,9 +222,8 @@ impl Mirror {
         self.round.adapt(&outcomes);
         self.comparison.adapt(&outcomes);
         let mut puts = BTreeMap::new();
-        for ((Read { part, path }, origin), outcome) in std::mem::take(&mut self.in_flight)
-            .into_iter()
-            .zip(outcomes)
+        for ((Read { part, path }, origin), outcome) in
+            std::mem::take(&mut self.in_flight).into_iter().zip(outcomes)
         {
             match outcome {
                 ReadOutcome::Node(node) => puts.extend(self.found(path, node, origin, ledger)),
@@ -304,11 +296,7 @@ impl Mirror {
         let meta = KeyMeta {
             created: Revision(node.czxid),
             modified: Revision(node.mzxid),
-            version: if node.is_ephemeral {
-                EPHEMERAL
-            } else {
-                PERSISTENT
-            },
+            version: if node.is_ephemeral { EPHEMERAL } else { PERSISTENT },
             lease: LeaseId(0),
             digest: ledger.digest_key().digest(&node.data),
         };
@@ -331,8 +319,7 @@ impl Mirror {
     fn observe(&mut self, path: &Bytes, node: Option<&Znode>) {
         self.unreadable.remove(path);
         self.too_large.remove(path);
-        self.identity
-            .observe(&self.scope.prefixes().include, path, node);
+        self.identity.observe(&self.scope.prefixes().include, path, node);
     }
 
     fn unmark_missing(&mut self, path: &Bytes, ledger: &PrimaryState) {
@@ -418,12 +405,7 @@ impl Mirror {
                 live.providers,
                 before.providers
             ),
-            seconds_left: Some(
-                self.deletion_guard
-                    .deadline()?
-                    .saturating_sub(now)
-                    .as_secs(),
-            ),
+            seconds_left: Some(self.deletion_guard.deadline()?.saturating_sub(now).as_secs()),
         })
     }
 
@@ -454,9 +436,8 @@ fn count(census: &mut Census, path: &[u8], meta: &KeyMeta, change: i64) {
 
 fn census(scope: &Scope, ledger: &PrimaryState, missing: &BTreeSet<Bytes>) -> Census {
     let mut census = Census::default();
-    for (key, meta) in ledger
-        .keys()
-        .filter(|(key, _)| scope.contains(key) && !missing.contains(*key))
+    for (key, meta) in
+        ledger.keys().filter(|(key, _)| scope.contains(key) && !missing.contains(*key))
     {
         count(&mut census, key, meta, 1);
     }

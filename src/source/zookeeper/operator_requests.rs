@@ -107,11 +107,7 @@ impl Request {
         for granted in standby.grant(&[(lease, TTL_SECONDS)]).await {
             granted?;
         }
-        let put = TxnOp::put(
-            key.as_ref(),
-            "",
-            Some(PutOptions::new().with_lease(lease.0)),
-        );
+        let put = TxnOp::put(key.as_ref(), "", Some(PutOptions::new().with_lease(lease.0)));
         standby.txn(&Txn::new().and_then([put])).await?;
         let mut wait = RetryTimer::new(RESPONSE_TIMEOUT);
         let mut response = None;
@@ -121,10 +117,7 @@ impl Request {
             let pause = stop.run_until_cancelled(wait.wait_for_retry("the active instance", &why));
             keeps_waiting = pause.await == Some(true);
             standby.renew(&[lease]).await?;
-            response = standby
-                .read(&key)
-                .await?
-                .filter(|stored| !stored.value.is_empty());
+            response = standby.read(&key).await?.filter(|stored| !stored.value.is_empty());
         }
         standby.revoke(&[lease]).await?;
         let no_response = message![
@@ -144,13 +137,8 @@ impl Request {
         let found = standby.get(range.start(), options).await?;
         let mut open = found.kvs().iter().filter(|kv| kv.value().is_empty());
         Ok(open.find_map(|kv| {
-            let mut known = [
-                Self::Describe,
-                Self::AllowDeletions,
-                Self::Compare,
-                Self::Take,
-            ]
-            .into_iter();
+            let mut known =
+                [Self::Describe, Self::AllowDeletions, Self::Compare, Self::Take].into_iter();
             Some(PendingRequest {
                 request: known.find(|request| request.key(stream) == kv.key())?,
                 revision: kv.mod_revision(),
@@ -167,15 +155,8 @@ impl Request {
     ) -> Result<(), Failure> {
         let key = self.key(stream);
         let is_open = Compare::mod_revision(key.as_ref(), CompareOp::Equal, revision);
-        let put = TxnOp::put(
-            key.as_ref(),
-            text,
-            Some(PutOptions::new().with_ignore_lease()),
-        );
-        standby
-            .txn(&Txn::new().when([is_open]).and_then([put]))
-            .await
-            .map(drop)
+        let put = TxnOp::put(key.as_ref(), text, Some(PutOptions::new().with_ignore_lease()));
+        standby.txn(&Txn::new().when([is_open]).and_then([put])).await.map(drop)
     }
 }
 
@@ -184,17 +165,12 @@ impl Request {
 pub fn no_stream() -> Fatal {
     Fatal::new(
         Cause::Failed,
-        message![
-            "the standby has no stream from ZooKeeper",
-            hint = "start one first"
-        ],
+        message!["the standby has no stream from ZooKeeper", hint = "start one first"],
     )
 }
 
 /// Asks the running instance for the stream's state.
 pub async fn describe(standby: &Cluster, stream: &str) -> Result<Message, Fatal> {
-    let state = Request::Describe
-        .send(standby, stream, &CancellationToken::new())
-        .await?;
+    let state = Request::Describe.send(standby, stream, &CancellationToken::new()).await?;
     Ok(message!["stream {stream:?}: ", state])
 }

@@ -23,10 +23,7 @@ pub(super) struct ReadQueue {
 
 impl ReadQueue {
     pub(super) fn of(paths: impl IntoIterator<Item = Bytes>) -> Self {
-        Self {
-            due: paths.into_iter().map(Read::data).collect(),
-            reads_max: READS_MAX,
-        }
+        Self { due: paths.into_iter().map(Read::data).collect(), reads_max: READS_MAX }
     }
 
     pub(super) fn len(&self) -> usize {

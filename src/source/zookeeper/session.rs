@@ -32,9 +32,7 @@ struct ReplicationSession<'a> {
 
 impl ZooKeeperSource {
     pub(crate) fn new(settings: &ZooKeeperSettings) -> Self {
-        Self {
-            settings: settings.clone(),
-        }
+        Self { settings: settings.clone() }
     }
 }
 
@@ -110,10 +108,8 @@ async fn log_leftovers(
             );
         }
         Err(error) => {
-            let message = message![
-                "cannot list leftover keys",
-                hint = "list them with `etcd-syncer check`"
-            ];
+            let message =
+                message!["cannot list leftover keys", hint = "list them with `etcd-syncer check`"];
             tracing::warn!(%error, "{message}");
         }
     }

@@ -56,9 +56,7 @@ impl ToMessage for HeldDeletions {
     fn to_message(&self) -> Message {
         let keys = pluralize(self.keys, "key");
         let reason = &self.reason;
-        let left = self
-            .seconds_left
-            .map(|left| format!(" for another {left} s"));
+        let left = self.seconds_left.map(|left| format!(" for another {left} s"));
         message![
             "holding back the deletion of {keys}",
             left.unwrap_or_default(),

@@ -14,10 +14,7 @@ fn rows(view: &ZooKeeperView) -> Vec<SourceRow> {
             Watches::Recursive => "recursive",
             Watches::OneShot => "one-shot",
         };
-        let server = format!(
-            "{} at zxid {:#x}, {watches} watches",
-            view.server, view.zxid
-        );
+        let server = format!("{} at zxid {:#x}, {watches} watches", view.server, view.zxid);
         rows.push(SourceRow::new("server", server, false));
     }
     let nodes = pluralize(view.nodes.nodes, "node");
@@ -31,10 +28,8 @@ fn rows(view: &ZooKeeperView) -> Vec<SourceRow> {
         rows.push(SourceRow::new("prefix", text, true));
     }
     if view.outside > 0 {
-        let text = format!(
-            "no longer updated: {} from earlier prefixes",
-            pluralize(view.outside, "key")
-        );
+        let text =
+            format!("no longer updated: {} from earlier prefixes", pluralize(view.outside, "key"));
         rows.push(SourceRow::new("prefix", text, true));
     }
     if view.has_applications {
@@ -54,16 +49,10 @@ impl From<&ZooKeeperView> for SourceView {
             ("nodes", view.nodes.nodes),
             ("ephemeral_nodes", view.nodes.ephemeral),
             ("holding", view.held.is_some().into()),
-            (
-                "held_keys",
-                view.held.as_ref().map_or(0, |held| held.keys as u64),
-            ),
+            ("held_keys", view.held.as_ref().map_or(0, |held| held.keys as u64)),
             (
                 "other_tree",
-                view.held
-                    .as_ref()
-                    .is_some_and(|held| held.seconds_left.is_none())
-                    .into(),
+                view.held.as_ref().is_some_and(|held| held.seconds_left.is_none()).into(),
             ),
             ("unreadable_nodes", view.unreadable.count),
             ("oversized_nodes", view.too_large.count),

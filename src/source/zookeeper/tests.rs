@@ -17,9 +17,7 @@ use etcd_syncer_net::zookeeper::codec::{NodePart, Read, ReadOutcome, Znode};
 
 use super::mirror::Mirror;
 
-const PATHS: [&str; 8] = [
-    "/r/a", "/r/a/b", "/r/a/b/c", "/r/a/d", "/r/x", "/r/x/y", "/r/xx", "/rr",
-];
+const PATHS: [&str; 8] = ["/r/a", "/r/a/b", "/r/a/b/c", "/r/a/d", "/r/x", "/r/x/y", "/r/xx", "/rr"];
 
 #[derive(Clone, Default)]
 struct Server {
@@ -33,26 +31,18 @@ struct Server {
 
 impl Server {
     fn with(paths: &[&str], zxid: i64) -> Self {
-        let mut server = Self {
-            zxid,
-            ..Self::default()
-        };
+        let mut server = Self { zxid, ..Self::default() };
         paths.iter().for_each(|path| server.change(path, false));
         server
     }
 
     fn children(&self, path: &str) -> Vec<Bytes> {
         let all = self.nodes.keys().filter_map(|node| node.rsplit_once('/'));
-        all.filter(|(parent, _)| *parent == path)
-            .map(|(_, name)| name.to_owned().into())
-            .collect()
+        all.filter(|(parent, _)| *parent == path).map(|(_, name)| name.to_owned().into()).collect()
     }
 
     fn fire(&mut self, part: NodePart, path: &str) {
-        let read = Read {
-            part,
-            path: Bytes::from(path.to_owned()),
-        };
+        let read = Read { part, path: Bytes::from(path.to_owned()) };
         let fires = match self.watches {
             Watches::Recursive => part == NodePart::Data,
             Watches::OneShot => self.armed.remove(&read),
@@ -94,10 +84,9 @@ impl Server {
         self.armed.insert(read.clone());
         match read.part {
             NodePart::Children => ReadOutcome::Children(children),
-            NodePart::Data => ReadOutcome::Node(Znode {
-                has_children: !children.is_empty(),
-                ..node.clone()
-            }),
+            NodePart::Data => {
+                ReadOutcome::Node(Znode { has_children: !children.is_empty(), ..node.clone() })
+            }
         }
     }
 }
@@ -128,11 +117,7 @@ impl Stream {
         };
         let ledger = PrimaryState::new(settings, Position::START);
         let mirror = Mirror::new(scope(), Duration::ZERO, &Mark::default(), &ledger);
-        let mut stream = Self {
-            server,
-            mirror,
-            ledger,
-        };
+        let mut stream = Self { server, mirror, ledger };
         stream.reconnect();
         stream.settle();
         stream
@@ -141,8 +126,7 @@ impl Stream {
     fn reconnect(&mut self) {
         self.server.armed.clear();
         self.server.events.clear();
-        self.mirror
-            .connected(self.server.watches, self.server.zxid, &self.ledger);
+        self.mirror.connected(self.server.watches, self.server.zxid, &self.ledger);
     }
 
     fn restart(&mut self) {
@@ -153,8 +137,7 @@ impl Stream {
     fn step(&mut self, mut meanwhile: impl FnMut(&mut Server)) {
         meanwhile(&mut self.server);
         if self.mirror.is_round_over() {
-            self.mirror
-                .begin_round(std::mem::take(&mut self.server.events));
+            self.mirror.begin_round(std::mem::take(&mut self.server.events));
         }
         let outcomes = self.mirror.next_batch().into_iter().map(|read| {
             meanwhile(&mut self.server);
@@ -162,10 +145,8 @@ impl Stream {
         });
         let puts = self.mirror.apply_outcomes(outcomes.collect(), &self.ledger);
         let deletes = self.mirror.deletions(self.server.zxid, Duration::ZERO);
-        self.ledger.apply(&Change {
-            puts,
-            ..Change::deleting(deletes.iter().map(KeyRange::single))
-        });
+        self.ledger
+            .apply(&Change { puts, ..Change::deleting(deletes.iter().map(KeyRange::single)) });
     }
 
     fn settle(&mut self) {
@@ -188,10 +169,7 @@ fn keys_converge_under_random_changes_and_disconnects() {
     for seed in 0..2_000 {
         let mut random = fastrand::Rng::with_seed(seed);
         let watches = [Watches::Recursive, Watches::OneShot][seed as usize % 2];
-        let mut stream = Stream::of(Server {
-            watches,
-            ..Server::with(&["/r", "/r/stays"], 0)
-        });
+        let mut stream = Stream::of(Server { watches, ..Server::with(&["/r", "/r/stays"], 0) });
         for _ in 0..random.usize(..30) {
             match random.u8(..15) {
                 0 => stream.reconnect(),
@@ -249,10 +227,7 @@ fn keys_below_an_unreadable_node_are_kept() {
     stream.server.change("/r/a/d", false);
     stream.restart();
     stream.settle();
-    assert_eq!(
-        (stream.ledger.keys().len(), stream.mirror.unreadable.len()),
-        (3, 1)
-    );
+    assert_eq!((stream.ledger.keys().len(), stream.mirror.unreadable.len()), (3, 1));
     stream.server.denied.clear();
     stream.mirror.retry(&stream.ledger);
     stream.settle();
@@ -275,17 +250,9 @@ fn outstanding_deletions_do_not_count_as_a_loss_after_a_restart() {
     let mut stream = Stream::of(Server::with(&["/r"], 0));
     for generation in 0..4 {
         stream.server.nodes.retain(|path, _| path == "/r");
-        (0..20).for_each(|number| {
-            stream
-                .server
-                .change(&format!("/r/{generation}-{number}d"), false)
-        });
-        stream.mirror = Mirror::new(
-            scope(),
-            Duration::MAX,
-            &stream.mirror.mark(),
-            &stream.ledger,
-        );
+        (0..20)
+            .for_each(|number| stream.server.change(&format!("/r/{generation}-{number}d"), false));
+        stream.mirror = Mirror::new(scope(), Duration::MAX, &stream.mirror.mark(), &stream.ledger);
         stream.reconnect();
         (0..3).for_each(|_| stream.step(|_| ()));
     }

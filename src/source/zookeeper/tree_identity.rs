@@ -84,11 +84,8 @@ impl TreeIdentity {
 
     /// Records the result of a read. `node` is `None` if the node is missing.
     pub(super) fn observe(&mut self, roots: &[Bytes], path: &Bytes, node: Option<&Znode>) {
-        let found = node.map(|node| Anchor {
-            path: path.clone(),
-            czxid: node.czxid,
-            ctime: node.ctime,
-        });
+        let found =
+            node.map(|node| Anchor { path: path.clone(), czxid: node.czxid, ctime: node.ctime });
         match self.anchors.iter().find(|anchor| anchor.path == path) {
             Some(anchor) if found.as_ref() == Some(anchor) => {
                 self.mismatches.remove(path);
@@ -109,9 +106,7 @@ impl TreeIdentity {
         }
         self.candidates.retain(|_, anchor| anchor.path != path);
         let is_top = || !path.iter().skip(1).any(|byte| *byte == b'/');
-        let root = roots
-            .iter()
-            .find(|root| *root == path || (*root == "/" && is_top()));
+        let root = roots.iter().find(|root| *root == path || (*root == "/" && is_top()));
         let is_lasting = node.is_some_and(|node| node.czxid != 0 && !node.is_ephemeral);
         if let Some((root, found)) = root.zip(found).filter(|_| is_lasting) {
             self.candidates.entry(root.clone()).or_insert(found);
@@ -163,10 +158,7 @@ mod tests {
     ) -> Option<TreeMismatch> {
         identity.connected(9);
         for (path, czxid) in reads {
-            let node = czxid.map(|czxid| Znode {
-                czxid,
-                ..Znode::default()
-            });
+            let node = czxid.map(|czxid| Znode { czxid, ..Znode::default() });
             identity.observe(&["/a".into(), "/b".into()], &(*path).into(), node.as_ref());
         }
         identity.finish_scan(9, false);
@@ -210,26 +202,15 @@ mod tests {
     fn the_root_anchor_may_be_deleted_only_within_a_session() {
         let mut identity = TreeIdentity::new(&Mark::default());
         let read = |identity: &mut TreeIdentity, path: &'static str, czxid: Option<i64>| {
-            let node = czxid.map(|czxid| Znode {
-                czxid,
-                ..Znode::default()
-            });
+            let node = czxid.map(|czxid| Znode { czxid, ..Znode::default() });
             identity.observe(&["/".into()], &path.into(), node.as_ref());
             identity.finish_scan(9, false);
             identity.mismatch()
         };
-        for (path, czxid) in [
-            ("/", Some(0)),
-            ("/a", Some(1)),
-            ("/a", None),
-            ("/b", Some(2)),
-        ] {
+        for (path, czxid) in [("/", Some(0)), ("/a", Some(1)), ("/a", None), ("/b", Some(2))] {
             assert_eq!(read(&mut identity, path, czxid), None);
         }
         identity.connected(9);
-        assert_eq!(
-            read(&mut identity, "/b", None),
-            Some(TreeMismatch::Emptied("/b".into()))
-        );
+        assert_eq!(read(&mut identity, "/b", None), Some(TreeMismatch::Emptied("/b".into())));
     }
 }

@@ -24,13 +24,7 @@ fn update(replica: &Replica<EtcdStandby>, origin: UpdateOrigin, change: Change) 
     let nodes = (change.puts.len() + change.deletes.len()) as u64;
     let position = Position {
         index: replica.checkpoint().index.next(),
-        revision: Revision(
-            replica
-                .checkpoint()
-                .revision
-                .0
-                .saturating_add_unsigned(nodes),
-        ),
+        revision: Revision(replica.checkpoint().revision.0.saturating_add_unsigned(nodes)),
         ..Position::START
     };
     Update::new(origin, position, change)
@@ -46,14 +40,10 @@ pub(super) async fn recover(
     replica.begin_comparison().await?;
     let rows = replica.state().keys();
     let change = Change {
-        puts: rows
-            .map(|(key, meta)| (Bytes::copy_from_slice(key), (*meta).into()))
-            .collect(),
+        puts: rows.map(|(key, meta)| (Bytes::copy_from_slice(key), (*meta).into())).collect(),
         ..Change::default()
     };
-    replica
-        .apply(update(replica, UpdateOrigin::Installed(Term(0)), change))
-        .await
+    replica.apply(update(replica, UpdateOrigin::Installed(Term(0)), change)).await
 }
 
 pub(super) struct SkippedKey {
@@ -71,10 +61,7 @@ pub(super) async fn write(
 ) -> Result<Vec<SkippedKey>, etcd_syncer_replica::CommitError> {
     let mut skipped = Vec::new();
     // Every session of every client advances the zxid, so a new zxid alone is not worth a write.
-    let unchanged = Mark {
-        zxid: mark.zxid,
-        ..stored_mark(replica)
-    };
+    let unchanged = Mark { zxid: mark.zxid, ..stored_mark(replica) };
     if change.is_empty() && mark == unchanged {
         return Ok(skipped);
     }
@@ -98,10 +85,7 @@ pub(super) async fn write(
                 match (part.split_off(), part.puts.keys().next()) {
                     (Some(second), _) => parts.extend([second, part]),
                     (None, Some(key)) => {
-                        skipped.push(SkippedKey {
-                            key: key.clone(),
-                            failure,
-                        });
+                        skipped.push(SkippedKey { key: key.clone(), failure });
                         parts.push(Change::default());
                     }
                     (None, None) => {

@@ -31,12 +31,9 @@ impl Replication {
             return Self::ended_by(promotion, readings);
         }
         let lag = match why_lag_unknown(readings, source) {
-            Some(finding) => unknown_lag(
-                readings,
-                readings.unreplicated(),
-                source.behind,
-                finding.why,
-            ),
+            Some(finding) => {
+                unknown_lag(readings, readings.unreplicated(), source.behind, finding.why)
+            }
             None => LagPage {
                 entries: readings.unreplicated(),
                 seconds: source.behind.unwrap_or_default().as_secs_f64(),
@@ -120,11 +117,7 @@ fn why_lag_unknown(readings: &Readings, source: &SourceFacts) -> Option<Finding>
         .needs_snapshot
         .clone()
         .or_else(|| why_not_streaming(&readings.phase))
-        .or_else(|| {
-            source
-                .frozen_by
-                .map(|member| frozen_primary(readings, member))
-        })
+        .or_else(|| source.frozen_by.map(|member| frozen_primary(readings, member)))
         .or_else(|| source.error.clone())
         .or_else(|| why_no_contact(readings, &source.wording))
         .or_else(|| source.nothing_received.clone())
@@ -140,10 +133,7 @@ fn unknown_lag(
     let uptime = readings.age(readings.started);
     LagPage {
         entries: unreplicated.max(1),
-        seconds: behind
-            .or(readings.silence())
-            .unwrap_or(uptime)
-            .as_secs_f64(),
+        seconds: behind.or(readings.silence()).unwrap_or(uptime).as_secs_f64(),
         unknown: Some(why),
     }
 }
@@ -157,11 +147,7 @@ fn why_stopped(readings: &Readings) -> Option<Finding> {
         return why_not_streaming(&readings.phase);
     }
     let error = readings.write_error.as_ref()?;
-    let state = if error.is_out_of_space {
-        State::StandbyFull
-    } else {
-        State::StandbyUnavailable
-    };
+    let state = if error.is_out_of_space { State::StandbyFull } else { State::StandbyUnavailable };
     Some(state.because(error.message.clone()))
 }
 
@@ -230,11 +216,7 @@ fn why_upstream_stopped(readings: &Readings) -> Option<Finding> {
 
 fn why_only_archive_fails(readings: &Readings) -> Option<Finding> {
     let archive = readings.only_archive()?;
-    let state = if archive.is_starting {
-        State::Starting
-    } else {
-        State::ArchiveFailing
-    };
+    let state = if archive.is_starting { State::Starting } else { State::ArchiveFailing };
     Some(state.because(archive.problem.clone()?))
 }
 

@@ -25,10 +25,8 @@ impl SourceFacts {
     pub(super) fn of_learner(readings: &Readings) -> Self {
         let learner = &readings.learner;
         let followed = learner.following_since.map(|since| readings.age(since));
-        let needed_snapshot = readings
-            .snapshot
-            .as_ref()
-            .filter(|snapshot| readings.covered < snapshot.index);
+        let needed_snapshot =
+            readings.snapshot.as_ref().filter(|snapshot| readings.covered < snapshot.index);
         Self {
             wording: Wording {
                 unit: "entry",
@@ -103,27 +101,18 @@ fn snapshot_progress(snapshot: &SnapshotPage) -> Finding {
 
 fn why_transfer_failed(snapshot: &SnapshotPage) -> Option<Finding> {
     let error = snapshot.error.as_ref()?;
-    let why = message![
-        "the standby needs a snapshot of the primary, and the transfer failed: ",
-        error
-    ];
+    let why =
+        message!["the standby needs a snapshot of the primary, and the transfer failed: ", error];
     Some(State::Installing.because(why.with_id("snapshot-transfer-failed")))
 }
 
 fn why_not_proven(readings: &Readings, proof: &RevisionVerifier) -> Option<Finding> {
     if let Some(why) = proof.unverified_reason() {
         let why = why.with_id("revision-mismatch");
-        let state = if proof.has_outvoted_member() {
-            State::MemberDiffers
-        } else {
-            State::Differs
-        };
+        let state = if proof.has_outvoted_member() { State::MemberDiffers } else { State::Differs };
         return Some(state.because(why));
     }
-    if proof
-        .last
-        .is_some_and(|last| readings.age(last.at) <= PROVEN_FOR)
-    {
+    if proof.last.is_some_and(|last| readings.age(last.at) <= PROVEN_FOR) {
         return None;
     }
     let unverified = |id, why: Message| Some(State::Unverified.because(why.with_id(id)));
@@ -158,10 +147,7 @@ fn why_not_proven(readings: &Readings, proof: &RevisionVerifier) -> Option<Findi
             ],
         ),
         Some(committed) => {
-            let committed = committed
-                .0
-                .max(readings.learner.leader_commit.0)
-                .max(durable);
+            let committed = committed.0.max(readings.learner.leader_commit.0).max(durable);
             let why = message![
                 "the standby is at index {durable} of {committed}; its revision is verified once \
                  it has caught up"

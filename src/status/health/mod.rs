@@ -100,10 +100,9 @@ fn why_no_takeover(readings: &Readings) -> Option<Message> {
 fn why_cut_off(checks: &Checks) -> Option<Message> {
     match (&checks.primary_peers, checks.primary_reach()) {
         (_, Reach::NoLeader) => Some(message!["the primary has no quorum"]),
-        (Reach::Silent(errors), _) => Some(message![
-            "no member of the primary responds at its peer URL: ",
-            errors
-        ]),
+        (Reach::Silent(errors), _) => {
+            Some(message!["no member of the primary responds at its peer URL: ", errors])
+        }
         (_, Reach::Silent(errors)) => Some(message!["no member of the primary responds: ", errors]),
         _ => None,
     }

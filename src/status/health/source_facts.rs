@@ -46,11 +46,8 @@ impl SourceFacts {
     pub(super) fn of_client(readings: &Readings) -> Self {
         let view = &readings.source;
         // A watch can only be late, whereas some nodes of ZooKeeper cannot be written at all.
-        let if_incomplete = if readings.traits.has_revisions {
-            State::Behind
-        } else {
-            State::Differs
-        };
+        let if_incomplete =
+            if readings.traits.has_revisions { State::Behind } else { State::Differs };
         Self {
             wording: Wording {
                 unit: "update",
@@ -59,10 +56,7 @@ impl SourceFacts {
                 no_contact_yet_id: "no-primary-contact-yet",
             },
             frozen_by: view.frozen_by,
-            behind: view
-                .behind_since
-                .filter(|_| view.missing > 0)
-                .map(|since| readings.age(since)),
+            behind: view.behind_since.filter(|_| view.missing > 0).map(|since| readings.age(since)),
             behind_max: LAG_MAX,
             voter: None,
             needs_snapshot: None,
@@ -71,10 +65,7 @@ impl SourceFacts {
                 .clone()
                 .map(|error| State::Disconnected.because(error.or_id("source-error"))),
             nothing_received: None,
-            incomplete: view
-                .not_in_sync
-                .clone()
-                .map(|why| if_incomplete.because(why)),
+            incomplete: view.not_in_sync.clone().map(|why| if_incomplete.because(why)),
             unverified: None,
         }
     }

@@ -35,11 +35,7 @@ fn proof_at(index: u64, revision: i64, now: Instant) -> RevisionVerifier {
         applied: RaftIndex(index),
         revision: Revision(revision),
     };
-    let reading = StatusReading {
-        member: MemberId(0xabc),
-        first: figures,
-        second: figures,
-    };
+    let reading = StatusReading { member: MemberId(0xabc), first: figures, second: figures };
     let history = RevisionHistory::beginning(RaftIndex(12), Revision(7));
     let mut proof = RevisionVerifier::default();
     proof.note(now, &history, RaftIndex(12), &[reading]);
@@ -51,10 +47,7 @@ fn proof_at(index: u64, revision: i64, now: Instant) -> RevisionVerifier {
 fn not_in_sync_until_the_leader_had_time_to_send_its_commit_index() {
     let now = Instant::now();
     let board = board(now);
-    board
-        .facts
-        .learner
-        .send_modify(|view| view.following_since = Some(now));
+    board.facts.learner.send_modify(|view| view.following_since = Some(now));
     let why = Page::of(&board, now).not_in_sync;
     assert!(why.is_some_and(|why| why.contains("has not reported its commit index")));
     let later = Page::of(&board, now + COMMIT_INDEX_KNOWN_AFTER);
@@ -75,10 +68,7 @@ fn without_a_revision_check_a_small_lag_is_in_sync() {
             view.behind_since = Some(at(behind));
         });
         let why = Page::of(&board, at(now)).not_in_sync;
-        assert!(
-            why.as_ref()
-                .is_none_or(|why| why.contains(" 1000000 entries "))
-        );
+        assert!(why.as_ref().is_none_or(|why| why.contains(" 1000000 entries ")));
         why.is_none()
     };
     assert!(!is_in_sync(1_500, 100), "missing since the start");
@@ -106,10 +96,7 @@ fn a_recent_revision_check_does_not_hide_a_lag_of_seconds() {
 fn no_snapshot_is_needed_for_entries_that_change_no_key() {
     let now = Instant::now();
     let board = board(now);
-    board
-        .facts
-        .learner
-        .send_modify(|view| view.leader_commit.0 = 14);
+    board.facts.learner.send_modify(|view| view.leader_commit.0 = 14);
     board.facts.replica.install.send_replace(Some(Progress {
         index: RaftIndex(14),
         bytes: 0,
@@ -140,16 +127,8 @@ fn stray_writes_are_out_of_sync_until_they_are_repaired() {
         });
         Page::of(&board, now).not_in_sync
     };
-    assert!(
-        why(2, false, None)
-            .unwrap()
-            .contains("2 keys not repaired yet")
-    );
-    assert!(
-        why(2, false, Some("f: full"))
-            .unwrap()
-            .contains("saved to f: full")
-    );
+    assert!(why(2, false, None).unwrap().contains("2 keys not repaired yet"));
+    assert!(why(2, false, Some("f: full")).unwrap().contains("saved to f: full"));
     assert!(why(0, true, None).unwrap().contains("comparing all keys"));
     assert_eq!(why(0, false, None), None);
 }
@@ -191,10 +170,7 @@ fn a_voter_is_never_in_sync() {
     ] {
         board.facts.set_phase(phase);
         let why = Page::of(&board, now).sync_summary();
-        assert!(
-            why.contains("as a voter") && why.contains("=PRIMARY member remove ID`"),
-            "{why}"
-        );
+        assert!(why.contains("as a voter") && why.contains("=PRIMARY member remove ID`"), "{why}");
     }
 }
 
@@ -277,10 +253,7 @@ fn a_lag_is_known_only_while_entries_are_replicated() {
     let mut board = board(now);
     let lag = || Page::of(&board, now).known_lag().map(|lag| lag.entries);
     assert_eq!(lag(), Some(0));
-    board
-        .facts
-        .learner
-        .send_modify(|view| view.leader_commit.0 = 15);
+    board.facts.learner.send_modify(|view| view.leader_commit.0 = 15);
     assert_eq!(lag(), Some(3));
     for phase in [
         Phase::Joining("x".into()),
@@ -292,11 +265,7 @@ fn a_lag_is_known_only_while_entries_are_replicated() {
         let page = Page::of(&board, now);
         assert!(page.known_lag().is_none(), "{page:?}");
         assert!(page.not_in_sync.is_some() && page.not_ready.is_some());
-        assert_eq!(
-            page.lag.map(|lag| lag.entries),
-            Some(3),
-            "a number all the same"
-        );
+        assert_eq!(page.lag.map(|lag| lag.entries), Some(3), "a number all the same");
     }
     board.facts.set_phase(Phase::Streaming);
     let late = now + CONTACT_LOST_AFTER * 2;
@@ -305,10 +274,7 @@ fn a_lag_is_known_only_while_entries_are_replicated() {
     follow.send_modify(|view| view.durable = RaftIndex(0));
     let page = Page::of(&board, now);
     assert!(page.known_lag().is_none());
-    assert_eq!(
-        page.sync_summary(),
-        "no: the primary has sent no entries yet"
-    );
+    assert_eq!(page.sync_summary(), "no: the primary has sent no entries yet");
 }
 
 #[test]
@@ -319,25 +285,16 @@ fn in_sync_requires_recent_contact_and_a_small_lag() {
     board.facts.source_name = "watch";
     board.facts.set_phase(Phase::Streaming);
     let summary = |change: &dyn Fn(&mut SourceView)| {
-        let mut view = SourceView {
-            last_heard: Some(now),
-            evidence: "seen".into(),
-            ..SourceView::default()
-        };
+        let mut view =
+            SourceView { last_heard: Some(now), evidence: "seen".into(), ..SourceView::default() };
         change(&mut view);
         board.facts.source.send_replace(view);
         let page = Page::of(&board, now);
         (page.sync_summary(), page.not_ready.is_none())
     };
     assert_eq!(summary(&|_| ()), ("yes: seen".into(), true));
-    assert_eq!(
-        summary(&|view| view.error = Some("x".into())),
-        ("no: x".into(), false)
-    );
-    assert_eq!(
-        summary(&|view| view.not_in_sync = Some("y".into())),
-        ("no: y".into(), true)
-    );
+    assert_eq!(summary(&|view| view.error = Some("x".into())), ("no: x".into(), false));
+    assert_eq!(summary(&|view| view.not_in_sync = Some("y".into())), ("no: y".into(), true));
     assert_eq!(
         summary(&|view| view.last_heard = Some(start)),
         (
@@ -351,10 +308,7 @@ fn in_sync_requires_recent_contact_and_a_small_lag() {
         view.missing = 2;
         view.behind_since = Some(start);
     });
-    assert!(
-        late.starts_with("no: the standby is 2 updates behind"),
-        "{late}"
-    );
+    assert!(late.starts_with("no: the standby is 2 updates behind"), "{late}");
 }
 
 #[test]
@@ -384,10 +338,7 @@ fn the_daemon_and_the_page_get_the_same_result() {
 fn an_archive_without_a_restorable_state_is_starting() {
     let now = Instant::now();
     let mut board = board(now);
-    board.facts.archive_setup = Some(ArchiveSetup {
-        url: String::new(),
-        has_standby: false,
-    });
+    board.facts.archive_setup = Some(ArchiveSetup { url: String::new(), has_standby: false });
     for source_name in ["raft", "watch"] {
         board.facts.source_name = source_name;
         let page = Page::of(&board, now);
@@ -404,11 +355,7 @@ fn a_full_standby_is_distinguished_from_an_unavailable_one() {
         (&Failure::NoSpace("x".into()), State::StandbyFull),
         (&Failure::Unknown("x".into()), State::StandbyUnavailable),
     ] {
-        board
-            .facts
-            .replica
-            .write_error
-            .send_replace(Some(failure.into()));
+        board.facts.replica.write_error.send_replace(Some(failure.into()));
         assert_eq!(Page::of(&board, now).verdict.state, state);
     }
 }

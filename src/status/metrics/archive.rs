@@ -34,21 +34,12 @@ pub(super) const FAMILIES: &[Family] = &[
     metric(
         "archive_failing",
         "1 while the status reports a problem, other than waiting for the first verification.",
-        Computed(|page| {
-            page.archive
-                .as_ref()
-                .is_some_and(ArchivePage::is_failing)
-                .into()
-        }),
+        Computed(|page| page.archive.as_ref().is_some_and(ArchivePage::is_failing).into()),
     ),
     metric(
         "archive_other_history",
         "1 while the archive has a history that the primary does not continue.",
         Path("/archive/warning"),
     ),
-    metric(
-        "archive_spool_bytes",
-        "Size of the pending uploads.",
-        Path("/archive/spool_bytes"),
-    ),
+    metric("archive_spool_bytes", "Size of the pending uploads.", Path("/archive/spool_bytes")),
 ];

@@ -29,24 +29,14 @@ pub(crate) const ALL: &[Family] = &[
     metric(
         "revision",
         "Older name of primary_revision and standby_revision.",
-        Paths(
-            "cluster",
-            &[
-                ("primary", "/revision/primary"),
-                ("standby", "/revision/standby"),
-            ],
-        ),
+        Paths("cluster", &[("primary", "/revision/primary"), ("standby", "/revision/standby")]),
     ),
     metric(
         "transactions_sent_total",
         "Older name of transactions_total.",
         Path("/batches/attempts"),
     ),
-    metric(
-        "held_bytes",
-        "Older name of buffered_bytes.",
-        Path("/transport/held_bytes"),
-    ),
+    metric("held_bytes", "Older name of buffered_bytes.", Path("/transport/held_bytes")),
     metric(
         "messages_total",
         "Older name of discarded_messages_total and rejections_total.",
@@ -66,10 +56,7 @@ pub(crate) const ALL: &[Family] = &[
         "Older name of peer_streams.",
         Paths(
             "direction",
-            &[
-                ("dialled", "/transport/streams_dialled"),
-                ("served", "/transport/streams_served"),
-            ],
+            &[("dialled", "/transport/streams_dialled"), ("served", "/transport/streams_served")],
         ),
     ),
     metric(
@@ -89,11 +76,7 @@ pub(crate) const ALL: &[Family] = &[
         "Older name of primary_leases, which the standby stores in its ledger.",
         Paths(
             "state",
-            &[
-                ("held", "/leases/held"),
-                ("ending", "/leases/ending"),
-                ("unseen", "/leases/unseen"),
-            ],
+            &[("held", "/leases/held"), ("ending", "/leases/ending"), ("unseen", "/leases/unseen")],
         ),
     ),
     metric(
@@ -129,21 +112,14 @@ pub(crate) const ALL: &[Family] = &[
             ],
         ),
     ),
-    metric(
-        "is_voter",
-        "Older name of promoted_to_voter.",
-        Path("/is_voter"),
-    ),
+    metric("is_voter", "Older name of promoted_to_voter.", Path("/is_voter")),
     // The current metric of this name has no label.
     metric(
         "standby_users",
         "With the label, older name of standby_users and standby_users_without_password.",
         Paths(
             "what",
-            &[
-                ("all", "/standby_users/users"),
-                ("not_carried", "/standby_users/not_carried"),
-            ],
+            &[("all", "/standby_users/users"), ("not_carried", "/standby_users/not_carried")],
         ),
     ),
     metric(
@@ -160,7 +136,5 @@ pub(crate) const ALL: &[Family] = &[
 ];
 
 /// Pairs of a histogram's legacy name and the successor from which it is copied.
-pub(crate) const HISTOGRAMS: &[(&str, &str)] = &[
-    ("standby_txn_seconds", "batch_duration_seconds"),
-    ("batch_ops", "batch_operations"),
-];
+pub(crate) const HISTOGRAMS: &[(&str, &str)] =
+    &[("standby_txn_seconds", "batch_duration_seconds"), ("batch_ops", "batch_operations")];

@@ -55,9 +55,7 @@ impl Metrics {
     /// Metrics that are already in `registry` are served too.
     pub(super) fn register(registry: Registry) -> prometheus::Result<Self> {
         #[cfg(target_os = "linux")]
-        registry.register(Box::new(
-            prometheus::process_collector::ProcessCollector::for_self(),
-        ))?;
+        registry.register(Box::new(prometheus::process_collector::ProcessCollector::for_self()))?;
         let legacy = Registry::new();
         let mut families = Vec::new();
         for family in table::ALL.iter().flat_map(|(_, families)| *families) {
@@ -66,31 +64,22 @@ impl Metrics {
         for family in legacy::ALL {
             families.push(Registered::new(family, &legacy)?);
         }
-        Ok(Self {
-            registry,
-            legacy,
-            families,
-        })
+        Ok(Self { registry, legacy, families })
     }
 
     pub(super) fn gather(&self, page: &Page) -> Vec<MetricFamily> {
         self.set(page);
         let mut served = self.registry.gather();
         let copies = legacy::HISTOGRAMS.iter().filter_map(|(name, successor)| {
-            let mut copy = served
-                .iter()
-                .find(|family| family.name() == full_name(successor))?
-                .clone();
+            let mut copy =
+                served.iter().find(|family| family.name() == full_name(successor))?.clone();
             copy.set_name(full_name(name));
             copy.set_help(format!("Older name of {successor}."));
             Some(copy)
         });
         let copies: Vec<MetricFamily> = copies.collect();
         for mut family in self.legacy.gather().into_iter().chain(copies) {
-            match served
-                .iter_mut()
-                .find(|other| other.name() == family.name())
-            {
+            match served.iter_mut().find(|other| other.name() == family.name()) {
                 Some(same) => same.mut_metric().append(family.mut_metric()),
                 None => served.push(family),
             }
@@ -172,10 +161,7 @@ mod tests {
         let registry = Registry::new();
         etcd_syncer_replica::Metrics::register(&registry).unwrap();
         let metrics = Metrics::register(registry).unwrap();
-        let families = metrics
-            .families
-            .iter()
-            .map(|registered| full_name(registered.family.name));
+        let families = metrics.families.iter().map(|registered| full_name(registered.family.name));
         // The vectors have no samples yet, so this gathers only the replica's histograms.
         let histograms = metrics.registry.gather();
         let histograms = histograms
@@ -228,9 +214,7 @@ mod tests {
         page.revision.standby_compact = -1;
         page.standby_users.as_mut().unwrap().enable_pending = Some("no root".into());
         let served = Metrics::register(Registry::new()).unwrap().gather(&page);
-        let text = prometheus::TextEncoder::new()
-            .encode_to_string(&served)
-            .unwrap();
+        let text = prometheus::TextEncoder::new().encode_to_string(&served).unwrap();
         for line in [
             "snapshot_keys 0",
             "primary_frozen 1",
@@ -244,10 +228,7 @@ mod tests {
             "ordered_writes_fallbacks_total 2",
             "revision{cluster=\"primary\"} 66",
         ] {
-            assert!(
-                text.lines().any(|served| served == full_name(line)),
-                "{line}:\n{text}"
-            );
+            assert!(text.lines().any(|served| served == full_name(line)), "{line}:\n{text}");
         }
     }
 

@@ -63,9 +63,6 @@ pub(super) const FAMILIES: &[Family] = &[
 ];
 
 fn has_writability(page: &Page, writability: Writability) -> f64 {
-    let found = page
-        .promotion
-        .as_ref()
-        .map(|promotion| promotion.writability);
+    let found = page.promotion.as_ref().map(|promotion| promotion.writability);
     f64::from(found == Some(writability))
 }

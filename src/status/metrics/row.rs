@@ -37,11 +37,7 @@ pub(crate) enum Samples {
 }
 
 pub(crate) const fn metric(name: &'static str, help: &'static str, samples: Samples) -> Family {
-    Family {
-        name,
-        help,
-        samples,
-    }
+    Family { name, help, samples }
 }
 
 impl Family {
@@ -61,10 +57,9 @@ impl Family {
     pub(crate) fn read<'a>(&self, page: &'a Page, json: &Value) -> Vec<Sample<'a>> {
         match self.samples {
             Samples::Path(path) => vec![sample(Vec::new(), number(json, path))],
-            Samples::Paths(_, paths) => paths
-                .iter()
-                .map(|(label, path)| sample(vec![*label], number(json, path)))
-                .collect(),
+            Samples::Paths(_, paths) => {
+                paths.iter().map(|(label, path)| sample(vec![*label], number(json, path))).collect()
+            }
             Samples::Computed(value) => vec![sample(Vec::new(), value(page))],
             Samples::Series(_, series) => series(page),
         }

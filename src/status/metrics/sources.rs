@@ -8,9 +8,7 @@ pub(crate) const SOURCE: &[Family] = &[
     metric(
         "source_info",
         "The kind of source that the stream replicates from.",
-        Series(&["source"], |page| {
-            vec![sample(vec![page.source.name.as_str()], 1.0)]
-        }),
+        Series(&["source"], |page| vec![sample(vec![page.source.name.as_str()], 1.0)]),
     ),
     metric(
         "source_warnings",
@@ -35,9 +33,5 @@ pub(crate) const SOURCE: &[Family] = &[
 ];
 
 fn of_watch(page: &Page, name: &str) -> f64 {
-    if page.source.traits().has_watch_metrics {
-        page.source.figure(name)
-    } else {
-        0.0
-    }
+    if page.source.traits().has_watch_metrics { page.source.figure(name) } else { 0.0 }
 }

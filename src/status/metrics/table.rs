@@ -20,9 +20,7 @@ pub(crate) const SYNC: &[Family] = &[
         "1 for the current state of the stream, 0 for the others.",
         Series(&["state"], |page| {
             let value = |state| f64::from(page.verdict.state == state);
-            State::all()
-                .map(|state| sample(vec![state.name()], value(state)))
-                .collect()
+            State::all().map(|state| sample(vec![state.name()], value(state))).collect()
         }),
     ),
     metric(
@@ -30,9 +28,7 @@ pub(crate) const SYNC: &[Family] = &[
         "1 while this check finds that a failover, takeover or recovery would not work.",
         Series(&["check"], |page| {
             let has = |check| page.failover_risks.iter().any(|risk| risk.check == check);
-            RISKS
-                .map(|check| sample(vec![check], f64::from(has(check))))
-                .into()
+            RISKS.map(|check| sample(vec![check], f64::from(has(check)))).into()
         }),
     ),
     metric(
@@ -83,9 +79,7 @@ pub(crate) const SYNC: &[Family] = &[
         "The headroom as time, at the last minute's write rate; +Inf without writes.",
         Computed(|page| {
             let headroom = page.headroom.as_ref();
-            headroom.map_or(f64::NAN, |headroom| {
-                headroom.seconds.unwrap_or(f64::INFINITY)
-            })
+            headroom.map_or(f64::NAN, |headroom| headroom.seconds.unwrap_or(f64::INFINITY))
         }),
     ),
     metric(
@@ -109,31 +103,15 @@ pub(crate) const LOG: &[Family] = &[
             float(reported.max(page.raft.leader_commit))
         }),
     ),
-    metric(
-        "received_index",
-        "Last index received.",
-        Path("/raft/received"),
-    ),
-    metric(
-        "applied_index",
-        "Last index evaluated.",
-        Path("/raft/applied"),
-    ),
-    metric(
-        "durable_index",
-        "Last index replicated to the standby.",
-        Path("/raft/durable"),
-    ),
+    metric("received_index", "Last index received.", Path("/raft/received")),
+    metric("applied_index", "Last index evaluated.", Path("/raft/applied")),
+    metric("durable_index", "Last index replicated to the standby.", Path("/raft/durable")),
     metric(
         "acknowledged_index",
         "Highest index acknowledged to a leader of the primary.",
         Path("/raft/acknowledged"),
     ),
-    metric(
-        "raft_term",
-        "Current raft term of the primary.",
-        Path("/raft/term"),
-    ),
+    metric("raft_term", "Current raft term of the primary.", Path("/raft/term")),
     metric(
         "entries_total",
         "Entries evaluated, by kind and by whether they had an effect.",
@@ -149,11 +127,7 @@ pub(crate) const LOG: &[Family] = &[
                 .collect()
         }),
     ),
-    metric(
-        "batches_total",
-        "Batches written to the standby.",
-        Path("/batches/written"),
-    ),
+    metric("batches_total", "Batches written to the standby.", Path("/batches/written")),
     metric(
         "transactions_total",
         "Transactions sent to the standby for batches, including retries.",
@@ -185,10 +159,7 @@ pub(crate) const LOG: &[Family] = &[
         "Open raft connections with the primary's members, by direction of the data.",
         Paths(
             "direction",
-            &[
-                ("in", "/transport/streams_dialled"),
-                ("out", "/transport/streams_served"),
-            ],
+            &[("in", "/transport/streams_dialled"), ("out", "/transport/streams_served")],
         ),
     ),
     metric(
@@ -237,11 +208,7 @@ pub(crate) const CLUSTERS: &[Family] = &[
         "Last merged revision, 0 for none. A promotion compacts the standby past it.",
         Path("/revision/merged/1"),
     ),
-    metric(
-        "ordered_writes_enabled",
-        "1 if --standby-peer-urls is set.",
-        Path("/ordered_writes"),
-    ),
+    metric("ordered_writes_enabled", "1 if --standby-peer-urls is set.", Path("/ordered_writes")),
     metric(
         "ordered_writes_fallback",
         "1 while ordered writes fail, and the standby's client API is used instead.",
@@ -268,16 +235,10 @@ pub(crate) const CLUSTERS: &[Family] = &[
         Series(&["cluster"], |page| {
             let keys = page.scope_keys;
             let sides = [("primary", keys.primary), ("standby", keys.standby)].into_iter();
-            sides
-                .filter_map(|(side, keys)| Some(sample(vec![side], float(keys?))))
-                .collect()
+            sides.filter_map(|(side, keys)| Some(sample(vec![side], float(keys?)))).collect()
         }),
     ),
-    metric(
-        "primary_leases",
-        "Leases of the primary.",
-        Path("/primary_state/leases"),
-    ),
+    metric("primary_leases", "Leases of the primary.", Path("/primary_state/leases")),
     metric(
         "primary_releases",
         "Number of different etcd versions that the primary's voters run.",
@@ -337,11 +298,7 @@ pub(crate) const SNAPSHOT: &[Family] = &[
         "Bytes of the latest snapshot received.",
         Path("/snapshot/received_bytes"),
     ),
-    metric(
-        "snapshot_keys",
-        "Keys in the latest snapshot.",
-        Path("/snapshot/keys"),
-    ),
+    metric("snapshot_keys", "Keys in the latest snapshot.", Path("/snapshot/keys")),
     metric(
         "snapshot_compared_keys",
         "Keys of the latest snapshot compared with the standby.",
@@ -375,11 +332,7 @@ pub(crate) const CHECKS: &[Family] = &[
         "When the last check finished; 0 if none has since this instance became active.",
         Computed(|page| timestamp(page, page.check.as_ref().map(|check| check.seconds_ago))),
     ),
-    metric(
-        "check_keys",
-        "Keys that the last check compared.",
-        Path("/check/keys"),
-    ),
+    metric("check_keys", "Keys that the last check compared.", Path("/check/keys")),
     metric(
         "check_differing_keys",
         "Keys that the last check found changed by other clients.",
@@ -422,32 +375,22 @@ pub(crate) const INFO: &[Family] = &[
     metric(
         "build_info",
         "Version of etcd-syncer.",
-        Series(&["version"], |page| {
-            vec![sample(vec![page.version.as_str()], 1.0)]
-        }),
+        Series(&["version"], |page| vec![sample(vec![page.version.as_str()], 1.0)]),
     ),
     metric(
         "stream_info",
         "Stream name, and the cluster ids and member id in hexadecimal, once known.",
-        Series(
-            &[
-                "stream",
-                "primary_cluster_id",
-                "standby_cluster_id",
-                "member_id",
-            ],
-            |page| {
-                vec![sample(
-                    vec![
-                        page.stream.as_str(),
-                        page.primary_cluster_id.as_deref().unwrap_or_default(),
-                        page.standby_cluster_id.as_deref().unwrap_or_default(),
-                        page.member_id.as_deref().unwrap_or_default(),
-                    ],
-                    1.0,
-                )]
-            },
-        ),
+        Series(&["stream", "primary_cluster_id", "standby_cluster_id", "member_id"], |page| {
+            vec![sample(
+                vec![
+                    page.stream.as_str(),
+                    page.primary_cluster_id.as_deref().unwrap_or_default(),
+                    page.standby_cluster_id.as_deref().unwrap_or_default(),
+                    page.member_id.as_deref().unwrap_or_default(),
+                ],
+                1.0,
+            )]
+        }),
     ),
 ];
 
@@ -470,10 +413,7 @@ fn timestamp(page: &Page, seconds_ago: Option<f64>) -> f64 {
     seconds_ago.map_or(0.0, |ago| page.unix_time - ago)
 }
 
-#[allow(
-    clippy::cast_precision_loss,
-    reason = "a gauge is a float; 2^53 is far away"
-)]
+#[allow(clippy::cast_precision_loss, reason = "a gauge is a float; 2^53 is far away")]
 fn float(value: u64) -> f64 {
     value as f64
 }

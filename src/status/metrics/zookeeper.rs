@@ -19,11 +19,7 @@ pub(super) const FAMILIES: &[Family] = &[
         "Highest zxid of the current session.",
         Computed(|page| page.source.figure("zxid")),
     ),
-    metric(
-        "zookeeper_nodes",
-        "Replicated nodes.",
-        Computed(|page| page.source.figure("nodes")),
-    ),
+    metric("zookeeper_nodes", "Replicated nodes.", Computed(|page| page.source.figure("nodes"))),
     metric(
         "zookeeper_ephemeral_nodes",
         "Replicated ephemeral nodes.",

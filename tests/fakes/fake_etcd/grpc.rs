@@ -75,10 +75,7 @@ pub fn service(etcd: FakeEtcd, route: Arc<dyn Route>) -> GrpcService {
         let route = Arc::clone(&route);
         async move {
             let method = request.uri().path().rsplit('/').next().unwrap().to_owned();
-            let requests = Requests {
-                body: request.into_body(),
-                buffer: BytesMut::new(),
-            };
+            let requests = Requests { body: request.into_body(), buffer: BytesMut::new() };
             if method == "Watch" {
                 return Ok(respond(watch::serve(etcd, route, requests)));
             }
@@ -86,11 +83,7 @@ pub fn service(etcd: FakeEtcd, route: Arc<dyn Route>) -> GrpcService {
                 Some((requests.next().await?, requests))
             });
             let replies = requests.map(move |request| {
-                let call = Call {
-                    etcd: etcd.clone(),
-                    method: method.clone(),
-                    request,
-                };
+                let call = Call { etcd: etcd.clone(), method: method.clone(), request };
                 let route = Arc::clone(&route);
                 async move {
                     match route.carry(call).await {
@@ -193,12 +186,7 @@ impl Call {
                 let etcdpb::LeaseGrantRequest { id, ttl } = self.decode();
                 let ttl = member.grant(id, ttl)?;
                 let error = String::new();
-                encode(&pb::PbLeaseGrantResponse {
-                    header,
-                    id,
-                    ttl,
-                    error,
-                })
+                encode(&pb::PbLeaseGrantResponse { header, id, ttl, error })
             }
             "LeaseLeases" => {
                 let leases = member.leases.keys().map(|id| pb::PbLeaseStatus { id: *id });
@@ -253,34 +241,24 @@ impl Call {
                 let action = AlarmAction::try_from(request.action).unwrap();
                 let kind = AlarmType::try_from(request.alarm).unwrap();
                 let alarms = member.alarm(action, request.member_id, kind).into_iter();
-                let alarms = alarms.map(|(member_id, kind)| pb::PbAlarmMember {
-                    member_id,
-                    alarm: kind as i32,
-                });
+                let alarms = alarms
+                    .map(|(member_id, kind)| pb::PbAlarmMember { member_id, alarm: kind as i32 });
                 let alarms = alarms.collect();
                 encode(&pb::PbAlarmResponse { header, alarms })
             }
-            "AuthStatus" => encode(&etcdpb::AuthStatusResponse {
-                enabled: false,
-                auth_revision: 1,
-            }),
+            "AuthStatus" => {
+                encode(&etcdpb::AuthStatusResponse { enabled: false, auth_revision: 1 })
+            }
             "Authenticate" => {
                 let text = "etcdserver: authentication is not enabled";
                 return Err(Status::failed_precondition(text));
             }
-            "MemberList" => encode(&pb::PbMemberListResponse {
-                header,
-                members: member.members(),
-            }),
+            "MemberList" => encode(&pb::PbMemberListResponse { header, members: member.members() }),
             "MemberAdd" => {
                 member.add_learner(self.decode())?;
                 let members = member.members();
                 let member = members.last().cloned();
-                encode(&pb::PbMemberAddResponse {
-                    header,
-                    member,
-                    members,
-                })
+                encode(&pb::PbMemberAddResponse { header, member, members })
             }
             "MemberRemove" => {
                 member.remove_learner(&self.decode())?;

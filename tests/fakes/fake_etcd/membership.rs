@@ -22,10 +22,7 @@ pub(super) struct RemoveRequest {
 
 impl Member {
     pub(super) fn members(&self) -> Vec<PbMember> {
-        let voter = PbMember {
-            id: MEMBER,
-            ..PbMember::default()
-        };
+        let voter = PbMember { id: MEMBER, ..PbMember::default() };
         let learner = self.learner.clone().map(|urls| PbMember {
             id: LEARNER,
             peer_ur_ls: urls,
@@ -42,9 +39,7 @@ impl Member {
         match &self.learner {
             None => self.learner = Some(urls),
             Some(known) if known.iter().any(|url| urls.contains(url)) => {
-                return Err(Status::failed_precondition(
-                    "etcdserver: Peer URLs already exists",
-                ));
+                return Err(Status::failed_precondition("etcdserver: Peer URLs already exists"));
             }
             Some(_) => {
                 let text = "etcdserver: too many learner members in cluster";
@@ -57,8 +52,6 @@ impl Member {
     pub(super) fn remove_learner(&mut self, request: &RemoveRequest) -> Result<(), Status> {
         assert_ne!(request.id, MEMBER, "the only voter was removed");
         let removed = self.learner.take_if(|_| request.id == LEARNER);
-        removed
-            .map(drop)
-            .ok_or_else(|| Status::not_found("etcdserver: member not found"))
+        removed.map(drop).ok_or_else(|| Status::not_found("etcdserver: member not found"))
     }
 }

@@ -193,10 +193,7 @@ impl Member {
     /// Adds a request to the log, which also contains those that an alarm rejects.
     fn append(&mut self, fill: impl FnOnce(&mut InternalRaftRequest)) {
         let mut request = InternalRaftRequest {
-            header: Some(RequestHeader {
-                id: self.log.len() as u64,
-                ..RequestHeader::default()
-            }),
+            header: Some(RequestHeader { id: self.log.len() as u64, ..RequestHeader::default() }),
             ..InternalRaftRequest::default()
         };
         fill(&mut request);
@@ -229,19 +226,13 @@ impl Member {
         let leases = &self.leases;
         let response = self.store.txn(txn, &|lease| leases.contains_key(&lease))?;
         self.note_time();
-        Ok(PbTxnResponse {
-            header: self.header(),
-            ..response
-        })
+        Ok(PbTxnResponse { header: self.header(), ..response })
     }
 
     /// Applies one operation as a transaction.
     fn apply(&mut self, request: Request) -> Result<PbTxnResponse, Status> {
         let request = Some(request);
-        self.txn(&TxnRequest {
-            success: vec![RequestOp { request }],
-            ..TxnRequest::default()
-        })
+        self.txn(&TxnRequest { success: vec![RequestOp { request }], ..TxnRequest::default() })
     }
 
     pub fn put(&mut self, key: &str, value: &str, lease: i64) -> Result<(), Status> {
@@ -255,10 +246,8 @@ impl Member {
     }
 
     pub fn delete(&mut self, key: &str) -> Result<(), Status> {
-        let delete = DeleteRangeRequest {
-            key: key.to_owned().into(),
-            ..DeleteRangeRequest::default()
-        };
+        let delete =
+            DeleteRangeRequest { key: key.to_owned().into(), ..DeleteRangeRequest::default() };
         self.apply(Request::RequestDeleteRange(delete)).map(drop)
     }
 
@@ -327,11 +316,7 @@ impl Member {
         member_id: u64,
         kind: AlarmType,
     ) -> Vec<(u64, AlarmType)> {
-        let request = AlarmRequest {
-            action: action as i32,
-            member_id,
-            alarm: kind as i32,
-        };
+        let request = AlarmRequest { action: action as i32, member_id, alarm: kind as i32 };
         self.append(|entry| entry.alarm = Some(request));
         let alarm = (member_id, kind);
         let before = self.alarm_types();

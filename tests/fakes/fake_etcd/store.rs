@@ -62,14 +62,12 @@ pub(super) fn has_put(txn: &TxnRequest) -> bool {
 pub(super) fn check_size(txn: &TxnRequest) -> Result<(), Status> {
     fn fits(txn: &TxnRequest, limit: usize) -> bool {
         let longest = txn.compare.len().max(txn.success.len());
-        limit
-            .checked_sub(longest.max(txn.failure.len()))
-            .is_some_and(|left| {
-                operations(txn).all(|operation| match operation {
-                    Request::RequestTxn(nested) => fits(nested, left),
-                    _ => true,
-                })
+        limit.checked_sub(longest.max(txn.failure.len())).is_some_and(|left| {
+            operations(txn).all(|operation| match operation {
+                Request::RequestTxn(nested) => fits(nested, left),
+                _ => true,
             })
+        })
     }
     let error = || Status::invalid_argument("etcdserver: too many operations in txn request");
     fits(txn, TXN_OPS_MAX).then_some(()).ok_or_else(error)
@@ -81,12 +79,7 @@ pub(super) fn lease_not_found() -> Status {
 
 impl Store {
     pub(super) fn new() -> Self {
-        Self {
-            revision: 1,
-            compacted: -1,
-            keys: Keys::new(),
-            changes: Vec::new(),
-        }
+        Self { revision: 1, compacted: -1, keys: Keys::new(), changes: Vec::new() }
     }
 
     /// The keys at a revision, even a compacted one.
@@ -120,11 +113,7 @@ impl Store {
 
     pub(super) fn range(&self, request: &RangeRequest) -> Result<PbRangeResponse, Status> {
         let unsupported = [request.min_create_revision, request.max_create_revision];
-        assert_eq!(
-            (request.sort_target, unsupported),
-            (0, [0, 0]),
-            "{request:?}"
-        );
+        assert_eq!((request.sort_target, unsupported), (0, [0, 0]), "{request:?}");
         let mut past = None;
         if request.revision > 0 && request.revision != self.revision {
             self.check_revision(request.revision, self.compacted)?;
@@ -149,12 +138,7 @@ impl Store {
         if request.keys_only {
             kvs.iter_mut().for_each(|stored| stored.value.clear());
         }
-        Ok(PbRangeResponse {
-            header: None,
-            kvs,
-            more,
-            count,
-        })
+        Ok(PbRangeResponse { header: None, kvs, more, count })
     }
 
     /// Applies a transaction as one revision.
@@ -192,16 +176,9 @@ impl Store {
         has_lease: &dyn Fn(i64) -> bool,
     ) -> Result<Branch<'a>, Status> {
         let succeeded = txn.compare.iter().all(|compare| self.holds(compare));
-        let chosen = if succeeded {
-            &txn.success
-        } else {
-            &txn.failure
-        };
+        let chosen = if succeeded { &txn.success } else { &txn.failure };
         let mut operations = Vec::new();
-        for operation in chosen
-            .iter()
-            .filter_map(|operation| operation.request.as_ref())
-        {
+        for operation in chosen.iter().filter_map(|operation| operation.request.as_ref()) {
             let nested = match operation {
                 Request::RequestTxn(nested) => Some(self.choose(nested, has_lease)?),
                 Request::RequestPut(put) if put.lease != 0 && !has_lease(put.lease) => {
@@ -216,10 +193,7 @@ impl Store {
             };
             operations.push((operation, nested));
         }
-        Ok(Branch {
-            succeeded,
-            operations,
-        })
+        Ok(Branch { succeeded, operations })
     }
 
     fn holds(&self, compare: &Compare) -> bool {
@@ -269,11 +243,7 @@ impl Store {
             });
             responses.push(PbResponseOp { response });
         }
-        Ok(PbTxnResponse {
-            header: None,
-            succeeded: branch.succeeded,
-            responses,
-        })
+        Ok(PbTxnResponse { header: None, succeeded: branch.succeeded, responses })
     }
 
     fn put(&mut self, put: &PutRequest) {

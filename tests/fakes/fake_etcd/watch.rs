@@ -46,21 +46,11 @@ pub(super) fn serve(
     requests: Requests,
 ) -> impl Stream<Item = Result<Bytes, Status>> {
     let starts = etcd.lock().starts;
-    let watch = Watch {
-        etcd,
-        route,
-        requests,
-        starts,
-        range: None,
-        next_revision: 0,
-    };
+    let watch = Watch { etcd, route, requests, starts, range: None, next_revision: 0 };
     stream::unfold(watch, async |mut watch| {
         let response = watch.next().await?;
         watch.route.carry_event().await;
-        Some((
-            response.map(|response| response.encode_to_vec().into()),
-            watch,
-        ))
+        Some((response.map(|response| response.encode_to_vec().into()), watch))
     })
 }
 
@@ -107,10 +97,7 @@ impl Watch {
         let range = self.range.as_ref()?;
         let store = &member.store;
         let from = self.next_revision;
-        let response = PbWatchResponse {
-            header: member.header(),
-            ..PbWatchResponse::default()
-        };
+        let response = PbWatchResponse { header: member.header(), ..PbWatchResponse::default() };
         if from < store.compacted {
             self.range = None;
             return Some(Ok(PbWatchResponse {
@@ -120,23 +107,15 @@ impl Watch {
             }));
         }
         self.next_revision = from.max(store.revision + 1);
-        let first = store
-            .changes
-            .partition_point(|change| change.mod_revision < from);
+        let first = store.changes.partition_point(|change| change.mod_revision < from);
         let changes = store.changes[first..].iter();
-        let events = changes
-            .filter(|change| range.contains(&change.key))
-            .map(|change| {
-                let kind = match change.version {
-                    0 => EventType::Delete,
-                    _ => EventType::Put,
-                };
-                PbEvent {
-                    r#type: kind as i32,
-                    kv: Some(change.clone()),
-                    prev_kv: None,
-                }
-            });
+        let events = changes.filter(|change| range.contains(&change.key)).map(|change| {
+            let kind = match change.version {
+                0 => EventType::Delete,
+                _ => EventType::Put,
+            };
+            PbEvent { r#type: kind as i32, kv: Some(change.clone()), prev_kv: None }
+        });
         let events: Vec<PbEvent> = events.collect();
         (!events.is_empty()).then_some(Ok(PbWatchResponse { events, ..response }))
     }

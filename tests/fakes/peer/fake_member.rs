@@ -75,13 +75,7 @@ impl FakeMember {
         let address = listener.local_addr().unwrap();
         let state = Arc::new(Mutex::new(State::default()));
         let task = tokio::spawn(accept(listener, Arc::clone(&state)));
-        let member = Self {
-            id: MemberId(id),
-            address,
-            is_learner: false,
-            state,
-            task,
-        };
+        let member = Self { id: MemberId(id), address, is_learner: false, state, task };
         member.set_reply("/raft/stream/", Reply::Stream);
         member.set_reply("/raft", Reply::Text(204, String::new(), String::new()));
         member.set_reply("/version", version("3.5.1", "3.5.0"));
@@ -158,16 +152,9 @@ pub fn version(server: &str, cluster: &str) -> Reply {
 
 /// A response to `GET /members` with these members and the learner.
 pub fn listing(members: &[Member], our_url: &str) -> Reply {
-    let us = format!(
-        r#"{{"id":{},"peerURLs":["{our_url}"],"isLearner":true}}"#,
-        US.0
-    );
+    let us = format!(r#"{{"id":{},"peerURLs":["{our_url}"],"isLearner":true}}"#, US.0);
     let others = members.iter().map(|member| {
-        let learner = if member.is_learner {
-            r#","isLearner":true"#
-        } else {
-            ""
-        };
+        let learner = if member.is_learner { r#","isLearner":true"# } else { "" };
         format!(
             r#"{{"id":{},"peerURLs":["{}"],"name":"{}","clientURLs":["{}"]{learner}}}"#,
             member.id.0, member.peer_urls[0], member.name, member.client_urls[0]

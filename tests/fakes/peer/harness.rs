@@ -27,10 +27,7 @@ use crate::peer::raw_client::{Dialled, RawResponse, Upload, call};
 
 pub const CLUSTER: ClusterId = ClusterId(0x1db5_8371_7a90_2f9c);
 pub const US: MemberId = MemberId(0x0535_bc51_9408_92e3);
-pub const IDENTITY: Identity = Identity {
-    cluster: CLUSTER,
-    us: US,
-};
+pub const IDENTITY: Identity = Identity { cluster: CLUSTER, us: US };
 pub const VERSIONS: Versions = Versions {
     server: Version::new(3, 5, 1),
     cluster: ClusterVersion::Decided(Version::new(3, 5, 0)),
@@ -99,16 +96,7 @@ impl Learner {
             let ended = ended.clone();
             tokio::spawn(async move { transport.run(port, ended).await })
         };
-        Self {
-            transport,
-            port,
-            inbox,
-            address,
-            spool,
-            _directory: directory,
-            ended,
-            run,
-        }
+        Self { transport, port, inbox, address, spool, _directory: directory, ended, run }
     }
 
     /// Starts a transport and joins these members.
@@ -149,9 +137,7 @@ impl Learner {
     /// Receives the next event for the learner.
     pub async fn recv(&mut self) -> Inbound {
         let received = timeout(PATIENCE, self.inbox.recv()).await;
-        received
-            .expect("an event arrives")
-            .expect("the transport runs")
+        received.expect("an event arrives").expect("the transport runs")
     }
 
     /// Takes the inbox for a real learner task. The test receives no more events itself.
@@ -173,9 +159,8 @@ impl Learner {
             return Vec::new();
         };
         let name = |entry: std::io::Result<std::fs::DirEntry>| entry.unwrap().file_name();
-        let mut names: Vec<String> = entries
-            .map(|entry| name(entry).into_string().unwrap())
-            .collect();
+        let mut names: Vec<String> =
+            entries.map(|entry| name(entry).into_string().unwrap()).collect();
         names.sort();
         names
     }
@@ -240,10 +225,7 @@ impl Learner {
     pub async fn stop(mut self) {
         self.ended.cancel();
         let run = std::mem::replace(&mut self.run, tokio::spawn(async {}));
-        timeout(PATIENCE, run)
-            .await
-            .expect("the task exits")
-            .expect("the task does not panic");
+        timeout(PATIENCE, run).await.expect("the task exits").expect("the task does not panic");
     }
 }
 
@@ -306,12 +288,7 @@ pub fn snapshot_message(from: MemberId, term: u64, index: u64) -> Message {
 }
 
 pub fn entry(term: u64, index: u64, data: &[u8]) -> Entry {
-    Entry {
-        term,
-        index,
-        data: Bytes::copy_from_slice(data),
-        ..Entry::default()
-    }
+    Entry { term, index, data: Bytes::copy_from_slice(data), ..Entry::default() }
 }
 
 /// A heartbeat for the learner.
@@ -328,24 +305,14 @@ pub fn heartbeat(from: MemberId, term: u64, context: &[u8]) -> Message {
 
 /// A message from the learner.
 pub fn outgoing(to: MemberId, kind: MessageKind, term: u64, index: u64) -> Message {
-    Message {
-        r#type: kind.number(),
-        from: US.0,
-        to: to.0,
-        term,
-        index,
-        ..Message::default()
-    }
+    Message { r#type: kind.number(), from: US.0, to: to.0, term, index, ..Message::default() }
 }
 
 /// Polls until the condition holds, and panics after `PATIENCE`.
 pub async fn eventually(mut holds: impl FnMut() -> bool) {
     let begun = Instant::now();
     while !holds() {
-        assert!(
-            begun.elapsed() < PATIENCE,
-            "the condition does not become true"
-        );
+        assert!(begun.elapsed() < PATIENCE, "the condition does not become true");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }

@@ -72,22 +72,12 @@ impl LearnerTask {
 
     pub async fn deliver(&mut self) -> Delivery {
         let delivery = timeout(PATIENCE, self.deliveries.recv()).await;
-        delivery
-            .expect("an event arrives")
-            .expect("the task is running")
+        delivery.expect("an event arrives").expect("the task is running")
     }
 
     pub async fn snapshot(&mut self) -> Delivered {
         match self.deliver().await {
-            Delivery::Snapshot {
-                database,
-                at,
-                installed,
-            } => Delivered {
-                database,
-                at,
-                installed,
-            },
+            Delivery::Snapshot { database, at, installed } => Delivered { database, at, installed },
             other => panic!("{other:?}"),
         }
     }

@@ -73,11 +73,7 @@ pub fn parse(bytes: &[u8]) -> Option<RawResponse> {
     let text = String::from_utf8_lossy(bytes);
     let (head, body) = text.split_once("\r\n\r\n")?;
     let status = head.split(' ').nth(1)?.parse().ok()?;
-    Some(RawResponse {
-        status,
-        head: head.into(),
-        body: body.into(),
-    })
+    Some(RawResponse { status, head: head.into(), body: body.into() })
 }
 
 /// A stream that the test dialled as a member.
@@ -99,20 +95,12 @@ impl Dialled {
             if let Some(end) = raw.windows(4).position(|w| w == b"\r\n\r\n") {
                 break end + 4;
             }
-            let n = timeout(PATIENCE, tcp.read_buf(&mut raw))
-                .await
-                .unwrap()
-                .unwrap();
+            let n = timeout(PATIENCE, tcp.read_buf(&mut raw)).await.unwrap().unwrap();
             assert!(n > 0, "no response: {:?}", String::from_utf8_lossy(&raw));
         };
         let head = String::from_utf8(raw.drain(..end).collect()).unwrap();
         assert!(head.starts_with("HTTP/1.1 200 "), "{head}");
-        Self {
-            head,
-            tcp,
-            raw,
-            payload: Vec::new(),
-        }
+        Self { head, tcp, raw, payload: Vec::new() }
     }
 
     /// Reads the payload of the next HTTP chunk; `None` at the end of the stream.
@@ -131,9 +119,7 @@ impl Dialled {
     /// Reads exactly `length` bytes.
     pub async fn take(&mut self, length: usize) -> Vec<u8> {
         while self.payload.len() < length {
-            let chunk = timeout(PATIENCE, self.read())
-                .await
-                .expect("a chunk arrives");
+            let chunk = timeout(PATIENCE, self.read()).await.expect("a chunk arrives");
             self.payload.extend(chunk.expect("the stream stays open"));
         }
         self.payload.drain(..length).collect()

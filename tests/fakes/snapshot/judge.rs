@@ -126,13 +126,7 @@ impl ReferenceReader {
             if main > space.compact_revision && deleted.contains(&(main, kv.key.clone())) {
                 space.reputs.insert((main, kv.key.clone()));
             }
-            let stored = (
-                kv.create_revision,
-                kv.mod_revision,
-                kv.version,
-                kv.lease,
-                kv.value,
-            );
+            let stored = (kv.create_revision, kv.mod_revision, kv.version, kv.lease, kv.value);
             space.keys.insert(kv.key, stored);
         }
         space

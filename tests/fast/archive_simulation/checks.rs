@@ -55,18 +55,13 @@ impl World {
     async fn check_time(&self, timeline: Timeline, time: Timestamp) {
         let restored = self.restore(Some(timeline), Target::Time(time)).await;
         let (state, reached) = restored.unwrap_or_else(|error| panic!("{time}: {error}"));
-        let is_right = self
-            .observations
-            .iter()
-            .enumerate()
-            .rev()
-            .any(|(place, seen)| {
-                let next = self.observations.get(place + 1);
-                let lasted = next.map_or(seen.at.elapsed(), |next| next.at - seen.at);
-                // A base can have the time of the write itself, which is not rounded up.
-                let is_current = seen.time.0 <= time.0 + 1 && time.since(seen.time) < lasted;
-                seen.timeline == timeline && is_current && seen.state == state
-            });
+        let is_right = self.observations.iter().enumerate().rev().any(|(place, seen)| {
+            let next = self.observations.get(place + 1);
+            let lasted = next.map_or(seen.at.elapsed(), |next| next.at - seen.at);
+            // A base can have the time of the write itself, which is not rounded up.
+            let is_current = seen.time.0 <= time.0 + 1 && time.since(seen.time) < lasted;
+            seen.timeline == timeline && is_current && seen.state == state
+        });
         assert!(is_right, "{time}: {reached:?}");
     }
 
@@ -89,18 +84,11 @@ impl World {
         );
         self.check_time(reported.timeline, reported.until).await;
         self.check_time(reported.timeline, reported.from).await;
-        assert_eq!(
-            !status.rivals.is_empty(),
-            self.has_other_history,
-            "{status:?}"
-        );
+        assert_eq!(!status.rivals.is_empty(), self.has_other_history, "{status:?}");
         match self.restore(None, Target::Latest).await {
             Ok((state, _)) => {
-                let mut recent = self
-                    .observations
-                    .iter()
-                    .rev()
-                    .take_while(|seen| seen.at.elapsed() < MINUTE);
+                let mut recent =
+                    self.observations.iter().rev().take_while(|seen| seen.at.elapsed() < MINUTE);
                 assert!(!self.has_other_history && recent.any(|seen| seen.state == state));
             }
             Err(error) => assert!(
@@ -123,20 +111,14 @@ impl World {
         let catalog = self.catalog().await;
         let ranges = catalog.usable_ranges();
         let gaps = catalog.gaps();
-        let mut observations: Vec<_> = self
-            .retained()
-            .filter(|seen| seen.at.elapsed() > MINUTE)
-            .collect();
+        let mut observations: Vec<_> =
+            self.retained().filter(|seen| seen.at.elapsed() > MINUTE).collect();
         observations.retain(|seen| self.site.timelines.contains(&seen.timeline));
         observations.reverse();
         let runs: Vec<_> = observations
             .chunk_by(|one, next| has_state(&ranges, one) == has_state(&ranges, next))
             .collect();
-        for lost in runs
-            .iter()
-            .skip(1)
-            .filter(|run| !has_state(&ranges, run[0]))
-        {
+        for lost in runs.iter().skip(1).filter(|run| !has_state(&ranges, run[0])) {
             let first = lost[0].time;
             let last = lost[lost.len() - 1].time;
             // The clock may have been stepped at one end of the gap, or within it.
@@ -148,15 +130,12 @@ impl World {
             assert!(is_listed, "{first} to {last} is not in {gaps:?}");
         }
         observations.retain(|seen| {
-            let mut listed = ranges
-                .iter()
-                .filter(|range| (range.from()..=range.until).contains(&seen.time));
+            let mut listed =
+                ranges.iter().filter(|range| (range.from()..=range.until).contains(&seen.time));
             listed.any(|range| has_state(std::slice::from_ref(range), seen))
         });
         for seen in random.choose_multiple(observations, SAMPLES) {
-            let restored = self
-                .restore(Some(seen.timeline), Target::Time(seen.time))
-                .await;
+            let restored = self.restore(Some(seen.timeline), Target::Time(seen.time)).await;
             let (state, reached) =
                 restored.unwrap_or_else(|error| panic!("{}: {error}", seen.time));
             assert!(
@@ -174,10 +153,7 @@ impl World {
         let mut without_expiry: Catalog = catalog.clone();
         for name in &deleted {
             let mut own = self.site.timelines.iter();
-            assert!(
-                own.any(|timeline| name.contains(&timeline.to_string())),
-                "{name} is foreign"
-            );
+            assert!(own.any(|timeline| name.contains(&timeline.to_string())), "{name} is foreign");
             if let Some(name) = name.strip_prefix("v1/") {
                 without_expiry.add(name, 1, Default::default());
             }
@@ -185,12 +161,7 @@ impl World {
         let kept = catalog.ranges();
         let all = without_expiry.ranges();
         for seen in self.retained().filter(|seen| has_state(&all, seen)) {
-            assert!(
-                has_state(&kept, seen),
-                "{} at {} has expired",
-                seen.index,
-                seen.time
-            );
+            assert!(has_state(&kept, seen), "{} at {} has expired", seen.index, seen.time);
         }
         deleted.len()
     }

@@ -104,19 +104,10 @@ impl Pair {
         if !self.has_learner || self.active.is_some() {
             return;
         }
-        let checkpoint = self
-            .instances
-            .iter()
-            .map(|site| site.recorded)
-            .max()
-            .unwrap();
+        let checkpoint = self.instances.iter().map(|site| site.recorded).max().unwrap();
         let active = self.random.usize(..self.instances.len());
         let site = &mut self.instances[active];
-        site.recorded = if is_compacted {
-            self.primary.lock().index()
-        } else {
-            checkpoint
-        };
+        site.recorded = if is_compacted { self.primary.lock().index() } else { checkpoint };
         site.begin_log();
         self.active = Some(active);
     }
@@ -150,21 +141,13 @@ impl Pair {
     fn note_state(&mut self) {
         let state = self.primary.lock().state.clone();
         let time = self.instances[0].clock.now();
-        self.written
-            .entry(state.revision)
-            .or_insert(Written { time, state });
+        self.written.entry(state.revision).or_insert(Written { time, state });
     }
 
     fn check_is_fresh(&self) {
         let statuses = self.instances.iter().map(Site::status).collect_vec();
-        let until = statuses
-            .iter()
-            .filter_map(|status| Some(status.restorable?.until))
-            .max();
-        let age = self.instances[0]
-            .clock
-            .now()
-            .since(until.unwrap_or_default());
+        let until = statuses.iter().filter_map(|status| Some(status.restorable?.until)).max();
+        let age = self.instances[0].clock.now().since(until.unwrap_or_default());
         assert!(
             age <= RESTORABLE_WITHIN || Instant::now() < self.settled_at,
             "{age:?}: {statuses:#?}"
@@ -183,10 +166,7 @@ impl Pair {
     async fn inject_fault(&mut self) {
         let instance = self.random.usize(..self.instances.len());
         let fault = self.random.u8(..10);
-        println!(
-            "{} fault {fault} of {instance}",
-            self.instances[0].clock.now()
-        );
+        println!("{} fault {fault} of {instance}", self.instances[0].clock.now());
         match fault {
             0..=2 => self.stop_log(),
             3 | 4 => {
@@ -228,10 +208,7 @@ impl Pair {
     fn check_settled(&self) {
         let statuses = self.instances.iter().map(Site::status).collect_vec();
         let feed = self.active.map_or(Feed::Events, |_| Feed::Log);
-        let feeds = statuses
-            .iter()
-            .filter_map(|status| status.feed)
-            .collect_vec();
+        let feeds = statuses.iter().filter_map(|status| status.feed).collect_vec();
         assert_eq!(feeds, [feed], "{statuses:#?}");
         assert_eq!(self.open_watches(), usize::from(feed == Feed::Events));
         for status in &statuses {
@@ -253,12 +230,9 @@ impl Pair {
         let latest = &self.written[&latest.revision];
         assert!(now.since(latest.time) < 10 * SECOND, "{}", latest.time);
 
-        let since = now
-            .minus(retention)
-            .max(reader.catalog.usable_ranges()[0].from());
+        let since = now.minus(retention).max(reader.catalog.usable_ranges()[0].from());
         let is_in_gap = |time: Timestamp| {
-            gaps.iter()
-                .any(|gap| gap.from.minus(5 * SECOND) <= time && time <= gap.until)
+            gaps.iter().any(|gap| gap.from.minus(5 * SECOND) <= time && time <= gap.until)
         };
         let expected = self.written.values().filter(|written| {
             since < written.time && written.time < latest.time && !is_in_gap(written.time)
@@ -268,34 +242,20 @@ impl Pair {
             let revision = Target::Revision(Revision(written.state.revision));
             let (state, _) = restore(&self.bucket, None, revision).await.unwrap();
             assert_eq!(state, written.state);
-            let (state, reached) = restore(&self.bucket, None, Target::Time(written.time))
-                .await
-                .unwrap();
+            let (state, reached) =
+                restore(&self.bucket, None, Target::Time(written.time)).await.unwrap();
             let found = self.written.range(..=state.revision).next_back().unwrap().1;
             let complete_until = reached.complete_until.unwrap_or(written.time);
             let next = self.written.range(state.revision + 1..).next().unwrap().1;
-            assert!(
-                found.time <= written.time && !reached.is_time_ambiguous,
-                "{reached:?}"
-            );
-            assert!(
-                complete_until.since(next.time) <= 4 * SECOND,
-                "{}: {reached:?}",
-                next.time
-            );
+            assert!(found.time <= written.time && !reached.is_time_ambiguous, "{reached:?}");
+            assert!(complete_until.since(next.time) <= 4 * SECOND, "{}: {reached:?}", next.time);
         }
 
         let mut listed = Revisions::default();
         let everything = Selection::new(&[], &[]).unwrap();
-        let problems = history(&reader, &everything, Timestamp(0), &mut listed)
-            .await
-            .unwrap();
+        let problems = history(&reader, &everything, Timestamp(0), &mut listed).await.unwrap();
         assert!(problems.is_empty() || self.may_have_gaps, "{problems:?}");
-        assert!(
-            listed.0.is_sorted_by(|one, next| one < next),
-            "{:?}",
-            listed.0
-        );
+        assert!(listed.0.is_sorted_by(|one, next| one < next), "{:?}", listed.0);
         for written in expected {
             let revision = written.state.revision;
             assert!(
@@ -437,29 +397,13 @@ async fn the_timelines_of_both_feeds_expire() {
     pair.pass(22 * MINUTE).await;
     pair.check_archive(retention).await;
     let store = pair.bucket.open();
-    assert!(
-        store
-            .list()
-            .await
-            .unwrap()
-            .timelines()
-            .iter()
-            .all(|timeline| timeline.is_watch())
-    );
+    assert!(store.list().await.unwrap().timelines().iter().all(|timeline| timeline.is_watch()));
     pair.resume_log(true);
     pair.pass(8 * MINUTE).await;
     pair.check_archive(retention).await;
     pair.pass(18 * MINUTE).await;
     pair.check_archive(retention).await;
-    assert!(
-        store
-            .list()
-            .await
-            .unwrap()
-            .timelines()
-            .iter()
-            .all(|timeline| !timeline.is_watch())
-    );
+    assert!(store.list().await.unwrap().timelines().iter().all(|timeline| !timeline.is_watch()));
 }
 
 #[tokio::test(start_paused = true)]

@@ -143,18 +143,12 @@ async fn a_confirmation_frees_a_store_that_does_not_say_that_it_is_full() {
 async fn a_much_shorter_retention_waits_in_an_archive_without_notes_of_it() {
     let mut world = started(0, Policy::OFF).await;
     for _ in 0..3 {
-        world
-            .site
-            .clock_error
-            .fetch_add(DAY_MILLISECONDS.cast_signed(), Ordering::Relaxed);
+        world.site.clock_error.fetch_add(DAY_MILLISECONDS.cast_signed(), Ordering::Relaxed);
         world.pass(3 * MINUTE).await;
     }
     let objects = Arc::clone(&world.bucket.objects);
     let stored: Vec<_> = objects.list(None).try_collect().await.unwrap();
-    for note in stored
-        .iter()
-        .filter(|object| object.location.as_ref().contains("/retention/"))
-    {
+    for note in stored.iter().filter(|object| object.location.as_ref().contains("/retention/")) {
         objects.delete(&note.location).await.unwrap();
     }
     world.reconfigure(|site| site.retention = TYPO).await;
@@ -192,15 +186,7 @@ async fn a_deleted_or_cold_oldest_base_is_reported_until_it_is_back() {
     let began = world.site.status().oldest;
     let name = format!("v1/{}", world.catalog().await.bases.first().unwrap());
     let path = name.as_str().into();
-    let content = world
-        .bucket
-        .objects
-        .get(&path)
-        .await
-        .unwrap()
-        .bytes()
-        .await
-        .unwrap();
+    let content = world.bucket.objects.get(&path).await.unwrap().bytes().await.unwrap();
     for is_cold in [true, false] {
         if is_cold {
             *world.site.store.cold.lock().unwrap() = Some(name.clone());
@@ -211,12 +197,7 @@ async fn a_deleted_or_cold_oldest_base_is_reported_until_it_is_back() {
         assert_eq!(world.reported(), ["archive-history-lost"]);
         assert!(world.site.status().oldest > began);
         *world.site.store.cold.lock().unwrap() = None;
-        world
-            .bucket
-            .objects
-            .put(&path, content.clone().into())
-            .await
-            .unwrap();
+        world.bucket.objects.put(&path, content.clone().into()).await.unwrap();
         world.pass(MINUTE).await;
         assert!(world.reported().is_empty() && world.site.status().oldest == began);
     }
@@ -259,10 +240,7 @@ async fn a_year_keeps_what_was_promised_and_no_more() {
     world.reconfigure(configure).await;
     let mut days = Vec::new();
     for day in 1..=365 {
-        world
-            .site
-            .clock_error
-            .fetch_add(DAY_MILLISECONDS.cast_signed(), Ordering::Relaxed);
+        world.site.clock_error.fetch_add(DAY_MILLISECONDS.cast_signed(), Ordering::Relaxed);
         days.push(world.site.clock.now());
         let is_calm = day % 30 > 25;
         match world.random.u8(..if is_calm { 1 } else { 16 }) {
@@ -314,20 +292,10 @@ async fn check_long_term_bases(world: &World, days: &[Timestamp]) {
 
 async fn check_size_and_points(world: &World) {
     let catalog = world.catalog().await;
-    let objects = [
-        catalog.long_term.len(),
-        catalog.bases.len(),
-        catalog.segments.len(),
-        catalog.notes.len(),
-    ];
+    let objects =
+        [catalog.long_term.len(), catalog.bases.len(), catalog.segments.len(), catalog.notes.len()];
     let bounds = [7 + 4 + 6 + 1, 10, 120, 30];
-    assert!(
-        objects
-            .iter()
-            .zip(bounds)
-            .all(|(count, bound)| *count <= bound),
-        "{objects:?}"
-    );
+    assert!(objects.iter().zip(bounds).all(|(count, bound)| *count <= bound), "{objects:?}");
     let points = catalog.long_term_points();
     assert!(!points.is_empty());
     for point in points {
@@ -406,10 +374,7 @@ async fn a_longer_policy_is_noted_although_the_store_refuses_deletions() {
         let keep = Keep::parse(keep).unwrap();
         world.reconfigure(|site| site.keep = keep).await;
         let reported = world.reported();
-        assert_eq!(
-            reported.contains(&"archive-retention-shortened"),
-            is_shortened
-        );
+        assert_eq!(reported.contains(&"archive-retention-shortened"), is_shortened);
     }
 }
 

@@ -129,20 +129,12 @@ async fn lost_responses_leave_a_second_object_only_after_a_restart_and_that_is_h
         contents.clone().count() - contents.dedup().count()
     };
     for restarts in [0, 1] {
-        world
-            .site
-            .store
-            .loses_responses
-            .store(true, Ordering::Relaxed);
+        world.site.store.loses_responses.store(true, Ordering::Relaxed);
         world.pass(MINUTE).await;
         if restarts == 1 {
             world.restart(MINUTE / 6, |_| ()).await;
         }
-        world
-            .site
-            .store
-            .loses_responses
-            .store(false, Ordering::Relaxed);
+        world.site.store.loses_responses.store(false, Ordering::Relaxed);
         world.pass(2 * MINUTE).await;
         assert_eq!(duplicates(&world).await, restarts);
         world.check_recovered().await;

@@ -59,11 +59,8 @@ const FAULTS: [Fault; 22] = [
     Fault::DaysOfDowntime,
 ];
 /// After these, a plain restore must ask for the rest of the run.
-const OTHER_CLUSTERS: [Fault; 3] = [
-    Fault::EmptiedPrimary,
-    Fault::ForeignCluster,
-    Fault::CopyForTest,
-];
+const OTHER_CLUSTERS: [Fault; 3] =
+    [Fault::EmptiedPrimary, Fault::ForeignCluster, Fault::CopyForTest];
 
 fn seeds(default: Range<u64>) -> Range<u64> {
     std::env::var("ETCD_SYNCER_TEST_SEEDS").map_or(default, |text| {
@@ -152,9 +149,7 @@ async fn two_weeks_of_recording_stay_within_the_retention() {
     world.pass(30 * HOUR).await;
     world.check_recovered().await;
     let bases = world.catalog().await.bases;
-    let own = bases
-        .iter()
-        .filter(|base| base.timeline == world.site.timeline());
+    let own = bases.iter().filter(|base| base.timeline == world.site.timeline());
     assert!(own.count() <= 5, "{bases:?}");
 }
 
@@ -187,10 +182,7 @@ async fn a_gap_at_the_very_end_is_listed() {
     assert!(status.needs_base && status.obstacle.is_some(), "{status:?}");
     world.check_reported_time().await;
     let gaps = world.catalog().await.gaps();
-    assert!(
-        gaps.len() == 1 && (gaps[0].from..=gaps[0].until).contains(&lost),
-        "{gaps:?}"
-    );
+    assert!(gaps.len() == 1 && (gaps[0].from..=gaps[0].until).contains(&lost), "{gaps:?}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -204,15 +196,7 @@ async fn an_undecidable_change_of_roles_does_not_block_the_keys() {
     let (state, reached) = world.restore(None, Target::Latest).await.unwrap();
     assert!(state == world.site.primary.lock().state && reached.users_until.is_some());
     world.pass(MINUTE).await;
-    assert_eq!(
-        world
-            .restore(None, Target::Latest)
-            .await
-            .unwrap()
-            .1
-            .users_until,
-        None
-    );
+    assert_eq!(world.restore(None, Target::Latest).await.unwrap().1.users_until, None);
 }
 
 #[tokio::test(start_paused = true)]
@@ -225,10 +209,7 @@ async fn an_ordering_of_values_is_verified_without_a_base() {
         target_union: Some(compare::TargetUnion::Value("0".into())),
         ..Compare::default()
     };
-    let txn = TxnRequest {
-        compare: vec![value_is_greater],
-        ..TxnRequest::default()
-    };
+    let txn = TxnRequest { compare: vec![value_is_greater], ..TxnRequest::default() };
     world.site.primary.lock().append(TXN, &txn);
     world.pass(2 * MINUTE).await;
     world.check_recovered().await;

@@ -57,10 +57,7 @@ pub(super) struct Primary(Arc<Mutex<Model>>);
 impl Primary {
     /// Clusters from one template have the same ID, keys and revisions, and differ in one value.
     pub(super) fn from_template(unique: u64) -> Self {
-        let empty = State {
-            revision: 1,
-            keys: BTreeMap::new(),
-        };
+        let empty = State { revision: 1, keys: BTreeMap::new() };
         let primary = Self::of(ClusterId(0xc1), MemberId(unique), empty);
         primary.lock().put("schema", "1");
         primary.lock().put("secret", &unique.to_string());
@@ -106,15 +103,11 @@ impl Model {
         };
         self.append(PUT, &request);
         self.state.revision += 1;
-        let stored = self
-            .state
-            .keys
-            .entry(request.key.clone())
-            .or_insert(KeyValue {
-                key: request.key,
-                create_revision: self.state.revision,
-                ..KeyValue::default()
-            });
+        let stored = self.state.keys.entry(request.key.clone()).or_insert(KeyValue {
+            key: request.key,
+            create_revision: self.state.revision,
+            ..KeyValue::default()
+        });
         stored.value = request.value;
         stored.mod_revision = self.state.revision;
         stored.version += 1;
@@ -122,10 +115,8 @@ impl Model {
     }
 
     pub(super) fn delete(&mut self, key: &str) {
-        let request = DeleteRangeRequest {
-            key: key.to_owned().into(),
-            ..DeleteRangeRequest::default()
-        };
+        let request =
+            DeleteRangeRequest { key: key.to_owned().into(), ..DeleteRangeRequest::default() };
         self.append(DELETE_RANGE, &request);
         if self.state.keys.remove(&request.key).is_some() {
             self.state.revision += 1;
@@ -146,9 +137,7 @@ impl Model {
     }
 
     pub(super) fn events_after(&self, revision: i64) -> &[KeyValue] {
-        &self.events[self
-            .events
-            .partition_point(|event| event.mod_revision <= revision)..]
+        &self.events[self.events.partition_point(|event| event.mod_revision <= revision)..]
     }
 
     /// Does not change the state.
@@ -156,16 +145,9 @@ impl Model {
         // The header, with a request ID.
         let mut data = vec![0xa2, 0x06, 2, 0x08, 1];
         prost::encoding::message::encode(field, request, &mut data);
-        let entry = Committed {
-            index: self.index().next(),
-            term: TERM,
-            kind: 0,
-            data: data.into(),
-        };
-        self.log.push(CommittedEntry {
-            entry,
-            members: None,
-        });
+        let entry =
+            Committed { index: self.index().next(), term: TERM, kind: 0, data: data.into() };
+        self.log.push(CommittedEntry { entry, members: None });
     }
 
     fn database(&self, member: MemberId) -> io::Result<Vec<u8>> {
@@ -186,14 +168,8 @@ impl Model {
             .filter(|record| self.damaged != Some(member) || record.key != "schema");
         let records = records.map(|record| match record.version {
             0 => {
-                let tombstone = KeyValue {
-                    key: record.key.clone(),
-                    ..KeyValue::default()
-                };
-                (
-                    [&revision_key(record.mod_revision)[..], b"t"].concat(),
-                    tombstone.encode_to_vec(),
-                )
+                let tombstone = KeyValue { key: record.key.clone(), ..KeyValue::default() };
+                ([&revision_key(record.mod_revision)[..], b"t"].concat(), tombstone.encode_to_vec())
             }
             _ => (revision_key(record.mod_revision), record.encode_to_vec()),
         });
@@ -201,32 +177,16 @@ impl Model {
         write(
             "meta",
             vec![
-                (
-                    "consistent_index".into(),
-                    self.index().0.to_be_bytes().into(),
-                ),
+                ("consistent_index".into(), self.index().0.to_be_bytes().into()),
                 ("finishedCompactRev".into(), revision_key(oldest.revision)),
                 ("scheduledCompactRev".into(), revision_key(oldest.revision)),
             ],
         )?;
         let learner = format!(r#"{{"id":{},"isLearner":true}}"#, self.learner.0);
-        write(
-            "members",
-            vec![(self.learner.to_string().into(), learner.into())],
-        )?;
-        let removed = self
-            .removed
-            .iter()
-            .map(|id| (id.to_string().into(), "removed".into()));
+        write("members", vec![(self.learner.to_string().into(), learner.into())])?;
+        let removed = self.removed.iter().map(|id| (id.to_string().into(), "removed".into()));
         write("members_removed", removed.collect())?;
-        for name in [
-            "alarm",
-            "auth",
-            "authRoles",
-            "authUsers",
-            "cluster",
-            "lease",
-        ] {
+        for name in ["alarm", "auth", "authRoles", "authUsers", "cluster", "lease"] {
             write(name, Vec::new())?;
         }
         Ok(writer.finish()?.into_inner())
@@ -237,10 +197,7 @@ impl Model {
 impl Snapshots for Primary {
     async fn choose_member(&self, attempt: usize) -> Result<Box<dyn SnapshotMember>, Fatal> {
         let id = MemberId(1 + attempt as u64 % self.lock().members);
-        Ok(Box::new(Member {
-            primary: self.clone(),
-            id,
-        }))
+        Ok(Box::new(Member { primary: self.clone(), id }))
     }
 }
 

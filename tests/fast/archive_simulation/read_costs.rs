@@ -65,8 +65,5 @@ async fn an_object_that_expires_during_a_verification_is_not_blamed_on_permissio
     let base = format!("v1/{}", reader.catalog.bases.first().unwrap());
     world.bucket.objects.delete(&base.into()).await.unwrap();
     let problems = Box::pin(verify(&reader)).await;
-    assert!(
-        problems.len() == 1 && problems[0].contains("may have just expired"),
-        "{problems:?}"
-    );
+    assert!(problems.len() == 1 && problems[0].contains("may have just expired"), "{problems:?}");
 }

@@ -100,8 +100,7 @@ impl Site {
     pub(super) fn begin_timeline(&mut self) {
         let model = self.primary.lock();
         let history = self.timelines.len().to_be_bytes();
-        self.timelines
-            .push(Timeline::new(model.id, model.learner, &history));
+        self.timelines.push(Timeline::new(model.id, model.learner, &history));
         self.recorded = model.index();
     }
 
@@ -111,19 +110,10 @@ impl Site {
     }
 
     pub(super) fn start_without_log(&mut self, has_learner: bool) {
-        let setup = Setup {
-            has_learner,
-            has_standby: true,
-        };
+        let setup = Setup { has_learner, has_standby: true };
         let settings = Settings {
-            store: open(
-                self.store.clone(),
-                self.store.key_path.lock().unwrap().clone(),
-            ),
-            policy: Policy {
-                period: self.retention,
-                keep: self.keep,
-            },
+            store: open(self.store.clone(), self.store.key_path.lock().unwrap().clone()),
+            policy: Policy { period: self.retention, keep: self.keep },
             spool_bytes_max: 10_000,
             clock: self.clock.clone(),
         };
@@ -148,10 +138,7 @@ impl Site {
             index: self.recorded,
             term: TERM,
             fingerprint: None,
-            members: MemberIds {
-                voters: vec![MemberId(1)],
-                learners: vec![learner],
-            },
+            members: MemberIds { voters: vec![MemberId(1)], learners: vec![learner] },
         };
         let versions = VersionRange::exactly(Version::new(3, 6, 5));
         let source = LogSource {
@@ -160,12 +147,8 @@ impl Site {
             snapshots: Arc::new(self.primary.clone()),
         };
         let instance = self.instance.as_mut().unwrap();
-        instance.recorder = Some(Recorder::new(
-            Arc::clone(&instance.archiver),
-            source,
-            end,
-            versions,
-        ));
+        instance.recorder =
+            Some(Recorder::new(Arc::clone(&instance.archiver), source, end, versions));
     }
 
     pub(super) fn end_log(&mut self) {

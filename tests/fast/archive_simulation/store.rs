@@ -97,10 +97,7 @@ impl FaultyStore {
 }
 
 fn no_response() -> Error {
-    Error::Generic {
-        store: "simulated",
-        source: "connection reset".into(),
-    }
+    Error::Generic { store: "simulated", source: "connection reset".into() }
 }
 
 fn refusal(code: &str) -> Error {
@@ -168,9 +165,7 @@ impl ObjectStore for FaultyStore {
         }
         let deleted = Arc::clone(&self.deleted);
         let results = self.objects.delete_stream(paths);
-        results
-            .inspect_ok(move |path| deleted.lock().unwrap().push(path.to_string()))
-            .boxed()
+        results.inspect_ok(move |path| deleted.lock().unwrap().push(path.to_string())).boxed()
     }
 
     fn list(&self, prefix: Option<&Path>) -> BoxStream<'static, Result<ObjectMeta>> {

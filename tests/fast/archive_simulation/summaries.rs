@@ -31,11 +31,7 @@ async fn summarised(seed: u64) -> World {
 impl World {
     async fn summaries(&self) -> Vec<Path> {
         let notes = self.bucket.objects.list(Some(&"v2".into()));
-        let mut paths: Vec<Path> = notes
-            .map_ok(|note| note.location)
-            .try_collect()
-            .await
-            .unwrap();
+        let mut paths: Vec<Path> = notes.map_ok(|note| note.location).try_collect().await.unwrap();
         paths.retain(|path| path.as_ref().contains("/summary/"));
         paths
     }
@@ -43,8 +39,7 @@ impl World {
     async fn summarised_segment(&self) -> Object<Run> {
         let segments = self.catalog().await.segments;
         let mut log = segments.into_iter().skip(500);
-        log.find(|segment| segment.content.last > segment.content.after)
-            .unwrap()
+        log.find(|segment| segment.content.last > segment.content.after).unwrap()
     }
 
     /// `archive` shows the same as a complete listing does.
@@ -90,11 +85,7 @@ async fn a_start_lists_only_the_ends_and_a_later_listing_finds_a_lost_segment() 
     let revision = later.nth(20).unwrap().state.revision;
     let target = Target::Revision(Revision(revision));
     let refusal = world.restore(None, target).await.unwrap_err();
-    assert_eq!(
-        refusal.message.id(),
-        Some("archive-object-missing"),
-        "{refusal}"
-    );
+    assert_eq!(refusal.message.id(), Some("archive-object-missing"), "{refusal}");
 
     world.site.start();
     // At eight objects a second, and before the pass that reads them.
@@ -110,12 +101,7 @@ async fn a_damaged_summary_is_replaced_and_an_overwritten_segment_is_found_in_a_
     let mut world = summarised(0).await;
     world.site.store.is_locked.store(true, Ordering::Relaxed);
     let summary = world.summaries().await.remove(0);
-    world
-        .bucket
-        .objects
-        .put(&summary, "{}".into())
-        .await
-        .unwrap();
+    world.bucket.objects.put(&summary, "{}".into()).await.unwrap();
     world.check_summary().await;
     assert!(world.count_names_of_start().await > 1000);
     world.pass(MINUTE).await;
@@ -181,8 +167,5 @@ async fn a_passive_instance_adds_less_than_a_fifth_to_the_requests() {
     assert!(passive.status().is_written_elsewhere);
     let of_passive = count(&passive);
     // The active instance's uploads and downloads, whatever else it requests.
-    assert!(
-        count(&world.site) >= 140 && of_passive <= 28,
-        "{of_passive}"
-    );
+    assert!(count(&world.site) >= 140 && of_passive <= 28, "{of_passive}");
 }

@@ -38,9 +38,8 @@ impl CurrentPrimary for Primary {
     async fn watch(&self, resume: Option<WatchPosition>, _: usize) -> Result<OpenWatch, Fatal> {
         let model = self.lock();
         let kept = model.oldest_state().revision..=model.state.revision;
-        let resumed = resume
-            .map(|position| position.revision.0)
-            .filter(|revision| kept.contains(revision));
+        let resumed =
+            resume.map(|position| position.revision.0).filter(|revision| kept.contains(revision));
         Ok(OpenWatch {
             cluster: model.id,
             start: Revision(resumed.unwrap_or(model.state.revision)),

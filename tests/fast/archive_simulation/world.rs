@@ -129,24 +129,16 @@ impl World {
     }
 
     pub(super) async fn inject(&mut self, fault: Fault) {
-        println!(
-            "{} {fault:?}, idle: {}",
-            self.site.clock.now(),
-            self.is_idle
-        );
+        println!("{} {fault:?}, idle: {}", self.site.clock.now(), self.is_idle);
         let unique = self.random.u64(2..);
         let a_while = MINUTE * self.random.u32(1..40);
         let recent_state = self.observations[self.observations.len() - 5].state.clone();
         match fault {
-            Fault::Clock(hours) => self
-                .site
-                .clock_error
-                .store(hours * 3_600_000, Ordering::Relaxed),
+            Fault::Clock(hours) => {
+                self.site.clock_error.store(hours * 3_600_000, Ordering::Relaxed)
+            }
             Fault::BrieflyWrongClock(hours) => {
-                let before = self
-                    .site
-                    .clock_error
-                    .swap(hours * 3_600_000, Ordering::Relaxed);
+                let before = self.site.clock_error.swap(hours * 3_600_000, Ordering::Relaxed);
                 self.pass(a_while / 10).await;
                 self.site.clock_error.store(before, Ordering::Relaxed);
             }
@@ -155,15 +147,11 @@ impl World {
             Fault::LostSpool => {
                 self.set_health(Health::Down);
                 self.pass(a_while / 10).await;
-                self.restart(MINUTE, |site| site.data_dir = TempDir::new().unwrap())
-                    .await;
+                self.restart(MINUTE, |site| site.data_dir = TempDir::new().unwrap()).await;
                 self.set_health(Health::Up);
             }
             Fault::LostDataDir => self.restart(a_while / 10, lose_data_dir).await,
-            Fault::NewLearner => {
-                self.restart(a_while, |site| replace_learner(site, unique))
-                    .await
-            }
+            Fault::NewLearner => self.restart(a_while, |site| replace_learner(site, unique)).await,
             Fault::Segment(harm) => {
                 let catalog = self.catalog().await;
                 let own = catalog
@@ -176,10 +164,8 @@ impl World {
             }
             Fault::Base(harm) => {
                 let catalog = self.catalog().await;
-                let newest = catalog
-                    .bases
-                    .iter()
-                    .rfind(|base| base.timeline == self.site.timeline());
+                let newest =
+                    catalog.bases.iter().rfind(|base| base.timeline == self.site.timeline());
                 self.harm(newest.map(ToString::to_string), harm).await;
             }
             Fault::UnknownEntry => self.site.primary.lock().append(UNKNOWN_REQUEST, &1_u32),
@@ -189,8 +175,7 @@ impl World {
                 self.set_health(Health::Up);
             }
             Fault::RestoredPrimary => {
-                self.replace_primary(Primary::restored(recent_state, unique))
-                    .await
+                self.replace_primary(Primary::restored(recent_state, unique)).await
             }
             Fault::EmptiedPrimary => {
                 self.replace_primary(Primary::from_template(unique)).await;
@@ -199,10 +184,7 @@ impl World {
                 self.has_other_history = true;
             }
             Fault::ForeignCluster => self.share_archive(Primary::from_template(unique)).await,
-            Fault::CopyForTest => {
-                self.share_archive(Primary::restored(recent_state, unique))
-                    .await
-            }
+            Fault::CopyForTest => self.share_archive(Primary::restored(recent_state, unique)).await,
         }
     }
 
@@ -226,26 +208,14 @@ impl World {
         let Some(name) = name else { return };
         println!("  {name}");
         let path = Path::from(format!("v1/{name}"));
-        let mut content = self
-            .bucket
-            .objects
-            .get(&path)
-            .await
-            .unwrap()
-            .bytes()
-            .await
-            .unwrap()
-            .to_vec();
+        let mut content =
+            self.bucket.objects.get(&path).await.unwrap().bytes().await.unwrap().to_vec();
         match harm {
             Harm::Lost => return self.bucket.objects.delete(&path).await.unwrap(),
             Harm::Truncated => content.truncate(content.len() / 2),
             Harm::Overwritten => content.fill(0),
         }
-        self.bucket
-            .objects
-            .put(&path, content.into())
-            .await
-            .unwrap();
+        self.bucket.objects.put(&path, content.into()).await.unwrap();
     }
 
     async fn share_archive(&mut self, primary: Primary) {

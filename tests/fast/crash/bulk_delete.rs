@@ -43,10 +43,7 @@ fn primary() -> Primary {
 
 fn setup(revisions: RevisionMode) -> Setup {
     Setup {
-        sizes: LedgerSizes {
-            chunk_bytes: 180,
-            ..LedgerSizes::default()
-        },
+        sizes: LedgerSizes { chunk_bytes: 180, ..LedgerSizes::default() },
         // An aligned standby can merge revisions only if several entries are waiting.
         at_a_time: 4,
         revisions,
@@ -70,12 +67,8 @@ async fn before(primary: &Primary, revisions: RevisionMode) -> FakeStandby {
 }
 
 fn content(keys: &BTreeMap<Bytes, StoredKey>) -> Content {
-    let theirs = keys
-        .iter()
-        .filter(|(key, _)| !reserved::range().contains(key));
-    theirs
-        .map(|(key, kept)| (key.clone(), kept.value.clone()))
-        .collect()
+    let theirs = keys.iter().filter(|(key, _)| !reserved::range().contains(key));
+    theirs.map(|(key, kept)| (key.clone(), kept.value.clone())).collect()
 }
 
 /// Checks that the standby had all of the keys or none at every revision.
@@ -87,10 +80,7 @@ fn check_moments(standby: &FakeStandby, primary: &Primary, run: &str) {
         let index = checkpoint.index;
         let deletion = checkpoint.deletion.filter(|deletion| deletion.is_attached);
         let is_done = deletion.is_some_and(|done| shown == primary.at(done.index).content);
-        assert!(
-            is_done || shown == primary.at(index).content,
-            "{run}: at {index}"
-        );
+        assert!(is_done || shown == primary.at(index).content, "{run}: at {index}");
     }
 }
 
@@ -101,11 +91,7 @@ fn check_end(connection: &FaultyConnection, primary: &Primary, revisions: Revisi
     assert!(state.leases.is_empty(), "{run}: {:?}", state.leases);
     let stored = &state.keys[&reserved::checkpoint_key(STREAM)].value;
     let found = Checkpoint::decode(stored).unwrap();
-    assert_eq!(
-        (found.index.0, found.deletion.clone()),
-        (END + LATER, None),
-        "{run}"
-    );
+    assert_eq!((found.index.0, found.deletion.clone()), (END + LATER, None), "{run}");
     if revisions == RevisionMode::Same {
         assert!(found.is_aligned(), "{run}");
         assert_eq!(state.revision, found.revision.0, "{run}");
@@ -181,26 +167,17 @@ async fn claim_after_a_crash_finds_all_keys_or_none() {
                 () = live(&connection, &primary, RevisionMode::Any) => panic!("no crash at {at}"),
                 () = dead.cancelled() => {}
             }
-            let replica = instance::claim_standby(connection.keys.clone())
-                .await
-                .unwrap();
+            let replica = instance::claim_standby(connection.keys.clone()).await.unwrap();
             let index = replica.checkpoint().index;
             let state = connection.keys.state();
             assert_eq!(content(&state.keys), primary.at(index).content, "{at}");
             assert_eq!(replica.state().position().index, index, "{at}");
-            assert_eq!(
-                replica.state().keys().len(),
-                primary.at(index).content.len(),
-                "{at}"
-            );
+            assert_eq!(replica.state().keys().len(), primary.at(index).content.len(), "{at}");
             assert!(state.leases.is_empty(), "{at}");
             found.push(index.0);
         }
     }
-    assert!(
-        found.contains(&(END - 1)) && found.contains(&END),
-        "{found:?}"
-    );
+    assert!(found.contains(&(END - 1)) && found.contains(&END), "{found:?}");
 }
 
 /// An operator requests a resync during the deletion. No key may stay attached to a lease.
@@ -217,12 +194,8 @@ async fn resync_during_a_bulk_delete_revokes_the_lease() {
             () = live(&connection, &primary, RevisionMode::Any) => panic!("no crash at {at}"),
             () = dead.cancelled() => {}
         }
-        resync::mark_for_resync(&mut connection.keys.clone(), STREAM, None)
-            .await
-            .unwrap();
-        let replica = instance::claim_standby(connection.keys.clone())
-            .await
-            .unwrap();
+        resync::mark_for_resync(&mut connection.keys.clone(), STREAM, None).await.unwrap();
+        let replica = instance::claim_standby(connection.keys.clone()).await.unwrap();
         assert!(replica.checkpoint().is_by_content(), "{at}");
         assert_ne!(replica.checkpoint().phase, Phase::Streaming, "{at}");
         let state = connection.keys.state();

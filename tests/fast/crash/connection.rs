@@ -31,12 +31,8 @@ pub(crate) enum Event {
     CrashLate(usize),
 }
 
-pub(crate) const EVENTS: [Event; 4] = [
-    Event::Crash(false),
-    Event::Crash(true),
-    Event::Lost(false),
-    Event::Lost(true),
-];
+pub(crate) const EVENTS: [Event; 4] =
+    [Event::Crash(false), Event::Crash(true), Event::Lost(false), Event::Lost(true)];
 
 /// Which calls are numbered, and can therefore have faults.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -121,10 +117,7 @@ impl FaultyConnection {
 
     /// A connection to the same standby for another instance.
     pub(crate) fn for_another_instance(&self) -> Self {
-        Self {
-            crash_token: CancellationToken::new(),
-            ..self.clone()
-        }
+        Self { crash_token: CancellationToken::new(), ..self.clone() }
     }
 
     /// A token that is cancelled when the instance crashes.
@@ -253,8 +246,7 @@ impl Standby for FaultyConnection {
     }
 
     async fn read(&mut self, key: &Bytes) -> Result<Option<StoredValue>, Failure> {
-        self.ask("read", async |this: &mut Self| this.keys.read(key).await)
-            .await
+        self.ask("read", async |this: &mut Self| this.keys.read(key).await).await
     }
 
     async fn read_range(

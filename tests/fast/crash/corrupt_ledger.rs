@@ -178,16 +178,10 @@ type Change = fn(&mut LedgerExtent);
 
 fn assert_exact(found: &Replica<FakeStandby>, expected: &Replica<FakeStandby>, what: &str) {
     // Each instance has its own writer id.
-    let checkpoint = Checkpoint {
-        writer: expected.checkpoint().writer,
-        ..found.checkpoint().clone()
-    };
+    let checkpoint =
+        Checkpoint { writer: expected.checkpoint().writer, ..found.checkpoint().clone() };
     assert_eq!(checkpoint, *expected.checkpoint(), "{what}");
-    assert_eq!(
-        found.ledger().extent(),
-        expected.ledger().extent(),
-        "{what}"
-    );
+    assert_eq!(found.ledger().extent(), expected.ledger().extent(), "{what}");
     assert_eq!(found.ledger().bytes(), expected.ledger().bytes(), "{what}");
     let found = found.state();
     let expected = expected.state();
@@ -201,10 +195,7 @@ fn assert_exact(found: &Replica<FakeStandby>, expected: &Replica<FakeStandby>, w
 /// Checks that a corrupt checkpoint is rejected rather than misread.
 fn assert_refused(error: &Fatal, what: &str) {
     assert_eq!(error.cause, Cause::ForeignCheckpoint, "{what}: {error}");
-    assert!(
-        error.to_string().contains("read the checkpoint"),
-        "{what}: {error}"
-    );
+    assert!(error.to_string().contains("read the checkpoint"), "{what}: {error}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -288,13 +279,7 @@ fn field(number: u8, content: &[u8]) -> Vec<u8> {
 fn memory_since() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap();
     let line = status.lines().find(|line| line.starts_with("VmHWM:"));
-    let kib: u64 = line
-        .unwrap()
-        .split_whitespace()
-        .nth(1)
-        .unwrap()
-        .parse()
-        .unwrap();
+    let kib: u64 = line.unwrap().split_whitespace().nth(1).unwrap().parse().unwrap();
     std::fs::write("/proc/self/clear_refs", "5").unwrap();
     kib >> 10
 }
@@ -321,9 +306,8 @@ async fn malicious_records_are_rejected_within_bounded_memory() {
     let chunk = &some[0];
     let journal = some.last().unwrap();
     let bombs = bombs().into_iter();
-    let mut records: Vec<(&str, Bytes)> = bombs
-        .map(|(what, body)| (what, packed(chunk, &body)))
-        .collect();
+    let mut records: Vec<(&str, Bytes)> =
+        bombs.map(|(what, body)| (what, packed(chunk, &body))).collect();
     for length in [u32::MAX as usize, (64 << 20) + 1, 64 << 20, 1] {
         records.push(("a wrong length", sealed(chunk, 1, length, &[0; 40])));
         records.push(("a wrong length", sealed(chunk, 0, length, &[0; 40])));
@@ -339,10 +323,7 @@ async fn malicious_records_are_rejected_within_bounded_memory() {
         let verdict = verdict(&keys).await;
         assert!(matches!(verdict, Verdict::Damaged), "{what} is loaded");
         let memory = memory_since();
-        assert!(
-            memory < before + 256,
-            "{what}: {memory} MiB, {before} before"
-        );
+        assert!(memory < before + 256, "{what}: {memory} MiB, {before} before");
     }
     // Random content with a valid checksum must not cause a panic.
     let mut rng = Rng::with_seed(5);

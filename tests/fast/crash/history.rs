@@ -25,11 +25,7 @@ use crate::requests::{add_role, compact, delete, grant, if_greater, log, put, pu
 const UNSEEN: u64 = 3;
 
 fn setup() -> Setup {
-    Setup {
-        sizes: LedgerSizes::default(),
-        at_a_time: 10_000,
-        revisions: RevisionMode::Same,
-    }
+    Setup { sizes: LedgerSizes::default(), at_a_time: 10_000, revisions: RevisionMode::Same }
 }
 
 /// A primary with a snapshot at its last entry, and the index of that entry.
@@ -86,18 +82,9 @@ fn assert_exact_from(connection: &FaultyConnection, primary: &Primary, first: i6
         let found = moment.keys.iter().filter(|(key, _)| !ours.contains(key));
         let found = found.map(|(key, kept)| (key, &kept.value, kept.modified == revision));
         let wanted = after.content.iter().filter(|(key, _)| !ours.contains(key));
-        let wanted = wanted.map(|(key, value)| {
-            (
-                key,
-                value,
-                after.state.key(key).unwrap().modified.0 == revision,
-            )
-        });
-        assert_eq!(
-            Vec::from_iter(found),
-            Vec::from_iter(wanted),
-            "{run}, revision {revision}"
-        );
+        let wanted = wanted
+            .map(|(key, value)| (key, value, after.state.key(key).unwrap().modified.0 == revision));
+        assert_eq!(Vec::from_iter(found), Vec::from_iter(wanted), "{run}, revision {revision}");
     }
 }
 
@@ -105,9 +92,7 @@ fn assert_exact_from(connection: &FaultyConnection, primary: &Primary, first: i6
 async fn catch_up(process: &mut Process, (primary, last): &(Primary, u64), by_snapshot: bool) {
     let up_to = if by_snapshot { UNSEEN } else { *last };
     if process.checkpoint().index.0 < up_to {
-        process
-            .stream(primary.entries(process.checkpoint().index, up_to))
-            .await;
+        process.stream(primary.entries(process.checkpoint().index, up_to)).await;
     }
     if process.checkpoint().index.0 < *last {
         process.install(primary.database(*last)).await;
@@ -147,21 +132,14 @@ async fn readable_history_matches_the_primary_after_random_faults() {
             },
         ))
         .await;
-        if faults
-            .iter()
-            .all(|(_, fault)| matches!(fault, Event::Lost(_)))
-            && !by_snapshot
-        {
+        if faults.iter().all(|(_, fault)| matches!(fault, Event::Lost(_))) && !by_snapshot {
             assert_eq!(stored(&connection).merged(), None, "{run}");
         }
         let calm = FaultyConnection::new(connection.keys.clone(), Counted::Writes, []);
         let advice = switch(&calm, &primary.0).await;
         let compacted = connection.keys.state().compacted;
         let by_primary = primary.0.last().state.position().compact_revision.0.max(0);
-        assert!(
-            advice != ClientImpact::Same || compacted <= by_primary,
-            "{run}"
-        );
+        assert!(advice != ClientImpact::Same || compacted <= by_primary, "{run}");
         assert_exact_from(&connection, &primary.0, compacted, &run);
         advices.push(advice);
     }
@@ -180,17 +158,10 @@ async fn foreign_write_within_a_chain_is_recorded_as_merged() {
             while connection.events_left() > 0 {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
-            connection
-                .keys
-                .state()
-                .put(reserved::PREFIX.as_bytes(), b"");
+            connection.keys.state().put(reserved::PREFIX.as_bytes(), b"");
         };
         tokio::join!(catch_up(&mut process, &primary, false), writing);
-        let first = stored(&connection)
-            .merged()
-            .unwrap()
-            .required_compaction()
-            .0;
+        let first = stored(&connection).merged().unwrap().required_compaction().0;
         assert!(first < 30, "{call}: {first}");
         assert_exact_from(&connection, &primary.0, first, &format!("call {call}"));
     }
@@ -210,10 +181,7 @@ async fn a_backlog_is_merged_only_if_it_takes_too_long_or_a_promotion_waits() {
             let mut connection = FaultyConnection::new(FakeStandby::new(), Counted::Writes, []);
             connection.delay = Duration::from_secs(1);
             if is_hurried {
-                LeaseSignal::Hurry
-                    .raise(&mut connection, STREAM)
-                    .await
-                    .unwrap();
+                LeaseSignal::Hurry.raise(&mut connection, STREAM).await.unwrap();
             }
             let limit = Duration::from_secs(limit);
             let mut process = Process::begin_merging(connection.clone(), setup(), limit).await;
@@ -231,23 +199,12 @@ async fn no_watch_sees_two_rewritten_keys_in_one_revision() {
         let mut process = Process::begin_merging(connection.clone(), setup(), Duration::ZERO).await;
         process.stream_last(log(puts(keys, keys))).await;
         let seen_revision = process.checkpoint().revision.0;
-        let frozen = open_standby::OutgoingPrimary {
-            seen_revision,
-            can_resume: true,
-        };
-        assert_eq!(
-            promote_after(&connection, frozen).await.unwrap().clients,
-            ClientImpact::Merged
-        );
+        let frozen = open_standby::OutgoingPrimary { seen_revision, can_resume: true };
+        assert_eq!(promote_after(&connection, frozen).await.unwrap().clients, ClientImpact::Merged);
         let standby = connection.keys.state();
         assert_eq!(standby.compacted > seen_revision + 1, is_compacted);
-        let theirs = standby
-            .keys
-            .iter()
-            .filter(|(key, _)| !reserved::range().contains(key));
-        let watched = theirs
-            .map(|(_, kept)| kept.modified)
-            .filter(|at| *at >= standby.compacted);
+        let theirs = standby.keys.iter().filter(|(key, _)| !reserved::range().contains(key));
+        let watched = theirs.map(|(_, kept)| kept.modified).filter(|at| *at >= standby.compacted);
         let watched: Vec<_> = watched.collect();
         assert_eq!(watched.len() > 590, !is_compacted);
         assert_eq!(BTreeSet::from_iter(&watched).len(), watched.len());
@@ -257,20 +214,13 @@ async fn no_watch_sees_two_rewritten_keys_in_one_revision() {
 /// The snapshot no longer contains that lease.
 #[tokio::test(start_paused = true)]
 async fn lock_keeps_its_lease_when_history_is_half_replayed() {
-    let work = [grant(1), put("lock", "", 1)]
-        .into_iter()
-        .chain(puts(30, 3));
+    let work = [grant(1), put("lock", "", 1)].into_iter().chain(puts(30, 3));
     let primary = primary(work.chain([revoke(1)]));
-    let connection = FaultyConnection::new(
-        FakeStandby::new(),
-        Counted::Writes,
-        [(15, Event::Crash(true))],
-    );
+    let connection =
+        FaultyConnection::new(FakeStandby::new(), Counted::Writes, [(15, Event::Crash(true))]);
     let mut process = Process::begin(connection.clone(), setup()).await;
     let dead = connection.crash_token();
-    let ended = dead
-        .run_until_cancelled(Box::pin(catch_up(&mut process, &primary, true)))
-        .await;
+    let ended = dead.run_until_cancelled(Box::pin(catch_up(&mut process, &primary, true))).await;
     let checkpoint = stored(&connection);
     assert!(ended.is_none() && checkpoint.is_consistent());
     assert_eq!(checkpoint.index, RaftIndex(UNSEEN));
@@ -284,16 +234,9 @@ async fn foreign_write_before_the_last_transaction_is_recorded() {
     let connection =
         FaultyConnection::new(FakeStandby::new().recording_states(), Counted::Writes, []);
     let mut process = Process::begin(connection.clone(), setup()).await;
-    process
-        .stream(primary.entries(RaftIndex(0), last - 1))
-        .await;
-    connection
-        .keys
-        .state()
-        .put(reserved::PREFIX.as_bytes(), b"");
-    process
-        .stream(primary.entries(RaftIndex(last - 1), last))
-        .await;
+    process.stream(primary.entries(RaftIndex(0), last - 1)).await;
+    connection.keys.state().put(reserved::PREFIX.as_bytes(), b"");
+    process.stream(primary.entries(RaftIndex(last - 1), last)).await;
     assert_eq!(switch(&connection, &primary).await, ClientImpact::Merged);
     assert!(connection.keys.state().compacted > process.checkpoint().revision.0 + 1);
 }
@@ -305,33 +248,22 @@ async fn replay_rate_is_measured_for_each_backlog() {
     connection.delay = Duration::from_secs(1);
     let mut process = Process::begin(connection.clone(), setup()).await;
     let padded = tokio::time::sleep(Duration::from_secs(600));
-    process
-        .stream_until(primary.entries(RaftIndex(0), 1_200), padded)
-        .await;
+    process.stream_until(primary.entries(RaftIndex(0), 1_200), padded).await;
     let merged = stored(&connection).merged();
     // The second backlog is already short before its replay rate has been measured.
-    process
-        .stream(primary.entries(RaftIndex(1_200), last))
-        .await;
+    process.stream(primary.entries(RaftIndex(1_200), last)).await;
     assert!(merged.is_some() && stored(&connection).merged() == merged);
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_history_after_a_few_compacted_revisions_is_replayed() {
-    let gap = [
-        put("gone", "", 0),
-        delete("gone", ""),
-        put("a", "", 0),
-        put("b", "", 0),
-        compact(8),
-    ];
+    let gap =
+        [put("gone", "", 0), delete("gone", ""), put("a", "", 0), put("b", "", 0), compact(8)];
     let primary = primary(gap.into_iter().chain(puts(20, 3)));
     let connection =
         FaultyConnection::new(FakeStandby::new().recording_states(), Counted::Writes, []);
     let mut process = Process::begin(connection.clone(), setup()).await;
-    process
-        .stream(primary.0.entries(RaftIndex(0), UNSEEN + 1))
-        .await;
+    process.stream(primary.0.entries(RaftIndex(0), UNSEEN + 1)).await;
     catch_up(&mut process, &primary, true).await;
     assert_eq!(stored(&connection).merged().unwrap().last.0, 8);
     assert_exact_from(&connection, &primary.0, 9, "after the gap");

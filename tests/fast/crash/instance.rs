@@ -52,12 +52,7 @@ pub(crate) fn rules() -> Rules {
 }
 
 pub(crate) fn settings(digest_key: DigestKey, voters: usize) -> ResolverSettings {
-    ResolverSettings {
-        digest_key,
-        lease_ttl_min: 2,
-        rules: rules(),
-        voters,
-    }
+    ResolverSettings { digest_key, lease_ttl_min: 2, rules: rules(), voters }
 }
 
 /// Claims the standby as a starting instance does, and returns the `Replica`.
@@ -98,10 +93,7 @@ async fn take_with<S: Standby + Leases>(
     (shown, control): (ReplicaStatus, ReplicaControl),
 ) -> Result<Replica<S>, Fatal> {
     let stop = CancellationToken::new();
-    let primary = ClaimedPrimary {
-        cluster: PRIMARY,
-        rules: rules(),
-    };
+    let primary = ClaimedPrimary { cluster: PRIMARY, rules: rules() };
     let searching = Claimable::inspect(standby, options, primary, &stop, |_| {});
     let found = searching.await?.unwrap().of_member(MEMBER);
     let found = found.controlled_by(control);
@@ -128,10 +120,7 @@ impl<S: Standby + Auth + Leases> Process<S> {
     }
 
     pub(crate) async fn begin_with_limit(standby: S, setup: Setup, limit: ReplayLimit) -> Self {
-        let options = ReplicaOptions {
-            exact_replay_max: limit,
-            ..options(setup.revisions)
-        };
+        let options = ReplicaOptions { exact_replay_max: limit, ..options(setup.revisions) };
         Self::begin_with(standby, setup, options).await
     }
 
@@ -139,16 +128,9 @@ impl<S: Standby + Auth + Leases> Process<S> {
         let shown = ReplicaStatus::default();
         let control = ReplicaControl::default();
         let channels = (shown.clone(), control.clone());
-        let mut replica = Box::pin(take_with(standby, options, channels))
-            .await
-            .unwrap();
+        let mut replica = Box::pin(take_with(standby, options, channels)).await.unwrap();
         replica.set_ledger_sizes(setup.sizes);
-        Self {
-            setup,
-            replica,
-            shown,
-            control,
-        }
+        Self { setup, replica, shown, control }
     }
 
     pub(crate) fn checkpoint(&self) -> &Checkpoint {

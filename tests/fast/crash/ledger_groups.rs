@@ -33,11 +33,8 @@ fn primary() -> Primary {
 }
 
 async fn replicate(connection: &FaultyConnection, primary: &Primary, up_to: u64) {
-    let setup = Setup {
-        sizes: LedgerSizes::default(),
-        at_a_time: 1_000,
-        revisions: RevisionMode::Same,
-    };
+    let setup =
+        Setup { sizes: LedgerSizes::default(), at_a_time: 1_000, revisions: RevisionMode::Same };
     let mut process = Process::begin(connection.clone(), setup).await;
     let entries = primary.entries(process.checkpoint().index, up_to);
     process.stream(entries).await;
@@ -48,9 +45,7 @@ async fn replicate(connection: &FaultyConnection, primary: &Primary, up_to: u64)
 async fn assert_ledger(standby: &FakeStandby, primary: &Primary) -> RaftIndex {
     let mut standby = standby.clone();
     let found = read_recorded_state(&mut standby, STREAM, LedgerParts::Everything).await;
-    let (checkpoint, state) = found
-        .map(|loaded| (loaded.checkpoint, loaded.state))
-        .unwrap();
+    let (checkpoint, state) = found.map(|loaded| (loaded.checkpoint, loaded.state)).unwrap();
     let [ours, theirs] = [&state, &primary.at(checkpoint.index).state].map(|state| {
         let keys = state.keys();
         let keys = keys.map(|(key, meta)| (key.to_vec(), meta.modified, meta.version, meta.lease));
@@ -67,10 +62,7 @@ async fn a_chain_costs_two_records_and_ends_with_a_journal() {
     let connection = FaultyConnection::new(FakeStandby::new(), Counted::Writes, []);
     let primary = primary();
     replicate(&connection, &primary, 120).await;
-    assert_eq!(
-        assert_ledger(&connection.keys, &primary).await,
-        RaftIndex(120)
-    );
+    assert_eq!(assert_ledger(&connection.keys, &primary).await, RaftIndex(120));
     assert_eq!(checkpoint(&connection.keys).ledger.grouped, 0);
     let ledger = reserved::ledger(STREAM);
     let state = connection.keys.state();
@@ -99,8 +91,7 @@ async fn a_cached_ledger_is_brought_to_the_same_state_as_a_new_one() {
         };
         let first = connection.for_another_instance();
         let dead = first.crash_token();
-        dead.run_until_cancelled(replicate(&first, &primary, 100))
-            .await;
+        dead.run_until_cancelled(replicate(&first, &primary, 100)).await;
         in_groups += usize::from(checkpoint(&connection.keys).ledger.grouped > 0);
         compare().await;
         for up_to in [110, end] {
@@ -122,8 +113,7 @@ async fn ledger_matches_the_checkpoint_after_a_crash_in_a_group() {
             FaultyConnection::new(standby, Counted::Writes, [(call, Event::Crash(true))]);
         let first = connection.for_another_instance();
         let dead = first.crash_token();
-        dead.run_until_cancelled(replicate(&first, &primary, end))
-            .await;
+        dead.run_until_cancelled(replicate(&first, &primary, end)).await;
         if checkpoint(&connection.keys).ledger.grouped > 0 {
             in_groups += 1;
             assert_ledger(&connection.keys, &primary).await;
@@ -132,15 +122,8 @@ async fn ledger_matches_the_checkpoint_after_a_crash_in_a_group() {
             Box::pin(replicate(connection, &primary, end)).await
         };
         restart_until_done(&connection, &format!("call {call}"), live).await;
-        assert_eq!(
-            assert_ledger(&connection.keys, &primary).await,
-            RaftIndex(end)
-        );
-        assert_eq!(
-            checkpoint(&connection.keys).ledger.grouped,
-            0,
-            "call {call}"
-        );
+        assert_eq!(assert_ledger(&connection.keys, &primary).await, RaftIndex(end));
+        assert_eq!(checkpoint(&connection.keys).ledger.grouped, 0, "call {call}");
     }
     assert!(in_groups > 15, "{in_groups}");
 }
@@ -150,27 +133,17 @@ async fn ledger_matches_the_checkpoint_after_a_crash_in_a_group() {
 async fn a_stored_group_is_resumed() {
     let primary = primary();
     if let Some(directory) = std::env::var_os("ETCD_SYNCER_TEST_STORE") {
-        let connection = FaultyConnection::new(
-            FakeStandby::new(),
-            Counted::Writes,
-            [(14, Event::Crash(true))],
-        );
+        let connection =
+            FaultyConnection::new(FakeStandby::new(), Counted::Writes, [(14, Event::Crash(true))]);
         let dead = connection.crash_token();
-        dead.run_until_cancelled(replicate(&connection, &primary, 40))
-            .await;
-        std::fs::write(
-            Path::new(&directory).join("in-a-group.txt"),
-            text_of(&connection.keys),
-        )
-        .unwrap();
+        dead.run_until_cancelled(replicate(&connection, &primary, 40)).await;
+        std::fs::write(Path::new(&directory).join("in-a-group.txt"), text_of(&connection.keys))
+            .unwrap();
     }
     let standby = stored("format-6", "in-a-group");
     assert!(checkpoint(&standby).ledger.grouped > 1);
     assert_ledger(&standby, &primary).await;
     let connection = FaultyConnection::new(standby, Counted::Writes, []);
     replicate(&connection, &primary, 40).await;
-    assert_eq!(
-        assert_ledger(&connection.keys, &primary).await,
-        RaftIndex(40)
-    );
+    assert_eq!(assert_ledger(&connection.keys, &primary).await, RaftIndex(40));
 }

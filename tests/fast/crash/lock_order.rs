@@ -19,15 +19,10 @@ const QUEUES: [&[&str]; 2] = [&["a/3", "a/1", "a/2"], &["b/2", "b/1"]];
 /// A standby in which all candidates have one create revision, as 0.6.0 could write them.
 async fn standby_with_ties(events: &[(usize, Event)]) -> FaultyConnection {
     let connection = FaultyConnection::new(FakeStandby::new(), Counted::Writes, []);
-    let setup = Setup {
-        sizes: LedgerSizes::default(),
-        at_a_time: 100,
-        revisions: RevisionMode::Any,
-    };
+    let setup =
+        Setup { sizes: LedgerSizes::default(), at_a_time: 100, revisions: RevisionMode::Any };
     let candidates = QUEUES.concat();
-    let puts = candidates
-        .iter()
-        .map(|key| put(key, key, key[2..].parse().unwrap()));
+    let puts = candidates.iter().map(|key| put(key, key, key[2..].parse().unwrap()));
     let entries = log((1..=3).map(grant).chain(puts));
     let mut process = Process::begin(connection.clone(), setup).await;
     process.stream(entries).await;
@@ -50,9 +45,7 @@ fn is_in_order(connection: &FaultyConnection, run: &str) -> bool {
         stored.created
     };
     let queues = QUEUES.map(|queue| Vec::from_iter(queue.iter().map(created)));
-    queues
-        .iter()
-        .all(|queue| queue.is_sorted_by(|one, next| one < next))
+    queues.iter().all(|queue| queue.is_sorted_by(|one, next| one < next))
 }
 
 async fn promote_with(events: &[(usize, Event)]) -> usize {

@@ -81,15 +81,9 @@ impl Primary {
             voters: Vec::new(),
             learners: Vec::new(),
         };
-        let mut primary = Self {
-            log: Vec::new(),
-            after: vec![first],
-            directory: tempfile::tempdir().unwrap(),
-        };
-        let mut history = History {
-            revision: 1,
-            ..History::default()
-        };
+        let mut primary =
+            Self { log: Vec::new(), after: vec![first], directory: tempfile::tempdir().unwrap() };
+        let mut history = History { revision: 1, ..History::default() };
         for committed in log {
             primary.apply(&committed, &mut history);
             let index = committed.entry.index;
@@ -212,10 +206,7 @@ impl Primary {
             of("auth", flags),
             of("authRoles", roles.collect()),
             of("authUsers", users.collect()),
-            of(
-                "cluster",
-                vec![(b"clusterVersion".to_vec(), b"3.6.0".to_vec())],
-            ),
+            of("cluster", vec![(b"clusterVersion".to_vec(), b"3.6.0".to_vec())]),
             of("key", history.records.clone().into_iter().collect()),
             of("lease", leases),
             of("members", Vec::new()),

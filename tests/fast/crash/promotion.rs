@@ -25,19 +25,12 @@ use crate::requests::{
 };
 
 /// A primary that is lost, as in a failover.
-const PRIMARY: OutgoingPrimary = OutgoingPrimary {
-    seen_revision: 100,
-    can_resume: false,
-};
+const PRIMARY: OutgoingPrimary = OutgoingPrimary { seen_revision: 100, can_resume: false };
 
 /// A standby whose ledger has users, and leases with and without keys.
 async fn standby() -> FaultyConnection {
     let connection = FaultyConnection::new(FakeStandby::new(), Counted::Writes, []);
-    let setup = Setup {
-        sizes: LedgerSizes::default(),
-        at_a_time: 4,
-        revisions: RevisionMode::Any,
-    };
+    let setup = Setup { sizes: LedgerSizes::default(), at_a_time: 4, revisions: RevisionMode::Any };
     let mut process = Process::begin(connection.clone(), setup).await;
     let entries = log([
         grant(1),
@@ -104,10 +97,7 @@ async fn fence(connection: &FaultyConnection) -> Result<Promoting<FaultyConnecti
     };
     match record.unwrap().decoded().unwrap().promotion() {
         Some(begun) => Promoting::resume(standby, STREAM, begun, fastrand::u64(1..)).await,
-        None => Ok(instance::claim_keeping_alignment(standby)
-            .await?
-            .fence(None)
-            .await?),
+        None => Ok(instance::claim_keeping_alignment(standby).await?.fence(None).await?),
     }
 }
 
@@ -143,16 +133,10 @@ async fn run(events: &[(usize, Event)]) -> Vec<&'static str> {
     };
     restart_until_done(&connection, &name, live).await;
     let (keys, step) = end(&connection);
-    let leases: Vec<(&str, i64)> = keys
-        .iter()
-        .map(|(key, (_, lease))| (std::str::from_utf8(key).unwrap(), lease.0))
-        .collect();
+    let leases: Vec<(&str, i64)> =
+        keys.iter().map(|(key, (_, lease))| (std::str::from_utf8(key).unwrap(), lease.0)).collect();
     let expected = [("a", 1), ("b", 1), ("d", 0), ("e", 2), ("f", 2)];
-    assert_eq!(
-        (leases.as_slice(), step),
-        (&expected[..], PromotionStep::Open),
-        "{name}"
-    );
+    assert_eq!((leases.as_slice(), step), (&expected[..], PromotionStep::Open), "{name}");
     let state = connection.keys.state();
     assert_eq!(state.leases.len(), 3, "{name}: {:?}", state.leases);
     assert!(state.compacted > PRIMARY.seen_revision + 1, "{name}");
@@ -197,9 +181,7 @@ async fn promotion_fences_the_running_instance() {
     promote(&connection).await.unwrap();
     let refused = late.fence(None).await.unwrap_err();
     assert_eq!(Fatal::from(refused).cause.exit_code(), 18);
-    let again = instance::claim_standby(connection.clone())
-        .await
-        .unwrap_err();
+    let again = instance::claim_standby(connection.clone()).await.unwrap_err();
     assert!(again.message.contains("promoted"), "{again}");
 }
 
@@ -240,20 +222,11 @@ async fn keys_that_a_frozen_primary_still_has_are_not_lost() {
     promoting.attach_keys().await.unwrap();
     connection.keys.clone().revoke(&[LeaseId(2)]).await.unwrap();
 
-    let frozen = OutgoingPrimary {
-        can_resume: true,
-        ..PRIMARY
-    };
+    let frozen = OutgoingPrimary { can_resume: true, ..PRIMARY };
     let refused = promote_after(&connection, frozen).await.unwrap_err();
-    assert!(
-        refused.message.contains("2 keys (e, f) expired"),
-        "{refused}"
-    );
+    assert!(refused.message.contains("2 keys (e, f) expired"), "{refused}");
     assert_ne!(end(&connection).1, PromotionStep::Open);
-    let lost = promote(&connection.for_another_instance())
-        .await
-        .unwrap()
-        .leases;
+    let lost = promote(&connection.for_another_instance()).await.unwrap().leases;
     assert_eq!((lost.keys, lost.missing), (2, 2));
 }
 
@@ -263,19 +236,9 @@ async fn keys_that_a_frozen_primary_still_has_are_not_lost() {
 async fn only_leases_without_keys_are_revoked() {
     let connection = standby().await;
     let [ahead, theirs] = [8, 9].map(LeaseId);
-    let granted = connection
-        .keys
-        .clone()
-        .grant(&[(ahead, 60), (theirs, 60)])
-        .await;
+    let granted = connection.keys.clone().grant(&[(ahead, 60), (theirs, 60)]).await;
     assert_eq!(granted, [Ok(()), Ok(())]);
-    connection
-        .keys
-        .state()
-        .keys
-        .get_mut(&b"d"[..])
-        .unwrap()
-        .lease = theirs;
+    connection.keys.state().keys.get_mut(&b"d"[..]).unwrap().lease = theirs;
     promote(&connection).await.unwrap();
     let standby = connection.keys.state();
     let exists = [ahead, theirs].map(|lease| standby.leases.contains_key(&lease));
@@ -290,13 +253,7 @@ async fn lease_in_use_by_other_clients_is_shared() {
     let connection = standby().await;
     let shared = connection.keys.clone().grant(&[(LeaseId(1), 7_777)]).await;
     assert_eq!(shared, [Ok(())]);
-    connection
-        .keys
-        .state()
-        .keys
-        .get_mut(&b"d"[..])
-        .unwrap()
-        .lease = LeaseId(1);
+    connection.keys.state().keys.get_mut(&b"d"[..]).unwrap().lease = LeaseId(1);
     promote(&connection).await.unwrap();
     let (keys, _) = end(&connection);
     let held = ["a", "b", "d"].map(|key| keys[key.as_bytes()].1);
@@ -304,9 +261,5 @@ async fn lease_in_use_by_other_clients_is_shared() {
 }
 
 pub(super) async fn abort(connection: &FaultyConnection) -> Result<(), Fatal> {
-    fence(connection)
-        .await?
-        .abort(Some(SYNCER_USER))
-        .await
-        .map(drop)
+    fence(connection).await?.abort(Some(SYNCER_USER)).await.map(drop)
 }

@@ -48,9 +48,7 @@ fn held(connection: &FaultyConnection) -> PrimaryState {
     let settings = instance::settings(DigestKey::new(&[7; 32]), 1);
     let mut held = PrimaryState::new(settings, Position::START);
     let kept = connection.keys.state().keys.clone();
-    let theirs = kept
-        .iter()
-        .filter(|(key, _)| !reserved::range().contains(key));
+    let theirs = kept.iter().filter(|(key, _)| !reserved::range().contains(key));
     let theirs = theirs.map(|(key, kept)| (key.clone(), kept.value.clone()));
     for (key, value) in theirs.chain([(GONE.into(), Bytes::new())]) {
         let meta = KeyMeta {
@@ -78,11 +76,7 @@ async fn rejoin(connection: &FaultyConnection) -> Result<(), Fatal> {
     let beginning = Checkpoint::initial(PRIMARY, [7; 32], Prefixes::default());
     let wanted = Checkpoint {
         index: RaftIndex(1),
-        phase: Phase::Installing {
-            index: RaftIndex(0),
-            term: Term(0),
-            basis: Basis::Ledger,
-        },
+        phase: Phase::Installing { index: RaftIndex(0), term: Term(0), basis: Basis::Ledger },
         ..beginning
     };
     let mut state = held(connection);

@@ -85,10 +85,7 @@ pub(super) fn text_of(standby: &FakeStandby) -> String {
 
 fn leased(standby: &FakeStandby) -> Vec<Bytes> {
     let state = standby.state();
-    let leased = state
-        .keys
-        .iter()
-        .filter(|(_, kept)| kept.lease != LeaseId(0));
+    let leased = state.keys.iter().filter(|(_, kept)| kept.lease != LeaseId(0));
     leased.map(|(key, _)| key.clone()).collect()
 }
 
@@ -99,12 +96,7 @@ pub(super) fn checkpoint(standby: &FakeStandby) -> Checkpoint {
 
 #[tokio::test(start_paused = true)]
 async fn keys_are_detached_from_old_leases_and_the_stream_resumes() {
-    for phase in [
-        "following",
-        "installing-by-ledger",
-        "installing-by-content",
-        "ending-a-lease",
-    ] {
+    for phase in ["following", "installing-by-ledger", "installing-by-content", "ending-a-lease"] {
         let standby = stored(WITH_LEASES, phase);
         assert!(!leased(&standby).is_empty(), "{phase}");
         assert!(checkpoint(&standby).detaching.is_some(), "{phase}");
@@ -126,16 +118,10 @@ async fn old_leases_are_revoked_but_not_those_of_a_switchover() {
     let granted = stored(LEASELESS, "promotion-granted").state().leases[&LeaseId(1)];
     standby.state().leases.insert(LeaseId(1), granted);
     assert_eq!(standby.state().leases.len(), 2);
-    let setup = Setup {
-        sizes: LedgerSizes::default(),
-        at_a_time: 1,
-        revisions: RevisionMode::Any,
-    };
+    let setup = Setup { sizes: LedgerSizes::default(), at_a_time: 1, revisions: RevisionMode::Any };
     let connection = FaultyConnection::new(standby.clone(), Counted::Writes, []);
     let mut process = Process::begin(connection, setup).await;
-    process
-        .stream_until(Vec::new(), sleep(Duration::from_secs(1)))
-        .await;
+    process.stream_until(Vec::new(), sleep(Duration::from_secs(1))).await;
     assert_eq!(standby.state().leases, [(LeaseId(1), granted)].into());
 }
 
@@ -157,15 +143,8 @@ async fn expired_keys_are_restored_by_a_snapshot() {
 async fn running_instance_of_an_older_release_exits() {
     let standby = stored(WITH_LEASES, "following");
     let old = instance::claim_standby(standby.clone()).await.unwrap();
-    let us = Holder {
-        replica: 7,
-        url: "http://us".to_owned(),
-        since: 1,
-        others: Vec::new(),
-    };
-    resync::fence_writer(&mut standby.clone(), STREAM, Some(&us))
-        .await
-        .unwrap();
+    let us = Holder { replica: 7, url: "http://us".to_owned(), since: 1, others: Vec::new() };
+    resync::fence_writer(&mut standby.clone(), STREAM, Some(&us)).await.unwrap();
     assert_eq!(checkpoint(&standby).holder, Some(us));
     let ended = old.fence(None).await.unwrap_err();
     assert!(Halt::new(ended.cause(), &ended).ends_process(), "{ended}");
@@ -202,16 +181,12 @@ async fn an_aligned_standby_stays_aligned() {
     const END: u64 = 830;
     let puts = (0..END).map(|number| put(&(number % 10).to_string(), &number.to_string(), 0));
     let primary = Primary::new(log(puts), &[DATABASE]);
-    for (phase, from, to) in [
-        ("installing-by-revisions", DATABASE, DATABASE + 40),
-        ("merged", STORED_UP_TO, END),
-    ] {
+    for (phase, from, to) in
+        [("installing-by-revisions", DATABASE, DATABASE + 40), ("merged", STORED_UP_TO, END)]
+    {
         let connection = FaultyConnection::new(stored(LEASELESS, phase), Counted::Writes, []);
-        let setup = Setup {
-            sizes: LedgerSizes::default(),
-            at_a_time: 4,
-            revisions: RevisionMode::Same,
-        };
+        let setup =
+            Setup { sizes: LedgerSizes::default(), at_a_time: 4, revisions: RevisionMode::Same };
         let mut process = Process::begin(connection.clone(), setup).await;
         if from == DATABASE {
             process.install(primary.database(DATABASE)).await;
@@ -249,11 +224,7 @@ async fn a_promotion_is_finished_from_every_step() {
         let is_separate = standby.keys.contains_key(&reserved::promotion_key(STREAM));
         assert_eq!(is_separate, phase == "promotion-open", "{phase}");
         drop(standby);
-        assert_eq!(
-            promotion::started(&connection).unwrap().step,
-            PromotionStep::Open,
-            "{phase}"
-        );
+        assert_eq!(promotion::started(&connection).unwrap().step, PromotionStep::Open, "{phase}");
     }
 }
 
@@ -262,21 +233,11 @@ async fn a_promotion_is_finished_from_every_step() {
 #[tokio::test(start_paused = true)]
 async fn recorded_merges_mean_the_same_as_when_they_were_stored() {
     let connection = FaultyConnection::new(FakeStandby::new(), Counted::Writes, []);
-    let setup = Setup {
-        sizes: LedgerSizes::default(),
-        at_a_time: 4,
-        revisions: RevisionMode::Same,
-    };
+    let setup =
+        Setup { sizes: LedgerSizes::default(), at_a_time: 4, revisions: RevisionMode::Same };
     let mut process = Process::begin_merging(connection.clone(), setup, Duration::ZERO).await;
-    process
-        .stream_last(log(
-            (0..510).map(|number| put(&(number % 30).to_string(), "v", 0))
-        ))
-        .await;
-    let frozen = open_standby::OutgoingPrimary {
-        seen_revision: 511,
-        can_resume: true,
-    };
+    process.stream_last(log((0..510).map(|number| put(&(number % 30).to_string(), "v", 0)))).await;
+    let frozen = open_standby::OutgoingPrimary { seen_revision: 511, can_resume: true };
     for phase in ["merged", "promotion-open"] {
         if let Some(directory) = std::env::var_os("ETCD_SYNCER_TEST_STORE") {
             let file = Path::new(&directory).join(format!("{phase}.txt"));
@@ -300,13 +261,11 @@ async fn recorded_merges_mean_the_same_as_when_they_were_stored() {
 #[tokio::test(start_paused = true)]
 async fn stored_watch_and_zookeeper_streams_load_completely() {
     let mut standby = stored(ONE_RECORD, "sources");
-    for (stream, source, keys, leases) in [
-        ("watch", "Watch", ["/a", "/b"], 1),
-        ("zk", "ZooKeeper", ["/dubbo", "/dubbo/p"], 0),
-    ] {
-        let found = read_recorded_state(&mut standby, stream, LedgerParts::Everything)
-            .await
-            .unwrap();
+    for (stream, source, keys, leases) in
+        [("watch", "Watch", ["/a", "/b"], 1), ("zk", "ZooKeeper", ["/dubbo", "/dubbo/p"], 0)]
+    {
+        let found =
+            read_recorded_state(&mut standby, stream, LedgerParts::Everything).await.unwrap();
         let checkpoint = found.checkpoint;
         let state = found.state;
         assert!(format!("{:?}", checkpoint.source).starts_with(source));
@@ -333,11 +292,8 @@ async fn a_captured_log_is_replayed() {
         let entries: Vec<_> = entries.collect::<Result<_, _>>().unwrap();
 
         let connection = FaultyConnection::new(FakeStandby::new(), Counted::Writes, []);
-        let setup = Setup {
-            sizes: LedgerSizes::default(),
-            at_a_time: 4,
-            revisions: RevisionMode::Any,
-        };
+        let setup =
+            Setup { sizes: LedgerSizes::default(), at_a_time: 4, revisions: RevisionMode::Any };
         let mut process = Process::begin(connection.clone(), setup).await;
         process.stream(entries).await;
         let state = process.replica.state();

@@ -57,11 +57,7 @@ struct Scenario {
 const ONE_BY_ONE: Scenario = at_a_time(1);
 
 const fn at_a_time(at_a_time: usize) -> Scenario {
-    Scenario {
-        at_a_time,
-        database: FIRST_DATABASE,
-        revisions: RevisionMode::Any,
-    }
+    Scenario { at_a_time, database: FIRST_DATABASE, revisions: RevisionMode::Any }
 }
 
 /// The next input for an instance, given its checkpoint.
@@ -91,9 +87,7 @@ fn offer(primary: &Primary, checkpoint: &Checkpoint, scenario: Scenario) -> Offe
 /// Six keys with long names.
 fn many(from: usize) -> Vec<String> {
     let names = from..from + 6;
-    names
-        .map(|number| format!("many/{:-<60}/{number:02}", ""))
-        .collect()
+    names.map(|number| format!("many/{:-<60}/{number:02}", "")).collect()
 }
 
 fn put_many(from: usize) -> etcd_syncer_base::etcd::pb::etcdpb::InternalRaftRequest {
@@ -186,11 +180,8 @@ fn primary() -> Primary {
 
 /// Runs one instance until it has replicated everything.
 async fn live(connection: &FaultyConnection, primary: &Primary, scenario: Scenario) {
-    let setup = Setup {
-        sizes: SIZES,
-        at_a_time: scenario.at_a_time,
-        revisions: scenario.revisions,
-    };
+    let setup =
+        Setup { sizes: SIZES, at_a_time: scenario.at_a_time, revisions: scenario.revisions };
     let mut process = Process::begin(connection.clone(), setup).await;
     loop {
         match offer(primary, process.checkpoint(), scenario) {
@@ -201,10 +192,9 @@ async fn live(connection: &FaultyConnection, primary: &Primary, scenario: Scenar
             Offer::Database(index) => process.install(primary.database(index)).await,
             Offer::Resync => {
                 drop(process);
-                while resync::mark_for_resync(&mut connection.clone(), STREAM, None)
-                    .await
-                    .is_err()
-                {}
+                while resync::mark_for_resync(&mut connection.clone(), STREAM, None).await.is_err()
+                {
+                }
                 process = Process::begin(connection.clone(), setup).await;
             }
             Offer::Nothing => break,
@@ -222,9 +212,7 @@ pub(crate) struct Run {
 
 /// Applies small limits on request size and operations per transaction.
 pub(crate) fn limited(standby: FakeStandby) -> FakeStandby {
-    standby
-        .request_bytes(REQUEST_BYTES_MAX)
-        .txn_ops(TXN_OPS_MAX)
+    standby.request_bytes(REQUEST_BYTES_MAX).txn_ops(TXN_OPS_MAX)
 }
 
 async fn run(primary: &Primary, events: &[(usize, Event)], scenario: Scenario) -> Run {
@@ -247,12 +235,7 @@ async fn run_on(
     };
     let processes = restart_until_done(&connection, &name, live).await;
     let moments = connection.keys.state().moments.take().unwrap();
-    Run {
-        name,
-        connection,
-        moments,
-        processes,
-    }
+    Run { name, connection, moments, processes }
 }
 
 /// A run without faults.
@@ -295,11 +278,7 @@ fn histories(moments: &[RecordedState]) -> BTreeMap<Bytes, Vec<Option<StoredKey>
             let now = moment.keys.get(key);
             if before.map(|kept| kept.modified) != now.map(|kept| kept.modified) {
                 // Ignore the standby's revisions, which depend on the number of restarts.
-                let state = now.map(|kept| StoredKey {
-                    created: 0,
-                    modified: 0,
-                    ..kept.clone()
-                });
+                let state = now.map(|kept| StoredKey { created: 0, modified: 0, ..kept.clone() });
                 histories.entry(key.clone()).or_default().push(state);
             }
         }
@@ -320,9 +299,7 @@ impl Run {
         self.check_compaction(&checkpoint);
         self.check_content(primary, &checkpoint);
         let run = &self.name;
-        let replica = instance::claim_standby(self.connection.keys.clone())
-            .await
-            .unwrap();
+        let replica = instance::claim_standby(self.connection.keys.clone()).await.unwrap();
         assert_eq!(replica.checkpoint().phase, Phase::Streaming, "{run}");
         assert_same(replica.state(), primary, run);
     }
@@ -332,21 +309,12 @@ impl Run {
         let state = self.connection.keys.state();
         let after = primary.last();
         assert_eq!(of_primary(&state.keys), after.content, "{run}");
-        let left = self
-            .connection
-            .users
-            .state()
-            .model
-            .differences(after.state.auth());
+        let left = self.connection.users.state().model.differences(after.state.auth());
         assert!(left.is_empty(), "{run}: {left:?}");
         // Obsolete ledger records may remain, because later batches delete them.
         let ours = reserved::range();
         let mut found = state.keys.keys().filter(|key| ours.contains(key));
-        assert_eq!(
-            found.next(),
-            Some(&reserved::checkpoint_key(STREAM)),
-            "{run}"
-        );
+        assert_eq!(found.next(), Some(&reserved::checkpoint_key(STREAM)), "{run}");
         let ledger = format!("{}ledger/", reserved::stream_prefix(STREAM));
         let padding = reserved::padding_key(STREAM);
         let is_ours = |key: &Bytes| key.starts_with(ledger.as_bytes()) || *key == padding;
@@ -424,11 +392,7 @@ fn assert_same(loaded: &PrimaryState, primary: &Primary, run: &str) {
     }
     assert!(loaded.leases().eq(state.leases()), "{run}: leases");
     assert_eq!(loaded.alarms(), state.alarms(), "{run}");
-    assert_eq!(
-        known(loaded.auth(), loaded),
-        known(state.auth(), loaded),
-        "{run}"
-    );
+    assert_eq!(known(loaded.auth(), loaded), known(state.auth(), loaded), "{run}");
 }
 
 /// A user's name, password digest, login method and roles.
@@ -440,26 +404,18 @@ fn known(auth: &AuthState, loaded: &PrimaryState) -> (bool, u64, Vec<KnownUser>,
         let digest = user.password.to_digest("", loaded.digest_key());
         (name.clone(), digest, user.login, user.roles.clone())
     });
-    (
-        auth.is_enabled(),
-        auth.revision(),
-        users.collect(),
-        auth.roles().keys().cloned().collect(),
-    )
+    (auth.is_enabled(), auth.revision(), users.collect(), auth.roles().keys().cloned().collect())
 }
 
 /// Checks that the run exercises every phase. Otherwise the fault tests would prove little.
 fn assert_covers(undisturbed: &Run) {
     let names = undisturbed.connection.call_names();
     let count = |name: &str| names.iter().filter(|one| **one == name).count();
-    let shown: Vec<_> = ["transaction", "users", "compact"]
-        .map(|name| (name, count(name)))
-        .into();
+    let shown: Vec<_> = ["transaction", "users", "compact"].map(|name| (name, count(name))).into();
     println!("{} writes: {shown:?}", names.len());
     let checkpoints = undisturbed.moments.iter();
-    let checkpoints: Vec<Checkpoint> = checkpoints
-        .map(|moment| Checkpoint::decode(&moment.checkpoint).unwrap())
-        .collect();
+    let checkpoints: Vec<Checkpoint> =
+        checkpoints.map(|moment| Checkpoint::decode(&moment.checkpoint).unwrap()).collect();
     let has = |what: &dyn Fn(&Checkpoint) -> bool| checkpoints.iter().any(what);
     let bases: BTreeSet<u64> = checkpoints
         .iter()
@@ -482,11 +438,7 @@ async fn at_every_write(event: Event, scenario: Scenario) {
     for at in 0.. {
         let run = run(&primary, &[(at, event)], scenario).await;
         if run.connection.events_left() > 0 {
-            assert!(
-                at >= undisturbed.connection.call_names().len(),
-                "{}",
-                run.name
-            );
+            assert!(at >= undisturbed.connection.call_names().len(), "{}", run.name);
             break;
         }
         run.check(&primary).await;
@@ -536,19 +488,13 @@ async fn stream_with_a_backlog_survives_a_crash_after_any_write() {
 #[tokio::test(start_paused = true)]
 async fn newer_snapshot_is_installed_after_a_crash() {
     let database = NEWER_DATABASE;
-    let scenario = Scenario {
-        database,
-        ..ONE_BY_ONE
-    };
+    let scenario = Scenario { database, ..ONE_BY_ONE };
     at_every_write(Event::Crash(true), scenario).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn aligned_stream_survives_a_fault_at_any_write() {
-    let aligned = |scenario| Scenario {
-        revisions: RevisionMode::Same,
-        ..scenario
-    };
+    let aligned = |scenario| Scenario { revisions: RevisionMode::Same, ..scenario };
     for event in EVENTS {
         at_every_write(event, aligned(at_a_time(100))).await;
     }

@@ -38,10 +38,7 @@ async fn both_streams_are_dialled_with_etcds_headers() {
         member.await_streams(kind, 1).await;
         let path = format!("/raft/stream/{kind}/535bc51940892e3");
         let seen = member.requests(&path).pop().unwrap();
-        assert_eq!(
-            (seen.method.as_str(), seen.path.as_str()),
-            ("GET", path.as_str())
-        );
+        assert_eq!((seen.method.as_str(), seen.path.as_str()), ("GET", path.as_str()));
         let headers = [
             ("x-server-from", Some("535bc51940892e3")),
             ("x-server-version", Some("3.5.1")),
@@ -53,10 +50,7 @@ async fn both_streams_are_dialled_with_etcds_headers() {
         for (name, wanted) in headers {
             assert_eq!(seen.header(name), wanted, "{name}");
         }
-        assert_eq!(
-            seen.header("host"),
-            Some(member.address.to_string().as_str())
-        );
+        assert_eq!(seen.header("host"), Some(member.address.to_string().as_str()));
     }
     let up = || learner.transport.streams()[0];
     eventually(|| up().msgapp_dialled && up().message_dialled).await;
@@ -72,11 +66,7 @@ async fn dial_is_retried_until_the_member_knows_the_learner() {
     let learner = Learner::joined(&[&member]).await;
     eventually(|| dials(&member) >= 4).await;
     // Dials happen at 0, 100, 300 and 700 ms, plus jitter.
-    assert!(
-        started.elapsed() >= Duration::from_millis(700),
-        "{:?}",
-        started.elapsed()
-    );
+    assert!(started.elapsed() >= Duration::from_millis(700), "{:?}", started.elapsed());
     member.set_reply("/raft/stream/", Reply::Stream);
     member.await_streams("message", 1).await;
     drop(learner);
@@ -85,22 +75,14 @@ async fn dial_is_retried_until_the_member_knows_the_learner() {
 #[tokio::test]
 async fn refused_dials_are_retried_and_removal_or_mismatch_is_reported() {
     let strange = Some(ClusterId(0xbad));
-    let mismatch = |theirs| {
-        Some(Inbound::ClusterMismatch {
-            at: MemberId(7),
-            theirs,
-        })
-    };
+    let mismatch = |theirs| Some(Inbound::ClusterMismatch { at: MemberId(7), theirs });
     let removed = Some(Inbound::Removed { by: MemberId(7) });
     let moved = "Location: http://127.0.0.1:1/raft\r\n".to_owned();
     let cases = [
         (refusal(410, Some(CLUSTER), "removed member"), removed),
         (refusal(410, None, "removed member"), None),
         (refusal(410, strange, "removed member"), mismatch(strange)),
-        (
-            refusal(412, strange, "cluster ID mismatch"),
-            mismatch(strange),
-        ),
+        (refusal(412, strange, "cluster ID mismatch"), mismatch(strange)),
         (refusal(412, Some(CLUSTER), "to field mismatch"), None),
         (refusal(412, Some(CLUSTER), "incompatible version"), None),
         (refusal(404, Some(CLUSTER), "invalid path"), None),
@@ -132,19 +114,14 @@ async fn refused_dials_are_retried_and_removal_or_mismatch_is_reported() {
 async fn next_peer_url_is_tried_after_a_failure() {
     let member = FakeMember::start(7).await;
     let wrong = FakeMember::start(8).await;
-    wrong.set_reply(
-        "/raft/stream/",
-        refusal(412, Some(CLUSTER), "to field mismatch"),
-    );
+    wrong.set_reply("/raft/stream/", refusal(412, Some(CLUSTER), "to field mismatch"));
     wrong.set_reply("/members", Reply::Hang);
     member.set_reply("/members", Reply::Hang);
     let learner = Learner::start(config()).await;
     let mut listed = member.member();
     let dead = "http://127.0.0.1:1".into();
     listed.peer_urls = vec![dead, wrong.url(), "https://tls:1".into(), member.url()];
-    learner
-        .transport
-        .join(IDENTITY, vec![listed], Some(VERSIONS));
+    learner.transport.join(IDENTITY, vec![listed], Some(VERSIONS));
     member.await_streams("msgapp", 1).await;
     member.await_streams("message", 1).await;
 }
@@ -153,10 +130,7 @@ async fn next_peer_url_is_tried_after_a_failure() {
 async fn idle_and_closed_streams_are_redialled() {
     let member = FakeMember::start(7).await;
     let idle_timeout = Duration::from_secs(30);
-    let config = TransportConfig {
-        stream_idle_timeout: idle_timeout,
-        ..config()
-    };
+    let config = TransportConfig { stream_idle_timeout: idle_timeout, ..config() };
     let started = tokio::time::Instant::now();
     let learner = Learner::joined_with(config, &[&member]).await;
     let received = || learner.transport.stats().bytes_received(Channel::Message);
@@ -190,10 +164,7 @@ async fn corrupt_stream_is_redialled_but_an_unknown_field_stops_it() {
         panic!("nothing is reported");
     };
     assert_eq!(from, member.id);
-    assert!(
-        what.starts_with("unknown field 6 in raftpb.Message.entries"),
-        "{what}"
-    );
+    assert!(what.starts_with("unknown field 6 in raftpb.Message.entries"), "{what}");
     member.hang_up("message");
     member.await_streams("message", 3).await;
     assert_eq!(member.streams_begun("msgapp"), 2);
@@ -219,10 +190,7 @@ async fn compact_msgapp_frames_are_delivered() {
     }
     assert_eq!(learner.recv_message().await, first);
     let message = learner.recv_message().await;
-    assert_eq!(
-        (message.index, message.log_term, message.commit),
-        (11, 2, 12)
-    );
+    assert_eq!((message.index, message.log_term, message.commit), (11, 2, 12));
     assert_eq!(message.entries, [entry(2, 12, b"two")]);
     let stats = learner.transport.stats();
     assert_eq!(stats.bytes_received(Channel::MsgApp), bytes.len() as u64);
@@ -237,19 +205,13 @@ async fn responses_are_posted_while_the_member_has_no_stream() {
     let ack = |index| outgoing(member.id, MessageKind::AppResp, 2, index);
     let posted = || -> Vec<Vec<u8>> {
         let seen = member.requests("/raft").into_iter();
-        seen.filter(|seen| seen.path == "/raft")
-            .map(|seen| seen.body)
-            .collect()
+        seen.filter(|seen| seen.path == "/raft").map(|seen| seen.body).collect()
     };
     learner.transport.send(member.id, &ack(1)).unwrap();
     learner.transport.send(member.id, &ack(2)).unwrap();
     eventually(|| posted().len() == 2).await;
     assert_eq!(posted(), [ack(1).encode_to_vec(), ack(2).encode_to_vec()]);
-    let seen = member
-        .requests("/raft")
-        .into_iter()
-        .find(|seen| seen.path == "/raft")
-        .unwrap();
+    let seen = member.requests("/raft").into_iter().find(|seen| seen.path == "/raft").unwrap();
     assert_eq!(seen.header("content-type"), Some("application/protobuf"));
     assert_eq!(seen.header("x-server-from"), Some("535bc51940892e3"));
     assert_eq!(seen.header("x-raft-to"), None);
@@ -286,10 +248,7 @@ async fn the_post_queue_is_bounded() {
 async fn added_removed_and_moved_members_are_followed() {
     let a = FakeMember::start(7).await;
     let b = FakeMember::start(8).await;
-    let config = TransportConfig {
-        poll_interval: NEVER,
-        ..config()
-    };
+    let config = TransportConfig { poll_interval: NEVER, ..config() };
     let learner = Learner::joined_with(config, &[&a]).await;
     a.await_streams("message", 1).await;
     // The first poll gets the old list, so only the refresh can find the new member.
@@ -354,10 +313,7 @@ async fn another_cluster_at_a_members_url_is_reported_by_the_poll() {
     member.set_reply("/members", Reply::Text(200, header, "[]".into()));
     let theirs = Some(strange);
     let at = member.id;
-    assert_eq!(
-        learner.recv().await,
-        Inbound::ClusterMismatch { at, theirs }
-    );
+    assert_eq!(learner.recv().await, Inbound::ClusterMismatch { at, theirs });
 }
 
 #[tokio::test]
@@ -380,16 +336,9 @@ async fn find_self_returns_the_learner_or_a_specific_error() {
     let is_timeout = matches!(error, FetchError::Http(HttpError::Timeout { .. }));
     assert!(is_timeout, "{error:?}");
     let limit = PATIENCE;
-    let urls = [
-        no_etcd.url(),
-        "http://127.0.0.1:1".into(),
-        "etcd:2380".into(),
-    ];
-    let errors = [
-        cause(&urls[0], limit).await,
-        cause(&urls[1], limit).await,
-        cause(&urls[2], limit).await,
-    ];
+    let urls = [no_etcd.url(), "http://127.0.0.1:1".into(), "etcd:2380".into()];
+    let errors =
+        [cause(&urls[0], limit).await, cause(&urls[1], limit).await, cause(&urls[2], limit).await];
     let is_expected = matches!(
         errors,
         [
@@ -399,9 +348,7 @@ async fn find_self_returns_the_learner_or_a_specific_error() {
         ]
     );
     assert!(is_expected, "{errors:?}");
-    let error = find_self(None, &urls, "http://us:1", limit)
-        .await
-        .unwrap_err();
+    let error = find_self(None, &urls, "http://us:1", limit).await.unwrap_err();
     assert!(error.to_string().contains("Connection refused"), "{error}");
     assert!(matches!(error, JoinError::NoAnswer(causes) if causes.0.len() == 3));
     // A member that lists the learner ends the wait for a silent one.
@@ -409,26 +356,14 @@ async fn find_self_returns_the_learner_or_a_specific_error() {
     member.list(&[&member], "http://us:1");
     let lookup = timeout(PATIENCE, find_self(None, &all, "http://us:1/", NEVER)).await;
     let lookup = lookup.unwrap().unwrap();
-    let Lookup::Found(Enrollment {
-        identity,
-        members,
-        versions,
-    }) = lookup
-    else {
+    let Lookup::Found(Enrollment { identity, members, versions }) = lookup else {
         panic!("{lookup:?}");
     };
-    assert_eq!(
-        (identity, members.len(), versions),
-        (IDENTITY, 2, Some(VERSIONS))
-    );
+    assert_eq!((identity, members.len(), versions), (IDENTITY, 2, Some(VERSIONS)));
     let all = [no_etcd.url(), member.url()];
-    let lookup = find_self(None, &all, "http://other:1", limit)
-        .await
-        .unwrap();
+    let lookup = find_self(None, &all, "http://other:1", limit).await.unwrap();
     assert!(matches!(lookup, Lookup::NotListed { cluster, .. } if cluster == CLUSTER));
-    let voter = find_self(None, &all, &member.url(), limit)
-        .await
-        .unwrap_err();
+    let voter = find_self(None, &all, &member.url(), limit).await.unwrap_err();
     assert!(matches!(voter, JoinError::RunningMember { name, .. } if name == "m7"));
 }
 

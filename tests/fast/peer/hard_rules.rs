@@ -84,11 +84,7 @@ async fn h01_and_h02_no_response_has_status_410_or_403() {
     learner.transport.set_members(learner.roster(&[]));
     let without = request_everything(&learner, &member).await;
     for (what, response) in [before, joined, removed, without].into_iter().flatten() {
-        assert!(
-            STATUSES.contains(&response.status),
-            "{what}: {}",
-            response.head
-        );
+        assert!(STATUSES.contains(&response.status), "{what}: {}", response.head);
         assert!(![403, 410].contains(&response.status), "{what}");
     }
 }
@@ -132,13 +128,7 @@ async fn h04_the_msgapp_stream_carries_zeros_only() {
     eventually(|| !learner.transport.streams()[0].message_served).await;
     let ack = outgoing(member.id, MessageKind::AppResp, 2, 7);
     learner.transport.send(member.id, &ack).unwrap();
-    eventually(|| {
-        !member
-            .requests("/raft")
-            .iter()
-            .all(|seen| seen.path != "/raft")
-    })
-    .await;
+    eventually(|| !member.requests("/raft").iter().all(|seen| seen.path != "/raft")).await;
     assert_eq!(msgapp.take(5).await, [0; 5]);
 }
 
@@ -153,10 +143,7 @@ async fn assert_refused(learner: &Learner, member: &FakeMember, messages: Vec<Me
     learner.transport.send(member.id, &allowed).unwrap();
     // The allowed message must be the first to arrive.
     assert_eq!(stream.take_message().await, allowed.encode_to_vec());
-    let posted = member
-        .requests("/raft")
-        .into_iter()
-        .filter(|seen| seen.path == "/raft");
+    let posted = member.requests("/raft").into_iter().filter(|seen| seen.path == "/raft");
     assert_eq!(posted.count(), 0);
 }
 
@@ -193,10 +180,7 @@ async fn h07_and_h08_hashkv_always_returns_404() {
             let path = "/members/hashkv";
             let response = call(learner.address, method, path, &borrowed(&headers), body).await;
             let response = response.unwrap();
-            assert_eq!(
-                (response.status, response.body.as_str()),
-                (404, "404 page not found\n")
-            );
+            assert_eq!((response.status, response.body.as_str()), (404, "404 page not found\n"));
         }
     }
 }
@@ -224,13 +208,7 @@ async fn h10_term_above_the_leaders_is_never_sent() {
     let response = |term| outgoing(member.id, MessageKind::HeartbeatResp, term, 0);
     let refused = learner.transport.send(member.id, &response(1));
     let highest = Term(0);
-    assert_eq!(
-        refused,
-        Err(Refused::Term {
-            term: Term(1),
-            highest
-        })
-    );
+    assert_eq!(refused, Err(Refused::Term { term: Term(1), highest }));
     learner.receive_append_from(&member, 2, 10).await;
     let kinds = [MessageKind::AppResp, MessageKind::HeartbeatResp];
     let mut messages: Vec<Message> = kinds
@@ -318,10 +296,7 @@ async fn h15_downgrade_returns_404_and_cluster_version_is_mirrored() {
     let member = FakeMember::start(7).await;
     let learner = Learner::joined(&[&member]).await;
     let response = get(learner.address, "/downgrade/enabled", &[]).await;
-    assert_eq!(
-        (response.status, response.body.as_str()),
-        (404, "404 page not found\n")
-    );
+    assert_eq!((response.status, response.body.as_str()), (404, "404 page not found\n"));
     for theirs in ["3.4.0", "not_decided", "3.5.0"] {
         member.set_reply("/version", version("3.5.2", theirs));
         let shown = || learner.transport.versions().map(|v| v.cluster.to_string());
@@ -338,9 +313,7 @@ async fn h16_acks_are_durable_and_rejections_are_rate_limited() {
     let mut learner = Learner::joined(&[&member]).await;
     learner.receive_append_from(&member, 2, 10).await;
     let more = append(member.id, 2, 20);
-    learner
-        .posted_by(&member, "/raft", &more.encode_to_vec())
-        .await;
+    learner.posted_by(&member, "/raft", &more.encode_to_vec()).await;
     let ack = |index| outgoing(member.id, MessageKind::AppResp, 2, index);
     assert_refused(&learner, &member, vec![ack(11), ack(20)]).await;
     assert_eq!(learner.transport.send(member.id, &ack(10)), Ok(()));
@@ -354,11 +327,7 @@ async fn h16_acks_are_durable_and_rejections_are_rate_limited() {
         passed += u32::from(learner.transport.send(member.id, &reject).is_ok());
         tokio::task::yield_now().await;
     }
-    assert!(
-        started.elapsed() >= Duration::from_millis(200),
-        "{:?}",
-        started.elapsed()
-    );
+    assert!(started.elapsed() >= Duration::from_millis(200), "{:?}", started.elapsed());
 }
 
 #[tokio::test]
@@ -375,23 +344,13 @@ async fn h18_a_heartbeat_context_is_echoed_exactly_or_not_at_all() {
         response.context = Bytes::copy_from_slice(context);
         response
     };
-    let mut wrong: Vec<Message> = (1..8)
-        .map(|n| response(member.id, &b"8 bytes."[..n]))
-        .collect();
+    let mut wrong: Vec<Message> = (1..8).map(|n| response(member.id, &b"8 bytes."[..n])).collect();
     wrong.push(response(member.id, b"8 bytes.9"));
     wrong.push(response(member.id, b"8 bytes,"));
     assert_refused(&learner, &member, wrong).await;
     let strange = response(other.id, b"8 bytes.");
-    assert_eq!(
-        learner.transport.send(other.id, &strange),
-        Err(Refused::Context)
-    );
-    assert_eq!(
-        learner
-            .transport
-            .send(member.id, &response(member.id, b"8 bytes.")),
-        Ok(())
-    );
+    assert_eq!(learner.transport.send(other.id, &strange), Err(Refused::Context));
+    assert_eq!(learner.transport.send(member.id, &response(member.id, b"8 bytes.")), Ok(()));
 }
 
 #[tokio::test]
@@ -408,10 +367,7 @@ async fn h19_nothing_above_the_leaders_last_index_is_acknowledged() {
     let index = RaftIndex(10);
     let refused = learner.transport.send(other.id, &ack(other.id, 10));
     assert_eq!(refused, Err(Refused::BeyondLeaderLog { index, shown }));
-    assert_eq!(
-        learner.transport.send(member.id, &ack(member.id, 10)),
-        Ok(())
-    );
+    assert_eq!(learner.transport.send(member.id, &ack(member.id, 10)), Ok(()));
 }
 
 /// The leader may have restarted from an old data directory, in the same term as before.
@@ -439,34 +395,17 @@ async fn nothing_is_sent_before_joining_or_while_muted() {
     let member = FakeMember::start(7).await;
     let mut learner = Learner::start(config()).await;
     let response = outgoing(member.id, MessageKind::HeartbeatResp, 2, 0);
-    assert_eq!(
-        learner.transport.send(member.id, &response),
-        Err(Refused::NotJoined)
-    );
+    assert_eq!(learner.transport.send(member.id, &response), Err(Refused::NotJoined));
     learner.join(&[&member]);
     learner.receive_append_from(&member, 2, 10).await;
     learner.transport.set_muted(true);
     let mut stream = learner.dialled_by(&member, "message").await;
-    assert_eq!(
-        learner.transport.send(member.id, &response),
-        Err(Refused::Muted)
-    );
-    assert!(
-        timeout(Duration::from_millis(300), stream.take_message())
-            .await
-            .is_err()
-    );
+    assert_eq!(learner.transport.send(member.id, &response), Err(Refused::Muted));
+    assert!(timeout(Duration::from_millis(300), stream.take_message()).await.is_err());
     learner.transport.set_muted(false);
     assert_eq!(learner.transport.send(member.id, &response), Ok(()));
-    let unknown = outgoing(
-        etcd_syncer_base::etcd::ids::MemberId(77),
-        MessageKind::HeartbeatResp,
-        2,
-        0,
-    );
+    let unknown =
+        outgoing(etcd_syncer_base::etcd::ids::MemberId(77), MessageKind::HeartbeatResp, 2, 0);
     let to = etcd_syncer_base::etcd::ids::MemberId(77);
-    assert_eq!(
-        learner.transport.send(to, &unknown),
-        Err(Refused::UnknownMember { to })
-    );
+    assert_eq!(learner.transport.send(to, &unknown), Err(Refused::UnknownMember { to }));
 }

@@ -22,19 +22,12 @@ use tokio::time::timeout;
 use crate::peer::snapshots::{A_WHILE, database};
 
 fn is_unlisted(end: &LearnerEnd) -> bool {
-    matches!(
-        end,
-        LearnerEnd::Raft(LearnerError::SnapshotWithoutLearner { .. })
-    )
+    matches!(end, LearnerEnd::Raft(LearnerError::SnapshotWithoutLearner { .. }))
 }
 
 /// The start of a log whose members are voter 7 and the learner.
 fn log_start(index: u64, term: u64) -> LogPosition {
-    let group = ConfState {
-        voters: vec![7],
-        learners: vec![US.0],
-        ..ConfState::default()
-    };
+    let group = ConfState { voters: vec![7], learners: vec![US.0], ..ConfState::default() };
     LogPosition {
         index: RaftIndex(index),
         term: Term(term),
@@ -60,12 +53,7 @@ impl Setup {
         let responses = learner.dialled_by(&leader, "message").await;
         let inbox = learner.take_inbox();
         let running = LearnerTask::start(US, Some(log_start(300, 2)), (inbox, transport));
-        Self {
-            learner,
-            running,
-            leader,
-            responses,
-        }
+        Self { learner, running, leader, responses }
     }
 
     /// Sends a message from the leader.
@@ -101,9 +89,7 @@ async fn already_durable_snapshot_gets_204_immediately() {
     setup.post(&append(setup.leader.id, 2, 300)).await;
     assert_eq!(setup.recv().await, setup.ack(2, 300));
     for index in [300, 299, 1] {
-        let upload = setup
-            .send(&snapshot_message(setup.leader.id, 2, index))
-            .await;
+        let upload = setup.send(&snapshot_message(setup.leader.id, 2, index)).await;
         assert_eq!(upload.response().await.unwrap().status, 204, "{index}");
         assert_eq!(setup.recv().await, setup.ack(2, 300));
     }
@@ -145,10 +131,7 @@ async fn snapshot_beyond_the_log_is_installed_and_the_learner_resumes() {
     let mut upload = setup.send(&snapshot_message(leader, 4, 400)).await;
     let snapshot = setup.running.snapshot().await;
     assert_eq!(snapshot.at, log_start(400, 2));
-    assert_eq!(
-        std::fs::read(snapshot.database.path()).unwrap(),
-        database(10_000)
-    );
+    assert_eq!(std::fs::read(snapshot.database.path()).unwrap(), database(10_000));
     // During the installation, messages are dropped without a response and do not accumulate.
     let beat = heartbeat(leader, 4, b"12345678");
     for _ in 0..500 {
@@ -187,9 +170,10 @@ async fn stuck_standby_aborts_the_request_and_stops_responses() {
     setup.post(&beat).await;
     let reply = setup.recv().await;
     assert_eq!(reply.r#type, MessageKind::HeartbeatResp.number());
-    setup.running.standby_error.send_replace(Some(
-        etcd_syncer_base::text::Message::plain("no space").into(),
-    ));
+    setup
+        .running
+        .standby_error
+        .send_replace(Some(etcd_syncer_base::text::Message::plain("no space").into()));
     setup.post(&beat).await;
     let upload = setup.send(&snapshot_message(leader, 4, 400)).await;
     let snapshot = setup.running.snapshot().await;
@@ -266,13 +250,7 @@ async fn duplicate_snapshot_gets_204_once_the_first_is_installed() {
 async fn snapshot_without_the_learner_halts_and_mutes() {
     let mut setup = Setup::begin().await;
     let mut message = snapshot_message(setup.leader.id, 4, 400);
-    let metadata = message
-        .snapshot
-        .as_mut()
-        .unwrap()
-        .metadata
-        .as_mut()
-        .unwrap();
+    let metadata = message.snapshot.as_mut().unwrap().metadata.as_mut().unwrap();
     metadata.conf_state.as_mut().unwrap().learners = vec![8];
     let upload = setup.send(&message).await;
     let end = setup.running.end().await;
@@ -291,13 +269,7 @@ async fn waiting_learner_rejects_a_snapshot_that_does_not_list_it() {
     let peer = (learner.take_inbox(), learner.transport.clone());
     let mut running = LearnerTask::start(US, None, peer);
     let mut message = snapshot_message(leader.id, 4, 400);
-    let metadata = message
-        .snapshot
-        .as_mut()
-        .unwrap()
-        .metadata
-        .as_mut()
-        .unwrap();
+    let metadata = message.snapshot.as_mut().unwrap().metadata.as_mut().unwrap();
     metadata.conf_state.as_mut().unwrap().learners.clear();
     let mut upload = learner.upload_by(&leader).await;
     let envelope = etcd_syncer_net::peer::codec::encode_message(&message);
@@ -318,12 +290,7 @@ async fn waiting_learner_accepts_the_log_from_its_first_entry() {
     let responses = learner.dialled_by(&leader, "message").await;
     let peer = (learner.take_inbox(), transport);
     let running = LearnerTask::start(US, None, peer);
-    let mut setup = Setup {
-        learner,
-        running,
-        leader,
-        responses,
-    };
+    let mut setup = Setup { learner, running, leader, responses };
     let leader = setup.leader.id;
     setup.post(&heartbeat(leader, 2, b"12345678")).await;
     assert_eq!(setup.recv().await.context, b"12345678"[..]);
@@ -352,10 +319,7 @@ async fn lost_snapshot_ack_does_not_cause_another_snapshot() {
     let snapshot = setup.running.snapshot().await;
     // The msgapp stream is down when the learner resumes, so its first acknowledgement is withheld.
     let transport = setup.learner.transport.clone();
-    setup.leader.set_reply(
-        "/raft/stream/",
-        etcd_syncer_fakes::peer::fake_member::Reply::Hang,
-    );
+    setup.leader.set_reply("/raft/stream/", etcd_syncer_fakes::peer::fake_member::Reply::Hang);
     setup.leader.hang_up("msgapp");
     eventually(|| !transport.streams()[0].msgapp_dialled).await;
     snapshot.installed.notify();
@@ -366,10 +330,7 @@ async fn lost_snapshot_ack_does_not_cause_another_snapshot() {
     let mut probe = append(leader, 4, 400);
     probe.log_term = 2;
     let probe = probe.encode_to_vec();
-    setup
-        .learner
-        .posted_by(&setup.leader, "/raft", &probe)
-        .await;
+    setup.learner.posted_by(&setup.leader, "/raft", &probe).await;
     let ack = setup.recv().await;
     assert_eq!(ack, outgoing(leader, MessageKind::AppResp, 4, 400));
 }

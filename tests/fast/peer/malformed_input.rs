@@ -28,10 +28,7 @@ const ROUNDS: u8 = 40;
 
 fn resident_bytes() -> usize {
     let status = std::fs::read_to_string("/proc/self/status").unwrap();
-    let line = status
-        .lines()
-        .find(|line| line.starts_with("VmRSS:"))
-        .unwrap();
+    let line = status.lines().find(|line| line.starts_with("VmRSS:")).unwrap();
     let kib: usize = line.split_whitespace().nth(1).unwrap().parse().unwrap();
     kib << 10
 }
@@ -110,10 +107,7 @@ async fn random_and_corrupted_requests_do_no_harm() {
         });
         for (status, bytes) in futures_util::future::join_all(batch).await {
             let request = String::from_utf8_lossy(&bytes);
-            assert!(
-                !matches!(status, Some(403 | 410)),
-                "{status:?} to {request}"
-            );
+            assert!(!matches!(status, Some(403 | 410)), "{status:?} to {request}");
         }
         // Drain the messages that got through, as the learner would.
         while learner.inbox.try_recv().is_ok() {}
@@ -129,10 +123,7 @@ async fn random_and_corrupted_requests_do_no_harm() {
 #[tokio::test]
 async fn oversized_requests_are_rejected() {
     let member = FakeMember::start(7).await;
-    let config = TransportConfig {
-        frame_bytes_max: 1 << 20,
-        ..config()
-    };
+    let config = TransportConfig { frame_bytes_max: 1 << 20, ..config() };
     let learner = Learner::joined_with(config, &[&member]).await;
     let before = resident_bytes();
     // Too large by `Content-Length`, then by actual size.
@@ -142,28 +133,16 @@ async fn oversized_requests_are_rejected() {
     let mut head = request("GET", "/raft", &claimed, b"");
     head.splice(..3, *b"POST");
     head.extend(vec![0; 4 << 20]);
-    assert!(matches!(
-        poke(learner.address, &head).await,
-        None | Some(400 | 413)
-    ));
+    assert!(matches!(poke(learner.address, &head).await, None | Some(400 | 413)));
     let large = vec![0; 1 << 21];
     let response = learner.posted_by(&member, "/raft", &large).await;
     assert!(response.is_none_or(|response| response.status == 413));
     let envelope = [&[0; 4][..], &[0xff; 4], &[0; 1 << 16]].concat();
-    let response = learner
-        .posted_by(&member, "/raft/snapshot", &envelope)
-        .await;
+    let response = learner.posted_by(&member, "/raft/snapshot", &envelope).await;
     assert!(response.is_none_or(|response| response.status == 400));
     // A request head that never ends.
-    let endless = [
-        b"GET /version HTTP/1.1\r\nX: ".as_slice(),
-        &vec![b'x'; 1 << 20],
-    ]
-    .concat();
-    assert!(matches!(
-        poke(learner.address, &endless).await,
-        None | Some(400 | 431)
-    ));
+    let endless = [b"GET /version HTTP/1.1\r\nX: ".as_slice(), &vec![b'x'; 1 << 20]].concat();
+    assert!(matches!(poke(learner.address, &endless).await, None | Some(400 | 431)));
     let grown = resident_bytes().saturating_sub(before);
     assert!(grown < GROWTH_MAX, "grown by {grown} bytes");
 }
@@ -219,10 +198,7 @@ async fn member_that_stops_reading_is_disconnected() {
             let _ = learner.transport.send(member.id, &response);
         }
         tokio::time::sleep(Duration::from_millis(5)).await;
-        assert!(
-            started.elapsed() < PATIENCE,
-            "the member is never disconnected"
-        );
+        assert!(started.elapsed() < PATIENCE, "the member is never disconnected");
     }
     assert!(started.elapsed() >= Duration::from_secs(5));
     while lame.read().await.is_some() {}
@@ -236,9 +212,7 @@ async fn corrupt_streams_from_a_member_do_no_harm() {
     let before = resident_bytes();
     let mut random = fastrand::Rng::with_seed(2);
     let mut message = append(hostile.id, 2, 10);
-    message.entries = (11..40)
-        .map(|index| entry(2, index, b"data of an entry"))
-        .collect();
+    message.entries = (11..40).map(|index| entry(2, index, b"data of an entry")).collect();
     let framed = encode_message(&message);
     for round in 0..ROUNDS {
         for kind in ["msgapp", "message"] {
@@ -288,11 +262,7 @@ async fn malformed_responses_to_dials_and_polls_do_no_harm() {
     let before = resident_bytes();
     let mut endless = b"HTTP/1.1 200 OK\r\n\r\n".to_vec();
     endless.extend(vec![b'['; 8 << 20]);
-    let headers = [
-        b"HTTP/1.1 200 OK\r\n".as_slice(),
-        &b"X: y\r\n".repeat(100_000),
-    ]
-    .concat();
+    let headers = [b"HTTP/1.1 200 OK\r\n".as_slice(), &b"X: y\r\n".repeat(100_000)].concat();
     let cluster = format!("X-Etcd-Cluster-Id: {CLUSTER}\r\n");
     let nested = "[".repeat(500_000);
     let replies = [
@@ -317,13 +287,7 @@ async fn malformed_responses_to_dials_and_polls_do_no_harm() {
     assert_eq!(learner.transport.members().len(), 3);
     let grown = resident_bytes().saturating_sub(before);
     assert!(grown < GROWTH_MAX, "grown by {grown} bytes");
-    assert!(
-        learner
-            .transport
-            .streams()
-            .iter()
-            .any(|streams| streams.message_dialled)
-    );
+    assert!(learner.transport.streams().iter().any(|streams| streams.message_dialled));
     assert_eq!(learner.transport.stats().bytes_received(Channel::Post), 0);
     learner.stop().await;
 }

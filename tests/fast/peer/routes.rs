@@ -19,23 +19,14 @@ use tokio::time::timeout;
 async fn stream_starts_immediately_and_sends_link_heartbeats() {
     let member = FakeMember::start(7).await;
     let learner = Learner::joined(&[&member]).await;
-    let rare = TransportConfig {
-        link_heartbeat: NEVER,
-        ..config()
-    };
+    let rare = TransportConfig { link_heartbeat: NEVER, ..config() };
     let other = FakeMember::start(7).await;
     let quiet = Learner::joined_with(rare, &[&other]).await;
-    for (kind, beat) in [
-        ("msgapp", &[0][..]),
-        ("message", b"\0\0\0\0\0\0\0\x02\x08\x08"),
-    ] {
+    for (kind, beat) in [("msgapp", &[0][..]), ("message", b"\0\0\0\0\0\0\0\x02\x08\x08")] {
         let mut stream = learner.dialled_by(&member, kind).await;
         assert_eq!(header(&stream.head, "x-server-version"), Some("3.5.1"));
         let cluster = CLUSTER.to_string();
-        assert_eq!(
-            header(&stream.head, "x-etcd-cluster-id"),
-            Some(cluster.as_str())
-        );
+        assert_eq!(header(&stream.head, "x-etcd-cluster-id"), Some(cluster.as_str()));
         for _ in 0..3 {
             assert_eq!(stream.take(beat.len()).await, beat);
         }
@@ -60,9 +51,7 @@ async fn a_second_dial_replaces_the_first() {
         let mut first = learner.dialled_by(&member, kind).await;
         let mut second = learner.dialled_by(&member, kind).await;
         let ends = async { while first.read().await.is_some() {} };
-        timeout(PATIENCE, ends)
-            .await
-            .expect("the first stream ends");
+        timeout(PATIENCE, ends).await.expect("the first stream ends");
         assert!(timeout(PATIENCE, second.read()).await.unwrap().is_some());
         if kind == "message" {
             learner.receive_append_from(&member, 2, 10).await;
@@ -79,48 +68,18 @@ async fn invalid_stream_dials_get_etcds_error_responses() {
     let learner = Learner::joined(&[&member]).await;
     let good = "/raft/stream/message/7";
     let cases: [(&str, &str, Option<&str>, u16, &str); 12] = [
-        (
-            "/raft/stream/message/8",
-            "",
-            None,
-            404,
-            "error sender not found\n",
-        ),
+        ("/raft/stream/message/8", "", None, 404, "error sender not found\n"),
         ("/raft/stream/message/xyz", "", None, 404, "invalid from\n"),
         ("/raft/stream/message/", "", None, 404, "invalid from\n"),
         ("/raft/stream/message/7/7", "", None, 404, "invalid from\n"),
         ("/raft/stream/other/7", "", None, 404, "invalid path\n"),
         ("/raft/stream/7", "", None, 404, "invalid path\n"),
         ("/raft/stream", "", None, 404, "invalid path\n"),
-        (
-            good,
-            "X-Etcd-Cluster-ID",
-            Some("1"),
-            412,
-            "cluster ID mismatch\n",
-        ),
+        (good, "X-Etcd-Cluster-ID", Some("1"), 412, "cluster ID mismatch\n"),
         (good, "X-Raft-To", Some("8"), 412, "to field mismatch\n"),
-        (
-            good,
-            "X-Server-Version",
-            None,
-            412,
-            "incompatible version\n",
-        ),
-        (
-            good,
-            "X-Server-Version",
-            Some("3.4"),
-            412,
-            "incompatible version\n",
-        ),
-        (
-            good,
-            "X-Min-Cluster-Version",
-            Some("4.0.0"),
-            412,
-            "incompatible version\n",
-        ),
+        (good, "X-Server-Version", None, 412, "incompatible version\n"),
+        (good, "X-Server-Version", Some("3.4"), 412, "incompatible version\n"),
+        (good, "X-Min-Cluster-Version", Some("4.0.0"), 412, "incompatible version\n"),
     ];
     for (path, name, value, status, body) in cases {
         let mut headers = raft_headers(member.id);
@@ -131,17 +90,11 @@ async fn invalid_stream_dials_get_etcds_error_responses() {
             *last = (leaked(name), value.into());
         }
         let reply = get(learner.address, path, &borrowed(&headers)).await;
-        assert_eq!(
-            (reply.status, reply.body.as_str()),
-            (status, body),
-            "{path} {name}"
-        );
+        assert_eq!((reply.status, reply.body.as_str()), (status, body), "{path} {name}");
         assert_eq!(reply.header("connection"), Some("close"));
     }
     let headers = raft_headers(member.id);
-    let reply = call(learner.address, "POST", good, &borrowed(&headers), b"")
-        .await
-        .unwrap();
+    let reply = call(learner.address, "POST", good, &borrowed(&headers), b"").await.unwrap();
     assert_eq!((reply.status, reply.header("allow")), (405, Some("GET")));
 }
 
@@ -157,10 +110,7 @@ async fn post_is_accepted_or_gets_etcds_error_response() {
     large.entries = vec![entry(2, 11, &vec![7; 3 << 20])];
     let beat = heartbeat(member.id, 2, b"");
     for message in [large, beat] {
-        let reply = learner
-            .posted_by(&member, "/raft", &message.encode_to_vec())
-            .await
-            .unwrap();
+        let reply = learner.posted_by(&member, "/raft", &message.encode_to_vec()).await.unwrap();
         assert_eq!((reply.status, reply.body.as_str()), (204, ""));
         assert_eq!(learner.recv_message().await, message);
     }
@@ -168,16 +118,8 @@ async fn post_is_accepted_or_gets_etcds_error_response() {
     astray.to = 1;
     let cases: [(Vec<u8>, u16, &str); 3] = [
         (b"\x08".to_vec(), 400, "error unmarshalling raft message\n"),
-        (
-            b"not a message".to_vec(),
-            400,
-            "error unmarshalling raft message\n",
-        ),
-        (
-            astray.encode_to_vec(),
-            500,
-            "error processing raft message\n",
-        ),
+        (b"not a message".to_vec(), 400, "error unmarshalling raft message\n"),
+        (astray.encode_to_vec(), 500, "error processing raft message\n"),
     ];
     for (body, status, text) in cases {
         let reply = learner.posted_by(&member, "/raft", &body).await.unwrap();
@@ -185,21 +127,11 @@ async fn post_is_accepted_or_gets_etcds_error_response() {
     }
     let mut headers = raft_headers(member.id);
     headers[0].1 = "8".into();
-    let unknown = call(learner.address, "POST", "/raft", &borrowed(&headers), b"x")
-        .await
-        .unwrap();
-    assert_eq!(
-        (unknown.status, unknown.body.as_str()),
-        (404, "error sender not found\n")
-    );
+    let unknown = call(learner.address, "POST", "/raft", &borrowed(&headers), b"x").await.unwrap();
+    assert_eq!((unknown.status, unknown.body.as_str()), (404, "error sender not found\n"));
     headers[3].1 = "1".into();
-    let strange = call(learner.address, "POST", "/raft", &borrowed(&headers), b"x")
-        .await
-        .unwrap();
-    assert_eq!(
-        (strange.status, strange.body.as_str()),
-        (412, "cluster ID mismatch\n")
-    );
+    let strange = call(learner.address, "POST", "/raft", &borrowed(&headers), b"x").await.unwrap();
+    assert_eq!((strange.status, strange.body.as_str()), (412, "cluster ID mismatch\n"));
     let wrong = get(learner.address, "/raft", &[]).await;
     assert_eq!((wrong.status, wrong.header("allow")), (405, Some("POST")));
 }
@@ -207,10 +139,7 @@ async fn post_is_accepted_or_gets_etcds_error_response() {
 #[tokio::test]
 async fn a_body_beyond_the_limit_is_refused() {
     let member = FakeMember::start(7).await;
-    let config = TransportConfig {
-        frame_bytes_max: 100_000,
-        ..config()
-    };
+    let config = TransportConfig { frame_bytes_max: 100_000, ..config() };
     let learner = Learner::joined_with(config, &[&member]).await;
     let headers = raft_headers(member.id);
     let mut headers = borrowed(&headers);
@@ -229,19 +158,13 @@ async fn a_body_beyond_the_limit_is_refused() {
 async fn an_unknown_field_in_a_post_is_reported() {
     let member = FakeMember::start(7).await;
     let mut learner = Learner::joined(&[&member]).await;
-    let reply = learner
-        .posted_by(&member, "/raft", b"\x08\x03\x78\x01")
-        .await
-        .unwrap();
+    let reply = learner.posted_by(&member, "/raft", b"\x08\x03\x78\x01").await.unwrap();
     assert_eq!(reply.status, 400);
     let Inbound::Unknown { from, what } = learner.recv().await else {
         panic!("nothing is reported");
     };
     assert_eq!(from, member.id);
-    assert!(
-        what.starts_with("unknown field 15 in raftpb.Message"),
-        "{what}"
-    );
+    assert!(what.starts_with("unknown field 15 in raftpb.Message"), "{what}");
 }
 
 #[tokio::test]
@@ -263,10 +186,7 @@ async fn version_response_has_etcds_format() {
     let member = FakeMember::start(7).await;
     let learner = Learner::joined(&[&member]).await;
     let version = get(learner.address, "/version", &[]).await;
-    assert_eq!(
-        version.body,
-        "{\"etcdcluster\":\"3.5.0\",\"etcdserver\":\"3.5.1\"}\n"
-    );
+    assert_eq!(version.body, "{\"etcdcluster\":\"3.5.0\",\"etcdserver\":\"3.5.1\"}\n");
     for path in ["/version", "/members"] {
         let reply = call(learner.address, "POST", path, &[], b"").await.unwrap();
         assert_eq!((reply.status, reply.header("allow")), (405, Some("GET")));
@@ -326,10 +246,7 @@ async fn an_http_2_preface_is_closed() {
     // The connection closes without the help of the timeout for request heads.
     let reply = without_timers(exchange(learner.address, preface)).await;
     let reply = String::from_utf8_lossy(&reply);
-    assert!(
-        reply.is_empty() || reply.starts_with("HTTP/1.1 400 "),
-        "{reply}"
-    );
+    assert!(reply.is_empty() || reply.starts_with("HTTP/1.1 400 "), "{reply}");
 }
 
 #[tokio::test]

@@ -37,10 +37,7 @@ fn failure_reason(learner: &Learner) -> String {
 
 /// A configuration whose backoff a test can wait out.
 fn recovering() -> TransportConfig {
-    TransportConfig {
-        snapshot_retry_min: Duration::from_secs(2),
-        ..config()
-    }
+    TransportConfig { snapshot_retry_min: Duration::from_secs(2), ..config() }
 }
 
 /// Like [`assert_discarded`], and asserts that the leader is in backoff.
@@ -53,11 +50,7 @@ async fn assert_failed(learner: &mut Learner, leader: &FakeMember, reason: &str)
 async fn assert_discarded(learner: &mut Learner, reason: &str) {
     let stats = learner.transport.stats();
     eventually(|| stats.snapshots_failed.value() == 1).await;
-    assert!(
-        failure_reason(learner).contains(reason),
-        "{}",
-        failure_reason(learner)
-    );
+    assert!(failure_reason(learner).contains(reason), "{}", failure_reason(learner));
     learner.await_spooled(&[]).await;
     assert!(learner.inbox.try_recv().is_err());
     let stats = learner.transport.stats();
@@ -94,13 +87,9 @@ async fn transfer_shorter_than_content_length_leaves_no_file() {
     let headers = raft_headers(leader.id);
     let bytes = body(&leader, 4, 285, &database(100_000));
     let whole = request("POST", "/raft/snapshot", &borrowed(&headers), &bytes);
-    let mut tcp = tokio::net::TcpStream::connect(learner.address)
-        .await
-        .unwrap();
+    let mut tcp = tokio::net::TcpStream::connect(learner.address).await.unwrap();
     let most = &whole[..whole.len() - 1];
-    tokio::io::AsyncWriteExt::write_all(&mut tcp, most)
-        .await
-        .unwrap();
+    tokio::io::AsyncWriteExt::write_all(&mut tcp, most).await.unwrap();
     learner.await_spooled(&["4-285-7-0.part"]).await;
     drop(tcp);
     assert_failed(&mut learner, &leader, "").await;
@@ -109,10 +98,7 @@ async fn transfer_shorter_than_content_length_leaves_no_file() {
 #[tokio::test]
 async fn full_disk_fails_the_transfer_and_is_reported() {
     let leader = FakeMember::start(7).await;
-    let settings = TransportConfig {
-        spool_free_bytes_min: u64::MAX,
-        ..config()
-    };
+    let settings = TransportConfig { spool_free_bytes_min: u64::MAX, ..config() };
     let mut learner = Learner::joined_with(settings, &[&leader]).await;
     let bytes = body(&leader, 4, 285, &database(30_000_000));
     let (reply, elapsed) = post(&learner, &leader, &bytes).await;
@@ -135,11 +121,7 @@ async fn unwritable_spool_is_reported_and_works_once_repaired() {
     assert!(elapsed >= config().hold_after_mute, "{elapsed:?}");
     let stats = learner.transport.stats();
     assert_eq!(stats.snapshots_failed.value(), 1);
-    assert!(
-        failure_reason(&learner).contains("create"),
-        "{}",
-        failure_reason(&learner)
-    );
+    assert!(failure_reason(&learner).contains("create"), "{}", failure_reason(&learner));
     std::fs::remove_file(&learner.spool).unwrap();
     assert_recovers(&mut learner, &leader, started).await;
 }
@@ -155,27 +137,14 @@ async fn without_a_spool_every_snapshot_fails() {
         let transport = transport.clone();
         let ended = ended.clone();
         tokio::spawn(async move {
-            transport
-                .run(etcd_syncer_fakes::peer::harness::port(listener), ended)
-                .await
+            transport.run(etcd_syncer_fakes::peer::harness::port(listener), ended).await
         })
     };
     let versions = Some(etcd_syncer_fakes::peer::harness::VERSIONS);
-    transport.join(
-        etcd_syncer_fakes::peer::harness::IDENTITY,
-        vec![leader.member()],
-        versions,
-    );
+    transport.join(etcd_syncer_fakes::peer::harness::IDENTITY, vec![leader.member()], versions);
     let headers = raft_headers(leader.id);
     let bytes = body(&leader, 4, 285, b"database");
-    let reply = call(
-        address,
-        "POST",
-        "/raft/snapshot",
-        &borrowed(&headers),
-        &bytes,
-    )
-    .await;
+    let reply = call(address, "POST", "/raft/snapshot", &borrowed(&headers), &bytes).await;
     assert!(reply.is_none());
     assert_eq!(transport.stats().snapshots_failed.value(), 1);
     assert!(inbox.try_recv().is_err());
@@ -186,10 +155,7 @@ async fn without_a_spool_every_snapshot_fails() {
 #[tokio::test]
 async fn endless_database_is_aborted_at_the_size_limit() {
     let leader = FakeMember::start(7).await;
-    let settings = TransportConfig {
-        snapshot_bytes_max: 3 << 20,
-        ..config()
-    };
+    let settings = TransportConfig { snapshot_bytes_max: 3 << 20, ..config() };
     let mut learner = Learner::joined_with(settings, &[&leader]).await;
     let mut upload = begin(&learner, &leader, 4, 285).await;
     let chunk = database(1 << 20);
@@ -207,18 +173,11 @@ async fn endless_database_is_aborted_at_the_size_limit() {
 #[tokio::test]
 async fn database_of_exactly_the_size_limit_is_accepted() {
     let leader = FakeMember::start(7).await;
-    let settings = TransportConfig {
-        snapshot_bytes_max: 2_000_000,
-        ..config()
-    };
+    let settings = TransportConfig { snapshot_bytes_max: 2_000_000, ..config() };
     let mut learner = Learner::joined_with(settings, &[&leader]).await;
     for (length, status) in [(2_000_000, Some(204)), (2_000_001, None)] {
         let mut upload = learner.upload_by(&leader).await;
-        assert!(
-            upload
-                .chunk(&body(&leader, 4, 285, &database(length)))
-                .await
-        );
+        assert!(upload.chunk(&body(&leader, 4, 285, &database(length))).await);
         upload.end().await;
         if status.is_some() {
             learner.recv_snapshot().await.installed();
@@ -232,10 +191,7 @@ async fn stalled_or_trickling_transfer_is_aborted() {
     for is_silent in [true, false] {
         let leader = FakeMember::start(7).await;
         let silence = Duration::from_secs(1);
-        let settings = TransportConfig {
-            snapshot_idle_timeout: silence,
-            ..config()
-        };
+        let settings = TransportConfig { snapshot_idle_timeout: silence, ..config() };
         let mut learner = Learner::joined_with(settings, &[&leader]).await;
         let started = Instant::now();
         let mut upload = begin(&learner, &leader, 4, 285).await;
@@ -243,10 +199,7 @@ async fn stalled_or_trickling_transfer_is_aborted() {
         while !is_silent && learner.transport.stats().snapshots_failed.value() == 0 {
             upload.chunk(b"x").await;
             tokio::time::sleep(Duration::from_millis(20)).await;
-            assert!(
-                started.elapsed() < PATIENCE,
-                "the transfer is never aborted"
-            );
+            assert!(started.elapsed() < PATIENCE, "the transfer is never aborted");
         }
         let failed = || learner.transport.stats().snapshots_failed.value() == 1;
         eventually(failed).await;
@@ -296,20 +249,14 @@ fn bad_envelopes(leader: &FakeMember) -> Vec<(&'static str, Vec<u8>)> {
         ("the maximum length", claim(u64::MAX)),
         ("noise", [&claim(8)[..8], &[0xff; 100]].concat()),
         ("truncated", good[..good.len() - 20].to_vec()),
-        (
-            "an empty MsgSnap",
-            b"\0\0\0\0\0\0\0\x02\x08\x07rest".to_vec(),
-        ),
+        ("an empty MsgSnap", b"\0\0\0\0\0\0\0\x02\x08\x07rest".to_vec()),
         ("a heartbeat", b"\0\0\0\0\0\0\0\x02\x08\x08rest".to_vec()),
         ("another kind", with(|m| m.r#type = 3)),
         ("from another member", with(|m| m.from = 8)),
         ("for another member", with(|m| m.to = 8)),
         ("without a term", with(|m| m.term = 0)),
         ("without a snapshot", with(|m| m.snapshot = None)),
-        (
-            "without metadata",
-            with(|m| m.snapshot.as_mut().unwrap().metadata = None),
-        ),
+        ("without metadata", with(|m| m.snapshot.as_mut().unwrap().metadata = None)),
         ("at index 0", with(|m| metadata(m).index = 0)),
         ("of term 0", with(|m| metadata(m).term = 0)),
         ("of a later term", with(|m| metadata(m).term = 5)),
@@ -320,10 +267,7 @@ fn bad_envelopes(leader: &FakeMember) -> Vec<(&'static str, Vec<u8>)> {
 async fn h13_invalid_envelope_gets_400_after_a_delay() {
     let leader = FakeMember::start(7).await;
     for (what, bytes) in bad_envelopes(&leader) {
-        let settings = TransportConfig {
-            hold_after_mute: Duration::from_millis(100),
-            ..config()
-        };
+        let settings = TransportConfig { hold_after_mute: Duration::from_millis(100), ..config() };
         let mut learner = Learner::joined_with(settings, &[&leader]).await;
         let (reply, elapsed) = post(&learner, &leader, &bytes).await;
         assert_eq!(reply.expect(what).status, 400, "{what}");
@@ -359,19 +303,13 @@ async fn unknown_senders_are_refused_before_the_body_is_read() {
     let bytes = body(&stranger, 4, 285, b"database");
     let (reply, _) = post(&learner, &stranger, &bytes).await;
     let reply = reply.unwrap();
-    assert_eq!(
-        (reply.status, reply.body.as_str()),
-        (404, "error sender not found\n")
-    );
+    assert_eq!((reply.status, reply.body.as_str()), (404, "error sender not found\n"));
     let mut headers = raft_headers(leader.id);
     headers[3] = ("X-Etcd-Cluster-ID", "1".into());
     let bytes = body(&leader, 4, 285, b"database");
     let foreign = request("POST", "/raft/snapshot", &borrowed(&headers), &bytes);
     let reply = parse(&exchange(learner.address, &foreign).await).unwrap();
-    assert_eq!(
-        (reply.status, reply.body.as_str()),
-        (412, "cluster ID mismatch\n")
-    );
+    assert_eq!((reply.status, reply.body.as_str()), (412, "cluster ID mismatch\n"));
     assert!(reply.head.contains(&CLUSTER.to_string()));
     // The rejection does not wait for the end of the body.
     let mut upload = learner.upload_by(&stranger).await;
@@ -416,11 +354,7 @@ async fn snapshot_with_an_unknown_field_is_reported_and_held_until_muted() {
     let message = [&message[..], &[0xa0, 0x01, 0x01]].concat();
     let length = u64::try_from(message.len()).unwrap().to_be_bytes();
     let mut upload = learner.upload_by(&leader).await;
-    assert!(
-        upload
-            .chunk(&[&length[..], &message, b"database"].concat())
-            .await
-    );
+    assert!(upload.chunk(&[&length[..], &message, b"database"].concat()).await);
     let Inbound::Unknown { from, what } = learner.recv().await else {
         panic!("an unexpected event");
     };

@@ -20,17 +20,12 @@ pub(crate) const A_WHILE: Duration = Duration::from_millis(300);
 
 /// A configuration in which a held request stays open, so that any abort is an immediate one.
 pub(crate) fn patient() -> TransportConfig {
-    TransportConfig {
-        hold_after_mute: NEVER,
-        ..config()
-    }
+    TransportConfig { hold_after_mute: NEVER, ..config() }
 }
 
 /// A fake database of this length, without repeating sections.
 pub(crate) fn database(length: usize) -> Vec<u8> {
-    (0..length)
-        .map(|at| (at.wrapping_mul(2_654_435_761) >> 13) as u8)
-        .collect()
+    (0..length).map(|at| (at.wrapping_mul(2_654_435_761) >> 13) as u8).collect()
 }
 
 /// The body of a snapshot request: the envelope and a database.
@@ -42,11 +37,7 @@ pub(crate) fn body(member: &FakeMember, term: u64, index: u64, database: &[u8]) 
 /// Sends a complete snapshot.
 async fn send(learner: &Learner, member: &FakeMember, term: u64, index: u64) -> Upload {
     let mut upload = learner.upload_by(member).await;
-    assert!(
-        upload
-            .chunk(&body(member, term, index, &database(100_000)))
-            .await
-    );
+    assert!(upload.chunk(&body(member, term, index, &database(100_000))).await);
     upload.end().await;
     upload
 }
@@ -55,11 +46,7 @@ async fn send(learner: &Learner, member: &FakeMember, term: u64, index: u64) -> 
 pub(crate) async fn begin(learner: &Learner, member: &FakeMember, term: u64, index: u64) -> Upload {
     let started = learner.transport.stats().snapshots_begun.value();
     let mut upload = learner.upload_by(member).await;
-    assert!(
-        upload
-            .chunk(&body(member, term, index, &database(100_000)))
-            .await
-    );
+    assert!(upload.chunk(&body(member, term, index, &database(100_000))).await);
     let stats = learner.transport.stats();
     eventually(|| stats.snapshots_begun.value() > started).await;
     upload
@@ -112,10 +99,7 @@ async fn snapshot_is_spooled_and_gets_204_after_installation() {
     learner.await_spooled(&[]).await;
     let stats = learner.transport.stats();
     assert_eq!(stats.snapshots_installed.value(), 1);
-    assert_eq!(
-        stats.snapshots_failed.value() + stats.snapshots_cancelled.value(),
-        0
-    );
+    assert_eq!(stats.snapshots_failed.value() + stats.snapshots_cancelled.value(), 0);
     assert!(!learner.is_paused(&leader));
 }
 
@@ -236,10 +220,7 @@ async fn newer_term_aborts_a_transfer_without_backoff() {
     assert!(!learner.is_paused(&old));
     assert!(learner.inbox.try_recv().is_err());
     let progress = learner.transport.snapshot_progress().unwrap();
-    assert_eq!(
-        progress.phase,
-        TransferPhase::Cancelled(Cancelled::NewerTerm(Term(5)))
-    );
+    assert_eq!(progress.phase, TransferPhase::Cancelled(Cancelled::NewerTerm(Term(5))));
     // Further snapshots from the old leader are refused too.
     let upload = send(&learner, &old, 4, 300).await;
     assert!(upload.response().await.is_none());
@@ -255,14 +236,7 @@ async fn newer_term_cancels_a_held_request() {
     let upload = send(&learner, &old, 4, 285).await;
     let received = learner.recv_snapshot().await;
     let newer = append(new.id, 5, 290).encode_to_vec();
-    assert_eq!(
-        learner
-            .posted_by(&new, "/raft", &newer)
-            .await
-            .unwrap()
-            .status,
-        204
-    );
+    assert_eq!(learner.posted_by(&new, "/raft", &newer).await.unwrap().status, 204);
     assert!(upload.response().await.is_none());
     assert_eq!(cancelled(&received).await, Cancelled::NewerTerm(Term(5)));
     // The database is still a valid state of the primary, and may be installed.
@@ -282,21 +256,13 @@ async fn new_leaders_snapshot_replaces_the_previous_one() {
     let held = learner.recv_snapshot().await;
     let second = begin(&learner, &new, 5, 290).await;
     assert!(first.response().await.is_none());
-    assert!(matches!(
-        cancelled(&held).await,
-        Cancelled::NewerTerm(Term(5)) | Cancelled::Replaced
-    ));
+    assert!(matches!(cancelled(&held).await, Cancelled::NewerTerm(Term(5)) | Cancelled::Replaced));
     let mut third = begin(&learner, &old, 6, 295).await;
     assert!(second.response().await.is_none());
-    learner
-        .await_spooled(&["4-285-7-0.db", "6-295-7-2.part"])
-        .await;
+    learner.await_spooled(&["4-285-7-0.db", "6-295-7-2.part"]).await;
     third.end().await;
     let latest = learner.recv_snapshot().await;
-    assert_eq!(
-        (latest.offer().from, latest.offer().index),
-        (old.id, RaftIndex(295))
-    );
+    assert_eq!((latest.offer().from, latest.offer().index), (old.id, RaftIndex(295)));
     drop(held);
     learner.await_spooled(&["6-295-7-2.db"]).await;
     assert!(!learner.is_paused(&old) && !learner.is_paused(&new));
@@ -319,9 +285,7 @@ async fn second_snapshot_from_a_leader_replaces_the_first() {
     assert_eq!(cancelled(&held).await, Cancelled::Replaced);
     let latest = learner.recv_snapshot().await;
     assert_ne!(held, latest);
-    learner
-        .await_spooled(&["4-285-7-1.db", "4-285-7-2.db"])
-        .await;
+    learner.await_spooled(&["4-285-7-1.db", "4-285-7-2.db"]).await;
     drop(held);
     assert!(!learner.is_paused(&leader), "the snapshot was replaced");
     latest.installed();
@@ -354,10 +318,7 @@ async fn leader_disconnect_cancels_a_held_request() {
     drop(upload);
     assert_eq!(cancelled(&received).await, Cancelled::Disconnected);
     assert!(received.database.path().exists());
-    assert!(
-        !learner.is_paused(&leader),
-        "the snapshot may still be installed"
-    );
+    assert!(!learner.is_paused(&leader), "the snapshot may still be installed");
     drop(received);
     assert!(learner.is_paused(&leader));
     learner.await_spooled(&[]).await;
@@ -449,10 +410,7 @@ async fn leftover_spool_files_are_removed_at_start() {
     for name in ["3-100-7-0.part", "3-90-7-0.db", "notes.txt"] {
         std::fs::write(spool.join(name), "x").unwrap();
     }
-    let settings = TransportConfig {
-        spool: Some(spool),
-        ..config()
-    };
+    let settings = TransportConfig { spool: Some(spool), ..config() };
     let learner = Learner::start(settings).await;
     learner.await_spooled(&["notes.txt"]).await;
 }

@@ -40,9 +40,7 @@ async fn a_muted_voter_acknowledges_everything_and_keeps_nothing() {
 
     let mut upload = learner.upload_by(&leader).await;
     // The request may be aborted before the whole body is sent.
-    let _cut = upload
-        .chunk(&body(&leader, 4, 285, &database(100_000)))
-        .await;
+    let _cut = upload.chunk(&body(&leader, 4, 285, &database(100_000))).await;
     eventually(|| posted_messages(&leader).last() == Some(&(acknowledgement, 4, 285))).await;
     assert!(upload.response().await.is_none());
     assert!(learner.spooled().is_empty());
@@ -65,10 +63,7 @@ async fn passive_instance_serves_version_and_acks_only_as_a_voter() {
     let bytes = append(member.id, 4, 9).encode_to_vec();
     let refused = learner.posted_by(&member, "/raft", &bytes).await.unwrap();
     assert_eq!(refused.status, 503);
-    assert!(
-        member.requests("/raft/stream").is_empty(),
-        "a passive instance dials no member"
-    );
+    assert!(member.requests("/raft/stream").is_empty(), "a passive instance dials no member");
 
     transport.set_voter();
     let taken = learner.posted_by(&member, "/raft", &bytes).await.unwrap();

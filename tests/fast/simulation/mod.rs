@@ -67,11 +67,8 @@ impl Simulation {
         fastrand::seed(seed);
         let mut rng = Rng::with_seed(seed);
         let faults = (0..rng.u8(..6)).map(|_| (rng.usize(..30), rng.choice(EVENTS).unwrap()));
-        let mut connection = FaultyConnection::new(
-            FakeStandby::new().recording_states(),
-            Counted::Writes,
-            faults,
-        );
+        let mut connection =
+            FaultyConnection::new(FakeStandby::new().recording_states(), Counted::Writes, faults);
         connection.delay = Duration::from_millis([0, 30, 450][rng.usize(..3)]);
         let simulation = Self {
             seed,
@@ -81,11 +78,7 @@ impl Simulation {
             setup: Setup {
                 sizes: LedgerSizes::default(),
                 at_a_time: usize::MAX,
-                revisions: if rng.u8(..4) == 0 {
-                    RevisionMode::Any
-                } else {
-                    RevisionMode::Same
-                },
+                revisions: if rng.u8(..4) == 0 { RevisionMode::Any } else { RevisionMode::Same },
             },
             receive_bytes_max: [3_000, 1 << 20][rng.usize(..2)],
             rng,
@@ -97,11 +90,7 @@ impl Simulation {
         if self.requests.len() == 0 {
             self.voters.heal();
             self.calm_ticks += 1;
-            assert!(
-                self.calm_ticks < CALM_TICKS_MAX,
-                "seed {}: the stream is stuck",
-                self.seed
-            );
+            assert!(self.calm_ticks < CALM_TICKS_MAX, "seed {}: the stream is stuck", self.seed);
             return;
         }
         self.voters.disturb();
@@ -168,12 +157,7 @@ impl Simulation {
         loop {
             let connection = standby.for_another_instance();
             let running = Box::pin(self.run_process(&connection));
-            if connection
-                .crash_token()
-                .run_until_cancelled(running)
-                .await
-                .is_some()
-            {
+            if connection.crash_token().run_until_cancelled(running).await.is_some() {
                 return crashes;
             }
             crashes += 1;

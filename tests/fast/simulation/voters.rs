@@ -77,9 +77,7 @@ impl Voters {
             }
             // An isolated leader sends the learner entries that are never committed.
             2 | 3 => self.cut.extend(VOTERS.map(|other| (VOTERS[voter], other))),
-            4 | 5 => self
-                .cut
-                .extend(self.rng.choice(ALL).zip(self.rng.choice(ALL))),
+            4 | 5 => self.cut.extend(self.rng.choice(ALL).zip(self.rng.choice(ALL))),
             6..11 => self.cut.clear(),
             _ => {}
         }
@@ -101,9 +99,7 @@ impl Voters {
         if let Some(leader) = self.rng.choice(leaders)
             && let Some(request) = requests.next()
         {
-            leader
-                .propose(Vec::new(), request.entry.data.to_vec())
-                .unwrap();
+            leader.propose(Vec::new(), request.entry.data.to_vec()).unwrap();
         }
     }
 
@@ -136,11 +132,7 @@ impl Voters {
         self.tick += 1;
         let mut received = Vec::new();
         for (_, message) in self.in_flight.extract_if(.., |(due, _)| *due <= self.tick) {
-            match self
-                .nodes
-                .iter_mut()
-                .find(|node| node.raft.id == message.to)
-            {
+            match self.nodes.iter_mut().find(|node| node.raft.id == message.to) {
                 Some(node) => node.step(message).unwrap(),
                 None => received.push(as_etcd_sends(message)),
             }
@@ -181,8 +173,7 @@ impl Voters {
         if is_repeated {
             self.in_flight.push((later, message.clone()));
         }
-        self.in_flight
-            .push((if is_late { later } else { self.tick }, message));
+        self.in_flight.push((if is_late { later } else { self.tick }, message));
     }
 }
 

@@ -79,10 +79,7 @@ impl Draft {
     }
 
     fn bytes(&self) -> usize {
-        let elements = self
-            .elements
-            .iter()
-            .map(|(key, content)| bytes_of(key, content));
+        let elements = self.elements.iter().map(|(key, content)| bytes_of(key, content));
         16 + elements.sum::<usize>()
     }
 }
@@ -104,10 +101,7 @@ pub(crate) fn build(shape: &Shape, buckets: &[Bucket]) -> Built {
     for (name, elements) in buckets {
         let values = elements.iter();
         let values = values.map(|(key, value)| (key.clone(), Content::Value(value.clone())));
-        let leaf = Draft {
-            elements: values.collect(),
-            depth: 0,
-        };
+        let leaf = Draft { elements: values.collect(), depth: 0 };
         let content = if leaf.bytes() <= shape.inline_bytes_max {
             Content::Inline(encode(&leaf, 0, leaf.bytes(), &[]))
         } else {
@@ -125,10 +119,7 @@ fn tree(shape: &Shape, elements: Vec<(Vec<u8>, Content)>, drafts: &mut Vec<Draft
     let mut level = elements;
     loop {
         let mut above = Vec::new();
-        let mut draft = Draft {
-            elements: vec![],
-            depth: 0,
-        };
+        let mut draft = Draft { elements: vec![], depth: 0 };
         for (key, content) in level {
             let is_full = draft.elements.len() >= shape.elements_max
                 || draft.bytes() + bytes_of(&key, &content) > shape.page_bytes;
@@ -139,11 +130,7 @@ fn tree(shape: &Shape, elements: Vec<(Vec<u8>, Content)>, drafts: &mut Vec<Draft
             }
             draft.elements.push((key, content));
         }
-        let key = draft
-            .elements
-            .first()
-            .map(|(key, _)| key.clone())
-            .unwrap_or_default();
+        let key = draft.elements.first().map(|(key, _)| key.clone()).unwrap_or_default();
         above.push((key, Content::Child(drafts.len())));
         drafts.push(draft);
         for below in &mut drafts[first..] {
@@ -195,20 +182,11 @@ fn lay_out(shape: &Shape, drafts: &[Draft], root: usize) -> Built {
             depth: draft.depth,
         });
     }
-    let mut built = Built {
-        file,
-        page_bytes: shape.page_bytes,
-        pages,
-        high_water: next as u64,
-        root,
-    };
+    let mut built =
+        Built { file, page_bytes: shape.page_bytes, pages, high_water: next as u64, root };
     let txids = if shape.newer_first { [8, 7] } else { [6, 7] };
     for (page, txid) in txids.into_iter().enumerate() {
-        let meta = Meta {
-            root: ids[root] as u64,
-            high_water: next as u64,
-            txid,
-        };
+        let meta = Meta { root: ids[root] as u64, high_water: next as u64, txid };
         built.write_meta(page, meta);
     }
     built
@@ -235,11 +213,9 @@ impl Built {
         bytes[48..56].fill(0xff);
         bytes[56..64].copy_from_slice(&meta.high_water.to_le_bytes());
         bytes[64..72].copy_from_slice(&meta.txid.to_le_bytes());
-        let sum = bytes[16..72]
-            .iter()
-            .fold(0xcbf2_9ce4_8422_2325_u64, |sum, byte| {
-                (sum ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3)
-            });
+        let sum = bytes[16..72].iter().fold(0xcbf2_9ce4_8422_2325_u64, |sum, byte| {
+            (sum ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3)
+        });
         bytes[72..80].copy_from_slice(&sum.to_le_bytes());
         self.file[page * self.page_bytes..][..self.page_bytes].copy_from_slice(&bytes);
     }

@@ -19,12 +19,7 @@ fn valid() -> Built {
     let mut history = History::random(&mut Rng::with_seed(7), 60, 30, 60);
     history.revision += 1;
     history.put(b"long", vec![b'v'; 5000], 0, &mut 0);
-    let shape = Shape {
-        page_bytes: 1024,
-        elements_max: 4,
-        inline_bytes_max: 256,
-        ..Shape::ETCD
-    };
+    let shape = Shape { page_bytes: 1024, elements_max: 4, inline_bytes_max: 256, ..Shape::ETCD };
     build(&shape, &history.buckets())
 }
 
@@ -57,10 +52,7 @@ fn refused(is_expected: fn(PageCorruption) -> bool, change: impl FnOnce(&mut Bui
 impl Built {
     /// A page of bucket `key`, which has the deepest tree.
     fn page(&self, is_leaf: bool) -> Page {
-        let pages = self
-            .pages
-            .iter()
-            .filter(|page| page.is_leaf == is_leaf && page.depth > 0);
+        let pages = self.pages.iter().filter(|page| page.is_leaf == is_leaf && page.depth > 0);
         let found = pages.clone().find(|page| page.count > 2 && page.pages == 1);
         found.unwrap_or_else(|| panic!("{:?}", self.pages)).clone()
     }
@@ -90,33 +82,20 @@ fn headers_are_checked() {
         refused(flaw!(WrongKind(_)), |b| b.set(at(b) + 9, &[1]));
         for overflow in [1 << 16, u32::MAX] {
             let overflow = overflow.to_le_bytes();
-            refused(flaw!(OverflowOutOfFile(_)), |b| {
-                b.set(at(b) + 12, &overflow)
-            });
+            refused(flaw!(OverflowOutOfFile(_)), |b| b.set(at(b) + 12, &overflow));
         }
         refused(flaw!(TooManyElements(_)), |b| b.set(at(b) + 10, &[200, 0]));
-        refused(flaw!(TooManyElements(_)), |b| {
-            b.set(at(b) + 10, &[0xff, 0xff])
-        });
+        refused(flaw!(TooManyElements(_)), |b| b.set(at(b) + 10, &[0xff, 0xff]));
         // The claimed overflow pages are already in use.
         refused(flaw!(ReachedTwice), |b| b.set(at(b) + 12, &[9]));
     }
-    refused(flaw!(NoChildren), |b| {
-        b.set(b.at(&b.page(false)) + 10, &[0])
-    });
+    refused(flaw!(NoChildren), |b| b.set(b.at(&b.page(false)) + 10, &[0]));
     refused(flaw!(Uneven), |b| {
-        let last = b
-            .pages
-            .iter()
-            .rfind(|page| page.is_leaf && page.depth > 0)
-            .unwrap();
+        let last = b.pages.iter().rfind(|page| page.is_leaf && page.depth > 0).unwrap();
         b.set(b.at(last) + 8, &[1]);
     });
     refused(flaw!(Uneven), |b| {
-        let branches = b
-            .pages
-            .iter()
-            .filter(|page| !page.is_leaf && page.depth == 1);
+        let branches = b.pages.iter().filter(|page| !page.is_leaf && page.depth == 1);
         let last = branches.max_by_key(|page| page.id).unwrap();
         b.set(b.at(last) + 8, &[2]);
     });
@@ -133,13 +112,9 @@ fn elements_are_checked() {
             });
         }
         for length in [0_u32, 32_769, u32::MAX] {
-            refused(flaw!(KeyLength(1, _)), |b| {
-                b.set(second(b) + key, &length.to_le_bytes())
-            });
+            refused(flaw!(KeyLength(1, _)), |b| b.set(second(b) + key, &length.to_le_bytes()));
         }
-        refused(flaw!(ElementOutOfPage(1)), |b| {
-            b.set(second(b) + key, &[0, 0x10])
-        });
+        refused(flaw!(ElementOutOfPage(1)), |b| b.set(second(b) + key, &[0, 0x10]));
         if !is_leaf {
             refused(flaw!(ElementMisplaced(2)), |b| {
                 let at = second(b) + key;
@@ -149,14 +124,10 @@ fn elements_are_checked() {
         if let Some(value) = value {
             for length in [1_u32 << 12, u32::MAX] {
                 let length = length.to_le_bytes();
-                refused(flaw!(ElementOutOfPage(1)), |b| {
-                    b.set(second(b) + value, &length)
-                });
+                refused(flaw!(ElementOutOfPage(1)), |b| b.set(second(b) + value, &length));
             }
             refused(flaw!(ElementFlags(1, 2)), |b| b.set(second(b), &[2]));
-            refused(flaw!(ElementFlags(1, 0x0100_0001)), |b| {
-                b.set(second(b), &[1, 0, 0, 1])
-            });
+            refused(flaw!(ElementFlags(1, 0x0100_0001)), |b| b.set(second(b), &[1, 0, 0, 1]));
             refused(flaw!(NestedBucket(_)), |b| b.set(second(b), &[1]));
         }
         let third = move |b: &Built| b.key_at(b.element_at(&b.page(is_leaf), 2), pos);
@@ -182,9 +153,7 @@ fn children_are_checked() {
     for id in [0, 1, 10_000, u64::MAX] {
         refused(flaw!(NoSuchPage), |b| b.set(child(b), &id.to_le_bytes()));
     }
-    refused(flaw!(NoSuchPage), |b| {
-        b.set(child(b), &b.high_water.to_le_bytes())
-    });
+    refused(flaw!(NoSuchPage), |b| b.set(child(b), &b.high_water.to_le_bytes()));
     refused(flaw!(ReachedTwice), |b| {
         let root = b.pages[b.root].id as u64;
         b.set(child(b), &root.to_le_bytes());
@@ -216,11 +185,7 @@ fn chain(levels: usize) -> Vec<u8> {
         }
         built.file.extend(page);
     }
-    let meta = Meta {
-        root: first,
-        high_water,
-        txid: 9,
-    };
+    let meta = Meta { root: first, high_water, txid: 9 };
     built.write_meta(0, meta);
     built.file
 }
@@ -261,11 +226,7 @@ fn a_page_that_claims_to_be_huge_is_not_loaded() {
     let mut built = valid();
     let pages = 1_u64 << 40;
     let root = built.pages[built.root].clone();
-    let meta = Meta {
-        root: root.id as u64,
-        high_water: 1 << 32,
-        txid: 9,
-    };
+    let meta = Meta { root: root.id as u64, high_water: 1 << 32, txid: 9 };
     built.write_meta(0, meta);
     built.set(built.at(&root) + 12, &(1_u32 << 31).to_le_bytes());
     let error = read(Sparse(built.file, pages << 10)).unwrap_err();
@@ -278,17 +239,13 @@ fn with(change: impl FnOnce(&mut Vec<Bucket>)) -> Result<(), String> {
     let mut buckets = history.buckets();
     change(&mut buckets);
     let built = build(&Shape::ETCD, &buckets);
-    read(built.file.as_slice())
-        .map(drop)
-        .map_err(|error| error.to_string())
+    read(built.file.as_slice()).map(drop).map_err(|error| error.to_string())
 }
 
 /// Adds an element to a bucket, or replaces it.
 fn put<'a>(bucket: &'a str, key: &'a [u8], value: &'a [u8]) -> impl FnOnce(&mut Vec<Bucket>) + 'a {
     move |buckets| {
-        let found = buckets
-            .iter_mut()
-            .find(|(name, _)| name == bucket.as_bytes());
+        let found = buckets.iter_mut().find(|(name, _)| name == bucket.as_bytes());
         let (_, elements) = found.unwrap();
         elements.retain(|(other, _)| other != key);
         elements.push((key.to_vec(), value.to_vec()));
@@ -301,12 +258,7 @@ fn records_are_checked() {
     let last = i64::MAX;
     let key = |mark: &[u8]| bucket_key(last, 0, mark);
     assert_eq!(with(put("key", &key(b""), b"")), Ok(()));
-    let put_at_last = [
-        b"\x0a\x01k\x10\x01\x18".as_slice(),
-        &[0xff; 8],
-        b"\x7f\x20\x01",
-    ]
-    .concat();
+    let put_at_last = [b"\x0a\x01k\x10\x01\x18".as_slice(), &[0xff; 8], b"\x7f\x20\x01"].concat();
     assert_eq!(with(put("key", &key(b""), &put_at_last)), Ok(()));
     let twice = |buckets: &mut Vec<Bucket>| {
         put("key", &key(b""), &put_at_last)(buckets);
@@ -317,19 +269,9 @@ fn records_are_checked() {
         ("key", b"short", b"\x0a\x01k", "5 bytes"),
         ("key", &key(b"t"), b"", "a tombstone without a key"),
         ("key", &key(b""), b"\x10\x01", "a put without a key"),
-        (
-            "key",
-            &key(b""),
-            b"\x0a\x01k\x10\x01\x18\x02\x20\x01",
-            "different revisions",
-        ),
+        ("key", &key(b""), b"\x0a\x01k\x10\x01\x18\x02\x20\x01", "different revisions"),
         ("key", &key(b""), b"\x0a\x09k", "ends inside a field"),
-        (
-            "meta",
-            b"consistent_index",
-            b"1",
-            "the consistent index has 1 bytes",
-        ),
+        ("meta", b"consistent_index", b"1", "the consistent index has 1 bytes"),
         ("meta", b"finishedCompactRev", b"", "0 bytes"),
         ("meta", b"confState", b"{", "cannot be read"),
         ("meta", b"storageVersion", b"\xff", "not valid UTF-8"),
@@ -347,31 +289,18 @@ fn records_are_checked() {
     for (bucket, key, value, reason) in rows {
         let error = with(put(bucket, key, value)).unwrap_err();
         let place = format!("invalid record in bucket \"{bucket}\", value at byte ");
-        assert!(
-            error.contains(&place) && error.contains(reason),
-            "{error}: {reason}"
-        );
+        assert!(error.contains(&place) && error.contains(reason), "{error}: {reason}");
     }
-    assert!(
-        with(twice)
-            .unwrap_err()
-            .contains("two records with the same revision")
-    );
+    assert!(with(twice).unwrap_err().contains("two records with the same revision"));
 }
 
 #[test]
 fn missing_bucket_is_an_error_and_unknown_bucket_is_listed() {
-    let names = History::default()
-        .buckets()
-        .into_iter()
-        .map(|(name, _)| name);
+    let names = History::default().buckets().into_iter().map(|(name, _)| name);
     for (at, name) in names.enumerate() {
         let name = String::from_utf8(name).unwrap();
         let error = with(|buckets| drop(buckets.remove(at))).unwrap_err();
-        assert!(
-            error.contains(&format!("bucket \"{name}\" is missing")),
-            "{error}"
-        );
+        assert!(error.contains(&format!("bucket \"{name}\" is missing")), "{error}");
     }
     let history = History::default();
     let mut buckets = history.buckets();
@@ -379,10 +308,7 @@ fn missing_bucket_is_an_error_and_unknown_bucket_is_listed() {
     let built = build(&Shape::ETCD, &buckets);
     let contents = read(built.file.as_slice()).unwrap();
     assert_eq!(contents.unknown_buckets, [b"other".as_slice().into()]);
-    assert_eq!(
-        (contents.revision.0, contents.compaction.revision().0),
-        (1, -1)
-    );
+    assert_eq!((contents.revision.0, contents.compaction.revision().0), (1, -1));
 }
 
 /// Corrupts a file in one of several random ways.
@@ -436,22 +362,12 @@ fn fixture(name: &str, page_bytes: usize) -> Built {
     });
     let pages: Vec<Page> = pages.collect();
     assert!(pages.len() > 8, "{pages:?}");
-    Built {
-        pages,
-        page_bytes,
-        high_water: (file.len() / page_bytes) as u64,
-        root: 0,
-        file,
-    }
+    Built { pages, page_bytes, high_water: (file.len() / page_bytes) as u64, root: 0, file }
 }
 
 #[test]
 fn mutated_files_are_rejected_or_match_the_reference_reader() {
-    let bases = [
-        valid(),
-        fixture("1k-freelist.db", 1024),
-        fixture("4k-freelist.db", 4096),
-    ];
+    let bases = [valid(), fixture("1k-freelist.db", 1024), fixture("4k-freelist.db", 4096)];
     let mut refused = 0;
     let mut read_rightly = 0;
     for (seed, base) in (0..1500).zip(bases.iter().cycle()) {
@@ -466,10 +382,7 @@ fn mutated_files_are_rejected_or_match_the_reference_reader() {
         let outcome = read(&counted);
         let limit = 2 * base.file.len() as u64 + (2 << 20);
         assert!(counted.read_bytes.get() < limit, "seed {seed}");
-        assert!(
-            counted.longest.get() <= built.file.len().max(80),
-            "seed {seed}"
-        );
+        assert!(counted.longest.get() <= built.file.len().max(80), "seed {seed}");
         let Ok(contents) = outcome else {
             refused += 1;
             continue;
@@ -482,8 +395,5 @@ fn mutated_files_are_rejected_or_match_the_reference_reader() {
         seed::check(&built.file, &contents);
         read_rightly += 1;
     }
-    assert!(
-        refused > 700 && read_rightly > 300,
-        "{refused} {read_rightly}"
-    );
+    assert!(refused > 700 && read_rightly > 300, "{refused} {read_rightly}");
 }

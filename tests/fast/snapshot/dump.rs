@@ -16,16 +16,10 @@ const VALUE: &str = "value-of-a";
 
 /// A database with every kind of record.
 fn buckets() -> Vec<Bucket> {
-    let mut history = History {
-        revision: 1,
-        ..History::default()
-    };
-    for (key, value, lease) in [
-        (&b"a"[..], VALUE, 0),
-        (b"b\n\xff", "2", 7),
-        (b"c", "3", -9),
-        (b"a", VALUE, 0),
-    ] {
+    let mut history = History { revision: 1, ..History::default() };
+    for (key, value, lease) in
+        [(&b"a"[..], VALUE, 0), (b"b\n\xff", "2", 7), (b"c", "3", -9), (b"a", VALUE, 0)]
+    {
         history.revision += 1;
         history.put(key, value.into(), lease, &mut 0);
     }
@@ -46,21 +40,13 @@ fn buckets() -> Vec<Bucket> {
             b"\x1a\x01r\x22\x00",
         ],
     );
-    set(
-        &mut buckets,
-        "meta",
-        b"confState",
-        &[br#"{"voters":[5],"learners":[255]}"#],
-    );
+    set(&mut buckets, "meta", b"confState", &[br#"{"voters":[5],"learners":[255]}"#]);
     set(&mut buckets, "meta", b"term", &[&3_u64.to_be_bytes()]);
     buckets
 }
 
 fn set(buckets: &mut [Bucket], bucket: &str, key: &[u8], value: &[&[u8]]) {
-    let (_, elements) = buckets
-        .iter_mut()
-        .find(|(name, _)| name == bucket.as_bytes())
-        .unwrap();
+    let (_, elements) = buckets.iter_mut().find(|(name, _)| name == bucket.as_bytes()).unwrap();
     elements.retain(|(name, _)| name != key);
     elements.push((key.to_vec(), value.concat()));
     elements.sort();
@@ -82,24 +68,14 @@ impl Scratch {
 
 fn dump(what: &str, paths: &[&Path], options: &[&str]) -> (Option<i32>, String, String) {
     let program = etcd_syncer_harness::binary();
-    let output = Command::new(program)
-        .args(["dump", what])
-        .args(paths)
-        .args(options)
-        .output();
-    let Output {
-        status,
-        stdout,
-        stderr,
-    } = output.unwrap();
+    let output = Command::new(program).args(["dump", what]).args(paths).args(options).output();
+    let Output { status, stdout, stderr } = output.unwrap();
     let [stdout, stderr] = [stdout, stderr].map(|text| String::from_utf8(text).unwrap());
     (status.code(), stdout, stderr)
 }
 
 fn objects(text: &str) -> Vec<Value> {
-    text.lines()
-        .map(|line| serde_json::from_str(line).unwrap())
-        .collect()
+    text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
 }
 
 #[test]
@@ -137,10 +113,7 @@ fn a_database_is_shown_without_values_and_hashes() {
     let (_, stdout, _) = dump("snapshot", &[&path], &["--show-secrets"]);
     assert!(stdout.contains(HASH) && !stdout.contains(VALUE), "{stdout}");
     let (_, stdout, _) = dump("snapshot", &[&path], &["--json"]);
-    assert!(
-        !stdout.contains(HASH) && !stdout.contains(VALUE),
-        "{stdout}"
-    );
+    assert!(!stdout.contains(HASH) && !stdout.contains(VALUE), "{stdout}");
     let stdout = objects(&stdout);
     assert_eq!(stdout.len(), expected.len());
     let b = json!({
@@ -197,20 +170,13 @@ fn equal_databases_do_not_differ() {
     let directory = Scratch::new();
     let history = History::random(&mut Rng::with_seed(3), 200, 50, 100);
     let first = directory.write("first", &history.buckets());
-    let shape = Shape {
-        page_bytes: 1024,
-        is_scattered: true,
-        ..Shape::ETCD
-    };
+    let shape = Shape { page_bytes: 1024, is_scattered: true, ..Shape::ETCD };
     let second = directory.0.path().join("second");
     std::fs::write(&second, build(&shape, &history.buckets()).file).unwrap();
     let equal = (Some(0), "no difference\n".to_owned(), String::new());
     assert_eq!(dump("diff", &[&first, &second], &[]), equal);
     let (code, stdout, _) = dump("diff", &[&first, &second], &["--json"]);
-    assert_eq!(
-        (code, objects(&stdout)),
-        (Some(0), vec![json!({"differences": {}})])
-    );
+    assert_eq!((code, objects(&stdout)), (Some(0), vec![json!({"differences": {}})]));
 }
 
 /// The same database after some changes.
@@ -218,40 +184,12 @@ fn changed() -> Vec<Bucket> {
     let mut changed = buckets();
     let key = |main, sub| bucket_key(main, sub, b"");
     // A different value of the same length, a key that lost its lease, and a new key.
-    set(
-        &mut changed,
-        "key",
-        &key(5, 0),
-        &[b"\x0a\x01a\x10\x02\x18\x05\x20\x02\x2a\x0aVALUE-of-a"],
-    );
-    set(
-        &mut changed,
-        "key",
-        &key(3, 0),
-        &[b"\x0a\x03b\n\xff\x10\x03\x18\x03\x20\x01\x2a\x012"],
-    );
-    set(
-        &mut changed,
-        "key",
-        &key(7, 0),
-        &[b"\x0a\x01d\x10\x07\x18\x07\x20\x01"],
-    );
-    set(
-        &mut changed,
-        "authUsers",
-        b"alice",
-        &[b"\x0a\x05alice\x12\x05other\x1a\x01r\x22\x00"],
-    );
-    set(
-        &mut changed,
-        "authUsers",
-        b"new",
-        &[b"\x0a\x03new\x22\x02\x08\x01"],
-    );
-    let lease = changed
-        .iter_mut()
-        .find(|(name, _)| name == b"lease")
-        .unwrap();
+    set(&mut changed, "key", &key(5, 0), &[b"\x0a\x01a\x10\x02\x18\x05\x20\x02\x2a\x0aVALUE-of-a"]);
+    set(&mut changed, "key", &key(3, 0), &[b"\x0a\x03b\n\xff\x10\x03\x18\x03\x20\x01\x2a\x012"]);
+    set(&mut changed, "key", &key(7, 0), &[b"\x0a\x01d\x10\x07\x18\x07\x20\x01"]);
+    set(&mut changed, "authUsers", b"alice", &[b"\x0a\x05alice\x12\x05other\x1a\x01r\x22\x00"]);
+    set(&mut changed, "authUsers", b"new", &[b"\x0a\x03new\x22\x02\x08\x01"]);
+    let lease = changed.iter_mut().find(|(name, _)| name == b"lease").unwrap();
     lease.1.clear();
     changed
 }
@@ -275,21 +213,11 @@ fn diff_lists_differences_without_values_and_hashes() {
     ];
     assert_eq!(stdout.lines().collect::<Vec<_>>(), expected);
 
-    let (code, stdout, _) = dump(
-        "diff",
-        &[&second, &first],
-        &["--show-values", "--show-secrets"],
-    );
+    let (code, stdout, _) = dump("diff", &[&second, &first], &["--show-values", "--show-secrets"]);
     assert_eq!(code, Some(1));
     assert!(stdout.contains("! user alice password=\"other\" -> \"$2a$10$hash-of-alice\""));
-    assert!(
-        stdout.contains("! key a value=\"VALUE-of-a\" -> \"value-of-a\""),
-        "{stdout}"
-    );
-    assert!(
-        stdout.contains("- key d ") && stdout.contains("+ lease 7 "),
-        "{stdout}"
-    );
+    assert!(stdout.contains("! key a value=\"VALUE-of-a\" -> \"value-of-a\""), "{stdout}");
+    assert!(stdout.contains("- key d ") && stdout.contains("+ lease 7 "), "{stdout}");
 
     let (_, stdout, _) = dump("diff", &[&first, &second], &["--json"]);
     let stdout = objects(&stdout);

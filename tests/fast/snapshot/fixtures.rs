@@ -28,18 +28,12 @@ fn described(found: &ReferenceReader) -> String {
 
 #[test]
 fn bbolt_fixtures_are_read_as_bbolt_reads_them() {
-    for (name, page_bytes, keys) in [
-        ("1k-freelist", 1024, 133),
-        ("4k-freelist", 4096, 67),
-        ("16k", 16_384, 53),
-    ] {
+    for (name, page_bytes, keys) in
+        [("1k-freelist", 1024, 133), ("4k-freelist", 4096, 67), ("16k", 16_384, 53)]
+    {
         let database = file(&format!("{name}.db"));
         let found = elements(&database);
-        assert_eq!(
-            described(&found).as_bytes(),
-            file(&format!("{name}.txt")),
-            "{name}"
-        );
+        assert_eq!(described(&found).as_bytes(), file(&format!("{name}.txt")), "{name}");
         assert_eq!(found, ReferenceReader::read(&database), "{name}");
         let contents = read(database.as_slice()).unwrap();
         assert_equal(&contents, &database, &found.keyspace());

@@ -24,10 +24,7 @@ pub(crate) fn bucket_key(main: i64, sub: i64, mark: &[u8]) -> Vec<u8> {
 
 impl History {
     pub(crate) fn random(rng: &mut Rng, revisions: usize, keys: usize, value_bytes: usize) -> Self {
-        let mut history = Self {
-            revision: 1,
-            ..Self::default()
-        };
+        let mut history = Self { revision: 1, ..Self::default() };
         for _ in 0..revisions {
             history.revision += 1;
             let mut sub = 0;
@@ -36,9 +33,7 @@ impl History {
                 if rng.u8(..) < 80 {
                     history.delete(&name, &mut sub);
                 } else {
-                    let value = (0..rng.usize(0..=value_bytes))
-                        .map(|_| rng.u8(..))
-                        .collect();
+                    let value = (0..rng.usize(0..=value_bytes)).map(|_| rng.u8(..)).collect();
                     let lease = [0, 0, 7, -9][rng.usize(0..4)];
                     history.put(&name, value, lease, &mut sub);
                 }
@@ -72,10 +67,7 @@ impl History {
         if self.live.remove(name).is_none() {
             return;
         }
-        let kv = KeyValue {
-            key: name.to_vec(),
-            ..KeyValue::default()
-        };
+        let kv = KeyValue { key: name.to_vec(), ..KeyValue::default() };
         let at = bucket_key(self.revision, *sub, b"t");
         self.records.insert(at, kv.encode_to_vec());
         *sub += 1;
@@ -103,11 +95,7 @@ impl History {
             main <= at && (key.len() == 18 || !kept.contains(key))
         });
         let deleted: Vec<Vec<u8>> = deleted.collect();
-        let done = if rng.bool() {
-            deleted.len()
-        } else {
-            rng.usize(0..=deleted.len())
-        };
+        let done = if rng.bool() { deleted.len() } else { rng.usize(0..=deleted.len()) };
         for key in &deleted[..done] {
             self.records.remove(key);
         }
@@ -132,34 +120,16 @@ impl History {
         vec![
             of("alarm", vec![(b"\x08\x05\x10\x01".to_vec(), vec![])]),
             of("auth", vec![(b"authEnabled".to_vec(), vec![1])]),
-            of(
-                "authRoles",
-                vec![(b"r".to_vec(), b"\x0a\x01r\x12\x03\x12\x01k".to_vec())],
-            ),
+            of("authRoles", vec![(b"r".to_vec(), b"\x0a\x01r\x12\x03\x12\x01k".to_vec())]),
             of(
                 "authUsers",
-                vec![(
-                    b"u".to_vec(),
-                    b"\x0a\x01u\x12\x02$2\x1a\x01r\x22\x00".to_vec(),
-                )],
+                vec![(b"u".to_vec(), b"\x0a\x01u\x12\x02$2\x1a\x01r\x22\x00".to_vec())],
             ),
-            of(
-                "cluster",
-                vec![(b"clusterVersion".to_vec(), b"3.6.0".to_vec())],
-            ),
+            of("cluster", vec![(b"clusterVersion".to_vec(), b"3.6.0".to_vec())]),
             of("key", self.records.clone().into_iter().collect()),
             of("lease", vec![lease]),
-            of(
-                "members",
-                vec![(
-                    b"5".to_vec(),
-                    br#"{"id":5,"peerURLs":["http://a"]}"#.to_vec(),
-                )],
-            ),
-            of(
-                "members_removed",
-                vec![(b"6".to_vec(), b"removed".to_vec())],
-            ),
+            of("members", vec![(b"5".to_vec(), br#"{"id":5,"peerURLs":["http://a"]}"#.to_vec())]),
+            of("members_removed", vec![(b"6".to_vec(), b"removed".to_vec())]),
             of("meta", meta.into_iter().collect()),
         ]
     }

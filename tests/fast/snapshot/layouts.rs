@@ -18,15 +18,9 @@ use super::history::History;
 pub(crate) fn assert_values(contents: &Contents, file: &[u8], expected: &Keyspace, rng: &mut Rng) {
     let wanted: Vec<usize> = (0..contents.keys.len()).filter(|_| rng.bool()).collect();
     let at = |place: usize| contents.keys.get(place).unwrap().value;
-    let mut values = ValueReader::new(
-        file,
-        wanted.iter().map(|place| (at(*place), *place)).collect(),
-    );
-    let mut stored: Vec<_> = expected
-        .keys
-        .values()
-        .map(|stored| Some(&stored.4))
-        .collect();
+    let mut values =
+        ValueReader::new(file, wanted.iter().map(|place| (at(*place), *place)).collect());
+    let mut stored: Vec<_> = expected.keys.values().map(|stored| Some(&stored.4)).collect();
     let mut last = 0;
     while let Some((place, value)) = values.next_value().unwrap() {
         assert_eq!(stored[place].take().map(Vec::as_slice), Some(value));
@@ -50,11 +44,7 @@ pub(crate) struct Counted<'a> {
 
 impl<'a> Counted<'a> {
     pub(crate) fn new(file: &'a [u8]) -> Self {
-        Self {
-            file,
-            read_bytes: Cell::new(0),
-            longest: Cell::new(0),
-        }
+        Self { file, read_bytes: Cell::new(0), longest: Cell::new(0) }
     }
 }
 
@@ -64,8 +54,7 @@ impl PageSource for Counted<'_> {
     }
 
     fn read_exact_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
-        self.read_bytes
-            .set(self.read_bytes.get() + buffer.len() as u64);
+        self.read_bytes.set(self.read_bytes.get() + buffer.len() as u64);
         self.longest.set(self.longest.get().max(buffer.len()));
         self.file.read_exact_at(buffer, offset)
     }
@@ -76,14 +65,8 @@ fn check(shape: &Shape, history: &History, rng: &mut Rng) {
     let reference = ReferenceReader::read(&built.file);
     let space = reference.keyspace();
     assert_eq!(elements(&built.file), reference);
-    assert_eq!(
-        space.revision,
-        history.revision.max(history.scheduled.unwrap_or(0))
-    );
-    assert_eq!(
-        space.keys.keys().collect::<Vec<_>>(),
-        history.live.keys().collect::<Vec<_>>()
-    );
+    assert_eq!(space.revision, history.revision.max(history.scheduled.unwrap_or(0)));
+    assert_eq!(space.keys.keys().collect::<Vec<_>>(), history.live.keys().collect::<Vec<_>>());
     let contents = read(built.file.as_slice()).unwrap();
     assert_equal(&contents, &built.file, &space);
     assert_values(&contents, &built.file, &space, rng);
@@ -93,14 +76,8 @@ fn check(shape: &Shape, history: &History, rng: &mut Rng) {
         space.keys.values().filter(|stored| stored.3 == -9).count() as u64
     );
     assert_eq!(contents.raft.index.0, 77);
-    assert_eq!(
-        contents.compaction.is_pending(),
-        history.scheduled > history.finished
-    );
-    assert_eq!(
-        contents.leases.len() + contents.alarms.len() + contents.cluster.members.len(),
-        3
-    );
+    assert_eq!(contents.compaction.is_pending(), history.scheduled > history.finished);
+    assert_eq!(contents.leases.len() + contents.alarms.len() + contents.cluster.members.len(), 3);
     assert!(contents.auth.is_enabled() && contents.unknown_buckets.is_empty());
 }
 
@@ -136,20 +113,13 @@ fn a_file_is_read_once() {
     let mut rng = Rng::with_seed(6);
     let history = History::random(&mut rng, 6000, 6000, 1000);
     for is_scattered in [false, true] {
-        let shape = Shape {
-            is_scattered,
-            ..Shape::ETCD
-        };
+        let shape = Shape { is_scattered, ..Shape::ETCD };
         let file = build(&shape, &history.buckets()).file;
         let counted = Counted::new(&file);
         let contents = read(&counted).unwrap();
         let read_bytes = counted.read_bytes.get();
         assert!(file.len() > 1 << 20 && contents.keys.len() > 500);
-        assert!(
-            read_bytes < file.len() as u64 * 11 / 10,
-            "{read_bytes} of {}",
-            file.len()
-        );
+        assert!(read_bytes < file.len() as u64 * 11 / 10, "{read_bytes} of {}", file.len());
         assert!(counted.longest.get() <= 1 << 20);
     }
 }

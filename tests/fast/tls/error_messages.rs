@@ -21,20 +21,14 @@ async fn each_end_reports_the_problem_with_the_remote_certificate() {
     let issuer = Issuer::new();
     let ours = issuer.tls("ours", &valid("ours"));
     let now = SystemTime::now();
-    let expired = CertificateSpec {
-        until: now - HOUR,
-        ..valid("x")
-    };
+    let expired = CertificateSpec { until: now - HOUR, ..valid("x") };
     let theirs = issuer.tls("expired", &expired);
     let [client, _] = exchange(Some(&ours), Some(&theirs)).await;
     let mut errors = line_with(&client, &[&timestamp(expired.until)]);
     let [_, server] = exchange(Some(&theirs), Some(&ours)).await;
     errors += &line_with(&server, &[&timestamp(expired.until)]);
 
-    let early = CertificateSpec {
-        from: now + HOUR,
-        ..valid("x")
-    };
+    let early = CertificateSpec { from: now + HOUR, ..valid("x") };
     let [client, _] = exchange(Some(&ours), Some(&issuer.tls("early", &early))).await;
     errors += &line_with(&client, &[&timestamp(early.from)]);
 
@@ -42,17 +36,11 @@ async fn each_end_reports_the_problem_with_the_remote_certificate() {
     let [client, _] = exchange(Some(&ours), Some(&issuer.tls("other", &other_hosts))).await;
     errors += &line_with(&client, &["10.0.0.7, etcd.example", "127.0.0.1"]);
 
-    let not_server = CertificateSpec {
-        for_servers: false,
-        ..valid("x")
-    };
+    let not_server = CertificateSpec { for_servers: false, ..valid("x") };
     let [client, _] = exchange(Some(&ours), Some(&issuer.tls("not-server", &not_server))).await;
     errors += &line_with(&client, &["serverAuth"]);
 
-    let not_client = CertificateSpec {
-        for_clients: false,
-        ..valid("x")
-    };
+    let not_client = CertificateSpec { for_clients: false, ..valid("x") };
     let [client, server] =
         exchange(Some(&issuer.tls("not-client", &not_client)), Some(&ours)).await;
     errors += &line_with(&server, &["clientAuth"]);
@@ -65,13 +53,9 @@ async fn untrusted_issuer_is_reported_by_name() {
     let issuer = Issuer::new();
     let ours = issuer.tls("ours", &valid("ours"));
     let other = Authority::new("another CA").unwrap();
-    let files = other
-        .issue(&valid("x"), issuer.directory(), "theirs")
-        .unwrap();
-    let settings = TlsSettings {
-        pair: Some(key_pair(files)),
-        ..issuer.settings("unused", &valid("x"))
-    };
+    let files = other.issue(&valid("x"), issuer.directory(), "theirs").unwrap();
+    let settings =
+        TlsSettings { pair: Some(key_pair(files)), ..issuer.settings("unused", &valid("x")) };
     let theirs = Tls::load(settings).unwrap();
     let ca_file = issuer.shown("ca.crt");
     let cert_file = issuer.shown("theirs.crt");
@@ -89,18 +73,12 @@ async fn untrusted_issuer_is_reported_by_name() {
 #[tokio::test]
 async fn revoked_and_unwanted_certificates_are_refused() {
     let issuer = Issuer::new();
-    let revoked = CertificateSpec {
-        serial: 0x00ab_cdef,
-        ..valid("x")
-    };
+    let revoked = CertificateSpec { serial: 0x00ab_cdef, ..valid("x") };
     let theirs = issuer.tls("theirs", &revoked);
     let list = issuer.path("revoked.pem");
     issuer.ca.revoke(&[7, revoked.serial], &list).unwrap();
     let ours = issuer.settings("ours", &valid("ours"));
-    let strict = TlsSettings {
-        revoked: Some(list.clone()),
-        ..ours.clone()
-    };
+    let strict = TlsSettings { revoked: Some(list.clone()), ..ours.clone() };
     let list = issuer.shown("revoked.pem");
     let ours_strict = Tls::load(strict).unwrap();
     let [client, _] = exchange(Some(&ours_strict), Some(&theirs)).await;
@@ -108,21 +86,13 @@ async fn revoked_and_unwanted_certificates_are_refused() {
     let [_, server] = exchange(Some(&theirs), Some(&ours_strict)).await;
     errors += &line_with(&server, &["ABCDEF", &list]);
     let others = issuer.tls("others", &valid("x"));
-    assert_eq!(
-        exchange(Some(&others), Some(&ours_strict)).await,
-        ["!", "?"]
-    );
+    assert_eq!(exchange(Some(&others), Some(&ours_strict)).await, ["!", "?"]);
 
-    let by_name = TlsSettings {
-        allowed_names: vec!["etcd".to_owned(), "member".to_owned()],
-        ..ours.clone()
-    };
+    let by_name =
+        TlsSettings { allowed_names: vec!["etcd".to_owned(), "member".to_owned()], ..ours.clone() };
     let [_, server] = exchange(Some(&theirs), Some(&Tls::load(by_name).unwrap())).await;
     errors += &line_with(&server, &["--peer-cert-allowed-cn"]);
-    let by_host = TlsSettings {
-        allowed_hosts: vec!["a.example".to_owned()],
-        ..ours.clone()
-    };
+    let by_host = TlsSettings { allowed_hosts: vec!["a.example".to_owned()], ..ours.clone() };
     let [_, server] = exchange(Some(&theirs), Some(&Tls::load(by_host).unwrap())).await;
     errors += &line_with(&server, &["127.0.0.1", "--peer-cert-allowed-hostname"]);
     assert_wording_and_numbers("tls-revoked-or-not-allowed", &errors);
@@ -139,15 +109,10 @@ async fn revoked_and_unwanted_certificates_are_refused() {
 async fn missing_client_certificate_is_reported_by_both_ends() {
     let issuer = Issuer::new();
     let server = issuer.tls("server", &valid("server"));
-    let client = TlsSettings {
-        trusted_ca: Some(issuer.path("ca.crt")),
-        ..TlsSettings::new(Link::Standby)
-    };
+    let client =
+        TlsSettings { trusted_ca: Some(issuer.path("ca.crt")), ..TlsSettings::new(Link::Standby) };
     for min_version in [MinVersion::Tls12, MinVersion::Tls13] {
-        let client = Tls::load(TlsSettings {
-            min_version,
-            ..client.clone()
-        });
+        let client = Tls::load(TlsSettings { min_version, ..client.clone() });
         let [client, server] = exchange(Some(&client.unwrap()), Some(&server)).await;
         let errors = line_with(&client, &["--standby-cert"]) + &server;
         assert_wording_and_numbers("tls-missing-client-certificate", &errors);
@@ -158,12 +123,8 @@ async fn missing_client_certificate_is_reported_by_both_ends() {
 async fn plain_http_and_tls_are_told_apart() {
     let issuer = Issuer::new();
     let tls = issuer.tls("a", &valid("a"));
-    let to_plain = exchange(Some(&tls), None)
-        .await
-        .map(|error| line_with(&error, &["http://"]));
-    let to_tls = exchange(None, Some(&tls))
-        .await
-        .map(|error| line_with(&error, &["https://"]));
+    let to_plain = exchange(Some(&tls), None).await.map(|error| line_with(&error, &["http://"]));
+    let to_tls = exchange(None, Some(&tls)).await.map(|error| line_with(&error, &["https://"]));
     assert_wording_and_numbers("tls-wrong-scheme", &[to_plain, to_tls].concat().concat());
 }
 
@@ -183,10 +144,7 @@ async fn close_after_handshake_is_diagnosed_as_wrong_address_or_revocation() {
     });
     let target = Target::parse(&format!("https://{address}")).unwrap();
     let connect = async |hosts: &[&str]| {
-        let spec = CertificateSpec {
-            serial: 0x00ab_cdef,
-            ..CertificateSpec::new("client", hosts)
-        };
+        let spec = CertificateSpec { serial: 0x00ab_cdef, ..CertificateSpec::new("client", hosts) };
         let tls = issuer.tls("client", &spec);
         let mut stream = Stream::connect(&target, Some(&tls), None).await.unwrap();
         stream.read_u8().await.unwrap_err().to_string()
@@ -230,10 +188,7 @@ async fn own_certificate_is_checked_without_a_connection() {
     let of = |hosts: &[&str]| issuer.tls("ours", &CertificateSpec::new("ours", hosts));
     let file = issuer.shown("ours.crt");
     let loopback = Some([127, 0, 0, 1].into());
-    assert_eq!(
-        of(&["127.0.0.1"]).check_own_certificate(loopback).await,
-        None
-    );
+    assert_eq!(of(&["127.0.0.1"]).check_own_certificate(loopback).await, None);
     let error = of(&["10.0.0.7"]).check_own_certificate(loopback).await;
     let mut errors = line_with(&error.unwrap(), &[&file, "10.0.0.7", "127.0.0.1"]);
     let elsewhere = Some([10, 0, 0, 9].into());
@@ -255,10 +210,8 @@ fn unusable_files_are_reported_with_option_and_path() {
     ] {
         let cert = issuer.path(cert);
         let key = issuer.path(key);
-        let loaded = Tls::load(TlsSettings {
-            pair: Some(KeyPairPaths { cert, key }),
-            ..settings.clone()
-        });
+        let loaded =
+            Tls::load(TlsSettings { pair: Some(KeyPairPaths { cert, key }), ..settings.clone() });
         let fact = format!("{option} {}", issuer.shown(faulty));
         errors += &line_with(&loaded.unwrap_err().to_string(), &[&fact]);
     }

@@ -29,11 +29,7 @@ async fn host_names_match_as_in_go() {
     ] {
         let server = issuer.tls("server", &CertificateSpec::new("common.name", &[pattern]));
         let server_name = Some(host.to_owned());
-        let client = Tls::load(TlsSettings {
-            server_name,
-            ..client.clone()
-        })
-        .unwrap();
+        let client = Tls::load(TlsSettings { server_name, ..client.clone() }).unwrap();
         let [received, _] = exchange(Some(&client), Some(&server)).await;
         assert_eq!(received == "!", matches, "{pattern} for {host}: {received}");
         if !matches {
@@ -57,10 +53,7 @@ async fn pem_blocks_without_a_separating_newline_are_all_read() {
         fs::write(&cas, [other.trim(), &ca].join(separator)).unwrap();
         fs::write(&both, [cert.trim(), &key].join(separator)).unwrap();
         let client = Tls::load(TlsSettings {
-            pair: Some(KeyPairPaths {
-                cert: both.clone(),
-                key: both.clone(),
-            }),
+            pair: Some(KeyPairPaths { cert: both.clone(), key: both.clone() }),
             trusted_ca: Some(cas.clone()),
             ..TlsSettings::new(Link::Peer)
         });
@@ -90,11 +83,7 @@ async fn a_valid_certificate_without_its_key_is_refused() {
         let server = ServerConfig::builder_with_protocol_versions(&[version])
             .with_no_client_auth()
             .with_cert_resolver(copied.clone());
-        let server = async {
-            TlsAcceptor::from(Arc::new(server))
-                .accept(accept().await)
-                .await
-        };
+        let server = async { TlsAcceptor::from(Arc::new(server)).accept(accept().await).await };
         let (connected, _) = tokio::join!(Stream::connect(&target, Some(&ours), None), server);
 
         let client = ClientConfig::builder_with_protocol_versions(&[version])

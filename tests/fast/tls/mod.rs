@@ -128,11 +128,7 @@ async fn respond(tcp: TcpStream, tls: Option<&Tls>) -> String {
     match Stream::accept(tcp, "the client", tls).await {
         Ok(Some(mut stream)) => {
             let request = stream.read_u8().await.map(char::from);
-            let reply = if matches!(request, Ok('G')) {
-                b"H"
-            } else {
-                b"!"
-            };
+            let reply = if matches!(request, Ok('G')) { b"H" } else { b"!" };
             let _ = stream.write_all(reply).await;
             let _ = stream.shutdown().await;
             request.map_or_else(|error| error.to_string(), String::from)

@@ -17,10 +17,7 @@ async fn is_for(server: &Tls, issuer: &Issuer, host: &str) -> bool {
 async fn wait_until_for(server: &Tls, issuer: &Issuer, host: &str) {
     let what = format!("the certificate for {host} is used");
     let used = eventually(&what, PATIENCE, async || {
-        anyhow::ensure!(
-            is_for(server, issuer, host).await,
-            "another certificate is in use"
-        );
+        anyhow::ensure!(is_for(server, issuer, host).await, "another certificate is in use");
         Ok(())
     });
     used.await.unwrap();
@@ -45,27 +42,18 @@ async fn new_certificate_replaces_the_old_one_once_it_is_valid() {
         from: SystemTime::now() + Duration::from_secs(2),
         ..CertificateSpec::new("server", &["two.example", "127.0.0.1"])
     };
-    issuer
-        .ca
-        .issue(&soon, issuer.directory(), "server")
-        .unwrap();
+    issuer.ca.issue(&soon, issuer.directory(), "server").unwrap();
     wait_until_for(&server, &issuer, "two.example").await;
 
     let later = CertificateSpec {
         from: SystemTime::now() + HOUR,
         ..CertificateSpec::new("server", &["three.example"])
     };
-    issuer
-        .ca
-        .issue(&later, issuer.directory(), "server")
-        .unwrap();
+    issuer.ca.issue(&later, issuer.directory(), "server").unwrap();
     let text = alarm(&server).await.unwrap();
     let cert = issuer.shown("server.crt");
     let from = timestamp(later.from);
-    assert_wording_and_numbers(
-        "tls-reload-not-yet-valid",
-        &line_with(&text, &[&cert, &from]),
-    );
+    assert_wording_and_numbers("tls-reload-not-yet-valid", &line_with(&text, &[&cert, &from]));
     assert!(is_for(&server, &issuer, "two.example").await);
 
     let now = CertificateSpec::new("server", &["four.example", "127.0.0.1"]);
@@ -78,19 +66,14 @@ async fn new_certificate_replaces_the_old_one_once_it_is_valid() {
 async fn a_certificate_without_its_key_is_not_used() {
     let issuer = Issuer::new();
     let server = issuer.tls("server", &CertificateSpec::new("server", &["one.example"]));
-    let other = issuer.settings(
-        "other",
-        &CertificateSpec::new("other", &["two.example", "127.0.0.1"]),
-    );
+    let other =
+        issuer.settings("other", &CertificateSpec::new("other", &["two.example", "127.0.0.1"]));
     let other = other.pair.unwrap();
     let cert = issuer.path("server.crt");
     let key = issuer.path("server.key");
     std::fs::copy(&other.cert, &cert).unwrap();
     let text = alarm(&server).await.unwrap();
-    let line = line_with(
-        &text,
-        &[&issuer.shown("server.key"), &issuer.shown("server.crt")],
-    );
+    let line = line_with(&text, &[&issuer.shown("server.key"), &issuer.shown("server.crt")]);
     assert_wording_and_numbers("tls-reload-key-mismatch", &line);
     assert!(is_for(&server, &issuer, "one.example").await);
     std::fs::copy(&other.key, &key).unwrap();
@@ -104,10 +87,7 @@ async fn a_renewal_without_the_advertised_host_raises_an_alarm() {
     let server = issuer.tls("server", &valid("server"));
     for (host, is_faulty) in [("one.example", true), ("127.0.0.1", false)] {
         let spec = CertificateSpec::new("server", &[host]);
-        issuer
-            .ca
-            .issue(&spec, issuer.directory(), "server")
-            .unwrap();
+        issuer.ca.issue(&spec, issuer.directory(), "server").unwrap();
         wait_until_for(&server, &issuer, host).await;
         let view = server.view(SystemTime::now());
         assert_eq!(view.is_renewal_faulty, is_faulty, "{view:?}");
@@ -134,10 +114,7 @@ async fn certificate_is_reloaded_when_a_symlink_changes() {
         std::os::unix::fs::symlink(data, issuer.path(file)).unwrap();
     }
     let server = Tls::load(TlsSettings {
-        pair: Some(KeyPairPaths {
-            cert: issuer.path("tls.crt"),
-            key: issuer.path("tls.key"),
-        }),
+        pair: Some(KeyPairPaths { cert: issuer.path("tls.crt"), key: issuer.path("tls.key") }),
         ..issuer.settings("unused", &valid("unused"))
     });
     let server = server.unwrap();
@@ -151,11 +128,7 @@ async fn certificate_is_reloaded_when_a_symlink_changes() {
 fn expiry_alarm_is_raised_before_and_after_expiry() {
     let issuer = Issuer::new();
     let now = SystemTime::now();
-    let spec = CertificateSpec {
-        from: now - HOUR,
-        until: now + HOUR * 9,
-        ..valid("x")
-    };
+    let spec = CertificateSpec { from: now - HOUR, until: now + HOUR * 9, ..valid("x") };
     let tls = issuer.tls("x", &spec);
     let file = issuer.shown("x.crt");
     let end = timestamp(spec.until);

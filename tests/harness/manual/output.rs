@@ -5,9 +5,7 @@ use itertools::Itertools as _;
 /// Stands for omitted words or lines in the output that a page shows.
 pub const OMISSION: &str = "...";
 /// The unit of a duration or a size depends on its value.
-const UNITS: [&str; 10] = [
-    "ms", "s", "min", "h", "B", "bytes", "kB", "KiB", "MB", "MiB",
-];
+const UNITS: [&str; 10] = ["ms", "s", "min", "h", "B", "bytes", "kB", "KiB", "MB", "MiB"];
 
 /// Replaces numbers, IDs, times and sizes, which differ between runs, with `#`. Ignores spacing.
 /// URLs stay as they are.

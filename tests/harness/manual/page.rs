@@ -44,17 +44,11 @@ pub fn steps(path: &str, text: &str) -> Vec<Step> {
             ..Step::default()
         };
         match (language, steps.last_mut()) {
-            ("sh", _) => steps.push(Step {
-                commands: block,
-                ..step
-            }),
+            ("sh", _) => steps.push(Step { commands: block, ..step }),
             ("text", Some(last)) if last.heading == heading && last.shown.is_none() => {
                 last.shown = Some(block);
             }
-            ("text" | "console", _) => steps.push(Step {
-                shown: Some(block),
-                ..step
-            }),
+            ("text" | "console", _) => steps.push(Step { shown: Some(block), ..step }),
             _ => {}
         }
     }

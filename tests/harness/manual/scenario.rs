@@ -36,10 +36,7 @@ impl Scenario {
             let chosen: Vec<Step> = match directive {
                 "run_page" => left.collect(),
                 "run_section" => left.filter(|step| step.heading == text).collect(),
-                "run_block" => left
-                    .filter(|step| step.commands.contains(text))
-                    .take(1)
-                    .collect(),
+                "run_block" => left.filter(|step| step.commands.contains(text)).take(1).collect(),
                 "page" => {
                     on_page = page::steps(arguments, &page::read(arguments)?);
                     script.push('\n');
@@ -50,10 +47,7 @@ impl Scenario {
                     continue;
                 }
             };
-            ensure!(
-                !chosen.is_empty(),
-                "{name}.sh: no block is left for `{line}`"
-            );
+            ensure!(!chosen.is_empty(), "{name}.sh: no block is left for `{line}`");
             for step in chosen {
                 write!(script, "step {} {}{mode}; ", steps.len(), step.place)?;
                 steps.push(step);
@@ -101,9 +95,7 @@ async fn run_script(script: &str, directory: &Path) -> Result<()> {
     let program = Path::new(binary()).parent();
     let directories = [binaries.etcd.parent(), program].into_iter().flatten();
     let path = std::env::var_os("PATH").unwrap_or_default();
-    let path = directories
-        .map(Path::to_path_buf)
-        .chain(std::env::split_paths(&path));
+    let path = directories.map(Path::to_path_buf).chain(std::env::split_paths(&path));
     let log = directory.join(".steps/errors");
     // In a new PID namespace, all background processes are killed when the script exits.
     let mut command = tokio::process::Command::new("unshare");
@@ -121,9 +113,6 @@ async fn run_script(script: &str, directory: &Path) -> Result<()> {
     let exited = tokio::time::timeout(5 * PATIENCE, command.status()).await;
     let errors = fs::read_to_string(log)?;
     let status = exited.with_context(|| format!("the script timed out: {errors}"))??;
-    ensure!(
-        status.success(),
-        "the script failed with {status}: {errors}"
-    );
+    ensure!(status.success(), "the script failed with {status}: {errors}");
     Ok(())
 }

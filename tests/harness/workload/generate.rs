@@ -25,9 +25,7 @@ pub struct OpStream {
 impl OpStream {
     pub(super) fn new(workload: &Workload, client: usize) -> Self {
         let number = client as u64 + 1;
-        let seed = workload
-            .seed
-            .wrapping_add(number.wrapping_mul(0x9e37_79b9_7f4a_7c15));
+        let seed = workload.seed.wrapping_add(number.wrapping_mul(0x9e37_79b9_7f4a_7c15));
         Self {
             rng: Rng::with_seed(seed),
             keys: workload.keys,
@@ -120,13 +118,7 @@ impl OpStream {
 
     /// A put of `key` without options.
     pub(super) fn plain_put(&mut self, key: Vec<u8>) -> Put {
-        Put {
-            key,
-            value: self.value(),
-            lease: 0,
-            ignore_value: false,
-            ignore_lease: false,
-        }
+        Put { key, value: self.value(), lease: 0, ignore_value: false, ignore_lease: false }
     }
 
     /// A put of `key` with random options, including invalid ones.

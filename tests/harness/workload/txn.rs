@@ -37,19 +37,13 @@ impl OpStream {
     }
 
     fn level(&mut self, writable: &mut Writable, level: usize) -> TxnPlan {
-        let when = (0..self.rng.usize(0..=3))
-            .map(|_| self.condition())
-            .collect();
+        let when = (0..self.rng.usize(0..=3)).map(|_| self.condition()).collect();
         // Only one of the two branches is taken, so both may write the same keys.
         let mut other = writable.clone();
         let then = self.steps(writable, level);
         let or_else = self.steps(&mut other, level);
         writable.free.truncate(other.free.len());
-        TxnPlan {
-            when,
-            then,
-            or_else,
-        }
+        TxnPlan { when, then, or_else }
     }
 
     fn steps(&mut self, writable: &mut Writable, level: usize) -> Vec<Step> {
@@ -93,21 +87,14 @@ impl OpStream {
     /// members apply it, so the cluster's own members diverge.
     fn read_at(&mut self, level: usize) -> Read {
         let read = self.read();
-        Read {
-            future: read.future && level > 1,
-            ..read
-        }
+        Read { future: read.future && level > 1, ..read }
     }
 
     /// Generates a put, usually without options, because one invalid put fails the whole
     /// transaction.
     fn txn_put(&mut self, i: usize) -> Put {
         let key = self.key(i);
-        if self.chance(300) {
-            self.put(key)
-        } else {
-            self.plain_put(key)
-        }
+        if self.chance(300) { self.put(key) } else { self.plain_put(key) }
     }
 
     /// Puts a key and deletes it in the next step. etcd allows this only in two separate nested
@@ -115,16 +102,9 @@ impl OpStream {
     fn put_then_delete(&mut self, steps: &mut Vec<Step>, i: usize) {
         let key = self.key(i);
         let end = [key.as_slice(), &[0]].concat();
-        let span = if self.rng.bool() {
-            Span::One(key)
-        } else {
-            Span::Range(key, end)
-        };
+        let span = if self.rng.bool() { Span::One(key) } else { Span::Range(key, end) };
         for step in [Step::Put(self.txn_put(i)), Step::Delete(span)] {
-            steps.push(Step::Txn(TxnPlan {
-                then: vec![step],
-                ..TxnPlan::default()
-            }));
+            steps.push(Step::Txn(TxnPlan { then: vec![step], ..TxnPlan::default() }));
         }
     }
 
@@ -147,10 +127,6 @@ impl OpStream {
     }
 
     fn at(&mut self) -> At {
-        if self.rng.bool() {
-            At::Zero
-        } else {
-            At::Seen(-i64::from(self.rng.u8(0..100)))
-        }
+        if self.rng.bool() { At::Zero } else { At::Seen(-i64::from(self.rng.u8(0..100))) }
     }
 }

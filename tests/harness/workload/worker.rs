@@ -149,10 +149,7 @@ impl Worker {
         let key = put.key.clone();
         let compare = Compare::mod_revision(key.clone(), CompareOp::Equal, revision);
         let then = TxnOp::put(key.clone(), put.value.clone(), Some(put.options()));
-        let txn = Txn::new()
-            .when([compare])
-            .and_then([then])
-            .or_else([TxnOp::get(key, None)]);
+        let txn = Txn::new().when([compare]).and_then([then]).or_else([TxnOp::get(key, None)]);
         let response = self.client.txn(txn).await?;
         self.record_revision(response.header());
         if response.succeeded() {

@@ -31,17 +31,13 @@ pub async fn etcd(version: Version) -> Result<Cluster> {
 }
 
 pub fn stream(servers: &str, etcd: &Cluster) -> Result<SyncerBuilder> {
-    let builder = Syncer::builder(etcd, etcd)?
-        .source(Source::Raft)
-        .primary_peer_urls(Vec::new());
+    let builder = Syncer::builder(etcd, etcd)?.source(Source::Raft).primary_peer_urls(Vec::new());
     Ok(builder.env("ETCD_SYNCER_ZOOKEEPER_SERVERS", servers))
 }
 
 pub async fn keys(client: &Client, prefix: &str) -> Result<Tree> {
     let mut kv = client.kv_client().max_decoding_message_size(usize::MAX);
-    let found = kv
-        .get(prefix, Some(GetOptions::new().with_prefix()))
-        .await?;
+    let found = kv.get(prefix, Some(GetOptions::new().with_prefix())).await?;
     found
         .kvs()
         .iter()
@@ -55,38 +51,22 @@ pub async fn wait_keys(etcd: &Cluster, expected: &Tree) -> Result<()> {
     eventually("etcd has the expected keys", PATIENCE, async || {
         let found = keys(&client, "/").await?;
         let all = found.keys().chain(expected.keys());
-        let wrong: Vec<_> = all
-            .filter(|key| found.get(*key) != expected.get(*key))
-            .take(5)
-            .collect();
-        ensure!(
-            wrong.is_empty(),
-            "{} keys for {}; wrong: {wrong:?}",
-            found.len(),
-            expected.len()
-        );
+        let wrong: Vec<_> =
+            all.filter(|key| found.get(*key) != expected.get(*key)).take(5).collect();
+        ensure!(wrong.is_empty(), "{} keys for {}; wrong: {wrong:?}", found.len(), expected.len());
         Ok(())
     })
     .await
 }
 
 pub async fn wait_in_sync(syncer: &mut Syncer) -> Result<Value> {
-    syncer
-        .wait_status("in sync", PATIENCE, |status| {
-            status["not_in_sync"].is_null()
-        })
-        .await
+    syncer.wait_status("in sync", PATIENCE, |status| status["not_in_sync"].is_null()).await
 }
 
 /// Waits until the stream is not in sync with a message that contains `reason`, and returns the
 /// whole message.
 pub async fn wait_reason(syncer: &mut Syncer, reason: &str) -> Result<String> {
-    let text = |status: &Value| {
-        status["not_in_sync"]
-            .as_str()
-            .unwrap_or_default()
-            .to_owned()
-    };
+    let text = |status: &Value| status["not_in_sync"].as_str().unwrap_or_default().to_owned();
     let status = syncer.wait_status(reason, PATIENCE, |status| text(status).contains(reason));
     Ok(text(&status.await?))
 }

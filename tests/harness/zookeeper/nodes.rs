@@ -21,19 +21,9 @@ pub enum Kind {
 }
 
 pub fn create(path: &str, data: &str, kind: Kind) -> Request {
-    let op = if matches!(kind, Kind::Container) {
-        19
-    } else {
-        1
-    };
-    let node = Request::new(op)
-        .bytes(path.as_bytes())
-        .bytes(data.as_bytes());
-    node.int(1)
-        .int(ALL_RIGHTS)
-        .bytes(b"world")
-        .bytes(b"anyone")
-        .int(kind as i32)
+    let op = if matches!(kind, Kind::Container) { 19 } else { 1 };
+    let node = Request::new(op).bytes(path.as_bytes()).bytes(data.as_bytes());
+    node.int(1).int(ALL_RIGHTS).bytes(b"world").bytes(b"anyone").int(kind as i32)
 }
 
 pub fn delete(path: &str) -> Request {
@@ -41,18 +31,12 @@ pub fn delete(path: &str) -> Request {
 }
 
 pub fn set(path: &str, data: &str) -> Request {
-    Request::new(5)
-        .bytes(path.as_bytes())
-        .bytes(data.as_bytes())
-        .int(ANY_VERSION)
+    Request::new(5).bytes(path.as_bytes()).bytes(data.as_bytes()).int(ANY_VERSION)
 }
 
 /// Sets the node's ACL so that only this session's user has access.
 pub fn restrict(path: &str) -> Request {
-    let acl = Request::new(7)
-        .bytes(path.as_bytes())
-        .int(1)
-        .int(ALL_RIGHTS);
+    let acl = Request::new(7).bytes(path.as_bytes()).int(1).int(ALL_RIGHTS);
     acl.bytes(b"auth").bytes(b"").int(ANY_VERSION)
 }
 
@@ -94,12 +78,7 @@ impl Nodes {
 
     /// Creates persistent nodes whose data is their path.
     pub async fn add(&mut self, paths: &[&str]) -> Result<()> {
-        self.send(
-            paths
-                .iter()
-                .map(|path| create(path, path, Kind::Persistent)),
-        )
-        .await
+        self.send(paths.iter().map(|path| create(path, path, Kind::Persistent))).await
     }
 
     /// Creates `/dubbo` and the parent nodes for the providers of `services` services.
@@ -108,15 +87,11 @@ impl Nodes {
             (0..services).map(|number| format!("/dubbo/com.example.shop.Service{number}"));
         let directories = directories.flat_map(|service| [service.clone(), service + "/providers"]);
         self.add(&["/dubbo"]).await?;
-        self.send(directories.map(|path| create(&path, "", Kind::Persistent)))
-            .await
+        self.send(directories.map(|path| create(&path, "", Kind::Persistent))).await
     }
 
     pub async fn read(&mut self, aspect: NodePart, path: &str) -> Result<ReadOutcome> {
-        let reply = self
-            .0
-            .call(Request::read(aspect, path.as_bytes(), false))
-            .await?;
+        let reply = self.0.call(Request::read(aspect, path.as_bytes(), false)).await?;
         Ok(reply.outcome(aspect)?)
     }
 
@@ -124,10 +99,7 @@ impl Nodes {
         let ReadOutcome::Children(names) = self.read(NodePart::Children, path).await? else {
             bail!("cannot list {path}");
         };
-        names
-            .iter()
-            .map(|name| Ok(format!("{path}/{}", str::from_utf8(name)?)))
-            .collect()
+        names.iter().map(|name| Ok(format!("{path}/{}", str::from_utf8(name)?))).collect()
     }
 
     /// Reads the data and the children of each node, one request at a time.

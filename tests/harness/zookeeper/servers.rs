@@ -21,12 +21,7 @@ pub fn jars(name: &str) -> Result<String> {
 /// A JVM command tuned for a fast start.
 pub fn java(class_path: &str) -> Command {
     let mut java = Command::new("java");
-    java.args([
-        "-XX:TieredStopAtLevel=1",
-        "-XX:+UseSerialGC",
-        "-XX:-UsePerfData",
-        "-Xmx1g",
-    ]);
+    java.args(["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-XX:-UsePerfData", "-Xmx1g"]);
     java.args(["-cp", class_path]);
     java
 }
@@ -57,13 +52,7 @@ impl ZooKeeper {
              forceSync=no\npreAllocSize=1024\nclientPortAddress=127.0.0.1\n{settings}\n"
         );
         for id in (0..size).filter(|_| size > 1) {
-            writeln!(
-                common,
-                "server.{}=127.0.0.1:{}:{}",
-                id + 1,
-                free_port()?,
-                free_port()?
-            )?;
+            writeln!(common, "server.{}=127.0.0.1:{}:{}", id + 1, free_port()?, free_port()?)?;
         }
         for id in 0..size {
             let home = ensemble.home(id);

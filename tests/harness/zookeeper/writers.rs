@@ -52,24 +52,17 @@ pub async fn three_writers(version: Version, seed: u64, time: Duration) -> Resul
     let mut nodes = zookeeper.client().await?;
     let mut client = shared.client().await?;
     nodes.add(&["/dubbo"]).await?;
-    let everything = WatchOptions::new()
-        .with_all_keys()
-        .with_prev_key()
-        .with_start_revision(1);
+    let everything = WatchOptions::new().with_all_keys().with_prev_key().with_start_revision(1);
     let history = client.watch("", Some(everything)).await?;
     let relay = Relay::to(&zookeeper.connect_string()).await?;
-    let from_zookeeper = stream(&relay.address, &shared)?
-        .stream("z")
-        .args(["--hold-deletions=0s"]);
+    let from_zookeeper = stream(&relay.address, &shared)?.stream("z").args(["--hold-deletions=0s"]);
     let from_etcd = Syncer::builder(&primary, &shared)?.stream("e").args([
         "--shared",
         "--include-prefix",
         PREFIX,
     ]);
-    let mut streams = [
-        from_zookeeper.spawn()?,
-        attach_within(&primary, from_etcd, PATIENCE).await?.0,
-    ];
+    let mut streams =
+        [from_zookeeper.spawn()?, attach_within(&primary, from_etcd, PATIENCE).await?.0];
     let mut writers = Writers {
         random: fastrand::Rng::with_seed(seed),
         nodes,
@@ -133,11 +126,9 @@ impl Writers {
                 self.nodes.send([request]).await?;
             }
             36..52 => drop(primary.put(key, e, None).await?),
-            52..58 => drop(
-                primary
-                    .put(key, e, Some(PutOptions::new().with_lease(self.lease)))
-                    .await?,
-            ),
+            52..58 => {
+                drop(primary.put(key, e, Some(PutOptions::new().with_lease(self.lease))).await?)
+            }
             58..68 => drop(primary.delete(key, None).await?),
             68 => drop(primary.delete(ten_keys, range).await?),
             69 => {
@@ -149,11 +140,7 @@ impl Writers {
                 // other branch.
                 let txn = Txn::new()
                     .when([Compare::value(key, CompareOp::Less, "f")])
-                    .and_then([TxnOp::put(
-                        key,
-                        "",
-                        Some(PutOptions::new().with_ignore_value()),
-                    )])
+                    .and_then([TxnOp::put(key, "", Some(PutOptions::new().with_ignore_value()))])
                     .or_else([TxnOp::put(key, e, None)]);
                 primary.txn(txn).await?;
             }
@@ -176,10 +163,7 @@ impl Writers {
     /// Waits until the keys are correct and no stream has changed one for half a second.
     async fn settle(&mut self) -> Result<()> {
         for _ in 0..10 {
-            eventually("the keys are right", PATIENCE, async || {
-                self.compare().await
-            })
-            .await?;
+            eventually("the keys are right", PATIENCE, async || self.compare().await).await?;
             self.audit().await?;
             sleep(Duration::from_millis(500)).await;
             if self.audit().await? == 0 && self.compare().await.is_ok() {
@@ -193,19 +177,13 @@ impl Writers {
         let found = keys(&self.shared, PREFIX).await?;
         let in_primary = keys(&self.primary, PREFIX).await?;
         for key in (0..NAMES).map(|name| format!("{PREFIX}{name:02}")) {
-            let allowed = match (
-                self.by_hand.get(&key),
-                self.in_zookeeper.get(&key),
-                in_primary.get(&key),
-            ) {
-                (None, z, e) => [z.or(e), e.or(z)],
-                (by_hand, ..) => [by_hand; 2],
-            };
+            let allowed =
+                match (self.by_hand.get(&key), self.in_zookeeper.get(&key), in_primary.get(&key)) {
+                    (None, z, e) => [z.or(e), e.or(z)],
+                    (by_hand, ..) => [by_hand; 2],
+                };
             let found = found.get(&key);
-            ensure!(
-                allowed.contains(&found),
-                "{key} is {found:?}, not one of {allowed:?}"
-            );
+            ensure!(allowed.contains(&found), "{key} is {found:?}, not one of {allowed:?}");
         }
         Ok(())
     }

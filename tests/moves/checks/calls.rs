@@ -36,9 +36,7 @@ impl View {
         Self {
             changes: cluster.store.changes.len(),
             compacted: cluster.store.compacted,
-            alarms: alarms
-                .map(|&(member, kind)| Alarm { member, kind })
-                .collect(),
+            alarms: alarms.map(|&(member, kind)| Alarm { member, kind }).collect(),
             accepts_writes: cluster.accepts_writes(),
         }
     }
@@ -61,34 +59,16 @@ pub(crate) fn apply(process: &Process, site: Site, call: &Call) -> Reply {
     // etcd may revoke other, expired leases while it renews one.
     if call.method != "LeaseKeepAlive" {
         let is_permitted = process.verb.is_none() || process.notes().is_confirmed;
-        require!(
-            world,
-            is_permitted,
-            "the preflight of {process:?} changed a cluster"
-        );
+        require!(world, is_permitted, "the preflight of {process:?} changed a cluster");
         let changes = cluster.lock().store.changes[before.changes..].to_vec();
-        changes
-            .iter()
-            .for_each(|change| changed_key(process, site, change));
+        changes.iter().for_each(|change| changed_key(process, site, change));
         opening::note_chance_to_notice(process);
     }
-    for alarm in after
-        .alarms
-        .iter()
-        .filter(|alarm| !before.alarms.contains(alarm))
-    {
-        require!(
-            world,
-            is_primary,
-            "{process:?} raised an alarm in the standby"
-        );
+    for alarm in after.alarms.iter().filter(|alarm| !before.alarms.contains(alarm)) {
+        require!(world, is_primary, "{process:?} raised an alarm in the standby");
         raised_alarm(process, *alarm);
     }
-    for alarm in before
-        .alarms
-        .iter()
-        .filter(|alarm| !after.alarms.contains(alarm))
-    {
+    for alarm in before.alarms.iter().filter(|alarm| !after.alarms.contains(alarm)) {
         cleared_alarm(process, *alarm, &before);
     }
     if is_primary && before.accepts_writes != after.accepts_writes {
@@ -105,27 +85,15 @@ fn changed_key(process: &Process, site: Site, change: &PbKeyValue) {
     let key = String::from_utf8_lossy(&change.key);
     if let Some(tenant) = tenant_of(&change.key) {
         let is_copy = world.streams().contains(&tenant) && world.serving(tenant) != site;
-        require!(
-            world,
-            is_copy,
-            "{process:?} changed a key that clients use: {key}"
-        );
+        require!(world, is_copy, "{process:?} changed a key that clients use: {key}");
     }
     if world.side(site) == Side::Primary {
-        require!(
-            world,
-            world.history().is_failing_back,
-            "{process:?} wrote to the primary: {key}"
-        );
+        require!(world, world.history().is_failing_back, "{process:?} wrote to the primary: {key}");
         return;
     }
     for stream in world.streams() {
         if change.key == reserved::open_key(stream) {
-            require!(
-                world,
-                change.version > 0,
-                "{process:?} closed the new primary"
-            );
+            require!(world, change.version > 0, "{process:?} closed the new primary");
             if change.version == 1 {
                 opening::check(process, stream);
             }
@@ -133,22 +101,14 @@ fn changed_key(process: &Process, site: Site, change: &PbKeyValue) {
         if change.key == reserved::guard_key(stream) && change.version == 0 {
             let is_standby = |stream: &&str| has_checkpoint(&world.primary(), stream);
             let is_safe = world.streams().iter().any(is_standby);
-            require!(
-                world,
-                is_safe,
-                "the guard was released before the old primary is a standby"
-            );
+            require!(world, is_safe, "the guard was released before the old primary is a standby");
         }
     }
 }
 
 fn raised_alarm(process: &Process, alarm: Alarm) {
     let world = &process.world;
-    world
-        .state()
-        .alarm_owners
-        .entry(alarm.member)
-        .or_insert(process.id);
+    world.state().alarm_owners.entry(alarm.member).or_insert(process.id);
     let history = world.history();
     let is_permitted = match process.verb {
         // Other tenants may still use a primary that only some keys have left.
@@ -157,35 +117,20 @@ fn raised_alarm(process: &Process, alarm: Alarm) {
         Some(_) => history.may_be_frozen(),
         None => history.may_be_frozen() && !history.openings.is_empty(),
     };
-    require!(
-        world,
-        is_permitted,
-        "{process:?} froze the primary without permission"
-    );
+    require!(world, is_permitted, "{process:?} froze the primary without permission");
     let is_rebuilt = history.afterwards == Some(Afterwards::Rebuilt);
     require!(world, !is_rebuilt, "{process:?} froze a rebuilt cluster");
 }
 
 fn cleared_alarm(process: &Process, alarm: Alarm, before: &View) {
     let world = &process.world;
-    require!(
-        world,
-        alarm.member != MEMBER,
-        "{process:?} cleared an alarm of etcd"
-    );
+    require!(world, alarm.member != MEMBER, "{process:?} cleared an alarm of etcd");
     if process.verb == Some(Verb::Switch) {
         let is_own = world.state().alarm_owners.get(&alarm.member) == Some(&process.id);
         // A CORRUPT alarm alone has arrived after its command's rollback.
-        let first = Alarm {
-            kind: AlarmType::Nospace,
-            ..alarm
-        };
+        let first = Alarm { kind: AlarmType::Nospace, ..alarm };
         let is_leftover = !before.alarms.contains(&first);
-        require!(
-            world,
-            is_own || is_leftover,
-            "a switchover cleared another command's alarm"
-        );
+        require!(world, is_own || is_leftover, "a switchover cleared another command's alarm");
     }
 }
 
@@ -201,17 +146,10 @@ fn unfroze(process: &Process) {
     process.notes().has_unfrozen = true;
     history.revived_at = None;
     history.pause = history.pause.or(history.frozen_at.map(|at| at.elapsed()));
-    let is_relied_on = history
-        .openings
-        .values()
-        .any(|opening| opening.relies_on_freeze());
+    let is_relied_on = history.openings.values().any(|opening| opening.relies_on_freeze());
     // On etcd 3.5, freezing again begins with clearing the old alarms.
     let freezes_again = world.scenario.version.starts_with("3.5.")
         && matches!(process.verb, None | Some(Verb::Promote { fence: true, .. }));
     let is_permitted = !is_relied_on || freezes_again || process.is_failback();
-    require!(
-        world,
-        is_permitted,
-        "split brain: {process:?} unfroze a replaced primary"
-    );
+    require!(world, is_permitted, "split brain: {process:?} unfroze a replaced primary");
 }

@@ -12,24 +12,12 @@ pub(super) type TenantKeys = BTreeMap<String, PbKeyValue>;
 
 /// `None` for etcd-syncer's own keys.
 pub(super) fn tenant_of(key: &[u8]) -> Option<&str> {
-    str::from_utf8(key)
-        .ok()?
-        .strip_prefix('/')?
-        .split('/')
-        .next()
+    str::from_utf8(key).ok()?.strip_prefix('/')?.split('/').next()
 }
 
 pub(super) fn of_tenant(keys: &Keys, tenant: &str) -> TenantKeys {
-    let own = keys
-        .values()
-        .filter(|stored| tenant_of(&stored.key) == Some(tenant));
-    own.map(|stored| {
-        (
-            String::from_utf8_lossy(&stored.key).into_owned(),
-            stored.clone(),
-        )
-    })
-    .collect()
+    let own = keys.values().filter(|stored| tenant_of(&stored.key) == Some(tenant));
+    own.map(|stored| (String::from_utf8_lossy(&stored.key).into_owned(), stored.clone())).collect()
 }
 
 pub(super) fn is_lock(key: &str) -> bool {
@@ -41,11 +29,7 @@ pub(super) fn differences(one: &TenantKeys, other: &TenantKeys) -> BTreeSet<Stri
     let differs = |key: &&String| {
         one.get(*key).map(|stored| &stored.value) != other.get(*key).map(|stored| &stored.value)
     };
-    one.keys()
-        .chain(other.keys())
-        .filter(differs)
-        .cloned()
-        .collect()
+    one.keys().chain(other.keys()).filter(differs).cloned().collect()
 }
 
 pub(super) fn has_key(cluster: &Member, key: impl AsRef<[u8]>) -> bool {
@@ -56,10 +40,7 @@ pub(super) fn has_key(cluster: &Member, key: impl AsRef<[u8]>) -> bool {
 pub(super) fn has_checkpoint(cluster: &Member, stream: &str) -> bool {
     let stored = cluster.store.keys.get(&*reserved::checkpoint_key(stream));
     stored.is_some_and(|stored| {
-        matches!(
-            StreamRecord::decode(&stored.value),
-            Ok(StreamRecord::Following(_))
-        )
+        matches!(StreamRecord::decode(&stored.value), Ok(StreamRecord::Following(_)))
     })
 }
 

@@ -19,11 +19,7 @@ use crate::world::World;
 /// Called when the preflight has passed. A client writes to the old primary during the prompt.
 pub(crate) fn confirmed(process: &Process) {
     let world = &process.world;
-    if world
-        .streams()
-        .iter()
-        .any(|stream| has_checkpoint(&world.primary(), stream))
-    {
+    if world.streams().iter().any(|stream| has_checkpoint(&world.primary(), stream)) {
         return;
     }
     if world.scenario.clients_stay && world.state().running_commands == 1 {
@@ -35,12 +31,7 @@ pub(crate) fn confirmed(process: &Process) {
         let has_lease = world.primary().granted_ttl(lock.lease).is_some();
         let is_ignored =
             has_lease && lock.is_held_on_old_primary() && process.verb == Some(Verb::FAILBACK);
-        require!(
-            world,
-            !is_ignored,
-            "a failback ignores the client that holds {}",
-            lock.key
-        );
+        require!(world, !is_ignored, "a failback ignores the client that holds {}", lock.key);
     }
 }
 
@@ -61,86 +52,41 @@ pub(super) fn failed(process: &Process, error: &Fatal) {
         let locks = clients::locks(world);
         let mut stayed = locks.iter().filter(|lock| lock.habit == Habit::Stays);
         let is_named = stayed.any(|lock| error.message.contains(&lock.key));
-        require!(
-            world,
-            is_named,
-            "a failback refuses, and names no client that has stayed"
-        );
-        require!(
-            world,
-            process.verb == Some(Verb::FAILBACK),
-            "a failback ignores --force"
-        );
+        require!(world, is_named, "a failback refuses, and names no client that has stayed");
+        require!(world, process.verb == Some(Verb::FAILBACK), "a failback ignores --force");
         return;
     }
     let history = world.history();
-    require!(
-        world,
-        !history.incidents.is_empty(),
-        "a failback failed without a fault"
-    );
-    let mut lost_calls = history
-        .incidents
-        .iter()
-        .filter(|injected| injected.fault.is_of_network());
+    require!(world, !history.incidents.is_empty(), "a failback failed without a fault");
+    let mut lost_calls = history.incidents.iter().filter(|injected| injected.fault.is_of_network());
     let is_reachable = lost_calls.all(|call| world.side(call.site) == Side::Standby);
     if is_reachable && process.notes().has_unfrozen {
         let old = world.primary();
-        let is_safe = old.is_frozen()
-            || world
-                .streams()
-                .iter()
-                .any(|stream| has_checkpoint(&old, stream));
-        require!(
-            world,
-            is_safe,
-            "split brain: a failed failback leaves the old primary writable"
-        );
+        let is_safe =
+            old.is_frozen() || world.streams().iter().any(|stream| has_checkpoint(&old, stream));
+        require!(world, is_safe, "split brain: a failed failback leaves the old primary writable");
     }
 }
 
 pub(super) fn succeeded(process: &Process, reports: &[RejoinReport]) {
     let world = &process.world;
-    require!(
-        world,
-        reports.len() == world.streams().len(),
-        "a failback omits a stream"
-    );
+    require!(world, reports.len() == world.streams().len(), "a failback omits a stream");
     leaves_only_saved_databases(world);
     let history = world.history();
-    let is_unfrozen = world
-        .primary()
-        .alarms
-        .iter()
-        .all(|(member, _)| *member == MEMBER);
-    require!(
-        world,
-        is_unfrozen || history.has_late_alarm,
-        "rejoined, but with an alarm"
-    );
-    for RejoinReport {
-        stream, revision, ..
-    } in reports
-    {
+    let is_unfrozen = world.primary().alarms.iter().all(|(member, _)| *member == MEMBER);
+    require!(world, is_unfrozen || history.has_late_alarm, "rejoined, but with an alarm");
+    for RejoinReport { stream, revision, .. } in reports {
         if let Some(flaw) = flaw_as_standby(&world.primary(), stream) {
             require!(world, false, "rejoined, but the old primary {flaw}");
         }
         let is_guarded = has_key(&world.standby(), reserved::guard_key(stream));
-        require!(
-            world,
-            !is_guarded,
-            "rejoined, but the guard is not released"
-        );
+        require!(world, !is_guarded, "rejoined, but the guard is not released");
         // An instance of the new direction may have continued already.
         let copy = of_tenant(&world.primary().store.keys, stream);
         let store = &world.standby().store;
         let is_copy_of = |at| differences(&copy, &of_tenant(&store.keys_at(at), stream)).is_empty();
         let is_copy = (revision.0..=store.revision).any(is_copy_of);
-        require!(
-            world,
-            is_copy,
-            "rejoined, but the keys differ from the new primary's"
-        );
+        require!(world, is_copy, "rejoined, but the keys differ from the new primary's");
     }
     if history.incidents.is_empty() {
         let listed = reports
@@ -154,11 +100,7 @@ pub(super) fn succeeded(process: &Process, reports: &[RejoinReport]) {
             "a failback lists the wrong losses: {listed:?}, not {lost:?}"
         );
         let is_needed = reports.iter().any(|report| !report.lost.is_empty());
-        require!(
-            world,
-            is_needed || files(world).is_empty(),
-            "a failback leaves a needless file"
-        );
+        require!(world, is_needed || files(world).is_empty(), "a failback leaves a needless file");
     }
 }
 
@@ -167,32 +109,13 @@ pub(crate) fn end(world: &World) {
     let read = |path| snapshot::read(&std::fs::read(path).unwrap()[..]).unwrap();
     let saved = Vec::from_iter(files(world).into_iter().map(read));
     // Clients never delete these keys.
-    for key in world
-        .history()
-        .lost_keys
-        .iter()
-        .filter(|key| key.contains("/key"))
-    {
-        let is_saved = saved
-            .iter()
-            .any(|database| database.keys.find(key.as_bytes()).is_some());
-        require!(
-            world,
-            is_saved,
-            "a failback overwrote a write without saving it: {key}"
-        );
+    for key in world.history().lost_keys.iter().filter(|key| key.contains("/key")) {
+        let is_saved = saved.iter().any(|database| database.keys.find(key.as_bytes()).is_some());
+        require!(world, is_saved, "a failback overwrote a write without saving it: {key}");
     }
-    for lock in clients::locks(world)
-        .iter()
-        .filter(|lock| lock.is_held_on_old_primary())
-    {
+    for lock in clients::locks(world).iter().filter(|lock| lock.is_held_on_old_primary()) {
         let has_session = world.primary().granted_ttl(lock.lease).is_some();
-        require!(
-            world,
-            !has_session,
-            "a client keeps its lease in the standby: {}",
-            lock.key
-        );
+        require!(world, !has_session, "a client keeps its lease in the standby: {}", lock.key);
     }
 }
 
@@ -204,10 +127,6 @@ fn files(world: &World) -> Vec<PathBuf> {
 fn leaves_only_saved_databases(world: &World) {
     for path in files(world) {
         let name = path.file_name().unwrap().to_string_lossy();
-        require!(
-            world,
-            name.starts_with("old-primary-"),
-            "a failback leaves a file: {name}"
-        );
+        require!(world, name.starts_with("old-primary-"), "a failback leaves a file: {name}");
     }
 }

@@ -25,11 +25,7 @@ fn is_frozen_if_promised(world: &World) {
     if world.streams().iter().any(is_kept_frozen) {
         let primary = world.primary();
         let is_safe = primary.is_frozen() || !primary.is_running;
-        require!(
-            world,
-            is_safe,
-            "split brain: the guard has not frozen the old primary"
-        );
+        require!(world, is_safe, "split brain: the guard has not frozen the old primary");
     }
 }
 
@@ -76,41 +72,21 @@ fn shows_old_primary(world: &World, page: &PromotionPage) {
         Writability::UNVERIFIABLE => expected == OldPrimaryState::Unknown,
         Writability::Unknown(_) => !primary.is_running,
     };
-    require!(
-        world,
-        is_true,
-        "the status wrongly shows {:?}",
-        page.writability
-    );
+    require!(world, is_true, "the status wrongly shows {:?}", page.writability);
     let shown = page.old_primary;
-    require!(
-        world,
-        shown == expected,
-        "the status shows {shown:?} instead of {expected:?}"
-    );
+    require!(world, shown == expected, "the status shows {shown:?} instead of {expected:?}");
 }
 
 fn shows_clients(world: &World, stream: &str, page: &PromotionPage) {
-    for lock in clients::locks(world)
-        .iter()
-        .filter(|lock| lock.stream == stream)
-    {
+    for lock in clients::locks(world).iter().filter(|lock| lock.stream == stream) {
         let key = &lock.key;
         let listed = page.leases.iter().find(|lease| lease.keys.contains(key));
         if lock.habit != Habit::Stays {
-            require!(
-                world,
-                listed.is_none(),
-                "the status lists a client that has left: {key}"
-            );
+            require!(world, listed.is_none(), "the status lists a client that has left: {key}");
         } else if lock.is_held() && lock.ttl.as_secs() == MEDIUM_TTL {
             let has_expired = !has_key(&world.standby(), key);
             let is_true = listed.is_some_and(|lease| lease.has_expired || !has_expired);
-            require!(
-                world,
-                is_true,
-                "the status omits a client or its expiry: {key}"
-            );
+            require!(world, is_true, "the status omits a client or its expiry: {key}");
         }
     }
 }
@@ -123,11 +99,7 @@ pub(crate) fn status_changed(world: &World, name: Name, page: &PromotionPage) {
         let is_quiet = history.commands == [Verb::Switch, Verb::FAILBACK]
             && history.afterwards.is_none()
             && world.scenario.has_no_faults();
-        require!(
-            world,
-            !is_quiet,
-            "the status reports a failback as a split brain"
-        );
+        require!(world, !is_quiet, "the status reports a failback as a split brain");
     }
 }
 
@@ -138,57 +110,31 @@ pub(crate) fn exit(world: &World, name: Name) {
         return;
     }
     let Some(opening) = history.openings.get(name.stream) else {
-        require!(
-            world,
-            !history.incidents.is_empty(),
-            "an instance exited without a reason"
-        );
+        require!(world, !history.incidents.is_empty(), "an instance exited without a reason");
         return;
     };
-    require!(
-        world,
-        !world.scenario.instances_stay,
-        "an instance exited instead of staying"
-    );
+    require!(world, !world.scenario.instances_stay, "an instance exited instead of staying");
     if history.is_primary_replaced() {
         return;
     }
-    let is_recent = history
-        .revived_at
-        .is_some_and(|at| at.elapsed() < reaction_time(world));
+    let is_recent = history.revived_at.is_some_and(|at| at.elapsed() < reaction_time(world));
     let primary = world.primary();
     if (!primary.is_running || is_recent) && !history.must_stay_frozen(name.stream) {
         history.left_unguarded.insert(name.stream);
     }
     if primary.is_running && !is_recent {
-        for lock in clients::locks(world)
-            .iter()
-            .filter(|lock| lock.stream == name.stream)
-        {
+        for lock in clients::locks(world).iter().filter(|lock| lock.stream == name.stream) {
             // After an outage, naming an expired lock is all that the guard can do.
             let is_named = history.were_instances_hindered() && history.has_warned_of(&lock.key);
             let is_abandoned =
                 !is_named && lock.is_held_on_old_primary() && lock.taken_at < opening.at;
-            require!(
-                world,
-                !is_abandoned,
-                "the guard exited while a client holds {}",
-                lock.key
-            );
+            require!(world, !is_abandoned, "the guard exited while a client holds {}", lock.key);
         }
     }
     if history.must_stay_frozen(name.stream) && !is_recent {
-        require!(
-            world,
-            primary.is_frozen(),
-            "the guard exited before the old primary was frozen"
-        );
+        require!(world, primary.is_frozen(), "the guard exited before the old primary was frozen");
         let can_thaw = primary.is_running && primary.version.starts_with("3.5.");
         let is_early = can_thaw && !history.were_instances_hindered();
-        require!(
-            world,
-            !is_early,
-            "the guard exited while a frozen etcd 3.5 runs"
-        );
+        require!(world, !is_early, "the guard exited while a frozen etcd 3.5 runs");
     }
 }

@@ -39,12 +39,7 @@ pub(super) fn were_renewed_by(process: &Process) {
     }
     for lock in clients::locks(world) {
         let has_expired = expired_at(world, &lock).is_some();
-        require!(
-            world,
-            !has_expired,
-            "a lock expired while {process:?} ran: {}",
-            lock.key
-        );
+        require!(world, !has_expired, "a lock expired while {process:?} ran: {}", lock.key);
     }
 }
 
@@ -75,9 +70,7 @@ fn missing_lock(world: &World, lock: &Lock) {
     };
     let key = &lock.key;
     // From then on, another client can take the lock in the new primary.
-    let free_at = expired_at(world, lock)
-        .unwrap_or(opening.at)
-        .max(opening.at);
+    let free_at = expired_at(world, lock).unwrap_or(opening.at).max(opening.at);
     // The client was not using the old primary while the guard could have seen it.
     let is_late = lock.taken_at > opening.at
         || lock.habit == Habit::Stays && history.left_unguarded.contains(lock.stream);
@@ -92,23 +85,17 @@ fn missing_lock(world: &World, lock: &Lock) {
     let is_bridged = history.afterwards == Some(Afterwards::Unreachable)
         && history.incidents.len() == 1
         && lock.ttl.as_secs() == MEDIUM_TTL;
-    require!(
-        world,
-        !(is_bridged && lock.is_held()),
-        "a lock expired in a short outage: {key}"
-    );
+    require!(world, !(is_bridged && lock.is_held()), "a lock expired in a short outage: {key}");
     if free_at + GRACE >= lock.held_until.min(Instant::now()) {
         return;
     }
     // `guard::exit` has checked that the instances were entitled to exit.
     let is_unseen = is_late && instances::boards(world, lock.stream).is_empty();
     // No process ran when the lock expired, and the primary stopped before one could see a renewal.
-    let had_no_witness = history
-        .incidents
-        .iter()
-        .any(|injected| injected.fault == Fault::LosePrimary)
-        && free_at <= boots_at
-        && lock.held_until <= boots_at + 2 * lock.ttl;
+    let had_no_witness =
+        history.incidents.iter().any(|injected| injected.fault == Fault::LosePrimary)
+            && free_at <= boots_at
+            && lock.held_until <= boots_at + 2 * lock.ttl;
     let is_named = history.has_warned_of(key);
     require!(
         world,

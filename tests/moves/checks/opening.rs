@@ -24,10 +24,7 @@ pub(super) fn note_query(process: &Process) {
     if process.verb == Some(Verb::Switch) {
         note_chance_to_notice(process);
     } else if process.world.primary().accepts_writes() {
-        process
-            .notes()
-            .saw_writes_at
-            .get_or_insert_with(Instant::now);
+        process.notes().saw_writes_at.get_or_insert_with(Instant::now);
     }
 }
 
@@ -37,26 +34,14 @@ pub(super) fn check(process: &Process, stream: &'static str) {
     let is_forced = matches!(verb, Verb::Promote { force: true, .. });
     let is_split = world.primary().accepts_writes();
     // The streams of one command share its last query.
-    let sibling = world
-        .history()
-        .openings
-        .values()
-        .find(|recorded| recorded.process == process.id)
-        .cloned();
+    let sibling =
+        world.history().openings.values().find(|recorded| recorded.process == process.id).cloned();
     let is_blind = match sibling {
         Some(sibling) => sibling.is_blind || is_split,
         None => is_split && could_not_know(process),
     };
-    require!(
-        world,
-        !is_split || is_forced || is_blind,
-        "split brain: {verb:?} opened the standby"
-    );
-    require!(
-        world,
-        hook::runs(process).is_empty(),
-        "the hook ran before the opening"
-    );
+    require!(world, !is_split || is_forced || is_blind, "split brain: {verb:?} opened the standby");
+    require!(world, hook::runs(process).is_empty(), "the hook ran before the opening");
     let primary_revision = world.primary().store.revision;
     let opening = Opening {
         at: Instant::now(),
@@ -82,9 +67,7 @@ fn could_not_know(process: &Process) -> bool {
     let last_chance = notes.could_notice_writes_at.unwrap_or(process.started);
     // A query in the background cannot stop an opening that is already on its way.
     let reaction = Duration::from_millis(500 + 10 * process.world.scenario.delay);
-    let has_ignored_it = notes
-        .saw_writes_at
-        .is_some_and(|at| at.elapsed() > reaction)
+    let has_ignored_it = notes.saw_writes_at.is_some_and(|at| at.elapsed() > reaction)
         && !process.killed.is_cancelled();
     let has_just_returned =
         !has_ignored_it && history.revived_at.is_some_and(|at| at > last_chance);
@@ -114,12 +97,7 @@ fn locks_have_their_leases(world: &World, stream: &str) {
             let lease = standby.store.keys[lock.key.as_bytes()].lease;
             let ttl = standby.granted_ttl(lease).map(i64::unsigned_abs);
             let is_same = lease == lock.lease && ttl == Some(lock.ttl.as_secs());
-            require!(
-                world,
-                is_same,
-                "a lock has another lease or TTL: {}",
-                lock.key
-            );
+            require!(world, is_same, "a lock has another lease or TTL: {}", lock.key);
         }
     }
 }

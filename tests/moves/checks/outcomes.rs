@@ -22,11 +22,7 @@ const ROLLBACK_MAX: Duration = Duration::from_secs(30);
 pub(crate) fn check(process: &Process, outcome: &Outcome, was_alone: bool) {
     let world = &process.world;
     let is_early = !world.are_all_open() && !hook::runs(process).is_empty();
-    require!(
-        world,
-        !is_early,
-        "the hook ran, but the standby is not open"
-    );
+    require!(world, !is_early, "the hook ran, but the standby is not open");
     match outcome {
         Outcome::Moved(all) => reports::check(process, all),
         _ if !was_alone => {}
@@ -48,26 +44,14 @@ fn has_reason_to_fail(process: &Process) {
         && world.primary().accepts_writes();
     if world.history().incidents.is_empty() {
         require!(world, must_refuse, "{process:?} failed without a fault");
-        require!(
-            world,
-            !process.notes().is_confirmed,
-            "the preflight missed a healthy primary"
-        );
+        require!(world, !process.notes().is_confirmed, "the preflight missed a healthy primary");
     }
 }
 
 fn is_unfrozen(world: &World) {
     let has_no_alarm = world.primary().alarms.is_empty() || world.history().has_late_alarm;
-    require!(
-        world,
-        has_no_alarm,
-        "reported as unfrozen, but the primary has an alarm"
-    );
-    require!(
-        world,
-        !world.is_any_open(),
-        "reported as unfrozen, but the standby is open"
-    );
+    require!(world, has_no_alarm, "reported as unfrozen, but the primary has an alarm");
+    require!(world, !world.is_any_open(), "reported as unfrozen, but the standby is open");
 }
 
 fn is_rolled_back(world: &World) {
@@ -99,9 +83,8 @@ fn aftermath(process: &Process, error: &Fatal) {
         None => {
             let owners = world.state().alarm_owners.clone();
             let alarms = world.primary().alarms.clone();
-            let has_frozen = alarms
-                .iter()
-                .any(|(member, _)| owners.get(member) == Some(&process.id));
+            let has_frozen =
+                alarms.iter().any(|(member, _)| owners.get(member) == Some(&process.id));
             let is_stranded = has_frozen && !world.is_any_open();
             require!(
                 world,

@@ -15,28 +15,16 @@ const RESUMES_WITHIN: Duration = Duration::from_secs(17);
 
 /// Called when no fault is in effect.
 pub(crate) async fn resumes(world: &World) {
-    require!(
-        world,
-        world.primary().alarms.is_empty(),
-        "the primary is left with an alarm"
-    );
+    require!(world, world.primary().alarms.is_empty(), "the primary is left with an alarm");
     clients::write_to_all_streams(world);
     let calls = Duration::from_millis(100 * world.scenario.delay);
     let deadline = Instant::now() + RESUMES_WITHIN + calls;
     while !unreplicated(world).is_empty() && Instant::now() < deadline {
         sleep(Duration::from_millis(200)).await;
     }
-    require!(
-        world,
-        world.standby().alarms.is_empty(),
-        "the standby is left with an alarm"
-    );
+    require!(world, world.standby().alarms.is_empty(), "the standby is left with an alarm");
     let keys = unreplicated(world);
-    require!(
-        world,
-        keys.is_empty(),
-        "replication has not resumed: {keys:?}"
-    );
+    require!(world, keys.is_empty(), "replication has not resumed: {keys:?}");
     for stream in world.streams() {
         if let Some(flaw) = flaw_as_standby(&world.standby(), stream) {
             require!(world, false, "in the end, the standby {flaw}");

@@ -29,9 +29,7 @@ fn raise(world: &World, site: Site, alarms: &[AlarmType]) {
     let other = ClusterId(world.cluster(site.other()).cluster_id);
     let member = freeze::member(other, STREAM, 1);
     for alarm in alarms {
-        world
-            .cluster(site)
-            .alarm(AlarmAction::Activate, member.0, *alarm);
+        world.cluster(site).alarm(AlarmAction::Activate, member.0, *alarm);
     }
 }
 

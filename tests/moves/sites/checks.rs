@@ -88,13 +88,7 @@ pub(super) fn apply(process: &Process, site: Site, call: &Call) -> Reply {
         state.chosen = site.other();
         state.chosen_at = Instant::now();
     }
-    let is_overwritten = is_chosen
-        && is_written
-        && order
-            == Order {
-                verb: Verb::Rejoin,
-                to: site,
-            };
+    let is_overwritten = is_chosen && is_written && order == Order { verb: Verb::Rejoin, to: site };
     require!(world, !is_overwritten, "a rejoin wrote to the chosen site");
     let ends_guard = before.has_guard && !after.has_guard && order.verb == Verb::Rejoin;
     require!(
@@ -107,22 +101,14 @@ pub(super) fn apply(process: &Process, site: Site, call: &Call) -> Reply {
         see(world, site.other()).learner.map(|urls| urls.len())
             >= before.learner.as_ref().map(Vec::len)
     };
-    require!(
-        world,
-        !is_removed || has_moved(),
-        "a rejoin removed the only list of the instances"
-    );
+    require!(world, !is_removed || has_moved(), "a rejoin removed the only list of the instances");
     reply
 }
 
 /// A hook has run, or would have. Another operator may have chosen again during the command.
 pub(super) fn clients_were_sent(world: &World, to: Site, confirmed_at: Instant) {
     let is_outdated = world.state().chosen_at > confirmed_at;
-    require!(
-        world,
-        world.chosen() == to || is_outdated,
-        "a hook abandoned the chosen site"
-    );
+    require!(world, world.chosen() == to || is_outdated, "a hook abandoned the chosen site");
 }
 
 pub(super) async fn eventually(holds: impl Fn() -> bool) -> bool {
@@ -140,9 +126,7 @@ pub(super) async fn status_is_true(world: &World) {
     if is_standby_at(&world.cluster(other), other) {
         return;
     }
-    let is_readable = [chosen, other]
-        .iter()
-        .all(|site| world.cluster(*site).is_running);
+    let is_readable = [chosen, other].iter().all(|site| world.cluster(*site).is_running);
     let is_moving = is_standby_at(&world.cluster(chosen), chosen);
     let is_true = |page: &Page| {
         let stale = world.cluster(other);
@@ -159,11 +143,7 @@ pub(super) async fn status_is_true(world: &World) {
     let is_reported =
         eventually(|| !pages(world).is_empty() && pages(world).iter().all(is_true)).await;
     let verdicts = Vec::from_iter(pages(world).into_iter().map(|page| page.verdict.state));
-    require!(
-        world,
-        is_reported,
-        "without a standby, the status is {verdicts:?}"
-    );
+    require!(world, is_reported, "without a standby, the status is {verdicts:?}");
 }
 
 /// True if a write to the chosen site reaches the other one, and the instances say so.
@@ -175,17 +155,9 @@ pub(super) async fn is_protected(world: &World) -> bool {
     }
     let keys = |site| {
         let cluster = world.cluster(site);
-        let keys = cluster
-            .store
-            .keys
-            .values()
-            .filter(|stored| stored.key.starts_with(b"/"));
+        let keys = cluster.store.keys.values().filter(|stored| stored.key.starts_with(b"/"));
         Vec::from_iter(keys.map(|stored| [stored.key.clone(), stored.value.clone()]))
     };
-    let is_in_sync = || {
-        pages(world)
-            .iter()
-            .any(|page| page.verdict.state == State::InSync)
-    };
+    let is_in_sync = || pages(world).iter().any(|page| page.verdict.state == State::InSync);
     eventually(|| keys(chosen) == keys(chosen.other()) && is_in_sync()).await
 }

@@ -46,21 +46,14 @@ impl Verb {
     }
 
     pub(super) fn moves_clients(self) -> bool {
-        matches!(
-            self,
-            Self::Switch | Self::Promote | Self::Force | Self::AcceptLoss | Self::AsIs
-        )
+        matches!(self, Self::Switch | Self::Promote | Self::Force | Self::AcceptLoss | Self::AsIs)
     }
 }
 
 impl Order {
     /// The site that the operator wants as the primary.
     pub(super) fn primary(self) -> Site {
-        if self.verb.moves_clients() {
-            self.to
-        } else {
-            self.to.other()
-        }
+        if self.verb.moves_clients() { self.to } else { self.to.other() }
     }
 
     fn parse(command: &Command) -> Self {
@@ -75,18 +68,11 @@ impl Order {
             ["promote", "--as-is", _] => Verb::AsIs,
             _ => panic!("unknown advice: {command}"),
         };
-        verb.to(BOTH
-            .into_iter()
-            .find(|site| words.last().unwrap().ends_with(name(*site)))
-            .unwrap())
+        verb.to(BOTH.into_iter().find(|site| words.last().unwrap().ends_with(name(*site))).unwrap())
     }
 
     fn process(self, world: &Arc<World>) -> Process {
-        Process {
-            world: Arc::clone(world),
-            order: Some(self),
-            killed: CancellationToken::new(),
-        }
+        Process { world: Arc::clone(world), order: Some(self), killed: CancellationToken::new() }
     }
 
     /// Returns true on success. The operator confirms after `hesitation`.
@@ -112,9 +98,7 @@ impl Order {
     }
 
     fn hook_file(self, world: &World) -> std::path::PathBuf {
-        world
-            .directory
-            .join(format!("{:?}-{}", self.verb, name(self.to)))
+        world.directory.join(format!("{:?}-{}", self.verb, name(self.to)))
     }
 
     async fn execute(self, process: &Process, hesitation: Duration) -> Result<(), Fatal> {
@@ -170,21 +154,15 @@ impl Order {
         let mut clusters = Clusters::of_standby(config.standby.unwrap(), STREAM.to_owned());
         clusters.primary = config.primary;
         clusters.clock = time_of_day(world.started, world.state().skipped);
-        clusters.force = matches!(
-            self.verb,
-            Verb::Switch | Verb::Abort | Verb::Force | Verb::AcceptLoss
-        );
+        clusters.force =
+            matches!(self.verb, Verb::Switch | Verb::Abort | Verb::Force | Verb::AcceptLoss);
         clusters.recovery.accepts_loss = self.verb == Verb::AcceptLoss;
         clusters.handover.fences_primary = !matches!(self.verb, Verb::Switch | Verb::Abort);
         clusters.handover.on_open = world.has_hooks.then(|| Hook {
             command: format!(": > '{}'", self.hook_file(world).display()),
             timeout: Duration::from_secs(10),
         });
-        clusters.margins = Margins {
-            entries: 1,
-            unseen_revisions: 5,
-            later_revisions: 1,
-        };
+        clusters.margins = Margins { entries: 1, unseen_revisions: 5, later_revisions: 1 };
         clusters
     }
 }

@@ -38,10 +38,7 @@ fn delete_all_keys(world: &World, site: Site) {
         range_end: Bytes::from_static(&[0]),
         ..DeleteRangeRequest::default()
     }));
-    let txn = TxnRequest {
-        success: vec![RequestOp { request }],
-        ..TxnRequest::default()
-    };
+    let txn = TxnRequest { success: vec![RequestOp { request }], ..TxnRequest::default() };
     cluster.txn(&txn).unwrap();
     for _ in 0..5 {
         cluster.put("/later", "", 0).unwrap();

@@ -116,14 +116,8 @@ impl Network for Process {
     }
 
     fn connect(&self, endpoint: &str) -> GrpcService {
-        let site = BOTH
-            .into_iter()
-            .find(|site| site.url() == endpoint)
-            .unwrap();
-        let link = Link {
-            process: self.clone(),
-            site,
-        };
+        let site = BOTH.into_iter().find(|site| site.url() == endpoint).unwrap();
+        let link = Link { process: self.clone(), site };
         grpc::service(self.world.clusters[site as usize].clone(), Arc::new(link))
     }
 }
@@ -140,10 +134,7 @@ impl Link {
     fn next_fault(&self) -> Option<Fault> {
         let hits_instance = self.process.order.is_none();
         let mut state = self.process.world.state();
-        let next = state
-            .faults
-            .front_mut()
-            .filter(|next| next.hits_instance == hits_instance)?;
+        let next = state.faults.front_mut().filter(|next| next.hits_instance == hits_instance)?;
         if next.after > 0 {
             next.after -= 1;
             return None;
@@ -152,11 +143,7 @@ impl Link {
         let mut until = Instant::now() + LATE_BY;
         if fault == Fault::CutOff {
             until = Instant::now() + CUT_FOR;
-            state.cuts.push(Cut {
-                site: self.site,
-                hits_instance,
-                until,
-            });
+            state.cuts.push(Cut { site: self.site, hits_instance, until });
         }
         state.healed_at = state.healed_at.max(until);
         Some(fault)

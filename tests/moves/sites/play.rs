@@ -37,11 +37,7 @@ impl<'a> Play<'a> {
             is_attached && checks::is_protected(world).await,
             "replication does not start"
         );
-        Self {
-            world,
-            rng: Rng::with_seed(world.seed),
-            backups: Vec::new(),
-        }
+        Self { world, rng: Rng::with_seed(world.seed), backups: Vec::new() }
     }
 
     pub(super) async fn random_moves(&mut self) {
@@ -70,13 +66,7 @@ impl<'a> Play<'a> {
         let from = self.world.chosen();
         let verb = pick(
             &mut self.rng,
-            &[
-                Verb::Switch,
-                Verb::Switch,
-                Verb::Promote,
-                Verb::Promote,
-                Verb::Force,
-            ],
+            &[Verb::Switch, Verb::Switch, Verb::Promote, Verb::Promote, Verb::Force],
         );
         if verb == Verb::Promote {
             tracing::info!("{from:?} is lost");
@@ -87,14 +77,8 @@ impl<'a> Play<'a> {
 
     /// Any command in any direction, as from the shell's history.
     fn any_order(&mut self) -> Order {
-        let verbs = [
-            Verb::Switch,
-            Verb::Promote,
-            Verb::Force,
-            Verb::AsIs,
-            Verb::Abort,
-            Verb::Rejoin,
-        ];
+        let verbs =
+            [Verb::Switch, Verb::Promote, Verb::Force, Verb::AsIs, Verb::Abort, Verb::Rejoin];
         pick(&mut self.rng, &verbs).to(pick(&mut self.rng, &BOTH))
     }
 
@@ -152,26 +136,18 @@ impl<'a> Play<'a> {
                 && !is_standby_at(&cluster, site)
             {
                 cluster
-                    .put(
-                        &format!("/{}", self.rng.u8(..4)),
-                        &self.rng.u32(..).to_string(),
-                        0,
-                    )
+                    .put(&format!("/{}", self.rng.u8(..4)), &self.rng.u32(..).to_string(), 0)
                     .unwrap();
             }
         }
     }
 
     fn take_backups(&mut self) {
-        self.backups
-            .extend(BOTH.map(|site| self.world.cluster(site).clone()));
+        self.backups.extend(BOTH.map(|site| self.world.cluster(site).clone()));
     }
 
     fn start_sites(&self) {
-        for site in BOTH
-            .into_iter()
-            .filter(|site| !self.world.cluster(*site).is_running)
-        {
+        for site in BOTH.into_iter().filter(|site| !self.world.cluster(*site).is_running) {
             tracing::info!("{site:?} returns");
             self.world.cluster(site).start();
         }
@@ -189,9 +165,7 @@ impl<'a> Play<'a> {
     async fn accident(&mut self, site: Site) {
         self.heal().await;
         let world = self.world;
-        let backup = self
-            .backups
-            .get(self.rng.usize(..self.backups.len() * 3 / 2));
+        let backup = self.backups.get(self.rng.usize(..self.backups.len() * 3 / 2));
         let other = world.cluster(site.other());
         let is_unaware = !other.is_frozen() && !is_standby_at(&other, site.other());
         let would_win = backup.is_some_and(|backup| is_standby_at(backup, site))
@@ -202,10 +176,7 @@ impl<'a> Play<'a> {
         }
         world.state().has_rejoined = false;
         world.state().damaged = Some(site);
-        tracing::info!(
-            "ACCIDENT: {site:?} gets {:x?}",
-            backup.map(|backup| backup.cluster_id)
-        );
+        tracing::info!("ACCIDENT: {site:?} gets {:x?}", backup.map(|backup| backup.cluster_id));
         match backup {
             Some(backup) => world.cluster(site).restore(backup),
             None => world.cluster(site).rebuild(),

@@ -31,10 +31,7 @@ pub(super) fn reboot(world: &World) {
 
 pub(super) fn pages(world: &World) -> Vec<Page> {
     let instances = &world.state().instances;
-    instances
-        .iter()
-        .map(|current| Page::of(current.borrow().board(), Instant::now()))
-        .collect()
+    instances.iter().map(|current| Page::of(current.borrow().board(), Instant::now())).collect()
 }
 
 async fn supervise(world: &Arc<World>, number: usize) {
@@ -45,17 +42,13 @@ async fn supervise(world: &Arc<World>, number: usize) {
             killed: world.state().power.child_token(),
         };
         let data_dir = world.directory.join(format!("instance{number}"));
-        let mut directions = BOTH.map(|standby| Config {
-            data_dir: data_dir.clone(),
-            ..process.config(standby)
-        });
+        let mut directions =
+            BOTH.map(|standby| Config { data_dir: data_dir.clone(), ..process.config(standby) });
         // The order of the sites in the file means nothing.
         directions.rotate_left((world.seed as usize + number) % 2);
         let [config, reverse] = directions;
-        let control = Control::new(board_for(
-            &config,
-            &Board::new(STREAM, String::new(), Vec::new()),
-        ));
+        let control =
+            Control::new(board_for(&config, &Board::new(STREAM, String::new(), Vec::new())));
         let current = Current::new(Arc::clone(&control));
         world.state().instances.push(current.clone());
         let env = Context::new(config, control, CancellationToken::new());
@@ -66,10 +59,7 @@ async fn supervise(world: &Arc<World>, number: usize) {
         let exit = process.killed.run_until_cancelled(following).await;
         require!(world, exit.is_none(), "the service has exited: {exit:?}");
         shutdown.cancel();
-        world
-            .state()
-            .instances
-            .retain(|other| !other.same_channel(&current));
+        world.state().instances.retain(|other| !other.same_channel(&current));
         sleep(RESTART_AFTER).await;
     }
 }

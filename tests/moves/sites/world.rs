@@ -53,11 +53,7 @@ pub(super) struct State {
 impl World {
     pub(super) fn new(seed: u64, directory: PathBuf, has_hooks: bool) -> Arc<Self> {
         let started = Instant::now();
-        let version = if seed.is_multiple_of(3) {
-            "3.5.33"
-        } else {
-            "3.6.14"
-        };
+        let version = if seed.is_multiple_of(3) { "3.5.33" } else { "3.6.14" };
         let state = State {
             chosen: Site::A,
             chosen_at: started,
@@ -108,9 +104,6 @@ pub(super) fn is_standby_at(cluster: &Member, site: Site) -> bool {
     let record = cluster.value(&reserved::checkpoint_key(STREAM));
     let record = record.map(|bytes| StreamRecord::decode(&bytes).unwrap());
     cluster.value(&reserved::site_key(STREAM)) == Some(name(site).into())
-        && record.is_some_and(|record| {
-            !record
-                .promotion()
-                .is_some_and(|promotion| promotion.is_open())
-        })
+        && record
+            .is_some_and(|record| !record.promotion().is_some_and(|promotion| promotion.is_open()))
 }

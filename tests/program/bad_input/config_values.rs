@@ -21,16 +21,9 @@ pub(super) async fn config(
     let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
     let printed = text(&output.stdout);
     let message = text(&output.stderr);
-    ensure!(
-        !format!("{printed}{message}").contains("hunter2"),
-        "{output:?}"
-    );
+    ensure!(!format!("{printed}{message}").contains("hunter2"), "{output:?}");
     ensure!(matches!(output.status.code(), Some(0 | 64)), "{output:?}");
-    Ok(if output.status.success() {
-        Ok(printed)
-    } else {
-        Err(last_error(&message))
-    })
+    Ok(if output.status.success() { Ok(printed) } else { Err(last_error(&message)) })
 }
 
 pub(super) fn accepted(outcome: Result<String, String>) -> Result<String> {
@@ -45,16 +38,10 @@ pub(super) fn values(printed: &str) -> Vec<&str> {
 
 /// Passes one value as a flag, as a variable, and in line 1 of the file, and returns each outcome.
 async fn everywhere(name: &str, value: &str) -> Result<[Result<String, String>; 3]> {
-    let required = [
-        "primary-peer-urls",
-        "listen-peer-url",
-        "advertise-peer-url",
-        "standby-endpoints",
-    ];
+    let required =
+        ["primary-peer-urls", "listen-peer-url", "advertise-peer-url", "standby-endpoints"];
     let others = required.into_iter().filter(|other| *other != name);
-    let rest: String = others
-        .flat_map(|option| [option, ": http://127.0.0.1:1\n"])
-        .collect();
+    let rest: String = others.flat_map(|option| [option, ": http://127.0.0.1:1\n"]).collect();
     let variable = format!("ETCD_SYNCER_{}", name.replace('-', "_").to_uppercase());
     Ok([
         config(&rest, &[&format!("--{name}={value}")], &[]).await?,
@@ -77,21 +64,14 @@ async fn common_spellings_of_values_are_accepted() -> Result<()> {
         ("log-format", "JSON", "json"),
         ("primary-peer-urls", "http://a:1 http://b:2,", both),
         ("standby-endpoints", "a:1\n  b:2\n", both),
-        (
-            "advertise-peer-url",
-            "HTTP://HOST:2380/",
-            "http://host:2380",
-        ),
+        ("advertise-peer-url", "HTTP://HOST:2380/", "http://host:2380"),
         ("data-dir", "~/x", "/home/me/x"),
         ("capture", "~x/~", "~x/~"),
     ] {
         for outcome in everywhere(name, input).await? {
             let printed = accepted(outcome)?;
             let expected = format!("{name}: {expected}");
-            ensure!(
-                values(&printed).contains(&&*expected),
-                "{expected}\n{printed}"
-            );
+            ensure!(values(&printed).contains(&&*expected), "{expected}\n{printed}");
         }
     }
     Ok(())
@@ -159,17 +139,11 @@ async fn only_a_misspelt_variable_is_refused() -> Result<()> {
     let from_project = "STANDBY_LEASE_TTL KEEP REWRITE COMMIT TEST_KEYS ETCD_3_6";
     // `STREAMS` resembles `STREAM`, but a script may use it for itself and pass `--stream`.
     let names = [from_kubernetes, from_project, "VERSION OPTS STREAMS"];
-    let names: Vec<String> = names
-        .iter()
-        .flat_map(|text| text.split(' '))
-        .map(full)
-        .collect();
+    let names: Vec<String> = names.iter().flat_map(|text| text.split(' ')).map(full).collect();
     let envs: Vec<_> = names.iter().map(|name| (name.as_str(), "x")).collect();
     let printed = accepted(config(SAMPLE, &["--stream=x"], &envs).await?)?;
-    let notes: Vec<&str> = printed
-        .lines()
-        .filter(|line| line.contains("ETCD_SYNCER_OPTS"))
-        .collect();
+    let notes: Vec<&str> =
+        printed.lines().filter(|line| line.contains("ETCD_SYNCER_OPTS")).collect();
     ensure!(!notes.is_empty(), "{printed}");
     assert_wording_and_numbers("config-unknown-variable", &notes.join("\n"));
     Ok(())
@@ -187,12 +161,8 @@ async fn sample_config_is_read_alike_in_any_encoding_or_line_ending() -> Result<
         SAMPLE.replace('\n', "\r").into(),
         SAMPLE.replace('\n', " \t\n\n").into(),
         SAMPLE.replace(":2379\n", ":2379,\n").into(),
-        SAMPLE
-            .replace("lib/etcd-syncer\n", "lib/etcd-syncer\u{a0}\n")
-            .into(),
-        SAMPLE
-            .replace("batch-ops-max: 1000", "\"batch-ops-max\" : '1000'")
-            .into(),
+        SAMPLE.replace("lib/etcd-syncer\n", "lib/etcd-syncer\u{a0}\n").into(),
+        SAMPLE.replace("batch-ops-max: 1000", "\"batch-ops-max\" : '1000'").into(),
         // The output of `config` must itself be a valid configuration file.
         plain.clone().into(),
     ];
@@ -229,10 +199,7 @@ async fn config_file_error_is_reported_with_its_line() -> Result<()> {
 
 #[tokio::test]
 async fn config_prints_the_source_of_each_setting() -> Result<()> {
-    let envs = [
-        ("ETCD_SYNCER_LOCK_TTL", "7s"),
-        ("ETCD_SYNCER_STANDBY_PASSWORD", "hunter2"),
-    ];
+    let envs = [("ETCD_SYNCER_LOCK_TTL", "7s"), ("ETCD_SYNCER_STANDBY_PASSWORD", "hunter2")];
     let file = "capture: /c\nstream: other\nlock-ttl: 5s\nadvertise-peer-url: http://c:2390\n\
                 primary-endpoints: http://a:2379\nstandby-endpoints: http://b:2379\n";
     let printed = accepted(config(file, &["--stream=s"], &envs).await?)?;
@@ -250,11 +217,6 @@ async fn config_prints_the_source_of_each_setting() -> Result<()> {
     let capture = serde_json::json!({
         "name": "capture", "value": "/c", "source": "file", "file": "s.yaml", "line": 1
     });
-    ensure!(
-        report["settings"]
-            .as_array()
-            .is_some_and(|all| all.contains(&capture)),
-        "{report}"
-    );
+    ensure!(report["settings"].as_array().is_some_and(|all| all.contains(&capture)), "{report}");
     Ok(())
 }

@@ -36,15 +36,9 @@ async fn assert_hidden(
     let numbers = format!("{:?}", &SECRET.as_bytes()[..6]);
     let numbers = numbers.trim_matches(['[', ']']);
     for secret in [&SECRET[..6], numbers, "Y0bmFyeW"] {
-        ensure!(
-            !printed.contains(secret),
-            "{args:?} {envs:?} shows a secret: {printed}"
-        );
+        ensure!(!printed.contains(secret), "{args:?} {envs:?} shows a secret: {printed}");
     }
-    ensure!(
-        printed.contains(fact),
-        "{args:?} {envs:?} does not print {fact:?}: {printed}"
-    );
+    ensure!(printed.contains(fact), "{args:?} {envs:?} does not print {fact:?}: {printed}");
     Ok(last_error(&printed))
 }
 
@@ -103,11 +97,7 @@ async fn a_malformed_key_or_certificate_is_not_quoted() -> Result<()> {
     let directory = directory.path();
     let ca = Authority::new("a CA")?;
     ca.write(&directory.join("ca.crt"))?;
-    let good = ca.issue(
-        &CertificateSpec::new(LEARNER, &["127.0.0.1"]),
-        directory,
-        "good",
-    )?;
+    let good = ca.issue(&CertificateSpec::new(LEARNER, &["127.0.0.1"]), directory, "good")?;
     let cert = good.cert.display();
     let key = good.key.display();
     for (number, text) in malformed().iter().enumerate() {
@@ -126,10 +116,8 @@ async fn a_malformed_key_or_certificate_is_not_quoted() -> Result<()> {
                 }
                 let mut passed = good.clone();
                 passed[place] = format!("{option}=bad.pem");
-                let mut args: Vec<&str> = RUN
-                    .into_iter()
-                    .filter(|a| !is_same_option(a, url))
-                    .collect();
+                let mut args: Vec<&str> =
+                    RUN.into_iter().filter(|a| !is_same_option(a, url)).collect();
                 args.extend([STANDBY].into_iter().filter(|a| !is_same_option(a, url)));
                 args.push(url);
                 args.extend(passed.iter().map(String::as_str));
@@ -139,10 +127,7 @@ async fn a_malformed_key_or_certificate_is_not_quoted() -> Result<()> {
         }
         let crl = [&RUN[..1], &RUN[2..], &[STANDBY, LINKS[0][0]]].concat();
         let more = ["--peer-trusted-ca-file=ca.crt", "--peer-crl-file=bad.pem"];
-        let pair = [
-            format!("--peer-cert-file={cert}"),
-            format!("--peer-key-file={key}"),
-        ];
+        let pair = [format!("--peer-cert-file={cert}"), format!("--peer-key-file={key}")];
         let pair = pair.iter().map(String::as_str);
         let args: Vec<&str> = crl.into_iter().chain(more).chain(pair).collect();
         assert_hidden(directory, &args, &[], "--peer-crl-file bad.pem: ").await?;
@@ -165,10 +150,7 @@ async fn a_key_or_password_in_place_of_its_file_is_not_shown() -> Result<()> {
     let protected = [&RUN[..], &[LINKS[1][0], "--standby-cacert=ca.crt"]].concat();
     let mut errors = String::new();
     for (variable, option) in [
-        (
-            "ETCD_SYNCER_STANDBY_PASSWORD_FILE",
-            "--standby-password-file",
-        ),
+        ("ETCD_SYNCER_STANDBY_PASSWORD_FILE", "--standby-password-file"),
         ("ETCD_SYNCER_CONFIG", "config"),
     ] {
         for value in [SECRET, &body, &format!("{SECRET}/{SECRET}"), &pem] {
@@ -176,10 +158,7 @@ async fn a_key_or_password_in_place_of_its_file_is_not_shown() -> Result<()> {
         }
     }
     for value in [SECRET, &body, &pem] {
-        let envs = [
-            ("ETCD_SYNCER_STANDBY_CERT", "x"),
-            ("ETCD_SYNCER_STANDBY_KEY", value),
-        ];
+        let envs = [("ETCD_SYNCER_STANDBY_CERT", "x"), ("ETCD_SYNCER_STANDBY_KEY", value)];
         std::fs::write(directory.path().join("x"), "")?;
         errors += &assert_hidden(directory.path(), &protected, &envs, "--standby-key").await?;
     }
@@ -193,11 +172,7 @@ async fn a_password_that_cannot_be_used_is_not_shown() -> Result<()> {
     let long = SECRET.repeat(8);
     let run = [&RUN[..], &[STANDBY]].concat();
     let mut errors = String::new();
-    for text in [
-        &long,
-        &format!("{SECRET}\n{SECRET}"),
-        &format!("{SECRET}\u{7}"),
-    ] {
+    for text in [&long, &format!("{SECRET}\n{SECRET}"), &format!("{SECRET}\u{7}")] {
         std::fs::write(directory.path().join("password"), text)?;
         let args = [&run[..], &["--standby-password-file=password"]].concat();
         errors += &assert_hidden(directory.path(), &args, &[], "password").await?;
@@ -233,14 +208,8 @@ async fn a_wrong_configuration_file_is_not_quoted() -> Result<()> {
         ("history: SECRET", "auto, keep, last"),
         ("standby-timeout: SECRET", "--standby-timeout"),
         ("peer-insecure-skip-tls-verify: SECRET", "--peer-insecure"),
-        (
-            "primary-endpoints: 'http://u:SECRET@h:1'",
-            "primary-endpoints",
-        ),
-        (
-            "primary-endpoints: ['http://u:SECRET', 'h']",
-            "--primary-endpoints",
-        ),
+        ("primary-endpoints: 'http://u:SECRET@h:1'", "primary-endpoints"),
+        ("primary-endpoints: ['http://u:SECRET', 'h']", "--primary-endpoints"),
         ("standby-password-file: SECRET", "--standby-password-file"),
     ] {
         let text = line.replace("SECRET", SECRET);
@@ -268,11 +237,7 @@ async fn url_with_credentials_is_refused_and_not_echoed() -> Result<()> {
     ] {
         let flag = format!("--{option}");
         let variable = format!("ETCD_SYNCER_{}", option.replace('-', "_").to_uppercase());
-        let subcommand = if option == "replica-peer-urls" {
-            "attach"
-        } else {
-            "run"
-        };
+        let subcommand = if option == "replica-peer-urls" { "attach" } else { "run" };
         for login in [
             format!("u:{SECRET}@"),
             format!("{SECRET}@"),
@@ -282,10 +247,7 @@ async fn url_with_credentials_is_refused_and_not_echoed() -> Result<()> {
         ] {
             let url = format!("http://{login}127.0.0.1:9");
             let passed = format!("{flag}={url}");
-            let rest = run[1..]
-                .iter()
-                .filter(|arg| !is_same_option(arg, &flag))
-                .copied();
+            let rest = run[1..].iter().filter(|arg| !is_same_option(arg, &flag)).copied();
             let rest: Vec<&str> = [subcommand].into_iter().chain(rest).collect();
             let args = [&rest[..], &[&passed]].concat();
             assert_hidden(directory.path(), &args, &[], &flag).await?;

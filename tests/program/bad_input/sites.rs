@@ -116,13 +116,7 @@ async fn arguments_name_a_site_and_never_a_role() -> Result<()> {
 #[tokio::test]
 async fn other_spellings_and_the_output_of_config_mean_the_same() -> Result<()> {
     let printed = accepted(config(FILE, &[], &[]).await?)?;
-    let facts = [
-        "sites:",
-        "  paris:",
-        "echo paris",
-        "echo berlin",
-        "fence-primary: true",
-    ];
+    let facts = ["sites:", "  paris:", "echo paris", "echo berlin", "fence-primary: true"];
     assert_contains_all(&printed, &facts)?;
     let windows = format!("\u{feff}{}", FILE.replace('\n', "\r\n"));
     let inline = FILE

@@ -65,18 +65,10 @@ async fn invalid_option_is_reported_with_the_valid_form() -> Result<()> {
     let directory = tempfile::tempdir()?;
     let mut errors = String::new();
     for (option, value, fact) in [
-        (
-            "primary-peer-urls",
-            "127.0.0.1:2380",
-            "https://10.0.0.1:2380",
-        ),
+        ("primary-peer-urls", "127.0.0.1:2380", "https://10.0.0.1:2380"),
         ("primary-peer-urls", "http://127.0.0.1:1,ftp://h", "ftp://h"),
         ("standby-endpoints", "http://", ""),
-        (
-            "listen-peer-url",
-            "http://etcd.example.com:2380",
-            "http://0.0.0.0:2390",
-        ),
+        ("listen-peer-url", "http://etcd.example.com:2380", "http://0.0.0.0:2390"),
         ("listen-peer-url", "http://0.0.0.0", ":2390"),
         ("advertise-peer-url", "10.0.0.1", "https://10.0.0.1:2380"),
         ("listen-status", "2391", "IP:PORT"),
@@ -139,10 +131,7 @@ async fn conflicting_prefixes_are_reported() -> Result<()> {
         ("--exclude-prefix=a", &["--include-prefix a/"]),
         ("--rewrite-prefix=c/=d/", &["--rewrite-prefix c/=d/"]),
         ("--rewrite-prefix=a/=b/x/", &["a/", "b/x/"]),
-        (
-            "--rewrite-prefix=a/=c/ --rewrite-prefix=b/=c/x",
-            &["a/x", "b/", "c/x"],
-        ),
+        ("--rewrite-prefix=a/=c/ --rewrite-prefix=b/=c/x", &["a/x", "b/", "c/x"]),
     ] {
         let mut args = flags(&[("include-prefix", Some("a/,b/"))]);
         args.extend(more.split(' ').map(str::to_owned));
@@ -172,14 +161,7 @@ async fn missing_or_unknown_option_is_reported() -> Result<()> {
         let variable = format!("ETCD_SYNCER_{}", option.replace('-', "_").to_uppercase());
         let args = flags(&[(omitted, None)]);
         let flag = format!("--{option}");
-        errors += &failure(
-            directory,
-            &args,
-            &[],
-            USAGE,
-            &[&flag, &variable, "--config"],
-        )
-        .await?;
+        errors += &failure(directory, &args, &[], USAGE, &[&flag, &variable, "--config"]).await?;
     }
     assert_wording_and_numbers("usage-missing-options", &errors);
     let args = flags(&[("standby-endpoint", Some("http://127.0.0.1:3"))]);
@@ -198,14 +180,8 @@ async fn invalid_config_file_is_reported_with_path_and_line() -> Result<()> {
     let path = file.to_str().context("the path is not UTF-8")?;
     let mut errors = failure(directory.path(), &args, &[], USAGE, &[path, "No such file"]).await?;
     for (text, facts) in [
-        (
-            "stream: one\nstandby-endpoint: a\n",
-            &[path, "standby-endpoint", "line 2"][..],
-        ),
-        (
-            "batch-ops-max: many\n",
-            &[path, "--batch-ops-max", "line 1"],
-        ),
+        ("stream: one\nstandby-endpoint: a\n", &[path, "standby-endpoint", "line 2"][..]),
+        ("batch-ops-max: many\n", &[path, "--batch-ops-max", "line 1"]),
         ("primary-peer-urls: {a: b}\n", &[path]),
         ("stream: [\n", &[path, "line"]),
     ] {
@@ -259,21 +235,9 @@ async fn flags_override_the_environment_which_overrides_the_file() -> Result<()>
         (&[("stream", Some("of/flag"))][..], &both[..], "of/flag"),
         (&[], &both, "of/env"),
         (&[], &file, "(not shown)"),
-        (
-            &[("stream", Some("good")), (list, Some("ftp://flag"))],
-            &both,
-            "ftp://flag",
-        ),
-        (
-            &[("stream", Some("good")), (list, None)],
-            &both,
-            "ftp://env",
-        ),
-        (
-            &[("stream", Some("good")), (list, None)],
-            &file,
-            "ftp://file",
-        ),
+        (&[("stream", Some("good")), (list, Some("ftp://flag"))], &both, "ftp://flag"),
+        (&[("stream", Some("good")), (list, None)], &both, "ftp://env"),
+        (&[("stream", Some("good")), (list, None)], &file, "ftp://file"),
     ] {
         let value = format!("'{value}'");
         failure(directory.path(), &flags(changes), envs, USAGE, &[&value]).await?;

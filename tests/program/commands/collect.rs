@@ -36,10 +36,7 @@ pub(super) fn commands() -> Result<Vec<DocumentedCommand>> {
             let documented =
                 DocumentedCommand::new(command.clone().connected(Vec::new()).to_string(), &place)?;
             let built = Some(command);
-            Some(DocumentedCommand {
-                built,
-                ..documented
-            })
+            Some(DocumentedCommand { built, ..documented })
         }));
     }
     for (place, page) in pages()? {
@@ -52,12 +49,7 @@ pub(super) fn commands() -> Result<Vec<DocumentedCommand>> {
 impl DocumentedCommand {
     /// Returns `None` if the text is not a command.
     fn new(text: String, place: &str) -> Option<Self> {
-        Some(Self {
-            shape: Shape::of(&text)?,
-            text,
-            built: None,
-            place: place.to_owned(),
-        })
+        Some(Self { shape: Shape::of(&text)?, text, built: None, place: place.to_owned() })
     }
 }
 
@@ -175,10 +167,7 @@ fn on_page(page: &str) -> Vec<String> {
         }
     }
     let spans = prose.split('`').skip(1).step_by(2);
-    on_lines(&code)
-        .into_iter()
-        .chain(spans.map(in_one_line))
-        .collect()
+    on_lines(&code).into_iter().chain(spans.map(in_one_line)).collect()
 }
 
 /// Returns the lines that start with etcdctl, etcdutl or etcd-syncer, with continuation lines
@@ -209,10 +198,7 @@ pub(crate) fn pages() -> Result<Vec<(String, String)>> {
             for entry in fs::read_dir(&path)? {
                 left.push(entry?.path());
             }
-        } else if path
-            .extension()
-            .is_some_and(|kind| kind == "md" || kind == "yaml")
-        {
+        } else if path.extension().is_some_and(|kind| kind == "md" || kind == "yaml") {
             let name = path.strip_prefix(root)?.display().to_string();
             pages.push((name, fs::read_to_string(&path)?));
         }
@@ -225,34 +211,21 @@ fn commands_are_found_in_every_form() {
     let code = "let q = '\"'; let e = '\\''; // \"`etcdctl no`\"\n\
                 fail(\"run `etcdctl alarm \\\n        disarm`, \\\"now\\\"\");\n\
                 const E: &str = \"\\\nExample:\\n  etcd-syncer run \\\\\n    --config=x\";\n";
-    let found: Vec<String> = literals(code)
-        .iter()
-        .flat_map(|(_, text)| in_message(text))
-        .collect();
-    assert_eq!(
-        found,
-        ["etcdctl alarm disarm", "etcd-syncer run --config=x"]
-    );
+    let found: Vec<String> = literals(code).iter().flat_map(|(_, text)| in_message(text)).collect();
+    assert_eq!(found, ["etcdctl alarm disarm", "etcd-syncer run --config=x"]);
 
     let code = "f(Command::etcdctl(side, \"member remove\").arg(\"x\"));\n\
                 Command::syncer(\n\"detach\")\n.option(\"member\", id)";
     let found = built(&literals(code));
     assert_eq!(
         Vec::from_iter(found.iter().map(ToString::to_string)),
-        [
-            "etcdctl --endpoints=STANDBY member remove",
-            "etcd-syncer detach --member=VALUE"
-        ]
+        ["etcdctl --endpoints=STANDBY member remove", "etcd-syncer detach --member=VALUE"]
     );
 
     let page = "Run `etcdctl member\nlist`:\n\n   ```sh\n   bin/etcd-syncer run \\\n     \
                 --config x\n   ```\n\netcdctl is a program\n\n    etcdctl defrag\n";
     assert_eq!(
         on_page(page),
-        [
-            "bin/etcd-syncer run --config x",
-            "etcdctl defrag",
-            "etcdctl member list"
-        ]
+        ["bin/etcd-syncer run --config x", "etcdctl defrag", "etcdctl member list"]
     );
 }

@@ -37,12 +37,7 @@ impl<'a> Scene<'a> {
         let mut operator = Operator::new(documented, cluster.binaries()?, PASSWORD)?;
         operator.terminal.export("PRIMARY", cluster.endpoints());
         let client = cluster.client().await?;
-        let mut scene = Self {
-            version,
-            cluster,
-            client,
-            operator,
-        };
+        let mut scene = Self { version, cluster, client, operator };
         scene.print_for(None);
         Ok(scene)
     }
@@ -87,21 +82,13 @@ impl<'a> Scene<'a> {
         let (record, records) = (checkpoint_key("s"), stream_prefix("s"));
         self.client.put(record.as_ref(), "", None).await?;
         let prefix = format!("--prefix -- {records}");
-        self.run("etcdctl del --prefix --", &[("--prefix --", &prefix)])
-            .await?;
+        self.run("etcdctl del --prefix --", &[("--prefix --", &prefix)]).await?;
         let left = GetOptions::new().with_from_key();
         let left = self.client.get("\0", Some(left)).await?;
         ensure!(left.count() == 1, "{left:?}");
 
-        self.run(
-            "etcdctl compaction --physical",
-            &[("--physical", "--physical 3")],
-        )
-        .await?;
-        let compacted = self
-            .client
-            .get("a", Some(GetOptions::new().with_revision(2)))
-            .await;
+        self.run("etcdctl compaction --physical", &[("--physical", "--physical 3")]).await?;
+        let compacted = self.client.get("a", Some(GetOptions::new().with_revision(2))).await;
         ensure!(compacted.is_err(), "{compacted:?}");
         Ok(())
     }
@@ -120,8 +107,7 @@ impl<'a> Scene<'a> {
         let id = json[0]["Status"]["header"]["cluster_id"].as_u64();
         ensure!(id == Some(self.cluster.cluster_id().await?), "{shown}");
 
-        self.run("etcdctl --endpoints http://10.1.0.1:2379 defrag", &[])
-            .await?;
+        self.run("etcdctl --endpoints http://10.1.0.1:2379 defrag", &[]).await?;
         Ok(())
     }
 
@@ -150,16 +136,8 @@ impl<'a> Scene<'a> {
             Version::V3_4 => "ETCDCTL_API=3 etcdctl",
             Version::V3_5 | Version::V3_6 | Version::V3_7 => "etcdutl",
         };
-        self.run(
-            restore,
-            &[("etcdutl", program), ("/var/lib/etcd", "standby")],
-        )
-        .await?;
-        let database = self
-            .operator
-            .terminal
-            .directory()
-            .join("standby/member/snap/db");
+        self.run(restore, &[("etcdutl", program), ("/var/lib/etcd", "standby")]).await?;
+        let database = self.operator.terminal.directory().join("standby/member/snap/db");
         ensure!(database.exists(), "nothing was restored");
         Ok(())
     }
@@ -167,10 +145,7 @@ impl<'a> Scene<'a> {
     /// The id and peer URLs of the only learner.
     async fn learner(&self) -> Result<(String, Vec<String>)> {
         let members = self.client.cluster_client().member_list().await?;
-        let mut learners = members
-            .members()
-            .iter()
-            .filter(|member| member.is_learner());
+        let mut learners = members.members().iter().filter(|member| member.is_learner());
         let learner = learners.next().context("no learner")?;
         Ok((format!("{:x}", learner.id()), learner.peer_urls().to_vec()))
     }
@@ -185,21 +160,13 @@ impl<'a> Scene<'a> {
         // The health commands must work with a learner that, like etcd-syncer, has no client URLs.
         self.health().await?;
         let promote = ("promote", format!("promote {id}"));
-        let promoted = self
-            .run("etcdctl member promote", &[(promote.0, &promote.1)])
-            .await;
-        let refused = promoted
-            .err()
-            .context("a learner without a process was promoted")?;
-        ensure!(
-            refused.to_string().contains("in sync with leader"),
-            "{refused}"
-        );
+        let promoted = self.run("etcdctl member promote", &[(promote.0, &promote.1)]).await;
+        let refused = promoted.err().context("a learner without a process was promoted")?;
+        ensure!(refused.to_string().contains("in sync with leader"), "{refused}");
         if self.is_suggested("member update") {
             let urls = format!("{URL},{OTHER_URL}");
             let update = "etcdctl member update ID --peer-urls=URL1,URL2";
-            self.run(update, &[("ID", &id), ("URL1,URL2", &urls)])
-                .await?;
+            self.run(update, &[("ID", &id), ("URL1,URL2", &urls)]).await?;
             ensure!(self.learner().await?.1 == [URL, OTHER_URL], "not updated");
         }
         let remove = "etcdctl --endpoints http://10.0.0.1:2379 member remove ID";
@@ -246,8 +213,7 @@ impl Scene<'_> {
         self.run("etcdctl member add --learner", &[]).await?;
         let (id, _) = self.learner().await?;
         let remove = format!("remove {id}");
-        self.run("etcdctl member remove", &[("remove", &remove)])
-            .await?;
+        self.run("etcdctl member remove", &[("remove", &remove)]).await?;
         self.clear_alarm().await?;
         let grant = ("grant-role", "grant-role syncer root");
         self.run("etcdctl user grant-role", &[grant]).await?;
@@ -285,11 +251,7 @@ async fn administer(version: Version, documented: &[DocumentedCommand]) -> Resul
         scene.downgrade().await?;
     }
     let expected = documented.iter().filter(|documented| {
-        let Shape {
-            program,
-            subcommand,
-            ..
-        } = &documented.shape;
+        let Shape { program, subcommand, .. } = &documented.shape;
         *program != SYNCER && scene.is_suggested(subcommand)
     });
     // The scenarios use one etcd version, so they do not cover the commands in messages.

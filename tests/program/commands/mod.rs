@@ -52,10 +52,7 @@ impl<'a> Operator<'a> {
 
     /// Builds the command line for a documented command, and marks the command as covered.
     fn command(&mut self, text: &str, values: &[(&str, &str)]) -> Result<String> {
-        let same = self
-            .documented
-            .iter()
-            .filter(|documented| documented.text == text);
+        let same = self.documented.iter().filter(|documented| documented.text == text);
         let documented = same.max_by_key(|documented| documented.built.is_some());
         let documented =
             documented.with_context(|| format!("no message and no page has {text:?}"))?;
@@ -86,9 +83,7 @@ impl<'a> Operator<'a> {
         expected: impl Iterator<Item = &'b DocumentedCommand>,
     ) -> Result<()> {
         let is_covered = |documented: &&DocumentedCommand| {
-            self.covered
-                .iter()
-                .any(|run| documented.shape.is_covered_by(run))
+            self.covered.iter().any(|run| documented.shape.is_covered_by(run))
         };
         let left = expected.filter(|documented| !is_covered(documented));
         let left: Vec<String> = left.map(ToString::to_string).collect();

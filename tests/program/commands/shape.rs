@@ -8,9 +8,8 @@ pub(super) const SYNCER: &str = "etcd-syncer";
 const PROGRAMS: [&str; 3] = ["etcdctl", "etcdutl", SYNCER];
 
 /// Subcommands that have subcommands of their own.
-const GROUPS: [&str; 8] = [
-    "alarm", "auth", "dump", "endpoint", "member", "role", "snapshot", "user",
-];
+const GROUPS: [&str; 8] =
+    ["alarm", "auth", "dump", "endpoint", "member", "role", "snapshot", "user"];
 
 /// Options that only select a cluster or a stream, and are ignored in comparisons.
 const WHERE: [&str; 9] = [
@@ -58,11 +57,7 @@ impl Shape {
         let options = words.filter(|word| word.starts_with('-'));
         let options = options.map(|option| option.split('=').next().unwrap_or(option));
         let options = options.filter(|option| !WHERE.contains(option));
-        Some(Self {
-            program,
-            subcommand,
-            options: options.map(str::to_owned).collect(),
-        })
+        Some(Self { program, subcommand, options: options.map(str::to_owned).collect() })
     }
 
     /// Whether a test of `other` covers this command. The documentation may mention an etcdctl
@@ -81,9 +76,7 @@ impl Shape {
 impl fmt::Display for Shape {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {}", self.program, self.subcommand)?;
-        self.options
-            .iter()
-            .try_for_each(|option| write!(f, " {option}"))
+        self.options.iter().try_for_each(|option| write!(f, " {option}"))
     }
 }
 
@@ -96,22 +89,11 @@ fn shape_ignores_values() {
         ),
         ("{etcdctl} member remove {id}", "etcdctl member remove"),
         ("etcdctl del --prefix -- --all", "etcdctl del --prefix"),
-        (
-            "bin/etcd-syncer seed {primary} seed.db > log",
-            "etcd-syncer seed",
-        ),
+        ("bin/etcd-syncer seed {primary} seed.db > log", "etcd-syncer seed"),
     ] {
-        assert_eq!(
-            Shape::of(text).map(|shape| shape.to_string()).as_deref(),
-            Some(shape)
-        );
+        assert_eq!(Shape::of(text).map(|shape| shape.to_string()).as_deref(), Some(shape));
     }
-    for text in [
-        "etcdctl",
-        "etcd-syncer {} (commit {})",
-        "etcd-syncer.yaml",
-        "member list",
-    ] {
+    for text in ["etcdctl", "etcd-syncer {} (commit {})", "etcd-syncer.yaml", "member list"] {
         assert_eq!(Shape::of(text), None, "{text}");
     }
 }

@@ -50,11 +50,7 @@ const ELSEWHERE: &[(&str, &str, &[&str])] = &[
         "the_advice_after_a_loss_leads_to_the_data_and_ends_with_the_restore",
         &["restore --initial-cluster", "restore --timeline"],
     ),
-    (
-        "e2e/archive/restore.rs",
-        "a_random_revision_of_etcd_3_6_is_restored",
-        &["restore"],
-    ),
+    ("e2e/archive/restore.rs", "a_random_revision_of_etcd_3_6_is_restored", &["restore"]),
     (
         "e2e/archive/failover.rs",
         "the_segments_before_a_damaged_one_are_recovered",
@@ -70,11 +66,7 @@ const ELSEWHERE: &[(&str, &str, &[&str])] = &[
         "takeovers_leave_no_gap_once_the_killed_instance_is_back",
         &["archive", "archive --verify"],
     ),
-    (
-        "e2e/check.rs",
-        "check_members_reports_the_member_that_diverged",
-        &["check --members"],
-    ),
+    ("e2e/check.rs", "check_members_reports_the_member_that_diverged", &["check --members"]),
     (
         "e2e/sites/lost_sites.rs",
         "an_unfinished_rejoin_is_promoted_after_the_primary_was_emptied",
@@ -103,11 +95,7 @@ const ELSEWHERE: &[(&str, &str, &[&str])] = &[
     (
         "e2e/zookeeper/zk2etcd.rs",
         "zk2etcd_flags_are_accepted_and_its_keys_are_adopted",
-        &[
-            "run --zookeeper-servers",
-            "check --zookeeper-servers",
-            "check --repair --take",
-        ],
+        &["run --zookeeper-servers", "check --zookeeper-servers", "check --repair --take"],
     ),
     (
         "e2e/watch/mod.rs",
@@ -134,11 +122,7 @@ const ELSEWHERE: &[(&str, &str, &[&str])] = &[
         "a_lost_primary_that_returns_is_reported_and_frozen_only_on_request",
         &["promote --fence-primary"],
     ),
-    (
-        "e2e/check.rs",
-        "writes_of_other_clients_are_repaired",
-        &["check --repair"],
-    ),
+    ("e2e/check.rs", "writes_of_other_clients_are_repaired", &["check --repair"]),
     (
         "e2e/recover_writes.rs",
         "missing_writes_are_recovered_from_data_directories",
@@ -147,19 +131,12 @@ const ELSEWHERE: &[(&str, &str, &[&str])] = &[
     (
         "e2e/replay/lost.rs",
         "replay_recovers_the_writes_of_a_dead_primary",
-        &[
-            "replay",
-            "replay --data-dir",
-            "replay --data-dir --primary-version",
-        ],
+        &["replay", "replay --data-dir", "replay --data-dir --primary-version"],
     ),
     (
         "e2e/replay/saved.rs",
         "a_snapshot_and_the_following_log_are_replayed",
-        &[
-            "replay --primary-cluster-id --snapshot",
-            "replay --snapshot --wal",
-        ],
+        &["replay --primary-cluster-id --snapshot", "replay --snapshot --wal"],
     ),
     (
         "e2e/replay/point_in_time.rs",
@@ -169,18 +146,9 @@ const ELSEWHERE: &[(&str, &str, &[&str])] = &[
     (
         "e2e/flat_failback.rs",
         "a_flat_file_fails_back_as_the_reference_says",
-        &[
-            "switch --back --reverse",
-            "run --reverse",
-            "switch --reverse",
-            "detach --reverse",
-        ],
+        &["switch --back --reverse", "run --reverse", "switch --reverse", "detach --reverse"],
     ),
-    (
-        "e2e/attach.rs",
-        "a_second_instance_needs_only_its_own_url",
-        &["attach --yes"],
-    ),
+    ("e2e/attach.rs", "a_second_instance_needs_only_its_own_url", &["attach --yes"]),
     (
         "e2e/secured.rs",
         "the_status_address_speaks_tls_if_it_has_a_certificate",
@@ -226,21 +194,13 @@ fn elsewhere(documented: &[DocumentedCommand]) -> Result<BTreeSet<Shape>> {
     let mut shapes = BTreeSet::new();
     for &(file, test, commands) in ELSEWHERE {
         let text = std::fs::read_to_string(directory.join(file)).context(file)?;
-        ensure!(
-            text.contains(&format!("fn {test}(")),
-            "{file} has no {test}"
-        );
+        ensure!(text.contains(&format!("fn {test}(")), "{file} has no {test}");
         for command in commands {
             let mut words = command.split(' ').map(|word| word.trim_start_matches('-'));
-            ensure!(
-                words.all(|word| text.contains(word)),
-                "{file} does not run {command:?}"
-            );
+            ensure!(words.all(|word| text.contains(word)), "{file} does not run {command:?}");
             let shape = Shape::of(&format!("{SYNCER} {command}")).context(command)?;
             ensure!(
-                documented
-                    .iter()
-                    .any(|documented| documented.shape == shape),
+                documented.iter().any(|documented| documented.shape == shape),
                 "no message and no page has {shape}"
             );
             shapes.insert(shape);
@@ -262,9 +222,7 @@ impl<'a> Scene<'a> {
     async fn start(documented: &'a [DocumentedCommand]) -> Result<Self> {
         let (primary, standby) = clusters(Version::V3_6, Version::V3_7).await?;
         let mut operator = Operator::new(documented, standby.binaries()?, "yes")?;
-        operator
-            .terminal
-            .export("ETCD_SYNCER_CONFIG", "etcd-syncer.yaml");
+        operator.terminal.export("ETCD_SYNCER_CONFIG", "etcd-syncer.yaml");
         for (variable, urls) in [
             ("PRIMARY", primary.endpoints()),
             ("NEW", primary.endpoints()),
@@ -281,18 +239,9 @@ impl<'a> Scene<'a> {
             primary.endpoints(),
             standby.endpoints(),
         );
-        std::fs::write(
-            operator.terminal.directory().join("etcd-syncer.yaml"),
-            config,
-        )?;
+        std::fs::write(operator.terminal.directory().join("etcd-syncer.yaml"), config)?;
         primary.client().await?.put("a", "1", None).await?;
-        Ok(Self {
-            primary,
-            standby,
-            operator,
-            peer_url: url,
-            status_address: status,
-        })
+        Ok(Self { primary, standby, operator, peer_url: url, status_address: status })
     }
 
     async fn run(&mut self, text: &str, values: &[(&str, &str)]) -> Result<String> {
@@ -328,45 +277,29 @@ impl Scene<'_> {
         // This file is flat. The tutorial's test runs the command with sites.
         let seed = "etcd-syncer seed --to berlin seed.db";
         let shown = self.run(seed, &[(" --to berlin", "")]).await?;
-        let printed = shown
-            .lines()
-            .filter_map(|line| line.trim_end().strip_prefix("    "));
+        let printed = shown.lines().filter_map(|line| line.trim_end().strip_prefix("    "));
         let [restore, attach, run] = printed.collect::<Vec<_>>()[..] else {
             anyhow::bail!("not three commands: {shown}");
         };
         ensure!(run.starts_with("etcd-syncer run --config="), "{shown}");
-        self.operator
-            .terminal
-            .run(&format!("{restore}\n{attach}"), "")
-            .await?;
+        self.operator.terminal.run(&format!("{restore}\n{attach}"), "").await?;
         let seed = ("snapshot", "snapshot seed.db");
         let shown = self.run("etcd-syncer dump snapshot", &[seed]).await?;
         ensure!(shown.contains("key     a "), "{shown}");
         let files = ("old.db new.db", "seed.db seed.db");
-        self.run("etcd-syncer dump diff old.db new.db", &[files])
-            .await?;
+        self.run("etcd-syncer dump diff old.db new.db", &[files]).await?;
         let shown = self.run("etcd-syncer config", &[]).await?;
         ensure!(shown.contains("# etcd-syncer.yaml:1"), "{shown}");
         let shown = self.run("etcd-syncer completions bash", &[]).await?;
         ensure!(shown.contains("--standby-endpoints"), "{shown}");
         self.run("etcd-syncer man-pages man1", &[]).await?;
-        ensure!(
-            self.operator
-                .terminal
-                .directory()
-                .join("man1/etcd-syncer-run.1")
-                .exists()
-        );
+        ensure!(self.operator.terminal.directory().join("man1/etcd-syncer-run.1").exists());
         Ok(())
     }
 
     /// Runs `resync`, then removes and adds the learner so that the resync starts immediately.
     async fn resync(&mut self, mut syncer: Process) -> Result<Process> {
-        let declined = self
-            .operator
-            .terminal
-            .run("etcd-syncer resync", "no\n")
-            .await;
+        let declined = self.operator.terminal.run("etcd-syncer resync", "no\n").await;
         ensure!(declined.is_err_and(|error| error.to_string().contains("resync cancelled")));
         self.run("etcd-syncer resync", &[]).await?;
         let exit = syncer.wait_exit(PATIENCE).await?;
@@ -402,8 +335,7 @@ impl Scene<'_> {
         ensure!(late.count() == 0, "{shown}");
 
         self.primary.kill(0)?;
-        self.run("etcd-syncer promote --dry-run --force", &[])
-            .await?;
+        self.run("etcd-syncer promote --dry-run --force", &[]).await?;
         let dir = format!("wal {}", self.primary.data_dir(0)?.display());
         let shown = self.run("etcd-syncer dump wal", &[("wal", &dir)]).await?;
         ensure!(shown.contains("key=\"late\""), "{shown}");
@@ -421,9 +353,7 @@ async fn commands_of_etcd_syncer_are_executed() -> Result<()> {
     scene.inspect().await?;
     let syncer = scene.resync(syncer).await?;
     scene.promote(syncer).await?;
-    let expected = documented
-        .iter()
-        .filter(|documented| documented.shape.program == SYNCER);
+    let expected = documented.iter().filter(|documented| documented.shape.program == SYNCER);
     let in_scenarios = manual_steps::commands_run()?;
     let shapes = Vec::from_iter(in_scenarios.iter().filter_map(|text| Shape::of(text)));
     for command in IN_SCENARIOS {

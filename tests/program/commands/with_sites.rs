@@ -22,10 +22,7 @@ const VALUES: &[(&str, &str)] = &[
     ("--primary-cluster-id ID", "--primary-cluster-id 1"),
     ("--primary-cluster-id --", "--primary-cluster-id 1 --"),
     ("--primary-version=VALUE", "--primary-version=3.6.18"),
-    (
-        "--replica-peer-urls=VALUE",
-        "--replica-peer-urls=$UNUSED_URL",
-    ),
+    ("--replica-peer-urls=VALUE", "--replica-peer-urls=$UNUSED_URL"),
     ("--source=VALUE", "--source=watch"),
     ("--timeline=VALUE", "--timeline=1-0000000000000001"),
     ("--to=VALUE", "--to=berlin"),
@@ -34,10 +31,7 @@ const VALUES: &[(&str, &str)] = &[
     ("dump wal ", "dump wal missing "),
     ("rejoin --", "rejoin berlin --"),
     ("restore --", "restore archived.db --"),
-    (
-        "undo --timeline",
-        "undo --deletions=2-3 --prefix=VALUE --timeline",
-    ),
+    ("undo --timeline", "undo --deletions=2-3 --prefix=VALUE --timeline"),
     // Only a command without a primary gets this placeholder.
     (" --primary-endpoints=VALUE", ""),
 ];
@@ -59,18 +53,13 @@ const HELP: [&str; 2] = ["src/cli/help/", "src/cli/man_pages.rs"];
 
 fn connections(sites: &NamedSites) -> Connections {
     let mut connections = Connections::default();
-    for (flags, name) in [
-        (&mut connections.primary, "paris"),
-        (&mut connections.standby, "berlin"),
-    ] {
+    for (flags, name) in [(&mut connections.primary, "paris"), (&mut connections.standby, "berlin")]
+    {
         flags.endpoints = vec![name.to_owned()];
         flags.site = Some(NamedSite {
             topology: etcd_syncer_base::topology::Topology::SITES,
             name: name.to_owned(),
-            file: ConfigFile {
-                path: sites.path("instance-0.yaml"),
-                ..ConfigFile::default()
-            },
+            file: ConfigFile { path: sites.path("instance-0.yaml"), ..ConfigFile::default() },
         });
     }
     connections
@@ -97,10 +86,7 @@ async fn printed_commands_are_accepted_while_a_file_with_sites_is_selected() -> 
     terminal.export("UNUSED_URL", format!("http://127.0.0.1:{}", free_port()?));
     let members = sites[Paris].member_list().await?;
     let learner = members.iter().find(|member| member.is_learner());
-    terminal.export(
-        "LEARNER",
-        format!("{:x}", learner.context("no learner")?.id()),
-    );
+    terminal.export("LEARNER", format!("{:x}", learner.context("no learner")?.id()));
     terminal.export("ETCD_SYNCER_CONFIG", file.display().to_string());
 
     let is_printed_with_sites = |documented: &DocumentedCommand| {
@@ -115,11 +101,8 @@ async fn printed_commands_are_accepted_while_a_file_with_sites_is_selected() -> 
     let mut documented = collect::commands()?;
     documented.retain(is_printed_with_sites);
     let connections = connections(&sites);
-    let mut commands = Vec::from_iter(
-        documented
-            .iter()
-            .map(|it| (as_printed(it, &connections), &it.place)),
-    );
+    let mut commands =
+        Vec::from_iter(documented.iter().map(|it| (as_printed(it, &connections), &it.place)));
     commands.sort();
     commands.dedup_by(|a, b| a.0 == b.0);
     ensure!(commands.len() > 30, "{commands:?}");

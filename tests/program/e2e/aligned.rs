@@ -53,13 +53,9 @@ async fn restart_adds_no_revision_to_the_standby() -> Result<()> {
         client.put(key, "", None).await?;
         assert_exact(&pair, 0).await?;
         let index = pair.primary.status(0).await?.raft_index();
-        client
-            .alarm(AlarmAction::Get, AlarmType::None, None)
-            .await?;
+        client.alarm(AlarmAction::Get, AlarmType::None, None).await?;
         let is_applied = |status: &Value| status["raft"]["applied"].as_u64() > Some(index);
-        pair.syncer
-            .wait_status("the entry is applied", PATIENCE, is_applied)
-            .await?;
+        pair.syncer.wait_status("the entry is applied", PATIENCE, is_applied).await?;
         pair.syncer.terminate()?;
         pair.syncer.wait_exit(PATIENCE).await?;
         pair.syncer.respawn()?;
@@ -86,13 +82,8 @@ async fn write(mut client: Client, seed: u64, numbers: Range<u64>) -> Result<()>
 /// history.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn revisions_match_after_an_outage_that_needs_a_snapshot() -> Result<()> {
-    let compacting = Cluster::builder(Version::V3_7)
-        .snapshot_count(100)
-        .catch_up_entries(100);
-    let mut pair = Pair::builder(compacting, Version::V3_6)
-        .args([NEVER_MERGE])
-        .start()
-        .await?;
+    let compacting = Cluster::builder(Version::V3_7).snapshot_count(100).catch_up_entries(100);
+    let mut pair = Pair::builder(compacting, Version::V3_6).args([NEVER_MERGE]).start().await?;
     let client = pair.primary.client().await?;
     for seed in 1..=3 {
         write(client.clone(), seed, 0..100).await?;
@@ -128,19 +119,14 @@ async fn every_key_keeps_the_primary_revisions() -> Result<()> {
 /// the standby, the next lock key would get a different revision there.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn entries_without_a_revision_add_none_to_the_standby() -> Result<()> {
-    let mut pair = Pair::builder(Version::V3_6, Version::V3_6)
-        .key("a", "")
-        .seeded()
-        .start()
-        .await?;
+    let mut pair =
+        Pair::builder(Version::V3_6, Version::V3_6).key("a", "").seeded().start().await?;
     let mut client = pair.primary.client().await?;
     client.put("a", "again", None).await?;
     assert_exact(&pair, 0).await?;
     let lease = client.lease_grant(600, None).await?.id();
     client.compact(2, None).await?;
-    client
-        .alarm(AlarmAction::Get, AlarmType::None, None)
-        .await?;
+    client.alarm(AlarmAction::Get, AlarmType::None, None).await?;
     // Outlast the second after which the instance writes some buffered entries.
     tokio::time::sleep(Duration::from_secs(2)).await;
     assert_exact(&pair, 0).await?;
@@ -151,14 +137,8 @@ async fn entries_without_a_revision_add_none_to_the_standby() -> Result<()> {
             && status["lag"]["entries"] == 0
             && status["lag"]["seconds"] == 0.0
     };
-    let status = pair
-        .syncer
-        .wait_status("no lag", PATIENCE, is_current)
-        .await?;
-    ensure!(
-        status["raft"]["durable"].as_u64() < Some(committed),
-        "{status}"
-    );
+    let status = pair.syncer.wait_status("no lag", PATIENCE, is_current).await?;
+    ensure!(status["raft"]["durable"].as_u64() < Some(committed), "{status}");
     let response = pair.syncer.get("/insync").await?;
     ensure!(response.status == 200, "{response:?}");
 
@@ -238,9 +218,7 @@ async fn a_shutdown_without_a_primary_writes_the_deferred_entries() -> Result<()
     let lease = client.lease_grant(999, None).await?.id();
     let index = pair.primary.status(0).await?.raft_index();
     let is_covered = |status: &Value| status["raft"]["covered"].as_u64() >= Some(index);
-    pair.syncer
-        .wait_status("the grant", PATIENCE, is_covered)
-        .await?;
+    pair.syncer.wait_status("the grant", PATIENCE, is_covered).await?;
     pair.primary.kill(0)?;
     pair.syncer.terminate()?;
     pair.syncer.wait_exit(PATIENCE).await?;
@@ -297,18 +275,12 @@ async fn assert_client_resumes(standby: &Client, state: &ClientState, before: &K
     let mut kv = standby.kv_client();
     let mine = kv.get("lock/mine", None).await?;
     let mine = mine.kvs().first().context("the lock is gone")?;
-    ensure!(
-        mine.create_revision() == state.lock,
-        "lock: {mine:?}, {}",
-        state.lock
-    );
+    ensure!(mine.create_revision() == state.lock, "lock: {mine:?}, {}", state.lock);
     ensure!(mine.lease() != 0, "{mine:?}");
 
     // A cache that is fed by the watch must end up equal to the cluster's keys.
     let mut cache = before.clone();
-    let options = WatchOptions::new()
-        .with_all_keys()
-        .with_start_revision(state.seen + 1);
+    let options = WatchOptions::new().with_all_keys().with_start_revision(state.seen + 1);
     let mut watch = standby.watch_client().watch("", Some(options)).await?;
     let (revision, now) = read_keys(standby).await?;
     kv.put("end", "", None).await?;
@@ -341,10 +313,7 @@ async fn assert_client_resumes(standby: &Client, state: &ClientState, before: &K
         let same = known.map(|known| (known.value, known.mod_revision));
         stale += usize::from(same != Some((stored.value.clone(), stored.mod_revision)));
     }
-    ensure!(
-        stale == 0 && cache.is_empty(),
-        "revision {revision}: {stale} stale, {cache:?}"
-    );
+    ensure!(stale == 0 && cache.is_empty(), "revision {revision}: {stale} stale, {cache:?}");
     Ok(())
 }
 

@@ -64,9 +64,7 @@ fn valid_options(
 
 async fn run(subcommand: &str, options: &Options, more: &[&str]) -> Result<Output> {
     let mut command = tokio::process::Command::new(binary());
-    let options = options
-        .iter()
-        .map(|(name, value)| format!("--{name}={value}"));
+    let options = options.iter().map(|(name, value)| format!("--{name}={value}"));
     let command = command.arg(subcommand).args(options).args(more);
     let command = command
         .env("ETCD_SYNCER_PRIMARY_PASSWORD", PASSWORD)
@@ -96,10 +94,7 @@ async fn assert_found(primary: &Cluster, valid: &Options, mistakes: Vec<Mistake>
         let errors: Vec<(&Value, String)> = errors
             .map(|check| {
                 let parts = ["what", "found", "remedy"].map(|field| check[field].as_str());
-                (
-                    &check["what"],
-                    Vec::from_iter(parts.into_iter().flatten()).join("\n  "),
-                )
+                (&check["what"], Vec::from_iter(parts.into_iter().flatten()).join("\n  "))
             })
             .collect();
         let is_found = errors.iter().any(|(what, text)| match &expected {
@@ -107,20 +102,14 @@ async fn assert_found(primary: &Cluster, valid: &Options, mistakes: Vec<Mistake>
             Mentions(fact) => text.contains(fact),
             Wording(_) => true,
         });
-        ensure!(
-            is_found && !has_passed,
-            "{changes:?}: no {expected:?} in {checks:#?}"
-        );
+        ensure!(is_found && !has_passed, "{changes:?}: no {expected:?} in {checks:#?}");
         if let Wording(name) = expected {
             let texts = Vec::from_iter(errors.into_iter().map(|(_, text)| text));
             assert_wording(name, &texts.join("\n"));
         }
     }
     let after = (primary.member_list().await?, revision(primary).await?);
-    ensure!(
-        before == after,
-        "the primary was changed: {before:?}, {after:?}"
-    );
+    ensure!(before == after, "the primary was changed: {before:?}, {after:?}");
     Ok(())
 }
 
@@ -135,10 +124,8 @@ fn single_member() -> ClusterBuilder {
 
 #[tokio::test]
 async fn mistakes_in_the_primary_urls_are_found() -> Result<()> {
-    let ((primary, standby), other) = tokio::try_join!(
-        clusters(single_member(), single_member()),
-        single_member().start()
-    )?;
+    let ((primary, standby), other) =
+        tokio::try_join!(clusters(single_member(), single_member()), single_member().start())?;
     let directory = tempfile::tempdir()?;
     let valid = valid_options(&primary, &standby, &directory)?;
     let peer_url = primary.peer_urls().concat();
@@ -152,11 +139,7 @@ async fn mistakes_in_the_primary_urls_are_found() -> Result<()> {
         wrong(peers, unused, Check("primary", "refused".into())),
         wrong(peers, two_clusters, Wording("attach-two-primaries")),
         wrong(endpoints, other.endpoints(), Check("client URLs", other_id)),
-        wrong(
-            endpoints,
-            peer_url,
-            Check("client URLs", "--primary-endpoints".into()),
-        ),
+        wrong(endpoints, peer_url, Check("client URLs", "--primary-endpoints".into())),
     ];
     assert_found(&primary, &valid, mistakes).await
 }
@@ -180,9 +163,8 @@ async fn platforms_on_which_a_learner_does_harm_get_a_warning() -> Result<()> {
     let directory = tempfile::tempdir()?;
     let (checks, has_passed) = checks(&valid_options(&primary, &standby, &directory)?).await?;
     ensure!(has_passed, "{checks:#?}");
-    let warnings = checks
-        .iter()
-        .filter(|check| check["what"] == "learner" && check["outcome"] == "warning");
+    let warnings =
+        checks.iter().filter(|check| check["what"] == "learner" && check["outcome"] == "warning");
     let warnings = Vec::from_iter(warnings.filter_map(|check| check["found"].as_str()));
     assert_wording("attach-platforms", &warnings.join("\n"));
     Ok(())
@@ -198,43 +180,21 @@ async fn mistakes_in_the_learner_urls_are_found() -> Result<()> {
     let advertise = "advertise-peer-url";
     let with_path = format!("{unused}/raft");
     let mistakes = vec![
-        wrong(
-            advertise,
-            primary.peer_urls().concat(),
-            Wording("attach-url-of-a-member"),
-        ),
+        wrong(advertise, primary.peer_urls().concat(), Wording("attach-url-of-a-member")),
         wrong(advertise, &with_path, Wording("attach-url-with-path")),
-        wrong(
-            advertise,
-            "http://no.invalid:2390",
-            Check("our URL", "no.invalid".into()),
-        ),
-        wrong(
-            advertise,
-            &unused,
-            Check("members reach us", unused.clone()),
-        ),
+        wrong(advertise, "http://no.invalid:2390", Check("our URL", "no.invalid".into())),
+        wrong(advertise, &unused, Check("members reach us", unused.clone())),
         wrong(advertise, &taken, Wording("attach-url-of-another-server")),
-        wrong(
-            "listen-peer-url",
-            taken,
-            Check("peer port", "in use".into()),
-        ),
-        wrong(
-            "replica-peer-urls",
-            with_path,
-            Wording("attach-replica-url-with-path"),
-        ),
+        wrong("listen-peer-url", taken, Check("peer port", "in use".into())),
+        wrong("replica-peer-urls", with_path, Wording("attach-replica-url-with-path")),
     ];
     assert_found(&primary, &valid, mistakes).await
 }
 
 #[tokio::test]
 async fn mistakes_in_the_standby_endpoints_are_found() -> Result<()> {
-    let ((primary, standby), used) = tokio::try_join!(
-        clusters(single_member(), single_member()),
-        single_member().start()
-    )?;
+    let ((primary, standby), used) =
+        tokio::try_join!(clusters(single_member(), single_member()), single_member().start())?;
     used.client().await?.put("existing", "", None).await?;
     primary.client().await?.put("k", "", None).await?;
     let directory = tempfile::tempdir()?;
@@ -251,16 +211,8 @@ async fn mistakes_in_the_standby_endpoints_are_found() -> Result<()> {
         wrong(name, primary.endpoints(), Wording("attach-same-cluster")),
         wrong(name, unused, Check("standby", "refused".into())),
         // The hint names etcd's usual client port.
-        wrong(
-            name,
-            standby.peer_urls().concat(),
-            Check("standby", " 2379".into()),
-        ),
-        wrong(
-            name,
-            used.endpoints(),
-            Check("standby", "\"existing\"".into()),
-        ),
+        wrong(name, standby.peer_urls().concat(), Check("standby", " 2379".into())),
+        wrong(name, used.endpoints(), Check("standby", "\"existing\"".into())),
         (swapped, Wording("attach-swapped-clusters")),
         wrong(name, two_clusters, Wording("attach-two-standbys")),
     ];
@@ -269,29 +221,20 @@ async fn mistakes_in_the_standby_endpoints_are_found() -> Result<()> {
 
 #[tokio::test]
 async fn limits_that_are_too_low_for_the_primary_are_found() -> Result<()> {
-    let limits = [
-        "--max-request-bytes=100000",
-        "--quota-backend-bytes=4194304",
-    ];
+    let limits = ["--max-request-bytes=100000", "--quota-backend-bytes=4194304"];
     let small = single_member().extra_args(limits);
     let ((primary, standby), small) =
         tokio::try_join!(clusters(single_member(), single_member()), small.start())?;
     let mut client = primary.client().await?;
     for number in 0..40 {
-        client
-            .put(format!("k{number}"), vec![b'v'; 100_000], None)
-            .await?;
+        client.put(format!("k{number}"), vec![b'v'; 100_000], None).await?;
     }
     let directory = tempfile::tempdir()?;
     let valid = valid_options(&primary, &standby, &directory)?;
     let name = "standby-endpoints";
     let endpoints = small.endpoints();
     let mistakes = vec![
-        wrong(
-            "snapshot-bytes-max",
-            "1000",
-            Mentions("--snapshot-bytes-max"),
-        ),
+        wrong("snapshot-bytes-max", "1000", Mentions("--snapshot-bytes-max")),
         wrong(name, &endpoints, Mentions("--max-request-bytes=")),
         wrong(name, endpoints, Mentions("--quota-backend-bytes=")),
     ];
@@ -325,11 +268,7 @@ async fn mistakes_are_found_before_anything_is_changed() -> Result<()> {
     let valid = valid_options(&primary, &standby, &directory)?;
     std::fs::write(directory.path().join("file"), "")?;
     let below_a_file = directory.path().join("file/data").display().to_string();
-    let mistake = wrong(
-        "data-dir",
-        below_a_file,
-        Wording("attach-data-dir-below-a-file"),
-    );
+    let mistake = wrong("data-dir", below_a_file, Wording("attach-data-dir-below-a-file"));
     assert_found(&primary, &valid, vec![mistake]).await?;
 
     // Another learner occupies the only learner slot.
@@ -337,19 +276,13 @@ async fn mistakes_are_found_before_anything_is_changed() -> Result<()> {
     assert_found(&primary, &valid, vec![(vec![], Mentions("--max-learners"))]).await?;
     let endpoints = Options::from([("primary-endpoints", primary.endpoints())]);
     let kept = run("detach", &endpoints, &["--yes"]).await?;
-    ensure!(
-        !kept.status.success(),
-        "no option specified the learner: {kept:?}"
-    );
+    ensure!(!kept.status.success(), "no option specified the learner: {kept:?}");
     let member = format!("--member={stale:x}");
     let removed = run("detach", &endpoints, &["--yes", "--json", &member]).await?;
     ensure!(removed.status.success(), "{removed:?}");
     let report: Value = serde_json::from_slice(&removed.stdout)?;
     ensure!(report["learner"]["is_alive"] == false, "{report}");
-    ensure!(
-        primary.member_list().await?.len() == 1,
-        "the learner is still a member"
-    );
+    ensure!(primary.member_list().await?.len() == 1, "the learner is still a member");
     let voter = format!("--member={:x}", primary.member_id(0)?);
     let kept = run("detach", &endpoints, &["--yes", &voter]).await?;
     ensure!(kept.status.code() == Some(64), "{kept:?}");
@@ -386,30 +319,16 @@ async fn attach_finds_wrong_certificates_and_users() -> Result<()> {
             Mentions("10.9.9.9"),
         ),
         (
-            issue("old", |spec| {
-                spec.until = spec.from + Duration::from_secs(9)
-            })?,
+            issue("old", |spec| spec.until = spec.from + Duration::from_secs(9))?,
             Mentions("old.crt"),
         ),
+        (issue("server", |spec| spec.for_clients = false)?, Mentions("clientAuth")),
         (
-            issue("server", |spec| spec.for_clients = false)?,
-            Mentions("clientAuth"),
-        ),
-        (
-            vec![
-                ("listen-peer-url", plain.clone()),
-                ("advertise-peer-url", plain),
-            ],
+            vec![("listen-peer-url", plain.clone()), ("advertise-peer-url", plain)],
             Check("our URL", "https://".into()),
         ),
-        (
-            vec![("primary-user", "nobody".to_owned())],
-            Mentions("--primary-user"),
-        ),
-        (
-            vec![("primary-user", "reader".to_owned())],
-            Mentions("--primary-user"),
-        ),
+        (vec![("primary-user", "nobody".to_owned())], Mentions("--primary-user")),
+        (vec![("primary-user", "reader".to_owned())], Mentions("--primary-user")),
     ];
     assert_found(&primary, &valid, mistakes).await?;
     let (checks, has_passed) = checks(&valid).await?;
@@ -442,10 +361,7 @@ async fn a_learner_is_attached_streams_and_is_detached() -> Result<()> {
             Ok(serde_json::from_slice::<Value>(&output.stdout)?)
         });
         let added = added.await?;
-        ensure!(
-            added["added"]["unreached_by"] == serde_json::json!([]),
-            "{added}"
-        );
+        ensure!(added["added"]["unreached_by"] == serde_json::json!([]), "{added}");
         let reached = added["checks"].as_array().context("no checks")?.iter();
         let reached = reached.filter(|check| check["what"] == "members reach us");
         ensure!(reached.map(|check| &check["outcome"]).eq(["ok"]), "{added}");
@@ -462,11 +378,7 @@ async fn a_learner_is_attached_streams_and_is_detached() -> Result<()> {
         options.retain(|name, _| ["primary-endpoints", "advertise-peer-url"].contains(name));
         let output = run("detach", &options, &["--yes"]).await?;
         ensure!(output.status.success(), "{output:?}");
-        ensure!(
-            syncer.wait_exit(PATIENCE).await? == Some(17),
-            "{}",
-            syncer.log()?
-        );
+        ensure!(syncer.wait_exit(PATIENCE).await? == Some(17), "{}", syncer.log()?);
         ensure!(primary.member_list().await?.len() == 3, "{output:?}");
     }
     Ok(())
@@ -492,10 +404,7 @@ async fn attach_accepts_an_instance_that_waits_at_another_url_of_the_learner() -
     let mut checks = report["checks"].as_array().context("no checks")?.iter();
     let port = checks.find(|check| check["what"] == "peer port");
     let found = port.and_then(|check| check["found"].as_str());
-    ensure!(
-        found.is_some_and(|found| found.contains(&syncer.peer_url())),
-        "{report}"
-    );
+    ensure!(found.is_some_and(|found| found.contains(&syncer.peer_url())), "{report}");
     wait_phase(&mut syncer, "streaming").await
 }
 
@@ -514,27 +423,15 @@ async fn a_second_instance_needs_only_its_own_url() -> Result<()> {
         other_stream.insert("stream", "other".to_owned());
         let (checks, _) = checks(&other_stream).await?;
         let learner = checks.iter().find(|check| check["what"] == "learner");
-        ensure!(
-            learner.is_some_and(|check| check["outcome"] == "error"),
-            "{checks:?}"
-        );
+        ensure!(learner.is_some_and(|check| check["outcome"] == "error"), "{checks:?}");
 
         let output = run("attach", &options, &["--yes", "--json"]).await?;
         ensure!(output.status.success(), "{output:?}");
         let report: Value = serde_json::from_slice(&output.stdout)?;
-        ensure!(
-            (report["added"]["member"] == first) == keeps_learner,
-            "{report}"
-        );
+        ensure!((report["added"]["member"] == first) == keeps_learner, "{report}");
         let members = pair.primary.member_list().await?;
-        let learner = members
-            .iter()
-            .find(|member| member.is_learner())
-            .context("no learner")?;
-        let mut urls = [
-            pair.syncer.peer_url(),
-            options["advertise-peer-url"].clone(),
-        ];
+        let learner = members.iter().find(|member| member.is_learner()).context("no learner")?;
+        let mut urls = [pair.syncer.peer_url(), options["advertise-peer-url"].clone()];
         let mut registered = learner.peer_urls().to_vec();
         urls.sort();
         registered.sort();
@@ -644,16 +541,11 @@ async fn ordered_writes_are_suggested_and_tested() -> Result<()> {
             let mut options = valid_options(&primary, &standby, &directory)?;
             options.extend(value.map(|urls| ("standby-peer-urls", urls)));
             let (checks, has_passed) = checks(&options).await?;
-            let check = checks
-                .iter()
-                .find(|check| check["what"] == "ordered writes");
+            let check = checks.iter().find(|check| check["what"] == "ordered writes");
             let check = check.context("no check of ordered writes")?;
             let found = check["found"].to_string();
             let remedy = check["remedy"].to_string();
-            ensure!(
-                has_passed && check["outcome"] == outcome && found.contains(fact),
-                "{check}"
-            );
+            ensure!(has_passed && check["outcome"] == outcome && found.contains(fact), "{check}");
             ensure!(
                 match case {
                     "unset" => remedy.contains("--standby-peer-urls=auto"),

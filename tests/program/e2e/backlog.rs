@@ -37,10 +37,7 @@ async fn write_backlog(endpoints: &[String]) -> Result<()> {
 async fn the_memory_of_a_backlog_is_returned() -> Result<()> {
     // After a timeout the learner would stop responding, and receive no more of the backlog.
     let pair = Pair::builder(Version::V3_6, Version::V3_6);
-    let mut pair = pair
-        .args(["--lock-ttl=10m", "--standby-timeout=10m"])
-        .start()
-        .await?;
+    let mut pair = pair.args(["--lock-ttl=10m", "--standby-timeout=10m"]).start().await?;
     let at_rest = pair.syncer.heap_bytes()?;
     pair.standby.pause(0)?;
     write_backlog(&pair.primary.client_endpoints()).await?;
@@ -54,10 +51,7 @@ async fn the_memory_of_a_backlog_is_returned() -> Result<()> {
     wait_same_keys_and_values(&pair.primary, &pair.standby, PATIENCE).await?;
     let returned = eventually("the memory is returned", PATIENCE, async || {
         let bytes = pair.syncer.heap_bytes()?;
-        ensure!(
-            bytes < at_rest + margin,
-            "{bytes} bytes, and {at_rest} at rest"
-        );
+        ensure!(bytes < at_rest + margin, "{bytes} bytes, and {at_rest} at rest");
         Ok(())
     });
     returned.await
@@ -84,10 +78,7 @@ async fn backlog(version: Version) -> Result<()> {
         status["transport"]["rejects_sent"],
         status["transport"]["appends_dropped"],
     );
-    ensure!(
-        sent * 10 < backlog * SENT_TENTHS_MAX,
-        "the leader sent {sent} bytes"
-    );
+    ensure!(sent * 10 < backlog * SENT_TENTHS_MAX, "the leader sent {sent} bytes");
     ensure!(peak < MEMORY_BYTES_MAX, "peak memory {peak}");
     Ok(())
 }
@@ -95,12 +86,7 @@ async fn backlog(version: Version) -> Result<()> {
 /// Bytes received from the primary, over all channels.
 pub(super) fn received(status: &serde_json::Value) -> u64 {
     let channels = status["transport"]["received_bytes"].as_object();
-    channels.map_or(0, |channels| {
-        channels
-            .values()
-            .filter_map(serde_json::Value::as_u64)
-            .sum()
-    })
+    channels.map_or(0, |channels| channels.values().filter_map(serde_json::Value::as_u64).sum())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -74,13 +74,8 @@ async fn assert_exits_on_event(
 ) -> Result<String> {
     assert_exit_code(syncer, code).await?;
     let log = syncer.log()?;
-    let event = syncer
-        .events(id)?
-        .pop()
-        .with_context(|| format!("no {id}:\n{log}"))?;
-    let (_, reason) = event
-        .split_once(" reason=")
-        .context("the event has no reason")?;
+    let event = syncer.events(id)?.pop().with_context(|| format!("no {id}:\n{log}"))?;
+    let (_, reason) = event.split_once(" reason=").context("the event has no reason")?;
     assert_contains_all(reason, facts)?;
     Ok(reason.to_owned())
 }
@@ -106,9 +101,7 @@ async fn assert_waits(
 
 fn reason_at(status: &Value, pointer: &str) -> Result<String> {
     let reason = status.pointer(pointer).and_then(Value::as_str);
-    Ok(reason
-        .with_context(|| format!("no {pointer} in {status}"))?
-        .to_owned())
+    Ok(reason.with_context(|| format!("no {pointer} in {status}"))?.to_owned())
 }
 
 /// Asserts that the instance is healthy, and that `/readyz` fails with the reason that is at
@@ -136,14 +129,9 @@ async fn assert_not_ready(syncer: &Syncer, pointer: &str) -> Result<()> {
 /// `code` on SIGTERM. Returns the reason.
 async fn assert_halts(syncer: &mut Syncer, code: i32, id: &str, facts: &[&str]) -> Result<String> {
     let is_halted = |status: &Value| status["phase"] == "halted";
-    let status = syncer
-        .wait_status("the instance halts", PATIENCE, is_halted)
-        .await?;
+    let status = syncer.wait_status("the instance halts", PATIENCE, is_halted).await?;
     let halted = &status["halted"];
-    ensure!(
-        halted["exit_code"] == code && halted["id"] == id,
-        "{status}"
-    );
+    ensure!(halted["exit_code"] == code && halted["id"] == id, "{status}");
     let reason = reason_at(&status, "/halted/reason")?;
     assert_contains_all(&reason, facts)?;
     assert_not_ready(syncer, "/halted/reason").await?;
@@ -161,11 +149,7 @@ async fn assert_stops(syncer: &mut Syncer) -> Result<()> {
 
 async fn assert_exit_code(syncer: &mut Syncer, expected: i32) -> Result<()> {
     let code = syncer.wait_exit(PATIENCE).await?;
-    ensure!(
-        code == Some(expected),
-        "exit code {code:?}:\n{}",
-        syncer.log()?
-    );
+    ensure!(code == Some(expected), "exit code {code:?}:\n{}", syncer.log()?);
     Ok(())
 }
 

@@ -40,11 +40,7 @@ async fn the_second_hop_of_a_chain_says_so_and_refuses_a_switchover() -> Result<
     let is_chain = |status: &Value| status["source"]["rows"].to_string().contains("chain");
     second.wait_status("a chain", PATIENCE, is_chain).await?;
     let switch = [&*endpoints(&berlin), "--yes"];
-    assert_fails(
-        &command("switch", &rome, &switch).await?,
-        1,
-        "primary-is-standby",
-    )?;
+    assert_fails(&command("switch", &rome, &switch).await?, 1, "primary-is-standby")?;
     ensure!(berlin.status(0).await?.errors().is_empty());
 
     first.kill()?;
@@ -73,10 +69,7 @@ async fn a_second_standby_gets_no_advice_to_finish_the_move_of_another() -> Resu
     let is_frozen = |status: &Value| status["not_in_sync_id"] == "primary-frozen";
     let status = second.wait_status("frozen", PATIENCE, is_frozen).await?;
     assert_contains_all(&status["not_in_sync"].to_string(), &["another standby"])?;
-    ensure!(
-        !status["commands"].to_string().contains("switch"),
-        "{status}"
-    );
+    ensure!(!status["commands"].to_string().contains("switch"), "{status}");
     Ok(())
 }
 
@@ -84,19 +77,9 @@ async fn a_second_standby_gets_no_advice_to_finish_the_move_of_another() -> Resu
 async fn a_failover_of_all_streams_names_those_of_the_lost_primary() -> Result<()> {
     let [mut lost, healthy, standby] = three_clusters().await?;
     lost.client().await?.put("/lost/key", "", None).await?;
-    healthy
-        .client()
-        .await?
-        .put("/healthy/key", "", None)
-        .await?;
+    healthy.client().await?.put("/healthy/key", "", None).await?;
     let _first = watch(&lost, &standby, "lost", &["--include-prefix=/lost/"]).await?;
-    let mut second = watch(
-        &healthy,
-        &standby,
-        "healthy",
-        &["--include-prefix=/healthy/"],
-    )
-    .await?;
+    let mut second = watch(&healthy, &standby, "healthy", &["--include-prefix=/healthy/"]).await?;
     lost.kill(0)?;
     let refused = command_without_stream(&standby, &["promote", "--all-streams", "--yes"]).await?;
     assert_fails(&refused, 1, "primary-accepts-writes")?;
@@ -105,10 +88,6 @@ async fn a_failover_of_all_streams_names_those_of_the_lost_primary() -> Result<(
     ensure!(!advice.contains("stop the primary"), "{advice}");
     let promoted = command_without_stream(&standby, &["promote", "--stream=lost", "--yes"]).await?;
     ensure!(promoted.status.success(), "{promoted:?}");
-    healthy
-        .client()
-        .await?
-        .put("/healthy/later", "", None)
-        .await?;
+    healthy.client().await?.put("/healthy/later", "", None).await?;
     wait_in_sync(&mut second, &healthy).await.map(drop)
 }

@@ -87,15 +87,11 @@ async fn check_finds_differences_and_has_no_false_positives_under_load() -> Resu
     let _aborted = working.await;
     let is_in_sync =
         |status: &Value| status["not_in_sync"].is_null() && status["lag"]["entries"] == 0;
-    pair.syncer
-        .wait_status("the workload is replicated", PATIENCE, is_in_sync)
-        .await?;
+    pair.syncer.wait_status("the workload is replicated", PATIENCE, is_in_sync).await?;
     // An instance runs its own comparison a minute after it starts. Restart it, so that it does not
     // repair the differences first.
     pair.syncer.respawn()?;
-    pair.syncer
-        .wait_status("replication resumes", PATIENCE, is_in_sync)
-        .await?;
+    pair.syncer.wait_status("replication resumes", PATIENCE, is_in_sync).await?;
 
     let mut intruder = damage_keys(&pair.standby).await?;
     for args in [&[][..], &["--quick"]] {
@@ -107,10 +103,7 @@ async fn check_finds_differences_and_has_no_false_positives_under_load() -> Resu
     let (code, report) = check(&pair, &["--repair"]).await?;
     ensure!(code == Some(0), "{report}");
     assert_differences(&report["repaired"]["differences"])?;
-    ensure!(
-        report["repaired"]["by"] == "the running instance",
-        "{report}"
-    );
+    ensure!(report["repaired"]["by"] == "the running instance", "{report}");
     let stored = intruder.get("copy/00007", None).await?;
     ensure!(stored.kvs()[0].lease() == 0, "{stored:?}");
     let foreign = intruder.get("not/ours", None).await?;
@@ -133,9 +126,7 @@ async fn check_finds_differences_and_has_no_false_positives_under_load() -> Resu
 async fn writes_of_other_clients_are_repaired() -> Result<()> {
     let mut pair = start(Version::V3_5, Version::V3_7, &["--check-every=1s"]).await?;
     let is_complete = |status: &Value| status["check"]["keys"].as_u64() == Some(KEYS as u64);
-    pair.syncer
-        .wait_status("all keys are compared", PATIENCE, is_complete)
-        .await?;
+    pair.syncer.wait_status("all keys are compared", PATIENCE, is_complete).await?;
     let intruder = damage_keys(&pair.standby).await?;
     pair.syncer.wait_logged("keys-differ").await?;
     let file = pair.syncer.data_dir().join("stray-writes.jsonl");
@@ -148,9 +139,7 @@ async fn writes_of_other_clients_are_repaired() -> Result<()> {
         Ok(())
     })
     .await?;
-    pair.syncer
-        .wait_status("a clean comparison", PATIENCE, is_repaired)
-        .await?;
+    pair.syncer.wait_status("a clean comparison", PATIENCE, is_repaired).await?;
     let saved = std::fs::read_to_string(file)?;
     ensure!(saved.lines().count() == 4, "{saved}");
     // The status shows only the last comparison, so repeat the damage until a poll sees the result.
@@ -159,11 +148,7 @@ async fn writes_of_other_clients_are_repaired() -> Result<()> {
         if status["check"]["differed"].as_u64() > Some(0) {
             return Ok(());
         }
-        damage_standby(
-            &intruder,
-            vec![TxnOp::put("copy/00003", "another value", None)],
-        )
-        .await?;
+        damage_standby(&intruder, vec![TxnOp::put("copy/00003", "another value", None)]).await?;
         bail!("{status}")
     })
     .await?;
@@ -187,34 +172,22 @@ async fn writes_of_other_clients_are_repaired() -> Result<()> {
     pair.syncer.terminate()?;
     pair.syncer.wait_exit(PATIENCE).await?;
     let mut intruder = damage_keys(&pair.standby).await?;
-    intruder
-        .role_grant_permission("reader", Permission::write("x"))
-        .await?;
+    intruder.role_grant_permission("reader", Permission::write("x")).await?;
     intruder.user_revoke_role("alice", "reader").await?;
     // The key `not/ours` shows that the standby has other clients, whose users are left alone.
     intruder.user_add("resident", "password", None).await?;
-    intruder
-        .delete(
-            "copy/001",
-            Some(etcd_client::DeleteOptions::new().with_prefix()),
-        )
-        .await?;
+    intruder.delete("copy/001", Some(etcd_client::DeleteOptions::new().with_prefix())).await?;
     let (code, report) = check(&pair, &["--repair"]).await?;
     ensure!(code == Some(0), "{report}");
     let repaired = &report["repaired"];
-    ensure!(
-        repaired["differences"]["missing"]["count"] == 101,
-        "{report}"
-    );
+    ensure!(repaired["differences"]["missing"]["count"] == 101, "{report}");
     let users = repaired["users"].as_array().context("a list")?;
     ensure!(users.len() == 2, "{report}");
     ensure!(intruder.user_get("alice").await?.roles() == ["reader"]);
     intruder.user_get("resident").await?;
     pair.syncer.respawn()?;
     pair.syncer
-        .wait_status("replication resumes", PATIENCE, |status| {
-            status["phase"] == "streaming"
-        })
+        .wait_status("replication resumes", PATIENCE, |status| status["phase"] == "streaming")
         .await?;
     Ok(())
 }
@@ -228,10 +201,7 @@ fn damage(cluster: &Cluster, member: usize, from: &[u8], to: &[u8]) -> Result<()
         .enumerate()
         .filter_map(|(at, window)| (window == from).then_some(at))
         .collect();
-    ensure!(
-        !places.is_empty(),
-        "the database does not contain the value"
-    );
+    ensure!(!places.is_empty(), "the database does not contain the value");
     for at in places {
         bytes[at..at + from.len()].copy_from_slice(to);
     }
@@ -245,9 +215,7 @@ async fn check_members_reports_the_member_that_diverged() -> Result<()> {
         let mut cluster = builder.start().await?;
         let mut client = cluster.client().await?;
         for number in 0..100 {
-            client
-                .put(format!("k/{number}"), "as it should be", None)
-                .await?;
+            client.put(format!("k/{number}"), "as it should be", None).await?;
         }
         let urls = cluster.endpoints();
         let args = ["--members", "--json", "--primary-endpoints", &urls];
@@ -283,10 +251,7 @@ async fn compaction_during_an_outage_is_not_reported_as_another_history() -> Res
         let output = command("check", &pair.standby, args).await?;
         assert_fails(&output, 2, "revision-compacted")?;
         let printed = String::from_utf8(output.stderr)?;
-        ensure!(
-            !printed.contains("promote") && !printed.contains("resync"),
-            "{printed}"
-        );
+        ensure!(!printed.contains("promote") && !printed.contains("resync"), "{printed}");
     }
     pair.syncer.respawn()?;
     pair.wait_same().await?;

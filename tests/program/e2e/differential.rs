@@ -16,10 +16,7 @@ use super::snapshot_install::stop_and_compare;
 const OPERATIONS: usize = 2_000;
 
 fn setting(name: &str, default: usize) -> usize {
-    std::env::var(name)
-        .ok()
-        .and_then(|text| text.parse().ok())
-        .unwrap_or(default)
+    std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(default)
 }
 
 /// Runs 8 clients on 500 keys, until they have sent `operations` and `may_end` is set.
@@ -33,9 +30,7 @@ async fn work(
     let main = workload(0).operations(operations);
     let mut counters = main.run_on(endpoints.clone()).await?;
     for round in (1..).take_while(|_| !may_end.get()) {
-        let extra = workload(round)
-            .operations(200)
-            .pause(Duration::from_millis(50));
+        let extra = workload(round).operations(200).pause(Duration::from_millis(50));
         counters.add(&extra.run_on(endpoints.clone()).await?);
     }
     Ok(counters)
@@ -47,10 +42,7 @@ async fn kill_leader(primary: &mut Cluster) -> Result<()> {
     eventually("the workload progresses", PATIENCE, async || {
         let response = primary.client().await?.get("any", None).await?;
         let revision = response.header().context("no header")?.revision();
-        ensure!(
-            revision >= *target.get_or_insert(revision + 200),
-            "at revision {revision}"
-        );
+        ensure!(revision >= *target.get_or_insert(revision + 200), "at revision {revision}");
         Ok(())
     })
     .await?;
@@ -68,18 +60,10 @@ pub(super) async fn differential(from: Version, to: Version, seed: u64) -> Resul
     let directory = tempfile::tempdir()?;
     let dump = directory.path().join("state").display().to_string();
     let pair = Pair::builder(Cluster::builder(from).members(3), to);
-    let mut pair = pair
-        .args(["--dump-state", &dump, "--check-every=1s"])
-        .start()
-        .await?;
+    let mut pair = pair.args(["--dump-state", &dump, "--check-every=1s"]).start().await?;
 
     let may_end = Cell::new(false);
-    let working = Box::pin(work(
-        pair.primary.client_endpoints(),
-        seed,
-        operations,
-        &may_end,
-    ));
+    let working = Box::pin(work(pair.primary.client_endpoints(), seed, operations, &may_end));
     let killing = Box::pin(async {
         for _ in 0..2 {
             kill_leader(&mut pair.primary).await?;
@@ -94,14 +78,8 @@ pub(super) async fn differential(from: Version, to: Version, seed: u64) -> Resul
     let status = pair.wait_in_sync().await?;
     println!("{from:?} -> {to:?}: {}", status["batches"]);
     let is_complete = |status: &Value| status["check"]["keys"] == status["primary_state"]["keys"];
-    pair.syncer
-        .wait_status("all keys are compared", PATIENCE, is_complete)
-        .await?;
-    ensure!(
-        !pair.syncer.has_logged("keys-differ")?,
-        "{}",
-        pair.syncer.log()?
-    );
+    pair.syncer.wait_status("all keys are compared", PATIENCE, is_complete).await?;
+    ensure!(!pair.syncer.has_logged("keys-differ")?, "{}", pair.syncer.log()?);
     stop_and_compare(&mut pair, &dump).await
 }
 

@@ -25,16 +25,14 @@ async fn emptied_standby_is_refilled_by_the_suggested_commands() -> Result<()> {
     ensure!(code != Some(0), "{}", pair.syncer.log()?);
 
     pair.syncer.respawn()?;
-    let halted = pair.syncer.wait_status("a halt", PATIENCE, |status| {
-        status["halted"]["id"] == "acked-entries-lost"
-    });
+    let halted = pair
+        .syncer
+        .wait_status("a halt", PATIENCE, |status| status["halted"]["id"] == "acked-entries-lost");
     let halted = halted.await?;
     let reason = halted["halted"]["reason"].as_str().context("a reason")?;
     ensure!(reason.contains("--stream"), "{reason}");
     let learner = halted["member_id"].as_str().context("a member id")?;
-    pair.primary
-        .remove_member(u64::from_str_radix(learner, 16)?)
-        .await?;
+    pair.primary.remove_member(u64::from_str_radix(learner, 16)?).await?;
     run_quoted_commands(reason).await?;
     pair.syncer.respawn()?;
     wait_phase(&mut pair.syncer, "streaming").await?;
@@ -47,11 +45,7 @@ async fn a_switch_does_not_lose_a_key_that_was_deleted_in_the_standby() -> Resul
     let pair = pair.with_primary_endpoints().start().await?;
     let urls = format!("--primary-endpoints={}", pair.primary.endpoints());
     wait_same_keys_and_values(&pair.primary, &pair.standby, PATIENCE).await?;
-    damage_standby(
-        &pair.standby.client().await?,
-        vec![TxnOp::delete("a", None)],
-    )
-    .await?;
+    damage_standby(&pair.standby.client().await?, vec![TxnOp::delete("a", None)]).await?;
 
     let refused = command("switch", &pair.standby, &["--yes", &urls]).await?;
     let printed = String::from_utf8_lossy(&refused.stderr);

@@ -83,10 +83,7 @@ async fn switch_and_fail_back(
 ) -> Result<Syncer> {
     let old_client = old.client().await?;
     let options = LeaseGrantOptions::new().with_id(LEASE);
-    old_client
-        .lease_client()
-        .grant(LEASE_TTL, Some(options))
-        .await?;
+    old_client.lease_client().grant(LEASE_TTL, Some(options)).await?;
     let alive = keep_alive(old_client.clone());
     put_with_lease(&old_client, "held").await?;
     old_client.kv_client().put("old", "1", None).await?;
@@ -106,24 +103,17 @@ async fn switch_and_fail_back(
     put_with_lease(&new_client, "lock").await?;
     new_client.kv_client().put("new", "1", None).await?;
     new_client.kv_client().delete("old", None).await?;
-    eventually(
-        "the lease expires on the old primary",
-        PATIENCE,
-        async || {
-            let left = old_client.lease_client().time_to_live(LEASE, None).await?;
-            ensure!(left.ttl() <= 0, "{left:?}");
-            Ok(())
-        },
-    )
+    eventually("the lease expires on the old primary", PATIENCE, async || {
+        let left = old_client.lease_client().time_to_live(LEASE, None).await?;
+        ensure!(left.ttl() <= 0, "{left:?}");
+        Ok(())
+    })
     .await?;
     let args = login_args(new, directory)?;
     let args = [&["--back"], &as_strs(&args)[..]].concat();
     let done = report("switch", old, &args).await?;
     println!("{done:#}");
-    ensure!(
-        done["saved"].is_null() && done["is_aligned"] == true,
-        "{done}"
-    );
+    ensure!(done["saved"].is_null() && done["is_aligned"] == true, "{done}");
     ensure!(done["has_other_writers"] == false, "{done}");
     ensure!(done["users_without_password"] == json!([]), "{done}");
     let syncer = attach(new, old, &[]).await?;
@@ -133,10 +123,8 @@ async fn switch_and_fail_back(
     if from >= Version::V3_6 {
         ensure!(done["revisions"].as_u64() > Some(0), "{done}");
         let old_client = old.client().await?;
-        let both = tokio::try_join!(
-            revisions(&new_client, "lock"),
-            revisions(&old_client, "lock")
-        )?;
+        let both =
+            tokio::try_join!(revisions(&new_client, "lock"), revisions(&old_client, "lock"))?;
         ensure!(both.0 == both.1, "{both:?}");
     }
     alive.abort();
@@ -176,10 +164,7 @@ async fn fail_over_and_back(
     let late = command("replay", old, &["--data-dir", &data_dir]).await?;
     let printed = String::from_utf8_lossy(&late.stderr);
     // The promotion has also removed the user with which `replay` logs in.
-    let is_refused = matches!(
-        error_id(&printed),
-        Some("standby-promoted" | "login-rejected")
-    );
+    let is_refused = matches!(error_id(&printed), Some("standby-promoted" | "login-rejected"));
     ensure!(!late.status.success() && is_refused, "{printed}");
     eventually("the end of the stream", PATIENCE, async || {
         let log = syncer.log()?;
@@ -187,10 +172,7 @@ async fn fail_over_and_back(
         Ok(())
     })
     .await?;
-    ensure!(
-        without_leases(&old_client).await? == before,
-        "the promoted cluster was modified"
-    );
+    ensure!(without_leases(&old_client).await? == before, "the promoted cluster was modified");
 
     new.spawn(0)?;
     new.wait_ready().await?;
@@ -212,11 +194,7 @@ fn saved(directory: &Path) -> Result<Vec<PathBuf>> {
 /// The writes that the failback overwrote must be recoverable from the snapshot that it saved.
 async fn check_saved(directory: &Path, old: &Cluster, version: Version) -> Result<()> {
     let files = saved(directory)?;
-    let file = files
-        .first()
-        .context("nothing was saved")?
-        .display()
-        .to_string();
+    let file = files.first().context("nothing was saved")?.display().to_string();
     let empty = Cluster::builder(version).start().await?;
     let id = format!("{:x}", old.cluster_id().await?);
     let args = ["--snapshot", &file, "--primary-cluster-id", &id];

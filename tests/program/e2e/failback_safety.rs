@@ -46,15 +46,7 @@ impl Moved {
     async fn refusal(&self, id: &str) -> Result<String> {
         let printed = String::from_utf8(self.try_back(&["--yes"]).await?.stderr)?;
         ensure!(error_id(&printed) == Some(id), "{printed}");
-        ensure!(
-            self.pair
-                .primary
-                .client()
-                .await?
-                .put("late", "", None)
-                .await
-                .is_err()
-        );
+        ensure!(self.pair.primary.client().await?.put("late", "", None).await.is_err());
         Ok(printed)
     }
 
@@ -62,10 +54,8 @@ impl Moved {
         self.pair.primary.add_arg(flag);
         self.pair.primary.stop(0).await?;
         self.pair.primary.spawn(0)?;
-        eventually("the frozen cluster serves reads", PATIENCE, async || {
-            self.old_value("a").await
-        })
-        .await?;
+        eventually("the frozen cluster serves reads", PATIENCE, async || self.old_value("a").await)
+            .await?;
         Ok(())
     }
 
@@ -90,10 +80,7 @@ async fn nothing_changes_before_the_confirmation_and_later_writes_are_saved() ->
     old.put("late", "", None).await?;
 
     let done = moved.back(&["--yes"]).await?;
-    ensure!(
-        done["lost"]["written"] == json!(["early", "late"]),
-        "{done}"
-    );
+    ensure!(done["lost"]["written"] == json!(["early", "late"]), "{done}");
     ensure!(moved.files()? == 1 && moved.old_value("late").await?.is_none());
     Ok(())
 }
@@ -103,13 +90,7 @@ async fn other_tenants_of_the_old_primary_are_never_frozen() -> Result<()> {
     let pair = Pair::builder(Version::V3_6, Version::V3_6).key("/blue/a", "1");
     let pair = Box::pin(pair.args(["--include-prefix=/blue/"]).start()).await?;
     let moved = Moved::by(pair, "promote", &["--force"]).await?;
-    moved
-        .pair
-        .standby
-        .client()
-        .await?
-        .put("/blue/a", "2", None)
-        .await?;
+    moved.pair.standby.client().await?.put("/blue/a", "2", None).await?;
     let mut tenant = moved.pair.primary.client().await?;
     tenant.put("/blue/lost", "", None).await?;
     tenant.put("/red/kept", "", None).await?;
@@ -137,20 +118,12 @@ async fn a_client_on_the_old_primary_is_named_or_loses_its_lease() -> Result<()>
     let holder = hold_lock(&pair.primary, 20).await?;
     let moved = Moved::by(pair, "switch", &[]).await?;
     let printed = moved.refusal("clients-left-behind").await?;
-    ensure!(
-        printed.contains("\"lock\"") && !holder.is_finished(),
-        "{printed}"
-    );
+    ensure!(printed.contains("\"lock\"") && !holder.is_finished(), "{printed}");
     let forgotten = moved.pair.try_move("promote", &["--forget"]).await?;
     let printed = String::from_utf8(forgotten.stderr)?;
-    ensure!(
-        error_id(&printed) == Some("clients-left-behind"),
-        "{printed}"
-    );
+    ensure!(error_id(&printed) == Some("clients-left-behind"), "{printed}");
     moved.back(&["--yes", "--force"]).await?;
-    tokio::time::timeout(PATIENCE, holder)
-        .await
-        .context("the client keeps its lease")??
+    tokio::time::timeout(PATIENCE, holder).await.context("the client keeps its lease")??
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -161,9 +134,7 @@ async fn a_session_without_keys_is_named_or_loses_its_lease() -> Result<()> {
     let moved = Moved::by(pair, "switch", &[]).await?;
     moved.refusal("clients-left-behind").await?;
     moved.back(&["--yes", "--force"]).await?;
-    tokio::time::timeout(PATIENCE, session)
-        .await
-        .context("the client keeps its lease")??
+    tokio::time::timeout(PATIENCE, session).await.context("the client keeps its lease")??
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -182,27 +153,13 @@ async fn only_what_fits_is_copied_to_the_old_primary() -> Result<()> {
     for (quota, warnings) in [(advised, 0), ("--quota-backend-bytes=40000000", 1)] {
         moved.restart_old_with(quota).await?;
         let forecast = moved.back(&["--dry-run"]).await?;
-        ensure!(
-            forecast["warnings"].as_array().map(Vec::len) == Some(warnings),
-            "{forecast}"
-        );
+        ensure!(forecast["warnings"].as_array().map(Vec::len) == Some(warnings), "{forecast}");
     }
 
     let done = moved.back(&["--yes"]).await?;
-    ensure!(
-        done["revisions"] == 0 && done["keys_written"] == 8,
-        "{done}"
-    );
+    ensure!(done["revisions"] == 0 && done["keys_written"] == 8, "{done}");
     ensure!(moved.old_value("0").await? == Some(vec![7; 400_000]));
-    ensure!(
-        moved
-            .pair
-            .primary
-            .etcdctl(&["alarm", "list"])
-            .await?
-            .trim()
-            .is_empty()
-    );
+    ensure!(moved.pair.primary.etcdctl(&["alarm", "list"]).await?.trim().is_empty());
     Ok(())
 }
 
@@ -228,9 +185,7 @@ async fn a_value_that_is_too_large_is_refused_while_the_old_primary_is_frozen() 
         let printed = moved.refusal("standby-too-small").await?;
         let mut words = printed.split_whitespace();
         let advised = words.find(|word| word.starts_with("--max-request-bytes="));
-        moved
-            .restart_old_with(advised.context("no advice")?)
-            .await?;
+        moved.restart_old_with(advised.context("no advice")?).await?;
         moved.back(&["--yes"]).await?;
         ensure!(moved.old_value("large").await? == Some(value));
     }
@@ -242,15 +197,7 @@ async fn a_killed_failback_leaves_no_database() -> Result<()> {
     let pair = Pair::start(Version::V3_6, Version::V3_6).await?;
     let moved = Moved::by(pair, "switch", &[]).await?;
     let args = moved.args(&["--yes"])?;
-    drop(
-        run_until_step(
-            "switch",
-            &moved.pair.primary,
-            &as_strs(&args),
-            "database-fetched",
-        )
-        .await?,
-    );
+    drop(run_until_step("switch", &moved.pair.primary, &as_strs(&args), "database-fetched").await?);
     ensure!(moved.files()? == 0);
     moved.back(&["--yes"]).await?;
     ensure!(moved.files()? == 0);
@@ -259,11 +206,7 @@ async fn a_killed_failback_leaves_no_database() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_full_old_primary_needs_only_the_advised_quota() -> Result<()> {
-    Box::pin(leave_a_full_primary(
-        "promote",
-        &["--force", "--fence-primary"],
-    ))
-    .await
+    Box::pin(leave_a_full_primary("promote", &["--force", "--fence-primary"])).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -284,19 +227,9 @@ async fn leave_a_full_primary(subcommand: &str, args: &[&str]) -> Result<()> {
     let mut moved = Moved::by(pair, subcommand, args).await?;
     ensure!(old.delete("a", None).await.is_err(), "it is not frozen");
     let printed = moved.refusal("standby-too-small").await?;
-    moved
-        .restart_old_with(printed.split_whitespace().last().context("no advice")?)
-        .await?;
+    moved.restart_old_with(printed.split_whitespace().last().context("no advice")?).await?;
     moved.back(&["--yes"]).await?;
-    ensure!(
-        moved
-            .pair
-            .primary
-            .etcdctl(&["alarm", "list"])
-            .await?
-            .trim()
-            .is_empty()
-    );
+    ensure!(moved.pair.primary.etcdctl(&["alarm", "list"]).await?.trim().is_empty());
     Ok(())
 }
 

@@ -15,10 +15,8 @@ const PAGE: &str = "docs/guides/flat-files.md";
 const CONFIG: &str = "etcd-syncer.yaml";
 
 fn flat_file(primary: &Cluster, standby: &Cluster) -> Result<String> {
-    let (primary_tls, standby_tls) = primary
-        .security()
-        .zip(standby.security())
-        .context("no TLS")?;
+    let (primary_tls, standby_tls) =
+        primary.security().zip(standby.security()).context("no TLS")?;
     // `--reverse` adds 100 to both ports.
     let peer = free_port()? - 100;
     let status = free_port()? - 100;
@@ -34,11 +32,7 @@ fn flat_file(primary: &Cluster, standby: &Cluster) -> Result<String> {
         primary_tls.ca_file(),
     );
     for flag in [primary_tls.peer_args()?, standby_tls.standby_peer_args()?].concat() {
-        writeln!(
-            text,
-            "{}",
-            flag.trim_start_matches('-').replacen('=', ": ", 1)
-        )?;
+        writeln!(text, "{}", flag.trim_start_matches('-').replacen('=', ": ", 1))?;
     }
     Ok(text)
 }
@@ -67,21 +61,12 @@ async fn a_flat_file_fails_back_as_the_reference_says() -> Result<()> {
     old.client().await?.user_delete(SYNCER).await?;
     let printed = terminal.run("etcd-syncer switch --yes", "").await?;
     ensure!(printed.contains("switch --back --config="), "{printed}");
-    ensure!(
-        printed.contains("point clients at this cluster"),
-        "{printed}"
-    );
-    new.client()
-        .await?
-        .put("a", "on the new primary", None)
-        .await?;
+    ensure!(printed.contains("point clients at this cluster"), "{printed}");
+    new.client().await?.put("a", "on the new primary", None).await?;
 
     let printed = terminal.run(rejoin, "yes\n").await?;
     let question = format!("Overwrite the cluster at {}", old.client_address(0)?);
-    ensure!(
-        printed.contains(&question) && printed.contains("created user"),
-        "{printed}"
-    );
+    ensure!(printed.contains(&question) && printed.contains("created user"), "{printed}");
     let _reversed = terminal.start(run)?;
     eventually("the old primary is in sync", PATIENCE, async || {
         terminal.run("etcd-syncer status --reverse", "").await

@@ -18,11 +18,7 @@ use etcd_syncer_harness::{
 pub(super) async fn start(primary: impl Into<ClusterBuilder>, args: &[&str]) -> Result<Pair> {
     let pair = Pair::builder(primary, Version::V3_6).with_primary_endpoints();
     let mut pair = Box::pin(pair.args(args).start()).await?;
-    pair.primary
-        .client()
-        .await?
-        .put("in/first", "", None)
-        .await?;
+    pair.primary.client().await?.put("in/first", "", None).await?;
     pair.wait_in_sync().await?;
     Ok(pair)
 }
@@ -51,11 +47,7 @@ pub(super) async fn wait_for_halt(pair: &mut Pair, cause: &str) -> Result<String
 async fn resync(pair: &mut Pair, printed: &str) -> Result<()> {
     run_quoted_commands(printed).await?;
     pair.wait_in_sync().await?;
-    ensure!(
-        pair.syncer.installations()?.len() == 1,
-        "{}",
-        pair.syncer.log()?
-    );
+    ensure!(pair.syncer.installations()?.len() == 1, "{}", pair.syncer.log()?);
     assert_equal(pair).await
 }
 
@@ -66,11 +58,7 @@ async fn resync_past(pair: &mut Pair, cause: &str) -> Result<()> {
 
 /// Replication continues, and `check` finds equal keys, leases, users and roles.
 pub(super) async fn assert_equal(pair: &mut Pair) -> Result<()> {
-    pair.primary
-        .client()
-        .await?
-        .put("in/later", "", None)
-        .await?;
+    pair.primary.client().await?.put("in/later", "", None).await?;
     pair.wait_in_sync().await?;
     let args = primary_args(&pair.primary)?;
     let checked = command("check", &pair.standby, &as_strs(&args)).await?;
@@ -107,15 +95,8 @@ async fn compaction_that_loses_keys() -> Result<()> {
     client.put("z1", "old", None).await?;
     let delete = TxnOp::delete("z", Some(DeleteOptions::new().with_from_key()));
     let reput = Txn::new().and_then([delete, TxnOp::put("z1", "new", None)]);
-    let revision = client
-        .txn(reput)
-        .await?
-        .header()
-        .context("no header")?
-        .revision();
-    client
-        .compact(revision, Some(CompactionOptions::new().with_physical()))
-        .await?;
+    let revision = client.txn(reput).await?.header().context("no header")?.revision();
+    client.compact(revision, Some(CompactionOptions::new().with_physical())).await?;
     let printed = wait_for_halt(&mut pair, "22376").await?;
     pair.primary.restart(0).await?;
     resync(&mut pair, &printed).await
@@ -124,16 +105,9 @@ async fn compaction_that_loses_keys() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn revision_with_more_keys_than_the_standby_accepts() -> Result<()> {
     let standby = Cluster::builder(Version::V3_6).extra_args(["--max-txn-ops=12"]);
-    let mut pair = Pair::builder(Version::V3_6, standby)
-        .with_primary_endpoints()
-        .start()
-        .await?;
+    let mut pair = Pair::builder(Version::V3_6, standby).with_primary_endpoints().start().await?;
     let puts = (0..100).map(|number| TxnOp::put(format!("k{number}"), "", None));
-    pair.primary
-        .client()
-        .await?
-        .txn(Txn::new().and_then(Vec::from_iter(puts)))
-        .await?;
+    pair.primary.client().await?.txn(Txn::new().and_then(Vec::from_iter(puts))).await?;
     resync_past(&mut pair, "--max-txn-ops").await
 }
 
@@ -180,17 +154,13 @@ async fn entry_on_which_the_members_disagree() -> Result<()> {
     let printed = wait_for_halt(&mut pair, "no majority agrees").await?;
     ensure!(pair.syncer.installations()?.is_empty());
     pair.primary.move_leader(0).await?;
-    pair.primary
-        .remove_member(pair.primary.member_id(1)?)
-        .await?;
+    pair.primary.remove_member(pair.primary.member_id(1)?).await?;
     resync(&mut pair, &printed).await
 }
 
 fn put_if_less(key: &str, value: &str, also: &str) -> Txn {
     let puts = [TxnOp::put(key, value, None), TxnOp::put(also, value, None)];
-    Txn::new()
-        .when([Compare::value(key, CompareOp::Less, value)])
-        .and_then(puts)
+    Txn::new().when([Compare::value(key, CompareOp::Less, value)]).and_then(puts)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -210,28 +180,20 @@ async fn compared_value_out_of_scope_halts_only_once_it_is_compacted() -> Result
     let mut pair = start(Version::V3_6, &["--include-prefix=in/"]).await?;
     let mut client = pair.primary.client().await?;
     client.put("highest", "5", None).await?;
-    client
-        .txn(put_if_less("highest", "7", "in/written"))
-        .await?;
-    client
-        .txn(put_if_less("highest", "6", "in/not-written"))
-        .await?;
+    client.txn(put_if_less("highest", "7", "in/written")).await?;
+    client.txn(put_if_less("highest", "6", "in/not-written")).await?;
     assert_equal(&mut pair).await?;
 
     // The current value serves if the key has not changed since.
     stop_instance(&mut pair).await?;
-    client
-        .txn(put_if_less("highest", "6", "in/not-written"))
-        .await?;
+    client.txn(put_if_less("highest", "6", "in/not-written")).await?;
     compact_all(&mut client).await?;
     pair.syncer.respawn()?;
     assert_equal(&mut pair).await?;
     ensure!(pair.syncer.installations()?.is_empty());
 
     stop_instance(&mut pair).await?;
-    client
-        .txn(put_if_less("highest", "8", "in/written"))
-        .await?;
+    client.txn(put_if_less("highest", "8", "in/written")).await?;
     compact_all(&mut client).await?;
     pair.syncer.respawn()?;
     resync_past(&mut pair, "no longer has the value").await
@@ -239,22 +201,15 @@ async fn compared_value_out_of_scope_halts_only_once_it_is_compacted() -> Result
 
 async fn compact_all(client: &mut Client) -> Result<()> {
     put_last(client).await?;
-    let revision = client
-        .get("any", None)
-        .await?
-        .header()
-        .context("no header")?
-        .revision();
+    let revision = client.get("any", None).await?.header().context("no header")?.revision();
     client.compact(revision, None).await?;
     Ok(())
 }
 
 /// Grants 13 permissions, two of which start at the same key. Their order is then unknown.
 async fn provision(client: &mut Client) -> Result<()> {
-    let mut permissions = vec![
-        Permission::read_write("/config"),
-        Permission::read_write("/config").with_prefix(),
-    ];
+    let mut permissions =
+        vec![Permission::read_write("/config"), Permission::read_write("/config").with_prefix()];
     permissions.extend((0..11).map(|number| Permission::read_write(format!("/s{number}/"))));
     for permission in permissions {
         client.role_grant_permission("app", permission).await?;
@@ -269,17 +224,12 @@ async fn repeated_grant_halts_only_if_a_later_grant_hides_its_outcome() -> Resul
         let mut client = pair.primary.client().await?;
         client.role_add("app").await?;
         // One of these replaces a permission, and the other adds a duplicate.
-        let lower = [
-            Permission::read("/config"),
-            Permission::read("/config").with_prefix(),
-        ];
+        let lower = [Permission::read("/config"), Permission::read("/config").with_prefix()];
         for _ in 0..3 {
             provision(&mut client).await?;
         }
         for permission in &lower {
-            client
-                .role_grant_permission("app", permission.clone())
-                .await?;
+            client.role_grant_permission("app", permission.clone()).await?;
         }
         assert_equal(&mut pair).await?;
         provision(&mut client).await?;
@@ -287,9 +237,7 @@ async fn repeated_grant_halts_only_if_a_later_grant_hides_its_outcome() -> Resul
         ensure!(pair.syncer.installations()?.is_empty());
 
         stop_instance(&mut pair).await?;
-        client
-            .role_grant_permission("app", lower[0].clone())
-            .await?;
+        client.role_grant_permission("app", lower[0].clone()).await?;
         provision(&mut client).await?;
         pair.syncer.respawn()?;
         resync_past(&mut pair, "a later entry may have changed").await
@@ -301,27 +249,17 @@ async fn repeated_grant_halts_only_if_a_later_grant_hides_its_outcome() -> Resul
 async fn inverted_range_against_permissions_in_an_unknown_order_does_not_halt() -> Result<()> {
     let primary = Cluster::builder(Version::V3_6).secured(Login::Certificates);
     let standby = Cluster::builder(Version::V3_6).secured(Login::Certificates);
-    let mut pair = Pair::builder(primary, standby)
-        .with_primary_endpoints()
-        .start()
-        .await?;
+    let mut pair = Pair::builder(primary, standby).with_primary_endpoints().start().await?;
     let mut root = pair.primary.client().await?;
     root.role_add("app").await?;
     provision(&mut root).await?;
-    root.user_add("app", "", Some(UserAddOptions::new().with_no_pwd()))
-        .await?;
+    root.user_add("app", "", Some(UserAddOptions::new().with_no_pwd())).await?;
     root.user_grant_role("app", "app").await?;
     let security = pair.primary.security().context("not secured")?;
     let options = ConnectOptions::new().with_tls(security.as_user("app")?);
-    let mut app = Box::pin(Client::connect(
-        pair.primary.client_endpoints(),
-        Some(options),
-    ))
-    .await?;
+    let mut app = Box::pin(Client::connect(pair.primary.client_endpoints(), Some(options))).await?;
     // The request is in the log whether or not the primary permits it, and deletes nothing.
-    let _outcome = app
-        .delete("/s5/", Some(DeleteOptions::new().with_range("/s1/")))
-        .await;
+    let _outcome = app.delete("/s5/", Some(DeleteOptions::new().with_range("/s1/"))).await;
     assert_equal(&mut pair).await
 }
 
@@ -330,17 +268,11 @@ async fn inverted_range_against_permissions_in_an_unknown_order_does_not_halt() 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn uncertain_grant_halts_only_once_the_lease_is_gone() -> Result<()> {
     let directory = tempfile::tempdir()?;
-    let binaries = Version::V3_5
-        .binaries()?
-        .with_unknown_patch_version(directory.path())?;
+    let binaries = Version::V3_5.binaries()?.with_unknown_patch_version(directory.path())?;
     let cluster = || Cluster::builder(Version::V3_5);
     let (primary, standby) = tokio::try_join!(cluster().start_from(binaries), cluster().start())?;
     let syncer = attach(&primary, &standby, &as_strs(&primary_args(&primary)?)).await?;
-    let mut pair = Pair {
-        syncer,
-        primary,
-        standby,
-    };
+    let mut pair = Pair { syncer, primary, standby };
     let mut client = pair.primary.client().await?;
     let alarm = async |action, kind| {
         let mut options = AlarmOptions::new();
@@ -366,12 +298,7 @@ async fn uncertain_grant_halts_only_once_the_lease_is_gone() -> Result<()> {
 async fn resync_waits_for_the_leader_if_no_snapshot_can_be_fetched() -> Result<()> {
     let mut pair = start(Version::V3_6, &[]).await?;
     stop_instance(&mut pair).await?;
-    ensure!(
-        command("resync", &pair.standby, &[])
-            .await?
-            .status
-            .success()
-    );
+    ensure!(command("resync", &pair.standby, &[]).await?.status.success());
     pair.syncer.add_arg("--snapshot-bytes-max=1");
     pair.syncer.respawn()?;
     eventually("the instance waits for the leader", PATIENCE, async || {
@@ -381,10 +308,7 @@ async fn resync_waits_for_the_leader_if_no_snapshot_can_be_fetched() -> Result<(
     })
     .await?;
     let failures = pair.syncer.events("snapshot-not-fetched")?;
-    ensure!(
-        failures.len() == 3 && failures[0].contains("--snapshot-bytes-max"),
-        "{failures:?}"
-    );
+    ensure!(failures.len() == 3 && failures[0].contains("--snapshot-bytes-max"), "{failures:?}");
     // A new leader starts over with the learner.
     pair.primary.restart(0).await?;
     assert_equal(&mut pair).await

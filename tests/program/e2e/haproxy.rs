@@ -91,10 +91,7 @@ async fn lose_permission(sites: &Sites) -> Result<()> {
         Ok(())
     })
     .await?;
-    ensure!(
-        !session.closes_within(SEVERAL_POLLS).await,
-        "the connection was closed"
-    );
+    ensure!(!session.closes_within(SEVERAL_POLLS).await, "the connection was closed");
     root.user_grant_role("haproxy", "haproxy").await?;
     eventually("the standby has the role again", PATIENCE, async || {
         let log = sites.haproxy.log();
@@ -122,12 +119,7 @@ async fn pause_a_member(sites: &mut Sites) -> Result<()> {
     ensure!(closed == 1, "{closed}: {}", sites.haproxy.log());
     sites.haproxy.reached().await?;
     sites.primary.resume(follower)?;
-    wait_logged(
-        &sites.haproxy,
-        logged,
-        &format!("{server} gets clients again"),
-    )
-    .await
+    wait_logged(&sites.haproxy, logged, &format!("{server} gets clients again")).await
 }
 
 /// An operator sends the clients back while the new primary is down. They must stay when it returns.
@@ -165,17 +157,10 @@ async fn switch(sites: &Sites) -> Result<()> {
     let args = sites.args()?;
     let args = as_strs(&args);
     let switching = run_until_step("switch", &sites.standby, &args, "primary-frozen").await?;
-    ensure!(
-        !session.closes_within(SEVERAL_POLLS).await,
-        "closed too early"
-    );
+    ensure!(!session.closes_within(SEVERAL_POLLS).await, "closed too early");
     let (is_done, output) = switching.finish().await?;
     ensure!(is_done, "{output}");
-    ensure!(
-        session.closes_within(PATIENCE).await,
-        "{}",
-        sites.haproxy.log()
-    );
+    ensure!(session.closes_within(PATIENCE).await, "{}", sites.haproxy.log());
     sites.haproxy.wait_for(&sites.standby).await?;
     sites.haproxy.client().await?.put("moved", "", None).await?;
     Ok(())
@@ -191,10 +176,7 @@ async fn clients_follow_a_switchover_and_a_failback() -> Result<()> {
         // switchover.
         let mut session = Session::open(&sites.haproxy).await?;
         sites.haproxy.reload()?;
-        ensure!(
-            session.closes_within(PATIENCE).await,
-            "the connection outlived the reload"
-        );
+        ensure!(session.closes_within(PATIENCE).await, "the connection outlived the reload");
         sites.haproxy.wait_for(&sites.primary).await?;
 
         switch(&sites).await?;
@@ -211,10 +193,7 @@ async fn clients_follow_a_switchover_and_a_failback() -> Result<()> {
 
         let mut session = Session::open(&sites.haproxy).await?;
         Box::pin(sites.reverse_direction()).await?;
-        ensure!(
-            !session.closes_within(SEVERAL_POLLS).await,
-            "closed by --back"
-        );
+        ensure!(!session.closes_within(SEVERAL_POLLS).await, "closed by --back");
         switch(&sites).await?;
 
         // Both clusters have the open key now.
@@ -291,16 +270,12 @@ async fn clients_do_not_follow_a_standby_that_has_a_copy_of_the_opening() -> Res
 /// Edits the configuration as `deploy/runbooks/remove.md` says, with cluster `a` as the primary.
 fn fix_route(haproxy: &Haproxy) -> Result<()> {
     let config = std::fs::read_to_string(haproxy.config_file())?;
-    let (before, program) = config
-        .split_once("program etcd-route")
-        .context("no program")?;
+    let (before, program) = config.split_once("program etcd-route").context("no program")?;
     let section_end = program.find(".endif").context("the section has no end")?;
     let config = [before, &program[section_end..]].concat();
     let config = config.replace("default-server disabled", "default-server");
     let lines = config.split_inclusive('\n');
-    let kept: String = lines
-        .filter(|line| !line.trim_start().starts_with("server b"))
-        .collect();
+    let kept: String = lines.filter(|line| !line.trim_start().starts_with("server b")).collect();
     Ok(std::fs::write(haproxy.config_file(), kept)?)
 }
 

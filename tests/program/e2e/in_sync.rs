@@ -54,13 +54,8 @@ async fn metrics_are_listed(syncer: &Syncer) -> Result<()> {
 fn assert_log_start(syncer: &Syncer) -> Result<()> {
     let log = syncer.log()?;
     let first = log.lines().next().unwrap_or_default();
-    ensure!(
-        first.contains("version=") && first.contains("commit="),
-        "{log}"
-    );
-    let retired = log
-        .lines()
-        .filter(|line| line.contains("standby-lease-ttl"));
+    ensure!(first.contains("version=") && first.contains("commit="), "{log}");
+    let retired = log.lines().filter(|line| line.contains("standby-lease-ttl"));
     ensure!(retired.count() == 1, "{log}");
     Ok(())
 }
@@ -95,10 +90,8 @@ async fn in_sync_is_verified_by_revision_and_a_mismatch_halts() -> Result<()> {
     })
     .await?;
     // Some metrics appear only after the keys have been counted twice.
-    eventually("the metrics of the guide", PATIENCE, async || {
-        metrics_are_listed(&syncer).await
-    })
-    .await?;
+    eventually("the metrics of the guide", PATIENCE, async || metrics_are_listed(&syncer).await)
+        .await?;
     assert_log_start(&syncer)?;
     let revision = syncer.metric("etcd_syncer_primary_revision");
     ensure!((2.0..3.0).contains(&revision.await?));
@@ -114,11 +107,7 @@ async fn in_sync_is_verified_by_revision_and_a_mismatch_halts() -> Result<()> {
     let halted = halted.await?;
     let reason = halted["halted"]["reason"].as_str().unwrap_or_default();
     ensure!(halted["halted"]["id"] == "revision-mismatch", "{halted}");
-    for text in [
-        "revision 2",
-        "revision 1",
-        "`etcd-syncer resync --standby-endpoints=",
-    ] {
+    for text in ["revision 2", "revision 1", "`etcd-syncer resync --standby-endpoints="] {
         ensure!(reason.contains(text), "{reason}");
     }
     assert_response(&syncer, "/insync", 503, reason).await?;
@@ -126,8 +115,5 @@ async fn in_sync_is_verified_by_revision_and_a_mismatch_halts() -> Result<()> {
 }
 
 fn assert_not_in_sync(status: &serde_json::Value) {
-    assert!(
-        !status["not_in_sync"].is_null(),
-        "reported as in sync: {status}"
-    );
+    assert!(!status["not_in_sync"].is_null(), "reported as in sync: {status}");
 }

@@ -82,15 +82,8 @@ impl Scenario {
     async fn start() -> Result<Self> {
         let site = Box::pin(Installation::production(Version::V3_6)).await?;
         let options = LeaseGrantOptions::new().with_id(LEASE);
-        site.a
-            .client()
-            .await?
-            .lease_grant(600, Some(options))
-            .await?;
-        let mut scenario = Self {
-            site,
-            expected: BTreeMap::new(),
-        };
+        site.a.client().await?.lease_grant(600, Some(options)).await?;
+        let mut scenario = Self { site, expected: BTreeMap::new() };
         scenario.write(Forward).await?;
         Ok(scenario)
     }
@@ -102,9 +95,7 @@ impl Scenario {
             let key = format!("app/{}", self.expected.len()).into_bytes();
             let value = fastrand::u64(..).to_string().into_bytes();
             let options = PutOptions::new().with_lease(lease);
-            client
-                .put(key.clone(), value.clone(), Some(options))
-                .await?;
+            client.put(key.clone(), value.clone(), Some(options)).await?;
             self.expected.insert(key, Content { value, lease });
         }
         Ok(())
@@ -186,10 +177,7 @@ impl Scenario {
                 let saved = self.databases()?;
                 ensure!(saved.len() == 1, "saved: {:?}", saved.keys());
                 let has_value = |it: &Vec<u8>| String::from_utf8_lossy(it).contains(LOST_VALUE);
-                ensure!(
-                    saved.values().all(has_value),
-                    "the lost write was not saved"
-                );
+                ensure!(saved.values().all(has_value), "the lost write was not saved");
                 self.site.start_instance(direction)?;
                 self.check_replicating(direction).await
             }
@@ -228,10 +216,7 @@ impl Scenario {
         self.check_keys(new).await?;
         new.require_auth().await?;
         let users = new.client().await?.user_list().await?;
-        ensure!(
-            users.users() == [HOST, "etcd-syncer-promoted", "root"],
-            "{users:?}"
-        );
+        ensure!(users.users() == [HOST, "etcd-syncer-promoted", "root"], "{users:?}");
         match direction {
             Forward => self.write(Reverse).await,
             Reverse => self.write(Forward).await,
@@ -253,33 +238,15 @@ impl Scenario {
         let found: BTreeMap<_, _> = keys
             .into_iter()
             .filter(|(key, _)| key.starts_with(b"app/"))
-            .map(|(key, stored)| {
-                (
-                    key,
-                    Content {
-                        value: stored.value,
-                        lease: stored.lease,
-                    },
-                )
-            })
+            .map(|(key, stored)| (key, Content { value: stored.value, lease: stored.lease }))
             .collect();
-        ensure!(
-            found == self.expected,
-            "{found:?} instead of {:?}",
-            self.expected
-        );
+        ensure!(found == self.expected, "{found:?} instead of {:?}", self.expected);
         Ok(())
     }
 
     /// The contents of the files that the commands have left in their directory, by name.
     fn databases(&self) -> Result<BTreeMap<String, Vec<u8>>> {
-        let own = [
-            "etcd-syncer.yaml",
-            "standby-password",
-            "data",
-            "Forward.log",
-            "Reverse.log",
-        ];
+        let own = ["etcd-syncer.yaml", "standby-password", "data", "Forward.log", "Reverse.log"];
         let mut files = BTreeMap::new();
         for entry in std::fs::read_dir(self.site.directory())? {
             let entry = entry?;
@@ -329,9 +296,7 @@ async fn kill_and_recover(next: Move, after: KillAfter, remedy: Remedy) -> Resul
     };
     let case = format!("{next:?}, killed after {step}, {remedy:?}");
     println!("{case}");
-    Box::pin(scenario.recover(next, remedy))
-        .await
-        .context(case)?;
+    Box::pin(scenario.recover(next, remedy)).await.context(case)?;
     Ok(true)
 }
 
@@ -367,12 +332,7 @@ async fn a_failover_is_repeated_after_it_replaced_the_user() -> Result<()> {
 
 #[tokio::test]
 async fn a_failback_is_repeated_after_it_unfroze_the_old_primary() -> Result<()> {
-    at_one_step(
-        Move::BackAfterFailover,
-        "old-primary-unfrozen",
-        Remedy::Repeat,
-    )
-    .await
+    at_one_step(Move::BackAfterFailover, "old-primary-unfrozen", Remedy::Repeat).await
 }
 
 /// An abort restores the user in several requests, and prints no step between them.
@@ -385,9 +345,7 @@ async fn a_user_that_an_abort_left_without_its_role_blocks_nothing() -> Result<(
         let file = scenario.site.directory().join("standby-password");
         let password = std::fs::read_to_string(file)?;
         let mut client = scenario.site.b.client().await?;
-        client
-            .user_add("etcd-syncer", password.trim(), None)
-            .await?;
+        client.user_add("etcd-syncer", password.trim(), None).await?;
         Box::pin(scenario.recover(Move::Switchover, remedy)).await?;
     }
     Ok(())

@@ -30,12 +30,10 @@ fn logging_requests() -> ClusterBuilder {
 /// The logged requests that make a member walk all keys of `fill`.
 fn spanning_requests(cluster: &Cluster) -> Result<Vec<String>> {
     let spans_all = |line: &&str| {
-        let range = line
-            .split_once(r#"\" range_end:\""#)
-            .and_then(|(before, after)| {
-                let start = before.rsplit_once(r#"key:\""#)?.1;
-                Some((start, after.split_once(r#"\""#)?.0))
-            });
+        let range = line.split_once(r#"\" range_end:\""#).and_then(|(before, after)| {
+            let start = before.rsplit_once(r#"key:\""#)?.1;
+            Some((start, after.split_once(r#"\""#)?.0))
+        });
         range.is_some_and(|(start, end)| start < "k/01" && (end == r"\\000" || end > "k/ff"))
     };
     let log = cluster.member_logs(0)?;
@@ -52,18 +50,12 @@ async fn no_request_walks_all_keys_while_clients_write() -> Result<()> {
         let builder = Syncer::builder(&primary, &standby)?.source(source);
         let builder = builder.args(&checked).args(["--check-every=1s"]);
         let (syncer, _) = Box::pin(attach_within(&primary, builder, PATIENCE)).await?;
-        let mut pair = Pair {
-            syncer,
-            primary,
-            standby,
-        };
+        let mut pair = Pair { syncer, primary, standby };
         pair.wait_in_sync().await?;
         // The first start has checked that the whole standby is empty.
         let earlier = [before_start, spanning_requests(&pair.standby)];
         let is_audited = |status: &Value| status["check"]["keys"] == KEYS;
-        pair.syncer
-            .wait_status("an audit", PATIENCE, is_audited)
-            .await?;
+        pair.syncer.wait_status("an audit", PATIENCE, is_audited).await?;
         for more in [&[][..], &["--quick"]] {
             let args = [&as_strs(&checked), more].concat();
             let output = command("check", &pair.standby, &args).await?;
@@ -97,11 +89,7 @@ async fn a_tenant_does_not_walk_the_keys_of_residents() -> Result<()> {
     client.put("tenant/key", "", None).await?;
     client.user_add("tenant", "password", None).await?;
     let earlier = spanning_requests(&standby)?;
-    let scope = [
-        primary_args(&primary)?,
-        vec!["--include-prefix=tenant/".into()],
-    ]
-    .concat();
+    let scope = [primary_args(&primary)?, vec!["--include-prefix=tenant/".into()]].concat();
     let args = [as_strs(&scope), vec!["--source=watch", "--dry-run"]].concat();
     let output = command("attach", &standby, &args).await?;
     let checks = String::from_utf8([output.stdout, output.stderr].concat())?;
@@ -126,11 +114,7 @@ async fn a_switchover_reads_little_while_clients_wait() -> Result<()> {
     // The freeze causes the instance's first write, which also records the primary's version.
     let builder = Syncer::builder(&primary, &standby)?.source(Source::Raft);
     let (syncer, _) = Box::pin(attach_within(&primary, builder, PATIENCE)).await?;
-    let mut pair = Pair {
-        syncer,
-        primary,
-        standby,
-    };
+    let mut pair = Pair { syncer, primary, standby };
     pair.wait_in_sync().await?;
     let sent = || pair.standby.metric(0, SENT);
     let at_start = sent().await?;
@@ -172,9 +156,7 @@ async fn merge(pair: &mut Pair, keys: Range<u64>) -> Result<()> {
     pair.wait_same().await?;
     let primary = client;
     let standby = pair.standby.client().await?;
-    at_one_revision(&primary, &standby, PATIENCE)
-        .await
-        .map(drop)
+    at_one_revision(&primary, &standby, PATIENCE).await.map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -183,15 +165,9 @@ async fn after_a_merge_only_the_first_scan_reads_all_keys() -> Result<()> {
     fill(&primary, KEYS, |_| (1, 0)).await?;
     seed(&primary, &mut standby, &[]).await?;
     let builder = Syncer::builder(&primary, &standby)?.source(Source::Raft);
-    let builder = builder
-        .args(primary_args(&primary)?)
-        .args(["--exact-replay-max=0s"]);
+    let builder = builder.args(primary_args(&primary)?).args(["--exact-replay-max=0s"]);
     let (syncer, _) = Box::pin(attach_within(&primary, builder, PATIENCE)).await?;
-    let mut pair = Pair {
-        syncer,
-        primary,
-        standby,
-    };
+    let mut pair = Pair { syncer, primary, standby };
     Box::pin(merge(&mut pair, 0..20)).await?;
     let scan = RevisionScan::default();
     let (first, all) = scan_again(&pair, &scan).await?;
@@ -199,10 +175,7 @@ async fn after_a_merge_only_the_first_scan_reads_all_keys() -> Result<()> {
     let assert_current = async |pair: &Pair, sent_max: f64| -> Result<usize> {
         let (updated, sent) = scan_again(pair, &scan).await?;
         let (fresh, _) = scan_again(pair, &RevisionScan::default()).await?;
-        ensure!(
-            updated == fresh && sent < sent_max,
-            "{updated:?}, {fresh:?}, {sent}"
-        );
+        ensure!(updated == fresh && sent < sent_max, "{updated:?}, {fresh:?}, {sent}");
         Ok(fresh.rewritten_keys.len())
     };
 
@@ -216,11 +189,7 @@ async fn after_a_merge_only_the_first_scan_reads_all_keys() -> Result<()> {
     let exact = assert_current(&pair, all / 10.0).await?;
     ensure!(exact <= merged - 2);
     // The ledger does not show a repair.
-    pair.standby
-        .client()
-        .await?
-        .put("k/00000000", "stray", None)
-        .await?;
+    pair.standby.client().await?.put("k/00000000", "stray", None).await?;
     pair.wait_same().await?;
     ensure!(assert_current(&pair, f64::MAX).await? > exact);
 
@@ -247,10 +216,7 @@ async fn a_full_primary_of_3_5_is_switched_over_as_advised() -> Result<()> {
     .await?;
     pair.wait_in_sync().await?;
     let stderr = String::from_utf8(pair.try_move("switch", &[]).await?.stderr)?;
-    ensure!(
-        error_id(&stderr) == Some("primary-out-of-space"),
-        "{stderr}"
-    );
+    ensure!(error_id(&stderr) == Some("primary-out-of-space"), "{stderr}");
 
     pair.primary.add_arg("--quota-backend-bytes=100000000");
     pair.primary.stop(0).await?;
@@ -281,12 +247,9 @@ async fn a_switchover_that_may_fill_the_standby_is_refused() -> Result<()> {
         let forecast = pair.run_move("promote", &["--force", "--dry-run"]).await?;
         ensure!(forecast["caveats"][0]["subject"] == "space", "{forecast}");
 
-        let (_, hint) = stderr
-            .split_once("--quota-backend-bytes=")
-            .context("no hint")?;
+        let (_, hint) = stderr.split_once("--quota-backend-bytes=").context("no hint")?;
         let quota = hint.split_whitespace().next().context("no quota")?;
-        pair.standby
-            .add_arg(&format!("--quota-backend-bytes={quota}"));
+        pair.standby.add_arg(&format!("--quota-backend-bytes={quota}"));
         pair.standby.stop(0).await?;
         pair.standby.restart(0).await?;
         pair.wait_same().await?;
@@ -313,9 +276,7 @@ async fn the_compaction_of_a_failover_does_not_fill_the_standby() -> Result<()> 
     pair.wait_in_sync().await?;
     let mut client = pair.primary.client().await?;
     for number in 0..90 {
-        client
-            .put(format!("large/{number}"), vec![number; 100_000], None)
-            .await?;
+        client.put(format!("large/{number}"), vec![number; 100_000], None).await?;
     }
     pair.wait_same().await?;
     pair.primary.kill(0)?;
@@ -324,9 +285,7 @@ async fn the_compaction_of_a_failover_does_not_fill_the_standby() -> Result<()> 
     let written = client.put("open", "", None).await?;
     let revision = written.header().context("no header")?.revision();
     // This waits for the earlier compactions.
-    client
-        .compact(revision, Some(CompactionOptions::new().with_physical()))
-        .await?;
+    client.compact(revision, Some(CompactionOptions::new().with_physical())).await?;
     client.put("large", vec![0; 1_000_000], None).await?;
     Ok(())
 }
@@ -377,9 +336,7 @@ async fn a_failover_keeps_a_lease_that_has_no_key_yet() -> Result<()> {
     let lease = client.lease_grant(999, None).await?.id();
     let index = pair.primary.status(0).await?.raft_index();
     let is_covered = |status: &Value| status["raft"]["covered"].as_u64() >= Some(index);
-    pair.syncer
-        .wait_status("the grant", PATIENCE, is_covered)
-        .await?;
+    pair.syncer.wait_status("the grant", PATIENCE, is_covered).await?;
     pair.primary.kill(0)?;
     pair.run_move("promote", &[]).await?;
     let mut standby = pair.standby.client().await?;

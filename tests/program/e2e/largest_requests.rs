@@ -59,12 +59,7 @@ async fn put_largest_keys(client: &mut Client, limit: usize, lease: i64) -> Resu
 
 /// Every member of the standby has the primary's keys.
 async fn assert_on_every_member(pair: &Pair) -> Result<()> {
-    Box::pin(wait_same_keys_and_values(
-        &pair.primary,
-        &pair.standby,
-        PATIENCE,
-    ))
-    .await?;
+    Box::pin(wait_same_keys_and_values(&pair.primary, &pair.standby, PATIENCE)).await?;
     let expected = read_keys(&pair.standby.client().await?).await?;
     for member in 0..pair.standby.size() {
         let client = pair.standby.client_of(member).await?;
@@ -129,10 +124,7 @@ cases! {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn with_tls_and_auth_the_standby_stays_aligned() -> Result<()> {
     let secured = |login| Cluster::builder(Version::V3_6).secured(login);
-    let pair = Pair::builder(
-        secured(Login::ProductionPrimary),
-        secured(Login::ProductionStandby),
-    );
+    let pair = Pair::builder(secured(Login::ProductionPrimary), secured(Login::ProductionStandby));
     let pair = pair.source(Source::Raft).with_primary_endpoints();
     let mut pair = Box::pin(pair.seeded().ordered().start()).await?;
     pair.primary.client().await?.put("first", "", None).await?;

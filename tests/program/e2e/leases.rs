@@ -59,14 +59,10 @@ pub(super) async fn lease_life_cycle(from: Version, to: Version) -> Result<()> {
     wait_same(&pair.primary, &pair.standby, promptly).await?;
 
     // So does an expiry, which only the primary decides.
-    eventually(
-        "a key is attached before its lease expires",
-        PATIENCE,
-        async || {
-            grant(&client, a, 2).await?;
-            put(&client, "short", a).await
-        },
-    )
+    eventually("a key is attached before its lease expires", PATIENCE, async || {
+        grant(&client, a, 2).await?;
+        put(&client, "short", a).await
+    })
     .await?;
     pair.wait_same().await?;
     eventually("the lease expires", PATIENCE, async || {
@@ -96,10 +92,7 @@ pub(super) async fn lease_life_cycle(from: Version, to: Version) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lease_grants_revocations_and_expiries_are_replicated() -> Result<()> {
-    for (from, to) in cases(&[
-        (Version::V3_4, Version::V3_7),
-        (Version::V3_6, Version::V3_5),
-    ]) {
+    for (from, to) in cases(&[(Version::V3_4, Version::V3_7), (Version::V3_6, Version::V3_5)]) {
         Box::pin(lease_life_cycle(*from, *to)).await?;
     }
     Ok(())
@@ -205,18 +198,12 @@ async fn keys_of_a_large_lease_vanish_in_one_revision_despite_a_kill() -> Result
     let link = Link::to(&standby.endpoints()).await?;
     let builder = Syncer::builder(&primary, &standby)?.standby_endpoints(vec![link.url.clone()]);
     let (syncer, _) = Box::pin(attach_within(&primary, builder, PATIENCE)).await?;
-    let mut pair = Pair {
-        syncer,
-        primary,
-        standby,
-    };
+    let mut pair = Pair { syncer, primary, standby };
     // The names of the leased keys alone take 2,267,500 bytes.
     for bytes in [10_000, 800_000, 1_600_000, 2_260_000] {
         Box::pin(large_lease(&pair, 2_500, 1, &"x".repeat(900))).await?;
         let revoking = revoke_large_lease(&mut pair, 2_500, Some((&link, bytes)));
-        Box::pin(revoking)
-            .await
-            .with_context(|| format!("killed after {bytes} bytes"))?;
+        Box::pin(revoking).await.with_context(|| format!("killed after {bytes} bytes"))?;
     }
     Ok(())
 }
@@ -263,8 +250,7 @@ async fn regranted_lease_id_does_not_raise_other_ttls() -> Result<()> {
         put(&client, &format!("k{id}"), id).await?;
     }
     let endpoints = pair.primary.endpoints();
-    pair.syncer
-        .add_arg(format!("--primary-endpoints={endpoints}"));
+    pair.syncer.add_arg(format!("--primary-endpoints={endpoints}"));
     pair.syncer.respawn()?;
     pair.wait_in_sync().await?;
     // The instance queries the primary for one lease's TTL per second, which must change nothing.
@@ -317,10 +303,7 @@ async fn churn_over_kills(from: Version, to: Version, seed: u64) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lease_churn_is_replicated_across_kills() -> Result<()> {
-    let pairs = [
-        (Version::V3_7, Version::V3_5, 37),
-        (Version::V3_4, Version::V3_6, 34),
-    ];
+    let pairs = [(Version::V3_7, Version::V3_5, 37), (Version::V3_4, Version::V3_6, 34)];
     for (from, to, seed) in cases(&pairs) {
         Box::pin(churn_over_kills(*from, *to, *seed)).await?;
     }
@@ -328,10 +311,7 @@ async fn lease_churn_is_replicated_across_kills() -> Result<()> {
 }
 
 async fn compaction(args: &[&str]) -> Result<(Pair, Client)> {
-    let pair = Pair::builder(Version::V3_7, Version::V3_4)
-        .args(args)
-        .start()
-        .await?;
+    let pair = Pair::builder(Version::V3_7, Version::V3_4).args(args).start().await?;
     let client = pair.primary.client().await?;
     for n in 0..20 {
         put(&client, &format!("c/{}", n % 3), 0).await?;
@@ -351,16 +331,12 @@ async fn compaction(args: &[&str]) -> Result<(Pair, Client)> {
 async fn compaction_is_replicated() -> Result<()> {
     let (mut pair, standby) = Box::pin(compaction(&[])).await?;
     let compacted = |status: &serde_json::Value| status["revision"]["standby_compact"].as_i64();
-    let status = pair.syncer.wait_status("a compaction", PATIENCE, |status| {
-        compacted(status) > Some(0)
-    });
+    let status =
+        pair.syncer.wait_status("a compaction", PATIENCE, |status| compacted(status) > Some(0));
     let compacted = compacted(&status.await?).context("a revision")?;
     let at = |revision: i64| Some(GetOptions::new().with_revision(revision));
     let before = standby.kv_client().get("c/0", at(compacted - 1)).await;
-    let error = before
-        .err()
-        .context("the revision was not compacted")?
-        .to_string();
+    let error = before.err().context("the revision was not compacted")?.to_string();
     ensure!(error.contains("compacted"), "{error}");
     let retained = standby.kv_client().get("c/0", at(compacted)).await?;
     ensure!(retained.kvs().len() == 1, "{retained:?}");
@@ -390,18 +366,12 @@ async fn an_id_that_is_granted_again_during_a_switch_gets_its_new_ttl() -> Resul
     let args = ["--yes", "--primary-endpoints", &urls];
     let switching = run_until_step("switch", &pair.standby, &args, "leases-granted-early").await?;
     let mut standby = pair.standby.client().await?;
-    assert_eq!(
-        standby.lease_time_to_live(7, None).await?.granted_ttl(),
-        100
-    );
+    assert_eq!(standby.lease_time_to_live(7, None).await?.granted_ttl(), 100);
     revoke(&client, 7).await?;
     grant(&client, 7, TTL).await?;
     put(&client, "k", 7).await?;
     let (is_done, printed) = switching.finish().await?;
     ensure!(is_done, "{printed}");
-    assert_eq!(
-        standby.lease_time_to_live(7, None).await?.granted_ttl(),
-        TTL
-    );
+    assert_eq!(standby.lease_time_to_live(7, None).await?.granted_ttl(), TTL);
     Ok(())
 }

@@ -45,19 +45,12 @@ async fn promotion_cancels_watches_from_the_lost_backlog() -> Result<()> {
     standby.use_real_margins();
     let done = report("promote", &standby, &["--yes"]).await?;
     let replicated = done["revision"].as_i64().context("no revision")?;
-    ensure!(
-        last - replicated > 5_000,
-        "the backlog is within the margin: {done}"
-    );
+    ensure!(last - replicated > 5_000, "the backlog is within the margin: {done}");
     ensure!(
         done["missing_about"] == last - replicated && done["told_up_to"].as_i64() >= Some(last),
         "{done}"
     );
-    ensure!(
-        events(&standby.client().await?, last + 1, last + 1)
-            .await?
-            .is_none()
-    );
+    ensure!(events(&standby.client().await?, last + 1, last + 1).await?.is_none());
     Ok(())
 }
 
@@ -68,21 +61,14 @@ async fn shutdown_writes_the_backlog_of_a_lost_primary() -> Result<()> {
     let standby = pair.standby;
     // A heartbeat that arrived after the signal would make the primary appear healthy.
     let is_lost = |status: &Value| status["raft"]["last_heard_seconds"].as_f64() > Some(1.0);
-    syncer
-        .wait_status("contact is lost", PATIENCE, is_lost)
-        .await?;
+    syncer.wait_status("contact is lost", PATIENCE, is_lost).await?;
     syncer.terminate()?;
-    syncer
-        .wait_logged("writing-backlog-before-shutdown")
-        .await?;
+    syncer.wait_logged("writing-backlog-before-shutdown").await?;
     link.resume();
     ensure!(syncer.wait_exit(PATIENCE).await? == Some(0));
     let dry = command("promote", &standby, &["--dry-run"]).await?;
     let text = String::from_utf8_lossy(&dry.stderr);
-    ensure!(
-        text.contains(&format!("revision {last} (")) && !text.contains("Backlog:"),
-        "{text}"
-    );
+    ensure!(text.contains(&format!("revision {last} (")) && !text.contains("Backlog:"), "{text}");
     let dry = command("promote", &standby, &["--dry-run", "--data-dir=nowhere"]).await?;
     ensure!(!dry.status.success(), "{dry:?}");
     Ok(())
@@ -99,9 +85,7 @@ async fn restart_keeps_the_unfinished_snapshot_of_a_lost_primary() -> Result<()>
         link.resume();
         syncer.respawn()?;
         syncer
-            .wait_status("the phase is joining", PATIENCE, |status| {
-                status["phase"] == "joining"
-            })
+            .wait_status("the phase is joining", PATIENCE, |status| status["phase"] == "joining")
             .await?;
         let dry = command("promote", &standby, &["--dry-run"]).await?;
         let text = String::from_utf8_lossy(&dry.stderr);
@@ -141,18 +125,9 @@ async fn compaction_by_an_aborted_promotion_is_reported_by_switch() -> Result<()
     let aborted = command("promote", &standby, &["--abort"]).await?;
     ensure!(aborted.status.success(), "{aborted:?}");
     syncer.respawn()?;
-    syncer
-        .wait_status("in sync", PATIENCE, |status| {
-            status["not_in_sync"].is_null()
-        })
-        .await?;
+    syncer.wait_status("in sync", PATIENCE, |status| status["not_in_sync"].is_null()).await?;
     let urls = primary.endpoints();
-    let dry = report(
-        "switch",
-        &standby,
-        &["--dry-run", "--primary-endpoints", &urls],
-    )
-    .await?;
+    let dry = report("switch", &standby, &["--dry-run", "--primary-endpoints", &urls]).await?;
     ensure!(dry["clients"] == "merged", "{dry}");
     Ok(())
 }
@@ -163,11 +138,7 @@ async fn entries_from_a_halt_on_are_reported_as_lost() -> Result<()> {
     for (is_running, lost) in [(false, "1 entry"), (true, "21 entries")] {
         let small = Cluster::builder(Version::V3_6).extra_args(["--max-request-bytes=65536"]);
         let pair = Pair::builder(Version::V3_6, small).with_primary_endpoints();
-        let Pair {
-            mut syncer,
-            mut primary,
-            standby,
-        } = pair.start().await?;
+        let Pair { mut syncer, mut primary, standby } = pair.start().await?;
         let mut client = primary.client().await?;
         client.put("first", "", None).await?;
         wait_in_sync(&mut syncer, &primary).await?;
@@ -178,19 +149,14 @@ async fn entries_from_a_halt_on_are_reported_as_lost() -> Result<()> {
         }
         let index = primary.status(0).await?.raft_index();
         let is_known = |status: &Value| status["raft"]["primary_index"] == index;
-        syncer
-            .wait_status("the last entry", PATIENCE, is_known)
-            .await?;
+        syncer.wait_status("the last entry", PATIENCE, is_known).await?;
         if !is_running {
             syncer.kill()?;
         }
         primary.kill(0)?;
         let done = command("promote", &standby, &["--yes"]).await?;
         let text = String::from_utf8_lossy(&done.stdout);
-        ensure!(
-            text.contains(&format!("Data loss: unknown, at least {lost}.")),
-            "{done:?}"
-        );
+        ensure!(text.contains(&format!("Data loss: unknown, at least {lost}.")), "{done:?}");
     }
     Ok(())
 }

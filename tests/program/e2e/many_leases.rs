@@ -71,10 +71,7 @@ async fn grant_with_keys(cluster: &Cluster, count: i64) -> Result<()> {
 /// are due, the ones that expire first are renewed first.
 async fn renew(mut endpoints: watch::Receiver<Vec<String>>, count: i64, stop: Arc<AtomicBool>) {
     let connect = |endpoints: &mut watch::Receiver<Vec<String>>| -> EtcdStandby {
-        standby(
-            endpoints.borrow_and_update().clone(),
-            AuthSession::new(None),
-        )
+        standby(endpoints.borrow_and_update().clone(), AuthSession::new(None))
     };
     let mut etcd = connect(&mut endpoints);
     let lifetime = |id: i64| Duration::from_secs(ttl(id).unsigned_abs());
@@ -87,17 +84,10 @@ async fn renew(mut endpoints: watch::Receiver<Vec<String>>, count: i64, stop: Ar
         }
         let now = Instant::now();
         let is_due = |(id, end): &(&i64, &Instant)| **end < now + lifetime(**id) * 2 / 3;
-        let mut due: Vec<(Instant, LeaseId)> = expiries
-            .iter()
-            .filter(is_due)
-            .map(|(id, end)| (*end, LeaseId(*id)))
-            .collect();
+        let mut due: Vec<(Instant, LeaseId)> =
+            expiries.iter().filter(is_due).map(|(id, end)| (*end, LeaseId(*id))).collect();
         due.sort_unstable();
-        let due: Vec<LeaseId> = due
-            .into_iter()
-            .map(|(_, id)| id)
-            .take(RENEWALS_MAX)
-            .collect();
+        let due: Vec<LeaseId> = due.into_iter().map(|(_, id)| id).take(RENEWALS_MAX).collect();
         if let Ok(ttls) = etcd.renew(&due).await {
             for (lease, ttl) in due.iter().zip(ttls) {
                 match ttl {
@@ -119,11 +109,7 @@ async fn write(client: Client, writer: usize, stop: Arc<AtomicBool>) {
         if stop.load(Ordering::Relaxed) {
             return;
         }
-        let put = kv.put(
-            format!("w{writer}/{}", number % 100),
-            number.to_string(),
-            None,
-        );
+        let put = kv.put(format!("w{writer}/{}", number % 100), number.to_string(), None);
         if put.await.is_err() || !*IS_SOAK {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
@@ -156,10 +142,7 @@ async fn leases_of_living_clients_survive_a_switchover() -> Result<()> {
     });
     let writers: Vec<_> = writers.collect();
     wait_phase(&mut pair.syncer, "streaming").await?;
-    ensure!(
-        leased(&pair.primary).await? == count,
-        "keys expired before the switchover"
-    );
+    ensure!(leased(&pair.primary).await? == count, "keys expired before the switchover");
 
     let done = pair.run_move("switch", &[]).await?;
     // Leases that expired before the freeze are not the switchover's fault.
@@ -169,10 +152,7 @@ async fn leases_of_living_clients_survive_a_switchover() -> Result<()> {
     // The leases are granted while clients can still write.
     let steps = step_ids(&done);
     let mut before_freeze = steps.iter().take_while(|id| **id != "primary-frozen");
-    ensure!(
-        before_freeze.any(|id| *id == "leases-granted-early"),
-        "{steps:?}"
-    );
+    ensure!(before_freeze.any(|id| *id == "leases-granted-early"), "{steps:?}");
     let for_leases = outage_for_leases(&done)?;
     let outage = done["seconds_without_writes"].as_f64().context("no time")?;
     println!("{count} leases: {outage:.2} s without writes, {for_leases:.2} of them for leases");
@@ -187,21 +167,14 @@ async fn leases_of_living_clients_survive_a_switchover() -> Result<()> {
     futures_util::future::try_join_all(writers).await?;
     renewing.await?;
     let left = leased(&pair.standby).await?;
-    ensure!(
-        left == expected,
-        "{left} of {expected} keys of running clients are left"
-    );
+    ensure!(left == expected, "{left} of {expected} keys of running clients are left");
     Ok(())
 }
 
 /// The seconds that a switchover spent on leases while the primary was frozen.
 fn outage_for_leases(report: &Value) -> Result<f64> {
-    let ids = [
-        "leases-granted",
-        "keys-attached",
-        "leases-renewed",
-        "leases-expired-before-renewal",
-    ];
+    let ids =
+        ["leases-granted", "keys-attached", "leases-renewed", "leases-expired-before-renewal"];
     let mut total = 0.0;
     for step in report["steps"].as_array().context("no steps")? {
         let seconds = step["seconds"].as_f64().context("no seconds")?;
@@ -216,9 +189,7 @@ fn outage_for_leases(report: &Value) -> Result<f64> {
 /// Asserts that a client can renew each lease, and gets the TTL that the primary granted.
 async fn assert_renewable(cluster: &Cluster, count: i64) -> Result<()> {
     let mut etcd = standby(cluster.client_endpoints(), AuthSession::new(None));
-    let ttls = etcd
-        .renew(&Vec::from_iter((1..=count).map(LeaseId)))
-        .await?;
+    let ttls = etcd.renew(&Vec::from_iter((1..=count).map(LeaseId))).await?;
     let expected = (1..=count).map(|id| Some(ttl(id)));
     ensure!(ttls.iter().copied().eq(expected), "{ttls:?}");
     Ok(())
@@ -243,17 +214,9 @@ async fn leases_that_end_during_the_preparation_are_revoked_before_the_freeze() 
 
     while switch.next_step().await?.context("no freeze")? != "primary-frozen" {}
     let mut new = standby(pair.standby.client_endpoints(), AuthSession::new(None));
-    let left = new
-        .query_leases(&ended)
-        .await?
-        .into_iter()
-        .flatten()
-        .count();
+    let left = new.query_leases(&ended).await?.into_iter().flatten().count();
     ensure!(left == 0, "{left} revokes were left to the pause");
-    ensure!(
-        merges()? == merges_before,
-        "the revokes have caused a merge"
-    );
+    ensure!(merges()? == merges_before, "the revokes have caused a merge");
     let (is_done, printed) = switch.finish().await?;
     ensure!(is_done, "{printed}");
     ensure!(leased(&pair.standby).await? == leased(&pair.primary).await?);

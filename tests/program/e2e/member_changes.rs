@@ -23,9 +23,7 @@ async fn the_learner_stays_while_a_new_member_replays_an_earlier_learner() -> Re
     // etcd 3.4 hashes a password when it applies the entry, so the replay outlasts several polls.
     let started = Instant::now();
     for number in (0..).take_while(|_| started.elapsed() < Duration::from_secs(5)) {
-        client
-            .user_add(format!("u{number}"), "secret", None)
-            .await?;
+        client.user_add(format!("u{number}"), "secret", None).await?;
     }
     primary.remove_member(earlier).await?;
     let syncer = attach(&primary, &standby, &[]).await?;
@@ -52,9 +50,7 @@ async fn an_instance_waits_for_a_member_that_is_starting() -> Result<()> {
     let builder = Syncer::builder(&primary, &standby)?;
     let mut syncer = builder.primary_peer_urls(first_url).spawn()?;
     let names_the_cause = |status: &Value| status.to_string().contains("has just started");
-    syncer
-        .wait_status("the instance waits", PATIENCE, names_the_cause)
-        .await?;
+    syncer.wait_status("the instance waits", PATIENCE, names_the_cause).await?;
 
     primary.restart(1).await?;
     primary.add_learner(&syncer.peer_url()).await?;
@@ -86,35 +82,22 @@ async fn a_member_that_restarts_and_dies_does_not_stall_replication() -> Result<
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn restarted_learner_finds_a_primary_with_all_members_replaced() -> Result<()> {
     let cluster = || Cluster::builder(Version::V3_6).secured(Login::Certificates);
-    let mut pair = Pair::builder(cluster(), cluster())
-        .with_primary_endpoints()
-        .start()
-        .await?;
+    let mut pair = Pair::builder(cluster(), cluster()).with_primary_endpoints().start().await?;
     let new = pair.primary.add_member().await?;
     pair.primary.move_leader(new).await?;
-    pair.primary
-        .remove_member(pair.primary.member_id(0)?)
-        .await?;
+    pair.primary.remove_member(pair.primary.member_id(0)?).await?;
     // Simulate a pod that is rescheduled to another node.
     pair.syncer.kill()?;
     std::fs::remove_dir_all(pair.syncer.data_dir())?;
     pair.syncer.respawn()?;
-    pair.primary
-        .client_of(new)
-        .await?
-        .put("after", "", None)
-        .await?;
+    pair.primary.client_of(new).await?.put("after", "", None).await?;
     let is_proven = |status: &Value| status["proof"]["revision"] == 2;
-    pair.syncer
-        .wait_status("a proof", PATIENCE, is_proven)
-        .await?;
+    pair.syncer.wait_status("a proof", PATIENCE, is_proven).await?;
     for id in ["primary-peer-urls-outdated", "primary-endpoints-outdated"] {
         ensure!(pair.syncer.has_logged(id)?, "{}", pair.syncer.log()?);
     }
     let is_at_risk = |status: &Value| status["failover_risks"][0]["check"] == "primary_endpoints";
-    pair.syncer
-        .wait_status("the risk", PATIENCE, is_at_risk)
-        .await?;
+    pair.syncer.wait_status("the risk", PATIENCE, is_at_risk).await?;
     Ok(())
 }
 
@@ -154,16 +137,12 @@ async fn a_learner_that_is_removed_during_the_claim_joins_again() -> Result<()> 
     pair.primary.remove_member(first).await?;
     pair.syncer.respawn()?;
     let is_waiting = |status: &Value| status["waiting_for_id"] == "learner-not-added";
-    pair.syncer
-        .wait_status("no learner", PATIENCE, is_waiting)
-        .await?;
+    pair.syncer.wait_status("no learner", PATIENCE, is_waiting).await?;
 
     pair.standby.pause(0)?;
     let second = pair.primary.add_learner(&pair.syncer.peer_url()).await?;
     let has_joined = |status: &Value| status["member_id"].is_string();
-    pair.syncer
-        .wait_status("the second learner", PATIENCE, has_joined)
-        .await?;
+    pair.syncer.wait_status("the second learner", PATIENCE, has_joined).await?;
     pair.primary.remove_member(second).await?;
     pair.primary.add_learner(&pair.syncer.peer_url()).await?;
     pair.standby.resume(0)?;
@@ -181,10 +160,7 @@ async fn wait_polled(primary: &Cluster, member: usize) -> Result<()> {
     eventually("the member list is polled", PATIENCE, async || {
         let mut curl = tokio::process::Command::new("curl");
         curl.args(["-sSf", "--cacert", &security.ca_file(), &url]);
-        curl.arg("--cert")
-            .arg(&files.cert)
-            .arg("--key")
-            .arg(&files.key);
+        curl.arg("--cert").arg(&files.cert).arg("--key").arg(&files.key);
         let output = curl.kill_on_drop(true).output().await?;
         ensure!(output.status.success(), "{output:?}");
         let metrics = String::from_utf8(output.stdout)?;
@@ -199,23 +175,14 @@ async fn wait_polled(primary: &Cluster, member: usize) -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_watch_follows_members_that_replace_the_configured_ones() -> Result<()> {
     let cluster = || Cluster::builder(Version::V3_6).secured(Login::Both);
-    let mut pair = Pair::builder(cluster(), cluster())
-        .source(Source::Watch)
-        .start()
-        .await?;
+    let mut pair = Pair::builder(cluster(), cluster()).source(Source::Watch).start().await?;
     pair.wait_in_sync().await?;
     for old in 0..2 {
         let new = pair.primary.add_member().await?;
         wait_polled(&pair.primary, old).await?;
         pair.primary.move_leader(new).await?;
-        pair.primary
-            .remove_member(pair.primary.member_id(old)?)
-            .await?;
-        pair.primary
-            .client()
-            .await?
-            .put("after", old.to_string(), None)
-            .await?;
+        pair.primary.remove_member(pair.primary.member_id(old)?).await?;
+        pair.primary.client().await?.put("after", old.to_string(), None).await?;
         pair.wait_in_sync().await?;
         wait_same_keys_and_values(&pair.primary, &pair.standby, PATIENCE).await?;
         let warnings = pair.syncer.events("primary-endpoints-outdated")?;
@@ -232,10 +199,7 @@ async fn a_watch_does_not_bypass_a_proxy_that_is_down() -> Result<()> {
     let (primary, standby) = clusters(Version::V3_6, Version::V3_6).await?;
     let proxy = GrpcProxy::start(&primary, &["--advertise-client-url="]).await?;
     let listed = connect(&[&proxy.url]).await?.member_list().await?;
-    assert_eq!(
-        listed.members()[0].client_urls(),
-        primary.client_endpoints()
-    );
+    assert_eq!(listed.members()[0].client_urls(), primary.client_endpoints());
     let builder = Syncer::builder(&primary, &standby)?.source(Source::Watch);
     let mut syncer = builder.args(["--primary-endpoints", &proxy.url]).spawn()?;
     wait_in_sync(&mut syncer, &primary).await?;
@@ -244,10 +208,6 @@ async fn a_watch_does_not_bypass_a_proxy_that_is_down() -> Result<()> {
     primary.client().await?.put("after", "", None).await?;
     tokio::time::sleep(POLLS).await;
     assert_eq!(standby.client().await?.get("after", None).await?.count(), 0);
-    ensure!(
-        !syncer.has_logged("primary-endpoints-outdated")?,
-        "{}",
-        syncer.log()?
-    );
+    ensure!(!syncer.has_logged("primary-endpoints-outdated")?, "{}", syncer.log()?);
     Ok(())
 }

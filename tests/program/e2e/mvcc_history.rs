@@ -18,11 +18,8 @@ const CLIENTS: usize = 16;
 /// How far a held instance advances at a time: a few transactions.
 const STEP_BYTES: usize = 4_096;
 /// Options with which an instance outlasts a paused link, and never merges revisions on its own.
-pub(super) const PATIENT: [&str; 3] = [
-    "--exact-replay-max=1h",
-    "--standby-timeout=1m",
-    "--lock-ttl=1m",
-];
+pub(super) const PATIENT: [&str; 3] =
+    ["--exact-replay-max=1h", "--standby-timeout=1m", "--lock-ttl=1m"];
 
 /// Sends `count` puts and deletes on 100 keys from concurrent clients. Returns the last revision.
 pub(super) async fn burst(client: &Client, count: usize) -> Result<i64> {
@@ -75,9 +72,7 @@ async fn stop(pair: &mut Pair) -> Result<()> {
     let index = pair.primary.status(0).await?.raft_index();
     let is_applied = |status: &Value| status["raft"]["applied"].as_u64() >= Some(index);
     let syncer = &mut pair.syncer;
-    syncer
-        .wait_status("the last entry is applied", PATIENCE, is_applied)
-        .await?;
+    syncer.wait_status("the last entry is applied", PATIENCE, is_applied).await?;
     syncer.terminate()?;
     syncer.wait_exit(PATIENCE).await.map(drop)
 }
@@ -106,11 +101,7 @@ pub(super) async fn behind_paused_link(
     let builder = Syncer::builder(&primary, &standby)?.source(Source::Raft);
     let builder = builder.standby_endpoints(vec![link.url.clone()]);
     let (syncer, _) = Box::pin(attach_within(&primary, builder, PATIENCE)).await?;
-    let mut pair = Pair {
-        syncer,
-        primary,
-        standby,
-    };
+    let mut pair = Pair { syncer, primary, standby };
     stop(&mut pair).await?;
     link.pause();
     Ok((pair, link))
@@ -146,12 +137,7 @@ pub(super) async fn wait_signal(standby: &Cluster, signal: LeaseSignal) -> Resul
     let mut client = standby.client().await?;
     let raised = async {
         // Poll at a short, constant interval: `promote` waits only a second for a response.
-        while client
-            .lease_time_to_live(signal.lease(STREAM).0, None)
-            .await?
-            .ttl()
-            < 0
-        {
+        while client.lease_time_to_live(signal.lease(STREAM).0, None).await?.ttl() < 0 {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
         anyhow::Ok(())
@@ -208,37 +194,27 @@ async fn merged_revisions_are_compacted_before_clients_arrive() -> Result<()> {
     syncer.respawn()?;
     at_one_revision(&one, &other, PATIENCE).await?;
     let is_reported = |status: &Value| status["revision"]["merged"][1] == merged;
-    syncer
-        .wait_status("merged revisions", PATIENCE, is_reported)
-        .await?;
+    syncer.wait_status("merged revisions", PATIENCE, is_reported).await?;
     let metric = syncer.metric("etcd_syncer_standby_merged_revision").await?;
     ensure!(metric == merged as f64, "{metric}");
     let merges = syncer.events("merging-revisions")?;
     ensure!(merges.len() == 1, "{}", syncer.log()?);
     for number in 0..5 {
-        one.kv_client()
-            .put("k/late", number.to_string(), None)
-            .await?;
+        one.kv_client().put("k/late", number.to_string(), None).await?;
         // With a limit of 0 s, any backlog may be merged.
         at_one_revision(&one, &other, PATIENCE).await?;
     }
 
     let urls = primary.endpoints();
-    let dry = command(
-        "switch",
-        &standby,
-        &["--dry-run", "--json", "--primary-endpoints", &urls],
-    )
-    .await?;
+    let dry =
+        command("switch", &standby, &["--dry-run", "--json", "--primary-endpoints", &urls]).await?;
     ensure!(serde_json::from_slice::<Value>(&dry.stdout)?["clients"] == "merged");
     let printed = String::from_utf8_lossy(&dry.stderr);
     ensure!(printed.contains("revisions were merged"), "{printed}");
     let done = report("switch", &standby, &["--yes", "--primary-endpoints", &urls]).await?;
     ensure!(done["clients"] == "merged", "{done}");
     ensure!(events(&other, merged, merged).await?.is_none());
-    let old = other
-        .get("k/first", Some(GetOptions::new().with_revision(merged)))
-        .await;
+    let old = other.get("k/first", Some(GetOptions::new().with_revision(merged))).await;
     ensure!(old.is_err_and(|error| error.to_string().contains("compacted")));
     let wanted = events(&one, merged + 1, merged + 5).await?;
     ensure!(wanted.is_some() && events(&other, merged + 1, merged + 5).await? == wanted);
@@ -255,9 +231,7 @@ async fn promotion_finishes_the_replay_of_a_snapshot_history() -> Result<()> {
     pair.syncer.respawn_with(PATIENT)?;
     let is_replaying = |status: &Value, _| status["snapshot"]["stage"] == Stage::Replaying.name();
     let status = advance_until(&pair, &link, is_replaying).await?;
-    let loss = status["loss"]["unknown"]
-        .as_str()
-        .context("the loss is known")?;
+    let loss = status["loss"]["unknown"].as_str().context("the loss is known")?;
     assert_wording(
         "loss-while-replaying-a-snapshot",
         &format!("{}\n{loss}", Stage::Replaying.name()),
@@ -278,20 +252,14 @@ async fn promotion_waits_for_a_snapshot_installation() -> Result<()> {
     let mut client = pair.primary.client().await?;
     for round in 0..250 {
         let puts = (0..4).map(|number| TxnOp::put(format!("k/{round}/{number}"), "", None));
-        client
-            .txn(Txn::new().and_then(Vec::from_iter(puts)))
-            .await?;
+        client.txn(Txn::new().and_then(Vec::from_iter(puts))).await?;
     }
     let (last, _) = read_keys(&client).await?;
     client.compact(last, None).await?;
-    pair.syncer
-        .respawn_with(PATIENT.into_iter().chain(["--batch-bytes-max=1"]))?;
+    pair.syncer.respawn_with(PATIENT.into_iter().chain(["--batch-bytes-max=1"]))?;
     let is_writing = |status: &Value, _| status["snapshot"]["puts"].as_u64() > Some(0);
     let status = advance_until(&pair, &link, is_writing).await?;
-    ensure!(
-        status["snapshot"]["stage"] == Stage::Writing.name(),
-        "{status}"
-    );
+    ensure!(status["snapshot"]["stage"] == Stage::Writing.name(), "{status}");
     let done = promote_while_held(&mut pair, &link).await?;
     ensure!(done["revision"] == last, "{done}");
     Ok(())
@@ -303,23 +271,15 @@ async fn a_promotion_waits_for_a_backlog_of_users() -> Result<()> {
     let cluster = |cost| Cluster::builder(Version::V3_6).extra_args(["--bcrypt-cost", cost]);
     let pair = Pair::builder(cluster("4"), cluster("12"));
     let pair = pair.args(["--revisions=any", "--standby-timeout=1m"]);
-    let Pair {
-        mut syncer,
-        mut primary,
-        standby,
-    } = pair.start().await?;
+    let Pair { mut syncer, mut primary, standby } = pair.start().await?;
     let mut client = primary.client().await?;
     // After the first user, the instance knows which etcd version's rules apply to adding users.
     client.user_add("first", "password", None).await?;
     let index = primary.status(0).await?.raft_index();
     let is_written = |status: &Value| status["raft"]["durable"].as_u64() >= Some(index);
-    syncer
-        .wait_status("the first user", PATIENCE, is_written)
-        .await?;
+    syncer.wait_status("the first user", PATIENCE, is_written).await?;
     for number in 0..16 {
-        client
-            .user_add(format!("user-{number}"), "password", None)
-            .await?;
+        client.user_add(format!("user-{number}"), "password", None).await?;
     }
     client.put("last", "", None).await?;
     let index = primary.status(0).await?.raft_index();

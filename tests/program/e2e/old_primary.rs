@@ -24,10 +24,7 @@ pub(super) async fn wait_guard(pair: &mut Pair, state: &str, freezes: u64) -> Re
 
 pub(super) async fn wait_unverifiable(pair: &mut Pair) -> Result<Value> {
     let is_reported = |it: &Value| it["promotion"]["writability"]["reason"] == "unverifiable";
-    let status = pair
-        .syncer
-        .wait_status("unverifiable", PATIENCE, is_reported)
-        .await?;
+    let status = pair.syncer.wait_status("unverifiable", PATIENCE, is_reported).await?;
     let metric = pair.syncer.metric("etcd_syncer_old_primary_unverifiable");
     ensure!(metric.await? == 1.0);
     Ok(status)
@@ -35,10 +32,7 @@ pub(super) async fn wait_unverifiable(pair: &mut Pair) -> Result<Value> {
 
 async fn assert_frozen(pair: &Pair) -> Result<()> {
     let mut old = pair.primary.client().await?;
-    ensure!(
-        old.put("late", "", None).await.is_err(),
-        "the old primary accepts puts"
-    );
+    ensure!(old.put("late", "", None).await.is_err(), "the old primary accepts puts");
     let deleted = old.delete("before", None).await;
     ensure!(deleted.is_err(), "the old primary accepts deletes");
     Ok(())
@@ -61,11 +55,7 @@ pub(super) async fn clear_alarms(client: &Client, kinds: &[AlarmType]) -> Result
     let mut maintenance = client.maintenance_client();
     let raised = maintenance.alarm(AlarmAction::Get, AlarmType::None, None);
     let raised = raised.await?;
-    for alarm in raised
-        .alarms()
-        .iter()
-        .filter(|raised| kinds.contains(&raised.alarm()))
-    {
+    for alarm in raised.alarms().iter().filter(|raised| kinds.contains(&raised.alarm())) {
         let mut options = AlarmOptions::new();
         options.with_member(alarm.member_id());
         let clearing = maintenance.alarm(AlarmAction::Deactivate, alarm.alarm(), Some(options));
@@ -107,10 +97,7 @@ async fn lock_renewed_on_the_frozen_primary_stays_held_on_the_new_one() -> Resul
         pair.run_move("switch", &[]).await?;
         let opened = Instant::now();
         let is_listed = |status: &Value| status["promotion"]["leases_left_behind"] == 1;
-        let status = pair
-            .syncer
-            .wait_status("a lease", PATIENCE, is_listed)
-            .await?;
+        let status = pair.syncer.wait_status("a lease", PATIENCE, is_listed).await?;
         let listed = &status["promotion"]["leases"][0];
         ensure!(listed["id"] == format!("{:x}", leases[0]), "{status}");
         ensure!(listed["keys"] == serde_json::json!(["held"]), "{status}");
@@ -118,10 +105,7 @@ async fn lock_renewed_on_the_frozen_primary_stays_held_on_the_new_one() -> Resul
         let mut status = tokio::process::Command::new(binary());
         status.args(["status", "--listen-status", &pair.syncer.status_address()]);
         let shown = String::from_utf8(status.output().await?.stdout)?;
-        ensure!(
-            shown.contains(&format!("lease {:x}: held", leases[0])),
-            "{shown}"
-        );
+        ensure!(shown.contains(&format!("lease {:x}: held", leases[0])), "{shown}");
         // Outlast the TTL, so that only renewals can have kept a lease alive.
         tokio::time::sleep_until((opened + Duration::from_secs(15)).into()).await;
         let mut new = pair.standby.client().await?;
@@ -157,10 +141,7 @@ async fn a_thawed_primary_is_frozen_again_until_it_is_made_a_standby() -> Result
         clear_alarms(&old, &both).await?;
         let repeated = pair.try_move("switch", &[]).await?;
         let printed = String::from_utf8(repeated.stderr)?;
-        ensure!(
-            !repeated.status.success() && printed.contains("SPLIT BRAIN"),
-            "{printed}"
-        );
+        ensure!(!repeated.status.success() && printed.contains("SPLIT BRAIN"), "{printed}");
         pair.syncer.respawn()?;
         let status = wait_guard(&mut pair, "frozen", 1).await?;
         assert_frozen(&pair).await?;
@@ -266,24 +247,12 @@ async fn a_deletion_of_all_keys_does_not_end_the_guard() -> Result<()> {
     wait_guard(&mut pair, "writable", 0).await?;
 
     // Both hints work.
-    pair.run_move("promote", &["--as-is", "--fence-primary"])
-        .await?;
-    ensure!(
-        pair.primary
-            .client()
-            .await?
-            .put("late", "", None)
-            .await
-            .is_err()
-    );
+    pair.run_move("promote", &["--as-is", "--fence-primary"]).await?;
+    ensure!(pair.primary.client().await?.put("late", "", None).await.is_err());
     let is_guarded = |status: &Value| status["promotion"]["keeps_frozen"] == true;
-    pair.syncer
-        .wait_status("the guard", PATIENCE, is_guarded)
-        .await?;
+    pair.syncer.wait_status("the guard", PATIENCE, is_guarded).await?;
     pair.standby.etcdctl(&["del", "", "--from-key"]).await?;
-    pair.syncer
-        .wait_status("the loss", PATIENCE, is_reported)
-        .await?;
+    pair.syncer.wait_status("the loss", PATIENCE, is_reported).await?;
     let forgotten = pair.try_move("promote", &["--forget"]).await?;
     ensure!(forgotten.status.success(), "{forgotten:?}");
     pair.syncer.wait_exit(PATIENCE).await.map(drop)
@@ -296,8 +265,7 @@ async fn the_records_of_a_full_cluster_can_be_forgotten() -> Result<()> {
     pair.primary.kill(0)?;
     pair.run_move("promote", &[]).await?;
     let mut new = pair.standby.client().await?;
-    new.alarm(AlarmAction::Activate, AlarmType::Nospace, None)
-        .await?;
+    new.alarm(AlarmAction::Activate, AlarmType::Nospace, None).await?;
     let forgotten = pair.try_move("promote", &["--forget"]).await?;
     ensure!(forgotten.status.success(), "{forgotten:?}");
     ensure!(!has_key(&mut new, "-etcd-syncer-meta-/test/checkpoint").await?);

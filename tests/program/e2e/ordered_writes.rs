@@ -28,9 +28,7 @@ pub(super) fn requests_started(metrics: &str, method: &str) -> Result<f64> {
     let name = format!("grpc_server_started_total{{grpc_method=\"{method}\"");
     let line = metrics.lines().find(|line| line.starts_with(&name));
     let count = line.and_then(|line| line.rsplit(' ').next());
-    Ok(count
-        .with_context(|| format!("no count of {method} requests"))?
-        .parse()?)
+    Ok(count.with_context(|| format!("no count of {method} requests"))?.parse()?)
 }
 
 /// Builds a backlog, so that transactions are chained however fast the machine is.
@@ -102,44 +100,23 @@ async fn history_survives_a_peer_port_outage_and_standby_leader_changes() -> Res
         let targets = standby.peer_urls().into_iter();
         let targets = Vec::from_iter(targets.map(|url| url.replace("https://", "")));
         let relays = try_join_all(targets.iter().map(|to| Relay::to(to))).await?;
-        let urls = Vec::from_iter(
-            relays
-                .iter()
-                .map(|relay| format!("https://{}", relay.address)),
-        );
+        let urls = Vec::from_iter(relays.iter().map(|relay| format!("https://{}", relay.address)));
         let links = try_join_all(urls.iter().map(|url| Link::to(url))).await?;
         let urls = Vec::from_iter(links.iter().map(|link| link.url.clone()));
         let builder = Syncer::builder(&primary, &standby)?.args(["--lock-ttl=10m", NEVER_MERGE]);
         let builder = builder.args(standby.ordered_args_via(&urls)?);
         let (syncer, _) = Box::pin(attach_within(&primary, builder, PATIENCE)).await?;
-        let mut pair = Pair {
-            syncer,
-            primary,
-            standby,
-        };
+        let mut pair = Pair { syncer, primary, standby };
         let status = wait_proposals(&mut pair).await?;
         let text = status_text(&pair.syncer).await?;
-        ensure!(
-            text.contains("ordered writes") && !text.contains("--standby-peer-urls"),
-            "{text}"
-        );
+        ensure!(text.contains("ordered writes") && !text.contains("--standby-peer-urls"), "{text}");
 
-        let before = status["ordered_writes"]["fallbacks"]
-            .as_u64()
-            .context("no count")?;
+        let before = status["ordered_writes"]["fallbacks"].as_u64().context("no count")?;
         relays.iter().for_each(|relay| relay.redirect_to(None));
         backlog(&mut pair).await?;
         let status = pair.wait_in_sync().await?;
-        ensure!(
-            status["ordered_writes"]["fallbacks"] == before + 1,
-            "{status}"
-        );
-        ensure!(
-            pair.syncer
-                .metric("etcd_syncer_ordered_writes_fallback")
-                .await?
-                == 1.0
-        );
+        ensure!(status["ordered_writes"]["fallbacks"] == before + 1, "{status}");
+        ensure!(pair.syncer.metric("etcd_syncer_ordered_writes_fallback").await? == 1.0);
         let logged = pair.syncer.events("ordered-writes-fallback")?;
         ensure!(logged.len() as u64 == before + 1, "{logged:#?}");
         eventually("`status` prints the reason", PATIENCE, async || {
@@ -152,9 +129,7 @@ async fn history_survives_a_peer_port_outage_and_standby_leader_changes() -> Res
             relay.redirect_to(Some(target));
         }
         let has_resumed = |status: &Value| status["ordered_writes"]["fallback"].is_null();
-        pair.syncer
-            .wait_status("a retry", PATIENCE, has_resumed)
-            .await?;
+        pair.syncer.wait_status("a retry", PATIENCE, has_resumed).await?;
 
         let leader = pair.standby.leader().await?;
         hold_proposal(&mut pair, &links[leader]).await?;
@@ -177,19 +152,12 @@ async fn history_survives_a_peer_port_outage_and_standby_leader_changes() -> Res
 async fn a_snapshot_is_replayed_and_a_promotion_pads_through_the_peer_port() -> Result<()> {
     let (primary, standby, syncer) =
         Box::pin(seeded_with_stopped_instance(Version::V3_7, true)).await?;
-    let mut pair = Pair {
-        syncer,
-        primary,
-        standby,
-    };
+    let mut pair = Pair { syncer, primary, standby };
     burst(&pair.primary.client().await?, 2_000).await?;
     let args = pair.standby.ordered_args()?;
     pair.syncer.respawn_with([args[0].as_str(), NEVER_MERGE])?;
     let status = pair.wait_in_sync().await?;
-    ensure!(
-        pair.syncer.installations()?.len() == 1 && proposed(&status) > 1_000,
-        "{status}"
-    );
+    ensure!(pair.syncer.installations()?.len() == 1 && proposed(&status) > 1_000, "{status}");
     assert_same_history(&pair, 2).await?;
     pair.primary.kill(0)?;
     pair.standby.use_real_margins();
@@ -200,10 +168,7 @@ async fn a_snapshot_is_replayed_and_a_promotion_pads_through_the_peer_port() -> 
     let before = requests().await?;
     let done = report("promote", &pair.standby, &["--yes", &args[0]]).await?;
     let raised = done["told_up_to"].as_i64().zip(done["revision"].as_i64());
-    ensure!(
-        raised.is_some_and(|(to, from)| to >= from + 5_000),
-        "{done}"
-    );
+    ensure!(raised.is_some_and(|(to, from)| to >= from + 5_000), "{done}");
     let sent = requests().await? - before;
     ensure!(sent < 100.0, "{sent} transactions through the client API");
     Ok(())
@@ -222,29 +187,16 @@ async fn the_watch_source_uses_the_peer_port() -> Result<()> {
 async fn nothing_is_proposed_to_a_primary_passed_as_standby_peer_url() -> Result<()> {
     let (primary, standby) = clusters(Version::V3_5, Version::V3_5).await?;
     let syncer = attach(&primary, &standby, &as_strs(&primary.ordered_args()?)).await?;
-    let mut pair = Pair {
-        syncer,
-        primary,
-        standby,
-    };
+    let mut pair = Pair { syncer, primary, standby };
     let id = format!("{:x}", pair.primary.cluster_id().await?);
-    let has_id = |status: &Value| {
-        status["ordered_writes"]["fallback"]
-            .to_string()
-            .contains(&id)
-    };
-    pair.syncer
-        .wait_status("the primary's cluster ID is reported", PATIENCE, has_id)
-        .await?;
+    let has_id = |status: &Value| status["ordered_writes"]["fallback"].to_string().contains(&id);
+    pair.syncer.wait_status("the primary's cluster ID is reported", PATIENCE, has_id).await?;
     let before = pair.primary.status(0).await?.raft_index();
     backlog(&mut pair).await?;
     let status = pair.wait_in_sync().await?;
     let entries = pair.primary.status(0).await?.raft_index() - before;
     // The margin allows for other entries: a new cluster also logs its cluster version.
-    ensure!(
-        entries < BURST as u64 + 5 && proposed(&status) == 0,
-        "{entries}: {status}"
-    );
+    ensure!(entries < BURST as u64 + 5 && proposed(&status) == 0, "{entries}: {status}");
     Ok(())
 }
 
@@ -252,10 +204,7 @@ async fn nothing_is_proposed_to_a_primary_passed_as_standby_peer_url() -> Result
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_promotion_with_a_certificate_and_a_password_completes() -> Result<()> {
     let cluster = || Cluster::builder(Version::V3_6).secured(Login::Both);
-    let mut pair = Pair::builder(cluster(), cluster())
-        .ordered()
-        .start()
-        .await?;
+    let mut pair = Pair::builder(cluster(), cluster()).ordered().start().await?;
     let last = burst(&pair.primary.client().await?, 50).await?;
     pair.wait_in_sync().await?;
     pair.primary.kill(0)?;
@@ -263,15 +212,9 @@ async fn a_promotion_with_a_certificate_and_a_password_completes() -> Result<()>
     let args = [as_strs(&ordered), vec!["--yes", "--json"]].concat();
     let done = command("promote", &pair.standby, &args).await?;
     let printed = String::from_utf8_lossy(&done.stderr);
-    ensure!(
-        done.status.success() && !printed.contains("not apply"),
-        "{printed}"
-    );
+    ensure!(done.status.success() && !printed.contains("not apply"), "{printed}");
     let done: Value = serde_json::from_slice(&done.stdout)?;
-    ensure!(
-        done["revision"] == last && done["user"] == "etcd-syncer-promoted",
-        "{done}"
-    );
+    ensure!(done["revision"] == last && done["user"] == "etcd-syncer-promoted", "{done}");
     Ok(())
 }
 
@@ -286,10 +229,7 @@ async fn a_promotion_discovers_the_peer_urls_as_its_new_user() -> Result<()> {
     let args = [as_strs(&ordered), vec!["--yes", "--verbose"]].concat();
     let done = command("promote", &pair.standby, &args).await?;
     let printed = String::from_utf8_lossy(&done.stderr);
-    ensure!(
-        done.status.success() && !printed.contains("cannot discover"),
-        "{printed}"
-    );
+    ensure!(done.status.success() && !printed.contains("cannot discover"), "{printed}");
     Ok(())
 }
 

@@ -27,10 +27,7 @@ async fn primary_upgrade_completes_while_the_standby_is_down() -> Result<()> {
     let address = pair.primary.client_endpoints()[0].replace("http://", "");
     eventually("the cluster runs 3.6", PATIENCE, async || {
         let response = http_get(&address, "/version").await?;
-        ensure!(
-            response.body.contains(r#""etcdcluster":"3.6.0""#),
-            "{response:?}"
-        );
+        ensure!(response.body.contains(r#""etcdcluster":"3.6.0""#), "{response:?}");
         Ok(())
     })
     .await?;
@@ -51,11 +48,7 @@ async fn proxy(listener: TcpListener, to: String, is_dropping: Arc<AtomicBool>) 
         let (from_member, to_member) = member.into_split();
         let (from_instance, to_instance) = instance.into_split();
         let never = Arc::<AtomicBool>::default();
-        let back = if is_new {
-            Arc::clone(&never)
-        } else {
-            Arc::clone(&is_dropping)
-        };
+        let back = if is_new { Arc::clone(&never) } else { Arc::clone(&is_dropping) };
         tokio::spawn(pump(from_member, to_instance, never));
         tokio::spawn(pump(from_instance, to_member, back));
     }
@@ -125,14 +118,10 @@ async fn a_learner_at_other_addresses_names_the_advertised_ones_and_the_watch() 
     let builder = builder.advertise(learner_url).args(primary_args(&primary)?);
     let mut syncer = builder.spawn()?;
     let is_explained = |status: &Value| status["verdict"]["state"] == "disconnected";
-    let status = syncer
-        .wait_status("disconnected", PATIENCE, is_explained)
-        .await?;
+    let status = syncer.wait_status("disconnected", PATIENCE, is_explained).await?;
     let reason = status["not_in_sync"].to_string();
     assert_contains_all(&reason, &[&private_url, "--source watch"])?;
     drop(syncer);
     let builder = Syncer::builder(&primary, &standby)?.source(Source::Watch);
-    wait_in_sync(&mut builder.spawn()?, &primary)
-        .await
-        .map(drop)
+    wait_in_sync(&mut builder.spawn()?, &primary).await.map(drop)
 }

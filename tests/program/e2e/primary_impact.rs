@@ -16,11 +16,7 @@ async fn write(primary: &Cluster, count: usize) -> Result<()> {
     for batch in 0..count / 50 {
         let puts = (0..50).map(|n| {
             let mut client = client.clone();
-            async move {
-                client
-                    .put(format!("{batch}/{n}"), vec![b'v'; 1024], None)
-                    .await
-            }
+            async move { client.put(format!("{batch}/{n}"), vec![b'v'; 1024], None).await }
         });
         futures_util::future::try_join_all(puts).await?;
     }
@@ -30,22 +26,15 @@ async fn write(primary: &Cluster, count: usize) -> Result<()> {
 /// A leader does not compact its raft log while one of its snapshots is in flight.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unresponsive_standby_does_not_block_raft_log_compaction() -> Result<()> {
-    let primary = Cluster::builder(Version::V3_6)
-        .snapshot_count(100)
-        .catch_up_entries(100);
+    let primary = Cluster::builder(Version::V3_6).snapshot_count(100).catch_up_entries(100);
     let pair = Pair::builder(primary, Version::V3_5);
-    let mut pair = pair
-        .args(["--standby-timeout=1s", "--lock-ttl=10m"])
-        .start()
-        .await?;
+    let mut pair = pair.args(["--standby-timeout=1s", "--lock-ttl=10m"]).start().await?;
     pair.standby.pause(0)?;
     // Enough writes that the leader sends a snapshot before the instance notices the paused
     // standby.
     write(&pair.primary, 2_000).await?;
     let has_noticed = |status: &Value| !status["standby_trouble"].is_null();
-    pair.syncer
-        .wait_status("writes to the standby fail", PATIENCE, has_noticed)
-        .await?;
+    pair.syncer.wait_status("writes to the standby fail", PATIENCE, has_noticed).await?;
     // After an election timeout the leader starts no new snapshot for a silent learner.
     tokio::time::sleep(Duration::from_secs(2)).await;
     let skipped = || -> Result<usize> {
@@ -106,9 +95,7 @@ async fn keys_are_counted_without_a_request_for_all_keys() -> Result<()> {
     let deleted = client.delete("a/", Some(prefix)).await?;
     let revision = deleted.header().map(ResponseHeader::revision);
     let is_replicated = |status: &Value| status["revision"]["primary"].as_i64() == revision;
-    let replicating = pair
-        .syncer
-        .wait_status("the deletion", PATIENCE, is_replicated);
+    let replicating = pair.syncer.wait_status("the deletion", PATIENCE, is_replicated);
     let status = replicating.await?;
     ensure!(status["scope_keys"]["standby"] == 5, "{status}");
     let spanning = || -> Result<usize> {
@@ -117,9 +104,7 @@ async fn keys_are_counted_without_a_request_for_all_keys() -> Result<()> {
     };
     ensure!(spanning()? == 0, "{}", pair.primary.member_logs(0)?);
     // Proves that the log would have shown such a request.
-    client
-        .get("\0", Some(GetOptions::new().with_from_key()))
-        .await?;
+    client.get("\0", Some(GetOptions::new().with_from_key())).await?;
     eventually("the request is logged", PATIENCE, async || {
         ensure!(spanning()? > 0);
         Ok(())

@@ -23,19 +23,13 @@ pub(super) async fn hold_lock(
 ) -> Result<AbortOnDropHandle<Result<()>>> {
     let mut client = cluster.client().await?;
     let lease = client.lease_grant(ttl, None).await?.id();
-    client
-        .put("lock", "", Some(PutOptions::new().with_lease(lease)))
-        .await?;
+    client.put("lock", "", Some(PutOptions::new().with_lease(lease))).await?;
     let (mut keeper, mut responses) = client.lease_keep_alive(lease).await?;
     Ok(AbortOnDropHandle::new(tokio::spawn(async move {
         loop {
             tokio::time::sleep(Duration::from_secs(2)).await;
             keeper.keep_alive().await?;
-            if responses
-                .message()
-                .await?
-                .is_some_and(|response| response.ttl() <= 0)
-            {
+            if responses.message().await?.is_some_and(|response| response.ttl() <= 0) {
                 return Ok(());
             }
         }
@@ -52,10 +46,7 @@ async fn a_primary_that_returns_during_a_failover_keeps_the_standby_closed() -> 
         run_until_step("promote", &pair.standby, &as_strs(&args), "revision-padded").await?;
     pair.primary.restart(0).await?;
     let (is_done, printed) = promoting.finish().await?;
-    ensure!(
-        !is_done && error_id(&printed) == Some("primary-unfrozen"),
-        "{printed}"
-    );
+    ensure!(!is_done && error_id(&printed) == Some("primary-unfrozen"), "{printed}");
     ensure!(accept_writes(&pair).await? == [true, false], "{printed}");
     Ok(())
 }
@@ -85,19 +76,14 @@ async fn a_server_that_cannot_be_checked_is_not_absent() -> Result<()> {
     let mut pair = Pair::start(Version::V3_6, Version::V3_6).await?;
     pair.wait_same().await?;
     pair.syncer.kill()?;
-    let https = format!(
-        "--primary-endpoints={}",
-        pair.primary.endpoints().replace("http", "https")
-    );
+    let https =
+        format!("--primary-endpoints={}", pair.primary.endpoints().replace("http", "https"));
     let wrong_scheme = [&https, "--primary-insecure-skip-tls-verify"];
     let wrong_port = format!("--primary-endpoints={}", pair.primary.peer_urls()[0]);
     for wrong in [&wrong_scheme[..], &[&wrong_port]] {
         let refused = command("promote", &pair.standby, &[wrong, &["--yes"]].concat()).await?;
         let printed = String::from_utf8(refused.stderr)?;
-        ensure!(
-            error_id(&printed) == Some("primary-certificate-error"),
-            "{printed}"
-        );
+        ensure!(error_id(&printed) == Some("primary-certificate-error"), "{printed}");
         ensure!(accept_writes(&pair).await? == [true, false], "{printed}");
     }
     pair.run_move("promote", &["--force"]).await?;
@@ -112,24 +98,18 @@ async fn a_server_that_cannot_be_checked_is_not_absent() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_old_primary_that_is_restored_with_another_id_is_frozen() -> Result<()> {
     let secured = || Cluster::builder(Version::V3_6).secured(Login::Passwords);
-    let pair = Pair::builder(secured(), secured())
-        .key("a", "1")
-        .args([STAY]);
+    let pair = Pair::builder(secured(), secured()).key("a", "1").args([STAY]);
     let mut pair = Box::pin(pair.with_primary_endpoints().start()).await?;
     pair.wait_in_sync().await?;
     let directory = tempfile::tempdir()?;
     let backup = directory.path().join("backup.db");
-    pair.primary
-        .etcdctl(&["snapshot", "save", &backup.to_string_lossy()])
-        .await?;
+    pair.primary.etcdctl(&["snapshot", "save", &backup.to_string_lossy()]).await?;
     let id = pair.primary.cluster_id().await?;
     pair.primary.kill(0)?;
     pair.run_move("promote", &["--fence-primary"]).await?;
     pair.syncer.pause()?;
     pair.primary.restart(0).await?;
-    pair.primary
-        .restore_with(&backup, &["--initial-cluster-token=restored"])
-        .await?;
+    pair.primary.restore_with(&backup, &["--initial-cluster-token=restored"]).await?;
     ensure!(pair.primary.cluster_id().await? != id);
     pair.syncer.resume()?;
     wait_guard(&mut pair, "frozen", 1).await?;
@@ -146,28 +126,17 @@ async fn the_guard_protects_a_lock_through_an_outage_of_the_old_primary() -> Res
     const TTL: u32 = 12;
     let mut pair = Pair::start(Version::V3_6, Version::V3_6).await?;
     let link = Link::to(&pair.primary.endpoints()).await?;
-    pair.syncer
-        .respawn_with([format!("--primary-endpoints={}", link.url)])?;
+    pair.syncer.respawn_with([format!("--primary-endpoints={}", link.url)])?;
     let _holder = hold_lock(&pair.primary, TTL.into()).await?;
     pair.wait_in_sync().await?;
     pair.run_move("switch", &[]).await?;
     let is_listed = |status: &Value| status["promotion"]["leases_left_behind"] == 1;
-    pair.syncer
-        .wait_status("a lease", PATIENCE, is_listed)
-        .await?;
+    pair.syncer.wait_status("a lease", PATIENCE, is_listed).await?;
 
     drop(link);
     tokio::time::sleep(Duration::from_secs(u64::from(TTL) + 1)).await;
     ensure!(is_listed(&pair.syncer.status().await?));
-    ensure!(
-        pair.standby
-            .client()
-            .await?
-            .get("lock", None)
-            .await?
-            .count()
-            == 1
-    );
+    ensure!(pair.standby.client().await?.get("lock", None).await?.count() == 1);
     // The lock of a client that was stopped with the old primary must not last forever.
     let warning = pair.syncer.wait_logged("lease-expired-in-outage").await?;
     ensure!(warning.contains("keys=\"lock\""), "{warning}");
@@ -182,21 +151,14 @@ async fn a_cluster_with_unrecognised_data_is_reported_and_not_changed() -> Resul
         let mut pair = Box::pin(pair.with_primary_endpoints().start()).await?;
         let directory = tempfile::tempdir()?;
         let backup = directory.path().join("backup.db");
-        pair.primary
-            .etcdctl(&["snapshot", "save", &backup.to_string_lossy()])
-            .await?;
+        pair.primary.etcdctl(&["snapshot", "save", &backup.to_string_lossy()]).await?;
         pair.wait_same().await?;
         pair.syncer.kill()?;
         pair.primary.restore_with(&backup, token).await?;
         ensure!(!pair.try_move("promote", &[]).await?.status.success());
         pair.run_move("promote", &["--force"]).await?;
-        let repeated = pair
-            .run_move("promote", &["--force", "--fence-primary"])
-            .await?;
-        ensure!(
-            repeated["steps"].to_string().contains("primary-not-frozen"),
-            "{repeated}"
-        );
+        let repeated = pair.run_move("promote", &["--force", "--fence-primary"]).await?;
+        ensure!(repeated["steps"].to_string().contains("primary-not-frozen"), "{repeated}");
         pair.syncer.respawn()?;
         wait_unverifiable(&mut pair).await?;
         ensure!(accept_writes(&pair).await? == [true, true]);
@@ -213,12 +175,7 @@ async fn a_restarted_guard_covers_unlisted_members_and_reports_its_interruption(
     pair.wait_same().await?;
     eventually("the members are recorded", PATIENCE, async || {
         let known = std::fs::read_to_string(pair.syncer.data_dir().join("primary-members.json"))?;
-        ensure!(
-            pair.primary
-                .client_endpoints()
-                .iter()
-                .all(|url| known.contains(url))
-        );
+        ensure!(pair.primary.client_endpoints().iter().all(|url| known.contains(url)));
         Ok(())
     })
     .await?;
@@ -229,14 +186,7 @@ async fn a_restarted_guard_covers_unlisted_members_and_reports_its_interruption(
     pair.primary.spawn(1)?;
     pair.primary.spawn(2)?;
     wait_guard(&mut pair, "frozen", 1).await?;
-    ensure!(
-        pair.primary
-            .client_of(1)
-            .await?
-            .put("late", "", None)
-            .await
-            .is_err()
-    );
+    ensure!(pair.primary.client_of(1).await?.put("late", "", None).await.is_err());
 
     ensure!(pair.syncer.metric("etcd_syncer_guard_interrupted").await? == 0.0);
     pair.standby.kill(0)?;

@@ -31,10 +31,7 @@ async fn wait_key(standby: &Cluster, key: &str) -> Result<()> {
     let mut client = standby.client().await?;
     let within = bound(Duration::from_secs(8));
     eventually(&format!("the standby has {key}"), within, async || {
-        ensure!(
-            client.get(key, None).await?.count() == 1,
-            "the key is missing"
-        );
+        ensure!(client.get(key, None).await?.count() == 1, "the key is missing");
         Ok(())
     })
     .await
@@ -72,9 +69,7 @@ async fn rolling_upgrade_is_replicated_and_mixed_versions_are_reported() -> Resu
         pair.primary.restart_as(member, Version::V3_6).await?;
         wait_versions(&mut pair.syncer, if member == 2 { 1 } else { 2 }).await?;
         for n in 0..100 {
-            client
-                .put(format!("upgraded/{member}/{n}"), "value", None)
-                .await?;
+            client.put(format!("upgraded/{member}/{n}"), "value", None).await?;
         }
         wait_key(&pair.standby, &format!("upgraded/{member}/99")).await?;
         counting.abort();

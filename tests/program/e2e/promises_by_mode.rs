@@ -149,10 +149,7 @@ impl Row {
             Watches::CompleteOrCancelled | Watches::Cancelled => "watches are cancelled",
         };
         // A watch that has fallen behind a compaction of the primary is cancelled without a move.
-        ensure!(
-            summary.contains(announced) || self.mode == Mode::Snapshot,
-            "{summary}"
-        );
+        ensure!(summary.contains(announced) || self.mode == Mode::Snapshot, "{summary}");
         if self.stale_comparison == StaleComparison::IsStatedLimit {
             ensure!(summary.contains(REVISIONS_DIFFER), "{summary}");
         }

@@ -50,22 +50,15 @@ pub(super) async fn check_clients(standby: &Cluster, seen: i64) -> Result<()> {
             break response;
         }
     };
-    ensure!(
-        cancelled.canceled() && cancelled.compact_revision() > seen,
-        "{cancelled:?}"
-    );
+    ensure!(cancelled.canceled() && cancelled.compact_revision() > seen, "{cancelled:?}");
 
     let security = standby.security().context("the cluster is not secured")?;
-    let options = ConnectOptions::new()
-        .with_tls(security.access(true)?.tls)
-        .with_user("alice", PASSWORD);
+    let options =
+        ConnectOptions::new().with_tls(security.access(true)?.tls).with_user("alice", PASSWORD);
     let mut alice = Client::connect(standby.client_endpoints(), Some(options)).await?;
     let read = alice.get("held", None).await?;
     ensure!(read.kvs()[0].value() == b"by a client", "{read:?}");
-    ensure!(
-        alice.put("held", "", None).await.is_err(),
-        "a reader can write"
-    );
+    ensure!(alice.put("held", "", None).await.is_err(), "a reader can write");
     Ok(())
 }
 
@@ -79,11 +72,7 @@ async fn drill(standby: &Cluster) -> Result<serde_json::Value> {
 async fn a_lost_primary_is_replaced_by_its_standby() -> Result<()> {
     let secured = |version| Cluster::builder(version).secured(Login::Passwords);
     let pair = Pair::start(secured(Version::V3_5).members(3), secured(Version::V3_6));
-    let Pair {
-        mut syncer,
-        mut primary,
-        standby,
-    } = pair.await?;
+    let Pair { mut syncer, mut primary, standby } = pair.await?;
     // Use one member: with auth, another member may lag behind a change and reject the request.
     let seen = write_client_data(&primary.client_of(0).await?).await?;
     wait_same_keys_and_values(&primary, &standby, PATIENCE).await?;
@@ -98,23 +87,11 @@ async fn a_lost_primary_is_replaced_by_its_standby() -> Result<()> {
     let drilled = drill(&standby).await?;
     ensure!(drilled["revision"].as_i64() == Some(seen), "{drilled}");
     ensure!(drilled["leases"]["keys"] == 1, "{drilled}");
-    ensure!(
-        client_keys().await? == before,
-        "the drill modified the standby"
-    );
+    ensure!(client_keys().await? == before, "the drill modified the standby");
 
     let urls = primary.endpoints();
-    let ca = primary
-        .security()
-        .context("the cluster is not secured")?
-        .ca_file();
-    let args = [
-        "--yes",
-        "--primary-endpoints",
-        &urls,
-        "--primary-cacert",
-        &ca,
-    ];
+    let ca = primary.security().context("the cluster is not secured")?.ca_file();
+    let args = ["--yes", "--primary-endpoints", &urls, "--primary-cacert", &ca];
     let refused = command("promote", &standby, &args).await?;
     let printed = String::from_utf8_lossy(&refused.stderr);
     ensure!(!refused.status.success(), "{refused:?}");
@@ -123,10 +100,7 @@ async fn a_lost_primary_is_replaced_by_its_standby() -> Result<()> {
     primary.kill_all()?;
     let unconfirmed = command("promote", &standby, &[]).await?;
     let printed = String::from_utf8_lossy(&unconfirmed.stderr);
-    ensure!(
-        !unconfirmed.status.success() && printed.contains("--yes"),
-        "{printed}"
-    );
+    ensure!(!unconfirmed.status.success() && printed.contains("--yes"), "{printed}");
 
     // Of two concurrent promotions, one succeeds and the other reports the conflict.
     let args = [&args[..], &["--json"]].concat();
@@ -145,19 +119,13 @@ async fn a_lost_primary_is_replaced_by_its_standby() -> Result<()> {
     let has_strayed = steps.contains("different create revision: 1");
     let clients = if has_strayed { "ahead" } else { "beyond" };
     ensure!(done["clients"] == clients, "{done}");
-    ensure!(
-        done["users_without_password"] == serde_json::json!([]),
-        "{done}"
-    );
+    ensure!(done["users_without_password"] == serde_json::json!([]), "{done}");
     check_clients(&standby, seen).await?;
 
     // The instance stops writing, as its user was removed, and logs the reason.
     let code = syncer.wait_exit(PATIENCE).await?;
     let log = syncer.log()?;
-    ensure!(
-        code == Some(18) && log.contains("was promoted"),
-        "{code:?}: {log}"
-    );
+    ensure!(code == Some(18) && log.contains("was promoted"), "{code:?}: {log}");
 
     // Repeating the command finds the promotion complete, and does not affect clients.
     let again = report("promote", &standby, &["--yes"]).await?;
@@ -172,11 +140,7 @@ async fn a_lost_primary_is_replaced_by_its_standby() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn standby_with_a_member_down_is_promoted() -> Result<()> {
     let pair = Pair::start(Version::V3_6, Cluster::builder(Version::V3_6).members(3));
-    let Pair {
-        syncer: _syncer,
-        mut primary,
-        mut standby,
-    } = pair.await?;
+    let Pair { syncer: _syncer, mut primary, mut standby } = pair.await?;
     primary.client().await?.put("a", "1", None).await?;
     wait_same_keys_and_values(&primary, &standby, PATIENCE).await?;
     standby.kill(0)?;

@@ -32,10 +32,7 @@ async fn promote_is_refused_while_an_instance_has_contact_with_the_leader() -> R
             let refused = command("promote", &pair.standby, args).await?;
             let printed = String::from_utf8_lossy(&refused.stderr);
             let is_refused = refused.status.code() == Some(1);
-            ensure!(
-                is_refused && printed.contains("in contact with its"),
-                "{printed}"
-            );
+            ensure!(is_refused && printed.contains("in contact with its"), "{printed}");
         }
         ensure!(open_key(&pair.standby).await?.is_none());
         // The leftover signal of an instance that died with the primary must not block the
@@ -44,16 +41,10 @@ async fn promote_is_refused_while_an_instance_has_contact_with_the_leader() -> R
         pair.primary.kill(0)?;
         let promoted = command("promote", &pair.standby, &["--yes"]).await?;
         let printed = String::from_utf8_lossy(&promoted.stderr);
-        ensure!(
-            promoted.status.success() && printed.contains("NOT CHECKED"),
-            "{printed}"
-        );
+        ensure!(promoted.status.success() && printed.contains("NOT CHECKED"), "{printed}");
         Ok(())
     };
-    tokio::try_join!(
-        Box::pin(refuses(Source::Raft)),
-        Box::pin(refuses(Source::Watch))
-    )?;
+    tokio::try_join!(Box::pin(refuses(Source::Raft)), Box::pin(refuses(Source::Watch)))?;
     Ok(())
 }
 
@@ -68,8 +59,7 @@ async fn forced_promotion_can_freeze_a_healthy_primary() -> Result<()> {
     let printed = String::from_utf8(refused.stderr)?;
     ensure!(printed.contains("--fence-primary needs"), "{printed}");
     client.user_grant_role(HOST, "root").await?;
-    pair.run_move("promote", &["--force", "--fence-primary"])
-        .await?;
+    pair.run_move("promote", &["--force", "--fence-primary"]).await?;
     let written = pair.primary.client().await?.put("a", "", None).await;
     ensure!(written.is_err(), "both clusters accept writes");
     Ok(())
@@ -104,10 +94,7 @@ async fn the_hook_runs_when_the_standby_is_open() -> Result<()> {
 
     let directory = tempfile::tempdir()?;
     let file = directory.path().join("etcd-syncer.yaml");
-    std::fs::write(
-        &file,
-        "on-open: env | grep ^ON_OPEN_ | sort\non-open-timeout: 1m\n",
-    )?;
+    std::fs::write(&file, "on-open: env | grep ^ON_OPEN_ | sort\non-open-timeout: 1m\n")?;
     let config = format!("--config={}", file.display());
     let repeated = pair.run_move("switch", &[&config]).await?;
     let expected = format!(
@@ -127,14 +114,10 @@ async fn the_hook_runs_when_the_standby_is_open() -> Result<()> {
     let mut frozen = AlarmOptions::new();
     frozen.with_member(freeze::member(ClusterId(1), STREAM, 1).0);
     let mut new = pair.standby.client().await?;
-    new.alarm(AlarmAction::Activate, AlarmType::Corrupt, Some(frozen))
-        .await?;
+    new.alarm(AlarmAction::Activate, AlarmType::Corrupt, Some(frozen)).await?;
     let stale = pair.try_move("switch", &[&config]).await?;
     let printed = String::from_utf8(stale.stderr)?;
-    ensure!(
-        printed.contains("DO NOT CLEAR") && stale.stdout.is_empty(),
-        "{printed}"
-    );
+    ensure!(printed.contains("DO NOT CLEAR") && stale.stdout.is_empty(), "{printed}");
     Ok(())
 }
 
@@ -189,11 +172,7 @@ async fn standby_auth_is_not_disabled_while_old_entries_are_replicated() -> Resu
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn user_that_gains_role_root_is_reported_before_and_after_promotion() -> Result<()> {
     let secured = || Cluster::builder(Version::V3_6).secured(Login::Certificates);
-    let Pair {
-        mut syncer,
-        mut primary,
-        standby,
-    } = Pair::start(secured(), secured()).await?;
+    let Pair { mut syncer, mut primary, standby } = Pair::start(secured(), secured()).await?;
     let mut client = primary.client().await?;
     let caveats = async |primary: &Cluster, syncer: &mut Syncer| {
         primary.client().await?.put("marker", "", None).await?;
@@ -215,10 +194,7 @@ async fn user_that_gains_role_root_is_reported_before_and_after_promotion() -> R
     client.role_grant_permission("shop", prefix).await?;
     client.user_grant_role(SYNCER, "shop").await?;
     let warning = caveats(&primary, &mut syncer).await?;
-    ensure!(
-        warning.contains("has role root in the standby"),
-        "{warning}"
-    );
+    ensure!(warning.contains("has role root in the standby"), "{warning}");
     primary.kill(0)?;
     let promoted = report("promote", &standby, &["--yes"]).await?;
     let expected = serde_json::json!({"name": SYNCER, "roles": ["shop"]});
@@ -235,18 +211,10 @@ async fn forget_does_not_remove_the_last_user_that_can_log_in() -> Result<()> {
     pair.syncer.kill()?;
     let standby = &pair.standby;
     let promoted = report("promote", standby, &["--yes", "--force"]).await?;
-    ensure!(
-        promoted["users_without_password"]
-            .to_string()
-            .contains("root"),
-        "{promoted}"
-    );
+    ensure!(promoted["users_without_password"].to_string().contains("root"), "{promoted}");
     let refused = command("promote", standby, &["--forget", "--dry-run"]).await?;
     let printed = String::from_utf8(refused.stderr)?;
-    ensure!(
-        !refused.status.success() && printed.contains("user passwd"),
-        "{printed}"
-    );
+    ensure!(!refused.status.success() && printed.contains("user passwd"), "{printed}");
     let forced = command("promote", standby, &["--forget", "--force", "--yes"]).await?;
     ensure!(forced.status.success(), "{forced:?}");
     Ok(())
@@ -257,11 +225,7 @@ async fn commands_after_an_interrupted_or_finished_failover_ignore_nothing() -> 
     let mut pair = Pair::start(Version::V3_6, Version::V3_6).await?;
     pair.wait_same().await?;
     pair.syncer.kill()?;
-    pair.primary
-        .client()
-        .await?
-        .put("on-disk", "", None)
-        .await?;
+    pair.primary.client().await?.put("on-disk", "", None).await?;
     pair.primary.stop(0).await?;
     drop(run_until_step("promote", &pair.standby, &["--yes"], "standby-fenced").await?);
     let preview = pair.try_move("promote", &["--abort", "--dry-run"]).await?;
@@ -271,25 +235,9 @@ async fn commands_after_an_interrupted_or_finished_failover_ignore_nothing() -> 
     let printed = String::from_utf8(pair.try_move("promote", &[&data_dir]).await?.stderr)?;
     ensure!(printed.contains("[data-dir-too-late]"), "{printed}");
     run_quoted_commands(&printed).await?;
-    drop(
-        run_until_step(
-            "promote",
-            &pair.standby,
-            &["--yes", &data_dir],
-            "standby-fenced",
-        )
-        .await?,
-    );
+    drop(run_until_step("promote", &pair.standby, &["--yes", &data_dir], "standby-fenced").await?);
     pair.run_move("promote", &[&data_dir]).await?;
-    ensure!(
-        pair.standby
-            .client()
-            .await?
-            .get("on-disk", None)
-            .await?
-            .count()
-            == 1
-    );
+    ensure!(pair.standby.client().await?.get("on-disk", None).await?.count() == 1);
 
     pair.primary.restart(0).await?;
     let printed = String::from_utf8(pair.try_move("switch", &[]).await?.stderr)?;

@@ -27,11 +27,7 @@ async fn freeze(client: &Client, standby: &Cluster) -> Result<()> {
 /// Returns a primary and its standby, after freezing the primary and then killing the instance.
 async fn frozen(version: Version) -> Result<(Cluster, Cluster)> {
     let pair = Pair::start(Cluster::builder(version).members(3), Version::V3_7);
-    let Pair {
-        mut syncer,
-        primary,
-        standby,
-    } = pair.await?;
+    let Pair { mut syncer, primary, standby } = pair.await?;
     let mut client = primary.client().await?;
     client.put("before", "", None).await?;
     wait_same_keys_and_values(&primary, &standby, PATIENCE).await?;
@@ -66,20 +62,16 @@ async fn lost(version: Version) -> Result<(Cluster, Cluster, i64)> {
 /// Kills two of the three members.
 async fn lose_quorum(primary: &mut Cluster) -> Result<()> {
     // A follower learns the commit index only with the next heartbeat.
-    eventually(
-        "all members have applied the last entry",
-        PATIENCE,
-        async || {
-            let mut indexes = Vec::new();
-            for member in 0..3 {
-                let status = primary.status(member).await?;
-                indexes.push((status.raft_index(), status.raft_applied_index()));
-            }
-            let (first, _) = indexes[0];
-            ensure!(indexes.iter().all(|pair| *pair == (first, first)));
-            Ok(())
-        },
-    )
+    eventually("all members have applied the last entry", PATIENCE, async || {
+        let mut indexes = Vec::new();
+        for member in 0..3 {
+            let status = primary.status(member).await?;
+            indexes.push((status.raft_index(), status.raft_applied_index()));
+        }
+        let (first, _) = indexes[0];
+        ensure!(indexes.iter().all(|pair| *pair == (first, first)));
+        Ok(())
+    })
     .await?;
     for member in [0, 1] {
         primary.kill(member)?;
@@ -91,10 +83,7 @@ async fn assert_recovered(standby: &Cluster) -> Result<()> {
     let (_, keys) = read_keys(&standby.client().await?).await?;
     let late = keys.keys().filter(|key| key.starts_with(b"late/")).count();
     ensure!(late == KEYS, "{late} keys");
-    ensure!(
-        !keys.contains_key(&b"before"[..]),
-        "the deletion is missing"
-    );
+    ensure!(!keys.contains_key(&b"before"[..]), "the deletion is missing");
     let held = keys.get(&b"held"[..]).context("a key with a lease")?;
     ensure!(held.lease != 0, "{held:?}");
     Ok(())
@@ -105,11 +94,7 @@ async fn assert_recovered(standby: &Cluster) -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn buffered_entries_survive_a_standby_outage_and_loss_of_the_primary() -> Result<()> {
     let pair = Pair::builder(Version::V3_6, Version::V3_6).args(["--lock-ttl=2s"]);
-    let Pair {
-        mut syncer,
-        mut primary,
-        mut standby,
-    } = pair.start().await?;
+    let Pair { mut syncer, mut primary, mut standby } = pair.start().await?;
     let mut client = primary.client().await?;
     client.put("before", "", None).await?;
     wait_same_keys_and_values(&primary, &standby, PATIENCE).await?;

@@ -38,10 +38,7 @@ async fn replay_without_effect(standby: &Cluster, args: &[&str]) -> Result<Outpu
     let client = standby.client().await?;
     let before = read_keys(&client).await?;
     let output = replay(standby, args).await?;
-    ensure!(
-        read_keys(&client).await? == before,
-        "{args:?} modified the standby"
-    );
+    ensure!(read_keys(&client).await? == before, "{args:?} modified the standby");
     Ok(output)
 }
 

@@ -68,10 +68,7 @@ async fn restored(version: Version, copies: bool, lost: History, new: History) -
     // One case has several members, each of which responds separately.
     let members = if version == Version::V3_4 { 3 } else { 1 };
     let pair = Pair::builder(Cluster::builder(version).members(members), version);
-    let mut pair = pair
-        .args(copies.then_some("--on-new-history=copy"))
-        .start()
-        .await?;
+    let mut pair = pair.args(copies.then_some("--on-new-history=copy")).start().await?;
     let directory = tempfile::tempdir()?;
     let saved = directory.path().join("saved.db");
     History::of(20).write(&mut pair.primary, "kept").await?;
@@ -87,16 +84,11 @@ async fn restored(version: Version, copies: bool, lost: History, new: History) -
     pair.primary.add_learner(&pair.syncer.peer_url()).await?;
     pair.syncer.respawn()?;
     if !copies {
-        pair.syncer
-            .wait_failure(15, "history-unknown-member")
-            .await?;
+        pair.syncer.wait_failure(15, "history-unknown-member").await?;
         assert_lost_writes_are_kept(&pair.standby).await?;
         let log = pair.syncer.log()?;
         let hint = log.lines().last().unwrap_or_default();
-        ensure!(
-            hint.contains("`etcd-syncer resync --standby-endpoints="),
-            "{log}"
-        );
+        ensure!(hint.contains("`etcd-syncer resync --standby-endpoints="), "{log}");
         run_quoted_commands(hint).await?;
         pair.syncer.respawn()?;
     }
@@ -181,12 +173,7 @@ async fn halts_when_a_rolled_back_primary_has_accepted_new_writes() -> Result<()
     let (_, _, reason) = tokio::try_join!(
         Box::pin(rolled_back_and_written(Version::V3_6, false, 40, entry)),
         Box::pin(rolled_back_and_written(Version::V3_5, true, 40, entry)),
-        Box::pin(rolled_back_and_written(
-            Version::V3_7,
-            true,
-            1_000,
-            snapshot
-        )),
+        Box::pin(rolled_back_and_written(Version::V3_7, true, 1_000, snapshot)),
     )?;
     ensure!(reason.contains("\"lost/0\""), "{reason}");
     Ok(())
@@ -199,15 +186,8 @@ async fn rolled_back_and_written(
     puts: usize,
     id: &str,
 ) -> Result<String> {
-    let cluster = || {
-        Cluster::builder(version)
-            .snapshot_count(100)
-            .catch_up_entries(100)
-    };
-    let mut pair = Pair::builder(cluster(), cluster())
-        .with_primary_endpoints()
-        .start()
-        .await?;
+    let cluster = || Cluster::builder(version).snapshot_count(100).catch_up_entries(100);
+    let mut pair = Pair::builder(cluster(), cluster()).with_primary_endpoints().start().await?;
     let directory = tempfile::tempdir()?;
     let copy = directory.path().join("copy");
     back_up_files(&mut pair.primary, &copy).await?;
@@ -257,10 +237,6 @@ async fn learner_that_is_added_again_resumes_without_a_snapshot() -> Result<()> 
     pair.syncer.respawn()?;
     History::of(20).write(&mut pair.primary, "late").await?;
     wait_same_keys(&pair).await?;
-    ensure!(
-        pair.syncer.installations()?.is_empty(),
-        "{}",
-        pair.syncer.log()?
-    );
+    ensure!(pair.syncer.installations()?.is_empty(), "{}", pair.syncer.log()?);
     Ok(())
 }

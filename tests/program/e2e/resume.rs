@@ -64,10 +64,8 @@ async fn histories(cluster: &Cluster) -> Result<Histories> {
     let mut client = cluster.client().await?;
     let end = client.put("k-end", "", None).await?;
     let end = end.header().context("a header")?.revision();
-    let options = WatchOptions::new()
-        .with_range("k0")
-        .with_start_revision(1)
-        .with_progress_notify();
+    let options =
+        WatchOptions::new().with_range("k0").with_start_revision(1).with_progress_notify();
     let mut stream = client.watch("k", Some(options)).await?;
     let mut histories = Histories::new();
     loop {
@@ -98,16 +96,8 @@ pub(super) async fn killed(from: Version, to: Version, seed: u64) -> Result<()> 
     let primary = cluster(from).snapshot_count(1_000_000);
     let directory = tempfile::tempdir()?;
     let dump = directory.path().join("state").display().to_string();
-    let args = [
-        "--history=keep",
-        "--exact-replay-max=24h",
-        "--dump-state",
-        &dump,
-    ];
-    let mut pair = Pair::builder(primary, cluster(to))
-        .args(args)
-        .start()
-        .await?;
+    let args = ["--history=keep", "--exact-replay-max=24h", "--dump-state", &dump];
+    let mut pair = Pair::builder(primary, cluster(to)).args(args).start().await?;
     let is_done = Arc::new(AtomicBool::new(false));
     let mut working = Vec::new();
     for number in 0..CLIENTS {
@@ -122,9 +112,7 @@ pub(super) async fn killed(from: Version, to: Version, seed: u64) -> Result<()> 
         tokio::time::sleep(Duration::from_millis(rng.u64(50..1500))).await;
         if kill % 4 == 3 {
             // A process that has not installed its signal handlers yet cannot exit cleanly.
-            pair.syncer
-                .wait_status("the instance has started", PATIENCE, |_| true)
-                .await?;
+            pair.syncer.wait_status("the instance has started", PATIENCE, |_| true).await?;
             stop(&mut pair.syncer).await?;
         } else {
             pair.syncer.kill()?;
@@ -149,20 +137,13 @@ pub(super) async fn killed(from: Version, to: Version, seed: u64) -> Result<()> 
         );
     }
     ensure!(expected.len() == actual.len(), "the standby had extra keys");
-    ensure!(
-        pair.syncer.has_logged("resuming")?,
-        "{}",
-        pair.syncer.log()?
-    );
+    ensure!(pair.syncer.has_logged("resuming")?, "{}", pair.syncer.log()?);
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_change_is_applied_exactly_once_across_kills() -> Result<()> {
-    let pairs = [
-        (Version::V3_5, Version::V3_7, 5),
-        (Version::V3_4, Version::V3_6, 4),
-    ];
+    let pairs = [(Version::V3_5, Version::V3_7, 5), (Version::V3_4, Version::V3_6, 4)];
     for (from, to, seed) in cases(&pairs) {
         Box::pin(killed(*from, *to, *seed)).await?;
     }

@@ -24,17 +24,8 @@ const SCOPE: [&str; 4] = [
     "--rewrite-prefix=work/05/=five/",
 ];
 /// Keys of the standby that are outside the stream's scope, most of them adjacent to its prefixes.
-const FOREIGN_KEYS: [&str; 9] = [
-    "apart/1",
-    "aside.",
-    "aside/x/1",
-    "aside0",
-    "copy",
-    "copy0",
-    "five0",
-    "work/00/00000",
-    "zzz",
-];
+const FOREIGN_KEYS: [&str; 9] =
+    ["apart/1", "aside.", "aside/x/1", "aside0", "copy", "copy0", "five0", "work/00/00000", "zzz"];
 
 /// Maps a primary key to its standby key, or to `None` if it is out of scope. An independent
 /// implementation of `SCOPE`.
@@ -79,10 +70,7 @@ async fn assert_replicated(primary: &Cluster, standby: &Cluster, foreign: &Keys)
             key.escape_ascii()
         );
     }
-    let found: Values = keys
-        .into_iter()
-        .map(|(key, kept)| (key, kept.value))
-        .collect();
+    let found: Values = keys.into_iter().map(|(key, kept)| (key, kept.value)).collect();
     let all = expected.keys().chain(found.keys());
     let differ = all.filter(|key| expected.get(*key) != found.get(*key));
     let differ: Vec<String> = differ.map(|key| key.escape_ascii().to_string()).collect();
@@ -99,10 +87,7 @@ async fn assert_replicated(primary: &Cluster, standby: &Cluster, foreign: &Keys)
 
 /// Runs a random workload inside the scope, and another one around and across its boundaries.
 async fn work(primary: &Cluster, seed: u64, operations: usize) -> Result<()> {
-    let inside = Workload::new(seed)
-        .clients(6)
-        .operations(operations)
-        .keys(300);
+    let inside = Workload::new(seed).clients(6).operations(operations).keys(300);
     let inside = tokio::spawn(inside.run_on(primary.client_endpoints()));
     let outside = tokio::spawn(outside(primary.client().await?, seed, operations / 4));
     inside.await??;
@@ -143,9 +128,7 @@ async fn outside(mut client: Client, seed: u64, operations: usize) -> Result<()>
                 let exists = Compare::version(one.clone(), CompareOp::Greater, 0);
                 let kept = PutOptions::new().with_ignore_value();
                 let put = TxnOp::put(one, "", Some(kept));
-                client
-                    .txn(Txn::new().when([exists]).and_then([put]))
-                    .await?;
+                client.txn(Txn::new().when([exists]).and_then([put])).await?;
             }
             _ => {
                 client.put(one, value, None).await?;
@@ -167,9 +150,7 @@ async fn settle(pair: &mut Pair, foreign: &Keys) -> Result<Value> {
     let replicated = eventually("the keys in scope are replicated", PATIENCE, async || {
         assert_replicated(&pair.primary, &pair.standby, foreign).await
     });
-    let revision = replicated
-        .await
-        .with_context(|| pair.syncer.log().unwrap_or_default())?;
+    let revision = replicated.await.with_context(|| pair.syncer.log().unwrap_or_default())?;
     pair.syncer
         .wait_status("the last revision", PATIENCE, |status| {
             status["revision"]["primary"].as_i64() == Some(revision)
@@ -210,11 +191,7 @@ async fn by_log(from: Version, to: Version, seed: u64) -> Result<()> {
     let dump = directory.path().join("state");
     let args = args(dump.to_str().context("a path")?);
     let syncer = attach(&primary, &standby, &args).await?;
-    let mut pair = Pair {
-        syncer,
-        primary,
-        standby,
-    };
+    let mut pair = Pair { syncer, primary, standby };
     work(&pair.primary, seed, 1_000).await?;
     let status = settle(&mut pair, &foreign).await?;
     ensure!(
@@ -245,20 +222,14 @@ async fn by_log(from: Version, to: Version, seed: u64) -> Result<()> {
     wait_phase(&mut pair.syncer, "installing").await?;
     new_leader(&mut pair.primary).await?;
     settle(&mut pair, &foreign).await?;
-    ensure!(
-        pair.syncer.has_logged("log-from-first-entry")?,
-        "{}",
-        pair.syncer.log()?
-    );
+    ensure!(pair.syncer.has_logged("log-from-first-entry")?, "{}", pair.syncer.log()?);
     stop(&mut pair.syncer).await?;
     assert_same_state(&Dump::read(&dump)?, &pair.primary).await
 }
 
 async fn by_snapshot(from: Version, to: Version, seed: u64) -> Result<()> {
     println!("{from:?} -> {to:?}: seed {seed}");
-    let from = Cluster::builder(from)
-        .snapshot_count(100)
-        .catch_up_entries(100);
+    let from = Cluster::builder(from).snapshot_count(100).catch_up_entries(100);
     let (primary, standby) = clusters(from, to).await?;
     let foreign = put_foreign_keys(&standby).await?;
     work(&primary, seed, 1_000).await?;
@@ -266,22 +237,14 @@ async fn by_snapshot(from: Version, to: Version, seed: u64) -> Result<()> {
     let dump = directory.path().join("state");
     let args = args(dump.to_str().context("a path")?);
     let syncer = attach(&primary, &standby, &args).await?;
-    let mut pair = Pair {
-        syncer,
-        primary,
-        standby,
-    };
+    let mut pair = Pair { syncer, primary, standby };
     work(&pair.primary, seed + 1, 500).await?;
     let status = settle(&mut pair, &foreign).await?;
     let (_, named) = expected(&pair.primary).await?;
     ensure!(status["snapshot"]["stage"] == "done", "{status}");
     let puts = status["snapshot"]["puts"].as_u64().context("puts")?;
     let keys = status["snapshot"]["keys"].as_u64().context("keys")?;
-    ensure!(
-        0 < puts && puts < keys,
-        "{} in scope; {status}",
-        named.len()
-    );
+    ensure!(0 < puts && puts < keys, "{} in scope; {status}", named.len());
     stop(&mut pair.syncer).await?;
     assert_same_state(&Dump::read(&dump)?, &pair.primary).await?;
 
@@ -299,21 +262,14 @@ async fn by_snapshot(from: Version, to: Version, seed: u64) -> Result<()> {
     let status = settle(&mut pair, &foreign).await?;
     let same = status["snapshot"]["same_value"].as_u64();
     ensure!(same > Some(0), "no key was unchanged: {status}");
-    ensure!(
-        pair.syncer.has_logged("ledger-damaged")?,
-        "{}",
-        pair.syncer.log()?
-    );
+    ensure!(pair.syncer.has_logged("ledger-damaged")?, "{}", pair.syncer.log()?);
     stop(&mut pair.syncer).await?;
     assert_same_state(&Dump::read(&dump)?, &pair.primary).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn keys_in_scope_are_replicated_from_the_log() -> Result<()> {
-    let pairs = [
-        (Version::V3_4, Version::V3_7, 734),
-        (Version::V3_5, Version::V3_6, 735),
-    ];
+    let pairs = [(Version::V3_4, Version::V3_7, 734), (Version::V3_5, Version::V3_6, 735)];
     for (from, to, seed) in cases(&pairs) {
         Box::pin(by_log(*from, *to, *seed)).await?;
     }
@@ -322,10 +278,7 @@ async fn keys_in_scope_are_replicated_from_the_log() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn keys_in_scope_are_installed_from_a_snapshot() -> Result<()> {
-    let pairs = [
-        (Version::V3_7, Version::V3_5, 737),
-        (Version::V3_6, Version::V3_4, 736),
-    ];
+    let pairs = [(Version::V3_7, Version::V3_5, 737), (Version::V3_6, Version::V3_4, 736)];
     for (from, to, seed) in cases(&pairs) {
         Box::pin(by_snapshot(*from, *to, *seed)).await?;
     }
@@ -356,13 +309,7 @@ async fn streams_share_a_standby_and_keep_their_scopes() -> Result<()> {
     let builder = builder.args(["--rewrite-prefix==one/x/"]);
     two.add_learner(&builder.peer_url()).await?;
     let mut second = builder.spawn()?;
-    assert_refused(
-        &mut second,
-        14,
-        "stream-overlaps",
-        &["\"test\"", " del --prefix -- "],
-    )
-    .await?;
+    assert_refused(&mut second, 14, "stream-overlaps", &["\"test\"", " del --prefix -- "]).await?;
     second.respawn_with(["--rewrite-prefix==two/"])?;
     let mut other = two.client().await?;
     other.put("k", "2", None).await?;
@@ -375,10 +322,7 @@ async fn streams_share_a_standby_and_keep_their_scopes() -> Result<()> {
     eventually("both keys are replicated", PATIENCE, async || {
         let (_, mut keys) = read_keys(&standby.client().await?).await?;
         keys.retain(|key, _| !key.starts_with(META_PREFIX));
-        let found: Values = keys
-            .into_iter()
-            .map(|(key, kept)| (key, kept.value))
-            .collect();
+        let found: Values = keys.into_iter().map(|(key, kept)| (key, kept.value)).collect();
         ensure!(found == both, "{found:?}");
         Ok(())
     })
@@ -389,10 +333,7 @@ async fn streams_share_a_standby_and_keep_their_scopes() -> Result<()> {
     for (args, shown) in [
         (vec!["--rewrite-prefix==three/"], "=three/"),
         (vec![], "every key"),
-        (
-            vec!["--rewrite-prefix==one/", "--exclude-prefix=b"],
-            "--exclude-prefix=b",
-        ),
+        (vec!["--rewrite-prefix==one/", "--exclude-prefix=b"], "--exclude-prefix=b"),
     ] {
         first.respawn_with(args)?;
         let facts = ["--rewrite-prefix==one/", shown, "--stream"];
@@ -402,9 +343,7 @@ async fn streams_share_a_standby_and_keep_their_scopes() -> Result<()> {
     }
     first.respawn_with(["--rewrite-prefix==one/"])?;
     first
-        .wait_status("replication resumes", PATIENCE, |status| {
-            status["phase"] == "streaming"
-        })
+        .wait_status("replication resumes", PATIENCE, |status| status["phase"] == "streaming")
         .await?;
     stop(&mut first).await
 }
@@ -413,10 +352,7 @@ async fn streams_share_a_standby_and_keep_their_scopes() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn value_comparison_out_of_scope_halts_and_reports_the_key() -> Result<()> {
     let args = ["--include-prefix=a/", "--rewrite-prefix=a/=c/"];
-    let mut pair = Pair::builder(Version::V3_7, Version::V3_7)
-        .args(args)
-        .start()
-        .await?;
+    let mut pair = Pair::builder(Version::V3_7, Version::V3_7).args(args).start().await?;
     let mut client = pair.primary.client().await?;
     client.put("a/1", "m", None).await?;
     client.put("b", "m", None).await?;
@@ -428,10 +364,8 @@ async fn value_comparison_out_of_scope_halts_and_reports_the_key() -> Result<()>
     client.txn(compare("a/1", "a/2")).await?;
     let index = 1 + pair.primary.status(0).await?.raft_index();
     client.txn(compare("b", "a/3")).await?;
-    let status = pair
-        .syncer
-        .wait_status("a halt", PATIENCE, |status| status["phase"] == "halted")
-        .await?;
+    let status =
+        pair.syncer.wait_status("a halt", PATIENCE, |status| status["phase"] == "halted").await?;
     let reason = status["halted"]["reason"].as_str().context("a reason")?;
     ensure!(status["halted"]["id"] == "value-out-of-scope", "{status}");
     for fact in [&format!("entry {index} (txn)"), "\"b\""] {
@@ -439,10 +373,7 @@ async fn value_comparison_out_of_scope_halts_and_reports_the_key() -> Result<()>
     }
     ensure!(status["halted"]["exit_code"] == 19, "{status}");
     let (_, keys) = read_keys(&pair.standby.client().await?).await?;
-    let found: Vec<_> = keys
-        .keys()
-        .filter(|key| !key.starts_with(META_PREFIX))
-        .collect();
+    let found: Vec<_> = keys.keys().filter(|key| !key.starts_with(META_PREFIX)).collect();
     ensure!(found == [b"c/1", b"c/2"], "{found:?}");
     Ok(())
 }
@@ -456,10 +387,7 @@ async fn put(client: &Client, key: &str, lease: i64) -> Result<()> {
 /// Revoking a lease deletes its keys in scope, under their rewritten names.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lease_revocation_deletes_only_keys_in_scope() -> Result<()> {
-    let pair = Pair::builder(Version::V3_6, Version::V3_7)
-        .args(SCOPE)
-        .start()
-        .await?;
+    let pair = Pair::builder(Version::V3_6, Version::V3_7).args(SCOPE).start().await?;
     let client = pair.primary.client().await?;
     let standby_client = pair.standby.client().await?;
     let id = LeaseGrantOptions::new().with_id(7);
@@ -489,18 +417,11 @@ async fn lease_revocation_deletes_only_keys_in_scope() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn scope_that_matches_no_key_is_in_sync_with_a_warning() -> Result<()> {
     let pair = Pair::builder(Version::V3_6, Version::V3_6).key("/registry/1", "");
-    let pair = pair
-        .with_primary_endpoints()
-        .args(["--include-prefix=/registry/*"])
-        .start()
-        .await?;
+    let pair = pair.with_primary_endpoints().args(["--include-prefix=/registry/*"]).start().await?;
     let mut client = pair.primary.client().await?;
     let warning = eventually("in sync without keys", PATIENCE, async || {
         let keys = &pair.syncer.status().await?["scope_keys"];
-        ensure!(
-            *keys == serde_json::json!({"primary": 0, "standby": 0}),
-            "{keys}"
-        );
+        ensure!(*keys == serde_json::json!({"primary": 0, "standby": 0}), "{keys}");
         let response = pair.syncer.get("/insync").await?;
         ensure!(response.status == 200, "{response:?}");
         Ok(response.body)
@@ -510,10 +431,7 @@ async fn scope_that_matches_no_key_is_in_sync_with_a_warning() -> Result<()> {
     let mut status = tokio::process::Command::new(binary());
     let status = status.args(["status", &address]).output().await?;
     let printed = String::from_utf8_lossy(&status.stdout).replace("\n            ", " ");
-    ensure!(
-        status.status.success() && printed.contains("no key is in scope"),
-        "{printed}"
-    );
+    ensure!(status.status.success() && printed.contains("no key is in scope"), "{printed}");
     ensure!(printed.contains("0 keys in scope"), "{printed}");
     // An aligned standby's row has a promise about clients after a colon, unless its scope is empty.
     let revision = &pair.syncer.status().await?["revision"];
@@ -525,15 +443,9 @@ async fn scope_that_matches_no_key_is_in_sync_with_a_warning() -> Result<()> {
     client.put("/registry/*1", "", None).await?;
     eventually("in sync with one key", PATIENCE, async || {
         let keys = &pair.syncer.status().await?["scope_keys"];
-        ensure!(
-            *keys == serde_json::json!({"primary": 1, "standby": 1}),
-            "{keys}"
-        );
+        ensure!(*keys == serde_json::json!({"primary": 1, "standby": 1}), "{keys}");
         let response = pair.syncer.get("/insync").await?;
-        ensure!(
-            response.status == 200 && !response.body.contains("/registry/"),
-            "{response:?}"
-        );
+        ensure!(response.status == 200 && !response.body.contains("/registry/"), "{response:?}");
         Ok(())
     })
     .await

@@ -25,9 +25,7 @@ pub(super) async fn replicate(version: Version, logins: &[Login]) -> Result<()> 
             let same = wait_same_keys_and_values(&pair.primary, &pair.standby, PATIENCE).await;
             same.with_context(|| pair.syncer.log().unwrap_or_default())
         };
-        Box::pin(replicated)
-            .await
-            .with_context(|| format!("{login:?}"))?;
+        Box::pin(replicated).await.with_context(|| format!("{login:?}"))?;
     }
     Ok(())
 }
@@ -60,10 +58,7 @@ async fn primary_with_peer_auto_tls_is_replicated() -> Result<()> {
         let pair = Pair::start(primary, Version::V3_7).await?;
         pair.wait_same().await?;
         let status = pair.syncer.status().await?;
-        ensure!(
-            status["certificates"][0]["is_verified"] == false,
-            "{status}"
-        );
+        ensure!(status["certificates"][0]["is_verified"] == false, "{status}");
         Ok(())
     })
     .await
@@ -83,10 +78,7 @@ fn certificate(ca: &Authority, directory: &tempfile::TempDir) -> Result<[String;
     let Files { cert, key } = ca.issue(&spec, directory.path(), "client")?;
     let cert = cert.display();
     let key = key.display();
-    Ok([
-        format!("--standby-cert={cert}"),
-        format!("--standby-key={key}"),
-    ])
+    Ok([format!("--standby-cert={cert}"), format!("--standby-key={key}")])
 }
 
 /// etcd tells a client little about why it closes a connection, and even that is sometimes lost.
@@ -99,14 +91,12 @@ async fn rejections_are_explained(version: Version, login: Login) -> Result<()> 
     let endpoint = standby.endpoints();
     let address = standby.client_address(0)?;
     let (without_certificate, with_untrusted) = match login {
-        Passwords => (
-            vec!["--standby-user", "--standby-password-file"],
-            vec!["--client-cert-auth"],
-        ),
-        Certificates | Both | Login::ProductionPrimary | Login::ProductionStandby => (
-            vec![address.as_str(), "--standby-cert"],
-            vec!["\"another CA\""],
-        ),
+        Passwords => {
+            (vec!["--standby-user", "--standby-password-file"], vec!["--client-cert-auth"])
+        }
+        Certificates | Both | Login::ProductionPrimary | Login::ProductionStandby => {
+            (vec![address.as_str(), "--standby-cert"], vec!["\"another CA\""])
+        }
     };
     let cases = [
         (
@@ -119,16 +109,10 @@ async fn rejections_are_explained(version: Version, login: Login) -> Result<()> 
     // Repeat each case, because the part that is lost varies between attempts.
     for (args, facts) in cases.iter().cycle().take(9) {
         let error = resync_error(&endpoint, args).await?;
-        ensure!(
-            facts.iter().all(|fact| error.contains(fact)),
-            "no {facts:?} in {error}"
-        );
+        ensure!(facts.iter().all(|fact| error.contains(fact)), "no {facts:?} in {error}");
     }
     let error = resync_error(&endpoint.replace("https://", "http://"), &[]).await?;
-    ensure!(
-        error.contains(&address) && error.contains("https://"),
-        "{error}"
-    );
+    ensure!(error.contains(&address) && error.contains("https://"), "{error}");
     Ok(())
 }
 
@@ -161,19 +145,8 @@ async fn the_status_address_speaks_tls_if_it_has_a_certificate() -> Result<()> {
     let program = || tokio::process::Command::new(binary());
     let mut running = program();
     running
-        .args([
-            "run",
-            "--primary-peer-urls",
-            &unused()?,
-            "--standby-endpoints",
-            &unused()?,
-        ])
-        .args([
-            "--listen-peer-url",
-            &peer_url,
-            "--advertise-peer-url",
-            &peer_url,
-        ])
+        .args(["run", "--primary-peer-urls", &unused()?, "--standby-endpoints", &unused()?])
+        .args(["--listen-peer-url", &peer_url, "--advertise-peer-url", &peer_url])
         .args(["--listen-status", &address])
         .arg("--data-dir")
         .arg(directory.path().join("data"))
@@ -182,9 +155,7 @@ async fn the_status_address_speaks_tls_if_it_has_a_certificate() -> Result<()> {
     let _running = running.kill_on_drop(true).spawn()?;
     let query = async |args: &[&OsStr]| {
         let mut query = program();
-        let output = query
-            .args(["status", "--json", "--listen-status", &address])
-            .args(args);
+        let output = query.args(["status", "--json", "--listen-status", &address]).args(args);
         anyhow::Ok(output.output().await?)
     };
     let trusting = [OsStr::new("--cacert"), ca_file.as_os_str()];

@@ -81,9 +81,7 @@ async fn keys(client: &Client, revision: i64) -> Result<Keys> {
         };
         (kv.into_key_value().0, stored)
     });
-    Ok(kvs
-        .filter(|(key, _)| !key.starts_with(META_PREFIX))
-        .collect())
+    Ok(kvs.filter(|(key, _)| !key.starts_with(META_PREFIX)).collect())
 }
 
 /// Asserts that `snapshot status` of the standby's etcd version accepts the file.
@@ -148,8 +146,7 @@ async fn seeded(from: Version, to: Version) -> Result<()> {
     auth.root = Some(ROOT_PASSWORD.to_owned());
     auth.wait_users_equal("replication resumes").await?;
     auth.assert_login("alice", ALICE_PASSWORD, true).await?;
-    auth.etcdctl_all(&["role add late", "user grant-role alice late"])
-        .await?;
+    auth.etcdctl_all(&["role add late", "user grant-role alice late"]).await?;
     auth.wait_users_equal("users change").await?;
     let status = auth.pair.syncer.status().await?;
     ensure!(status["revision"]["is_aligned"] == true, "{status}");
@@ -184,11 +181,7 @@ async fn seed_from_a_saved_snapshot_needs_the_cluster_id_and_term() -> Result<()
         let cluster = format!("{:x}", primary.cluster_id().await?);
         let file = directory.path().join(format!("{version}.db"));
         let from = ["--from", saved];
-        assert_refused(
-            &seed(&primary, &file, &from).await?,
-            64,
-            "--primary-cluster-id",
-        )?;
+        assert_refused(&seed(&primary, &file, &from).await?, 64, "--primary-cluster-id")?;
         let from = [&from[..], &["--primary-cluster-id", &cluster]].concat();
         let output = seed(&primary, &file, &from).await?;
         if version == Version::V3_4 {
@@ -201,11 +194,7 @@ async fn seed_from_a_saved_snapshot_needs_the_cluster_id_and_term() -> Result<()
         assert_refused(&again, 64, "--force")?;
         let forced = [&from[..], &["--force"]].concat();
         report(&seed(&primary, &file, &forced).await?)?;
-        assert_refused(
-            &seed(&primary, Path::new("/none/x"), &from).await?,
-            1,
-            "/none/x",
-        )?;
+        assert_refused(&seed(&primary, Path::new("/none/x"), &from).await?, 1, "/none/x")?;
     }
     Ok(())
 }

@@ -28,9 +28,7 @@ pub(super) async fn stop_and_compare(pair: &mut Pair, dump: &str) -> Result<()> 
     pair.wait_same().await?;
     let (revision, _) = read_keys(&pair.primary.client().await?).await?;
     let has_revision = |status: &Value| status["revision"]["primary"] == revision;
-    pair.syncer
-        .wait_status("the last revision", PATIENCE, has_revision)
-        .await?;
+    pair.syncer.wait_status("the last revision", PATIENCE, has_revision).await?;
     stop(&mut pair.syncer).await?;
     assert_same_keys_and_values(&pair.primary, &pair.standby).await?;
     assert_same_leases(&pair.primary, &pair.standby).await?;
@@ -61,11 +59,7 @@ pub(super) async fn attached_late(from: Version, to: Version, seed: u64) -> Resu
     let primary = Cluster::builder(from).members(3).snapshot_count(100);
     // etcd 3.4 always retains 5,000 entries, regardless of its flags.
     let keeps_many = from == Version::V3_4;
-    let primary = if keeps_many {
-        primary
-    } else {
-        primary.catch_up_entries(100)
-    };
+    let primary = if keeps_many { primary } else { primary.catch_up_entries(100) };
     let (primary, standby) = clusters(primary, to).await?;
     let directory = tempfile::tempdir()?;
     let dump = directory.path().join("state");
@@ -75,25 +69,14 @@ pub(super) async fn attached_late(from: Version, to: Version, seed: u64) -> Resu
     if keeps_many {
         fill_log(&primary).await?;
     }
-    let during = Workload::new(seed + 1)
-        .clients(4)
-        .operations(1_000)
-        .keys(300);
+    let during = Workload::new(seed + 1).clients(4).operations(1_000).keys(300);
     let working = tokio::spawn(during.run_on(primary.client_endpoints()));
     let args = ["--dump-state", file, "--history", "keep"];
     let syncer = attach(&primary, &standby, &args).await?;
-    let mut pair = Pair {
-        syncer,
-        primary,
-        standby,
-    };
+    let mut pair = Pair { syncer, primary, standby };
     working.await??;
     stop_and_compare(&mut pair, file).await?;
-    ensure!(
-        pair.syncer.installations()?.len() == 1,
-        "{}",
-        pair.syncer.log()?
-    );
+    ensure!(pair.syncer.installations()?.len() == 1, "{}", pair.syncer.log()?);
 
     // Keep the instance down until the log is compacted. Move the leadership first: a leader does
     // not compact its log for 30 s after sending a snapshot.
@@ -105,11 +88,7 @@ pub(super) async fn attached_late(from: Version, to: Version, seed: u64) -> Resu
     pair.syncer.respawn()?;
     stop_and_compare(&mut pair, file).await?;
     let expected = if keeps_many { 1 } else { 2 };
-    ensure!(
-        pair.syncer.installations()?.len() == expected,
-        "{}",
-        pair.syncer.log()?
-    );
+    ensure!(pair.syncer.installations()?.len() == expected, "{}", pair.syncer.log()?);
     Ok(())
 }
 
@@ -125,18 +104,12 @@ async fn a_damaged_ledger_is_replaced() -> Result<()> {
     let work = Workload::new(1).clients(4).operations(1_000).keys(200);
     work.run(&primary).await?;
     let syncer = attach(&primary, &standby, &["--dump-state", file]).await?;
-    let mut pair = Pair {
-        syncer,
-        primary,
-        standby,
-    };
+    let mut pair = Pair { syncer, primary, standby };
     stop_and_compare(&mut pair, file).await?;
 
     let mut client = pair.standby.client().await?;
     let prefix = "-etcd-syncer-meta-/test/ledger/journal/";
-    let journals = client
-        .get(prefix, Some(GetOptions::new().with_prefix()))
-        .await?;
+    let journals = client.get(prefix, Some(GetOptions::new().with_prefix())).await?;
     let journal = journals.kvs().first().context("a journal")?;
     let mut damaged = journal.value().to_vec();
     *damaged.last_mut().context("a record")? ^= 1;
@@ -154,11 +127,7 @@ async fn a_damaged_ledger_is_replaced() -> Result<()> {
     stop_and_compare(&mut pair, file).await?;
     let key = journal.key_str()?;
     let damage = pair.syncer.events("ledger-damaged")?;
-    ensure!(
-        damage.iter().any(|line| line.contains(key)),
-        "{}",
-        pair.syncer.log()?
-    );
+    ensure!(damage.iter().any(|line| line.contains(key)), "{}", pair.syncer.log()?);
     let log = pair.syncer.log()?;
     ensure!(!log.contains("same_value=0 value_bytes=0"), "{log}");
     pair.syncer.respawn()?;
@@ -176,11 +145,7 @@ async fn resync_applies_the_whole_log_if_it_is_not_compacted() -> Result<()> {
     let work = Workload::new(3).clients(4).operations(500).keys(100);
     work.run(&primary).await?;
     let syncer = attach(&primary, &standby, &["--dump-state", file]).await?;
-    let mut pair = Pair {
-        syncer,
-        primary,
-        standby,
-    };
+    let mut pair = Pair { syncer, primary, standby };
     wait_same_keys_and_values(&pair.primary, &pair.standby, PATIENCE).await?;
     let mut client = pair.standby.client().await?;
     client.put("stray", "", None).await?;
@@ -189,10 +154,7 @@ async fn resync_applies_the_whole_log_if_it_is_not_compacted() -> Result<()> {
     ensure!(output.status.success(), "{output:?}");
     // Line breaks depend on the lengths of the numbers.
     let printed = String::from_utf8(output.stdout)?;
-    assert_wording(
-        "resync-done",
-        &Vec::from_iter(printed.split_whitespace()).join(" "),
-    );
+    assert_wording("resync-done", &Vec::from_iter(printed.split_whitespace()).join(" "));
     pair.primary.client().await?.put("late", "", None).await?;
     let code = pair.syncer.wait_exit(PATIENCE).await?;
     ensure!(code == Some(18), "{code:?}: {}", pair.syncer.log()?);
@@ -206,17 +168,10 @@ async fn resync_applies_the_whole_log_if_it_is_not_compacted() -> Result<()> {
     pair.primary.add_learner(&pair.syncer.peer_url()).await?;
     pair.syncer.respawn()?;
     stop_and_compare(&mut pair, file).await?;
-    ensure!(
-        pair.syncer.has_logged("log-from-first-entry")?,
-        "{}",
-        pair.syncer.log()?
-    );
+    ensure!(pair.syncer.has_logged("log-from-first-entry")?, "{}", pair.syncer.log()?);
 
     let output = command("resync", &pair.standby, &["--stream=none"]).await?;
-    ensure!(
-        output.status.code() == Some(64),
-        "--stream is repeated: {output:?}"
-    );
+    ensure!(output.status.code() == Some(64), "--stream is repeated: {output:?}");
     Ok(())
 }
 

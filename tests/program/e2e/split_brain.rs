@@ -23,18 +23,13 @@ async fn start() -> Result<Pair> {
 async fn promotion(standby: &Cluster) -> Result<Option<Promotion>> {
     let mut client = standby.client().await?;
     let stored = client.get(reserved::checkpoint_key(STREAM), None).await?;
-    let record = stored
-        .kvs()
-        .first()
-        .map(|kv| StreamRecord::decode(kv.value()));
+    let record = stored.kvs().first().map(|kv| StreamRecord::decode(kv.value()));
     Ok(record.transpose()?.and_then(StreamRecord::promotion))
 }
 
 /// Returns whether the primary accepts writes, and whether the standby has been opened.
 pub(super) async fn accept_writes(pair: &Pair) -> Result<[bool; 2]> {
-    let is_open = promotion(&pair.standby)
-        .await?
-        .is_some_and(|record| record.is_open());
+    let is_open = promotion(&pair.standby).await?.is_some_and(|record| record.is_open());
     let written = pair.primary.client().await?.put("late", "", None).await;
     Ok([written.is_ok(), is_open])
 }
@@ -60,10 +55,7 @@ async fn promotion_fails_when_the_primary_accepts_writes_again() -> Result<()> {
     let abort = pair.try_move("switch", &["--abort"]).await?;
     ensure!(abort.status.success(), "{abort:?}");
     let (is_done, printed) = promoting.finish().await?;
-    ensure!(
-        !is_done && printed.contains("[primary-unfrozen]"),
-        "{printed}"
-    );
+    ensure!(!is_done && printed.contains("[primary-unfrozen]"), "{printed}");
     ensure!(accept_writes(&pair).await? == [true, false], "{printed}");
     abort_and_resume(&mut pair).await
 }
@@ -103,10 +95,7 @@ async fn switchover_waits_for_a_concurrent_abort_and_then_fails() -> Result<()> 
         let client = pair.primary.client().await?;
         clear_alarms(&client, &[AlarmType::Nospace, AlarmType::Corrupt]).await?;
         client.kv_client().put("acknowledged", "", None).await?;
-        standby
-            .clone()
-            .lease_revoke(thaw_lease_id(STREAM).0)
-            .await?;
+        standby.clone().lease_revoke(thaw_lease_id(STREAM).0).await?;
         anyhow::Ok(())
     };
     let (switched, thawed) = tokio::join!(command("switch", &pair.standby, &args), thawing);

@@ -50,20 +50,15 @@ async fn wait_repaired(pair: &mut Pair, total: u64) -> Result<()> {
     let is_repaired = |status: &Value| {
         status["stray_writes"]["total"] == total && status["not_in_sync"].is_null()
     };
-    pair.syncer
-        .wait_status("the repair", PATIENCE, is_repaired)
-        .await?;
+    pair.syncer.wait_status("the repair", PATIENCE, is_repaired).await?;
     assert_right(&pair.standby).await
 }
 
 /// Like [`wait_repaired`], for a busy primary, with which the standby may never be in sync.
 async fn wait_keys_right(pair: &Pair) -> Result<()> {
-    let right = eventually("the keys are repaired", PATIENCE, async || {
-        assert_right(&pair.standby).await
-    });
-    right
-        .await
-        .with_context(|| pair.syncer.log().unwrap_or_default())
+    let right =
+        eventually("the keys are repaired", PATIENCE, async || assert_right(&pair.standby).await);
+    right.await.with_context(|| pair.syncer.log().unwrap_or_default())
 }
 
 /// Allows two more polls of the standby, which must find no further stray writes.
@@ -186,19 +181,11 @@ async fn idle_standby_is_repaired_before_and_after_a_restart() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_busy_standby_with_ordered_writes_and_auth_is_repaired() -> Result<()> {
     let secured = Cluster::builder(Version::V3_6).secured(Login::Passwords);
-    let mut pair = in_sync(
-        with_keys(secured)
-            .seeded()
-            .ordered()
-            .with_primary_endpoints(),
-    )
-    .await?;
+    let mut pair = in_sync(with_keys(secured).seeded().ordered().with_primary_endpoints()).await?;
     let client = pair.primary.client().await?;
     let writers = [(); 4].map(|()| keep_writing(client.clone()));
     let has_chains = |status: &Value| status["ordered_writes"]["proposed"].as_u64() > Some(0);
-    let waiting = pair
-        .syncer
-        .wait_status("ordered writes", PATIENCE, has_chains);
+    let waiting = pair.syncer.wait_status("ordered writes", PATIENCE, has_chains);
     waiting.await?;
     write_strays(&pair.standby).await?;
     wait_keys_right(&pair).await?;
@@ -256,16 +243,12 @@ async fn unsaved_stray_writes_are_not_repaired_and_block_a_switchover() -> Resul
     write_strays(&pair.standby).await?;
     let written = app(&pair.standby).await?;
     let is_blocked = |status: &Value| status["not_in_sync_id"] == "stray-writes-not-saved";
-    pair.syncer
-        .wait_status("the writes cannot be saved", PATIENCE, is_blocked)
-        .await?;
+    pair.syncer.wait_status("the writes cannot be saved", PATIENCE, is_blocked).await?;
     let response = pair.syncer.get("/insync").await?;
     ensure!(response.status == 503, "{response:?}");
 
-    let (dry_run, real) = tokio::try_join!(
-        pair.try_move("switch", &["--dry-run"]),
-        pair.try_move("switch", &[])
-    )?;
+    let (dry_run, real) =
+        tokio::try_join!(pair.try_move("switch", &["--dry-run"]), pair.try_move("switch", &[]))?;
     for refused in [dry_run, real] {
         let printed = String::from_utf8_lossy(&refused.stderr);
         let lists_keys = printed.contains("4 keys (app/added\\n, app/changed");
@@ -339,19 +322,14 @@ async fn promote_with_strays(has_history: bool) -> Result<(Pair, Value)> {
 /// The text of the step with this identifier.
 fn step<'a>(report: &'a Value, id: &str) -> Result<&'a str> {
     let mut steps = report["steps"].as_array().into_iter().flatten();
-    let text = steps
-        .find(|step| step["id"] == id)
-        .and_then(|step| step["what"].as_str());
+    let text = steps.find(|step| step["id"] == id).and_then(|step| step["what"].as_str());
     text.with_context(|| format!("no step {id}: {report}"))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn promote_repairs_stray_writes_from_the_history() -> Result<()> {
     let (pair, promoted) = promote_with_strays(true).await?;
-    ensure!(
-        step(&promoted, "stray-writes-repaired")?.contains("4 keys"),
-        "{promoted}"
-    );
+    ensure!(step(&promoted, "stray-writes-repaired")?.contains("4 keys"), "{promoted}");
     assert_right(&pair.standby).await
 }
 
@@ -372,9 +350,7 @@ async fn a_client_that_keeps_writing_does_not_block_a_failover() -> Result<()> {
     pair.primary.kill(0)?;
     let writer = keep_writing(pair.standby.client().await?);
     let is_found = |status: &Value| status["stray_writes"]["total"].as_u64() > Some(0);
-    pair.syncer
-        .wait_status("a finding", PATIENCE, is_found)
-        .await?;
+    pair.syncer.wait_status("a finding", PATIENCE, is_found).await?;
     let promoted = report("promote", &pair.standby, &["--yes"]).await?;
     writer.abort();
     let steps = promoted["steps"].to_string();

@@ -50,11 +50,7 @@ async fn suggested_commands_add_the_learner_and_promote_with_the_hook() -> Resul
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn switch_is_refused_before_it_freezes_a_restored_primary() -> Result<()> {
     let pair = Pair::builder(Version::V3_6, Version::V3_6).with_primary_endpoints();
-    let Pair {
-        mut syncer,
-        mut primary,
-        standby,
-    } = pair.start().await?;
+    let Pair { mut syncer, mut primary, standby } = pair.start().await?;
     let endpoints = primary_args(&primary)?.concat();
     let backup = tempfile::NamedTempFile::new()?;
     primary.save(0, backup.path()).await?;
@@ -69,9 +65,6 @@ async fn switch_is_refused_before_it_freezes_a_restored_primary() -> Result<()> 
     let printed = String::from_utf8(refused.stderr)?;
     ensure!(refused.status.code() == Some(1), "{printed}");
     ensure!(printed.contains("only copy of later writes"), "{printed}");
-    ensure!(
-        printed.contains("resync --standby-endpoints=http"),
-        "{printed}"
-    );
+    ensure!(printed.contains("resync --standby-endpoints=http"), "{printed}");
     Ok(())
 }

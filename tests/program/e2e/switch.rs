@@ -49,9 +49,7 @@ async fn values(client: &Client) -> Result<BTreeMap<Vec<u8>, Vec<u8>>> {
     let (_, keys) = read_keys(client).await?;
     let keys = keys.into_iter();
     let of_clients = keys.filter(|(key, _)| !key.starts_with(META_PREFIX));
-    Ok(of_clients
-        .map(|(key, stored)| (key, stored.value))
-        .collect())
+    Ok(of_clients.map(|(key, stored)| (key, stored.value)).collect())
 }
 
 fn three_members(version: Version) -> ClusterBuilder {
@@ -92,23 +90,14 @@ pub(super) async fn switch_under_writes(from: Version, to: Version) -> Result<()
     stop.store(true, Ordering::Relaxed);
     let acknowledged = futures_util::future::try_join_all(writers).await?;
     let done = done?;
-    println!(
-        "{} s without writes, {acknowledged:?}",
-        done["seconds_without_writes"]
-    );
+    println!("{} s without writes, {acknowledged:?}", done["seconds_without_writes"]);
 
     for (writer, count) in acknowledged.iter().enumerate() {
         ensure!(*count > 0, "writer {writer} wrote nothing");
-        let last = standby
-            .kv_client()
-            .get(format!("{writer}/{count}"), None)
-            .await?;
+        let last = standby.kv_client().get(format!("{writer}/{count}"), None).await?;
         ensure!(last.count() == 1, "writer {writer}: {count} is lost");
     }
-    ensure!(
-        values(&client).await? == values(&standby).await?,
-        "the clusters differ"
-    );
+    ensure!(values(&client).await? == values(&standby).await?, "the clusters differ");
     let held = standby.kv_client().get("held", None).await?;
     ensure!(held.kvs()[0].lease() == 5, "{held:?}");
     standby.kv_client().put("after", "", None).await?;
@@ -131,10 +120,7 @@ async fn failed_switchover_leaves_the_primary_writable() -> Result<()> {
     pair.syncer.resume()?;
     let printed = String::from_utf8_lossy(&failed.stderr);
     ensure!(!failed.status.success(), "{printed}");
-    ensure!(
-        printed.contains("the standby is not catching up"),
-        "{printed}"
-    );
+    ensure!(printed.contains("the standby is not catching up"), "{printed}");
     let client = pair.primary.client().await?;
     client.kv_client().put("after", "", None).await?;
     wait_same_keys_and_values(&pair.primary, &pair.standby, PATIENCE).await

@@ -78,9 +78,7 @@ async fn run(standby: &Cluster, args: &[&str], more: &[String]) -> Result<String
 async fn work_as_resident(cluster: &Cluster, name: &str) -> Result<()> {
     let mut client = as_tenant(cluster, name).await?;
     let key = format!("/{name}/work");
-    let mut watch = client
-        .watch(key.as_str(), Some(WatchOptions::new()))
-        .await?;
+    let mut watch = client.watch(key.as_str(), Some(WatchOptions::new())).await?;
     watch.message().await?.context("no watch")?;
     for number in 0_u64.. {
         let value = number.to_string();
@@ -93,10 +91,7 @@ async fn work_as_resident(cluster: &Cluster, name: &str) -> Result<()> {
         }
         let seen = watch.message().await?.context("the watch has ended")?;
         let kv = seen.events().last().and_then(|event| event.kv());
-        ensure!(
-            kv.is_some_and(|kv| kv.value() == value.as_bytes()),
-            "{seen:?}"
-        );
+        ensure!(kv.is_some_and(|kv| kv.value() == value.as_bytes()), "{seen:?}");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     Ok(())
@@ -104,67 +99,34 @@ async fn work_as_resident(cluster: &Cluster, name: &str) -> Result<()> {
 
 /// The procedure of docs/guides/multiple-streams.md.
 async fn move_blue(source: &Cluster, target: &Cluster) -> Result<()> {
-    let options = [
-        "--include-prefix=/blue/",
-        "--users=scope",
-        "--compaction=none",
-    ];
+    let options = ["--include-prefix=/blue/", "--users=scope", "--compaction=none"];
     let from = as_primary(source)?;
     let directory = tempfile::tempdir()?;
     let data_dir = format!("--data-dir={}", directory.path().display());
     let attach = ["attach", "--source=watch", "--dry-run", &data_dir];
     let text = run(target, &[&attach[..], &options[..1]].concat(), &from).await?;
-    let is_announced = [
-        "--users=scope",
-        "--compaction=none",
-        "its own user \"root\"",
-    ];
-    ensure!(
-        is_announced.iter().all(|phrase| text.contains(phrase)),
-        "{text}"
-    );
+    let is_announced = ["--users=scope", "--compaction=none", "its own user \"root\""];
+    ensure!(is_announced.iter().all(|phrase| text.contains(phrase)), "{text}");
     let text = run(target, &[&attach[..], &options].concat(), &from).await?;
-    ensure!(
-        text.contains("replicates user \"blue\", role \"blue\";"),
-        "{text}"
-    );
+    ensure!(text.contains("replicates user \"blue\", role \"blue\";"), "{text}");
 
     let builder = Syncer::builder(source, target)?.source(Source::Watch);
     let mut syncer = builder.args(options).spawn()?;
     wait_in_sync(&mut syncer, source).await?;
-    as_tenant(source, "blue")
-        .await?
-        .put("/blue/key", "last", None)
-        .await?;
+    as_tenant(source, "blue").await?.put("/blue/key", "last", None).await?;
     let read_only = Permission::read("/blue/").with_prefix();
-    source
-        .client()
-        .await?
-        .role_grant_permission("blue", read_only)
-        .await?;
+    source.client().await?.role_grant_permission("blue", read_only).await?;
     let mut blue = as_tenant(source, "blue").await?;
     ensure!(blue.put("/blue/key", "late", None).await.is_err());
     let checked = command("check", target, &as_strs(&from)).await?;
     ensure!(checked.status.success(), "{checked:?}");
-    let preview = [
-        "promote",
-        "--stream=test",
-        "--force",
-        "--fence-primary",
-        "--dry-run",
-    ];
+    let preview = ["promote", "--stream=test", "--force", "--fence-primary", "--dry-run"];
     let text = run(target, &preview, &from).await?;
     let is_announced = ["replaces user \"etcd-syncer\"", "freezes it, for all keys"];
-    ensure!(
-        is_announced.iter().all(|phrase| text.contains(phrase)),
-        "{text}"
-    );
+    ensure!(is_announced.iter().all(|phrase| text.contains(phrase)), "{text}");
     let args = [&as_strs(&from)[..], &["--force", "--yes"]].concat();
     let done = report("promote", target, &args).await?;
-    ensure!(
-        done["clients"] == "uncompacted" && done["told_up_to"].is_null(),
-        "{done}"
-    );
+    ensure!(done["clients"] == "uncompacted" && done["told_up_to"].is_null(), "{done}");
     let writable = Permission::read_write("/blue/").with_prefix();
     let mut root = log_in(target, "root", "target-secret").await?;
     root.role_grant_permission("blue", writable).await?;
@@ -185,35 +147,22 @@ async fn one_tenant_moves_into_a_cluster_whose_residents_keep_working() -> Resul
     }
     let first = target.client().await?.put("/red/key", "old", None).await?;
     let first = first.header().context("no header")?.revision();
-    target
-        .client()
-        .await?
-        .user_change_password("root", "target-secret")
-        .await?;
+    target.client().await?.user_change_password("root", "target-secret").await?;
     tokio::select! {
         moved = Box::pin(move_blue(&source, &target)) => moved?,
         failed = work_as_resident(&target, "red") => failed?,
         failed = work_as_resident(&target, "pink") => failed?,
     }
-    let listed = log_in(&target, "root", "target-secret")
-        .await?
-        .user_list()
-        .await?;
+    let listed = log_in(&target, "root", "target-secret").await?.user_list().await?;
     ensure!(listed.users() == ["blue", "pink", "red", "root"]);
     let old = GetOptions::new().with_revision(first);
-    let old = as_tenant(&target, "red")
-        .await?
-        .get("/red/key", Some(old))
-        .await?;
+    let old = as_tenant(&target, "red").await?.get("/red/key", Some(old)).await?;
     ensure!(old.kvs()[0].value() == b"old");
     let mut blue = as_tenant(&target, "blue").await?;
     ensure!(blue.get("/blue/key", None).await?.kvs()[0].value() == b"last");
     blue.put("/blue/key", "moved", None).await?;
     ensure!(blue.get("/red/key", None).await.is_err());
-    as_tenant(&source, "green")
-        .await?
-        .put("/green/key", "", None)
-        .await?;
+    as_tenant(&source, "green").await?.put("/green/key", "", None).await?;
     Ok(())
 }
 
@@ -229,28 +178,17 @@ async fn a_name_that_both_sides_use_keeps_the_residents_definition() -> Result<(
         root.user_grant_role("blue", role).await?;
     }
     let mut syncer = stream(&source, &target, "blue", &[])?;
-    let names_red = |warnings: &Value| {
-        warnings[0]
-            .as_str()
-            .is_some_and(|text| text.contains("\"red\""))
-    };
+    let names_red =
+        |warnings: &Value| warnings[0].as_str().is_some_and(|text| text.contains("\"red\""));
     let is_reported = |status: &Value| names_red(&status["standby_users"]["ownership_warnings"]);
-    syncer
-        .wait_status("the warning", PATIENCE, is_reported)
-        .await?;
+    syncer.wait_status("the warning", PATIENCE, is_reported).await?;
     root.auth_disable().await?;
     root.user_add("later", "secret", None).await?;
     wait_users(&target, &["blue", "etcd-syncer", "later", "red", "root"]).await?;
-    as_tenant(&target, "red")
-        .await?
-        .get("/red/key", None)
-        .await?;
+    as_tenant(&target, "red").await?.get("/red/key", None).await?;
     let roles = target.client().await?.user_get("blue").await?;
     ensure!(roles.roles() == ["blue"], "{roles:?}");
-    ensure!(
-        log_in(&target, "red", "another").await.is_err(),
-        "auth is disabled"
-    );
+    ensure!(log_in(&target, "red", "another").await.is_err(), "auth is disabled");
 
     let from = primary_args(&source)?;
     run(&target, &["check", "--stream=blue"], &from).await?;
@@ -322,19 +260,9 @@ async fn a_shared_login_stays_until_its_last_stream_is_promoted_and_forgotten() 
     ensure!(text.contains("is now the standby"), "{text}");
     ensure!(users(&old).await? == ["blue", "etcd-syncer", "root"]);
 
-    run(
-        &new,
-        &["promote", "--forget", "--stream=blue", "--yes"],
-        &[],
-    )
-    .await?;
+    run(&new, &["promote", "--forget", "--stream=blue", "--yes"], &[]).await?;
     ensure!(users(&new).await? == ["blue", "etcd-syncer-promoted", "red", "root"]);
-    run(
-        &new,
-        &["promote", "--forget", "--all-streams", "--yes"],
-        &[],
-    )
-    .await?;
+    run(&new, &["promote", "--forget", "--all-streams", "--yes"], &[]).await?;
     ensure!(users(&new).await? == ["blue", "red", "root"]);
     let records = Some(GetOptions::new().with_prefix());
     ensure!(root.get("-etcd-syncer-meta-/", records).await?.count() == 0);

@@ -74,20 +74,13 @@ async fn passive_instance_takes_over_from_the_active_one() -> Result<()> {
     takes_over(&mut two, 20).await?;
     one.resume()?;
     wait_phase(&mut one, "waiting").await?;
-    ensure!(
-        two.status().await?["phase"] == "streaming",
-        "no instance is active"
-    );
+    ensure!(two.status().await?["phase"] == "streaming", "no instance is active");
 
     stop.store(true, Ordering::Relaxed);
     counting.await??;
     let same = wait_same_keys_and_values(&primary, &standby, PATIENCE).await;
     same.with_context(|| {
-        format!(
-            "{}\n{}",
-            one.log().unwrap_or_default(),
-            two.log().unwrap_or_default()
-        )
+        format!("{}\n{}", one.log().unwrap_or_default(), two.log().unwrap_or_default())
     })?;
     let (_, keys) = read_keys(&primary.client().await?).await?;
     let (_, copies) = read_keys(&standby.client().await?).await?;
@@ -127,10 +120,7 @@ async fn dead_lock_holder_is_replaced_early_and_restarts_as_passive() -> Result<
     one.respawn()?;
     eventually("the other scope is reported", PATIENCE, async || {
         let ready = one.get("/readyz").await?;
-        ensure!(
-            ready.status == 503 && ready.body.contains("tmp/"),
-            "{ready:?}"
-        );
+        ensure!(ready.status == 503 && ready.body.contains("tmp/"), "{ready:?}");
         Ok(())
     })
     .await?;

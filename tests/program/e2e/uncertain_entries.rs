@@ -37,12 +37,7 @@ async fn restart_first_member(primary: &mut Cluster) -> Result<()> {
 /// Leaves the instance stopped, with a checkpoint from a snapshot that has the alarm NOSPACE.
 async fn install_snapshot_and_stop(pair: &mut Pair) -> Result<()> {
     stop_instance(pair).await?;
-    ensure!(
-        command("resync", &pair.standby, &[])
-            .await?
-            .status
-            .success()
-    );
+    ensure!(command("resync", &pair.standby, &[]).await?.status.success());
     pair.syncer.respawn()?;
     stop_instance(pair).await?;
     ensure!(pair.syncer.installations()?.len() == 1);
@@ -138,18 +133,12 @@ async fn denied_requests_during_an_alarm(primary: ClusterBuilder) -> Result<()> 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn denied_requests_after_a_restart_during_an_alarm_on_3_4() -> Result<()> {
-    Box::pin(denied_requests_during_an_alarm(Cluster::builder(
-        Version::V3_4,
-    )))
-    .await
+    Box::pin(denied_requests_during_an_alarm(Cluster::builder(Version::V3_4))).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn denied_requests_after_a_restart_during_an_alarm_on_3_5() -> Result<()> {
-    Box::pin(denied_requests_during_an_alarm(
-        Cluster::builder(Version::V3_5).patch(21),
-    ))
-    .await
+    Box::pin(denied_requests_during_an_alarm(Cluster::builder(Version::V3_5).patch(21))).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -9,9 +9,7 @@ use etcd_syncer_harness::{Cluster, PATIENCE, Version, attach, wait_same_keys_and
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn primary_is_queried_for_an_ambiguous_entry_of_an_unknown_version() -> Result<()> {
     let directory = tempfile::tempdir()?;
-    let binaries = Version::V3_5
-        .binaries()?
-        .with_unknown_patch_version(directory.path())?;
+    let binaries = Version::V3_5.binaries()?.with_unknown_patch_version(directory.path())?;
     let cluster = || Cluster::builder(Version::V3_5);
     let (primary, standby) = tokio::try_join!(cluster().start_from(binaries), cluster().start())?;
     let mut syncer = attach(&primary, &standby, &[]).await?;
@@ -41,8 +39,5 @@ async fn primary_is_queried_for_an_ambiguous_entry_of_an_unknown_version() -> Re
     client.put("c", "4", None).await?;
     wait_same_keys_and_values(&primary, &standby, PATIENCE).await?;
     let proven = |status: &serde_json::Value| status["proof"]["revision"] == 7;
-    syncer
-        .wait_status("a proof", PATIENCE, proven)
-        .await
-        .map(drop)
+    syncer.wait_status("a proof", PATIENCE, proven).await.map(drop)
 }

@@ -24,12 +24,8 @@ async fn check_reads_a_lease_with_many_long_keys() -> Result<()> {
         client.txn(Txn::new().and_then(puts)).await?;
     }
     pair.wait_in_sync().await?;
-    let checked = command(
-        "check",
-        &pair.standby,
-        &[&primary_args(&pair.primary)?.concat()],
-    )
-    .await?;
+    let checked =
+        command("check", &pair.standby, &[&primary_args(&pair.primary)?.concat()]).await?;
     ensure!(checked.status.success(), "{checked:?}");
     Ok(())
 }
@@ -67,21 +63,15 @@ async fn the_promote_command_that_the_status_offers_can_be_pasted() -> Result<()
 async fn a_peer_certificate_of_another_address_is_logged_or_refused() -> Result<()> {
     tools::require(&["curl"])?;
     let primary = Cluster::builder(Version::V3_6).secured(Login::Certificates);
-    let Pair {
-        mut syncer,
-        primary,
-        standby: _standby,
-    } = Pair::start(primary, Version::V3_6).await?;
+    let Pair { mut syncer, primary, standby: _standby } =
+        Pair::start(primary, Version::V3_6).await?;
     let security = primary.security().context("the primary is not secured")?;
     let url = format!("{}/raft/probing", syncer.peer_url());
     let is_accepted = async |host: &str| {
         let files = security.issue_like(&CertificateSpec::new("peer", &[host]), host)?;
         let mut curl = tokio::process::Command::new("curl");
         curl.args(["-sf", "--http1.1", "--cacert", &security.ca_file(), &url]);
-        curl.arg("--cert")
-            .arg(files.cert)
-            .arg("--key")
-            .arg(files.key);
+        curl.arg("--cert").arg(files.cert).arg("--key").arg(files.key);
         anyhow::Ok(curl.output().await?.status.success())
     };
     ensure!(is_accepted("127.0.0.77").await?);

@@ -14,29 +14,20 @@ fn warnings(report: &[u8]) -> Result<Vec<String>> {
     let report: Value = serde_json::from_slice(report)?;
     let checks = report["checks"].as_array().context("no checks")?;
     let warnings = checks.iter().filter(|check| check["outcome"] == "warning");
-    Ok(warnings
-        .filter_map(|check| check["what"].as_str())
-        .map(str::to_owned)
-        .collect())
+    Ok(warnings.filter_map(|check| check["what"].as_str()).map(str::to_owned).collect())
 }
 
 #[tokio::test]
 async fn the_runbooks_work_while_the_first_member_of_each_cluster_is_down() -> Result<()> {
     let secured = |login| Cluster::builder(Version::V3_7).members(3).secured(login);
-    let (a, b) = clusters(
-        secured(Login::ProductionPrimary),
-        secured(Login::ProductionStandby),
-    )
-    .await?;
+    let (a, b) =
+        clusters(secured(Login::ProductionPrimary), secured(Login::ProductionStandby)).await?;
     let mut site = Installation::configure(a, b)?;
     site.a.stop(0).await?;
     site.seed().await?;
     site.b.stop(0).await?;
     let report = site.run(Forward, "attach --dry-run --json").await?;
-    ensure!(
-        warnings(report.as_bytes())?.contains(&"standby".to_owned()),
-        "{report}"
-    );
+    ensure!(warnings(report.as_bytes())?.contains(&"standby".to_owned()), "{report}");
     site.attach().await?;
     site.a.client_of(1).await?.put("on A", "", None).await?;
     site.run(Forward, "switch --yes").await?;
@@ -88,24 +79,15 @@ async fn switch_names_a_cluster_id_that_two_primaries_share() -> Result<()> {
     let standby = Cluster::builder(Version::V3_6).start().await?;
     let replicate = async |primary: &Cluster, name: &str, writes: usize| {
         for _ in 0..writes {
-            primary
-                .client()
-                .await?
-                .put(format!("{name}/key"), "", None)
-                .await?;
+            primary.client().await?.put(format!("{name}/key"), "", None).await?;
         }
-        let builder = Syncer::builder(primary, &standby)?
-            .source(Source::Watch)
-            .stream(name);
+        let builder = Syncer::builder(primary, &standby)?.source(Source::Watch).stream(name);
         let builder = builder.args([format!("--include-prefix={name}/")]);
         let (mut syncer, _) = attach_within(primary, builder, PATIENCE).await?;
         wait_in_sync(&mut syncer, primary).await?;
         anyhow::Ok(syncer)
     };
-    let _instances = [
-        replicate(&one, "one", 1).await?,
-        replicate(&other, "other", 5).await?,
-    ];
+    let _instances = [replicate(&one, "one", 1).await?, replicate(&other, "other", 5).await?];
     let primary = format!("--primary-endpoints={}", one.endpoints());
     let switch = async |streams| {
         command_without_stream(&standby, &["switch", "--yes", streams, &primary]).await

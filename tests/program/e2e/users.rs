@@ -109,16 +109,8 @@ impl AuthPair {
         mut syncer: Syncer,
     ) -> Result<Self> {
         wait_phase(&mut syncer, "streaming").await?;
-        let pair = Pair {
-            syncer,
-            primary,
-            standby,
-        };
-        Ok(Self {
-            pair,
-            root: None,
-            puts: 0,
-        })
+        let pair = Pair { syncer, primary, standby };
+        Ok(Self { pair, root: None, puts: 0 })
     }
 
     async fn wait(&mut self, what: &str, accepts: impl Fn(&Value) -> bool) -> Result<Value> {
@@ -127,10 +119,7 @@ impl AuthPair {
 
     /// Runs etcdctl on the primary, as root if auth is enabled.
     async fn ctl(&self, args: &[&str]) -> Result<String> {
-        let user = self
-            .root
-            .as_ref()
-            .map(|password| format!("--user=root:{password}"));
+        let user = self.root.as_ref().map(|password| format!("--user=root:{password}"));
         let user = user.iter().map(String::as_str);
         let args: Vec<&str> = user.chain(args.iter().copied()).collect();
         self.pair.primary.etcdctl(&args).await
@@ -163,15 +152,10 @@ impl AuthPair {
                 client(&self.pair.standby, Some((SYNCER_USER, SYNCER_PASSWORD))).await?;
             let stored = reader.get(key.as_str(), None).await?;
             let stored = stored.kvs().first().map(|kv| kv.value().to_vec());
-            ensure!(
-                stored.as_deref() == Some(value.as_bytes()),
-                "{key}: {stored:?}"
-            );
+            ensure!(stored.as_deref() == Some(value.as_bytes()), "{key}: {stored:?}");
             let mut found = read_store(&mut on_standby).await?;
-            let is_root = found
-                .users
-                .remove(SYNCER_USER)
-                .is_some_and(|roles| roles.contains("root"));
+            let is_root =
+                found.users.remove(SYNCER_USER).is_some_and(|roles| roles.contains("root"));
             ensure!(is_root, "etcd-syncer's user is missing role root");
             found.accepts_hashes = on_primary.accepts_hashes;
             // etcd 3.6 reports a permission for role root that was never granted.
@@ -237,10 +221,7 @@ impl AuthPair {
     async fn wait_key(&self, key: &str) -> Result<()> {
         let mut reader = client(&self.pair.standby, Some((SYNCER_USER, SYNCER_PASSWORD))).await?;
         eventually(&format!("the standby has {key}"), PATIENCE, async || {
-            ensure!(
-                reader.get(key, None).await?.count() == 1,
-                "the key is missing"
-            );
+            ensure!(reader.get(key, None).await?.count() == 1, "the key is missing");
             Ok(())
         })
         .await
@@ -275,24 +256,13 @@ pub(super) async fn everything(from: Version, to: Version) -> Result<()> {
     auth.wait_users_equal("auth is enabled").await?;
     auth.assert_login("root", ROOT_PASSWORD, true).await?;
     auth.assert_login("alice", ALICE_PASSWORD, true).await?;
-    for (name, password) in [
-        ("root", ""),
-        ("alice", ""),
-        ("alice", ROOT_PASSWORD),
-        ("cert", ""),
-    ] {
+    for (name, password) in [("root", ""), ("alice", ""), ("alice", ROOT_PASSWORD), ("cert", "")] {
         auth.assert_login(name, password, false).await?;
     }
     let mut alice = client(&auth.pair.standby, Some(("alice", ALICE_PASSWORD))).await?;
     alice.get("key/1", None).await.context("alice reads")?;
-    ensure!(
-        alice.get("other", None).await.is_err(),
-        "alice can read outside her range"
-    );
-    auth.wait("the primary's index", |status| {
-        !status["raft"]["primary_index"].is_null()
-    })
-    .await?;
+    ensure!(alice.get("other", None).await.is_err(), "alice can read outside her range");
+    auth.wait("the primary's index", |status| !status["raft"]["primary_index"].is_null()).await?;
 
     // Leased keys and revocations are still replicated once the standby requires a login.
     let mut root = client(&auth.pair.primary, Some(("root", ROOT_PASSWORD))).await?;
@@ -312,14 +282,8 @@ pub(super) async fn everything(from: Version, to: Version) -> Result<()> {
     let new_root = "another-of-root";
     let new_alice = "another-of-alice";
     let changed = client(&auth.pair.primary, Some(("root", ROOT_PASSWORD))).await?;
-    changed
-        .auth_client()
-        .user_change_password("alice", new_alice)
-        .await?;
-    changed
-        .auth_client()
-        .user_change_password("root", new_root)
-        .await?;
+    changed.auth_client().user_change_password("alice", new_alice).await?;
+    changed.auth_client().user_change_password("root", new_root).await?;
     auth.root = Some(new_root.to_owned());
     auth.wait_users_equal("passwords changed").await?;
     auth.assert_login("alice", new_alice, true).await?;
@@ -341,20 +305,16 @@ pub(super) async fn everything(from: Version, to: Version) -> Result<()> {
     ])
     .await?;
     auth.wait_users_equal("roles changed").await?;
-    auth.assert_login("cert", "now-with-a-password", true)
-        .await?;
+    auth.assert_login("cert", "now-with-a-password", true).await?;
 
     // Disable auth, remove its prerequisites (the user and role root), and enable it again.
     auth.etcdctl_all(&["auth disable"]).await?;
     auth.root = None;
     auth.wait_users_equal("auth is off").await?;
-    auth.etcdctl_all(&["role add root", "user revoke-role root root"])
-        .await?;
+    auth.etcdctl_all(&["role add root", "user revoke-role root root"]).await?;
     auth.wait_users_equal("root lost its role").await?;
-    auth.etcdctl_all(&["user grant-role root root", "role delete root"])
-        .await?;
-    auth.wait_users_equal("no user has the deleted role")
-        .await?;
+    auth.etcdctl_all(&["user grant-role root root", "role delete root"]).await?;
+    auth.wait_users_equal("no user has the deleted role").await?;
     auth.etcdctl_all(&["user delete root"]).await?;
     auth.wait_users_equal("root is gone").await?;
     auth.etcdctl_all(&[
@@ -365,46 +325,28 @@ pub(super) async fn everything(from: Version, to: Version) -> Result<()> {
     .await?;
     auth.root = Some(ROOT_PASSWORD.to_owned());
     let store = auth.wait_users_equal("auth is on again").await?;
-    ensure!(
-        store.enabled && !store.roles.contains_key("root"),
-        "{store:?}"
-    );
+    ensure!(store.enabled && !store.roles.contains_key("root"), "{store:?}");
     auth.assert_login("root", ROOT_PASSWORD, true).await?;
     auth.assert_login("alice", new_alice, true).await?;
 
     // A restarted instance must know which passwords the previous one has replicated.
     auth.pair.syncer.respawn()?;
     wait_phase(&mut auth.pair.syncer, "streaming").await?;
-    auth.etcdctl_all(&["user add late:late-password", "user grant-role late other"])
-        .await?;
+    auth.etcdctl_all(&["user add late:late-password", "user grant-role late other"]).await?;
     auth.wait_users_equal("after a restart").await?;
     auth.assert_login("late", "late-password", true).await?;
     auth.assert_login("alice", new_alice, true).await?;
-    let status = auth
-        .wait("five users", |status| status["standby_users"]["users"] == 5)
-        .await?;
+    let status = auth.wait("five users", |status| status["standby_users"]["users"] == 5).await?;
     let users = &status["standby_users"];
-    ensure!(
-        users["auth_enabled"] == true && users["enable_pending"].is_null(),
-        "{users}"
-    );
+    ensure!(users["auth_enabled"] == true && users["enable_pending"].is_null(), "{users}");
     ensure!(users["not_carried"] == serde_json::json!([]), "{users}");
-    ensure!(
-        auth.pair
-            .syncer
-            .metric("etcd_syncer_standby_auth_enabled")
-            .await?
-            == 1.0
-    );
+    ensure!(auth.pair.syncer.metric("etcd_syncer_standby_auth_enabled").await? == 1.0);
     auth.stop().await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn users_are_replicated_to_the_same_etcd_version() -> Result<()> {
-    on(&[Version::V3_4], async |version| {
-        Box::pin(everything(version, version)).await
-    })
-    .await
+    on(&[Version::V3_4], async |version| Box::pin(everything(version, version)).await).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -422,11 +364,8 @@ async fn users_are_replicated_to_another_etcd_version() -> Result<()> {
 
 #[tokio::test]
 async fn users_without_a_password_on_a_3_4_standby_are_reported() -> Result<()> {
-    let mut auth = AuthPair::start(
-        Cluster::builder(Version::V3_6),
-        Cluster::builder(Version::V3_4),
-    )
-    .await?;
+    let mut auth =
+        AuthPair::start(Cluster::builder(Version::V3_6), Cluster::builder(Version::V3_4)).await?;
     auth.populate().await?;
     auth.wait_users_equal("auth is enabled").await?;
     for name in ["root", "alice", "cert"] {
@@ -452,9 +391,7 @@ async fn users_without_a_password_on_a_3_4_standby_are_reported() -> Result<()> 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn missing_passwords_stay_reported_after_a_standby_upgrade_from_3_4() -> Result<()> {
     // Only the 1,000 puts below make the primary compact its raft log.
-    let primary = Cluster::builder(Version::V3_5)
-        .snapshot_count(500)
-        .catch_up_entries(10);
+    let primary = Cluster::builder(Version::V3_5).snapshot_count(500).catch_up_entries(10);
     let mut auth = AuthPair::start(primary, Cluster::builder(Version::V3_4).members(3)).await?;
     auth.populate().await?;
     auth.wait_users_equal("auth is enabled").await?;
@@ -472,9 +409,7 @@ async fn missing_passwords_stay_reported_after_a_standby_upgrade_from_3_4() -> R
     for what in ["started after the upgrade", "started again"] {
         auth.pair.syncer.respawn()?;
         auth.wait_users_equal(what).await?;
-        auth.wait_missing_passwords(&["alice", "root"])
-            .await
-            .context(what)?;
+        auth.wait_missing_passwords(&["alice", "root"]).await.context(what)?;
         for (name, password) in [("root", ROOT_PASSWORD), ("alice", ALICE_PASSWORD)] {
             let is_accepted = can_log_in(&auth.pair.standby, name, password).await?;
             ensure!(!is_accepted, "{what}: {name} is listed, but can log in");
@@ -485,9 +420,7 @@ async fn missing_passwords_stay_reported_after_a_standby_upgrade_from_3_4() -> R
     // A password change removes that user from the list.
     auth.pair.syncer.respawn()?;
     let mut root = client(&auth.pair.primary, Some(("root", ROOT_PASSWORD))).await?;
-    root.auth_client()
-        .user_change_password("alice", "alice-2")
-        .await?;
+    root.auth_client().user_change_password("alice", "alice-2").await?;
     auth.wait_users_equal("alice's password changed").await?;
     auth.assert_login("alice", "alice-2", true).await?;
     auth.wait_missing_passwords(&["root"]).await?;
@@ -505,15 +438,8 @@ async fn missing_passwords_stay_reported_after_a_standby_upgrade_from_3_4() -> R
     let is_streaming = |status: &Value| status["phase"] == "streaming";
     auth.wait("the snapshot is installed", is_streaming).await?;
     auth.wait_users_equal("resynced").await?;
-    ensure!(
-        !auth.pair.syncer.installations()?.is_empty(),
-        "none installed"
-    );
-    ensure!(
-        !auth.pair.syncer.has_logged("auth-disabled")?,
-        "{}",
-        auth.pair.syncer.log()?
-    );
+    ensure!(!auth.pair.syncer.installations()?.is_empty(), "none installed");
+    ensure!(!auth.pair.syncer.has_logged("auth-disabled")?, "{}", auth.pair.syncer.log()?);
     for _ in 0..2 {
         auth.assert_login("root", ROOT_PASSWORD, true).await?;
         auth.assert_login("alice", "alice-2", true).await?;
@@ -541,10 +467,7 @@ async fn wait_accepts_hashes(standby: &Cluster) -> Result<()> {
     use etcd_syncer_replica::standby::Auth as _;
     let mut store = store(standby, Some((SYNCER_USER, SYNCER_PASSWORD)));
     eventually("the standby accepts hashes", PATIENCE, async || {
-        ensure!(
-            store.supports_password_hashes().await?,
-            "the cluster version is still 3.4"
-        );
+        ensure!(store.supports_password_hashes().await?, "the cluster version is still 3.4");
         Ok(())
     })
     .await
@@ -561,9 +484,7 @@ async fn auth_is_enabled_only_once_a_standby_password_is_configured() -> Result<
             !status["standby_users"]["enable_pending"].is_null()
         })
         .await?;
-    let why = status["standby_users"]["enable_pending"]
-        .as_str()
-        .context("why")?;
+    let why = status["standby_users"]["enable_pending"].as_str().context("why")?;
     ensure!(why.contains("--standby-password-file"), "{why}");
     auth.ctl(&["put", "key/1", "v"]).await?;
     auth.wait_key("key/1").await?;
@@ -574,10 +495,7 @@ async fn auth_is_enabled_only_once_a_standby_password_is_configured() -> Result<
     let option = format!("--standby-password-file={}", file.display());
     auth.pair.syncer.add_arg(option);
     auth.pair.syncer.respawn()?;
-    auth.wait("auth is enabled", |status| {
-        status["standby_users"]["auth_enabled"] == true
-    })
-    .await?;
+    auth.wait("auth is enabled", |status| status["standby_users"]["auth_enabled"] == true).await?;
     auth.wait_users_equal("auth is enabled").await?;
     auth.assert_login("alice", ALICE_PASSWORD, true).await?;
     auth.stop().await
@@ -586,9 +504,7 @@ async fn auth_is_enabled_only_once_a_standby_password_is_configured() -> Result<
 /// Users from a snapshot are reconciled in the same way as users from the raft log.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn snapshot_installs_users_with_their_passwords() -> Result<()> {
-    let primary = Cluster::builder(Version::V3_6)
-        .snapshot_count(50)
-        .catch_up_entries(10);
+    let primary = Cluster::builder(Version::V3_6).snapshot_count(50).catch_up_entries(10);
     let mut auth = AuthPair::start(primary, Cluster::builder(Version::V3_7)).await?;
     let root = ("root", ROOT_PASSWORD);
     auth.pair.syncer.kill()?;
@@ -604,10 +520,7 @@ async fn snapshot_installs_users_with_their_passwords() -> Result<()> {
     // Install a second snapshot, now that the ledger has digests of the passwords.
     auth.pair.syncer.kill()?;
     let mut writer = client(&auth.pair.primary, Some(root)).await?;
-    writer
-        .auth_client()
-        .user_change_password("alice", "alice-2")
-        .await?;
+    writer.auth_client().user_change_password("alice", "alice-2").await?;
     for number in 0..200 {
         writer.put(format!("key/more/{number}"), "", None).await?;
     }
@@ -620,8 +533,7 @@ async fn snapshot_installs_users_with_their_passwords() -> Result<()> {
     })
     .await?;
     auth.pair.syncer.respawn()?;
-    auth.wait_users_equal("another snapshot is installed")
-        .await?;
+    auth.wait_users_equal("another snapshot is installed").await?;
     eventually("both installations are logged", PATIENCE, async || {
         let installations = auth.pair.syncer.installations()?;
         ensure!(installations.len() == 2, "{installations:?}");
@@ -667,9 +579,7 @@ async fn user_changes_are_replicated_across_kills() -> Result<()> {
     for (name, password) in &passwords {
         auth.assert_login(name, password, true).await?;
     }
-    let status = auth
-        .wait("users", |status| status["standby_users"].is_object())
-        .await?;
+    let status = auth.wait("users", |status| status["standby_users"].is_object()).await?;
     let users = &status["standby_users"];
     ensure!(users["not_carried"] == serde_json::json!([]), "{users}");
     auth.stop().await
@@ -702,20 +612,15 @@ async fn assert_no_secret_leaks(from: Version) -> Result<()> {
                 .args(["--dump-state".into(), dump.clone().into_os_string()]),
         )
     };
-    let mut auth = AuthPair::start_with(
-        Cluster::builder(from),
-        Cluster::builder(Version::V3_7),
-        verbose,
-    )
-    .await?;
+    let mut auth =
+        AuthPair::start_with(Cluster::builder(from), Cluster::builder(Version::V3_7), verbose)
+            .await?;
     auth.populate().await?;
     auth.wait_users_equal("auth is enabled").await?;
     let value = "a-value-of-a-key-8s7d";
     let new_alice = "another-of-alice-4h2k";
     let mut root = client(&auth.pair.primary, Some(("root", ROOT_PASSWORD))).await?;
-    root.auth_client()
-        .user_change_password("alice", new_alice)
-        .await?;
+    root.auth_client().user_change_password("alice", new_alice).await?;
     root.put("key/secret", value, None).await?;
     auth.etcdctl_all(&["auth disable"]).await?;
     auth.root = None;
@@ -735,19 +640,11 @@ async fn assert_no_secret_leaks(from: Version) -> Result<()> {
     let mut command = tokio::process::Command::new(binary());
     let command = command.args(["status", "--listen-status", &address]);
     let printed = command.output().await?;
-    shown.insert(
-        "status command",
-        String::from_utf8_lossy(&printed.stdout).into_owned(),
-    );
+    shown.insert("status command", String::from_utf8_lossy(&printed.stdout).into_owned());
     let mut help = tokio::process::Command::new(binary());
-    let help = help
-        .args(["run", "--help"])
-        .env("ETCD_SYNCER_STANDBY_PASSWORD", SYNCER_PASSWORD);
+    let help = help.args(["run", "--help"]).env("ETCD_SYNCER_STANDBY_PASSWORD", SYNCER_PASSWORD);
     let printed = help.output().await?;
-    shown.insert(
-        "help",
-        String::from_utf8_lossy(&printed.stdout).into_owned(),
-    );
+    shown.insert("help", String::from_utf8_lossy(&printed.stdout).into_owned());
     stop(&mut auth.pair.syncer).await?;
     shown.insert("log", auth.pair.syncer.log()?);
     shown.insert("dump", std::fs::read_to_string(&dump)?);
@@ -761,29 +658,13 @@ async fn assert_no_secret_leaks(from: Version) -> Result<()> {
     }
     let mut reader = client(&auth.pair.standby, Some((SYNCER_USER, SYNCER_PASSWORD))).await?;
     let prefix = etcd_client::GetOptions::new().with_prefix();
-    let kept = reader
-        .get(etcd_syncer_model::pipeline::reserved::PREFIX, Some(prefix))
-        .await?;
+    let kept = reader.get(etcd_syncer_model::pipeline::reserved::PREFIX, Some(prefix)).await?;
     ensure!(kept.kvs().len() > 1, "there is no ledger");
-    let records = kept
-        .kvs()
-        .iter()
-        .flat_map(|kv| kv.value())
-        .copied()
-        .collect::<Vec<u8>>();
+    let records = kept.kvs().iter().flat_map(|kv| kv.value()).copied().collect::<Vec<u8>>();
     shown.insert("ledger", String::from_utf8_lossy(&records).into_owned());
 
-    ensure!(
-        shown["log"].contains("user passwd"),
-        "the log is not that of a full run"
-    );
-    let passwords = [
-        SYNCER_PASSWORD,
-        ROOT_PASSWORD,
-        ALICE_PASSWORD,
-        new_alice,
-        value,
-    ];
+    ensure!(shown["log"].contains("user passwd"), "the log is not that of a full run");
+    let passwords = [SYNCER_PASSWORD, ROOT_PASSWORD, ALICE_PASSWORD, new_alice, value];
     // Search for passwords, values and the bcrypt prefix of every hash, as plain text and as
     // Base64.
     let mut secrets: Vec<String> = passwords.into_iter().flat_map(forms).collect();
@@ -818,11 +699,8 @@ fn tokens(text: &str) -> impl Iterator<Item = &str> {
 
 #[tokio::test]
 async fn standby_with_auth_requires_a_login_with_role_root() -> Result<()> {
-    let (mut primary, standby) = clusters(
-        Cluster::builder(Version::V3_6),
-        Cluster::builder(Version::V3_5),
-    )
-    .await?;
+    let (mut primary, standby) =
+        clusters(Cluster::builder(Version::V3_6), Cluster::builder(Version::V3_5)).await?;
     for line in [
         format!("user add root:{ROOT_PASSWORD}"),
         "user grant-role root root".to_owned(),
@@ -836,12 +714,7 @@ async fn standby_with_auth_requires_a_login_with_role_root() -> Result<()> {
     }
     for (user, password, error, fact) in [
         (SYNCER_USER, "", None, "--standby-password-file"),
-        (
-            SYNCER_USER,
-            "wrong",
-            Some("login-rejected"),
-            "\"etcd-syncer\"",
-        ),
+        (SYNCER_USER, "wrong", Some("login-rejected"), "\"etcd-syncer\""),
         ("weak", "weak", Some("root-role-missing"), "user grant-role"),
     ] {
         let builder = builder_as(&primary, &standby, user, password)?;
@@ -849,14 +722,8 @@ async fn standby_with_auth_requires_a_login_with_role_root() -> Result<()> {
         let mut syncer = builder.spawn()?;
         let code = syncer.wait_exit(PATIENCE).await?;
         let log = syncer.log()?;
-        ensure!(
-            code == Some(22) && log.contains(fact),
-            "{fact}: {code:?}\n{log}"
-        );
-        ensure!(
-            error.is_none() || error_id(&log) == error,
-            "{error:?}: {log}"
-        );
+        ensure!(code == Some(22) && log.contains(fact), "{fact}: {code:?}\n{log}");
+        ensure!(error.is_none() || error_id(&log) == error, "{error:?}: {log}");
         primary.remove_member(id).await?;
     }
     let builder = builder_as(&primary, &standby, SYNCER_USER, SYNCER_PASSWORD)?;
@@ -866,18 +733,12 @@ async fn standby_with_auth_requires_a_login_with_role_root() -> Result<()> {
     // A primary without users leaves the standby's users unchanged.
     auth.ctl(&["put", "key/1", "v"]).await?;
     auth.wait_key("key/1").await?;
-    ensure!(
-        can_log_in(&auth.pair.standby, "root", ROOT_PASSWORD).await?,
-        "auth was disabled"
-    );
+    ensure!(can_log_in(&auth.pair.standby, "root", ROOT_PASSWORD).await?, "auth was disabled");
     // Once the primary has users, they replace those of the standby.
     auth.populate().await?;
     auth.wait_users_equal("the primary has users").await?;
     auth.assert_login("alice", ALICE_PASSWORD, true).await?;
-    ensure!(
-        !can_log_in(&auth.pair.standby, "weak", "weak").await?,
-        "user weak still exists"
-    );
+    ensure!(!can_log_in(&auth.pair.standby, "weak", "weak").await?, "user weak still exists");
     auth.stop().await
 }
 

@@ -48,11 +48,7 @@ async fn start_with(
         change(builder)
     };
     let instances = attach_both(&primary, [builder()?, builder()?]).await?;
-    Ok(Stream {
-        primary,
-        standby,
-        instances,
-    })
+    Ok(Stream { primary, standby, instances })
 }
 
 fn risks(status: &Value) -> Vec<&str> {
@@ -72,8 +68,7 @@ impl Stream {
 
     /// Both instances must report `state` and `expected` risks within ten seconds.
     async fn expect(&self, state: &str, expected: &[&str]) -> Result<[Value; 2]> {
-        self.wait(state, expected, bound(Duration::from_secs(10)))
-            .await
+        self.wait(state, expected, bound(Duration::from_secs(10))).await
     }
 
     async fn wait(&self, state: &str, expected: &[&str], within: Duration) -> Result<[Value; 2]> {
@@ -110,14 +105,9 @@ async fn check_other_views(instance: &Syncer, state: &str, risks: &[&str]) -> Re
     let is_in_sync = state == "in_sync";
     let probe = instance.get("/insync").await?;
     ensure!((probe.status == 200) == is_in_sync, "{probe:?}");
-    let risks = risks
-        .iter()
-        .map(|check| format!("failover_risk{{check=\"{check}\"}}"));
+    let risks = risks.iter().map(|check| format!("failover_risk{{check=\"{check}\"}}"));
     for series in risks.clone().chain([format!("state{{state=\"{state}\"}}")]) {
-        ensure!(
-            instance.metric(&format!("etcd_syncer_{series}")).await? > 0.0,
-            "{series}"
-        );
+        ensure!(instance.metric(&format!("etcd_syncer_{series}")).await? > 0.0, "{series}");
     }
     let mut command = tokio::process::Command::new(binary());
     let command = command.args(["status", "--listen-status", &instance.status_address()]);
@@ -146,9 +136,7 @@ async fn both_instances_suggest_the_failover_for_a_lost_primary() -> Result<()> 
     let is_long_silent =
         |status: &Value| status["raft"]["last_heard_seconds"].as_f64() > Some(12.0);
     let [active, _] = &mut stream.instances;
-    active
-        .wait_status("a long silence", PATIENCE, is_long_silent)
-        .await?;
+    active.wait_status("a long silence", PATIENCE, is_long_silent).await?;
     ensure!(stream.lock_acquisitions()? == acquisitions);
 
     let promote = statuses[1]["commands"][0].as_str().context("no command")?;
@@ -180,9 +168,7 @@ async fn both_instances_report_a_standby_that_is_dead_or_full() -> Result<()> {
     let mut alarm = AlarmOptions::new();
     alarm.with_member(stream.standby.member_id(0)?);
     let mut client = stream.standby.client().await?;
-    client
-        .alarm(AlarmAction::Activate, AlarmType::Nospace, Some(alarm))
-        .await?;
+    client.alarm(AlarmAction::Activate, AlarmType::Nospace, Some(alarm)).await?;
     let [full, _] = stream.expect("standby_full", &[]).await?;
     let disarm = full["commands"][0].as_str().context("no command")?;
     run_quoted_commands(&format!("`{disarm}`")).await?;
@@ -234,18 +220,11 @@ async fn an_outage_leaves_no_warning_about_access() -> Result<()> {
         eventually("in sync again", PATIENCE, async || {
             let statuses = stream.statuses().await?;
             warned.extend(statuses.iter().flat_map(risks).map(str::to_owned));
-            ensure!(
-                statuses
-                    .iter()
-                    .all(|status| status["verdict"]["state"] == "in_sync")
-            );
+            ensure!(statuses.iter().all(|status| status["verdict"]["state"] == "in_sync"));
             Ok(())
         })
         .await?;
-        ensure!(
-            !warned.iter().any(|risk| risk.ends_with("_access")),
-            "{warned:?}"
-        );
+        ensure!(!warned.iter().any(|risk| risk.ends_with("_access")), "{warned:?}");
     }
     Ok(())
 }
@@ -256,10 +235,7 @@ async fn both_instances_warn_of_a_learner_port_that_members_cannot_reach() -> Re
         |it: SyncerBuilder| Ok(it.advertise(format!("https://127.0.0.1:{}", free_port()?)));
     let stream = Box::pin(start((Version::V3_7, 1), Login::Certificates, closed)).await?;
     stream.expect("in_sync", &["peer_port"]).await?;
-    stream.instances[0]
-        .wait_logged("failover-at-risk")
-        .await
-        .map(drop)
+    stream.instances[0].wait_logged("failover-at-risk").await.map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -270,21 +246,13 @@ async fn both_instances_warn_of_logins_that_a_failover_could_not_use() -> Result
     primary.user_change_password(SYNCER, "another").await?;
     let statuses = eventually("both warn", bound(Duration::from_secs(10)), async || {
         let statuses @ [one, two] = &stream.statuses().await?;
-        ensure!(
-            statuses
-                .iter()
-                .all(|status| risks(status) == ["primary_access"]),
-            "{one}\n{two}"
-        );
+        ensure!(statuses.iter().all(|status| risks(status) == ["primary_access"]), "{one}\n{two}");
         ensure!(one["verdict"] == two["verdict"], "{one}\n{two}");
         Ok(statuses.clone())
     });
     for status in statuses.await? {
         let text = status["failover_risks"][0]["text"].to_string();
-        ensure!(
-            text.contains("password is wrong") && !text.contains("role"),
-            "{text}"
-        );
+        ensure!(text.contains("password is wrong") && !text.contains("role"), "{text}");
     }
     Ok(())
 }
@@ -305,20 +273,14 @@ async fn a_primary_that_rejects_the_certificates_is_not_taken_for_lost() -> Resu
     }
     for instance in &mut stream.instances {
         let is_explained = |it: &Value| it["not_in_sync_id"] == "primary-certificate-error";
-        let status = instance
-            .wait_status("the cause", PATIENCE, is_explained)
-            .await?;
+        let status = instance.wait_status("the cause", PATIENCE, is_explained).await?;
         ensure!(
             status["verdict"]["state"] == "disconnected" && status["commands"][0].is_null(),
             "{status}"
         );
     }
     let args = [as_strs(&args), vec!["--yes"]].concat();
-    assert_fails(
-        &command("promote", &stream.standby, &args).await?,
-        1,
-        "primary-certificate-error",
-    )
+    assert_fails(&command("promote", &stream.standby, &args).await?, 1, "primary-certificate-error")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -336,10 +298,7 @@ async fn a_certificate_does_not_hide_the_wrong_password_of_a_passive_instance() 
             risks(status) == ["takeover", "standby_access"]
         })
         .await?;
-    active
-        .wait_status("the risk", PATIENCE, |status| risks(status) == ["takeover"])
-        .await
-        .map(drop)
+    active.wait_status("the risk", PATIENCE, |status| risks(status) == ["takeover"]).await.map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -355,11 +314,8 @@ async fn a_report_that_a_restart_of_the_standby_revives_is_not_believed() -> Res
         })
         .await?;
     stream.standby.restart(0).await?;
-    let status = passive
-        .wait_status("in sync", PATIENCE, |status| {
-            status["not_in_sync"].is_null()
-        })
-        .await?;
+    let status =
+        passive.wait_status("in sync", PATIENCE, |status| status["not_in_sync"].is_null()).await?;
     ensure!(status["phase"] == "streaming", "{status}");
     Ok(())
 }
@@ -369,20 +325,10 @@ async fn replication_resumes_once_a_revoked_role_is_granted_again() -> Result<()
     let logins = [Login::Passwords; 2];
     let mut stream = Box::pin(start_with((Version::V3_6, 1), logins, Ok)).await?;
     stream.wait_healthy().await?;
-    stream
-        .standby
-        .client()
-        .await?
-        .user_revoke_role(SYNCER, "root")
-        .await?;
+    stream.standby.client().await?.user_revoke_role(SYNCER, "root").await?;
     stream.primary.client().await?.put("b", "2", None).await?;
     stream.instances[0].wait_logged("root-role-missing").await?;
-    stream
-        .standby
-        .client()
-        .await?
-        .user_grant_role(SYNCER, "root")
-        .await?;
+    stream.standby.client().await?.user_grant_role(SYNCER, "root").await?;
     stream.instances[0].wait_logged("access-regained").await?;
     stream.wait_healthy().await?;
     ensure!(stream.standby.client().await?.get("b", None).await?.count() == 1);
@@ -395,10 +341,7 @@ async fn replication_resumes_once_a_revoked_role_is_granted_again() -> Result<()
     let mut args = primary_args(&stream.primary)?;
     args.extend(["--yes", "--fence-primary"].map(str::to_owned));
     let report = report("promote", &stream.standby, &as_strs(&args)).await?;
-    ensure!(
-        step_ids(&report).contains(&"no-active-instance"),
-        "{report}"
-    );
+    ensure!(step_ids(&report).contains(&"no-active-instance"), "{report}");
     Ok(())
 }
 
@@ -437,9 +380,7 @@ async fn both_instances_warn_of_a_missing_role_and_an_expired_certificate() -> R
     let security = stream.primary.security().context("not secured")?;
     security.issue_like(&spec, SYNCER)?;
     tokio::time::sleep(Duration::from_secs(6)).await;
-    stream
-        .expect("in_sync", &["primary_access", "certificate"])
-        .await?;
+    stream.expect("in_sync", &["primary_access", "certificate"]).await?;
 
     security.issue_like(&CertificateSpec::new(SYNCER, &["127.0.0.1"]), SYNCER)?;
     let mut primary = stream.primary.client().await?;
@@ -448,8 +389,5 @@ async fn both_instances_warn_of_a_missing_role_and_an_expired_certificate() -> R
     for instance in &mut stream.instances {
         instance.respawn()?;
     }
-    stream
-        .wait("in_sync", &["primary_role"], PATIENCE)
-        .await
-        .map(drop)
+    stream.wait("in_sync", &["primary_role"], PATIENCE).await.map(drop)
 }

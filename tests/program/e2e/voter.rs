@@ -37,18 +37,13 @@ pub(super) async fn learner_id(primary: &Cluster) -> Result<u64> {
 /// Promotes the learner, and returns its member ID.
 async fn promote(primary: &Cluster) -> Result<u64> {
     let id = learner_id(primary).await?;
-    eventually("the learner is promoted", PATIENCE, async || {
-        primary.promote(id).await
-    })
-    .await?;
+    eventually("the learner is promoted", PATIENCE, async || primary.promote(id).await).await?;
     Ok(id)
 }
 
 async fn wait_voter(syncer: &mut Syncer) -> Result<Value> {
     let is_voter = |status: &Value| status["is_voter"] == true;
-    syncer
-        .wait_status("the instance is a voter", PATIENCE, is_voter)
-        .await
+    syncer.wait_status("the instance is a voter", PATIENCE, is_voter).await
 }
 
 async fn wait_removed(syncer: &mut Syncer) -> Result<()> {
@@ -76,11 +71,7 @@ async fn voter_removes_itself_before_the_primary_loses_quorum() -> Result<()> {
     wait_removed(&mut pair.syncer).await?;
     pair.primary.restart(0).await?;
     assert_resumes(&mut pair).await?;
-    ensure!(
-        pair.syncer.installations()?.is_empty(),
-        "{}",
-        pair.syncer.log()?
-    );
+    ensure!(pair.syncer.installations()?.is_empty(), "{}", pair.syncer.log()?);
     Ok(())
 }
 
@@ -113,10 +104,7 @@ async fn voter_does_not_exit_while_the_primary_needs_it_for_quorum() -> Result<(
     let status = wait_voter(&mut pair.syncer).await?;
     ensure!(status["not_in_sync_id"] == "learner-is-voter", "{status}");
     let response = pair.syncer.get("/insync").await?;
-    ensure!(
-        response.status == 503 && response.body.contains("member remove"),
-        "{response:?}"
-    );
+    ensure!(response.status == 503 && response.body.contains("member remove"), "{response:?}");
     pair.syncer.terminate()?;
     pair.syncer.wait_logged("shutdown-delayed").await?;
     assert_accepts_writes(&mut pair.primary, "the instance has received SIGTERM").await?;
@@ -130,10 +118,7 @@ async fn voter_does_not_exit_while_the_primary_needs_it_for_quorum() -> Result<(
     wait_voter(&mut pair.syncer).await?;
     pair.syncer.terminate()?;
     eventually("the shutdown is delayed again", PATIENCE, async || {
-        ensure!(
-            pair.syncer.events("shutdown-delayed")?.len() == 2,
-            "no second event"
-        );
+        ensure!(pair.syncer.events("shutdown-delayed")?.len() == 2, "no second event");
         Ok(())
     })
     .await?;
@@ -151,15 +136,10 @@ async fn voter_does_not_exit_while_the_primary_needs_it_for_quorum() -> Result<(
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn voter_created_by_member_update_removes_itself() -> Result<()> {
     let primary = Cluster::builder(Version::V3_4).with_reconfig_check();
-    let mut pair = Pair::builder(primary, Version::V3_6)
-        .with_primary_endpoints()
-        .start()
-        .await?;
+    let mut pair = Pair::builder(primary, Version::V3_6).with_primary_endpoints().start().await?;
     let id = format!("{:x}", learner_id(&pair.primary).await?);
     let urls = format!("--peer-urls={}", pair.syncer.peer_url());
-    pair.primary
-        .etcdctl(&["member", "update", &id, &urls])
-        .await?;
+    pair.primary.etcdctl(&["member", "update", &id, &urls]).await?;
     pair.syncer.wait_logged("counted-as-voter").await?;
     wait_removed(&mut pair.syncer).await?;
     assert_resumes(&mut pair).await
@@ -170,10 +150,7 @@ async fn voter_created_by_member_update_removes_itself() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn voter_never_stalls_the_primary_until_it_is_removed() -> Result<()> {
     let pair = Pair::builder(primary(Version::V3_6).members(3), Version::V3_6);
-    let mut pair = pair
-        .args(["--receive-bytes-max=16777216", "--lock-ttl=2s"])
-        .start()
-        .await?;
+    let mut pair = pair.args(["--receive-bytes-max=16777216", "--lock-ttl=2s"]).start().await?;
     let id = promote(&pair.primary).await?;
     wait_voter(&mut pair.syncer).await?;
     assert_accepts_writes(&mut pair.primary, "the learner is promoted").await?;
@@ -185,18 +162,14 @@ async fn voter_never_stalls_the_primary_until_it_is_removed() -> Result<()> {
     assert_accepts_writes(&mut pair.primary, "a member is lost as well").await?;
     let mut client = pair.primary.client_of(leader).await?;
     for number in 0..20 {
-        client
-            .put(format!("large{number}"), vec![b'v'; 1_000_000], None)
-            .await?;
+        client.put(format!("large{number}"), vec![b'v'; 1_000_000], None).await?;
     }
     assert_accepts_writes(&mut pair.primary, "the receive buffer is full").await?;
     pair.syncer.respawn()?;
     assert_accepts_writes(&mut pair.primary, "the instance restarts").await?;
     pair.standby.resume(0)?;
     let is_halted = |status: &Value| status["halted"]["exit_code"] == 12;
-    pair.syncer
-        .wait_status("a halt", PATIENCE, is_halted)
-        .await?;
+    pair.syncer.wait_status("a halt", PATIENCE, is_halted).await?;
     assert_accepts_writes(&mut pair.primary, "the instance is halted").await?;
     let output = command("promote", &pair.standby, &["--dry-run"]).await?;
     ensure!(output.status.success(), "{output:?}");

@@ -43,10 +43,7 @@ scenarios! {
 }
 
 fn install(installer: &str) -> Result<()> {
-    let output = Command::new("bash")
-        .args(["-c", installer])
-        .current_dir(repository())
-        .output()?;
+    let output = Command::new("bash").args(["-c", installer]).current_dir(repository()).output()?;
     ensure!(output.status.success(), "{installer}: {output:?}");
     Ok(())
 }
@@ -62,9 +59,7 @@ fn steps_run() -> Result<Vec<Step>> {
 /// The command lines of etcd-syncer, etcdctl and etcdutl that the scenarios take from the pages.
 pub(super) fn commands_run() -> Result<Vec<String>> {
     let steps = steps_run()?;
-    let commands = steps
-        .iter()
-        .flat_map(|step| collect::on_lines(&step.commands));
+    let commands = steps.iter().flat_map(|step| collect::on_lines(&step.commands));
     Ok(commands.collect())
 }
 
@@ -100,15 +95,8 @@ fn a_scenario_checks_all_output_in_the_manual() -> Result<()> {
 }
 
 /// The runbooks that change the sites' roles.
-const RUNBOOKS: [&str; 7] = [
-    "promote",
-    "rebuild-site",
-    "rejoin",
-    "remove",
-    "restore",
-    "roles-undecided",
-    "switch",
-];
+const RUNBOOKS: [&str; 7] =
+    ["promote", "rebuild-site", "rejoin", "remove", "restore", "roles-undecided", "switch"];
 
 #[test]
 fn a_scenario_runs_every_block_of_the_runbooks_that_change_roles() -> Result<()> {
@@ -116,11 +104,7 @@ fn a_scenario_runs_every_block_of_the_runbooks_that_change_roles() -> Result<()>
     // That scenario of `make soak-kubernetes` selects blocks by their first comment.
     let kubeadm = page::read("tests/kubernetes/scenarios/kubeadm.sh")?;
     let is_run_on_kubeadm = |step: &Step| {
-        let comment = step
-            .commands
-            .lines()
-            .next()
-            .and_then(|line| line.strip_prefix("# "));
+        let comment = step.commands.lines().next().and_then(|line| line.strip_prefix("# "));
         comment.is_some_and(|name| kubeadm.contains(&format!("follow \"{name}\"")))
     };
     for name in RUNBOOKS {
@@ -144,10 +128,7 @@ fn shown_output_may_omit_lines_and_differ_in_numbers() {
         assert!(!is_shown(printed, shown), "{shown}");
     }
     let printed = "id=b71f at 2026-03-01T14:05:00Z: 5,010 keys in 40 ms.";
-    assert!(is_shown(
-        printed,
-        "id=1c at 2027-01-01T00:00:00Z: 7 keys in 1.2 s."
-    ));
+    assert!(is_shown(printed, "id=1c at 2027-01-01T00:00:00Z: 7 keys in 1.2 s."));
     assert!(!is_shown("at http://a:2379", "at http://a:2380"));
     assert!(!is_shown(printed, "... 7 leases in 1.2 s."));
 }
@@ -157,9 +138,7 @@ fn output_belongs_to_the_preceding_commands_of_its_section() {
     let text = "# A\n  ```sh\n  # one\n  ```\n```text\n1\n```\n```sh\ntwo\n```\n\
                 # B\n```yaml\na: b\n```\n```text\n3\n```\n";
     let found = page::steps("page.md", text);
-    let found = found
-        .iter()
-        .map(|step| (step.commands.as_str(), step.shown.as_deref()));
+    let found = found.iter().map(|step| (step.commands.as_str(), step.shown.as_deref()));
     let expected = [("# one\n", Some("1\n")), ("two\n", None), ("", Some("3\n"))];
     assert_eq!(Vec::from_iter(found), expected);
 }

@@ -33,9 +33,7 @@ async fn restore_reported(
         let time = Timestamp(Duration::from_secs_f64(seconds + 0.0005).as_millis() as u64);
         if seen.insert(time) {
             let until = format!("--until-time={time}");
-            let report = archive
-                .json(&["restore", "--force", "restored.db", &until])
-                .await?;
+            let report = archive.json(&["restore", "--force", "restored.db", &until]).await?;
             ensure!(report["users_until"].is_null(), "{report}");
         }
     }
@@ -50,24 +48,19 @@ async fn archive_history(version: Version, seed: u64) -> Result<()> {
     plan.style.reputs = false;
     let archive = Archive::in_directory()?;
     let mut primary = plan.start(&archive.path("")).await?;
-    let builder = archive
-        .instance(&primary, None)?
-        .env("ETCD_SYNCER_PRIMARY_PASSWORD", SYNCER_PASSWORD);
+    let builder =
+        archive.instance(&primary, None)?.env("ETCD_SYNCER_PRIMARY_PASSWORD", SYNCER_PASSWORD);
     primary.add_learner(&builder.peer_url()).await?;
     let shared = Shared::new(primary.client_endpoints())?;
     shared
-        .set_up(&[
-            user_add(SYNCER_USER, SYNCER_PASSWORD),
-            give_role(SYNCER_USER, "root"),
-        ])
+        .set_up(&[user_add(SYNCER_USER, SYNCER_PASSWORD), give_role(SYNCER_USER, "root")])
         .await?;
     let mut syncer = builder.args(["--primary-user", SYNCER_USER]).spawn()?;
     flush_archive(&mut syncer, &primary).await?;
     shared.set_up(&injected_log::prelude()).await?;
     let mut seen = BTreeSet::new();
     for round in 0..ROUNDS {
-        plan.work(&mut primary, &shared, round, &mut vec![false; plan.members])
-            .await?;
+        plan.work(&mut primary, &shared, round, &mut vec![false; plan.members]).await?;
         let written = Timestamp::now();
         let deadline = tokio::time::Instant::now() + PATIENCE;
         while seen.last() <= Some(&written) {
@@ -75,18 +68,11 @@ async fn archive_history(version: Version, seed: u64) -> Result<()> {
             shared.clear_alarms(0).await?;
             tokio::time::sleep(Duration::from_secs(1)).await;
             let status = restore_reported(&archive, &syncer, &mut seen).await?;
-            ensure!(
-                tokio::time::Instant::now() < deadline,
-                "{status}\n{}",
-                syncer.log()?
-            );
+            ensure!(tokio::time::Instant::now() < deadline, "{status}\n{}", syncer.log()?);
         }
     }
     let stops = syncer.events("archive-unrestorable")?.len();
-    println!(
-        "etcd {version}, seed {seed}: {} times restored, {stops} undecidable",
-        seen.len()
-    );
+    println!("etcd {version}, seed {seed}: {} times restored, {stops} undecidable", seen.len());
     compare_with_member(&archive, &mut primary).await
 }
 
@@ -94,19 +80,10 @@ async fn compare_with_member(archive: &Archive, primary: &mut Cluster) -> Result
     primary.stop(0).await?;
     let expected = MemberContents::of_database(primary.data_dir(0)?)?;
     let until = format!("--until-revision={}", expected.revision);
-    let restoring = async || {
-        archive
-            .text(&["restore", "--force", "restored.db", &until])
-            .await
-    };
+    let restoring = async || archive.text(&["restore", "--force", "restored.db", &until]).await;
     eventually("the last revision is archived", PATIENCE, restoring).await?;
     let restored = MemberContents::of_file(&archive.path("restored.db"))?;
-    ensure!(
-        restored.keys == expected.keys,
-        "{:?}\n{:?}",
-        restored.keys,
-        expected.keys
-    );
+    ensure!(restored.keys == expected.keys, "{:?}\n{:?}", restored.keys, expected.keys);
     Ok(())
 }
 

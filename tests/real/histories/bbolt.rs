@@ -40,12 +40,7 @@ impl Database {
         let (_, meta) = newest.with_context(|| format!("no meta page in {}", path.display()))?;
         let root = usize::try_from(number(&file, meta + 32, 8)?)?;
         let end = page_bytes * usize::try_from(number(&file, meta + 56, 8)?)?;
-        Ok(Self {
-            file,
-            page_bytes,
-            root,
-            end,
-        })
+        Ok(Self { file, page_bytes, root, end })
     }
 
     /// The file without the unused space after its last page.
@@ -57,9 +52,7 @@ impl Database {
     pub(crate) fn bucket(&self, name: &str) -> Result<Pairs> {
         let mut buckets = Vec::new();
         self.walk(self.root, &mut buckets)?;
-        let found = buckets
-            .into_iter()
-            .find(|(key, _)| key.as_ref() == name.as_bytes());
+        let found = buckets.into_iter().find(|(key, _)| key.as_ref() == name.as_bytes());
         let Some((_, bucket)) = found else {
             return Ok(Vec::new());
         };
@@ -74,9 +67,7 @@ impl Database {
     fn walk(&self, page: usize, pairs: &mut Pairs) -> Result<()> {
         let from = page * self.page_bytes;
         let overflow = usize::try_from(number(&self.file, from + 12, 4)?)?;
-        let bytes = self
-            .file
-            .slice(from..from + (1 + overflow) * self.page_bytes);
+        let bytes = self.file.slice(from..from + (1 + overflow) * self.page_bytes);
         match number(&bytes, 8, 2)? {
             LEAF => leaf(&bytes, pairs),
             BRANCH => {
@@ -97,10 +88,7 @@ fn leaf(page: &Bytes, pairs: &mut Pairs) -> Result<()> {
         let field = |at| Ok::<_, anyhow::Error>(usize::try_from(number(page, element + at, 4)?)?);
         let key = element + field(4)?;
         let value = key + field(8)?;
-        pairs.push((
-            page.slice(key..value),
-            page.slice(value..value + field(12)?),
-        ));
+        pairs.push((page.slice(key..value), page.slice(value..value + field(12)?)));
     }
     Ok(())
 }
@@ -109,10 +97,7 @@ fn number(bytes: &[u8], at: usize, length: usize) -> Result<u64> {
     let part = bytes.get(at..at + length);
     let part = part.with_context(|| format!("the file ends before byte {at}"))?;
     ensure!(length <= 8);
-    let sum = part
-        .iter()
-        .rev()
-        .fold(0, |sum, byte| sum << 8 | u64::from(*byte));
+    let sum = part.iter().rev().fold(0, |sum, byte| sum << 8 | u64::from(*byte));
     Ok(sum)
 }
 

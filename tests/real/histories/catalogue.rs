@@ -81,11 +81,7 @@ impl Session {
     async fn run(&mut self, row: &Row) -> Result<()> {
         for (who, request) in &row.first {
             let response = self.send(*who, request).await?;
-            ensure!(
-                matches!(response, Response::Done(_)),
-                "{}: {response:?}",
-                row.name
-            );
+            ensure!(matches!(response, Response::Done(_)), "{}: {response:?}", row.name);
         }
         let token = self.token(row.who).await?;
         let before = wait_idle(&self.cluster).await?;
@@ -96,26 +92,13 @@ impl Session {
             after.revision - before.revision,
             after.auth_revision - before.auth_revision,
         );
-        ensure!(
-            moved == row.moves,
-            "{}: {moved:?} for {:?}, {response:?}",
-            row.name,
-            row.moves
-        );
+        ensure!(moved == row.moves, "{}: {moved:?} for {:?}, {response:?}", row.name, row.moves);
         let is_done = matches!(response, Response::Done(_));
         ensure!(is_done == row.is_done, "{}: {response:?}", row.name);
-        self.seen.push(Seen {
-            name: row.name,
-            before,
-            after,
-        });
+        self.seen.push(Seen { name: row.name, before, after });
         for (who, request) in &row.then {
             let response = self.send(*who, request).await?;
-            ensure!(
-                matches!(response, Response::Done(_)),
-                "after {}: {response:?}",
-                row.name
-            );
+            ensure!(matches!(response, Response::Done(_)), "after {}: {response:?}", row.name);
         }
         Ok(())
     }
@@ -132,34 +115,17 @@ impl Session {
             let log = Log::read(dir)?;
             let view = View::Member(self.cluster.member_id(member)?);
             let mut resolver = LogResolver::new(&full_version, view, LEASE_TTL_MIN)?;
-            ensure!(
-                resolver.feed_all(&log.entries)?.is_none(),
-                "{:?}",
-                resolver.tally.halts
-            );
+            ensure!(resolver.feed_all(&log.entries)?.is_none(), "{:?}", resolver.tally.halts);
             let found = compare::differences(&resolver, &MemberContents::of_database(dir)?)?;
-            ensure!(
-                found.is_empty(),
-                "{} member {member}: {}",
-                part.name,
-                found.join("\n")
-            );
+            ensure!(found.is_empty(), "{} member {member}: {}", part.name, found.join("\n"));
             if member > 0 {
                 continue;
             }
-            for Seen {
-                name,
-                before,
-                after,
-            } in &self.seen
-            {
+            for Seen { name, before, after } in &self.seen {
                 for seen in [before, after] {
                     let mark = resolver.marks.get(&seen.applied).context("an entry")?;
                     let reported = (seen.revision, seen.compact, seen.auth_revision);
-                    ensure!(
-                        *mark == reported,
-                        "{name}: resolved {mark:?}, reported {reported:?}"
-                    );
+                    ensure!(*mark == reported, "{name}: resolved {mark:?}, reported {reported:?}");
                 }
             }
         }
@@ -172,16 +138,10 @@ async fn catalogue(version: Version) -> Result<()> {
     for part in parts(version) {
         let mut session = Session::start(version, &part).await?;
         for row in &part.rows {
-            session
-                .run(row)
-                .await
-                .with_context(|| format!("{}, {}", part.name, row.name))?;
+            session.run(row).await.with_context(|| format!("{}, {}", part.name, row.name))?;
             count += 1;
         }
-        session
-            .check_logs(&part)
-            .await
-            .with_context(|| part.name.to_owned())?;
+        session.check_logs(&part).await.with_context(|| part.name.to_owned())?;
     }
     println!("etcd {version}: {count} rows");
     ensure!(count > 60, "only {count} rows");

@@ -53,34 +53,22 @@ fn idle(name: &'static str, request: Request) -> Row {
 
 /// A row that is rejected when it is applied.
 fn refused(name: &'static str, request: Request) -> Row {
-    Row {
-        is_done: false,
-        ..idle(name, request)
-    }
+    Row { is_done: false, ..idle(name, request) }
 }
 
 /// A row that is rejected before it reaches the log.
 fn rejected_early(name: &'static str, request: Request) -> Row {
-    Row {
-        moves: (0, 0, 0),
-        ..refused(name, request)
-    }
+    Row { moves: (0, 0, 0), ..refused(name, request) }
 }
 
 /// A row that writes keys.
 fn writes(name: &'static str, request: Request) -> Row {
-    Row {
-        moves: (1, 1, 0),
-        ..idle(name, request)
-    }
+    Row { moves: (1, 1, 0), ..idle(name, request) }
 }
 
 /// A row that changes users or roles.
 fn governs(name: &'static str, request: Request) -> Row {
-    Row {
-        moves: (1, 0, 1),
-        ..idle(name, request)
-    }
+    Row { moves: (1, 0, 1), ..idle(name, request) }
 }
 
 impl Row {
@@ -89,14 +77,12 @@ impl Row {
     }
 
     fn after(mut self, who: Who, requests: impl IntoIterator<Item = Request>) -> Self {
-        self.first
-            .extend(requests.into_iter().map(|request| (who, request)));
+        self.first.extend(requests.into_iter().map(|request| (who, request)));
         self
     }
 
     fn then(mut self, who: Who, requests: impl IntoIterator<Item = Request>) -> Self {
-        self.then
-            .extend(requests.into_iter().map(|request| (who, request)));
+        self.then.extend(requests.into_iter().map(|request| (who, request)));
         self
     }
 }
@@ -106,21 +92,11 @@ const U: Who = Who::Fresh("u");
 const LONG: i64 = 3000;
 
 pub(crate) fn parts(version: Version) -> Vec<Part> {
-    let part = |name, members, jwt, rows| Part {
-        name,
-        members,
-        jwt,
-        rows,
-    };
+    let part = |name, members, jwt, rows| Part { name, members, jwt, rows };
     let mut users = users(version);
     users.extend(permissions(version));
     vec![
-        part(
-            "keys and leases",
-            1,
-            false,
-            [keys(), leases(), compactions()].concat_rows(),
-        ),
+        part("keys and leases", 1, false, [keys(), leases(), compactions()].concat_rows()),
         part("alarms", 1, false, alarms(version)),
         part("users and permissions", 1, false, users),
         part("stale tokens", 1, true, stale(version)),
@@ -141,28 +117,13 @@ impl<const N: usize> Concat for [Vec<Row>; N] {
 fn keys() -> Vec<Row> {
     let nested = |ops| all(ops).op();
     vec![
-        refused(
-            "1 put with an unknown lease",
-            leased("b", 3039).into_request(),
-        )
-        .after(Who::Nobody, [put("a", "1").into_request()]),
-        refused(
-            "2 put keeping the value of no key",
-            same_value("nope").into_request(),
-        ),
-        refused(
-            "3 put keeping the lease of no key",
-            same_lease("nope").into_request(),
-        ),
+        refused("1 put with an unknown lease", leased("b", 3039).into_request())
+            .after(Who::Nobody, [put("a", "1").into_request()]),
+        refused("2 put keeping the value of no key", same_value("nope").into_request()),
+        refused("3 put keeping the lease of no key", same_lease("nope").into_request()),
         idle("4 delete of no key", delete("zzz", "").into_request()),
-        idle(
-            "5 delete of an inverted range",
-            delete("z", "a").into_request(),
-        ),
-        idle(
-            "5 delete of an empty range",
-            delete("a", "a").into_request(),
-        ),
+        idle("5 delete of an inverted range", delete("z", "a").into_request()),
+        idle("5 delete of an empty range", delete("a", "a").into_request()),
         idle(
             "6 compare fails, nothing else",
             txn(vec![value_is("a", "no")], vec![put("x", "").op()], vec![]).into_request(),
@@ -171,15 +132,9 @@ fn keys() -> Vec<Row> {
             "7 compare holds, puts otherwise",
             txn(vec![value_is("a", "1")], vec![], vec![put("x", "").op()]).into_request(),
         ),
-        idle(
-            "8 nested read",
-            all(vec![nested(vec![range("a", 0).op()])]).into_request(),
-        ),
+        idle("8 nested read", all(vec![nested(vec![range("a", 0).op()])]).into_request()),
         idle("8 nested nothing", all(vec![nested(vec![])]).into_request()),
-        idle(
-            "9 txn that deletes no key",
-            all(vec![delete("zzz", "").op()]).into_request(),
-        ),
+        idle("9 txn that deletes no key", all(vec![delete("zzz", "").op()]).into_request()),
         refused(
             "10 txn with one unknown lease",
             all(vec![put("g1", "").op(), leased("g2", 777).op()]).into_request(),
@@ -190,11 +145,7 @@ fn keys() -> Vec<Row> {
         ),
         refused(
             "12 nested range in the future",
-            all(vec![
-                put("g4", "").op(),
-                nested(vec![range("a", 100_000).op()]),
-            ])
-            .into_request(),
+            all(vec![put("g4", "").op(), nested(vec![range("a", 100_000).op()])]).into_request(),
         ),
         refused(
             "13 top-level range in the future",
@@ -202,32 +153,21 @@ fn keys() -> Vec<Row> {
         ),
         writes(
             "unknown lease in the branch not taken",
-            txn(
-                vec![value_is("a", "1")],
-                vec![put("a", "1").op()],
-                vec![leased("b", 9).op()],
-            )
-            .into_request(),
+            txn(vec![value_is("a", "1")], vec![put("a", "1").op()], vec![leased("b", 9).op()])
+                .into_request(),
         ),
         writes("the same put again", put("a", "1").into_request()),
         writes(
             "put and delete of an absent key",
-            all(vec![
-                nested(vec![put("pd", "").op()]),
-                nested(vec![delete("pd", "").op()]),
-            ])
-            .into_request(),
+            all(vec![nested(vec![put("pd", "").op()]), nested(vec![delete("pd", "").op()])])
+                .into_request(),
         ),
         writes(
             "nested compares see the state before",
             all(vec![
                 put("k1", "").op(),
-                txn(
-                    vec![is_absent("k1")],
-                    vec![put("k2", "no").op()],
-                    vec![put("k2", "").op()],
-                )
-                .op(),
+                txn(vec![is_absent("k1")], vec![put("k2", "no").op()], vec![put("k2", "").op()])
+                    .op(),
             ])
             .into_request(),
         ),
@@ -249,16 +189,10 @@ fn leases() -> Vec<Row> {
         idle("grant of a negative id", grant(-20, LONG)),
         writes("revoke of a lease with keys", revoke(5)).after(
             Who::Nobody,
-            [
-                grant(5, LONG),
-                leased("l2", 5).into_request(),
-                leased("l1", 5).into_request(),
-            ],
+            [grant(5, LONG), leased("l2", 5).into_request(), leased("l1", 5).into_request()],
         ),
-        writes("a put detaches", put("l3", "").into_request()).after(
-            Who::Nobody,
-            [grant(6, LONG), leased("l3", 6).into_request()],
-        ),
+        writes("a put detaches", put("l3", "").into_request())
+            .after(Who::Nobody, [grant(6, LONG), leased("l3", 6).into_request()]),
         idle("18 revoke of a lease that lost its key", revoke(6)),
     ]
 }
@@ -275,10 +209,7 @@ fn compactions() -> Vec<Row> {
         refused("24 compaction again", compact(5)),
         refused("24 compaction further back", compact(3)),
         refused("14 range before the compaction", with(3)),
-        refused(
-            "14 top-level",
-            all(vec![put("c", "").op(), range("a", 3).op()]).into_request(),
-        ),
+        refused("14 top-level", all(vec![put("c", "").op(), range("a", 3).op()]).into_request()),
         writes("range at the compaction", with(5)),
         refused("15 range at -1", with(-1)),
     ]
@@ -287,15 +218,9 @@ fn compactions() -> Vec<Row> {
 fn alarms(version: Version) -> Vec<Row> {
     let nested_put = || all(vec![all(vec![put("n", "").op()]).op()]).into_request();
     let (s8, none) = if version == Version::V3_4 {
-        (
-            writes("29 nested put", nested_put()),
-            idle("28 none for a member", alarm(1, 5, 0)),
-        )
+        (writes("29 nested put", nested_put()), idle("28 none for a member", alarm(1, 5, 0)))
     } else {
-        (
-            refused("29 nested put", nested_put()),
-            idle("28 none", alarm(1, 0, 0)),
-        )
+        (refused("29 nested put", nested_put()), idle("28 none", alarm(1, 0, 0)))
     };
     vec![
         idle("26 get", alarm(0, 0, 0))
@@ -310,12 +235,8 @@ fn alarms(version: Version) -> Vec<Row> {
         refused("29 txn", all(vec![put("n", "").op()]).into_request()),
         refused(
             "29 put in the branch not taken",
-            txn(
-                vec![value_is("a", "1")],
-                vec![delete("a", "").op()],
-                vec![put("n", "").op()],
-            )
-            .into_request(),
+            txn(vec![value_is("a", "1")], vec![delete("a", "").op()], vec![put("n", "").op()])
+                .into_request(),
         ),
         s8,
         writes("29 delete passes", delete("a", "").into_request()),
@@ -370,11 +291,8 @@ fn users(version: Version) -> Vec<Row> {
         refused("54 permission not granted", forbid("r", "k", "")),
         governs("the same permission again", permit("r", 2, "k", "l")),
         governs("the same password again", password("u", "p", "")),
-        odd_range(
-            "57 permission for an inverted range",
-            permit("odd", 2, "z", "a"),
-        )
-        .after(Who::Nobody, [role_add("odd"), user_add("odd", "p")]),
+        odd_range("57 permission for an inverted range", permit("odd", 2, "z", "a"))
+            .after(Who::Nobody, [role_add("odd"), user_add("odd", "p")]),
         odd_range("57 permission without a key", permit("odd", 2, "", "a")),
         governs("a permission without an end", permit("odd", 2, "q", OPEN)),
         no_base64,
@@ -421,11 +339,7 @@ fn permissions(version: Version) -> Vec<Row> {
         refused("39 in a txn", lease_in_txn)
     };
     let open = |name, request| {
-        if is_old {
-            idle(name, request)
-        } else {
-            rejected_early(name, request)
-        }
+        if is_old { idle(name, request) } else { rejected_early(name, request) }
     };
     let wo = Who::Fresh("wo");
     vec![
@@ -433,11 +347,7 @@ fn permissions(version: Version) -> Vec<Row> {
         writes("put by a user", put("k1", "").into_request()).by(U),
         refused("32 put outside", put("z1", "").into_request()).by(U),
         refused("33 delete beyond", delete("k", "m").into_request()).by(U),
-        writes(
-            "34 put with the right to write",
-            put("w1", "").into_request(),
-        )
-        .by(wo),
+        writes("34 put with the right to write", put("w1", "").into_request()).by(wo),
         refused("34 put that reads", with_prev(put("w1", "")).into_request()).by(wo),
         writes("34 put keeping the value", same_value("w1").into_request()).by(wo),
         refused(
@@ -451,30 +361,21 @@ fn permissions(version: Version) -> Vec<Row> {
         )
         .by(U),
         nested.by(U),
-        refused(
-            "39 lease that holds a key outside",
-            leased("k2", 5).into_request(),
-        )
-        .after(ROOT, [grant(5, LONG), leased("z2", 5).into_request()])
-        .by(U),
+        refused("39 lease that holds a key outside", leased("k2", 5).into_request())
+            .after(ROOT, [grant(5, LONG), leased("z2", 5).into_request()])
+            .by(U),
         lease_in_txn.by(U),
         refused("40 revoke of that lease", revoke(5)).by(U),
         open("compaction without a login", compact(3)),
         open("grant without a login", grant(99, LONG)),
         open("alarms without a login", alarm(0, 0, 0)),
-        refused(
-            "44 put after the role is gone",
-            put("w2", "").into_request(),
-        )
-        .after(ROOT, [role_delete("w")])
-        .by(wo),
-        rejected_early(
-            "45 put with the token of a deleted user",
-            put("k1", "").into_request(),
-        )
-        .after(U, [put("k1", "").into_request()])
-        .after(ROOT, [user_delete("u")])
-        .by(Who::Stale("u")),
+        refused("44 put after the role is gone", put("w2", "").into_request())
+            .after(ROOT, [role_delete("w")])
+            .by(wo),
+        rejected_early("45 put with the token of a deleted user", put("k1", "").into_request())
+            .after(U, [put("k1", "").into_request()])
+            .after(ROOT, [user_delete("u")])
+            .by(Who::Stale("u")),
         governs("auth off", disable()).by(ROOT),
     ]
 }
@@ -495,12 +396,7 @@ fn stale(version: Version) -> Vec<Row> {
     vec![
         idle("auth on", enable()).after(
             Who::Nobody,
-            [
-                user_add("root", "p"),
-                give_role("root", "root"),
-                grant(1, LONG),
-                grant(2, LONG),
-            ],
+            [user_add("root", "p"), give_role("root", "root"), grant(1, LONG), grant(2, LONG)],
         ),
         refused("42 put", put("k", "").into_request())
             .after(ROOT, [leased("k", 2).into_request(), role_add("x")])
@@ -514,11 +410,7 @@ fn stale(version: Version) -> Vec<Row> {
         revoke_keys.by(root),
         idle("42 compaction", compact(2)).by(root),
         governs("42 role add", role_add("y")).by(root),
-        idle(
-            "42 txn of nothing",
-            all(vec![all(vec![]).op()]).into_request(),
-        )
-        .by(root),
+        idle("42 txn of nothing", all(vec![all(vec![]).op()]).into_request()).by(root),
     ]
 }
 
@@ -547,12 +439,7 @@ fn three() -> Vec<Row> {
         .by(U),
         refused(
             "38 in the branch not taken",
-            txn(
-                vec![],
-                vec![put("k6", "").op()],
-                vec![range("secret", 0).op()],
-            )
-            .into_request(),
+            txn(vec![], vec![put("k6", "").op()], vec![range("secret", 0).op()]).into_request(),
         )
         .by(U),
         writes("put by the user", put("k1", "").into_request()).by(U),

@@ -46,11 +46,7 @@ impl Plan {
     pub(crate) fn new(version: Version, seed: u64, requests: usize) -> Self {
         let mut rng = Rng::with_seed(seed);
         let members = if rng.bool() { 1 } else { 3 };
-        let kills = if rng.u32(0..3) == 0 {
-            rng.usize(1..3)
-        } else {
-            0
-        };
+        let kills = if rng.u32(0..3) == 0 { rng.usize(1..3) } else { 0 };
         let minor = minor(version);
         let is_small = rng.u32(0..8) == 0;
         Self {
@@ -131,8 +127,7 @@ impl Plan {
         let mut switches = vec![(0, cluster.full_version(0)?.to_owned())];
         let mut restarted = vec![false; self.members];
         for phase in 0..=self.upgrades.len() {
-            self.work(&mut cluster, &shared, phase, &mut restarted)
-                .await?;
+            self.work(&mut cluster, &shared, phase, &mut restarted).await?;
             if let Some(next) = self.upgrades.get(phase) {
                 settle(&cluster, &shared).await?;
                 let applied = wait_idle(&cluster).await?.applied;
@@ -148,11 +143,7 @@ impl Plan {
         }
         let applied = wait_idle(&cluster).await?.applied;
         let responses = shared.counts.lock().expect("no client panics").clone();
-        let verdict = HistoryCheck {
-            switches,
-            restarted,
-            applied,
-        };
+        let verdict = HistoryCheck { switches, restarted, applied };
         verdict.check_members(&mut cluster, responses).await
     }
 
@@ -212,11 +203,7 @@ impl Plan {
         }
         // 3.4 re-applies the entries after its last revision on restart, so there must be none.
         let alone = self.style.minor == 4 && self.members == 1;
-        let _turn = if alone {
-            Some(shared.turn.write().await)
-        } else {
-            None
-        };
+        let _turn = if alone { Some(shared.turn.write().await) } else { None };
         if alone && !settle(cluster, shared).await? {
             shared.suppresses_alarms.store(false, Ordering::Relaxed);
             return Ok(());
@@ -234,10 +221,7 @@ impl Plan {
 
 /// Writes a signing key to `key`, and returns the etcd flag that enables JWTs with it.
 pub(crate) fn jwt_flag(key: &Path) -> Result<String> {
-    std::fs::write(
-        key,
-        b"not much of a secret, and long enough for a signature",
-    )?;
+    std::fs::write(key, b"not much of a secret, and long enough for a signature")?;
     let key = key.display();
     let how = format!("jwt,priv-key={key},sign-method=HS256,ttl=10m");
     Ok(format!("--auth-token={how}"))
@@ -247,9 +231,7 @@ pub(crate) fn jwt_flag(key: &Path) -> Result<String> {
 /// after its last revision, so none of those may depend on a later entry.
 async fn settle(cluster: &Cluster, shared: &Shared) -> Result<bool> {
     wait_idle(cluster).await?;
-    let done = shared
-        .as_root(0, &put("g/1", "settled").into_request())
-        .await?;
+    let done = shared.as_root(0, &put("g/1", "settled").into_request()).await?;
     Ok(matches!(done, Response::Done(_)))
 }
 
@@ -270,9 +252,7 @@ async fn leader(cluster: &Cluster) -> Result<usize> {
 /// its attributes, which is how the start of a member up to 3.5 shows in the log.
 async fn wait_caught_up(cluster: &Cluster, member: usize) -> Result<()> {
     let what = format!("member {member} has caught up");
-    let caught_up = eventually(&what, PATIENCE, async || {
-        Gauges::caught_up(cluster, member).await
-    });
+    let caught_up = eventually(&what, PATIENCE, async || Gauges::caught_up(cluster, member).await);
     caught_up.await.map(drop)
 }
 

@@ -41,10 +41,7 @@ const IN_FLIGHT: i64 = 25;
 
 impl Shared {
     pub(crate) fn new(urls: Vec<String>) -> Result<Arc<Self>> {
-        let members = urls
-            .into_iter()
-            .map(Connection::to)
-            .collect::<Result<_>>()?;
+        let members = urls.into_iter().map(Connection::to).collect::<Result<_>>()?;
         Ok(Arc::new(Self {
             members,
             revision: AtomicI64::new(1),
@@ -86,8 +83,7 @@ impl Shared {
             let revision = rpc::revision(done);
             self.revision.fetch_max(revision, Ordering::Relaxed);
             if let Some(compaction) = &request.compaction {
-                self.compact
-                    .fetch_max(compaction.revision, Ordering::Relaxed);
+                self.compact.fetch_max(compaction.revision, Ordering::Relaxed);
             }
             if is_reput(request) {
                 lock(&self.reputs).insert(revision);
@@ -132,9 +128,7 @@ impl Shared {
     /// Tries every password that the tests use. Returns true if one works.
     pub(crate) async fn login(&self, member: usize, user: &'static str) -> Result<bool> {
         let last = lock(&self.passwords).get(user).copied();
-        let others = PASSWORDS
-            .into_iter()
-            .filter(|password| Some(*password) != last);
+        let others = PASSWORDS.into_iter().filter(|password| Some(*password) != last);
         for password in last.into_iter().chain(others) {
             let request = Request {
                 authenticate: Some(etcdpb::AuthenticateRequest {
@@ -194,11 +188,7 @@ impl Shared {
     /// Clears all alarms, if root is able to.
     pub(crate) async fn clear_alarms(&self, member: usize) -> Result<()> {
         let alarm = |action, member_id, alarm| Request {
-            alarm: Some(etcdpb::AlarmRequest {
-                action,
-                member_id,
-                alarm,
-            }),
+            alarm: Some(etcdpb::AlarmRequest { action, member_id, alarm }),
             ..Request::default()
         };
         let Response::Done(listed) = self.as_root(member, &alarm(0, 0, 0)).await? else {
@@ -265,10 +255,7 @@ pub(crate) async fn work(
             shared.clear_alarms(member).await?;
         }
         let request = generator.request();
-        let raises = request
-            .alarm
-            .as_ref()
-            .is_some_and(|alarm| alarm.action == 1);
+        let raises = request.alarm.as_ref().is_some_and(|alarm| alarm.action == 1);
         let is_suppressed = raises && shared.suppresses_alarms.load(Ordering::Relaxed);
         if is_suppressed || (generator.style.reputs && !shared.is_harmless(&request)) {
             continue;
@@ -305,11 +292,7 @@ async fn credentials(
         return Ok(None);
     }
     let is_stale = generator.chance(20);
-    let age = if is_stale {
-        generator.rng.usize(1..4)
-    } else {
-        0
-    };
+    let age = if is_stale { generator.rng.usize(1..4) } else { 0 };
     let has_none = shared.token(user, 0).is_none();
     if has_none || (!is_stale && shared.is_outdated(user)) || generator.chance(3) {
         shared.login(member, user).await?;

@@ -108,12 +108,7 @@ impl PairPlan {
             // A lagging member would also get a snapshot, and its log would then be incomplete.
             history.kills = 0;
         }
-        let near = [
-            version,
-            version,
-            Version::ALL[rng.usize(0..4)],
-            newer(version),
-        ];
+        let near = [version, version, Version::ALL[rng.usize(0..4)], newer(version)];
         Self {
             history,
             to: near[rng.usize(0..4)],
@@ -179,10 +174,7 @@ impl PairPlan {
             ]);
         }
         if self.is_taken {
-            prelude.extend([
-                user_add(SYNCER_USER, SYNCER_PASSWORD),
-                give_role(SYNCER_USER, "r"),
-            ]);
+            prelude.extend([user_add(SYNCER_USER, SYNCER_PASSWORD), give_role(SYNCER_USER, "r")]);
         }
         primary.add_learner(&syncer.peer_url()).await?;
         let shared = Shared::new(primary.client_endpoints())?;
@@ -297,12 +289,7 @@ impl PairPlan {
         let applied = wait_idle(primary).await?.applied;
         let status = wait_replicated(syncer, applied, true).await?;
         if status["phase"] == "halted" {
-            return Ok(Seen {
-                shown: shown(syncer).await?,
-                status,
-                found: Vec::new(),
-                logins: 0,
-            });
+            return Ok(Seen { shown: shown(syncer).await?, status, found: Vec::new(), logins: 0 });
         }
         let mut found = Vec::new();
         let theirs = logins::of(&primary.client_endpoints()).await?;
@@ -324,12 +311,7 @@ impl PairPlan {
                 0
             }
         };
-        Ok(Seen {
-            shown: shown(syncer).await?,
-            status,
-            found,
-            logins,
-        })
+        Ok(Seen { shown: shown(syncer).await?, status, found, logins })
     }
 
     fn check_standby(
@@ -439,10 +421,7 @@ impl PairPlan {
             }
         }
         if reported.is_ours_taken != self.is_taken {
-            found.push(format!(
-                "etcd-syncer's user name is taken: {}",
-                reported.is_ours_taken
-            ));
+            found.push(format!("etcd-syncer's user name is taken: {}", reported.is_ours_taken));
         }
         if let Some(why) = &reported.pending {
             found.push(format!("auth is not enabled: {why}"));

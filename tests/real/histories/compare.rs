@@ -28,38 +28,16 @@ pub(crate) fn differences(
         });
     }
     one(&mut found, "revision", &ours.revision, &theirs.revision);
-    one(
-        &mut found,
-        "compact revision",
-        &ours.compact,
-        &theirs.compact,
-    );
+    one(&mut found, "compact revision", &ours.compact, &theirs.compact);
     one(&mut found, "auth enabled", &ours.enabled, &theirs.enabled);
-    one(
-        &mut found,
-        "auth revision",
-        &ours.auth_revision,
-        &theirs.auth_revision,
-    );
+    one(&mut found, "auth revision", &ours.auth_revision, &theirs.auth_revision);
     one(&mut found, "alarms", &ours.alarms, &theirs.alarms);
     each(&mut found, "key", &ours.keys, &theirs.keys, PartialEq::eq);
     let same_lease = |a: &(i64, i64), b: &(i64, i64)| {
         a.0 == b.0 && (a.1 == b.1 || (!resolver.stores_remaining && b.1 == 0))
     };
-    each(
-        &mut found,
-        "lease",
-        &ours.leases,
-        &theirs.leases,
-        same_lease,
-    );
-    each(
-        &mut found,
-        "keys of lease",
-        &ours.attached,
-        &theirs.attached,
-        PartialEq::eq,
-    );
+    each(&mut found, "lease", &ours.leases, &theirs.leases, same_lease);
+    each(&mut found, "keys of lease", &ours.attached, &theirs.attached, PartialEq::eq);
     each(&mut found, "user", &ours.users, &theirs.users, |a, b| {
         let same_password = match (&a.password, &b.password) {
             (Secret::SomeHash, Secret::Exactly(stored)) => stored.starts_with(b"$2"),
@@ -150,16 +128,8 @@ fn roles(found: &mut Vec<String>, ours: &MemberContents, theirs: &MemberContents
 /// Compares every revision that has not been compacted.
 fn history(ours: &MemberContents, theirs: &MemberContents) -> Vec<(Option<i64>, String)> {
     let mut found = Vec::new();
-    let all: BTreeSet<i64> = ours
-        .history
-        .keys()
-        .chain(theirs.history.keys())
-        .copied()
-        .collect();
-    for revision in all
-        .into_iter()
-        .filter(|revision| *revision > theirs.compact)
-    {
+    let all: BTreeSet<i64> = ours.history.keys().chain(theirs.history.keys()).copied().collect();
+    for revision in all.into_iter().filter(|revision| *revision > theirs.compact) {
         let empty = BTreeMap::new();
         let a = ours.history.get(&revision);
         let b = theirs.history.get(&revision);

@@ -32,13 +32,7 @@ struct Entry {
 }
 
 fn entry(name: &'static str, user: &'static str, at: At, request: Request, effect: bool) -> Entry {
-    Entry {
-        name,
-        user,
-        at,
-        request,
-        effect,
-    }
+    Entry { name, user, at, request, effect }
 }
 
 fn anonymous(name: &'static str, request: Request, effect: bool) -> Entry {
@@ -71,10 +65,7 @@ fn rows(version: Version) -> Result<Vec<Entry>> {
     let is_3_4 = version == Version::V3_4;
     let is_3_7 = version == Version::V3_7;
     let old = At::Before(1);
-    let both = etcdpb::PutRequest {
-        value: "other".into(),
-        ..same_value("k1")
-    };
+    let both = etcdpb::PutRequest { value: "other".into(), ..same_value("k1") };
     let twice = all(vec![put("k5", "1").op(), put("k5", "2").op()]).into_request();
     let reput = all(vec![delete("k5", "").op(), put("k5", "3").op()]).into_request();
     let future = all(vec![put("k7", "").op(), range("k", 100_000).op()]).into_request();
@@ -83,13 +74,7 @@ fn rows(version: Version) -> Result<Vec<Entry>> {
     rows.extend([
         // 13 and 38: need a member that did not propose the entry.
         root("13 top-level range in the future", future, !is_3_7),
-        entry(
-            "38 range that may not be read",
-            "u",
-            At::Now,
-            unreadable,
-            !is_3_7,
-        ),
+        entry("38 range that may not be read", "u", At::Now, unreadable, !is_3_7),
         // 21: the leader takes seconds to repeat a revoke.
         anonymous("corrupt", alarm(1, 1, 2), true),
     ]);
@@ -104,74 +89,30 @@ fn rows(version: Version) -> Result<Vec<Entry>> {
         root("a lease", grant(2, 3000), true),
         root("a key", leased("k2", 2).into_request(), true),
         root("a change", role_add("x"), true),
-        entry(
-            "22 expiry, auth revision old",
-            "root",
-            old,
-            revoke(2),
-            !version.is_3_4_before(27)?,
-        ),
-        entry(
-            "43 put, auth revision old",
-            "root",
-            old,
-            put("k2", "").into_request(),
-            false,
-        ),
-        entry(
-            "43 delete, auth revision old",
-            "root",
-            old,
-            delete("k1", "").into_request(),
-            false,
-        ),
+        entry("22 expiry, auth revision old", "root", old, revoke(2), !version.is_3_4_before(27)?),
+        entry("43 put, auth revision old", "root", old, put("k2", "").into_request(), false),
+        entry("43 delete, auth revision old", "root", old, delete("k1", "").into_request(), false),
         // 23: lease checkpoints are only written every five minutes, if they are enabled.
         root("a lease", grant(3, 3000), true),
         root("23 checkpoint", checkpoint(3, 1000), false),
         root("23 checkpoint of no lease", checkpoint(4, 1000), false),
         // 41: need a certificate with an empty or unknown common name.
-        entry(
-            "41 put without a name",
-            "",
-            At::Now,
-            put("k1", "").into_request(),
-            false,
-        ),
-        entry(
-            "41 put by no user",
-            "nobody",
-            At::Now,
-            put("k1", "").into_request(),
-            false,
-        ),
-        entry(
-            "41 admin request without a name",
-            "",
-            At::Now,
-            role_add("y"),
-            false,
-        ),
+        entry("41 put without a name", "", At::Now, put("k1", "").into_request(), false),
+        entry("41 put by no user", "nobody", At::Now, put("k1", "").into_request(), false),
+        entry("41 admin request without a name", "", At::Now, role_add("y"), false),
         // 28 and 27: the API accepts these, but not all of them in 3.4.
         root("28 none for a member", alarm(1, 5, 0), is_3_4),
         root("unknown action", alarm(7, 5, 1), false),
         // Requests that the API rejects before they reach the log.
         root("lease 0", grant(0, 3000), false),
         root("value and keeping the value", both.into_request(), false),
-        root(
-            "a key to keep the value of",
-            put("k1", "kept").into_request(),
-            true,
-        ),
+        root("a key to keep the value of", put("k1", "kept").into_request(), true),
         root("two puts of a key", twice, true),
         root("delete and put of a key", reput, true),
         root("a range alone", range("k", 0).into_request(), false),
         // Requests in the form that other versions propose.
         root("clear password", password("u", "q", ""), true),
-        root(
-            "clear password and hash",
-            password("u", "q", "JDJhJDA0JGFiYw=="),
-            true,
-        ),
+        root("clear password and hash", password("u", "q", "JDJhJDA0JGFiYw=="), true),
     ]);
     Ok(rows)
 }
@@ -186,12 +127,7 @@ fn compares() -> Vec<Entry> {
         range_end: bytes::Bytes::new(),
     };
     let with = |key: &str, compare| {
-        txn(
-            vec![compare],
-            vec![put(key, "yes").op()],
-            vec![put(key, "no").op()],
-        )
-        .into_request()
+        txn(vec![compare], vec![put(key, "yes").op()], vec![put(key, "no").op()]).into_request()
     };
     let value = |text: &'static str| Some(TargetUnion::Value(text.into()));
     let mut entries = vec![anonymous("a key", put("k1", "b").into_request(), true)];
@@ -213,10 +149,7 @@ fn compares() -> Vec<Entry> {
     ];
     for compare in all {
         for key in ["k1", "none"] {
-            let compare = etcdpb::Compare {
-                key: key.into(),
-                ..compare.clone()
-            };
+            let compare = etcdpb::Compare { key: key.into(), ..compare.clone() };
             entries.push(anonymous("a compare", with("out", compare), true));
         }
     }
@@ -232,27 +165,15 @@ fn requests(resolver: &mut LogResolver, entries: &[Entry]) -> Result<Vec<Request
             At::Before(changes) => revision - changes,
             At::Never => 0,
         };
-        let header = RequestHeader {
-            id,
-            username: entry.user.to_owned(),
-            auth_revision,
-        };
-        let request = Request {
-            header: Some(header),
-            ..entry.request.clone()
-        };
+        let header = RequestHeader { id, username: entry.user.to_owned(), auth_revision };
+        let request = Request { header: Some(header), ..entry.request.clone() };
         let FeedResult::Taken(resolved) =
             resolver.feed(&injected_log::committed(resolver, &request))?
         else {
             anyhow::bail!("{} is not resolved", entry.name);
         };
         let has_effect = resolved.outcome == Effect;
-        ensure!(
-            has_effect == entry.effect,
-            "{}: {:?}",
-            entry.name,
-            resolved.outcome
-        );
+        ensure!(has_effect == entry.effect, "{}: {:?}", entry.name, resolved.outcome);
         requests.push(request);
     }
     Ok(requests)
@@ -294,21 +215,12 @@ const NOT_3_7: &[Version] = &[Version::V3_4, Version::V3_5, Version::V3_6];
 const ONLY_3_4: &[Version] = &[Version::V3_4];
 
 fn poison() -> Vec<Poison> {
-    let harmful = |name, first, last, crashing| Poison {
-        name,
-        first,
-        last,
-        crashing,
-        is_empty: false,
-    };
+    let harmful =
+        |name, first, last, crashing| Poison { name, first, last, crashing, is_empty: false };
     let with_key = || vec![put("k", "").into_request()];
     let gone = |put| all(vec![delete("a", OPEN).op(), etcdpb::PutRequest::op(put)]).into_request();
     let unsorted = |sort_order| {
-        let range = etcdpb::RangeRequest {
-            sort_order,
-            sort_target: 9,
-            ..range("k", 0)
-        };
+        let range = etcdpb::RangeRequest { sort_order, sort_target: 9, ..range("k", 0) };
         all(vec![put("k", "").op(), all(vec![range.op()]).op()]).into_request()
     };
     let unset = etcdpb::RequestOp { request: None };
@@ -322,57 +234,22 @@ fn poison() -> Vec<Poison> {
     let none: &[Version] = &[];
     let only_3_5: &[Version] = &[Version::V3_5];
     vec![
-        harmful(
-            "value of a deleted key kept",
-            with_key(),
-            gone(same_value("k")),
-            ALL,
-        ),
-        harmful(
-            "lease of a deleted key kept",
-            with_key(),
-            gone(same_lease("k")),
-            ALL,
-        ),
+        harmful("value of a deleted key kept", with_key(), gone(same_value("k")), ALL),
+        harmful("lease of a deleted key kept", with_key(), gone(same_lease("k")), ALL),
         harmful("undefined sort target", with_key(), unsorted(1), NOT_3_7),
-        harmful(
-            "undefined sort target, no order",
-            with_key(),
-            unsorted(0),
-            NOT_3_7,
-        ),
-        harmful(
-            "request not set",
-            vec![],
-            all(vec![unset]).into_request(),
-            ALL,
-        ),
+        harmful("undefined sort target, no order", with_key(), unsorted(0), NOT_3_7),
+        harmful("request not set", vec![], all(vec![unset]).into_request(), ALL),
         harmful("undefined alarm", vec![], alarm(1, 1, 5), only_3_5),
         harmful("undefined action", vec![], alarm(7, 1, 1), none),
-        harmful(
-            "alarm of type NONE without a member",
-            vec![],
-            alarm(1, 0, 0),
-            ONLY_3_4,
-        ),
-        harmful(
-            "no permission",
-            vec![role_add("r")],
-            no_permission,
-            ONLY_3_4,
-        ),
+        harmful("alarm of type NONE without a member", vec![], alarm(1, 0, 0), ONLY_3_4),
+        harmful("no permission", vec![role_add("r")], no_permission, ONLY_3_4),
     ]
 }
 
 /// Requests that newer versions introduced and older ones do not know.
 fn later() -> Vec<Poison> {
-    let empty = |name, last, crashing| Poison {
-        name,
-        first: vec![],
-        last,
-        crashing,
-        is_empty: true,
-    };
+    let empty =
+        |name, last, crashing| Poison { name, first: vec![], last, crashing, is_empty: true };
     let downgrade = Request {
         downgrade_info_set: Some(etcdpb::DowngradeInfoSetRequest::default()),
         ..Request::default()
@@ -384,11 +261,7 @@ fn later() -> Vec<Poison> {
     vec![
         empty("status", auth_status(), ONLY_3_4),
         empty("downgrade", downgrade, ONLY_3_4),
-        empty(
-            "version test",
-            version_test,
-            &[Version::V3_4, Version::V3_5],
-        ),
+        empty("version test", version_test, &[Version::V3_4, Version::V3_5]),
     ]
 }
 
@@ -414,9 +287,7 @@ async fn crashes(version: Version) -> Result<()> {
         let expected = poison.crashing.contains(&version);
         if (crashed, halted) != (expected, expected && !poison.is_empty) {
             let name = poison.name;
-            wrong.push(format!(
-                "{name} on {version}: crashed {crashed}, halted {halted}"
-            ));
+            wrong.push(format!("{name} on {version}: crashed {crashed}, halted {halted}"));
         }
     }
     ensure!(wrong.is_empty(), "{}", wrong.join("\n"));
@@ -433,9 +304,7 @@ async fn members_crash_on_the_predicted_entries() -> Result<()> {
 fn former_records() -> [(&'static str, Vec<Entry>, Request); 2] {
     let setup = |requests: Vec<Request>| -> Vec<Entry> {
         let requests = requests.into_iter();
-        requests
-            .map(|request| anonymous("a beginning", request, true))
-            .collect()
+        requests.map(|request| anonymous("a beginning", request, true)).collect()
     };
     let mut deleted = setup(vec![
         user_add("root", "p"),
@@ -457,10 +326,7 @@ fn former_records() -> [(&'static str, Vec<Entry>, Request); 2] {
         enable(),
     ]);
     behind.push(root("a is written", give_role("a", "r"), true));
-    [
-        ("u", deleted, permit("r", 0, "k", "")),
-        ("root", behind, permit("r", 0, "k", "")),
-    ]
+    [("u", deleted, permit("r", 0, "k", "")), ("root", behind, permit("r", 0, "k", ""))]
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -523,19 +389,11 @@ async fn stale_user_records_are_read_by_3_5() -> Result<()> {
 async fn compactions_lose_keys_that_were_put_again() -> Result<()> {
     for version in Version::ALL {
         let mut injector = Injector::start(version).await?;
-        for (name, at, loses) in [
-            ("there", 3, true),
-            ("before", 2, false),
-            ("after", 4, false),
-        ] {
+        for (name, at, loses) in [("there", 3, true), ("before", 2, false), ("after", 4, false)] {
             let loses = loses && !version.is_3_4_before(34)?;
             let reput = all(vec![delete("k", OPEN).op(), put("m", "2").op()]).into_request();
-            let entries = [
-                put("m", "1").into_request(),
-                reput,
-                put("other", "").into_request(),
-                compact(at),
-            ];
+            let entries =
+                [put("m", "1").into_request(), reput, put("other", "").into_request(), compact(at)];
             let entries: Vec<Request> = (1..)
                 .zip(entries)
                 .map(|(id, request)| injected_log::with_id(&request, id))
@@ -556,11 +414,7 @@ async fn compactions_lose_keys_that_were_put_again() -> Result<()> {
                 bail!("{name} on {version}: the member crashed");
             };
             let is_there = contents.keys.contains_key("m".as_bytes());
-            ensure!(
-                is_there != loses,
-                "{name} on {version}: {:?}",
-                contents.keys
-            );
+            ensure!(is_there != loses, "{name} on {version}: {:?}", contents.keys);
             let is_reported = matches!(halted, Some(ResolveProblem::CompactionLosesKeys { .. }));
             ensure!(is_reported == loses, "{name} on {version}: {halted:?}");
         }

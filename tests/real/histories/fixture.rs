@@ -72,12 +72,7 @@ impl Fixture {
         }
         self.write_contents(&mut text)?;
         for entry in &self.log {
-            let Committed {
-                index,
-                term,
-                kind,
-                data,
-            } = entry;
+            let Committed { index, term, kind, data } = entry;
             writeln!(text, "entry {index} {term} {kind} {}", hex(data))?;
         }
         std::fs::create_dir_all(path.parent().context("no parent directory")?)?;
@@ -88,19 +83,10 @@ impl Fixture {
         let p = &self.contents;
         writeln!(text, "revision {}\ncompact {}", p.revision, p.compact)?;
         for (key, kv) in &p.keys {
-            let Kv {
-                created,
-                modified,
-                version,
-                lease,
-                value,
-            } = kv;
+            let Kv { created, modified, version, lease, value } = kv;
             let key = hex(key);
             let value = hex(value);
-            writeln!(
-                text,
-                "key {key} {created} {modified} {version} {lease} {value}"
-            )?;
+            writeln!(text, "key {key} {created} {modified} {version} {lease} {value}")?;
         }
         for (id, (ttl, remaining)) in &p.leases {
             writeln!(text, "lease {id} {ttl} {remaining}")?;
@@ -113,12 +99,7 @@ impl Fixture {
                 Secret::Exactly(bytes) => bytes.clone(),
                 Secret::SomeHash => Bytes::new(),
             };
-            write!(
-                text,
-                "user {} {no_password} {}",
-                hex(name.as_bytes()),
-                hex(&password)
-            )?;
+            write!(text, "user {} {no_password} {}", hex(name.as_bytes()), hex(&password))?;
             for role in &user.roles {
                 write!(text, " {}", hex(role.as_bytes()))?;
             }
@@ -213,10 +194,7 @@ impl Fixture {
         let halted = resolver.feed_all(&self.log)?;
         if halted != self.halt {
             let why = &resolver.tally.halts;
-            return Ok(vec![format!(
-                "halt at {halted:?} for {:?}: {why:?}",
-                self.halt
-            )]);
+            return Ok(vec![format!("halt at {halted:?} for {:?}: {why:?}", self.halt)]);
         }
         if halted.is_some() {
             return Ok(Vec::new());

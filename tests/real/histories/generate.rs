@@ -39,9 +39,8 @@ pub(crate) struct Generator {
     pub(super) count: u64,
 }
 
-pub(crate) const KEYS: [&[u8]; 9] = [
-    b"a", b"b", b"c", b"d", b"dd", b"e", b"f\0\xff", b"g/1", b"g/2",
-];
+pub(crate) const KEYS: [&[u8]; 9] =
+    [b"a", b"b", b"c", b"d", b"dd", b"e", b"f\0\xff", b"g/1", b"g/2"];
 pub(crate) const USERS: [&str; 4] = ["root", "u", "v", "w"];
 const ROLES: [&str; 4] = ["root", "r", "s", "t"];
 /// The passwords and most [`VALUES`] have distinctive prefixes, so that leaks can be found.
@@ -54,12 +53,7 @@ const OPEN: &[u8] = &[0];
 
 impl Generator {
     pub(crate) fn new(seed: u64, style: Style) -> Self {
-        Self {
-            rng: Rng::with_seed(seed),
-            style,
-            seen: Seen::default(),
-            count: 0,
-        }
+        Self { rng: Rng::with_seed(seed), style, seen: Seen::default(), count: 0 }
     }
 
     /// Returns true with a probability of `of_hundred` percent.
@@ -139,11 +133,7 @@ impl Generator {
 
     pub(super) fn delete(&mut self) -> etcdpb::DeleteRangeRequest {
         let (key, range_end) = self.span();
-        etcdpb::DeleteRangeRequest {
-            key,
-            range_end,
-            prev_kv: self.chance(15),
-        }
+        etcdpb::DeleteRangeRequest { key, range_end, prev_kv: self.chance(15) }
     }
 
     pub(super) fn range(&mut self) -> etcdpb::RangeRequest {
@@ -245,17 +235,9 @@ impl Generator {
     fn admin(&mut self, request: &mut Request) {
         let name = self.pick(&USERS[..]).to_owned();
         // Rarely lock out root, since most later requests would then be rejected.
-        let user = if name == "root" && self.chance(80) {
-            "u".to_owned()
-        } else {
-            name.clone()
-        };
+        let user = if name == "root" && self.chance(80) { "u".to_owned() } else { name.clone() };
         let role = self.pick(&ROLES[..]).to_owned();
-        let spared = if role == "root" && self.chance(80) {
-            "r".to_owned()
-        } else {
-            role.clone()
-        };
+        let spared = if role == "root" && self.chance(80) { "r".to_owned() } else { role.clone() };
         match self.rng.u32(0..100) {
             0..14 => request.auth_enable = Some(etcdpb::AuthEnableRequest {}),
             14..17 => request.auth_disable = Some(etcdpb::AuthDisableRequest {}),
@@ -269,10 +251,7 @@ impl Generator {
                 request.auth_user_grant_role = Some(grant);
             }
             54..58 => {
-                let revoke = etcdpb::AuthUserRevokeRoleRequest {
-                    name: user,
-                    role: spared,
-                };
+                let revoke = etcdpb::AuthUserRevokeRoleRequest { name: user, role: spared };
                 request.auth_user_revoke_role = Some(revoke);
             }
             58..65 => request.auth_role_add = Some(etcdpb::AuthRoleAddRequest { name: role }),
@@ -286,11 +265,7 @@ impl Generator {
             }
             85..91 => {
                 let etcdpb::Permission { key, range_end, .. } = self.permission();
-                let revoke = etcdpb::AuthRoleRevokePermissionRequest {
-                    role,
-                    key,
-                    range_end,
-                };
+                let revoke = etcdpb::AuthRoleRevokePermissionRequest { role, key, range_end };
                 request.auth_role_revoke_permission = Some(revoke);
             }
             91..93 => request.auth_user_list = Some(etcdpb::AuthUserListRequest {}),
@@ -305,11 +280,7 @@ impl Generator {
     }
 
     fn user_add(&mut self) -> etcdpb::AuthUserAddRequest {
-        let name = if self.chance(3) {
-            ""
-        } else {
-            self.pick(&USERS[..])
-        };
+        let name = if self.chance(3) { "" } else { self.pick(&USERS[..]) };
         let mut add = etcdpb::AuthUserAddRequest {
             name: name.to_owned(),
             password: self.pick(&PASSWORDS).to_owned(),
@@ -374,15 +345,8 @@ impl Generator {
         if self.style.odd_permissions && self.chance(4) {
             key = Bytes::new();
         }
-        let kind = if self.style.odd_permissions && self.chance(5) {
-            7
-        } else {
-            self.pick(&[0, 1, 2, 2])
-        };
-        etcdpb::Permission {
-            perm_type: kind,
-            key,
-            range_end,
-        }
+        let kind =
+            if self.style.odd_permissions && self.chance(5) { 7 } else { self.pick(&[0, 1, 2, 2]) };
+        etcdpb::Permission { perm_type: kind, key, range_end }
     }
 }

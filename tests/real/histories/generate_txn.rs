@@ -40,11 +40,7 @@ impl Generator {
             _ if self.style.top_ranges => Inner::RequestRange(self.range()),
             _ => Inner::RequestDeleteRange(self.delete()),
         };
-        let mut txn = TxnRequest {
-            compare: vec![],
-            success: vec![op(request)],
-            failure: vec![],
-        };
+        let mut txn = TxnRequest { compare: vec![], success: vec![op(request)], failure: vec![] };
         if self.chance(30) {
             std::mem::swap(&mut txn.success, &mut txn.failure);
         }
@@ -77,24 +73,14 @@ impl Generator {
         if self.chance(20) {
             ops.rotate_left(1);
         }
-        TxnRequest {
-            compare: vec![],
-            success: ops,
-            failure: vec![],
-        }
+        TxnRequest { compare: vec![], success: ops, failure: vec![] }
     }
 
     fn level(&mut self, level: usize, free: &mut Free) -> TxnRequest {
-        let compare = (0..self.pick(&[0, 0, 1, 1, 2, 3]))
-            .map(|_| self.compare())
-            .collect();
+        let compare = (0..self.pick(&[0, 0, 1, 1, 2, 3])).map(|_| self.compare()).collect();
         let success = self.ops(level, free);
         let failure = self.ops(level, free);
-        TxnRequest {
-            compare,
-            success,
-            failure,
-        }
+        TxnRequest { compare, success, failure }
     }
 
     fn ops(&mut self, level: usize, free: &mut Free) -> Vec<RequestOp> {
@@ -149,13 +135,7 @@ impl Generator {
             3 => TargetUnion::Value(self.value()),
             _ => TargetUnion::Lease(self.pick(&[0, 0, 1, 2, 3])),
         };
-        let mut compare = Compare {
-            result,
-            target,
-            key,
-            target_union: Some(operand),
-            range_end,
-        };
+        let mut compare = Compare { result, target, key, target_union: Some(operand), range_end };
         // Occasionally use a mismatched or missing operand, or an undefined target or operator.
         match self.rng.u32(0..100) {
             0..3 => compare.target = self.rng.i32(0..5),
@@ -172,16 +152,10 @@ impl Generator {
     }
 
     fn operand(&mut self) -> i64 {
-        if self.chance(30) {
-            0
-        } else {
-            self.revision_near()
-        }
+        if self.chance(30) { 0 } else { self.revision_near() }
     }
 }
 
 pub(crate) fn op(request: Inner) -> RequestOp {
-    RequestOp {
-        request: Some(request),
-    }
+    RequestOp { request: Some(request) }
 }

@@ -25,9 +25,7 @@ const FLAGS: [&str; 2] = ["--heartbeat-interval=20", "--election-timeout=200"];
 
 /// A member with short raft timers, whose database can be read as soon as it has stopped.
 pub(crate) fn cluster_builder(version: Version) -> ClusterBuilder {
-    let builder = Cluster::builder(version)
-        .log_level("error")
-        .extra_args(FLAGS);
+    let builder = Cluster::builder(version).log_level("error").extra_args(FLAGS);
     // 3.4 may exit before it has committed its last backend batch, so it commits every write.
     builder.extra_args((version == Version::V3_4).then_some("--backend-batch-limit=1"))
 }
@@ -72,11 +70,7 @@ impl Injector {
             (dir.join("member/snap/db"), database.trimmed()),
             (log.file.clone(), wal.slice(..usize::try_from(log.end)?)),
         ];
-        Ok(Self {
-            cluster,
-            template,
-            log,
-        })
+        Ok(Self { cluster, template, log })
     }
 
     pub(crate) fn cluster(&self) -> &Cluster {
@@ -130,11 +124,7 @@ impl Injector {
             std::fs::write(path, bytes)?;
         }
         let mut log = self.log.clone();
-        log.append(
-            requests
-                .iter()
-                .map(|request| request.encode_to_vec().into()),
-        )?;
+        log.append(requests.iter().map(|request| request.encode_to_vec().into()))?;
         self.cluster.spawn(0)?;
         let last = log.last() + STARTUP_ENTRIES;
         let crash = self.wait_applied(last).await?;
@@ -159,10 +149,7 @@ impl Injector {
             let Ok(gauges) = Gauges::of(&self.cluster, 0).await else {
                 continue;
             };
-            ensure!(
-                gauges.applied <= index,
-                "more entries than expected: {gauges:?}"
-            );
+            ensure!(gauges.applied <= index, "more entries than expected: {gauges:?}");
             if gauges.applied == index {
                 return Ok(None);
             }

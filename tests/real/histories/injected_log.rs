@@ -23,10 +23,7 @@ pub(crate) struct Made {
 }
 
 pub(crate) fn style(full_version: &str, seed: u64) -> Style {
-    let minor = full_version
-        .split('.')
-        .nth(1)
-        .and_then(|minor| minor.parse().ok());
+    let minor = full_version.split('.').nth(1).and_then(|minor| minor.parse().ok());
     Style {
         minor: minor.unwrap_or(0),
         is_raw: true,
@@ -46,11 +43,7 @@ pub(crate) fn make(injector: &Injector, seed: u64, length: usize) -> Result<Made
     let mut generator = Generator::new(seed, style(full_version, seed));
     let mut resolver = LogResolver::new(full_version, View::Voters(3), LEASE_TTL_MIN)?;
     resolver.feed_all(injector.head())?;
-    let mut made = Made {
-        requests: prelude(),
-        poison: 0,
-        undecided: Vec::new(),
-    };
+    let mut made = Made { requests: prelude(), poison: 0, undecided: Vec::new() };
     for (id, request) in (1..).zip(&made.requests) {
         let fed = resolver.feed(&committed(&resolver, &with_id(request, id)))?;
         anyhow::ensure!(matches!(fed, FeedResult::Taken(_)), "{request:?}: {fed:?}");
@@ -62,22 +55,15 @@ pub(crate) fn make(injector: &Injector, seed: u64, length: usize) -> Result<Made
     while made.requests.len() < length {
         id += 1;
         let position = resolver.state().position();
-        generator.seen = Seen {
-            revision: position.revision.0,
-            compact: position.compact_revision.0,
-        };
+        generator.seen =
+            Seen { revision: position.revision.0, compact: position.compact_revision.0 };
         let mut request = generator.request();
-        request.header = Some(header(
-            &mut generator,
-            resolver.state().auth().revision(),
-            id,
-        ));
+        request.header = Some(header(&mut generator, resolver.state().auth().revision(), id));
         let before = resolver.clone();
         match resolver.feed(&committed(&resolver, &request))? {
             // The result depends on timing, so drop the entry and roll back.
             FeedResult::Taken(resolved) if is_timing_dependent(&resolved) => {
-                made.undecided
-                    .push("a former record of the requester".to_owned());
+                made.undecided.push("a former record of the requester".to_owned());
                 resolver = before;
             }
             FeedResult::Taken(_) => made.requests.push(request),
@@ -103,14 +89,8 @@ fn is_timing_dependent(resolved: &Resolved) -> bool {
 }
 
 pub(crate) fn with_id(request: &Request, id: u64) -> Request {
-    let header = RequestHeader {
-        id,
-        ..request.header.clone().unwrap_or_default()
-    };
-    Request {
-        header: Some(header),
-        ..request.clone()
-    }
+    let header = RequestHeader { id, ..request.header.clone().unwrap_or_default() };
+    Request { header: Some(header), ..request.clone() }
 }
 
 /// The initial users and roles, without which most requests would have no effect.
@@ -134,33 +114,22 @@ pub(crate) fn prelude() -> Vec<Request> {
     }
     for name in ["r", "s"] {
         add(&|request| {
-            request.auth_role_add = Some(AuthRoleAddRequest {
-                name: name.to_owned(),
-            });
+            request.auth_role_add = Some(AuthRoleAddRequest { name: name.to_owned() });
         });
     }
     for (user, role) in [("root", "root"), ("u", "r"), ("v", "s")] {
         add(&|request| {
-            request.auth_user_grant_role = Some(AuthUserGrantRoleRequest {
-                user: user.to_owned(),
-                role: role.to_owned(),
-            });
+            request.auth_user_grant_role =
+                Some(AuthUserGrantRoleRequest { user: user.to_owned(), role: role.to_owned() });
         });
     }
-    for (role, perm_type, key, range_end) in [
-        ("r", 2, "a", "d"),
-        ("r", 0, "d", "\0"),
-        ("s", 2, "c", "\0"),
-        ("s", 1, "a", ""),
-    ] {
+    for (role, perm_type, key, range_end) in
+        [("r", 2, "a", "d"), ("r", 0, "d", "\0"), ("s", 2, "c", "\0"), ("s", 1, "a", "")]
+    {
         add(&|request| {
             request.auth_role_grant_permission = Some(AuthRoleGrantPermissionRequest {
                 name: role.to_owned(),
-                perm: Some(Permission {
-                    perm_type,
-                    key: key.into(),
-                    range_end: range_end.into(),
-                }),
+                perm: Some(Permission { perm_type, key: key.into(), range_end: range_end.into() }),
             });
         });
     }
@@ -185,11 +154,7 @@ fn header(generator: &mut Generator, auth_revision: u64, id: u64) -> RequestHead
         95..97 => 1,
         _ => auth_revision + 2,
     };
-    RequestHeader {
-        id,
-        username: username.to_owned(),
-        auth_revision,
-    }
+    RequestHeader { id, username: username.to_owned(), auth_revision }
 }
 
 /// Injects a log and returns the discrepancies. There are none if the member matches the resolved
@@ -201,9 +166,7 @@ pub(crate) async fn check(
     let full_version = injector.full_version()?.to_owned();
     let mut resolver = LogResolver::new(&full_version, View::Voters(3), LEASE_TTL_MIN)?;
     let outcome = injector.apply(requests).await?;
-    resolver
-        .feed_all(injector.head())
-        .context("the head is not understood")?;
+    resolver.feed_all(injector.head()).context("the head is not understood")?;
     for (at, request) in requests.iter().enumerate() {
         let problem = match resolver.feed(&committed(&resolver, request))? {
             FeedResult::Taken(resolved) if is_timing_dependent(&resolved) => {
@@ -241,8 +204,7 @@ pub(crate) fn show(request: &Request) -> String {
     let parts = whole.split(", ");
     let is_set = |part: &&str| !part.trim_end_matches([' ', '}']).ends_with(": None");
     let set: Vec<&str> = parts.filter(is_set).collect();
-    set.join(", ")
-        .replace("InternalRaftRequest { header: Some(RequestHeader ", "")
+    set.join(", ").replace("InternalRaftRequest { header: Some(RequestHeader ", "")
 }
 
 /// Prints each entry with its resolved outcome.

@@ -30,10 +30,7 @@ async fn an_entry_above_64_mib_reaches_the_standby() -> Result<()> {
     let cluster = || Cluster::builder(Version::V3_6).extra_args(large);
     // The entry also exceeds the receive buffer.
     let options = ["--standby-timeout=30s", "--receive-bytes-max=33554432"];
-    let pair = Pair::builder(cluster(), cluster())
-        .args(options)
-        .start()
-        .await?;
+    let pair = Pair::builder(cluster(), cluster()).args(options).start().await?;
     let installed = pair.syncer.installations()?;
     // This client does not have the harness's timeout.
     let mut kv = Client::connect(pair.primary.client_endpoints(), None).await?;
@@ -50,9 +47,6 @@ async fn an_entry_above_64_mib_reaches_the_standby() -> Result<()> {
         Ok(())
     })
     .await?;
-    ensure!(
-        pair.syncer.installations()? == installed,
-        "the value arrived in a snapshot"
-    );
+    ensure!(pair.syncer.installations()? == installed, "the value arrived in a snapshot");
     Ok(())
 }

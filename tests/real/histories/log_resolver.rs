@@ -183,8 +183,7 @@ impl LogResolver {
     pub(crate) fn feed(&mut self, committed: &Committed) -> Result<FeedResult> {
         let entry = entry::decode(committed)?;
         if let View::Member(id) = self.view {
-            self.state
-                .set_voters(if is_by(&entry.header, id) { 1 } else { 3 });
+            self.state.set_voters(if is_by(&entry.header, id) { 1 } else { 3 });
         }
         let before = self.state.position();
         let mut values = Values::default();
@@ -231,18 +230,11 @@ impl LogResolver {
         let step = revision - before.revision.0;
         ensure!((0..=1).contains(&step), "{entry:?} made {step} revisions");
         let Change { puts, deletes, .. } = &resolved.change;
-        ensure!(
-            step == 1 || !resolved.change.has_keys(),
-            "{entry:?} changed keys at no revision"
-        );
+        ensure!(step == 1 || !resolved.change.has_keys(), "{entry:?} changed keys at no revision");
         let mut touched = BTreeMap::new();
         for range in deletes.iter() {
-            let gone: Vec<Bytes> = self
-                .values
-                .keys()
-                .filter(|key| range.contains(key))
-                .cloned()
-                .collect();
+            let gone: Vec<Bytes> =
+                self.values.keys().filter(|key| range.contains(key)).cloned().collect();
             ensure!(!gone.is_empty(), "{entry:?} deletes nothing");
             for key in gone {
                 self.values.remove(&key);
@@ -264,10 +256,7 @@ impl LogResolver {
                 lease: meta.lease.0,
                 value: value.clone(),
             };
-            ensure!(
-                touched.insert(key.clone(), Some(kv)).is_none(),
-                "{entry:?}: twice"
-            );
+            ensure!(touched.insert(key.clone(), Some(kv)).is_none(), "{entry:?}: twice");
         }
         if step == 1 {
             self.history.insert(revision, touched);

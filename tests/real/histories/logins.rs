@@ -38,11 +38,7 @@ async fn fits(endpoints: &[String], name: &str, password: &str) -> Result<Option
         ..Request::default()
     };
     let started = Instant::now();
-    for member in endpoints
-        .iter()
-        .cycle()
-        .take_while(|_| started.elapsed() < PATIENCE)
-    {
+    for member in endpoints.iter().cycle().take_while(|_| started.elapsed() < PATIENCE) {
         match Connection::to(member.clone())?.send(&request, None).await? {
             Response::Done(_) => return Ok(Some(true)),
             Response::Refused(why) if why.contains("not enabled") => return Ok(None),

@@ -63,18 +63,12 @@ impl HistoryCheck {
             let again = self.is_3_4() && *restarted && self.restarted.len() > 1;
             let depends_on_timing = tally.disagreements.contains_key("FormerRecord");
             if (again || depends_on_timing) && !found.is_empty() {
-                let what = if again {
-                    "3.4 after a start"
-                } else {
-                    "depends on timing"
-                };
+                let what = if again { "3.4 after a start" } else { "depends on timing" };
                 let count = report.tally.disagreements.entry(what.to_owned());
                 *count.or_default() += 1;
             } else {
                 let found = found.into_iter();
-                report
-                    .found
-                    .extend(found.map(|line| format!("member {member}: {line}")));
+                report.found.extend(found.map(|line| format!("member {member}: {line}")));
             }
             if member == 0 {
                 report.tally.add(&tally);
@@ -88,9 +82,7 @@ impl HistoryCheck {
     }
 
     fn last_version(&self) -> &str {
-        self.switches
-            .last()
-            .map_or("", |(_, full_version)| full_version)
+        self.switches.last().map_or("", |(_, full_version)| full_version)
     }
 
     fn is_3_4(&self) -> bool {
@@ -106,11 +98,8 @@ impl HistoryCheck {
         log: &Log,
         contents: &MemberContents,
     ) -> Result<(Vec<String>, Tally)> {
-        let upto = if self.is_3_4() {
-            self.applied..=log.last()
-        } else {
-            contents.index..=contents.index
-        };
+        let upto =
+            if self.is_3_4() { self.applied..=log.last() } else { contents.index..=contents.index };
         let (_, first) = self.switches.first().context("no version")?;
         let mut resolver = LogResolver::new(first, view, LEASE_TTL_MIN)?;
         let mut nearest = None;

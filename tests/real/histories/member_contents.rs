@@ -23,13 +23,7 @@ pub(crate) struct Kv {
 
 impl std::fmt::Debug for Kv {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Self {
-            created,
-            modified,
-            version,
-            lease,
-            value,
-        } = self;
+        let Self { created, modified, version, lease, value } = self;
         let value = &value[..value.len().min(40)];
         write!(
             f,
@@ -159,9 +153,7 @@ impl MemberContents {
         contents.read_keys(&database)?;
         for (_, lease) in database.bucket("lease")? {
             let lease = StoredLease::decode(lease)?;
-            contents
-                .leases
-                .insert(lease.id, (lease.ttl, lease.remaining));
+            contents.leases.insert(lease.id, (lease.ttl, lease.remaining));
         }
         contents.attach();
         contents.read_auth(&database)?;
@@ -225,8 +217,7 @@ impl MemberContents {
         for (name, role) in database.bucket("authRoles")? {
             let permissions = StoredRole::decode(role)?.permissions.into_iter();
             let permissions = permissions.map(|one| (one.kind, one.key, one.range_end));
-            self.roles
-                .insert(String::from_utf8(name.to_vec())?, permissions.collect());
+            self.roles.insert(String::from_utf8(name.to_vec())?, permissions.collect());
         }
         Ok(())
     }
@@ -251,22 +242,13 @@ impl MemberContents {
             compact: state.position().compact_revision.0,
             enabled: state.auth().is_enabled(),
             auth_revision: state.auth().revision(),
-            alarms: state
-                .alarms()
-                .raised()
-                .map(|(m, kind)| (m.0, kind))
-                .collect(),
+            alarms: state.alarms().raised().map(|(m, kind)| (m.0, kind)).collect(),
             history: history.clone(),
             ..Self::default()
         };
         for (key, meta) in state.keys() {
-            let value = values
-                .get(key)
-                .with_context(|| format!("no value of {key:?}"))?;
-            ensure!(
-                state.digest_key().digest(value) == meta.digest,
-                "the digest of {key:?}"
-            );
+            let value = values.get(key).with_context(|| format!("no value of {key:?}"))?;
+            ensure!(state.digest_key().digest(value) == meta.digest, "the digest of {key:?}");
             let kv = Kv {
                 created: meta.created.0,
                 modified: meta.modified.0,
@@ -278,9 +260,7 @@ impl MemberContents {
         }
         ensure!(contents.keys.len() == values.len(), "more values than keys");
         for (id, lease) in state.leases() {
-            contents
-                .leases
-                .insert(id.0, (lease.ttl(), lease.remaining()));
+            contents.leases.insert(id.0, (lease.ttl(), lease.remaining()));
             let keys: BTreeSet<Bytes> = lease.keys().map(Bytes::copy_from_slice).collect();
             if !keys.is_empty() {
                 contents.attached.insert(id.0, keys);
@@ -303,10 +283,7 @@ impl MemberContents {
             let permissions = role.permissions().iter();
             let permissions = permissions.map(|p| (p.kind, p.key.clone(), p.range_end.clone()));
             contents.roles.insert(name.clone(), permissions.collect());
-            let unordered = role
-                .unordered()
-                .iter()
-                .map(|key| (name.clone(), key.clone()));
+            let unordered = role.unordered().iter().map(|key| (name.clone(), key.clone()));
             contents.unordered.extend(unordered);
         }
         Ok(contents)

@@ -29,9 +29,7 @@ impl Gauges {
             let mut lines = response.body.lines();
             let number = lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
             let number: f64 = number.with_context(|| format!("no {name}"))?.parse()?;
-            format!("{number}")
-                .parse()
-                .with_context(|| format!("{name} is {number}"))
+            format!("{number}").parse().with_context(|| format!("{name} is {number}"))
         };
         Ok(Self {
             has_leader: gauge("etcd_server_has_leader")? == 1,
@@ -50,18 +48,10 @@ impl Gauges {
     pub(crate) async fn caught_up(cluster: &Cluster, member: usize) -> Result<Self> {
         // A linearizable read adds no entry, and etcd checks permissions only after its read index.
         let connection = Connection::to(cluster.client_endpoints()[member].clone())?;
-        let read = connection
-            .send(&range("any", 0).into_request(), None)
-            .await?;
-        ensure!(
-            !matches!(read, Response::Unknown),
-            "member {member} serves no read"
-        );
+        let read = connection.send(&range("any", 0).into_request(), None).await?;
+        ensure!(!matches!(read, Response::Unknown), "member {member} serves no read");
         let gauges = Self::of(cluster, member).await?;
-        ensure!(
-            gauges.has_leader && gauges.applied >= gauges.committed,
-            "{gauges:?}"
-        );
+        ensure!(gauges.has_leader && gauges.applied >= gauges.committed, "{gauges:?}");
         Ok(gauges)
     }
 }

@@ -35,10 +35,7 @@ async fn raw_logs(version: Version, short: u64) -> Result<()> {
         }
         let (found, tally) = injected_log::check(&mut injector, &made.requests).await?;
         if !found.is_empty() {
-            println!(
-                "etcd {version}, log with seed {seed}:\n{}",
-                found.join("\n")
-            );
+            println!("etcd {version}, log with seed {seed}:\n{}", found.join("\n"));
             return cut(&mut injector, seed, &made.requests).await;
         }
         total.add(&tally);
@@ -67,10 +64,7 @@ async fn cut(injector: &mut Injector, seed: u64, requests: &[Request]) -> Result
     println!("cut to {} entries:\n{}", short.len(), shown.join("\n"));
     let path = failure_path(injector.full_version()?, &format!("{seed}-cut"));
     if let Outcome::Applied { log, contents } = injector.apply(&short).await? {
-        let about = format!(
-            "Log of etcd {}, cut from seed {seed}.",
-            injector.full_version()?
-        );
+        let about = format!("Log of etcd {}, cut from seed {seed}.", injector.full_version()?);
         Fixture::new(3, LEASE_TTL_MIN, &log, &contents).write(&path, &about)?;
         println!("kept in {}", path.display());
     }
@@ -87,20 +81,11 @@ async fn minimize_history(version: Version, seed: u64, log: &[Committed]) -> Res
         .filter(|request| request.header.is_some() && request.cluster_member_attr_set.is_none())
         .collect();
     let mut injector = Injector::start(version).await?;
-    if injected_log::check(&mut injector, &requests)
-        .await?
-        .0
-        .is_empty()
-    {
-        return Ok(vec![
-            "a single member does not reproduce the failure".to_owned(),
-        ]);
+    if injected_log::check(&mut injector, &requests).await?.0.is_empty() {
+        return Ok(vec!["a single member does not reproduce the failure".to_owned()]);
     }
     let shown = cut(&mut injector, seed, &requests).await;
-    Ok(vec![shown.map_or_else(
-        |error| format!("{error:#}"),
-        |()| String::new(),
-    )])
+    Ok(vec![shown.map_or_else(|error| format!("{error:#}"), |()| String::new())])
 }
 
 async fn histories(what: &str, short: u64, plan: impl Fn(u64, usize) -> Plan) -> Result<()> {
@@ -120,10 +105,7 @@ async fn histories(what: &str, short: u64, plan: impl Fn(u64, usize) -> Plan) ->
         total.add(&report.tally);
         if !report.found.is_empty() {
             let path = failure_path(&report.full_version, &seed.to_string());
-            let about = format!(
-                "Log of etcd {}, history with seed {seed}.",
-                report.full_version
-            );
+            let about = format!("Log of etcd {}, history with seed {seed}.", report.full_version);
             let contents = &report.databases[0];
             Fixture::new(plan.members, LEASE_TTL_MIN, &report.log, contents)
                 .write(&path, &about)?;
@@ -160,12 +142,7 @@ fn show(total: &Tally) {
     for ((kind, outcome), count) in &total.entries {
         println!("  {count:>8} {kind}: {outcome}");
     }
-    let Tally {
-        disagreements,
-        reads,
-        halts,
-        ..
-    } = total;
+    let Tally { disagreements, reads, halts, .. } = total;
     println!("  values read for {reads} entries; members may differ: {disagreements:?}");
     println!("  halts: {halts:?}");
 }

@@ -27,10 +27,7 @@ async fn pairs(version: Version, plan: fn(Version, u64, usize) -> PairPlan) -> R
             pair.standby_kills = 0;
         }
         println!("{pair:?}");
-        let outcome = match Box::pin(pair.run())
-            .await
-            .with_context(|| format!("seed {seed}"))
-        {
+        let outcome = match Box::pin(pair.run()).await.with_context(|| format!("seed {seed}")) {
             Ok(outcome) => outcome,
             Err(error) => {
                 println!("{error:#}");
@@ -54,10 +51,7 @@ async fn pairs(version: Version, plan: fn(Version, u64, usize) -> PairPlan) -> R
         let found: Vec<&String> = outcome.found.iter().chain(&report.found).collect();
         if !found.is_empty() {
             let path = failure_path(&report.full_version, &format!("{seed}-pair"));
-            let about = format!(
-                "Log of etcd {}, history with seed {seed}.",
-                report.full_version
-            );
+            let about = format!("Log of etcd {}, history with seed {seed}.", report.full_version);
             let log = &report.log;
             let contents = &report.databases[0];
             Fixture::new(pair.history.members, LEASE_TTL_MIN, log, contents)

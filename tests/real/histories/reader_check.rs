@@ -36,11 +36,7 @@ pub(crate) fn differences(
         ));
     }
     if wal.commit().0 != log.commit {
-        found.push(format!(
-            "etcd-syncer reads commit {}, not {}",
-            wal.commit(),
-            log.commit
-        ));
+        found.push(format!("etcd-syncer reads commit {}, not {}", wal.commit(), log.commit));
     }
     let file = DbFile::open(&dir.join("member/snap/db"))?;
     let contents = snapshot::read(&file)?;
@@ -53,19 +49,11 @@ pub(crate) fn differences(
     let digests = snapshot::digests(&file, &contents.keys, &settings.digest_key)?;
     let state = contents.primary_state(settings, |place, _| digests[place]);
     let values: BTreeMap<Bytes, Bytes> = resolver.values().clone();
-    ensure!(
-        values.len() == contents.keys.len(),
-        "keys of the database: {}",
-        contents.keys.len()
-    );
+    ensure!(values.len() == contents.keys.len(), "keys of the database: {}", contents.keys.len());
     let mut read = MemberContents::of_state(&state, &values, &BTreeMap::new())?;
     read.history.clone_from(&resolver.contents()?.history);
     let differences = compare::differences(resolver, &read)?;
-    found.extend(
-        differences
-            .into_iter()
-            .map(|line| format!("etcd-syncer's reader: {line}")),
-    );
+    found.extend(differences.into_iter().map(|line| format!("etcd-syncer's reader: {line}")));
     // The database only reveals re-puts above the compact revision.
     let compact = resolver.state().position().compact_revision;
     let reputs = |of: &etcd_syncer_model::pipeline::resolve::PrimaryState| -> Vec<_> {

@@ -21,31 +21,19 @@ fn every_recorded_log_is_resolved_as_etcd_applied_it() -> Result<()> {
         if path.extension().is_none_or(|ending| ending != "txt") {
             continue;
         }
-        let name = path
-            .file_stem()
-            .and_then(|name| name.to_str())
-            .context("a name")?;
+        let name = path.file_stem().and_then(|name| name.to_str()).context("a name")?;
         let full_version = name.split('-').next().unwrap_or(name);
         let fixture = Fixture::read(&path).with_context(|| name.to_owned())?;
         ensure!(!fixture.log.is_empty(), "{name} has no entries");
         if let Some((_, other)) = name.split_once("-unlike-") {
             let found = fixture.clone().check(other)?;
-            ensure!(
-                !found.is_empty(),
-                "{name} has the same result under the other version"
-            );
+            ensure!(!found.is_empty(), "{name} has the same result under the other version");
         }
-        let found = fixture
-            .check(full_version)
-            .with_context(|| name.to_owned())?;
+        let found = fixture.check(full_version).with_context(|| name.to_owned())?;
         wrong.extend(found.into_iter().map(|line| format!("{name}: {line}")));
         count += 1;
     }
     ensure!(wrong.is_empty(), "{}", wrong.join("\n"));
-    ensure!(
-        count >= 4,
-        "only {count} logs in {}",
-        fixtures_dir().display()
-    );
+    ensure!(count >= 4, "only {count} logs in {}", fixtures_dir().display());
     Ok(())
 }

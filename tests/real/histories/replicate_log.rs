@@ -57,9 +57,7 @@ pub(crate) async fn differences(
     wait_replicated(&mut syncer, last, false).await?;
     syncer.respawn()?;
     // The status shows users only once the new process has reconciled them.
-    let has_users = requests
-        .iter()
-        .any(|request| request.auth_user_add.is_some());
+    let has_users = requests.iter().any(|request| request.auth_user_add.is_some());
     let status = wait_replicated(&mut syncer, last, has_users).await?;
     syncer.terminate()?;
     syncer.wait_exit(PATIENCE).await?;
@@ -76,14 +74,10 @@ pub(crate) async fn differences(
         let reported = AuthReport::of(&status)?;
         let own_hashes = from == Version::V3_4;
         let ours = resolver.expected_standby(&log)?;
-        found.extend(standby_check::differences(
-            &ours, &theirs, &reported, own_hashes,
-        ));
+        found.extend(standby_check::differences(&ours, &theirs, &reported, own_hashes));
         for (name, user) in resolver.state().auth().users() {
             if user.password.is_empty_plaintext() && !reported.not_carried.contains_key(name) {
-                found.push(format!(
-                    "user {name} has an empty password, which is not reported"
-                ));
+                found.push(format!("user {name} has an empty password, which is not reported"));
             }
         }
     }
@@ -100,9 +94,7 @@ pub(crate) async fn minimize(
 ) -> Result<Vec<String>> {
     let whole = requests(log);
     if differences(from, to, &whole).await?.0.is_empty() {
-        return Ok(vec![
-            "a single member does not reproduce the failure".to_owned(),
-        ]);
+        return Ok(vec!["a single member does not reproduce the failure".to_owned()]);
     }
     let started = Instant::now();
     let short = shrink(&whole, async |some| {

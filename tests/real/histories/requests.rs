@@ -12,10 +12,7 @@ pub(crate) const OPEN: &str = "\0";
 
 macro_rules! request {
     ($field:ident, $message:expr) => {
-        Request {
-            $field: Some($message),
-            ..Request::default()
-        }
+        Request { $field: Some($message), ..Request::default() }
     };
 }
 
@@ -24,55 +21,31 @@ fn bytes(text: &str) -> Bytes {
 }
 
 pub(crate) fn put(key: &str, value: &str) -> etcdpb::PutRequest {
-    etcdpb::PutRequest {
-        key: bytes(key),
-        value: bytes(value),
-        ..Default::default()
-    }
+    etcdpb::PutRequest { key: bytes(key), value: bytes(value), ..Default::default() }
 }
 
 pub(crate) fn leased(key: &str, lease: i64) -> etcdpb::PutRequest {
-    etcdpb::PutRequest {
-        lease,
-        ..put(key, "leased")
-    }
+    etcdpb::PutRequest { lease, ..put(key, "leased") }
 }
 
 pub(crate) fn same_value(key: &str) -> etcdpb::PutRequest {
-    etcdpb::PutRequest {
-        ignore_value: true,
-        ..put(key, "")
-    }
+    etcdpb::PutRequest { ignore_value: true, ..put(key, "") }
 }
 
 pub(crate) fn same_lease(key: &str) -> etcdpb::PutRequest {
-    etcdpb::PutRequest {
-        ignore_lease: true,
-        ..put(key, "other")
-    }
+    etcdpb::PutRequest { ignore_lease: true, ..put(key, "other") }
 }
 
 pub(crate) fn with_prev(put: etcdpb::PutRequest) -> etcdpb::PutRequest {
-    etcdpb::PutRequest {
-        prev_kv: true,
-        ..put
-    }
+    etcdpb::PutRequest { prev_kv: true, ..put }
 }
 
 pub(crate) fn delete(key: &str, end: &str) -> etcdpb::DeleteRangeRequest {
-    etcdpb::DeleteRangeRequest {
-        key: bytes(key),
-        range_end: bytes(end),
-        prev_kv: false,
-    }
+    etcdpb::DeleteRangeRequest { key: bytes(key), range_end: bytes(end), prev_kv: false }
 }
 
 pub(crate) fn range(key: &str, revision: i64) -> etcdpb::RangeRequest {
-    etcdpb::RangeRequest {
-        key: bytes(key),
-        revision,
-        ..Default::default()
-    }
+    etcdpb::RangeRequest { key: bytes(key), revision, ..Default::default() }
 }
 
 pub(crate) fn txn(
@@ -80,11 +53,7 @@ pub(crate) fn txn(
     success: Vec<RequestOp>,
     failure: Vec<RequestOp>,
 ) -> etcdpb::TxnRequest {
-    etcdpb::TxnRequest {
-        compare,
-        success,
-        failure,
-    }
+    etcdpb::TxnRequest { compare, success, failure }
 }
 
 /// A transaction without compares.
@@ -122,9 +91,7 @@ macro_rules! impl_into_request {
     ($message:ident, $variant:ident, $field:ident) => {
         impl IntoRequest for etcdpb::$message {
             fn op(self) -> RequestOp {
-                RequestOp {
-                    request: Some(Inner::$variant(self)),
-                }
+                RequestOp { request: Some(Inner::$variant(self)) }
             }
 
             fn into_request(self) -> Request {
@@ -154,22 +121,12 @@ pub(crate) fn revoke(id: i64) -> Request {
 
 pub(crate) fn checkpoint(id: i64, remaining_ttl: i64) -> Request {
     let checkpoints = vec![etcdpb::LeaseCheckpoint { id, remaining_ttl }];
-    request!(
-        lease_checkpoint,
-        etcdpb::LeaseCheckpointRequest { checkpoints }
-    )
+    request!(lease_checkpoint, etcdpb::LeaseCheckpointRequest { checkpoints })
 }
 
 /// Actions: 0 GET, 1 ACTIVATE, 2 DEACTIVATE. Types: 1 NOSPACE, 2 CORRUPT.
 pub(crate) fn alarm(action: i32, member_id: u64, alarm: i32) -> Request {
-    request!(
-        alarm,
-        etcdpb::AlarmRequest {
-            action,
-            member_id,
-            alarm
-        }
-    )
+    request!(alarm, etcdpb::AlarmRequest { action, member_id, alarm })
 }
 
 pub(crate) fn enable() -> Request {
@@ -193,21 +150,11 @@ pub(crate) fn role_list() -> Request {
 }
 
 pub(crate) fn user_get(name: &str) -> Request {
-    request!(
-        auth_user_get,
-        etcdpb::AuthUserGetRequest {
-            name: name.to_owned()
-        }
-    )
+    request!(auth_user_get, etcdpb::AuthUserGetRequest { name: name.to_owned() })
 }
 
 pub(crate) fn role_get(role: &str) -> Request {
-    request!(
-        auth_role_get,
-        etcdpb::AuthRoleGetRequest {
-            role: role.to_owned()
-        }
-    )
+    request!(auth_role_get, etcdpb::AuthRoleGetRequest { role: role.to_owned() })
 }
 
 pub(crate) fn user_add(name: &str, password: &str) -> Request {
@@ -224,12 +171,7 @@ pub(crate) fn user_add(name: &str, password: &str) -> Request {
 }
 
 pub(crate) fn user_delete(name: &str) -> Request {
-    request!(
-        auth_user_delete,
-        etcdpb::AuthUserDeleteRequest {
-            name: name.to_owned()
-        }
-    )
+    request!(auth_user_delete, etcdpb::AuthUserDeleteRequest { name: name.to_owned() })
 }
 
 pub(crate) fn password(name: &str, password: &str, hashed: &str) -> Request {
@@ -246,52 +188,29 @@ pub(crate) fn password(name: &str, password: &str, hashed: &str) -> Request {
 pub(crate) fn give_role(user: &str, role: &str) -> Request {
     let user = user.to_owned();
     let role = role.to_owned();
-    request!(
-        auth_user_grant_role,
-        etcdpb::AuthUserGrantRoleRequest { user, role }
-    )
+    request!(auth_user_grant_role, etcdpb::AuthUserGrantRoleRequest { user, role })
 }
 
 pub(crate) fn take_role(name: &str, role: &str) -> Request {
     let name = name.to_owned();
     let role = role.to_owned();
-    request!(
-        auth_user_revoke_role,
-        etcdpb::AuthUserRevokeRoleRequest { name, role }
-    )
+    request!(auth_user_revoke_role, etcdpb::AuthUserRevokeRoleRequest { name, role })
 }
 
 pub(crate) fn role_add(name: &str) -> Request {
-    request!(
-        auth_role_add,
-        etcdpb::AuthRoleAddRequest {
-            name: name.to_owned()
-        }
-    )
+    request!(auth_role_add, etcdpb::AuthRoleAddRequest { name: name.to_owned() })
 }
 
 pub(crate) fn role_delete(role: &str) -> Request {
-    request!(
-        auth_role_delete,
-        etcdpb::AuthRoleDeleteRequest {
-            role: role.to_owned()
-        }
-    )
+    request!(auth_role_delete, etcdpb::AuthRoleDeleteRequest { role: role.to_owned() })
 }
 
 /// Types: 0 READ, 1 WRITE, 2 READWRITE.
 pub(crate) fn permit(role: &str, perm_type: i32, key: &str, end: &str) -> Request {
-    let perm = etcdpb::Permission {
-        perm_type,
-        key: bytes(key),
-        range_end: bytes(end),
-    };
+    let perm = etcdpb::Permission { perm_type, key: bytes(key), range_end: bytes(end) };
     let name = role.to_owned();
     let perm = Some(perm);
-    request!(
-        auth_role_grant_permission,
-        etcdpb::AuthRoleGrantPermissionRequest { name, perm }
-    )
+    request!(auth_role_grant_permission, etcdpb::AuthRoleGrantPermissionRequest { name, perm })
 }
 
 pub(crate) fn forbid(role: &str, key: &str, end: &str) -> Request {

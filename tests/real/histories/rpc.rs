@@ -72,12 +72,7 @@ impl Connection {
 }
 
 fn is_certain(status: &Status) -> bool {
-    let doubtful = [
-        Code::Unavailable,
-        Code::Unknown,
-        Code::DeadlineExceeded,
-        Code::Cancelled,
-    ];
+    let doubtful = [Code::Unavailable, Code::Unknown, Code::DeadlineExceeded, Code::Cancelled];
     // This error has no gRPC code of its own.
     if status.message().contains("no password user") {
         return true;
@@ -110,27 +105,15 @@ fn call(request: &Request) -> Result<(&'static str, Bytes)> {
         of("/etcdserverpb.Auth/UserGet", &r.auth_user_get),
         of("/etcdserverpb.Auth/UserList", &r.auth_user_list),
         of("/etcdserverpb.Auth/UserDelete", &r.auth_user_delete),
-        of(
-            "/etcdserverpb.Auth/UserChangePassword",
-            &r.auth_user_change_password,
-        ),
+        of("/etcdserverpb.Auth/UserChangePassword", &r.auth_user_change_password),
         of("/etcdserverpb.Auth/UserGrantRole", &r.auth_user_grant_role),
-        of(
-            "/etcdserverpb.Auth/UserRevokeRole",
-            &r.auth_user_revoke_role,
-        ),
+        of("/etcdserverpb.Auth/UserRevokeRole", &r.auth_user_revoke_role),
         of("/etcdserverpb.Auth/RoleAdd", &r.auth_role_add),
         of("/etcdserverpb.Auth/RoleGet", &r.auth_role_get),
         of("/etcdserverpb.Auth/RoleList", &r.auth_role_list),
         of("/etcdserverpb.Auth/RoleDelete", &r.auth_role_delete),
-        of(
-            "/etcdserverpb.Auth/RoleGrantPermission",
-            &r.auth_role_grant_permission,
-        ),
-        of(
-            "/etcdserverpb.Auth/RoleRevokePermission",
-            &r.auth_role_revoke_permission,
-        ),
+        of("/etcdserverpb.Auth/RoleGrantPermission", &r.auth_role_grant_permission),
+        of("/etcdserverpb.Auth/RoleRevokePermission", &r.auth_role_revoke_permission),
     ]
     .into_iter()
     .flatten()

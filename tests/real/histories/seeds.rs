@@ -19,11 +19,7 @@ impl Budget {
     /// `ETCD_SYNCER_TEST_MINUTES` yields seeds from a random start until the time is up.
     pub(crate) fn new(short: u64) -> Self {
         if let Some(seed) = setting("SEED") {
-            return Self {
-                next: seed,
-                left: Some(setting("COUNT").unwrap_or(1)),
-                until: None,
-            };
+            return Self { next: seed, left: Some(setting("COUNT").unwrap_or(1)), until: None };
         }
         if let Some(minutes) = setting("MINUTES") {
             let share = Duration::from_secs(minutes * 60) / SHARES;
@@ -33,11 +29,7 @@ impl Budget {
                 until: Some(Instant::now() + share),
             };
         }
-        Self {
-            next: 1,
-            left: Some(short),
-            until: None,
-        }
+        Self { next: 1, left: Some(short), until: None }
     }
 }
 

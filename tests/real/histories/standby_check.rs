@@ -68,11 +68,7 @@ pub(crate) fn differences(
         found.push(format!("leases on the standby: {:?}", standby.leases));
     }
     each(&mut found, "user", &users(primary), &users(standby));
-    for (name, user) in primary
-        .users
-        .iter()
-        .filter(|(name, _)| *name != SYNCER_USER)
-    {
+    for (name, user) in primary.users.iter().filter(|(name, _)| *name != SYNCER_USER) {
         let there = standby.users.get(name);
         let is_replicated = !reported.not_carried.contains_key(name);
         if let (true, Some(there)) = (is_replicated, there) {
@@ -87,10 +83,7 @@ pub(crate) fn differences(
     let b = roles(standby, None);
     each(&mut found, "role", &a, &b);
     if primary.enabled != standby.enabled {
-        found.push(format!(
-            "auth: primary {}, standby {}",
-            primary.enabled, standby.enabled
-        ));
+        found.push(format!("auth: primary {}, standby {}", primary.enabled, standby.enabled));
     }
     if !standby.alarms.is_empty() {
         found.push(format!("alarms on the standby: {:?}", standby.alarms));
@@ -139,13 +132,7 @@ fn known(found: &mut Vec<String>, primary: &MemberContents, standby: &Content) {
         (*id, (ttl, keys.map(|key| &key[..]).collect::<Vec<_>>()))
     });
     let ours = state.leases().map(|(id, lease)| {
-        (
-            id.0,
-            (
-                lease.ttl().max(DEFAULT_LEASE_TTL_MIN),
-                lease.keys().collect(),
-            ),
-        )
+        (id.0, (lease.ttl().max(DEFAULT_LEASE_TTL_MIN), lease.keys().collect()))
     });
     each(found, "known lease", &theirs.collect(), &ours.collect());
 }
@@ -206,13 +193,8 @@ pub(crate) fn check_each_revision(
 
 /// Each user's roles and `no_password` option.
 fn users(contents: &MemberContents) -> BTreeMap<String, (Vec<String>, bool)> {
-    let users = contents
-        .users
-        .iter()
-        .filter(|(name, _)| *name != SYNCER_USER);
-    users
-        .map(|(name, user)| (name.clone(), (user.roles.clone(), user.no_password)))
-        .collect()
+    let users = contents.users.iter().filter(|(name, _)| *name != SYNCER_USER);
+    users.map(|(name, user)| (name.clone(), (user.roles.clone(), user.no_password))).collect()
 }
 
 /// Checks that the stored hashes are equal, unless each member computes its own.
@@ -239,22 +221,19 @@ fn roles(
         let allowed: &mut BTreeMap<_, u8> = all.entry(name.clone()).or_default();
         let mut kinds = permissions.iter();
         let is_root = name == "root";
-        kinds
-            .by_ref()
-            .filter(|_| !is_root)
-            .for_each(|(kind, key, end): &Permission| {
-                let bits = match kind {
-                    0 => 1,
-                    1 => 2,
-                    2 => 3,
-                    _ => return,
-                };
-                let shown = |bytes: &Bytes| bytes.escape_ascii().to_string();
-                let place = (name.clone(), shown(key), shown(end));
-                if without.is_none_or(|reported| !reported.permissions.contains(&place)) {
-                    *allowed.entry((key.clone(), end.clone())).or_default() |= bits;
-                }
-            });
+        kinds.by_ref().filter(|_| !is_root).for_each(|(kind, key, end): &Permission| {
+            let bits = match kind {
+                0 => 1,
+                1 => 2,
+                2 => 3,
+                _ => return,
+            };
+            let shown = |bytes: &Bytes| bytes.escape_ascii().to_string();
+            let place = (name.clone(), shown(key), shown(end));
+            if without.is_none_or(|reported| !reported.permissions.contains(&place)) {
+                *allowed.entry((key.clone(), end.clone())).or_default() |= bits;
+            }
+        });
     }
     all
 }

@@ -73,8 +73,7 @@ impl Log {
         };
         for file in &files {
             let bytes = Bytes::from(std::fs::read(file)?);
-            log.read_file(&bytes)
-                .with_context(|| format!("in {}", file.display()))?;
+            log.read_file(&bytes).with_context(|| format!("in {}", file.display()))?;
         }
         Ok(log)
     }
@@ -90,8 +89,7 @@ impl Log {
             let padding = if head >> 63 == 1 { head >> 56 & 7 } else { 0 };
             ensure!(at + 8 + size <= bytes.len(), "torn at {at}");
             let record = Record::decode(bytes.slice(at + 8..at + 8 + size))?;
-            self.take(&record)
-                .with_context(|| format!("record at {at}"))?;
+            self.take(&record).with_context(|| format!("record at {at}"))?;
             at += 8 + size + usize::try_from(padding)?;
         }
         self.end = u64::try_from(at)?;
@@ -112,8 +110,7 @@ impl Log {
                 let index = entry.index.unwrap_or(0);
                 let kept = usize::try_from(index)?.checked_sub(1);
                 let kept = kept.filter(|kept| *kept <= self.entries.len());
-                self.entries
-                    .truncate(kept.with_context(|| format!("a gap before {index}"))?);
+                self.entries.truncate(kept.with_context(|| format!("a gap before {index}"))?);
                 self.entries.push(Committed {
                     index: RaftIndex(index),
                     term: Term(entry.term.unwrap_or(0)),
@@ -136,12 +133,7 @@ impl Log {
         let mut frames = Vec::new();
         for data in data {
             let last = self.entries.last().context("there is no entry")?;
-            let entry = Committed {
-                index: last.index.next(),
-                term: last.term,
-                kind: 0,
-                data,
-            };
+            let entry = Committed { index: last.index.next(), term: last.term, kind: 0, data };
             let encoded = Entry {
                 kind: Some(0),
                 term: Some(entry.term.0),
@@ -150,11 +142,7 @@ impl Log {
             };
             let encoded = Bytes::from(encoded.encode_to_vec());
             self.chain = crc32c::crc32c_append(self.chain, &encoded);
-            let record = Record {
-                kind: Some(ENTRY),
-                crc: Some(self.chain),
-                data: Some(encoded),
-            };
+            let record = Record { kind: Some(ENTRY), crc: Some(self.chain), data: Some(encoded) };
             frame(&record, &mut frames)?;
             self.entries.push(entry);
         }

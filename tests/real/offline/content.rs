@@ -28,11 +28,7 @@ impl Content {
         let (revision, keys) = read_keys(client).await?;
         let leases = read_leases(client).await?.into_iter();
         let leases = leases.map(|(id, lease)| (id, (lease.granted_ttl, lease.keys)));
-        Ok(Self {
-            revision,
-            keys,
-            leases: leases.collect(),
-        })
+        Ok(Self { revision, keys, leases: leases.collect() })
     }
 
     /// Computes the content by evaluating the log from its first entry.
@@ -70,10 +66,7 @@ impl Content {
                 }
             }
         }
-        ensure!(
-            expected == recovery.bound().0 + 1,
-            "the log ends at {expected}"
-        );
+        ensure!(expected == recovery.bound().0 + 1, "the log ends at {expected}");
         let state = effects.state();
         let keys = state.keys().map(|(key, meta)| {
             let stored = Stored {
@@ -91,11 +84,7 @@ impl Content {
             let keys = lease.keys().map(<[u8]>::to_vec).collect();
             (id.0, (lease.ttl(), keys))
         });
-        Ok(Self {
-            revision: state.position().revision.0,
-            leases: leases.collect(),
-            keys,
-        })
+        Ok(Self { revision: state.position().revision.0, leases: leases.collect(), keys })
     }
 
     pub(super) fn ensure_equals(&self, other: &Self) -> Result<()> {

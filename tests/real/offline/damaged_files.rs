@@ -157,25 +157,18 @@ fn check_wal(
 async fn mutated(version: Version) -> Result<()> {
     let (name, log, snap_name, snap) = files(version).await?;
     let (whole, end) = entries(name, log.clone())?;
-    ensure!(
-        end == WalEnd::Clean && whole.len() > 200,
-        "{} entries",
-        whole.len()
-    );
-    let accepted = each(1, &log, |bytes, shorter| {
-        check_wal(name, &whole, bytes, shorter)
-    })?;
+    ensure!(end == WalEnd::Clean && whole.len() > 200, "{} entries", whole.len());
+    let accepted = each(1, &log, |bytes, shorter| check_wal(name, &whole, bytes, shorter))?;
     ensure!((50..950).contains(&accepted), "{accepted} logs were read");
 
     let intact = SnapFile::decode(snap_name, Bytes::from(snap.clone()))?;
     ensure!(intact.members.len() == 1 && intact.members[0].peer_urls.len() == 1);
-    let accepted = each(2, &snap, |bytes, _| {
-        match SnapFile::decode(snap_name, Bytes::from(bytes)) {
+    let accepted =
+        each(2, &snap, |bytes, _| match SnapFile::decode(snap_name, Bytes::from(bytes)) {
             Ok(found) if found == intact => Ok(true),
             Ok(found) => bail!("different content: {found:?}"),
             Err(_) => Ok(false),
-        }
-    })?;
+        })?;
     ensure!(accepted < 100, "{accepted} snapshots were read");
     Ok(())
 }

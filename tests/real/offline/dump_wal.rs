@@ -31,22 +31,13 @@ async fn written(version: Version) -> Result<Cluster> {
     let mut cluster = Cluster::builder(version).start().await?;
     let mut client = cluster.client().await?;
     let lease = client.lease_grant(600, None).await?.id();
-    client
-        .put(
-            "a/key",
-            "top-value",
-            Some(PutOptions::new().with_lease(lease)),
-        )
-        .await?;
+    client.put("a/key", "top-value", Some(PutOptions::new().with_lease(lease))).await?;
     client.put("b\x01", "other", None).await?;
     let ordered = Compare::value("a/key", CompareOp::Greater, "top");
     let put = TxnOp::put("c", "in txn", None);
-    let refused = Txn::new()
-        .when([Compare::version("c", CompareOp::Greater, 5)])
-        .and_then([put.clone()]);
-    client
-        .txn(Txn::new().when([ordered]).and_then([put]))
-        .await?;
+    let refused =
+        Txn::new().when([Compare::version("c", CompareOp::Greater, 5)]).and_then([put.clone()]);
+    client.txn(Txn::new().when([ordered]).and_then([put])).await?;
     client.txn(refused).await?;
     client.delete("b\x01", None).await?;
     client.delete("none", None).await?;
@@ -79,17 +70,9 @@ async fn check(version: Version) -> Result<()> {
     ensure!(puts[0]["request"]["value_bytes"] == 9 && puts[0]["undetermined"].is_null());
     let txns = of_kind(&lines, "txn");
     ensure!(txns[0]["effect"]["puts"][0] == "c", "{}", txns[0]);
-    ensure!(
-        txns[1]["effect"].is_null() && txns[1]["no_effect"].is_string(),
-        "{}",
-        txns[1]
-    );
+    ensure!(txns[1]["effect"].is_null() && txns[1]["no_effect"].is_string(), "{}", txns[1]);
     let deletes = of_kind(&lines, "delete_range");
-    ensure!(
-        deletes[0]["effect"]["deletes"][0]["key"] == "b\\x01",
-        "{}",
-        deletes[0]
-    );
+    ensure!(deletes[0]["effect"]["deletes"][0]["key"] == "b\\x01", "{}", deletes[0]);
     ensure!(deletes[1]["no_effect"].is_string(), "{}", deletes[1]);
     ensure!(of_kind(&lines, "auth_user_add")[0]["request"]["name"] == "alice");
     ensure!(of_kind(&lines, "conf_change")[0]["request"]["change"] == "add_node");
@@ -103,25 +86,15 @@ async fn check(version: Version) -> Result<()> {
     let json = format!("{lines:?}");
     // `JDJh` is the start of a bcrypt hash in Base64, the form in which 3.5 and later log it.
     for secret in ["top-value", "in txn", "hunter2", "JDJh"] {
-        ensure!(
-            !plain.contains(secret) && !json.contains(secret),
-            "{secret}"
-        );
+        ensure!(!plain.contains(secret) && !json.contains(secret), "{secret}");
     }
     let all = dump(&["wal", "--show-values", "--show-secrets", "--from=5"], dir).await?;
     let all = String::from_utf8(all.stdout)?;
-    let secret = if version == Version::V3_4 {
-        "hunter2"
-    } else {
-        "JDJh"
-    };
+    let secret = if version == Version::V3_4 { "hunter2" } else { "JDJh" };
     for shown in ["top-value", "in txn", secret] {
         ensure!(all.contains(shown), "{shown} is not in {all}");
     }
-    ensure!(
-        !all.contains("| effect="),
-        "effects are shown although the etcd version is unknown"
-    );
+    ensure!(!all.contains("| effect="), "effects are shown although the etcd version is unknown");
     captured(cluster, &full_version, &lines).await
 }
 
@@ -131,38 +104,22 @@ async fn captured(mut cluster: Cluster, full_version: &str, expected: &[Value]) 
     let dir = cluster.data_dir(0)?.to_owned();
     let entries = super::committed_entries(&dir)?;
     let mut writer = WalWriter::new(Wal::open(wal::locate(&dir)?)?.metadata(), 0);
-    let start = Snapshot {
-        etcd_version: EtcdVersion::parse(full_version),
-        ..Snapshot::default()
-    };
+    let start = Snapshot { etcd_version: EtcdVersion::parse(full_version), ..Snapshot::default() };
     let mut bytes = Vec::new();
     writer.head(&start, &mut bytes);
     for entry in &entries {
         writer.entry(entry, &mut bytes);
     }
     let last = entries.last().context("no entry")?;
-    let state = HardState {
-        term: Term(last.term),
-        commit: RaftIndex(last.index),
-        ..HardState::default()
-    };
+    let state =
+        HardState { term: Term(last.term), commit: RaftIndex(last.index), ..HardState::default() };
     writer.state(state, &mut bytes);
     std::fs::remove_dir_all(dir.join("member"))?;
     std::fs::create_dir_all(dir.join("member/wal"))?;
-    let name = format!(
-        "member/wal/{}",
-        SegmentName {
-            sequence: 0,
-            index: 0
-        }
-    );
+    let name = format!("member/wal/{}", SegmentName { sequence: 0, index: 0 });
     std::fs::write(dir.join(name), &bytes)?;
     let lines = dump_json(&["wal", "--json"], &dir).await?;
-    ensure!(
-        lines[0]["wal"]["etcd_version"] == full_version,
-        "{}",
-        lines[0]
-    );
+    ensure!(lines[0]["wal"]["etcd_version"] == full_version, "{}", lines[0]);
     ensure!(lines[0]["wal"]["undetermined"] == 0, "{}", lines[0]);
     ensure!(lines[1..] == expected[1..]);
 
@@ -192,9 +149,6 @@ async fn dump_wal_reports_unusable_input() -> Result<()> {
     let output = dump(&["wal", "--etcd-version", "4"], directory.path()).await?;
     let printed = String::from_utf8_lossy(&output.stderr);
     ensure!(output.status.code() == Some(64), "{printed}");
-    ensure!(
-        printed.contains("--etcd-version") && printed.contains("3.5.33"),
-        "{printed}"
-    );
+    ensure!(printed.contains("--etcd-version") && printed.contains("3.5.33"), "{printed}");
     Ok(())
 }

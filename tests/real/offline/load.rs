@@ -27,11 +27,7 @@ pub(super) async fn kill_under_load(cluster: &mut Cluster) -> Result<Acknowledge
     let progress = Arc::new(Progress::default());
     let mut clients = JoinSet::new();
     for number in 0..CLIENTS {
-        clients.spawn(put_until_stopped(
-            client.clone(),
-            number,
-            Arc::clone(&progress),
-        ));
+        clients.spawn(put_until_stopped(client.clone(), number, Arc::clone(&progress)));
     }
     eventually("the load is under way", PATIENCE, async || {
         let count = progress.acknowledged.load(Ordering::Relaxed);
@@ -58,9 +54,7 @@ async fn put_until_stopped(client: Client, number: usize, progress: Arc<Progress
         let Ok(response) = kv.put(key.clone(), vec![b'v'; 700], None).await else {
             continue;
         };
-        let revision = response
-            .header()
-            .map_or(0, etcd_client::ResponseHeader::revision);
+        let revision = response.header().map_or(0, etcd_client::ResponseHeader::revision);
         acknowledged.push((key.into_bytes(), revision));
         progress.acknowledged.fetch_add(1, Ordering::Relaxed);
     }

@@ -50,16 +50,10 @@ async fn check(version: Version) -> Result<()> {
     // ahead of that index until the next put.
     let mut leases_are_ahead = version == Version::V3_4;
     let entry = |line: &&Value| line.get("index").is_some();
-    for (one, other) in from_snapshot
-        .iter()
-        .filter(entry)
-        .zip(whole.iter().filter(entry))
-    {
+    for (one, other) in from_snapshot.iter().filter(entry).zip(whole.iter().filter(entry)) {
         let is_evaluated = one.get("effect").is_some() || one.get("no_effect").is_some();
         leases_are_ahead &= !is_evaluated || one["effect"]["puts"].is_null();
-        let is_lease = one["kind"]
-            .as_str()
-            .is_some_and(|kind| kind.starts_with("lease_"));
+        let is_lease = one["kind"].as_str().is_some_and(|kind| kind.starts_with("lease_"));
         ensure!(
             one == other || (!is_evaluated && compared == 0) || (is_lease && leases_are_ahead),
             "{one} {other}"
@@ -73,13 +67,8 @@ async fn check(version: Version) -> Result<()> {
     restore(&cluster, &saved, &restored).await?;
     let found = Recovery::of(vec![MemberDir::open(&restored)?])?;
     ensure!(found.bound() == RaftIndex(1));
-    let refused = found
-        .entries_after(&empty_checkpoint(found.cluster()))
-        .err();
-    ensure!(
-        matches!(refused, Some(RecoveryError::Restored { .. })),
-        "{refused:?}"
-    );
+    let refused = found.entries_after(&empty_checkpoint(found.cluster())).err();
+    ensure!(matches!(refused, Some(RecoveryError::Restored { .. })), "{refused:?}");
     let members = found.dirs()[0].membership_at(RaftIndex(1))?;
     let members = members.context("no members")?;
     let members: Vec<_> = members.members().collect();

@@ -16,9 +16,7 @@ async fn busy(version: Version) -> Result<Cluster> {
     let cluster = Cluster::builder(version).start().await?;
     let counters = Workload::new(7).operations(900).run(&cluster).await?;
     let mut client = cluster.client().await?;
-    client
-        .compact(counters.revision - 50, Some(CompactionOptions::new()))
-        .await?;
+    client.compact(counters.revision - 50, Some(CompactionOptions::new())).await?;
     cluster.etcdctl(&["role", "add", "r"]).await?;
     let user = ["user", "add", "alice", "--new-user-password", "hunter2"];
     cluster.etcdctl(&user).await?;
@@ -35,10 +33,7 @@ async fn stopped_and_killed(version: Version) -> Result<()> {
     let found = recovery(&cluster, &[0])?;
     let dir = &found.dirs()[0];
     ensure!(*dir.wal().end() == WalEnd::Clean, "{:?}", dir.wal().end());
-    ensure!(
-        dir.commit() == dir.last().index,
-        "a clean stop leaves no undetermined entry"
-    );
+    ensure!(dir.commit() == dir.last().index, "a clean stop leaves no undetermined entry");
     ensure!(found.bound().0 >= applied && applied > 700, "{applied}");
     let entries = super::committed_entries(cluster.data_dir(0)?)?;
     ensure!(entries.len() as u64 == found.bound().0);
@@ -114,10 +109,7 @@ async fn wal_written_by_every_etcd_version_is_read() -> Result<()> {
         let address = cluster.client_address(0)?;
         eventually("the version rises", PATIENCE, async || {
             let response = http_get(&address, "/version").await?.body;
-            ensure!(
-                response.contains(&format!("\"etcdcluster\":{wanted}")),
-                "{response}"
-            );
+            ensure!(response.contains(&format!("\"etcdcluster\":{wanted}")), "{response}");
             Ok(())
         })
         .await?;
@@ -133,10 +125,8 @@ async fn wal_written_by_every_etcd_version_is_read() -> Result<()> {
 async fn data_directory_of_a_running_member_is_refused() -> Result<()> {
     let cluster = Cluster::builder(Version::V3_6).start().await?;
     let error = recovery(&cluster, &[0]).err().context("no error")?;
-    let is_in_use = matches!(
-        error.downcast_ref(),
-        Some(RecoveryError::DatabaseFile(FileError::InUse(_)))
-    );
+    let is_in_use =
+        matches!(error.downcast_ref(), Some(RecoveryError::DatabaseFile(FileError::InUse(_))));
     ensure!(is_in_use, "{error:?}");
     Ok(())
 }

@@ -126,23 +126,15 @@ async fn mismatched_data_directories_are_refused() -> Result<()> {
     one.stop(0).await?;
     other.stop(0).await?;
     let open = |cluster: &Cluster| -> Result<_> {
-        Ok(etcd_syncer_source::files::offline::MemberDir::open(
-            cluster.data_dir(0)?,
-        )?)
+        Ok(etcd_syncer_source::files::offline::MemberDir::open(cluster.data_dir(0)?)?)
     };
     let foreign = Recovery::of(vec![open(&one)?, open(&other)?]);
     ensure!(matches!(foreign, Err(RecoveryError::OtherCluster { .. })));
     let twice = Recovery::of(vec![open(&one)?, open(&one)?]);
     ensure!(matches!(twice, Err(RecoveryError::SameMember { .. })));
-    ensure!(matches!(
-        Recovery::of(vec![]),
-        Err(RecoveryError::NoDirectory)
-    ));
+    ensure!(matches!(Recovery::of(vec![]), Err(RecoveryError::NoDirectory)));
     let found = recovery(&one, &[0])?;
     let foreign = super::empty_checkpoint(etcd_syncer_base::etcd::ids::ClusterId(1));
-    ensure!(matches!(
-        found.entries_after(&foreign),
-        Err(RecoveryError::OtherCluster { .. })
-    ));
+    ensure!(matches!(found.entries_after(&foreign), Err(RecoveryError::OtherCluster { .. })));
     Ok(())
 }

@@ -31,10 +31,7 @@ async fn lagging(version: Version) -> Result<()> {
     let dir = &alone.dirs()[0];
     let gaps = dir.wal().gaps();
     ensure!(gaps.len() == 1, "{gaps:?}");
-    let start = dir
-        .wal()
-        .start()
-        .context("the WAL does not start with a snapshot")?;
+    let start = dir.wal().start().context("the WAL does not start with a snapshot")?;
     ensure!(gaps[0].last < dir.wal().first() && start.index >= gaps[0].last);
     let members = dir.membership_at(alone.bound())?.context("no membership")?;
     let members: Vec<_> = members.members().collect();
@@ -43,15 +40,10 @@ async fn lagging(version: Version) -> Result<()> {
     // The member cannot provide entries from the start of the log, but can from the end of the gap.
     let mut checkpoint = empty_checkpoint(alone.cluster());
     let missing = alone.entries_after(&checkpoint).err();
-    ensure!(
-        matches!(missing, Some(RecoveryError::NotHeld { .. })),
-        "{missing:?}"
-    );
+    ensure!(matches!(missing, Some(RecoveryError::NotHeld { .. })), "{missing:?}");
     checkpoint.index = gaps[0].last;
     checkpoint.term = dir.wal().term_of(gaps[0].last).context("no term")?;
-    let entries = alone
-        .entries_after(&checkpoint)?
-        .collect::<Result<Vec<_>, _>>()?;
+    let entries = alone.entries_after(&checkpoint)?.collect::<Result<Vec<_>, _>>()?;
     let first = entries.first().context("no entry")?.entry.index;
     ensure!(first == checkpoint.index.next());
     ensure!(entries.last().map(|last| last.entry.index) == Some(alone.bound()));
@@ -61,22 +53,13 @@ async fn lagging(version: Version) -> Result<()> {
     let whole = both.entries_after(&empty_checkpoint(both.cluster()))?;
     let whole = whole.collect::<Result<Vec<_>, _>>()?;
     ensure!(whole.len() as u64 == both.bound().0, "{}", whole.len());
-    let members = whole
-        .iter()
-        .filter_map(|committed| committed.members.as_ref());
-    ensure!(
-        members
-            .last()
-            .is_some_and(|members| members.voters.len() == 3)
-    );
+    let members = whole.iter().filter_map(|committed| committed.members.as_ref());
+    ensure!(members.last().is_some_and(|members| members.voters.len() == 3));
 
     let mut ahead = checkpoint;
     ahead.index = RaftIndex(alone.bound().0 + 1);
     ahead.voters = vec![MemberId(1)];
-    ensure!(matches!(
-        alone.entries_after(&ahead),
-        Err(RecoveryError::NothingNew { .. })
-    ));
+    ensure!(matches!(alone.entries_after(&ahead), Err(RecoveryError::NothingNew { .. })));
     Ok(())
 }
 

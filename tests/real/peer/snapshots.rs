@@ -76,19 +76,13 @@ async fn resumes_from_held_snapshot(version: Version) -> Result<()> {
     ensure!(puts >= 10 * 300 + 500, "{puts} puts after {index}");
     let now = primary.client().await?.get("early/0", None).await?;
     let now = now.header().context("a header")?.revision();
-    ensure!(
-        revision + puts == now,
-        "{revision} + {puts} puts, not {now}"
-    );
+    ensure!(revision + puts == now, "{revision} + {puts} puts, not {now}");
 
     // The leader is healthy, and sends no further snapshot however long the test waits.
     let all = primary.status(0).await?.raft_index();
     learning.follow_to(all).await?;
     tokio::time::sleep(Duration::from_secs(2)).await;
-    ensure!(
-        snapshots_begun(&primary, 0).await? == 1.0,
-        "more than one snapshot"
-    );
+    ensure!(snapshots_begun(&primary, 0).await? == 1.0, "more than one snapshot");
     ensure!(us.transport.stats().snapshots_begun.value() == 1);
     ensure!(us.transport.stats().snapshots_installed.value() == 1);
     let spooled = std::fs::read_dir(us.spool())?.count();
@@ -135,14 +129,9 @@ async fn backs_off_failing_snapshots(version: Version) -> Result<()> {
     learning.follow_to(last).await?;
     let sent = snapshots_begun(&primary, 0).await?;
     // After each failure, the leader may resend once before it marks the learner inactive.
-    let failed = f64::from(u32::try_from(
-        us.transport.stats().snapshots_failed.value(),
-    )?);
+    let failed = f64::from(u32::try_from(us.transport.stats().snapshots_failed.value())?);
     let expected = failed + 1.0..=2.0 * failed + 1.0;
-    ensure!(
-        expected.contains(&sent),
-        "{sent} snapshots, {failed} failures"
-    );
+    ensure!(expected.contains(&sent), "{sent} snapshots, {failed} failures");
     us.leave().await
 }
 
@@ -161,14 +150,10 @@ async fn resumes_after_leadership_transfer(version: Version) -> Result<()> {
     let mut learning = us.learn(empty_log(), inbox);
     let mut snapshot = learning.snapshot().await?;
     primary.move_leader((old + 1) % 3).await?;
-    eventually(
-        "the old leader's request is cancelled",
-        PATIENCE,
-        async || {
-            ensure!(us.transport.stats().snapshots_cancelled.value() == 1);
-            Ok(())
-        },
-    )
+    eventually("the old leader's request is cancelled", PATIENCE, async || {
+        ensure!(us.transport.stats().snapshots_cancelled.value() == 1);
+        Ok(())
+    })
     .await?;
     eventually("the old leader sends nothing", PATIENCE, async || {
         let name = "etcd_network_snapshot_send_inflights_total{";
@@ -233,17 +218,12 @@ async fn acknowledges_snapshot_late(version: Version) -> Result<()> {
     put(&primary, "early", entries_to_compact(version)).await?;
     // Shorter than the interval between link heartbeats.
     let silence = Duration::from_secs(1);
-    let config = TransportConfig {
-        stream_idle_timeout: silence,
-        ..TransportConfig::default()
-    };
+    let config = TransportConfig { stream_idle_timeout: silence, ..TransportConfig::default() };
     let (us, inbox) = JoinedTransport::join(&primary, config).await?;
     let mut learning = us.learn(empty_log(), inbox);
     let snapshot = learning.snapshot().await?;
     let standby_error = &learning.running.standby_error;
-    standby_error.send_replace(Some(
-        etcd_syncer_base::text::Message::plain("no space").into(),
-    ));
+    standby_error.send_replace(Some(etcd_syncer_base::text::Message::plain("no space").into()));
     let stats = us.transport.stats();
     eventually("the request is cancelled", PATIENCE, async || {
         ensure!(stats.snapshots_cancelled.value() == 1);
@@ -260,10 +240,7 @@ async fn acknowledges_snapshot_late(version: Version) -> Result<()> {
     put(&primary, "late", 5).await?;
     let last = primary.status(0).await?.raft_index();
     learning.follow_to(last).await?;
-    ensure!(
-        stats.refused.value() > 0,
-        "the first acknowledgement was not withheld"
-    );
+    ensure!(stats.refused.value() > 0, "the first acknowledgement was not withheld");
     ensure!(stats.snapshots_begun.value() == 1);
     us.leave().await
 }

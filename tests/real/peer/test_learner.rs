@@ -87,30 +87,20 @@ impl JoinedTransport {
             let transport = transport.clone();
             let ended = ended.clone();
             tokio::spawn(async move {
-                transport
-                    .run(etcd_syncer_fakes::peer::harness::port(listener), ended)
-                    .await
+                transport.run(etcd_syncer_fakes::peer::harness::port(listener), ended).await
             })
         };
         let urls = primary.peer_urls();
-        let found = eventually(
-            "the primary lists the learner",
-            PATIENCE,
-            async || match find_self(None, &urls, url, PATIENCE).await? {
-                Lookup::Found(found) if found.versions.is_some() => Ok(found),
-                other => bail!("{other:?}"),
-            },
-        )
-        .await?;
+        let found =
+            eventually("the primary lists the learner", PATIENCE, async || {
+                match find_self(None, &urls, url, PATIENCE).await? {
+                    Lookup::Found(found) if found.versions.is_some() => Ok(found),
+                    other => bail!("{other:?}"),
+                }
+            })
+            .await?;
         transport.join(found.identity, found.members.clone(), found.versions);
-        let us = Self {
-            transport,
-            found,
-            url: url.to_owned(),
-            directory,
-            ended,
-            run,
-        };
+        let us = Self { transport, found, url: url.to_owned(), directory, ended, run };
         Ok((us, inbox))
     }
 
@@ -132,9 +122,7 @@ impl JoinedTransport {
     /// Shuts the transport down gracefully.
     pub(crate) async fn leave(self) -> Result<()> {
         self.ended.cancel();
-        timeout(PATIENCE, self.run)
-            .await
-            .context("the task exits")??;
+        timeout(PATIENCE, self.run).await.context("the task exits")??;
         Ok(())
     }
 }
@@ -163,16 +151,8 @@ impl Learning {
             })?;
             let entries = match delivery {
                 Some(Delivery::Entries(entries)) => entries,
-                Some(Delivery::Snapshot {
-                    database,
-                    at,
-                    installed,
-                }) => {
-                    self.snapshot = Some(Delivered {
-                        database,
-                        at,
-                        installed,
-                    });
+                Some(Delivery::Snapshot { database, at, installed }) => {
+                    self.snapshot = Some(Delivered { database, at, installed });
                     bail!("a snapshot arrived instead of entry {next}");
                 }
                 Some(Delivery::LogFromStart(_)) => bail!("the log restarts from its first entry"),

@@ -42,9 +42,7 @@ async fn replication_resumes_after_all_members_are_replaced() -> Result<()> {
     let peers = scene.primary.peer_urls().join(",");
     let clients = scene.primary.endpoints();
     scene.syncer.add_arg(format!("--primary-peer-urls={peers}"));
-    scene
-        .syncer
-        .add_arg(format!("--primary-endpoints={clients}"));
+    scene.syncer.add_arg(format!("--primary-endpoints={clients}"));
     run_load_for(3).await;
     scene.syncer.respawn()?;
     finish("all members replaced", scene, None).await

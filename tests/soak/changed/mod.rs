@@ -44,14 +44,10 @@ async fn finish(name: &str, scene: Scene, halts: Option<&str>) -> Result<()> {
         seen.timeline, seen.in_sync, seen.not_in_sync, seen.equal, seen.different, seen.unknown
     );
     match halts {
-        None => ensure!(
-            matches!(outcome, SceneOutcome::Equal(_)),
-            "{name} halted: {result}"
-        ),
-        Some(expected) => ensure!(
-            result.contains(expected),
-            "{name}: no {expected:?} in {result:?}"
-        ),
+        None => ensure!(matches!(outcome, SceneOutcome::Equal(_)), "{name} halted: {result}"),
+        Some(expected) => {
+            ensure!(result.contains(expected), "{name}: no {expected:?} in {result:?}")
+        }
     }
     Ok(())
 }

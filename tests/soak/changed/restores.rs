@@ -18,11 +18,7 @@ struct Scenario {
 }
 
 async fn restore_primary(name: &str, primary: ClusterBuilder, scenario: Scenario) -> Result<()> {
-    let args: &[&str] = if scenario.copies_new_history {
-        &["--on-new-history=copy"]
-    } else {
-        &[]
-    };
+    let args: &[&str] = if scenario.copies_new_history { &["--on-new-history=copy"] } else { &[] };
     let mut scene = Box::pin(Scene::begin(primary, cluster(Version::V3_7), args)).await?;
     let members = scene.primary.member_list().await?;
     let learner = members.iter().find(|member| member.is_learner());

@@ -48,10 +48,7 @@ async fn replication_resumes_after_standby_is_out_of_space() -> Result<()> {
     }
     tokio::time::sleep(outage_duration(sized(OUTAGE_SECONDS, 40))?).await;
     let status = scene.syncer.status().await?;
-    ensure!(
-        status["standby_trouble_id"] == "standby-out-of-space",
-        "{status}"
-    );
+    ensure!(status["standby_trouble_id"] == "standby-out-of-space", "{status}");
     // Apply the suggested remedy repeatedly, because the remaining history is larger than the
     // quota.
     let mut attempts = 0;

@@ -76,10 +76,7 @@ async fn downgrade_to_the_previous_minor_version() -> Result<()> {
     let mut scene = start(Version::V3_6, Version::V3_7).await?;
     run_load_for(6).await;
     scene.stop_instance().await?;
-    scene
-        .primary
-        .etcdctl(&["downgrade", "enable", "3.5"])
-        .await?;
+    scene.primary.etcdctl(&["downgrade", "enable", "3.5"]).await?;
     Load::send_version_dependent_requests(&scene.primary).await?;
     run_load_for(5).await;
     // After a downgrade, the member serves no clients until all members, including the learner,

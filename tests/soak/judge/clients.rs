@@ -31,8 +31,7 @@ pub(crate) struct Finding {
 impl Verdict {
     fn excuse(&mut self, kind: &str) {
         let found = self.violations.remove_entry(kind);
-        self.counts
-            .extend(found.map(|(kind, finding)| (kind, finding.count)));
+        self.counts.extend(found.map(|(kind, finding)| (kind, finding.count)));
     }
 }
 
@@ -67,10 +66,7 @@ impl Clients {
         let mut args = vec![address.to_owned()];
         if let Some((primary_tls, standby_tls)) = primary.security().zip(standby.security()) {
             let both = format!("{}.both", standby_tls.ca_file());
-            std::fs::write(
-                &both,
-                format!("{}{}", primary_tls.ca.pem(), standby_tls.ca.pem()),
-            )?;
+            std::fs::write(&both, format!("{}{}", primary_tls.ca.pem(), standby_tls.ca.pem()))?;
             let root = primary_tls.issue_like(&CertificateSpec::new("root", &[]), "judge")?;
             standby.add_arg(&format!("--trusted-ca-file={both}"));
             args.push(both);
@@ -114,9 +110,7 @@ impl Clients {
             command += &format!(" {}", report["revision"]);
         }
         let is_reported = |impact| {
-            report["clients"]
-                .as_str()
-                .is_some_and(|reported| reported.starts_with(impact))
+            report["clients"].as_str().is_some_and(|reported| reported.starts_with(impact))
         };
         self.has_merged |= is_reported("merged");
         self.is_compacted |= !is_reported("same");
@@ -133,10 +127,9 @@ impl Clients {
         let count = verdict.counts["compacted_watches"];
         if !std::mem::take(&mut self.is_compacted) && count > 0 {
             let example = "the report promised that watches stay valid".to_owned();
-            verdict.violations.insert(
-                "unannounced compaction".to_owned(),
-                Finding { count, example },
-            );
+            verdict
+                .violations
+                .insert("unannounced compaction".to_owned(), Finding { count, example });
         }
         // etcd 3.4.23 drops the delete events of its compact revision.
         if self.version == Version::V3_4 && count > 0 {

@@ -107,23 +107,11 @@ impl Recording {
         }
         let syncer = Box::pin(attach(&primary, &standby, writes)).await?;
         clients.begin_paced(pause).await?;
-        Ok(Self {
-            clients,
-            reverse: None,
-            writes,
-            pause,
-            pair: Pair {
-                syncer,
-                primary,
-                standby,
-            },
-        })
+        Ok(Self { clients, reverse: None, writes, pause, pair: Pair { syncer, primary, standby } })
     }
 
     async fn run(&self, subcommand: &str, args: &[&str]) -> Result<Value> {
-        let Pair {
-            primary, standby, ..
-        } = &self.pair;
+        let Pair { primary, standby, .. } = &self.pair;
         let more = [primary_args(primary)?, self.writes.args(standby)?].concat();
         let args = [&["--yes"], args, &as_strs(&more)].concat();
         report(subcommand, standby, &args).await
@@ -152,10 +140,7 @@ impl Recording {
 
     async fn disturb(&mut self, disturbance: Disturbance) -> Result<()> {
         let in_sync = |status: &Value| status["not_in_sync"].is_null();
-        self.pair
-            .syncer
-            .wait_status("in sync", SOON, in_sync)
-            .await?;
+        self.pair.syncer.wait_status("in sync", SOON, in_sync).await?;
         match disturbance {
             Disturbance::Burst => self.clients.burst().await,
             Disturbance::Pause => {
@@ -184,9 +169,7 @@ impl Recording {
     /// Moves the clients to the promoted standby, and checks their recorded history.
     async fn judge(&mut self, kind: Move, report: &Value) -> Result<Verdict> {
         let is_lost = matches!(kind, Move::Promote);
-        self.clients
-            .move_to(&self.pair.standby, report, is_lost)
-            .await?;
+        self.clients.move_to(&self.pair.standby, report, is_lost).await?;
         if is_lost {
             // The checker needs to read the old primary's history.
             self.pair.primary.restart(0).await?;
@@ -211,13 +194,8 @@ async fn judge_moves(writes: Writes) -> Result<()> {
     for (tour, first) in (1..=moves).step_by(TOUR.len()).enumerate() {
         // First a seeded pair for each etcd version, then unseeded pairs.
         let version = Version::ALL[(tour + 2) % Version::ALL.len()];
-        let mut recording = Box::pin(Recording::start(
-            version,
-            tour < Version::ALL.len(),
-            writes,
-            CALM,
-        ))
-        .await?;
+        let mut recording =
+            Box::pin(Recording::start(version, tour < Version::ALL.len(), writes, CALM)).await?;
         let disturbances = DISTURBANCES.into_iter().cycle().skip(tour);
         for ((number, kind), disturbance) in (first..=moves).zip(TOUR).zip(disturbances) {
             if number > first {
@@ -259,10 +237,7 @@ async fn clients_see_a_consistent_history_across_compactions() -> Result<()> {
         }
         let (report, attempts) = recording.perform(Move::Switch).await?;
         let verdict = recording.judge(Move::Switch, &report).await?;
-        println!(
-            "move {number} (attempt {attempts}), clients {}: {verdict:?}",
-            report["clients"]
-        );
+        println!("move {number} (attempt {attempts}), clients {}: {verdict:?}", report["clients"]);
         if !verdict.violations.is_empty() {
             failed.push(number);
         }
@@ -284,9 +259,7 @@ async fn compact(clients: &mut Clients, primary: &Cluster) -> Result<()> {
 async fn drop_last_write(primary: &Cluster, standby: &Cluster) -> Result<()> {
     let mut primary = primary.client().await?;
     let mut standby = standby.client().await?;
-    let keys = primary
-        .get("judge/0", Some(GetOptions::new().with_prefix()))
-        .await?;
+    let keys = primary.get("judge/0", Some(GetOptions::new().with_prefix())).await?;
     let last = keys.kvs().iter().max_by_key(|kv| kv.mod_revision());
     let last = last.context("the clients wrote nothing")?;
     let earlier = GetOptions::new().with_revision(last.mod_revision() - 1);

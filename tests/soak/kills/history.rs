@@ -66,11 +66,7 @@ async fn read_events(
     loop {
         let response = tokio::time::timeout(Duration::from_secs(60), stream.message()).await??;
         let response = response.context("the watch ended")?;
-        ensure!(
-            !response.canceled(),
-            "canceled: {}",
-            response.cancel_reason()
-        );
+        ensure!(!response.canceled(), "canceled: {}", response.cancel_reason());
         for event in response.events() {
             let kv = event.kv().context("an event without a key")?;
             let is_put = event.event_type() == EventType::Put;
@@ -107,9 +103,7 @@ pub(super) async fn of_primary(client: &Client) -> Result<Revisions> {
 
 pub(super) async fn of_standby(client: &Client) -> Result<Standby> {
     let changes = changes(client).await?;
-    let last = changes
-        .last_key_value()
-        .map_or(0, |(revision, _)| *revision);
+    let last = changes.last_key_value().map_or(0, |(revision, _)| *revision);
     let mut checkpoints = BTreeMap::new();
     let key = reserved::checkpoint_key("test");
     let end = [key.as_ref(), &[0]].concat();
@@ -119,10 +113,7 @@ pub(super) async fn of_standby(client: &Client) -> Result<Standby> {
         Ok(revision < last)
     })
     .await?;
-    Ok(Standby {
-        changes,
-        checkpoints,
-    })
+    Ok(Standby { changes, checkpoints })
 }
 
 /// Walks through both histories in step.
@@ -241,14 +232,8 @@ impl<'a> Comparison<'a> {
             self.record(events)?;
         }
         match now.phase {
-            Phase::Installing {
-                basis: Basis::Revisions,
-                ..
-            } => {
-                ensure!(
-                    now.index == self.last.index,
-                    "the index changed during an installation"
-                );
+            Phase::Installing { basis: Basis::Revisions, .. } => {
+                ensure!(now.index == self.last.index, "the index changed during an installation");
                 self.is_installing = true;
                 self.check_checkpoint(now)?;
                 self.is_installing = true;
@@ -301,20 +286,12 @@ mod tests {
     use super::*;
 
     fn checkpoint(revision: i64, is_installing: bool) -> Checkpoint {
-        let phase = Phase::Installing {
-            index: RaftIndex(0),
-            term: Term(0),
-            basis: Basis::Ledger,
-        };
+        let phase = Phase::Installing { index: RaftIndex(0), term: Term(0), basis: Basis::Ledger };
         Checkpoint {
             member: MemberId(1).into(),
             index: RaftIndex(revision.unsigned_abs() - 1),
             revision: Revision(revision),
-            phase: if is_installing {
-                phase
-            } else {
-                Phase::Streaming
-            },
+            phase: if is_installing { phase } else { Phase::Streaming },
             writer: 1,
             ..Checkpoint::initial(
                 ClusterId(1),
@@ -340,10 +317,8 @@ mod tests {
     fn compare_with(transactions: &[(&str, i64)]) -> Result<Statistics> {
         let primary = ["a1 b1", "a2", "b", "a3", "b4"];
         let primary: Revisions = (2..).zip(primary.map(events)).collect();
-        let mut standby = Standby {
-            changes: Revisions::new(),
-            checkpoints: [(2, checkpoint(1, false))].into(),
-        };
+        let mut standby =
+            Standby { changes: Revisions::new(), checkpoints: [(2, checkpoint(1, false))].into() };
         for (revision, (text, reached)) in (3..).zip(transactions) {
             let now = checkpoint(reached.abs(), *reached < 0);
             standby.checkpoints.insert(revision, now);

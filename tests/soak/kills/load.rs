@@ -60,16 +60,14 @@ impl Shared {
 /// Retries a request until it succeeds. Leader changes cause failures, and etcd rejects requests
 /// that are in flight during a role change.
 async fn retry<T>(mut send: impl AsyncFnMut() -> Result<T, etcd_client::Error>) -> Result<()> {
-    eventually(
-        "the primary accepts the request",
-        Duration::from_secs(20),
-        async || match send().await {
+    eventually("the primary accepts the request", Duration::from_secs(20), async || {
+        match send().await {
             Ok(_) => Ok(()),
             Err(error) if error.to_string().contains("lease already exists") => Ok(()),
             Err(error) if error.to_string().contains("lease not found") => Ok(()),
             Err(error) => Err(error.into()),
-        },
-    )
+        }
+    })
     .await
 }
 
@@ -106,11 +104,7 @@ impl Load {
                 _ => drop(workers.spawn(worker.users())),
             }
         }
-        Ok(Self {
-            shared,
-            client: root(&primary.client_endpoints()).await?,
-            workers,
-        })
+        Ok(Self { shared, client: root(&primary.client_endpoints()).await?, workers })
     }
 
     /// Sets whether long keys are written at full speed.
@@ -137,10 +131,7 @@ impl Load {
         while let Some(done) = putting.join_next().await {
             succeeded += done?;
         }
-        ensure!(
-            succeeded > entries / 2,
-            "{succeeded} of {entries} puts succeeded"
-        );
+        ensure!(succeeded > entries / 2, "{succeeded} of {entries} puts succeeded");
         Ok(())
     }
 
@@ -281,11 +272,7 @@ impl Worker {
                 }
             });
             let ops: Vec<TxnOp> = ops.collect();
-            let pause = if self.shared.full_speed.load(Ordering::Relaxed) {
-                2
-            } else {
-                100
-            };
+            let pause = if self.shared.full_speed.load(Ordering::Relaxed) { 2 } else { 100 };
             self.send(pause, client.txn(Txn::new().and_then(ops))).await;
         }
         ("transactions of long keys", self.done, Passwords::new())
@@ -338,8 +325,7 @@ impl Worker {
                 }
                 3 | 4 => {
                     known.push(password.clone());
-                    self.send(200, auth.user_change_password(name, password))
-                        .await;
+                    self.send(200, auth.user_change_password(name, password)).await;
                 }
                 5 => self.send(200, auth.user_grant_role(name, role)).await,
                 6 => self.send(200, auth.user_revoke_role(name, role)).await,

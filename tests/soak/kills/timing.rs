@@ -95,14 +95,9 @@ impl Observer {
         let mut client = standby.watch_client().max_decoding_message_size(1 << 30);
         let checkpoint = reserved::checkpoint_key(STREAM);
         let first = stored(standby).await?;
-        let (latest_in, latest) = watch::channel(Latest {
-            checkpoint: Some(first),
-            chunk: 0,
-        });
+        let (latest_in, latest) = watch::channel(Latest { checkpoint: Some(first), chunk: 0 });
         let options = WatchOptions::new().with_prefix();
-        let mut stream = client
-            .watch(reserved::stream_prefix(STREAM), Some(options))
-            .await?;
+        let mut stream = client.watch(reserved::stream_prefix(STREAM), Some(options)).await?;
         tokio::spawn(async move {
             while let Ok(Some(response)) = stream.message().await {
                 latest_in.send_modify(|latest| {
@@ -159,28 +154,15 @@ impl Observer {
         let (primary_users, standby_users) = users(primary, standby).await?;
         let hits = [
             ("starting", checkpoint.writer == writer),
-            (
-                "streaming",
-                phase == Some("streaming") && lag <= Some(ENTRIES_BEHIND),
-            ),
-            (
-                "catching up",
-                phase == Some("streaming") && lag > Some(ENTRIES_BEHIND),
-            ),
+            ("streaming", phase == Some("streaming") && lag <= Some(ENTRIES_BEHIND)),
+            ("catching up", phase == Some("streaming") && lag > Some(ENTRIES_BEHIND)),
             ("receiving a snapshot", is_receiving),
             ("installing", !is_streaming && checkpoint.writer != writer),
             ("a base half written", has_new_chunks),
             ("an old base half deleted", has_old_chunks),
-            (
-                "users pending",
-                is_streaming && primary_users != standby_users,
-            ),
+            ("users pending", is_streaming && primary_users != standby_users),
         ];
-        found.extend(
-            hits.into_iter()
-                .filter(|(_, hit)| *hit)
-                .map(|(what, _)| what),
-        );
+        found.extend(hits.into_iter().filter(|(_, hit)| *hit).map(|(what, _)| what));
         Ok(found)
     }
 }
@@ -326,10 +308,7 @@ impl Hits {
             "a base half written",
             "users pending",
         ] {
-            ensure!(
-                self.counts.contains_key(what),
-                "{what} was never hit: {self:?}"
-            );
+            ensure!(self.counts.contains_key(what), "{what} was never hit: {self:?}");
         }
         Ok(())
     }

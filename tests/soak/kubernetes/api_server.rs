@@ -85,10 +85,7 @@ impl ApiServer {
         vec![
             format!("--server=https://127.0.0.1:{}", self.port),
             format!("--token={TOKEN}"),
-            format!(
-                "{ca_flag}={}",
-                self.directory.path().join("ca.crt").display()
-            ),
+            format!("{ca_flag}={}", self.directory.path().join("ca.crt").display()),
         ]
     }
 
@@ -114,26 +111,21 @@ impl ApiServer {
         let ca = self.directory.path().join("ca.crt").display().to_string();
         let token = format!("Authorization: Bearer {TOKEN}");
         let url = format!("https://127.0.0.1:{}{path}", self.port);
-        let args = [
-            "--fail", "--cacert", &ca, "-H", &token, "--json", object, &url,
-        ];
+        let args = ["--fail", "--cacert", &ca, "-H", &token, "--json", object, &url];
         args.map(str::to_owned).to_vec()
     }
 
     /// Runs kubectl, which must succeed, and returns its stdout.
     pub(crate) async fn kubectl(&self, args: &[&str]) -> Result<String> {
-        let Output {
-            status,
-            stdout,
-            stderr,
-        } = tokio::process::Command::new(self.binaries.join("kubectl"))
-            .args(self.access("--certificate-authority"))
-            .args(args)
-            .env("HOME", self.directory.path())
-            .env_remove("KUBECONFIG")
-            .kill_on_drop(true)
-            .output()
-            .await?;
+        let Output { status, stdout, stderr } =
+            tokio::process::Command::new(self.binaries.join("kubectl"))
+                .args(self.access("--certificate-authority"))
+                .args(args)
+                .env("HOME", self.directory.path())
+                .env_remove("KUBECONFIG")
+                .kill_on_drop(true)
+                .output()
+                .await?;
         let stderr = String::from_utf8_lossy(&stderr);
         ensure!(status.success(), "kubectl {args:?}: {status}: {stderr}");
         Ok(String::from_utf8(stdout)?)

@@ -152,11 +152,7 @@ async fn the_guide_for_kubernetes_leads_to_a_new_control_plane() -> Result<()> {
                    --key=/etc/kubernetes/pki/etcd/peer.key \
                    get --keys-only /registry/configmaps/default/late";
         let found = b1.shell(get)?;
-        ensure!(
-            found.contains("late"),
-            "{}",
-            a1.shell("etcd-syncer status")?
-        );
+        ensure!(found.contains("late"), "{}", a1.shell("etcd-syncer status")?);
         Ok(())
     });
     follows.await.with_context(|| a1.logs())?;

@@ -64,12 +64,7 @@ impl Machine {
         for part in ["etc/kubernetes", "lib"] {
             std::fs::create_dir_all(directory.join(part))?;
         }
-        Ok(Self {
-            pods: Vec::new(),
-            network,
-            directory,
-            work: work.to_owned(),
-        })
+        Ok(Self { pods: Vec::new(), network, directory, work: work.to_owned() })
     }
 
     /// Replaces the machine's `/etc/hosts`, so that `name` resolves to `address`.
@@ -108,11 +103,7 @@ impl Machine {
     pub(super) fn shell(&self, lines: &str) -> Result<String> {
         let output = self.command("sh").args(["-e", "-c", lines]).output()?;
         let stderr = String::from_utf8_lossy(&output.stderr);
-        ensure!(
-            output.status.success(),
-            "{lines}\n{}\n{stderr}",
-            output.status
-        );
+        ensure!(output.status.success(), "{lines}\n{}\n{stderr}", output.status);
         Ok(String::from_utf8(output.stdout)?)
     }
 

@@ -12,10 +12,8 @@ use super::api_server::ApiServer;
 
 const DEPLOY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/deploy/kubernetes");
 /// Minimal versions of the Prometheus operator's custom resource definitions.
-const DEFINITIONS: &str = concat!(
-    env!("CARGO_MANIFEST_DIR"),
-    "/tests/kubernetes/prometheus-operator.yaml"
-);
+const DEFINITIONS: &str =
+    concat!(env!("CARGO_MANIFEST_DIR"), "/tests/kubernetes/prometheus-operator.yaml");
 
 /// Checks that an object with a pod selector selects etcd-syncer's pods.
 fn check_selector(object: &Value) -> Result<()> {
@@ -52,11 +50,7 @@ async fn applied(api: &ApiServer, copy: &Path, overlay: &str) -> Result<Vec<Valu
     };
     std::fs::write(file, monitored)?;
     let overlay = overlay.display().to_string();
-    let strict = [
-        "--dry-run=server",
-        "--validate=strict",
-        "--warnings-as-errors",
-    ];
+    let strict = ["--dry-run=server", "--validate=strict", "--warnings-as-errors"];
     let apply = [&["apply", "-o", "json", "-k", &overlay], &strict[..]].concat();
     let list: Value = serde_json::from_str(&api.kubectl(&apply).await?)?;
     list["items"].as_array().cloned().context("a list")
@@ -68,35 +62,20 @@ async fn an_api_server_accepts_the_manifests() -> Result<()> {
     let etcd = etcd.endpoints();
     let api = ApiServer::start(vec![format!("--etcd-servers={etcd}")]).await?;
     let namespace = format!("{DEPLOY}/overlays/plain/namespace.yaml");
-    api.kubectl(&["apply", "-f", DEFINITIONS, "-f", &namespace])
-        .await?;
+    api.kubectl(&["apply", "-f", DEFINITIONS, "-f", &namespace]).await?;
     let established = ["wait", "--for=condition=Established", "--timeout=60s"];
     let established = [&established[..], &["-f", DEFINITIONS]].concat();
     api.kubectl(&established).await?;
 
     let directory = tempfile::tempdir()?;
     let copy = directory.path().join("copy");
-    let copied = Command::new("cp")
-        .arg("-r")
-        .args([Path::new(DEPLOY), &copy])
-        .status()?;
+    let copied = Command::new("cp").arg("-r").args([Path::new(DEPLOY), &copy]).status()?;
     ensure!(copied.success(), "cp -r {DEPLOY}");
-    let both = [
-        "ConfigMap",
-        "PodDisruptionBudget",
-        "PrometheusRule",
-        "Service",
-    ];
+    let both = ["ConfigMap", "PodDisruptionBudget", "PrometheusRule", "Service"];
     let both = [&both[..], &["ServiceMonitor", "StatefulSet"]].concat();
-    for (overlay, more) in [
-        ("plain", &["Namespace", "NetworkPolicy"][..]),
-        ("kubeadm", &[]),
-    ] {
+    for (overlay, more) in [("plain", &["Namespace", "NetworkPolicy"][..]), ("kubeadm", &[])] {
         let objects = applied(&api, &copy, overlay).await?;
-        let kinds: BTreeSet<_> = objects
-            .iter()
-            .filter_map(|one| one["kind"].as_str())
-            .collect();
+        let kinds: BTreeSet<_> = objects.iter().filter_map(|one| one["kind"].as_str()).collect();
         let expected: BTreeSet<_> = both.iter().chain(more).copied().collect();
         ensure!(kinds == expected, "{overlay}: {kinds:?}");
         objects.iter().try_for_each(check_selector)?;

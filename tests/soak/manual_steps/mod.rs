@@ -10,7 +10,5 @@ async fn rotate_ca() -> Result<()> {
 
 #[tokio::test]
 async fn replace_standby_member() -> Result<()> {
-    Scenario::read("soak", "replace_standby_member")?
-        .follow()
-        .await
+    Scenario::read("soak", "replace_standby_member")?.follow().await
 }

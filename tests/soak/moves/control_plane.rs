@@ -54,11 +54,7 @@ async fn supervise(program: PathBuf, kubeconfig: &Path, exits: &AtomicUsize) -> 
         }
         for candidate in &mut candidates {
             if candidate.process.exit_status()?.is_some() {
-                ensure!(
-                    candidate.was_elected()?,
-                    "{}",
-                    candidate.process.log_excerpt()
-                );
+                ensure!(candidate.was_elected()?, "{}", candidate.process.log_excerpt());
                 leaders = leaders.saturating_sub(1);
                 exits.fetch_add(1, Ordering::Relaxed);
                 *candidate = start()?;

@@ -74,9 +74,7 @@ async fn put_during(
 
 async fn wait_for_all(watchers: &[Arc<Watcher>], revision: i64) -> Result<()> {
     eventually("all watchers have the last put", SOON, async || {
-        let seen = watchers
-            .iter()
-            .map(|watcher| watcher.revision.load(Relaxed));
+        let seen = watchers.iter().map(|watcher| watcher.revision.load(Relaxed));
         let count = seen.filter(|seen| *seen == revision).count();
         ensure!(count == WATCHERS, "{count} have revision {revision}");
         Ok(())
@@ -117,12 +115,8 @@ async fn all_watchers_reach_the_last_revision() -> Result<()> {
             }
         });
     }
-    let watches = || -> usize {
-        watchers
-            .iter()
-            .map(|watcher| watcher.watches.swap(0, Relaxed))
-            .sum()
-    };
+    let watches =
+        || -> usize { watchers.iter().map(|watcher| watcher.watches.swap(0, Relaxed)).sum() };
     let mut client = connect(&[&address]).await?;
     let started = put_during(&mut client, async { Ok(()) }).await;
     let (revision, _) = started.with_context(|| proxy.log_excerpt())?;

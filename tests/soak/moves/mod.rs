@@ -29,12 +29,7 @@ enum Move {
 }
 
 /// A switchover and a failover, each followed by a failback.
-const TOUR: [Move; 4] = [
-    Move::Switchover,
-    Move::Switchover,
-    Move::Failover,
-    Move::Switchover,
-];
+const TOUR: [Move; 4] = [Move::Switchover, Move::Switchover, Move::Failover, Move::Switchover];
 
 /// The number of steps of [`TOUR`] to perform, at most `ETCD_SYNCER_TEST_MOVES`.
 fn tour_length() -> Result<usize> {
@@ -70,16 +65,12 @@ async fn perform(sites: &mut Sites, step: usize) -> Result<Instant> {
 async fn wait_frozen(sites: &Sites) -> Result<()> {
     let frozen = eventually("the lost primary is frozen", SOON, async || {
         let mut client = sites.primary.client().await?;
-        let raised = client
-            .alarm(AlarmAction::Get, AlarmType::None, None)
-            .await?;
+        let raised = client.alarm(AlarmAction::Get, AlarmType::None, None).await?;
         let mut kinds = raised.alarms().iter().map(|alarm| alarm.alarm());
         ensure!(kinds.any(|kind| kind == AlarmType::Corrupt), "no alarm");
         Ok(())
     });
-    frozen
-        .await
-        .with_context(|| sites.syncer.log().unwrap_or_default())
+    frozen.await.with_context(|| sites.syncer.log().unwrap_or_default())
 }
 
 /// Repeats a writing command with pauses of 100 ms, and records when it succeeds.
@@ -103,10 +94,7 @@ impl Writer {
                 sleep(Duration::from_millis(100)).await;
             }
         });
-        Self {
-            successes,
-            _task: task,
-        }
+        Self { successes, _task: task }
     }
 
     fn count(&self) -> usize {

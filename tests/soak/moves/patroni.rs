@@ -64,12 +64,7 @@ impl Node {
             },
         });
         std::fs::write(directory.path().join("patroni.yml"), config.to_string())?;
-        Ok(Self {
-            process: spawn(&patroni, directory.path())?,
-            directory,
-            patroni,
-            port,
-        })
+        Ok(Self { process: spawn(&patroni, directory.path())?, directory, patroni, port })
     }
 
     async fn restart(&mut self) -> Result<()> {
@@ -166,11 +161,7 @@ impl Database {
         let insert = |node: &Node| node.psql("insert into writes default values");
         let writers = [insert(&leader)?, insert(&replica)?].map(Writer::start);
         writers[0].wait_for_a_write().await?;
-        Ok(Self {
-            writers,
-            leader,
-            replica,
-        })
+        Ok(Self { writers, leader, replica })
     }
 
     fn logs(&self) -> String {

@@ -38,17 +38,11 @@ async fn grant_leases(client: &Client, count: u32) -> Result<()> {
         let ids = (1..=PER_TXN).map(|number| i64::from(part * PER_TXN + number));
         let puts = try_join_all(ids.map(|id| async move {
             let options = LeaseGrantOptions::new().with_id(id);
-            client
-                .lease_client()
-                .grant(LEASE_TTL, Some(options))
-                .await?;
+            client.lease_client().grant(LEASE_TTL, Some(options)).await?;
             let options = PutOptions::new().with_lease(id);
             anyhow::Ok(TxnOp::put(format!("leased/{id}"), "", Some(options)))
         }));
-        client
-            .kv_client()
-            .txn(Txn::new().and_then(puts.await?))
-            .await?;
+        client.kv_client().txn(Txn::new().and_then(puts.await?)).await?;
     }
     Ok(())
 }
@@ -79,15 +73,9 @@ async fn keep_alive(client: &Client) -> Result<()> {
 /// The create revision of each leased key. It changes if a key is lost and then repaired.
 async fn leased_keys(standby: &Cluster) -> Result<BTreeMap<Vec<u8>, i64>> {
     let options = GetOptions::new().with_prefix();
-    let found = standby
-        .client()
-        .await?
-        .get("leased/", Some(options))
-        .await?;
+    let found = standby.client().await?.get("leased/", Some(options)).await?;
     let found = found.kvs().iter();
-    Ok(found
-        .map(|kv| (kv.key().to_vec(), kv.create_revision()))
-        .collect())
+    Ok(found.map(|kv| (kv.key().to_vec(), kv.create_revision())).collect())
 }
 
 /// The number of the primary's lease ids that exist in the standby.
@@ -106,47 +94,31 @@ async fn upgrade_under_load(primary: &Cluster, standby: &Cluster) -> Result<()> 
     catch_up(primary, standby).await?;
     let leased = leased_keys(standby).await?;
     assert_eq!(leased.len(), LEASES as usize);
-    println!(
-        "the old release holds {} leases in the standby",
-        old_leases(standby).await?
-    );
+    println!("the old release holds {} leases in the standby", old_leases(standby).await?);
 
     let installed = syncer.installations()?.len();
     syncer.upgrade()?;
     let upgraded = Instant::now();
     catch_up(primary, standby).await?;
-    println!(
-        "writes arrive again {:.1?} after the kill",
-        upgraded.elapsed()
-    );
+    println!("writes arrive again {:.1?} after the kill", upgraded.elapsed());
     while upgraded.elapsed() < DAY {
         sleep(DAY / 6).await;
         let started = Instant::now();
         catch_up(primary, standby).await?;
         let lag = started.elapsed();
         let left = old_leases(standby).await?;
-        println!(
-            "after {:.0?}: lag {lag:.0?}, {left} old leases",
-            upgraded.elapsed()
-        );
+        println!("after {:.0?}: lag {lag:.0?}, {left} old leases", upgraded.elapsed());
     }
     let writes = writers.stop().await?;
-    eventually(
-        "the old leases are gone",
-        SOON,
-        async || match old_leases(standby).await? {
-            0 => Ok(()),
-            left => bail!("{left} are left"),
-        },
-    )
+    eventually("the old leases are gone", SOON, async || match old_leases(standby).await? {
+        0 => Ok(()),
+        left => bail!("{left} are left"),
+    })
     .await?;
     catch_up(primary, standby).await?;
     assert_same_keys_and_values(primary, standby).await?;
     assert_same_leases(primary, standby).await?;
-    ensure!(
-        leased_keys(standby).await? == leased,
-        "leased keys were lost for a while"
-    );
+    ensure!(leased_keys(standby).await? == leased, "leased keys were lost for a while");
     let snapshots = syncer.installations()?.len() - installed;
     println!("equal after {writes} writes; {snapshots} snapshots since the upgrade");
     Ok(())

@@ -29,17 +29,12 @@ async fn role(syncer: &mut Syncer) -> Result<Role> {
 
 async fn side_by_side(old_first: bool) -> Result<()> {
     let (primary, standby) = Box::pin(start_clusters()).await?;
-    let mut both = [
-        old_syncer(&primary, &standby)?,
-        Syncer::builder(&primary, &standby)?,
-    ];
+    let mut both = [old_syncer(&primary, &standby)?, Syncer::builder(&primary, &standby)?];
     if !old_first {
         both.reverse();
     }
     let [first, second] = both;
-    primary
-        .add_learner(&[first.peer_url(), second.peer_url()].join(","))
-        .await?;
+    primary.add_learner(&[first.peer_url(), second.peer_url()].join(",")).await?;
     let first = first.spawn()?;
     let writers = Writers::start(&primary).await?;
     catch_up(&primary, &standby).await?;
@@ -50,10 +45,7 @@ async fn side_by_side(old_first: bool) -> Result<()> {
 
     let roles = eventually("exactly one process writes", SOON, async || {
         let roles = (role(&mut old).await?, role(&mut new).await?);
-        ensure!(
-            (roles.0 == Role::Writes) != (roles.1 == Role::Writes),
-            "{roles:?}"
-        );
+        ensure!((roles.0 == Role::Writes) != (roles.1 == Role::Writes), "{roles:?}");
         Ok(roles)
     });
     let roles = roles.await?;

@@ -44,10 +44,7 @@ async fn catch_up(primary: &Cluster, standby: &Cluster) -> Result<()> {
     primary.client().await?.put(key.as_str(), "", None).await?;
     let mut client = standby.client().await?;
     eventually("the standby has caught up", SOON, async || {
-        ensure!(
-            client.get(key.as_str(), None).await?.count() == 1,
-            "no {key}"
-        );
+        ensure!(client.get(key.as_str(), None).await?.count() == 1, "no {key}");
         Ok(())
     })
     .await

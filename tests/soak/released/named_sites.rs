@@ -18,13 +18,8 @@ async fn take_over_reversed_instance(pair: &Installation) -> Result<()> {
     let url = &learner.context("no learner")?.peer_urls()[0];
     pair.edit_file(|text| {
         let text = text.replace("data-dir: data", "data-dir: data/reverse");
-        let others = text
-            .lines()
-            .filter(|line| !line.starts_with("advertise-peer-url"));
-        format!(
-            "advertise-peer-url: {url}\n{}",
-            Vec::from_iter(others).join("\n")
-        )
+        let others = text.lines().filter(|line| !line.starts_with("advertise-peer-url"));
+        format!("advertise-peer-url: {url}\n{}", Vec::from_iter(others).join("\n"))
     })
 }
 
@@ -41,10 +36,7 @@ async fn adopt(direction: Direction) -> Result<()> {
     pair.stop_instance(Reverse).await?;
     pair.stop_instance(Forward).await?;
     pair.upgrade();
-    std::fs::copy(
-        pair.directory().join("etcd-syncer.yaml"),
-        pair.directory().join("flat.yaml"),
-    )?;
+    std::fs::copy(pair.directory().join("etcd-syncer.yaml"), pair.directory().join("flat.yaml"))?;
     if direction == Reverse {
         take_over_reversed_instance(&pair).await?;
     }
@@ -65,8 +57,7 @@ async fn adopt(direction: Direction) -> Result<()> {
         moves.reverse();
     }
     for (to, from) in moves {
-        pair.run(Forward, &format!("switch --yes --to {to}"))
-            .await?;
+        pair.run(Forward, &format!("switch --yes --to {to}")).await?;
         pair.run(Forward, &format!("rejoin --yes {from}")).await?;
         pair.wait_status(Forward).await?;
         pair.run(Forward, "check").await?;
@@ -105,9 +96,7 @@ async fn pause(adopts_sites: bool) -> Result<f64> {
     let _writers = Writers::start(pair.primary(Forward)).await?;
     tokio::time::sleep(LOAD_BEFORE_SWITCHOVER).await;
     let report: serde_json::Value = serde_json::from_str(&pair.run(Forward, switch).await?)?;
-    report["seconds_without_writes"]
-        .as_f64()
-        .context("no pause")
+    report["seconds_without_writes"].as_f64().context("no pause")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

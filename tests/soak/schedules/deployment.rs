@@ -41,15 +41,8 @@ impl Deployment {
         let grpc_proxy = Some(Proxy::GrpcProxy);
         let primary_proxy = pick(rng, [None, balancer, grpc_proxy]);
         // With `Both`, etcd-syncer logs in by password, and the test's clients by certificate.
-        let login = pick(
-            rng,
-            [
-                None,
-                Some(Login::Certificates),
-                Some(Login::Both),
-                Some(Login::Both),
-            ],
-        );
+        let login =
+            pick(rng, [None, Some(Login::Certificates), Some(Login::Both), Some(Login::Both)]);
         Self {
             source,
             // grpc-proxy does not forward client certificates, and cannot open a watch after a
@@ -95,11 +88,7 @@ impl Deployment {
     pub(super) fn adapt(self, fault: Fault, has_voter_links: bool) -> Fault {
         let Fault::Link(route, direction, condition) = fault else {
             let has_no_learner = fault == Fault::ReplaceLearner && self.source == Source::Watch;
-            return if has_no_learner {
-                Fault::Compact
-            } else {
-                fault
-            };
+            return if has_no_learner { Fault::Compact } else { fault };
         };
         let is_peer = matches!(route, Route::ToPrimaryPeers | Route::ToSyncer(_));
         let route = if self.source == Source::Watch && (is_peer || route == Route::ToPrimaryClients)
@@ -120,8 +109,7 @@ impl Deployment {
     /// The route to the primary's peer ports. With TLS, a proxy cannot distinguish voters from
     /// etcd-syncer.
     pub(super) fn peer_route(self) -> Route {
-        self.login
-            .map_or(Route::ToPrimaryPeers, |_| Route::BetweenVoters)
+        self.login.map_or(Route::ToPrimaryPeers, |_| Route::BetweenVoters)
     }
 
     /// The deployment's labels in the tally.
@@ -131,10 +119,7 @@ impl Deployment {
             format!("setup: {source:?}, login {:?}", self.login),
             format!("setup: {source:?}, primary behind {:?}", self.primary_proxy),
             format!("setup: {source:?}, standby behind {:?}", self.standby_proxy),
-            format!(
-                "setup: {source:?}, members replaced: {}",
-                self.replaces_members
-            ),
+            format!("setup: {source:?}, members replaced: {}", self.replaces_members),
         ]
     }
 }

@@ -99,9 +99,7 @@ impl Host {
 
     fn resize_disk(&self, bytes: u64) -> Result<()> {
         let options = format!("remount,size={bytes}");
-        run(Command::new("mount")
-            .args(["-o", &options])
-            .arg(self.path("disk")))
+        run(Command::new("mount").args(["-o", &options]).arg(self.path("disk")))
     }
 
     pub(super) fn fill_disk(&self) -> Result<()> {

@@ -18,15 +18,11 @@ impl Stage {
             Ending::Switch => ("switch", Vec::new()),
             Ending::Promote => ("promote", self.primary.current_members()),
         };
-        lost.iter()
-            .try_for_each(|member| self.primary.kill(*member))?;
+        lost.iter().try_for_each(|member| self.primary.kill(*member))?;
         let report = self.open(subcommand).await?;
-        self.recorders
-            .move_to(&self.standby, &report, !lost.is_empty())
-            .await?;
+        self.recorders.move_to(&self.standby, &report, !lost.is_empty()).await?;
         // Restart the primary, because its history is the reference.
-        lost.iter()
-            .try_for_each(|member| self.primary.spawn(*member))?;
+        lost.iter().try_for_each(|member| self.primary.spawn(*member))?;
         self.stop_tasks().await?;
         self.primary_history.update(&self.primary).await?;
         let judged = self.judge(ending, &report).await;
@@ -36,10 +32,7 @@ impl Stage {
         for (kind, count) in verdict.counts {
             self.tally.add(format!("recorded: {kind}"), count);
         }
-        self.tally.add(
-            format!("ending: {ending:?}, clients {}", report["clients"]),
-            1,
-        );
+        self.tally.add(format!("ending: {ending:?}, clients {}", report["clients"]), 1);
         Ok(())
     }
 
@@ -72,9 +65,8 @@ impl Stage {
         ensure!(revision >= due, "revisions up to {due} are lost");
         let opened = report["standby_revision"].as_i64().context("no revision")?;
         let client = self.standby.client().await?;
-        let reading = eventually("the standby responds", PATIENCE, async || {
-            keys_at(&client, opened).await
-        });
+        let reading =
+            eventually("the standby responds", PATIENCE, async || keys_at(&client, opened).await);
         let (expected, (found, _)) = (self.primary_history.keys_at(revision), reading.await?);
         let is_same = report["clients"] == "same";
         let seen = |kv: &Stored| {
@@ -90,16 +82,14 @@ impl Stage {
                 "{key}: primary {expected:?}, standby {found:?}"
             );
         }
-        self.compare_users_once_open(revision, ending == Ending::Promote)
-            .await?;
+        self.compare_users_once_open(revision, ending == Ending::Promote).await?;
         if self.setup.is_aligned {
             // Even after a merge, each revision that a client can still watch must match the
             // primary's.
             let mut served = History::default();
             served.update(&self.standby).await?;
             let count = self.primary_history.compare(&served, 1..=revision, true)?;
-            self.tally
-                .add("revisions with equal events, once open", count);
+            self.tally.add("revisions with equal events, once open", count);
         }
         Ok(())
     }

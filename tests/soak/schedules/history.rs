@@ -61,9 +61,7 @@ impl History {
     async fn watch(&mut self, client: &Client, end: i64) -> Result<()> {
         // Skip the first revision: if it is the compact revision, its deletions may be missing.
         let start = self.last;
-        let options = WatchOptions::new()
-            .with_all_keys()
-            .with_start_revision(start);
+        let options = WatchOptions::new().with_all_keys().with_start_revision(start);
         let mut watcher = client.watch_client().max_decoding_message_size(usize::MAX);
         let mut watch = watcher.watch("", Some(options)).await?;
         while self.last < end {
@@ -74,9 +72,7 @@ impl History {
                 break;
             }
             let events = response.events().iter().filter_map(|event| event.kv());
-            events
-                .filter(|kv| kv.mod_revision() > start)
-                .for_each(|kv| self.add(kv));
+            events.filter(|kv| kv.mod_revision() > start).for_each(|kv| self.add(kv));
         }
         Ok(())
     }
@@ -95,9 +91,8 @@ impl History {
     pub(super) fn keys_at(&self, revision: i64) -> Keys {
         let changes = self.revisions.range(..=revision).flat_map(|(_, all)| all);
         let latest: BTreeMap<_, _> = changes.collect();
-        let present = latest
-            .into_iter()
-            .filter_map(|(key, state)| Some((key.to_vec(), state.clone()?)));
+        let present =
+            latest.into_iter().filter_map(|(key, state)| Some((key.to_vec(), state.clone()?)));
         present.collect()
     }
 
@@ -112,10 +107,7 @@ impl History {
     ) -> Result<usize> {
         let mut compared = 0;
         for revision in revisions {
-            let both = self
-                .revisions
-                .get(&revision)
-                .zip(standby.revisions.get(&revision));
+            let both = self.revisions.get(&revision).zip(standby.revisions.get(&revision));
             let Some((expected, found)) = both else {
                 continue;
             };

@@ -72,11 +72,7 @@ impl Front {
         if let Some(process) = &mut self.process
             && let Some(status) = process.exit_status()?
         {
-            bail!(
-                "{:?} exited with {status}: {}",
-                self.proxy,
-                process.log_excerpt()
-            );
+            bail!("{:?} exited with {status}: {}", self.proxy, process.log_excerpt());
         }
         Ok(())
     }

@@ -23,9 +23,7 @@ pub(super) async fn remove_durably(cluster: &mut Cluster, member: usize) -> Resu
     cluster.remove_member(cluster.member_id(member)?).await?;
     eventually("an entry follows the removal", PATIENCE, async || {
         let mut client = cluster.client().await?;
-        client
-            .alarm(AlarmAction::Get, AlarmType::None, None)
-            .await?;
+        client.alarm(AlarmAction::Get, AlarmType::None, None).await?;
         Ok(())
     })
     .await

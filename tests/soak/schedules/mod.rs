@@ -83,9 +83,7 @@ async fn play_rounds(stage: &mut Stage, schedule: &Schedule) -> Result<()> {
         // An instance that has just restarted has no status yet, and nothing to count.
         if let Ok(status) = syncer.status().await {
             let proposed = status["ordered_writes"]["proposed"].as_u64().unwrap_or(0);
-            stage
-                .tally
-                .add("proposals since the last start", usize::try_from(proposed)?);
+            stage.tally.add("proposals since the last start", usize::try_from(proposed)?);
         }
     }
     Box::pin(stage.finish(schedule.ending)).await
@@ -123,10 +121,7 @@ async fn play_seeds(version: Version, draw: fn(u64) -> Schedule) -> Result<()> {
     loop {
         let seed = replayed.unwrap_or_else(|| fastrand::u32(..).into());
         let schedule = draw(seed);
-        println!(
-            "etcd {version}: {:?}, {:?}",
-            schedule.setup, schedule.ending
-        );
+        println!("etcd {version}: {:?}, {:?}", schedule.setup, schedule.ending);
         if let Err(error) = play(version, &schedule, &tally).await {
             println!("FAILED on {version} with ETCD_SYNCER_TEST_SEED={seed}: {error:#}");
             failed.push(seed);
@@ -179,10 +174,8 @@ async fn with_shifted_clocks() -> Result<()> {
 }
 
 async fn play_deployments(draw: fn(u64) -> Schedule) -> Result<()> {
-    on(sized(&Version::ALL, &[Version::V3_6]), async |version| {
-        play_seeds(version, draw).await
-    })
-    .await
+    on(sized(&Version::ALL, &[Version::V3_6]), async |version| play_seeds(version, draw).await)
+        .await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -271,11 +271,7 @@ impl Schedule {
         if rng.bool() {
             rounds.push(setup.backlog(rng));
         }
-        Self {
-            setup,
-            rounds,
-            ending: pick(rng, [Ending::Switch, Ending::Promote]),
-        }
+        Self { setup, rounds, ending: pick(rng, [Ending::Switch, Ending::Promote]) }
     }
 }
 
@@ -323,9 +319,7 @@ impl Setup {
     fn backlog(self, rng: &mut Rng) -> Round {
         let silence =
             |syncer| Fault::Link(Route::ToStandby(syncer), Direction::Out, Condition::Silent);
-        let faults = (0..self.syncers)
-            .map(silence)
-            .chain([Fault::Burst(rng.usize(BURST))]);
+        let faults = (0..self.syncers).map(silence).chain([Fault::Burst(rng.usize(BURST))]);
         Round {
             faults: faults.collect(),
             stagger: Duration::ZERO,
@@ -341,14 +335,7 @@ impl Setup {
         let process = pick(rng, [Process::Syncer(syncer), member]);
         if self.is_ordered && rng.bool() {
             let link = Self::disturbed(rng, Route::ToStandbyPeers);
-            return pick(
-                rng,
-                [
-                    link,
-                    Fault::KillStandbyLeader,
-                    Fault::MoveLeader(Side::Standby),
-                ],
-            );
+            return pick(rng, [link, Fault::KillStandbyLeader, Fault::MoveLeader(Side::Standby)]);
         }
         match rng.u8(..100) {
             0..14 => Fault::Kill(process),

@@ -60,10 +60,7 @@ pub(super) struct Stage {
 }
 
 pub(super) fn workload(seed: u64) -> Workload {
-    Workload::new(seed)
-        .keys(40)
-        .value_bytes(16)
-        .lease_ttl(3_600)
+    Workload::new(seed).keys(40).value_bytes(16).lease_ttl(3_600)
 }
 
 async fn start_clusters(version: Version, setup: Setup) -> Result<(Cluster, Cluster)> {
@@ -95,17 +92,12 @@ impl Stage {
                 fronts.insert(side, Front::start(proxy, cluster)?);
             }
             if setup.deployment.replaces(side) {
-                let url = proxies
-                    .open(Route::FromClients, &cluster.client_endpoints()[0])
-                    .await?;
+                let url = proxies.open(Route::FromClients, &cluster.client_endpoints()[0]).await?;
                 cluster.register_credentials_at(&url)?;
                 client_urls.insert(side, url);
             }
         }
-        let address = match client_urls
-            .get(&Side::Primary)
-            .and_then(|url| url.split_once("://"))
-        {
+        let address = match client_urls.get(&Side::Primary).and_then(|url| url.split_once("://")) {
             Some((_, address)) => address.to_owned(),
             None => primary.client_address(0)?,
         };
@@ -133,14 +125,10 @@ impl Stage {
         };
         let load = workload(setup.seed).clients(if setup.is_ordered { 32 } else { 2 });
         let load = load.operations(usize::MAX);
-        let load = load
-            .pause(CLIENT_PAUSE * setup.slowdown)
-            .run_on(stage.lasting_urls(Side::Primary));
+        let load =
+            load.pause(CLIENT_PAUSE * setup.slowdown).run_on(stage.lasting_urls(Side::Primary));
         stage.clients.spawn(load);
-        stage
-            .recorders
-            .begin_paced(JUDGE_PAUSE * setup.slowdown)
-            .await?;
+        stage.recorders.begin_paced(JUDGE_PAUSE * setup.slowdown).await?;
         let is_watch = setup.deployment.source == Source::Watch;
         let source = Vec::from_iter(is_watch.then_some("--source=watch"));
         seed(&stage.primary, &mut stage.standby, &source).await?;
@@ -162,10 +150,7 @@ impl Stage {
         }
         let mut urls = self.endpoints(Side::Primary);
         if !self.setup.deployment.watches_members() {
-            urls = self
-                .proxies
-                .open_all(Route::ToPrimaryClients, &urls)
-                .await?;
+            urls = self.proxies.open_all(Route::ToPrimaryClients, &urls).await?;
         }
         let mut args = self.syncer_args(&urls)?;
         if self.setup.is_ordered {
@@ -185,11 +170,7 @@ impl Stage {
             let syncer = syncer
                 .source(self.setup.deployment.source)
                 .advertise(self.proxies.open(Route::ToSyncer(number), &own).await?)
-                .standby_endpoints(
-                    self.proxies
-                        .open_all(Route::ToStandby(number), &standby)
-                        .await?,
-                )
+                .standby_endpoints(self.proxies.open_all(Route::ToStandby(number), &standby).await?)
                 .primary_peer_urls(peer_urls.clone())
                 .args(&args);
             let monitor = Monitor {
@@ -291,10 +272,8 @@ impl Stage {
 
     pub(super) async fn wait_for_clusters(&mut self) -> Result<()> {
         for cluster in [&mut self.primary, &mut self.standby] {
-            eventually("all members respond", PATIENCE, async || {
-                cluster.wait_ready().await
-            })
-            .await?;
+            eventually("all members respond", PATIENCE, async || cluster.wait_ready().await)
+                .await?;
         }
         Ok(())
     }
@@ -304,10 +283,8 @@ impl Stage {
     pub(super) async fn wait_in_sync(&mut self) -> Result<()> {
         let primary = self.primary.client().await?;
         let standby = self.standby.client().await?;
-        let due = eventually("the primary responds", PATIENCE, async || {
-            revision(&primary).await
-        })
-        .await?;
+        let due =
+            eventually("the primary responds", PATIENCE, async || revision(&primary).await).await?;
         eventually("the standby is in sync", PATIENCE, async || {
             let fronts = self.fronts.values_mut().try_for_each(Front::check);
             fronts.map_err(|error| Fatal::because(&error))?;
@@ -322,10 +299,7 @@ impl Stage {
                 }
                 responses.push(response);
             }
-            ensure!(
-                responses.iter().any(|one| one.status == 200),
-                "{responses:?}"
-            );
+            ensure!(responses.iter().any(|one| one.status == 200), "{responses:?}");
             let reached = checkpoint(&standby).await?.0.revision.0;
             ensure!(reached >= due, "at revision {reached} of {due}");
             Ok(())
@@ -340,9 +314,8 @@ impl Stage {
             return self.primary_history.update(&self.primary).await;
         }
         let client = self.standby.client().await?;
-        let reading = eventually("the checkpoint is read", PATIENCE, async || {
-            checkpoint(&client).await
-        });
+        let reading =
+            eventually("the checkpoint is read", PATIENCE, async || checkpoint(&client).await);
         let (checkpoint, read_at) = reading.await?;
         ensure!(checkpoint.is_aligned(), "the standby is no longer aligned");
         self.standby_history.update(&self.standby).await?;
@@ -352,12 +325,9 @@ impl Stage {
         let exact = (self.compared + 1..=last).filter(|revision| {
             merged.is_none_or(|merged| !(merged.first.0..=merged.last.0).contains(revision))
         });
-        let count = self
-            .primary_history
-            .compare(&self.standby_history, exact, merged.is_some());
+        let count = self.primary_history.compare(&self.standby_history, exact, merged.is_some());
         let count = count.with_context(|| format!("merged: {merged:?}"))?;
-        self.tally
-            .add("revisions with equal events, while following", count);
+        self.tally.add("revisions with equal events, while following", count);
         self.compared = last;
         Ok(())
     }
@@ -393,10 +363,7 @@ impl Stage {
             }
         }
         for (side, front) in &self.fronts {
-            std::fs::write(
-                directory.join(format!("proxy-of-{side:?}.log")),
-                front.log()?,
-            )?;
+            std::fs::write(directory.join(format!("proxy-of-{side:?}.log")), front.log()?)?;
         }
         Ok(directory)
     }

@@ -51,14 +51,8 @@ pub(super) async fn keys_at(client: &Client, revision: i64) -> Result<(Keys, i64
     let options = GetOptions::new().with_from_key().with_revision(revision);
     // etcd-syncer's metadata keys sort before letters, so this range excludes them.
     let response = client.kv_client().get("a", Some(options)).await?;
-    let keys = response
-        .kvs()
-        .iter()
-        .map(|kv| (kv.key().to_vec(), stored(kv)));
-    Ok((
-        keys.collect(),
-        response.header().context("no header")?.revision(),
-    ))
+    let keys = response.kvs().iter().map(|kv| (kv.key().to_vec(), stored(kv)));
+    Ok((keys.collect(), response.header().context("no header")?.revision()))
 }
 
 impl Monitor {
@@ -76,22 +70,15 @@ impl Monitor {
                 continue;
             }
             let Some(sample) = self.try_sample().await? else {
-                self.tally
-                    .add("/insync: yes, and a side could not be read", 1);
+                self.tally.add("/insync: yes, and a side could not be read", 1);
                 continue;
             };
             let revision = sample.checkpoint.revision.0;
             let differences = sample.differences;
-            ensure!(
-                differences.is_empty(),
-                "in sync at revision {revision}: {differences:?}"
-            );
+            ensure!(differences.is_empty(), "in sync at revision {revision}: {differences:?}");
             let old = seen.iter().rfind(|(time, _)| *time + STALE_MAX < polled);
             if let Some((_, due)) = old.filter(|_| self.has_primary_endpoints) {
-                ensure!(
-                    revision >= *due,
-                    "in sync at {revision}, {STALE_MAX:?} after {due}"
-                );
+                ensure!(revision >= *due, "in sync at {revision}, {STALE_MAX:?} after {due}");
             }
             seen.push((Instant::now(), sample.primary_revision));
             self.equal_at.fetch_max(revision, Ordering::Relaxed);
@@ -117,10 +104,6 @@ impl Monitor {
             keys_at(&self.primary, checkpoint.revision.0),
             keys_at(&self.standby, read_at)
         )?;
-        Ok(Sample {
-            checkpoint,
-            differences: key_differences(&expected, &found),
-            primary_revision,
-        })
+        Ok(Sample { checkpoint, differences: key_differences(&expected, &found), primary_revision })
     }
 }

@@ -80,17 +80,11 @@ impl Users {
                     true => Permission::read(prefix),
                     false => Permission::read_write(prefix),
                 };
-                accept(
-                    auth.role_grant_permission(role, permission.with_prefix())
-                        .await,
-                )
+                accept(auth.role_grant_permission(role, permission.with_prefix()).await)
             }
             _ => {
                 let options = RoleRevokePermissionOptions::new().with_prefix();
-                accept(
-                    auth.role_revoke_permission(role, prefix, Some(options))
-                        .await,
-                )
+                accept(auth.role_revoke_permission(role, prefix, Some(options)).await)
             }
         }
     }
@@ -128,10 +122,8 @@ impl Stage {
     pub(super) async fn compare_users(&mut self) -> Result<()> {
         if self.setup.deployment.source == Source::Watch {
             // The watch source gets users by polling, and passwords only from a snapshot.
-            eventually("the users are polled", PATIENCE, async || {
-                self.ensure_same_users().await
-            })
-            .await?;
+            eventually("the users are polled", PATIENCE, async || self.ensure_same_users().await)
+                .await?;
         } else {
             self.ensure_same_users().await?;
         }
@@ -151,16 +143,12 @@ impl Stage {
     }
 
     async fn ensure_same_users(&self) -> Result<()> {
-        let Users {
-            listed, passwords, ..
-        } = &self.users;
+        let Users { listed, passwords, .. } = &self.users;
         let Some(security) = self.standby.security().filter(|_| !listed.is_empty()) else {
             return Ok(());
         };
         let client = self.standby.client().await?;
-        let reading = eventually("the users are listed", PATIENCE, async || {
-            list(&client).await
-        });
+        let reading = eventually("the users are listed", PATIENCE, async || list(&client).await);
         let found = reading.await?;
         ensure!(found == *listed, "primary {listed:?}, standby {found:?}");
         // etcd 3.4 accepts no password hashes.
@@ -174,10 +162,7 @@ impl Stage {
                     connected => Ok(connected.map(|_| true)?),
                 }
             });
-            ensure!(
-                login.await?,
-                "{user} has a different password in the standby"
-            );
+            ensure!(login.await?, "{user} has a different password in the standby");
             self.tally.add("users: logins to the standby", 1);
         }
         self.tally.add("users: both sides equal", 1);

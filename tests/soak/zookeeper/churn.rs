@@ -69,9 +69,7 @@ impl Churn {
         until: impl Future<Output = Result<()>>,
     ) -> Result<Duration> {
         let mut kv = etcd.kv_client().max_decoding_message_size(usize::MAX);
-        let listed = kv
-            .get("/dubbo", Some(GetOptions::new().with_prefix()))
-            .await?;
+        let listed = kv.get("/dubbo", Some(GetOptions::new().with_prefix())).await?;
         let revision = listed.header().context("no header")?.revision();
         let names = listed.kvs().iter().flat_map(KeyValue::key_str);
         let record = RefCell::new(Record {
@@ -94,11 +92,7 @@ impl Churn {
             done = working => done?,
             failed = consume(etcd, revision + 1, &record) => failed?,
         }
-        let Record {
-            mut delays,
-            deletions,
-            ..
-        } = record.take();
+        let Record { mut delays, deletions, .. } = record.take();
         delays.sort();
         let [median, p99, max] =
             [50, 99, 100].map(|percent| delays[(delays.len() - 1) * percent / 100]);
@@ -142,22 +136,14 @@ impl Churn {
         self.session.send([Request::sync()]).await?;
         self.live.clear();
         for service in self.session.children("/dubbo").await? {
-            let paths = self
-                .session
-                .children(&format!("{service}/providers"))
-                .await?;
-            self.live
-                .extend(paths.iter().filter_map(|path| number_of(path)));
-            let moves = paths
-                .iter()
-                .flat_map(|path| [delete(path), create(path, "host", Kind::Ephemeral)]);
+            let paths = self.session.children(&format!("{service}/providers")).await?;
+            self.live.extend(paths.iter().filter_map(|path| number_of(path)));
+            let moves =
+                paths.iter().flat_map(|path| [delete(path), create(path, "host", Kind::Ephemeral)]);
             self.session.send([Request::multi(MULTI, moves)]).await?;
         }
         self.live.sort_unstable();
-        ensure!(
-            self.live.len().abs_diff(PROVIDERS) < 20,
-            "the providers' session has expired"
-        );
+        ensure!(self.live.len().abs_diff(PROVIDERS) < 20, "the providers' session has expired");
         Ok(())
     }
 }
@@ -169,10 +155,7 @@ async fn consume(etcd: Client, mut next: i64, record: &RefCell<Record>) -> Resul
         let options = WatchOptions::new().with_prefix().with_start_revision(next);
         if let Ok(mut watch) = watches.watch("/dubbo", Some(options)).await {
             while let Ok(Some(response)) = watch.message().await {
-                ensure!(
-                    response.compact_revision() == 0,
-                    "the consumer has missed events"
-                );
+                ensure!(response.compact_revision() == 0, "the consumer has missed events");
                 for event in response.events() {
                     next = record.borrow_mut().add(event)? + 1;
                 }
@@ -190,8 +173,7 @@ impl Record {
             (EventType::Put, None) => {}
             (EventType::Put, Some(number)) => {
                 self.keys.insert(number);
-                self.delays
-                    .extend(self.registered.remove(&number).map(|at| at.elapsed()));
+                self.delays.extend(self.registered.remove(&number).map(|at| at.elapsed()));
             }
             // Dubbo's own clients use other services.
             (EventType::Delete, None) if !kv.key_str()?.contains("com.example.shop") => {}

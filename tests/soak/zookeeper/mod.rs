@@ -35,12 +35,8 @@ async fn durable_etcd() -> Result<Cluster> {
 async fn three_writers_share_a_prefix() -> Result<()> {
     let minutes = setting::<u64>("MINUTES", sized(3, 1))?;
     let seed = setting("SEED", fastrand::u64(..))?;
-    let tally = Box::pin(three_writers(
-        Version::V3_6,
-        seed,
-        Duration::from_secs(60 * minutes),
-    ))
-    .await?;
+    let tally =
+        Box::pin(three_writers(Version::V3_6, seed, Duration::from_secs(60 * minutes))).await?;
     println!("{minutes} minutes, seed {seed}: {tally:?}");
     Ok(())
 }
@@ -69,10 +65,9 @@ async fn no_provider_is_lost_in_ten_minutes_of_faults() -> Result<()> {
                 // Kill each server in turn, so that one of them is the leader.
                 40 | 80 | 120 => drop(zookeeper.servers[tick / 40 - 1].kill()?),
                 55 | 95 | 135 => zookeeper.respawn(tick / 40 - 1)?,
-                200 => zookeeper
-                    .servers
-                    .iter_mut()
-                    .try_for_each(|server| server.kill().map(drop))?,
+                200 => {
+                    zookeeper.servers.iter_mut().try_for_each(|server| server.kill().map(drop))?
+                }
                 260 => (0..3).try_for_each(|id| zookeeper.respawn(id))?,
                 360 => etcd.kill(0)?,
                 420 => etcd.spawn(0)?,
@@ -129,11 +124,7 @@ async fn first_copy_of_100_000_nodes() -> Result<()> {
     let mut last = (Instant::now(), zookeeper.servers[0].cpu_seconds()?);
     let mut lap = |name: &str| {
         let now = (Instant::now(), zookeeper.servers[0].cpu_seconds()?);
-        println!(
-            "{name}: {:.1?}, ZooKeeper {:.1} CPU s",
-            now.0 - last.0,
-            now.1 - last.1
-        );
+        println!("{name}: {:.1?}, ZooKeeper {:.1} CPU s", now.0 - last.0, now.1 - last.1);
         last = now;
         anyhow::Ok(())
     };

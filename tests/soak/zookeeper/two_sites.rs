@@ -86,13 +86,7 @@ impl Registry {
         };
         let watcher = client.clone();
         let following = async {
-            while opening
-                .message()
-                .await?
-                .context("no watch")?
-                .events()
-                .is_empty()
-            {}
+            while opening.message().await?.context("no watch")?.events().is_empty() {}
             let opened_at = Instant::now();
             balancer.redirect_to(Some(&new_address));
             balancer.cut();
@@ -122,10 +116,8 @@ impl Registry {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn changes_reach_the_new_primary_soon_after_its_opening() -> Result<()> {
-    let (zookeeper, both) = tokio::try_join!(
-        ZooKeeper::start("3.9"),
-        clusters(Version::V3_6, Version::V3_6)
-    )?;
+    let (zookeeper, both) =
+        tokio::try_join!(ZooKeeper::start("3.9"), clusters(Version::V3_6, Version::V3_6))?;
     let mut registry = Registry {
         churn: Churn::register(&zookeeper).await?,
         sites: NamedSites::configure(both, Source::chosen(), "")?,
@@ -178,10 +170,7 @@ async fn steady_lag(zookeeper: &ZooKeeper, churn: &mut Churn, old: Option<&str>)
     };
     let to_primary = Box::pin(churn.run(primary.client().await?, load)).await?;
     let delays = exact_delays(&on_primary, &on_standby, true);
-    Ok(Lag {
-        to_primary,
-        to_standby: *delays.get(delays.len() / 2).context("no events")?,
-    })
+    Ok(Lag { to_primary, to_standby: *delays.get(delays.len() / 2).context("no events")? })
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -210,9 +199,6 @@ async fn both_streams_lag_no_more_than_in_the_earlier_release() -> Result<()> {
         compare("ZooKeeper to the primary", |lag| lag.to_primary),
         compare("the primary to the standby", |lag| lag.to_standby),
     ];
-    ensure!(
-        ratios.iter().all(|ratio| *ratio <= LAG_RATIO_MAX),
-        "{ratios:?}"
-    );
+    ensure!(ratios.iter().all(|ratio| *ratio <= LAG_RATIO_MAX), "{ratios:?}");
     Ok(())
 }

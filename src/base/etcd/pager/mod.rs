@@ -50,10 +50,7 @@ impl PageSize {
     /// Pages of about 1 MiB; a client accepts 4 MiB by default.
     #[must_use]
     pub const fn adaptive(first_limit: usize) -> Self {
-        Self::Bytes {
-            target: 1 << 20,
-            first_limit,
-        }
+        Self::Bytes { target: 1 << 20, first_limit }
     }
 }
 
@@ -121,10 +118,7 @@ pub struct Pager {
 impl Pager {
     #[must_use]
     pub fn new(range: KeyRange, size: PageSize, landmarks: Landmarks) -> Self {
-        let (PageSize::Keys(limit)
-        | PageSize::Bytes {
-            first_limit: limit, ..
-        }) = size;
+        let (PageSize::Keys(limit) | PageSize::Bytes { first_limit: limit, .. }) = size;
         Self {
             rest: Some(range.clone()),
             range,
@@ -226,10 +220,7 @@ impl Pager {
         let Some(rest) = &self.rest else {
             return;
         };
-        self.marks.push(CursorMark {
-            keys_read: self.keys_read,
-            cursor: rest.start().clone(),
-        });
+        self.marks.push(CursorMark { keys_read: self.keys_read, cursor: rest.start().clone() });
         // Drops a mark whose neighbours are within a quarter of their age of each other.
         let redundant = self.marks.windows(3).position(|three| {
             let older = three[0].keys_read;

@@ -18,11 +18,7 @@ impl Model {
         let mut keys: Vec<Bytes> = keys.into_iter().map(Bytes::from).collect();
         keys.sort_unstable();
         keys.dedup();
-        Self {
-            keys,
-            requests: 0,
-            visited: 0,
-        }
+        Self { keys, requests: 0, visited: 0 }
     }
 
     fn keys_in(&self, range: &KeyRange) -> &[Bytes] {
@@ -101,19 +97,13 @@ fn distributions(seed: u64, count: usize) -> Vec<(&'static str, Vec<Vec<u8>>)> {
         ("unpadded", each(&|_, n| n.to_string().into())),
         ("big-endian", each(&|_, n| n.to_be_bytes().into())),
         ("binary", each(&|rng, _| rng.u128(..).to_be_bytes().into())),
-        (
-            "hashes",
-            each(&|rng, _| format!("{:032x}", rng.u128(..)).into()),
-        ),
+        ("hashes", each(&|rng, _| format!("{:032x}", rng.u128(..)).into())),
         ("long prefix", each(&|_, n| format!("{long}{n:07}").into())),
         (
             "groups with long prefixes",
             each(&|_, n| format!("{:04}/{long}/{:04}", n / group, n % group).into()),
         ),
-        (
-            "two symbols",
-            each(&|rng, _| (0..40).map(|_| rng.u8(..2) * 0xff).collect()),
-        ),
+        ("two symbols", each(&|rng, _| (0..40).map(|_| rng.u8(..2) * 0xff).collect())),
     ]
 }
 
@@ -147,17 +137,11 @@ fn small_ranges_take_no_extra_request() {
 
 #[test]
 fn the_limit_follows_the_size_of_the_values() {
-    let size = PageSize::Bytes {
-        target: 100_000,
-        first_limit: 4,
-    };
+    let size = PageSize::Bytes { target: 100_000, first_limit: 4 };
     let mut model = Model::new(sequential(5_000));
     let mut pager = unguided(everything(), size);
     let sizes = std::iter::from_fn(|| model.serve(&mut pager).map(|(page, _)| page.len()));
-    assert_eq!(
-        sizes.take(5).collect::<Vec<_>>(),
-        [4, 32, 256, 1_000, 1_000]
-    );
+    assert_eq!(sizes.take(5).collect::<Vec<_>>(), [4, 32, 256, 1_000, 1_000]);
     let shrunk = std::iter::from_fn(|| pager.shrink().then_some(pager.limit));
     assert_eq!(shrunk.collect::<Vec<_>>(), [125, 15, 1]);
 }

@@ -26,11 +26,7 @@ macro_rules! generated {
 }
 
 generated!(raftpb, "Raft messages and entries.");
-generated!(
-    etcdpb,
-    "Requests inside log entries.",
-    pub use super::request_op::{self, RequestOp};
-);
+generated!(etcdpb, "Requests inside log entries.", pub use super::request_op::{self, RequestOp};);
 generated!(storagepb, "Records of the WAL, `.snap` files and database.");
 generated!(checkpointpb, "The checkpoint record.");
 generated!(ledgerpb, "The records of the ledger.");
@@ -66,10 +62,7 @@ impl fmt::Debug for etcdpb::Compare {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         use etcdpb::compare::TargetUnion;
         let mut shown = f.debug_struct("Compare");
-        shown
-            .field("result", &self.result)
-            .field("target", &self.target)
-            .field("key", &self.key);
+        shown.field("result", &self.result).field("target", &self.target).field("key", &self.key);
         match &self.target_union {
             Some(TargetUnion::Value(value)) => shown.field("value_bytes", &value.len()),
             Some(

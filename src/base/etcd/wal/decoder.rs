@@ -46,30 +46,18 @@ pub(super) struct BadRecord {
 
 impl BadRecord {
     fn torn(problem: RecordProblem) -> Decoded {
-        Decoded::Flaw(Self {
-            problem,
-            torn: true,
-            stated: None,
-        })
+        Decoded::Flaw(Self { problem, torn: true, stated: None })
     }
 
     fn damage(problem: RecordProblem) -> Decoded {
-        Decoded::Flaw(Self {
-            problem,
-            torn: false,
-            stated: None,
-        })
+        Decoded::Flaw(Self { problem, torn: false, stated: None })
     }
 }
 
 impl<R: Read> Decoder<R> {
     /// `chain` is the checksum of the preceding records, or 0 if unknown.
     pub(super) fn new(segment: Segment<R>, chain: u32) -> Self {
-        Self {
-            segment,
-            offset: 0,
-            chain,
-        }
+        Self { segment, offset: 0, chain }
     }
 
     /// The decoder is known to be positioned at the next frame only after a [`Decoded::Record`].
@@ -89,10 +77,7 @@ impl<R: Read> Decoder<R> {
         };
         let left = left - LENGTH_BYTES;
         if record + padding > left {
-            return Ok(BadRecord::torn(RecordProblem::PastEndOfFile {
-                record,
-                left,
-            }));
+            return Ok(BadRecord::torn(RecordProblem::PastEndOfFile { record, left }));
         }
         if record > RECORD_BYTES_MAX {
             return Ok(BadRecord::damage(RecordProblem::TooLong(record)));
@@ -111,11 +96,7 @@ impl<R: Read> Decoder<R> {
 
     fn check(&mut self, frame: Bytes, record: u64, begin: u64) -> Decoded {
         let torn = |problem, stated| {
-            Decoded::Flaw(BadRecord {
-                problem,
-                torn: has_zeroed_sector(&frame, begin),
-                stated,
-            })
+            Decoded::Flaw(BadRecord { problem, torn: has_zeroed_sector(&frame, begin), stated })
         };
         let end = usize::try_from(record).unwrap_or(frame.len());
         let envelope = match envelope(frame.slice(..end.min(frame.len()))) {

@@ -24,25 +24,17 @@ const BUFFER_BYTES: usize = 1 << 18;
 /// WAL directory itself, or a capture file of an older etcd-syncer release.
 pub fn locate(path: &Path) -> Result<Directory, WalError> {
     let candidates = [path.join("member/wal"), path.join("wal"), path.to_owned()];
-    let found = candidates
-        .into_iter()
-        .map(Directory::new)
-        .find(|directory| {
-            let names = directory.names();
-            names.is_ok_and(|names| !names.is_empty())
-        });
-    found.ok_or_else(|| WalError::NoFiles {
-        path: path.display().to_string(),
-    })
+    let found = candidates.into_iter().map(Directory::new).find(|directory| {
+        let names = directory.names();
+        names.is_ok_and(|names| !names.is_empty())
+    });
+    found.ok_or_else(|| WalError::NoFiles { path: path.display().to_string() })
 }
 
 impl Directory {
     #[must_use]
     pub fn new(path: PathBuf) -> Self {
-        Self {
-            path,
-            first_sequence: 0,
-        }
+        Self { path, first_sequence: 0 }
     }
 
     /// Restricts the log to its last file.
@@ -57,16 +49,9 @@ impl Segments for Directory {
     type Reader = Box<dyn Read + Send + Sync>;
 
     fn names(&self) -> Result<Vec<SegmentName>, WalError> {
-        let failed = |source| WalError::Io {
-            what: "list",
-            path: self.location(),
-            source,
-        };
+        let failed = |source| WalError::Io { what: "list", path: self.location(), source };
         if is_legacy_capture(&self.path) {
-            return Ok(vec![SegmentName {
-                sequence: 0,
-                index: 0,
-            }]);
+            return Ok(vec![SegmentName { sequence: 0, index: 0 }]);
         }
         let mut names = Vec::new();
         for entry in std::fs::read_dir(&self.path).map_err(failed)? {
@@ -92,10 +77,7 @@ impl Segments for Directory {
             });
         }
         let (file, length) = open(&self.path.join(name.to_string()))?;
-        Ok(Segment {
-            length,
-            reader: Box::new(file),
-        })
+        Ok(Segment { length, reader: Box::new(file) })
     }
 
     fn location(&self) -> String {

@@ -35,11 +35,7 @@ impl<S: Segments> Wal<S> {
         let held = (self.first(), self.last().unwrap_or_default().0);
         if first <= last && (first < held.0 || last > held.1) {
             let wanted = if first < held.0 { first } else { held.1.next() };
-            return Err(WalError::EntryNotInLog {
-                wanted,
-                first: held.0,
-                last: held.1,
-            });
+            return Err(WalError::EntryNotInLog { wanted, first: held.0, last: held.1 });
         }
         Ok(WalEntries::new(self, first, last))
     }
@@ -79,9 +75,7 @@ impl<'a, S: Segments> WalEntries<'a, S> {
                 Some(decoder) => decoder,
                 None => {
                     let Some(name) = self.files.pop_front() else {
-                        return Err(WalError::Changed {
-                            file: self.segments.location(),
-                        });
+                        return Err(WalError::Changed { file: self.segments.location() });
                     };
                     let decoder = open(self.segments, name, self.chain)?;
                     self.decoder.insert((name, decoder))

@@ -7,30 +7,12 @@ use crate::text::{Message, ToMessage, message};
 #[derive(Debug, thiserror::Error)]
 #[error("{}", self.to_message())]
 pub enum WalError {
-    Io {
-        what: &'static str,
-        path: String,
-        source: std::io::Error,
-    },
-    NoFiles {
-        path: String,
-    },
-    SameSequence {
-        sequence: u64,
-    },
-    Damaged {
-        file: String,
-        offset: u64,
-        problem: RecordProblem,
-    },
-    EntryNotInLog {
-        wanted: RaftIndex,
-        first: RaftIndex,
-        last: RaftIndex,
-    },
-    Changed {
-        file: String,
-    },
+    Io { what: &'static str, path: String, source: std::io::Error },
+    NoFiles { path: String },
+    SameSequence { sequence: u64 },
+    Damaged { file: String, offset: u64, problem: RecordProblem },
+    EntryNotInLog { wanted: RaftIndex, first: RaftIndex, last: RaftIndex },
+    Changed { file: String },
 }
 
 impl ToMessage for WalError {
@@ -45,16 +27,10 @@ impl ToMessage for WalError {
                 "two WAL files have the sequence number {sequence}",
                 hint = "keep only the file that etcd wrote"
             ],
-            Self::Damaged {
-                file,
-                offset,
-                problem,
-            } => message!["WAL file {file}, offset {offset}: {problem}"],
-            Self::EntryNotInLog {
-                wanted,
-                first,
-                last,
-            } => message![
+            Self::Damaged { file, offset, problem } => {
+                message!["WAL file {file}, offset {offset}: {problem}"]
+            }
+            Self::EntryNotInLog { wanted, first, last } => message![
                 "the WAL does not contain entry {wanted}, only {first} to {last}",
                 hint = "start from a snapshot at index {first} or later"
             ],
@@ -100,11 +76,7 @@ pub enum RecordProblem {
     #[error("entry {found} follows entry {last} without a snapshot between them")]
     Gap { last: RaftIndex, found: RaftIndex },
     #[error("entry {index} has term {term}, but the previous entry has term {before}")]
-    TermDecreases {
-        index: RaftIndex,
-        term: Term,
-        before: Term,
-    },
+    TermDecreases { index: RaftIndex, term: Term, before: Term },
     #[error("more than {0} {1}: etcd did not write this log")]
     TooMany(usize, &'static str),
 }

@@ -75,11 +75,7 @@ mod tests {
             0x8000_0000_0000_0000,
             u64::MAX,
         ] {
-            assert_eq!(
-                Length::of(field.to_le_bytes()),
-                Length::Invalid,
-                "{field:x}"
-            );
+            assert_eq!(Length::of(field.to_le_bytes()), Length::Invalid, "{field:x}");
         }
     }
 
@@ -96,10 +92,7 @@ mod tests {
         data[504] = 1;
         assert!(!has_zeroed_sector(&data, 8));
         data[1528..].fill(0);
-        assert!(
-            has_zeroed_sector(&data, 8),
-            "the last piece is a part of one"
-        );
+        assert!(has_zeroed_sector(&data, 8), "the last piece is a part of one");
         assert!(!has_zeroed_sector(&[0, 0, 1], 8));
         assert!(has_zeroed_sector(&[0, 0, 1], 510));
     }

@@ -121,10 +121,7 @@ impl<R: Read> LegacyCaptureReader<R> {
         if header.format != FORMAT {
             return Err(self.damaged(format!("unknown format {}", header.format)));
         }
-        let us = Metadata {
-            member: MemberId(header.member),
-            cluster: ClusterId(header.cluster),
-        };
+        let us = Metadata { member: MemberId(header.member), cluster: ClusterId(header.cluster) };
         let mut writer = WalWriter::new(us, 0);
         self.last = (header.index, header.term);
         let start = Snapshot {
@@ -148,10 +145,7 @@ impl<R: Read> LegacyCaptureReader<R> {
         let (last, term) = self.last;
         if Some(entry.index) != last.checked_add(1) || entry.term < term {
             let found = (entry.index, entry.term);
-            let what = format!(
-                "entry {found:?} follows entry {:?} (index, term)",
-                self.last
-            );
+            let what = format!("entry {found:?} follows entry {:?} (index, term)", self.last);
             return Err(self.damaged(what));
         }
         if let Some(release) = self.parse_version(&captured.etcd_version)? {
@@ -229,11 +223,7 @@ impl<R: Read> LegacyCaptureReader<R> {
             offset += sector.len() as u64;
         }
         self.is_torn = lacks_a_sector;
-        if lacks_a_sector {
-            Ok(None)
-        } else {
-            Err(self.damaged(format!("{what} is wrong")))
-        }
+        if lacks_a_sector { Ok(None) } else { Err(self.damaged(format!("{what} is wrong"))) }
     }
 
     fn damaged(&self, what: impl std::fmt::Display) -> io::Error {

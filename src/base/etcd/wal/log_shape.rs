@@ -96,11 +96,7 @@ impl LogShape {
         for (index, term) in ahead.into_iter().chain([(index, term)]) {
             let before = self.terms.last().map_or(Term(0), |(_, before)| *before);
             if term < before {
-                return Err(RecordProblem::TermDecreases {
-                    index,
-                    term,
-                    before,
-                });
+                return Err(RecordProblem::TermDecreases { index, term, before });
             }
             if term > before {
                 if self.terms.len() == TERMS_MAX {
@@ -128,11 +124,7 @@ impl LogShape {
         if self.runs.len() == RUNS_MAX {
             return Err(RecordProblem::TooMany(RUNS_MAX, "overwritten tails"));
         }
-        self.runs.push(Run {
-            ordinal,
-            first: index,
-            last: index,
-        });
+        self.runs.push(Run { ordinal, first: index, last: index });
         Ok(())
     }
 
@@ -198,10 +190,7 @@ impl LogShape {
         let between = self.runs.iter().zip(starts);
         between
             .filter(|(run, next)| run.last + 1 < *next)
-            .map(|(run, next)| Gap {
-                first: RaftIndex(run.last + 1),
-                last: RaftIndex(next - 1),
-            })
+            .map(|(run, next)| Gap { first: RaftIndex(run.last + 1), last: RaftIndex(next - 1) })
             .collect()
     }
 }

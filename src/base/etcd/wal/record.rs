@@ -111,11 +111,7 @@ impl WalRecord {
 impl Snapshot {
     pub(super) fn to_message(&self) -> storagepb::WalSnapshot {
         let release = self.etcd_version.map(|release| {
-            let preview = if release.is_prerelease() {
-                "-preview"
-            } else {
-                ""
-            };
+            let preview = if release.is_prerelease() { "-preview" } else { "" };
             format!("{release}{preview}")
         });
         storagepb::WalSnapshot {
@@ -131,10 +127,7 @@ fn decode<M: prost::Message + Default>(
     what: &'static str,
     data: Bytes,
 ) -> Result<M, RecordProblem> {
-    M::decode(data).map_err(|error| RecordProblem::Undecodable {
-        what,
-        why: error.to_string(),
-    })
+    M::decode(data).map_err(|error| RecordProblem::Undecodable { what, why: error.to_string() })
 }
 
 fn check_number_limit(what: &'static str, number: u64) -> Result<u64, RecordProblem> {

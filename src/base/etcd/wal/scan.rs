@@ -21,11 +21,7 @@ pub enum WalEnd {
     Clean,
     /// In a torn write at `offset` of the last file. The earlier records are valid, and etcd would
     /// resume writing there.
-    Torn {
-        file: SegmentName,
-        offset: u64,
-        problem: RecordProblem,
-    },
+    Torn { file: SegmentName, offset: u64, problem: RecordProblem },
     /// At a torn record or a zero length that is followed by more data, which etcd silently
     /// discards. The cause is corruption, a running member, or a power loss that interrupted
     /// several writes.
@@ -72,9 +68,7 @@ impl<S: Segments> Wal<S> {
         let names = SegmentName::in_order(segments.names()?)
             .map_err(|sequence| WalError::SameSequence { sequence })?;
         let (Some(first), Some(last)) = (names.first(), names.last()) else {
-            return Err(WalError::NoFiles {
-                path: segments.location(),
-            });
+            return Err(WalError::NoFiles { path: segments.location() });
         };
         let first = *first;
         let last = *last;
@@ -226,11 +220,7 @@ pub(super) fn io(name: SegmentName, what: &'static str, source: std::io::Error) 
 }
 
 fn damaged(name: SegmentName, offset: u64, problem: RecordProblem) -> WalError {
-    WalError::Damaged {
-        file: name.to_string(),
-        offset,
-        problem,
-    }
+    WalError::Damaged { file: name.to_string(), offset, problem }
 }
 
 struct FirstPass {
@@ -283,8 +273,7 @@ impl FirstPass {
                 return Err(damaged(name, offset, RecordProblem::NoHead));
             }
             at_head = false;
-            self.record(record)
-                .map_err(|problem| damaged(name, offset, problem))?;
+            self.record(record).map_err(|problem| damaged(name, offset, problem))?;
         }
     }
 
@@ -333,11 +322,7 @@ fn torn<R: Read>(
     };
     let problem = flaw.problem;
     Ok(match after.map_err(|error| io(file, "read", error))? {
-        TailContent::Nothing => WalEnd::Torn {
-            file,
-            offset,
-            problem,
-        },
+        TailContent::Nothing => WalEnd::Torn { file, offset, problem },
         after @ (TailContent::Bytes | TailContent::Records) => {
             suspect(file, offset, Some(problem), after)
         }
@@ -350,10 +335,5 @@ fn suspect(
     problem: Option<RecordProblem>,
     after: TailContent,
 ) -> WalEnd {
-    WalEnd::Suspect {
-        file,
-        offset,
-        problem,
-        records: after == TailContent::Records,
-    }
+    WalEnd::Suspect { file, offset, problem, records: after == TailContent::Records }
 }

@@ -58,10 +58,7 @@ mod tests {
 
     #[test]
     fn only_segment_file_names_are_parsed() {
-        let name = SegmentName {
-            sequence: 3,
-            index: 0x119,
-        };
+        let name = SegmentName { sequence: 3, index: 0x119 };
         let text = "0000000000000003-0000000000000119.wal";
         assert_eq!(SegmentName::parse(text), Some(name));
         assert_eq!(name.to_string(), text);

@@ -27,11 +27,7 @@ impl WalWriter {
     /// committed.
     pub fn head(&mut self, start: &Snapshot, out: &mut Vec<u8>) {
         self.identity(out);
-        let state = HardState {
-            term: start.term,
-            commit: start.index,
-            ..HardState::default()
-        };
+        let state = HardState { term: start.term, commit: start.index, ..HardState::default() };
         self.state(state, out);
         self.record(record::SNAPSHOT, start.to_message().encode_to_vec(), out);
     }
@@ -56,21 +52,14 @@ impl WalWriter {
     }
 
     pub fn state(&mut self, state: HardState, out: &mut Vec<u8>) {
-        let state = storagepb::HardState {
-            term: state.term.0,
-            vote: state.vote.0,
-            commit: state.commit.0,
-        };
+        let state =
+            storagepb::HardState { term: state.term.0, vote: state.vote.0, commit: state.commit.0 };
         self.record(record::STATE, state.encode_to_vec(), out);
     }
 
     pub(super) fn record(&mut self, kind: i64, data: Vec<u8>, out: &mut Vec<u8>) {
         self.chain = crc32c::crc32c_append(self.chain, &data);
-        let record = storagepb::Record {
-            r#type: kind,
-            crc: self.chain,
-            data: data.into(),
-        };
+        let record = storagepb::Record { r#type: kind, crc: self.chain, data: data.into() };
         frame(&record, out);
     }
 }
@@ -80,11 +69,7 @@ fn frame(record: &storagepb::Record, out: &mut Vec<u8>) {
     let record = record.encode_to_vec();
     let length = record.len() as u64;
     let padding = length.next_multiple_of(ALIGNMENT) - length;
-    let field = if padding == 0 {
-        length
-    } else {
-        length | PADDED | padding << 56
-    };
+    let field = if padding == 0 { length } else { length | PADDED | padding << 56 };
     out.extend(field.to_le_bytes());
     out.extend(record);
     out.extend((0..padding).map(|_| 0));

@@ -39,10 +39,7 @@ fn page_with(source: &'static str, phase: Phase, silent: u64, change: fn(&Board)
     board.url = "https://10.1.0.8:2390".to_owned();
     board.facts.set_phase(phase);
     board.facts.standby.send_replace(Some(ClusterId(u64::MAX)));
-    board
-        .facts
-        .learner
-        .send_modify(|learner| learner.last_heard = Some(now));
+    board.facts.learner.send_modify(|learner| learner.last_heard = Some(now));
     let follow = &board.facts.replica.follow;
     follow.send_modify(|view| view.durable = RaftIndex(7));
     let mut view = SourceView::default();
@@ -89,10 +86,7 @@ fn page_with(source: &'static str, phase: Phase, silent: u64, change: fn(&Board)
 }
 
 fn halted() -> Phase {
-    Phase::Halted(Halt::new(
-        Cause::Halted,
-        &message!["entry 7 is new", hint = "upgrade"],
-    ))
+    Phase::Halted(Halt::new(Cause::Halted, &message!["entry 7 is new", hint = "upgrade"]))
 }
 
 #[test]
@@ -113,17 +107,8 @@ fn every_ordinary_state_has_a_headline_and_at_most_ten_more_lines() {
             let text = of(&page, Screen::default());
             assert!(text.starts_with(&page.verdict.headline), "{text}");
             let mut rows = text.lines().skip(1).filter(|line| !line.starts_with(' '));
-            let sync_row = if verdict == "yes" {
-                rows.last()
-            } else {
-                rows.next()
-            };
-            assert!(
-                sync_row
-                    .unwrap()
-                    .starts_with(&format!("in sync     {verdict}")),
-                "{text}"
-            );
+            let sync_row = if verdict == "yes" { rows.last() } else { rows.next() };
+            assert!(sync_row.unwrap().starts_with(&format!("in sync     {verdict}")), "{text}");
             assert!(text.lines().skip(1).count() <= 10, "{text}");
             assert!(text.lines().all(|line| line.len() <= 100), "{text}");
         }
@@ -154,10 +139,7 @@ fn status_in_each_phase() {
     case("halted, no contact for 60 s", raft(halted(), 60));
     case("passive", raft(waiting(), 60));
     let blocked = page_with("raft", waiting(), 60, |board| {
-        board
-            .facts
-            .takeover_blocker
-            .send_replace(Some("the reason".into()));
+        board.facts.takeover_blocker.send_replace(Some("the reason".into()));
     });
     case("passive, with an obstacle to a takeover", blocked);
     let in_sync = page_with("raft", waiting(), 60, |board| {
@@ -166,10 +148,7 @@ fn status_in_each_phase() {
     });
     case("passive; the active instance is in sync", in_sync);
     let voter = page_with("raft", Phase::Streaming, 0, |board| {
-        board
-            .facts
-            .learner
-            .send_modify(|learner| learner.is_voter = true);
+        board.facts.learner.send_modify(|learner| learner.is_voter = true);
     });
     case("the learner is a voter", voter);
     case("promoting", raft(Phase::Promoting, 0));
@@ -183,12 +162,7 @@ fn status_in_each_phase() {
     let replaying = etcd_syncer_replica::install::Stage::Replaying.name();
     for (heading, stage, keys, left) in [
         ("receiving a snapshot", "receiving", 0, None),
-        (
-            "installing a snapshot",
-            "writing the differences",
-            9_000,
-            Some(90),
-        ),
+        ("installing a snapshot", "writing the differences", 9_000, Some(90)),
         ("replaying a snapshot's history", replaying, 9_000, None),
     ] {
         let why = format!("the standby needs a snapshot of the primary ({stage})");
@@ -203,21 +177,13 @@ fn status_in_each_phase() {
         cases.add(heading, &text(raft(Phase::Installing(None), 0), fields));
     }
     let events = of(&raft(halted(), 60), Screen::default());
-    cases.add(
-        "halted, with the event of the halt and four long events",
-        &events,
-    );
+    cases.add("halted, with the event of the halt and four long events", &events);
     cases.assert("status_phases");
 }
 
 #[test]
 fn status_while_streaming() {
-    let check = |differed, left| CheckPage {
-        keys: 30,
-        differed,
-        left,
-        seconds_ago: 120.0,
-    };
+    let check = |differed, left| CheckPage { keys: 30, differed, left, seconds_ago: 120.0 };
     let variants = json!([
         ["verified, with ordered writes; a check found nothing", {
             "/ordered_writes": {"fallbacks": 0, "proposed": 1}, "/check": check(0, 0),
@@ -275,16 +241,8 @@ fn status_while_streaming() {
 fn the_headline_shows_a_direction_only_while_the_roles_are_clear() {
     let site = |name, role| json!({"name": name, "role": role, "state": "unreachable"});
     for (state, [paris, berlin], expected) in [
-        (
-            State::InSync,
-            ["primary", "standby"],
-            "In sync: paris → berlin, lag 0 s",
-        ),
-        (
-            State::Promoted,
-            ["replaced", "primary"],
-            "No standby: berlin is the primary",
-        ),
+        (State::InSync, ["primary", "standby"], "In sync: paris → berlin, lag 0 s"),
+        (State::Promoted, ["replaced", "primary"], "No standby: berlin is the primary"),
         (
             State::StandbyUnavailable,
             ["presumed", "unknown"],
@@ -322,10 +280,7 @@ fn an_archive_shows_its_range_and_certificates_their_expiry() {
     let text = text(page("raft", Phase::Streaming, 0), fields);
     assert!(text.starts_with("Archiving: paris → s3://b\n"), "{text}");
     assert!(text.contains("\narchive     range\n"), "{text}");
-    assert!(
-        text.contains("expiry: 1970-01-02 (peer, primary), 9999-12-31 (status)\n"),
-        "{text}"
-    );
+    assert!(text.contains("expiry: 1970-01-02 (peer, primary), 9999-12-31 (status)\n"), "{text}");
 }
 
 #[test]
@@ -337,17 +292,8 @@ fn web_page_uses_the_same_labels_and_phrases() {
     .to_lowercase();
     let mut page = page("raft", Phase::Streaming, 0);
     page.loss.entries = Some(1);
-    page.headroom = Some(HeadroomPage {
-        entries: 1,
-        seconds: None,
-        entries_per_second: None,
-    });
-    page.check = Some(CheckPage {
-        keys: 1,
-        differed: 1,
-        left: 1,
-        seconds_ago: 0.0,
-    });
+    page.headroom = Some(HeadroomPage { entries: 1, seconds: None, entries_per_second: None });
+    page.check = Some(CheckPage { keys: 1, differed: 1, left: 1, seconds_ago: 0.0 });
     let text = of(&page, Screen::default());
     for label in ["at risk", "headroom", "standby", "revisions", "check"] {
         assert!(text.lines().any(|line| line.starts_with(label)), "{label}");

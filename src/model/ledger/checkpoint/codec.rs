@@ -243,12 +243,7 @@ fn checksum(record: &checkpointpb::Checkpoint) -> u32 {
 }
 
 fn encode_scope(scope: &Prefixes) -> Option<checkpointpb::Scope> {
-    let Prefixes {
-        include,
-        exclude,
-        rewrite,
-        mode,
-    } = scope;
+    let Prefixes { include, exclude, rewrite, mode } = scope;
     let rewrite = rewrite.iter().map(|Rewrite { from, to }| {
         let from = from.clone();
         let to = to.clone();
@@ -270,9 +265,7 @@ fn decode_scope(scope: checkpointpb::Scope) -> Prefixes {
         mode,
         include: scope.include,
         exclude: scope.exclude,
-        rewrite: rewrite
-            .map(|checkpointpb::Rewrite { from, to }| Rewrite { from, to })
-            .collect(),
+        rewrite: rewrite.map(|checkpointpb::Rewrite { from, to }| Rewrite { from, to }).collect(),
     }
 }
 

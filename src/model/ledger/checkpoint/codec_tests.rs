@@ -65,11 +65,7 @@ fn checkpoint_round_trips() {
     let mut written = checkpoint();
     assert_eq!(Checkpoint::decode(&written.encode()), Ok(written.clone()));
     for basis in [Basis::Ledger, Basis::Content, Basis::Revisions] {
-        written.phase = Phase::Installing {
-            index: RaftIndex(13),
-            term: Term(14),
-            basis,
-        };
+        written.phase = Phase::Installing { index: RaftIndex(13), term: Term(14), basis };
         assert_eq!(Checkpoint::decode(&written.encode()), Ok(written.clone()));
     }
     let record = checkpointpb::Checkpoint::decode(&*written.encode()).unwrap();
@@ -78,10 +74,7 @@ fn checkpoint_round_trips() {
         mode: Mode::Exclusive,
         include: vec!["a/".into(), "b/".into()],
         exclude: vec!["a/tmp".into()],
-        rewrite: vec![Rewrite {
-            from: "b/".into(),
-            to: vec![0xff].into(),
-        }],
+        rewrite: vec![Rewrite { from: "b/".into(), to: vec![0xff].into() }],
     };
     assert_eq!(Checkpoint::decode(&written.encode()), Ok(written.clone()));
 }
@@ -92,27 +85,18 @@ fn unknown_formats_phases_and_fields_are_rejected() {
     record.phase = 9;
     record.crc = 0;
     record.crc = checksum(&record);
-    assert_eq!(
-        Checkpoint::decode(&record.encode_to_vec()),
-        Err(CheckpointError::Phase(9))
-    );
+    assert_eq!(Checkpoint::decode(&record.encode_to_vec()), Err(CheckpointError::Phase(9)));
     record.format = 1;
     record.version = "9.1.0".to_owned();
     let error = Checkpoint::decode(&record.encode_to_vec()).unwrap_err();
     let version = "9.1.0".to_owned();
     assert_eq!(error, CheckpointError::Format { format: 1, version });
-    assert!(
-        error.to_string().contains("by etcd-syncer 9.1.0"),
-        "{error}"
-    );
+    assert!(error.to_string().contains("by etcd-syncer 9.1.0"), "{error}");
     let mut longer = checkpoint().encode();
     longer.extend([0xf8, 0x07, 0x01]);
     assert_eq!(Checkpoint::decode(&longer), Err(CheckpointError::Unknown));
     assert_eq!(Checkpoint::decode(b"\xff"), Err(CheckpointError::Bytes));
-    assert!(matches!(
-        Checkpoint::decode(b""),
-        Err(CheckpointError::Format { .. })
-    ));
+    assert!(matches!(Checkpoint::decode(b""), Err(CheckpointError::Format { .. })));
 }
 
 #[test]
@@ -122,10 +106,7 @@ fn the_learner_is_stored_as_a_member_id() {
         (RecordedLearner::Member(MemberId(2)), 2),
         (RecordedLearner::Diverged, u64::MAX),
     ] {
-        let written = Checkpoint {
-            member,
-            ..checkpoint()
-        };
+        let written = Checkpoint { member, ..checkpoint() };
         let bytes = written.encode();
         let record = checkpointpb::Checkpoint::decode(&*bytes).unwrap();
         assert_eq!(record.member_id, stored);
@@ -146,19 +127,13 @@ fn any_flipped_bit_is_detected() {
 #[test]
 fn an_aligned_standby_of_format_4_may_have_merged_any_revision() {
     for aligned in [true, false] {
-        let written = Checkpoint {
-            numbering: Numbering::new(aligned),
-            ..checkpoint()
-        };
+        let written = Checkpoint { numbering: Numbering::new(aligned), ..checkpoint() };
         let mut record = checkpointpb::Checkpoint::decode(&*written.encode()).unwrap();
         record.format = 4;
         record.crc = 0;
         record.crc = checksum(&record);
         let read = Checkpoint::decode(&record.encode_to_vec()).unwrap();
-        let all = Merged {
-            first: Revision(1),
-            last: written.revision,
-        };
+        let all = Merged { first: Revision(1), last: written.revision };
         assert_eq!(read.merged(), aligned.then_some(all));
     }
 }

@@ -60,9 +60,7 @@ impl LedgerExtent {
             first_journal: ledger.first_journal,
             next_journal: ledger.next_journal,
             grouped: ledger.grouped,
-            digest_key: (*ledger.digest_key)
-                .try_into()
-                .map_err(|_| CheckpointError::Bytes)?,
+            digest_key: (*ledger.digest_key).try_into().map_err(|_| CheckpointError::Bytes)?,
         })
     }
 }

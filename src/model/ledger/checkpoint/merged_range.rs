@@ -19,10 +19,7 @@ impl Merged {
     /// higher.
     #[must_use]
     pub fn between(from: Revision, to: Revision, at: i64) -> Self {
-        Self {
-            first: Revision(at.min(from.0 + 1)),
-            last: Revision(at.max(to.0)),
-        }
+        Self { first: Revision(at.min(from.0 + 1)), last: Revision(at.max(to.0)) }
     }
 
     /// The smallest range that contains both ranges.
@@ -42,17 +39,11 @@ impl Merged {
     }
 
     pub(super) fn encode(self) -> checkpointpb::Merged {
-        checkpointpb::Merged {
-            first: self.first.0,
-            last: self.last.0,
-        }
+        checkpointpb::Merged { first: self.first.0, last: self.last.0 }
     }
 
     pub(super) fn decode(record: checkpointpb::Merged) -> Self {
-        Self {
-            first: Revision(record.first),
-            last: Revision(record.last),
-        }
+        Self { first: Revision(record.first), last: Revision(record.last) }
     }
 }
 
@@ -66,9 +57,6 @@ mod tests {
             let merged = Merged::between(Revision(10), Revision(20), at);
             (merged.first.0, merged.last.0)
         };
-        assert_eq!(
-            [5, 11, 20, 25].map(range),
-            [(5, 20), (11, 20), (11, 20), (11, 25)]
-        );
+        assert_eq!([5, 11, 20, 25].map(range), [(5, 20), (11, 20), (11, 20), (11, 25)]);
     }
 }

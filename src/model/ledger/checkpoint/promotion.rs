@@ -75,10 +75,7 @@ impl Promotion {
     /// compaction, and is therefore cancelled as compacted. None if there is no such revision.
     #[must_use]
     pub fn watches_cancelled_up_to(&self) -> Option<i64> {
-        let hidden = self
-            .checkpoint
-            .merged()
-            .map_or(0, |merged| merged.required_compaction().0);
+        let hidden = self.checkpoint.merged().map_or(0, |merged| merged.required_compaction().0);
         Some(self.raised_to.max(hidden) - 2).filter(|revision| *revision > 0)
     }
 
@@ -169,10 +166,7 @@ mod tests {
             };
             let whole = written.encode();
             assert_eq!(Checkpoint::decode(&whole), Err(CheckpointError::Promoted));
-            assert_eq!(
-                StreamRecord::decode(&whole),
-                Ok(StreamRecord::Promoted(written))
-            );
+            assert_eq!(StreamRecord::decode(&whole), Ok(StreamRecord::Promoted(written)));
             for bit in 0..whole.len() * 8 {
                 let mut changed = whole.clone();
                 changed[bit / 8] ^= 1 << (bit % 8);

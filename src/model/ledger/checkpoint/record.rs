@@ -88,11 +88,8 @@ pub enum Phase {
 impl Phase {
     /// A snapshot must be compared with the standby's actual keys, and no snapshot has been
     /// received yet.
-    pub const BY_CONTENT: Self = Self::Installing {
-        index: RaftIndex(0),
-        term: Term(0),
-        basis: Basis::Content,
-    };
+    pub const BY_CONTENT: Self =
+        Self::Installing { index: RaftIndex(0), term: Term(0), basis: Basis::Content };
 }
 
 /// The source of truth for a standby's contents while a snapshot is being installed.
@@ -126,14 +123,7 @@ impl Numbering {
     /// The initial value for a new stream.
     #[must_use]
     pub fn new(is_aligned: bool) -> Self {
-        if is_aligned {
-            Self::Aligned {
-                merged: None,
-                meant_for: None,
-            }
-        } else {
-            Self::Own
-        }
+        if is_aligned { Self::Aligned { merged: None, meant_for: None } } else { Self::Own }
     }
 }
 
@@ -144,10 +134,7 @@ impl Checkpoint {
             index: self.index,
             term: self.term,
             fingerprint: self.fingerprint,
-            members: MemberIds {
-                voters: self.voters.clone(),
-                learners: self.learners.clone(),
-            },
+            members: MemberIds { voters: self.voters.clone(), learners: self.learners.clone() },
         }
     }
 
@@ -375,10 +362,7 @@ mod tests {
                 (UpdateOrigin::Difference, revision),
                 (UpdateOrigin::Installed(Term(1)), revision),
             ] {
-                let position = Position {
-                    revision: Revision(revision),
-                    ..Position::START
-                };
+                let position = Position { revision: Revision(revision), ..Position::START };
                 held.advance(&Update::new(origin, position, Change::default()));
             }
             assert_eq!(held.backlog, left);

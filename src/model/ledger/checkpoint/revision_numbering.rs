@@ -54,7 +54,6 @@ impl Checkpoint {
     /// standby.
     #[must_use]
     pub fn has_uncompacted_merges(&self) -> bool {
-        self.merged()
-            .is_some_and(|merged| self.compact_revision < merged.required_compaction())
+        self.merged().is_some_and(|merged| self.compact_revision < merged.required_compaction())
     }
 }

@@ -102,9 +102,9 @@ impl RecordedSource {
         match self {
             Self::Raft => None,
             Self::ZooKeeper(mark) => Some(checkpoint::Source::ZooKeeper(mark.clone())),
-            &Self::Watch(index_lead) => Some(checkpoint::Source::Watch(checkpointpb::Watch {
-                index_lead,
-            })),
+            &Self::Watch(index_lead) => {
+                Some(checkpoint::Source::Watch(checkpointpb::Watch { index_lead }))
+            }
         }
     }
 

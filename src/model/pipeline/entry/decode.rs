@@ -23,21 +23,9 @@ use super::{Committed, Entry, Header, Op, StrippedParts};
 /// # Source
 /// etcd `server/etcdserver/server.go`, `applyEntryNormal`, 3.4 to 3.6; `apply/apply.go`, 3.7.
 pub fn decode(committed: &Committed) -> Result<Entry, EntryError> {
-    let Payload {
-        header,
-        op,
-        left_out,
-    } = decode_payload(committed).map_err(|problem| EntryError {
-        index: committed.index,
-        problem,
-    })?;
-    Ok(Entry {
-        index: committed.index,
-        term: committed.term,
-        header,
-        op,
-        left_out,
-    })
+    let Payload { header, op, left_out } = decode_payload(committed)
+        .map_err(|problem| EntryError { index: committed.index, problem })?;
+    Ok(Entry { index: committed.index, term: committed.term, header, op, left_out })
 }
 
 /// The parts of an [`Entry`] that come from its data.
@@ -65,11 +53,7 @@ fn decode_payload(committed: &Committed) -> Result<Payload, DecodeProblem> {
             });
         }
     };
-    Ok(Payload {
-        header: Header::default(),
-        op,
-        left_out: StrippedParts::default(),
-    })
+    Ok(Payload { header: Header::default(), op, left_out: StrippedParts::default() })
 }
 
 fn check(schema: &Schema, name: &str, data: &[u8]) -> Result<(), DecodeProblem> {
@@ -80,15 +64,11 @@ fn found(finding: &SchemaError) -> DecodeProblem {
     if *finding == SchemaError::TooDeep {
         return DecodeProblem::TooDeep;
     }
-    DecodeProblem::Content {
-        finding: finding.to_string(),
-    }
+    DecodeProblem::Content { finding: finding.to_string() }
 }
 
 fn undecodable(what: &str, error: &prost::DecodeError) -> DecodeProblem {
-    DecodeProblem::Content {
-        finding: format!("{what} cannot be decoded: {error}"),
-    }
+    DecodeProblem::Content { finding: format!("{what} cannot be decoded: {error}") }
 }
 
 fn decode_conf_change(committed: &Committed) -> Result<Op, DecodeProblem> {
@@ -154,11 +134,7 @@ fn decode_request(data: &Bytes) -> Result<Payload, DecodeProblem> {
     }
     let proposed = request.header.take().unwrap_or_default();
     let header = Header {
-        id: if request.id == 0 {
-            proposed.id
-        } else {
-            request.id
-        },
+        id: if request.id == 0 { proposed.id } else { request.id },
         username: proposed.username,
         auth_revision: proposed.auth_revision,
     };
@@ -166,11 +142,7 @@ fn decode_request(data: &Bytes) -> Result<Payload, DecodeProblem> {
     if header.id == 0 {
         return Err(DecodeProblem::NoId { kind: op.kind() });
     }
-    Ok(Payload {
-        header,
-        op,
-        left_out,
-    })
+    Ok(Payload { header, op, left_out })
 }
 
 fn only_request(mut found: Vec<Op>) -> Result<Op, DecodeProblem> {
@@ -209,10 +181,8 @@ fn requests(request: etcdpb::InternalRaftRequest) -> Vec<Op> {
         r.auth_role_add.map(Op::AuthRoleAdd),
         r.auth_role_delete.map(Op::AuthRoleDelete),
         r.auth_role_get.map(|_| Op::AuthRoleGet),
-        r.auth_role_grant_permission
-            .map(Op::AuthRoleGrantPermission),
-        r.auth_role_revoke_permission
-            .map(Op::AuthRoleRevokePermission),
+        r.auth_role_grant_permission.map(Op::AuthRoleGrantPermission),
+        r.auth_role_revoke_permission.map(Op::AuthRoleRevokePermission),
         r.cluster_version_set.map(Op::ClusterVersionSet),
         r.cluster_member_attr_set.map(Op::ClusterMemberAttrSet),
         r.downgrade_info_set.map(Op::DowngradeInfoSet),

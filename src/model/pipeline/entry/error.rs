@@ -76,11 +76,7 @@ impl ToMessage for DecodeProblem {
                 "its transactions are nested more than {} levels deep",
                 DEPTH_MAX / 2
             )],
-            Self::NotCanonical {
-                message,
-                given_bytes,
-                encoded_bytes,
-            } => message![
+            Self::NotCanonical { message, given_bytes, encoded_bytes } => message![
                 "{message} is {given_bytes} bytes long, but {encoded_bytes} when re-encoded: a \
                  field is repeated, or encoded in a way that etcd does not use",
                 hint = "inspect the entry with etcd-dump-logs"

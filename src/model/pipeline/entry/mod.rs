@@ -45,16 +45,7 @@ impl From<raftpb::Entry> for Committed {
 
 impl std::fmt::Debug for Committed {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Self {
-            index,
-            term,
-            kind,
-            data,
-        } = self;
-        write!(
-            f,
-            "entry {index} (term {term}, type {kind}, {} bytes)",
-            data.len()
-        )
+        let Self { index, term, kind, data } = self;
+        write!(f, "entry {index} (term {term}, type {kind}, {} bytes)", data.len())
     }
 }

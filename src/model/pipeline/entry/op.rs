@@ -28,10 +28,7 @@ pub struct Header {
 }
 
 #[derive(Clone, Debug, PartialEq)]
-#[allow(
-    missing_docs,
-    reason = "each variant is named after the request it holds"
-)]
+#[allow(missing_docs, reason = "each variant is named after the request it holds")]
 pub enum Op {
     /// The empty entry with which a new leader starts its term.
     Empty,
@@ -104,9 +101,7 @@ impl Op {
         let Self::V2 { path, .. } = self else {
             return None;
         };
-        let id = path
-            .strip_prefix("/0/members/")?
-            .strip_suffix("/attributes")?;
+        let id = path.strip_prefix("/0/members/")?.strip_suffix("/attributes")?;
         u64::from_str_radix(id, 16).ok().map(MemberId)
     }
 

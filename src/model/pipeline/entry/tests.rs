@@ -11,12 +11,7 @@ use super::*;
 type Request = etcdpb::InternalRaftRequest;
 
 fn committed(kind: u32, data: impl Into<Bytes>) -> Committed {
-    Committed {
-        index: RaftIndex(1042),
-        term: Term(3),
-        kind,
-        data: data.into(),
-    }
+    Committed { index: RaftIndex(1042), term: Term(3), kind, data: data.into() }
 }
 
 fn problem(kind: u32, data: impl Into<Bytes>) -> DecodeProblem {
@@ -26,30 +21,16 @@ fn problem(kind: u32, data: impl Into<Bytes>) -> DecodeProblem {
 }
 
 fn header() -> etcdpb::RequestHeader {
-    etcdpb::RequestHeader {
-        id: 7,
-        username: "alice".into(),
-        auth_revision: 9,
-    }
+    etcdpb::RequestHeader { id: 7, username: "alice".into(), auth_revision: 9 }
 }
 
 fn with_header(request: Request) -> Request {
-    Request {
-        header: Some(header()),
-        ..request
-    }
+    Request { header: Some(header()), ..request }
 }
 
 fn decode_op(request: &Request) -> Op {
     let entry = decode(&committed(0, request.encode_to_vec())).expect("is understood");
-    assert_eq!(
-        entry.header,
-        Header {
-            id: 7,
-            username: "alice".into(),
-            auth_revision: 9
-        }
-    );
+    assert_eq!(entry.header, Header { id: 7, username: "alice".into(), auth_revision: 9 });
     entry.op
 }
 
@@ -60,19 +41,13 @@ fn every_request() -> Vec<(Request, Op)> {
         ($field:ident, $variant:ident, $message:expr) => {{
             let message = $message;
             all.push((
-                with_header(Request {
-                    $field: Some(message.clone()),
-                    ..Request::default()
-                }),
+                with_header(Request { $field: Some(message.clone()), ..Request::default() }),
                 Op::$variant(message),
             ));
         }};
         ($field:ident, $variant:ident, $message:expr, ()) => {{
             all.push((
-                with_header(Request {
-                    $field: Some($message),
-                    ..Request::default()
-                }),
+                with_header(Request { $field: Some($message), ..Request::default() }),
                 Op::$variant,
             ));
         }};
@@ -84,49 +59,20 @@ fn every_request() -> Vec<(Request, Op)> {
     with!(put, Put, put_request());
     with!(delete_range, DeleteRange, delete_request());
     with!(txn, Txn, txn_request());
-    with!(
-        compaction,
-        Compaction,
-        etcdpb::CompactionRequest {
-            revision: 5,
-            physical: true
-        }
-    );
-    with!(
-        lease_grant,
-        LeaseGrant,
-        etcdpb::LeaseGrantRequest { ttl: -1, id: -7 }
-    );
-    with!(
-        lease_revoke,
-        LeaseRevoke,
-        etcdpb::LeaseRevokeRequest { id: i64::MAX }
-    );
+    with!(compaction, Compaction, etcdpb::CompactionRequest { revision: 5, physical: true });
+    with!(lease_grant, LeaseGrant, etcdpb::LeaseGrantRequest { ttl: -1, id: -7 });
+    with!(lease_revoke, LeaseRevoke, etcdpb::LeaseRevokeRequest { id: i64::MAX });
     with!(
         lease_checkpoint,
         LeaseCheckpoint,
         etcdpb::LeaseCheckpointRequest {
             checkpoints: vec![
-                etcdpb::LeaseCheckpoint {
-                    id: 1,
-                    remaining_ttl: 0
-                },
-                etcdpb::LeaseCheckpoint {
-                    id: 2,
-                    remaining_ttl: 30
-                },
+                etcdpb::LeaseCheckpoint { id: 1, remaining_ttl: 0 },
+                etcdpb::LeaseCheckpoint { id: 2, remaining_ttl: 30 },
             ]
         }
     );
-    with!(
-        alarm,
-        Alarm,
-        etcdpb::AlarmRequest {
-            action: 7,
-            member_id: u64::MAX,
-            alarm: -1
-        }
-    );
+    with!(alarm, Alarm, etcdpb::AlarmRequest { action: 7, member_id: u64::MAX, alarm: -1 });
     with!(auth_enable, AuthEnable, etcdpb::AuthEnableRequest {}, ());
     with!(auth_disable, AuthDisable, etcdpb::AuthDisableRequest {}, ());
     with!(auth_status, AuthStatus, etcdpb::AuthStatusRequest {}, ());
@@ -149,17 +95,8 @@ fn every_request() -> Vec<(Request, Op)> {
             hashed_password: "h".into(),
         }
     );
-    with!(
-        auth_user_delete,
-        AuthUserDelete,
-        etcdpb::AuthUserDeleteRequest { name: name() }
-    );
-    with!(
-        auth_user_get,
-        AuthUserGet,
-        etcdpb::AuthUserGetRequest { name: name() },
-        ()
-    );
+    with!(auth_user_delete, AuthUserDelete, etcdpb::AuthUserDeleteRequest { name: name() });
+    with!(auth_user_get, AuthUserGet, etcdpb::AuthUserGetRequest { name: name() }, ());
     with!(
         auth_user_change_password,
         AuthUserChangePassword,
@@ -172,74 +109,35 @@ fn every_request() -> Vec<(Request, Op)> {
     with!(
         auth_user_grant_role,
         AuthUserGrantRole,
-        etcdpb::AuthUserGrantRoleRequest {
-            user: name(),
-            role: "r".into()
-        }
+        etcdpb::AuthUserGrantRoleRequest { user: name(), role: "r".into() }
     );
     with!(
         auth_user_revoke_role,
         AuthUserRevokeRole,
-        etcdpb::AuthUserRevokeRoleRequest {
-            name: name(),
-            role: "r".into()
-        }
+        etcdpb::AuthUserRevokeRoleRequest { name: name(), role: "r".into() }
     );
-    with!(
-        auth_user_list,
-        AuthUserList,
-        etcdpb::AuthUserListRequest {},
-        ()
-    );
-    with!(
-        auth_role_list,
-        AuthRoleList,
-        etcdpb::AuthRoleListRequest {},
-        ()
-    );
-    with!(
-        auth_role_add,
-        AuthRoleAdd,
-        etcdpb::AuthRoleAddRequest { name: name() }
-    );
-    with!(
-        auth_role_delete,
-        AuthRoleDelete,
-        etcdpb::AuthRoleDeleteRequest { role: name() }
-    );
-    with!(
-        auth_role_get,
-        AuthRoleGet,
-        etcdpb::AuthRoleGetRequest { role: name() },
-        ()
-    );
+    with!(auth_user_list, AuthUserList, etcdpb::AuthUserListRequest {}, ());
+    with!(auth_role_list, AuthRoleList, etcdpb::AuthRoleListRequest {}, ());
+    with!(auth_role_add, AuthRoleAdd, etcdpb::AuthRoleAddRequest { name: name() });
+    with!(auth_role_delete, AuthRoleDelete, etcdpb::AuthRoleDeleteRequest { role: name() });
+    with!(auth_role_get, AuthRoleGet, etcdpb::AuthRoleGetRequest { role: name() }, ());
     with!(
         auth_role_grant_permission,
         AuthRoleGrantPermission,
         etcdpb::AuthRoleGrantPermissionRequest {
             name: name(),
-            perm: Some(etcdpb::Permission {
-                perm_type: 2,
-                key: key(),
-                range_end: end()
-            })
+            perm: Some(etcdpb::Permission { perm_type: 2, key: key(), range_end: end() })
         }
     );
     with!(
         auth_role_revoke_permission,
         AuthRoleRevokePermission,
-        etcdpb::AuthRoleRevokePermissionRequest {
-            role: name(),
-            key: key(),
-            range_end: end()
-        }
+        etcdpb::AuthRoleRevokePermissionRequest { role: name(), key: key(), range_end: end() }
     );
     with!(
         cluster_version_set,
         ClusterVersionSet,
-        etcdpb::ClusterVersionSetRequest {
-            ver: "3.6.0".into()
-        }
+        etcdpb::ClusterVersionSetRequest { ver: "3.6.0".into() }
     );
     with!(
         cluster_member_attr_set,
@@ -255,10 +153,7 @@ fn every_request() -> Vec<(Request, Op)> {
     with!(
         downgrade_info_set,
         DowngradeInfoSet,
-        etcdpb::DowngradeInfoSetRequest {
-            enabled: true,
-            ver: "3.5.0".into()
-        }
+        etcdpb::DowngradeInfoSetRequest { enabled: true, ver: "3.5.0".into() }
     );
     with!(
         downgrade_version_test,
@@ -307,9 +202,7 @@ fn delete_request() -> etcdpb::DeleteRangeRequest {
 }
 
 fn op(request: etcdpb::request_op::Request) -> etcdpb::RequestOp {
-    etcdpb::RequestOp {
-        request: Some(request),
-    }
+    etcdpb::RequestOp { request: Some(request) }
 }
 
 fn txn_request() -> etcdpb::TxnRequest {
@@ -351,10 +244,7 @@ fn nested(levels: usize) -> Request {
             ..etcdpb::TxnRequest::default()
         };
     }
-    with_header(Request {
-        txn: Some(txn),
-        ..Request::default()
-    })
+    with_header(Request { txn: Some(txn), ..Request::default() })
 }
 
 #[test]
@@ -431,16 +321,11 @@ fn v2_requests_are_recognized() {
 
 #[test]
 fn malformed_v2_request_is_rejected() {
-    let content = |finding: &str| DecodeProblem::Content {
-        finding: finding.into(),
-    };
+    let content = |finding: &str| DecodeProblem::Content { finding: finding.into() };
     let method = problem(0, v2_entry("PATCH", "/0/version", "3.4.0"));
     assert!(matches!(method, DecodeProblem::Content { .. }), "{method}");
     let unknown = [v2_entry("PUT", "/0/version", "3.4.0"), vec![0x90, 1, 0]].concat();
-    assert_eq!(
-        problem(0, unknown),
-        content("unknown field 18 in v2 request")
-    );
+    assert_eq!(problem(0, unknown), content("unknown field 18 in v2 request"));
 }
 
 #[test]
@@ -450,28 +335,14 @@ fn a_wrapped_v2_request_is_refused() {
     bytes.extend_from_slice(&inner);
     assert_eq!(
         problem(0, bytes),
-        DecodeProblem::Content {
-            finding: "unknown field 2 in request".into()
-        }
+        DecodeProblem::Content { finding: "unknown field 2 in request".into() }
     );
 }
 
 #[test]
 fn unknown_entry_types_are_rejected_and_reported() {
-    assert_eq!(
-        problem(2, ""),
-        DecodeProblem::EntryType {
-            kind: 2,
-            name: "conf change v2"
-        }
-    );
-    assert_eq!(
-        problem(3, ""),
-        DecodeProblem::EntryType {
-            kind: 3,
-            name: "not a raft entry type"
-        }
-    );
+    assert_eq!(problem(2, ""), DecodeProblem::EntryType { kind: 2, name: "conf change v2" });
+    assert_eq!(problem(3, ""), DecodeProblem::EntryType { kind: 3, name: "not a raft entry type" });
 }
 
 #[test]
@@ -492,9 +363,7 @@ fn conf_changes_are_read_with_and_without_zeros() {
     assert_eq!(problem(1, vec![0x10, 4]), DecodeProblem::ConfChangeType(4));
     assert_eq!(
         problem(1, vec![0x28, 4]),
-        DecodeProblem::Content {
-            finding: "unknown field 5 in conf change".into()
-        }
+        DecodeProblem::Content { finding: "unknown field 5 in conf change".into() }
     );
 }
 
@@ -511,18 +380,10 @@ fn exactly_one_request_with_an_id_is_accepted() {
     });
     assert_eq!(
         problem(0, two.encode_to_vec()),
-        DecodeProblem::SeveralRequests {
-            kinds: vec!["put", "auth_status"]
-        }
+        DecodeProblem::SeveralRequests { kinds: vec!["put", "auth_status"] }
     );
-    let nameless = Request {
-        put: Some(etcdpb::PutRequest::default()),
-        ..Request::default()
-    };
-    assert_eq!(
-        problem(0, nameless.encode_to_vec()),
-        DecodeProblem::NoId { kind: "put" }
-    );
+    let nameless = Request { put: Some(etcdpb::PutRequest::default()), ..Request::default() };
+    assert_eq!(problem(0, nameless.encode_to_vec()), DecodeProblem::NoId { kind: "put" });
     let old_style = Request { id: 4, ..nameless };
     let entry = decode(&committed(0, old_style.encode_to_vec())).unwrap();
     assert_eq!(entry.header.id, 4);
@@ -537,10 +398,7 @@ fn fields_that_no_client_can_send_are_rejected() {
     let (put, _) = &every_request()[1];
     let top = [put.encode_to_vec(), vec![0xba, 0x06, 0x01, 0x00]].concat();
     assert_eq!(finding(&top), "unknown field 103 in request");
-    assert_eq!(
-        finding(&[0x20, 0x01]),
-        "field 4 in request has the wrong wire type"
-    );
+    assert_eq!(finding(&[0x20, 0x01]), "field 4 in request has the wrong wire type");
     assert_eq!(
         finding(&[0x22, 0x05, 0x0a, 0x01]),
         "request cannot be read: the data ends inside a field"
@@ -555,35 +413,18 @@ fn fields_that_no_client_can_send_are_rejected() {
 /// varint, a number in place of a string, and invalid UTF-8.
 #[test]
 fn fields_that_etcd_ignores_are_dropped() {
-    let fields = StrippedParts {
-        fields: true,
-        text: false,
-    };
-    let text = StrippedParts {
-        fields: false,
-        text: true,
-    };
-    let put = etcdpb::PutRequest {
-        key: "a".into(),
-        value: "v".into(),
-        ..etcdpb::PutRequest::default()
-    };
+    let fields = StrippedParts { fields: true, text: false };
+    let text = StrippedParts { fields: false, text: true };
+    let put =
+        etcdpb::PutRequest { key: "a".into(), value: "v".into(), ..etcdpb::PutRequest::default() };
     let txn = etcdpb::TxnRequest {
         success: vec![op(etcdpb::request_op::Request::RequestPut(put.clone()))],
         ..etcdpb::TxnRequest::default()
     };
     let cases: [(&[u8], _, _); 8] = [
         (b"\xf2\x44\x05\x0a\x01x\x78\x01", Op::AuthUserGet, fields),
-        (
-            b"\xf2\x44\x07\x0a\x01x\x7b\x08\x01\x7c",
-            Op::AuthUserGet,
-            fields,
-        ),
-        (
-            b"\xf2\x44\x09\x0a\x01x\x80\x80\x80\x80\x20\x01",
-            Op::AuthUserGet,
-            fields,
-        ),
+        (b"\xf2\x44\x07\x0a\x01x\x7b\x08\x01\x7c", Op::AuthUserGet, fields),
+        (b"\xf2\x44\x09\x0a\x01x\x80\x80\x80\x80\x20\x01", Op::AuthUserGet, fields),
         (
             b"\xf2\x44\x0e\x0a\x01x\x78\xff\xff\xff\xff\xff\xff\xff\xff\xff\x7f",
             Op::AuthUserGet,
@@ -592,11 +433,7 @@ fn fields_that_etcd_ignores_are_dropped() {
         (b"\x92\x4b\x02\x08\x01", Op::AuthRoleGet, fields),
         (b"\xf2\x44\x03\x0a\x01\xff", Op::AuthUserGet, text),
         (b"\x22\x08\x0a\x01a\x12\x01v\x78\x01", Op::Put(put), fields),
-        (
-            b"\x32\x0c\x12\x0a\x12\x08\x0a\x01a\x12\x01v\x78\x05",
-            Op::Txn(txn),
-            fields,
-        ),
+        (b"\x32\x0c\x12\x0a\x12\x08\x0a\x01a\x12\x01v\x78\x05", Op::Txn(txn), fields),
     ];
     let header = b"\xa2\x06\x0a\x08\x84\x82\xff\xda\xa6\xd2\xe8\x92\x64";
     for (request, op, left_out) in cases {
@@ -625,10 +462,7 @@ fn non_canonical_encoding_is_rejected() {
 fn nesting_has_a_limit() {
     let deepest = schema::DEPTH_MAX / 2;
     assert!(decode(&committed(0, nested(deepest).encode_to_vec())).is_ok());
-    assert_eq!(
-        problem(0, nested(deepest + 1).encode_to_vec()),
-        DecodeProblem::TooDeep
-    );
+    assert_eq!(problem(0, nested(deepest + 1).encode_to_vec()), DecodeProblem::TooDeep);
 }
 
 #[test]
@@ -647,12 +481,9 @@ fn error_messages_contain_no_entry_content() {
     let several = decode(&committed(0, request.encode_to_vec())).expect_err("is refused");
     let unknown = [request.encode_to_vec(), vec![0x80, 0x7d, 0x00]].concat();
     let unknown = decode(&committed(0, unknown)).expect_err("is refused");
-    for text in [
-        several.to_string(),
-        format!("{several:?}"),
-        unknown.to_string(),
-        format!("{unknown:?}"),
-    ] {
+    for text in
+        [several.to_string(), format!("{several:?}"), unknown.to_string(), format!("{unknown:?}")]
+    {
         assert!(!text.contains(secret), "{text}");
     }
     let Op::AuthUserAdd(add) = op else {
@@ -661,10 +492,7 @@ fn error_messages_contain_no_entry_content() {
     assert!(
         !format!(
             "{:?}",
-            Op::AuthUserAdd(etcdpb::AuthUserAddRequest {
-                name: String::new(),
-                ..add
-            })
+            Op::AuthUserAdd(etcdpb::AuthUserAddRequest { name: String::new(), ..add })
         )
         .contains(secret)
     );
@@ -674,17 +502,11 @@ fn mutated() -> impl Strategy<Value = Vec<u8>> {
     let originals: Vec<Vec<u8>> = every_request()
         .iter()
         .map(|(request, _)| request.encode_to_vec())
-        .chain([
-            v2_entry("PUT", "/0/version", "3.4.0"),
-            nested(60).encode_to_vec(),
-        ])
+        .chain([v2_entry("PUT", "/0/version", "3.4.0"), nested(60).encode_to_vec()])
         .collect();
     let change = (any::<prop::sample::Index>(), any::<u8>(), 0_u8..3);
-    (
-        prop::sample::select(originals),
-        prop::collection::vec(change, 0..4),
-    )
-        .prop_map(|(mut bytes, changes)| {
+    (prop::sample::select(originals), prop::collection::vec(change, 0..4)).prop_map(
+        |(mut bytes, changes)| {
             for (place, byte, how) in changes {
                 if bytes.is_empty() {
                     break;
@@ -697,7 +519,8 @@ fn mutated() -> impl Strategy<Value = Vec<u8>> {
                 }
             }
             bytes
-        })
+        },
+    )
 }
 
 proptest! {

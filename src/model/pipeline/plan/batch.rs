@@ -106,8 +106,7 @@ impl Batch {
 
     /// True if merging `later` would change the order of a lock's candidates in the standby.
     pub(in crate::pipeline) fn reorders_a_lock(&self, later: &Change) -> bool {
-        self.new_candidates
-            .conflict_with(&self.change, later, &self.scope)
+        self.new_candidates.conflict_with(&self.change, later, &self.scope)
     }
 
     /// The revision at which an aligned standby must write the batch, if that matters. For log
@@ -148,11 +147,8 @@ impl Batch {
     /// batch. Ranges that coalesce are still counted separately.
     pub(super) fn size_with(&self, later: &Change) -> Size {
         let mut size = self.size.and(later.size(&self.scope));
-        let mut replaced: Vec<_> = later
-            .deletes
-            .iter()
-            .flat_map(|range| self.change.puts_in(range))
-            .collect();
+        let mut replaced: Vec<_> =
+            later.deletes.iter().flat_map(|range| self.change.puts_in(range)).collect();
         for (key, row) in &later.puts {
             if self.change.deletes.contains(key) {
                 // The put splits a range in two.

@@ -55,11 +55,7 @@ impl RevisionMap {
     /// Starts with one pair of corresponding revisions.
     #[must_use]
     pub fn new(primary: Revision, standby: i64) -> Self {
-        Self {
-            points: VecDeque::from([RevisionPair { primary, standby }]),
-            stride: 1,
-            since: 1,
-        }
+        Self { points: VecDeque::from([RevisionPair { primary, standby }]), stride: 1, since: 1 }
     }
 
     /// Records the revisions after a batch was written.
@@ -83,9 +79,7 @@ impl RevisionMap {
     /// The revision at which to compact the standby when the primary is compacted at `compacted`,
     /// or `None` if that precedes all recorded points. Drops the earlier points.
     pub fn compact(&mut self, compacted: Revision) -> Option<i64> {
-        let count = self
-            .points
-            .partition_point(|point| point.primary <= compacted);
+        let count = self.points.partition_point(|point| point.primary <= compacted);
         let last = count.checked_sub(1)?;
         self.points.drain(..last);
         // Record points more densely again now that there is room.
@@ -136,12 +130,9 @@ mod tests {
             assert!(milestones.points.len() <= REVISION_PAIRS_MAX);
         }
         assert!(milestones.points.len() > REVISION_PAIRS_MAX / 2 - 2);
-        for (primary, nearest) in [
-            (1, 1),
-            (500_000, 499_000),
-            (999_000, 998_000),
-            (1_000_000, 1_000_000),
-        ] {
+        for (primary, nearest) in
+            [(1, 1), (500_000, 499_000), (999_000, 998_000), (1_000_000, 1_000_000)]
+        {
             let mut copy = milestones.clone();
             let standby = compact(&mut copy, primary).unwrap();
             assert!((3 * nearest..=3 * primary).contains(&standby), "{standby}");

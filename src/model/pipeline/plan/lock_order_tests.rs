@@ -47,11 +47,7 @@ fn step() -> impl Strategy<Value = Step> {
         4 => Just(Action::Delete),
         1 => Just(Action::DeleteLock)
     ];
-    (action, 0_u8..3, 1_i64..5).prop_map(|(action, lock, session)| Step {
-        action,
-        lock,
-        session,
-    })
+    (action, 0_u8..3, 1_i64..5).prop_map(|(action, lock, session)| Step { action, lock, session })
 }
 
 prop_compose! {
@@ -95,11 +91,7 @@ fn update(primary: &mut Created, revision: i64, step: Step) -> Update {
         revision: Revision(revision),
         ..Position::START
     };
-    Update::new(
-        UpdateOrigin::Entry(Term(1), Fingerprint(0)),
-        position,
-        change,
-    )
+    Update::new(UpdateOrigin::Entry(Term(1), Fingerprint(0)), position, change)
 }
 
 /// Each lock's queue, as the groups of keys that share a create revision.
@@ -154,11 +146,7 @@ impl Clusters {
 }
 
 fn planner(batch_ops_max: usize) -> Planner {
-    let limits = BatchLimits {
-        batch_ops_max,
-        batch_bytes_max: 1 << 20,
-        txn_ops_max: 128,
-    };
+    let limits = BatchLimits { batch_ops_max, batch_bytes_max: 1 << 20, txn_ops_max: 128 };
     Planner::new(limits, Arc::default())
 }
 
@@ -207,13 +195,9 @@ proptest! {
 fn candidates_share_a_batch_unless_they_wait_for_each_other() {
     let batches = |steps: &[(Action, u8, i64)]| {
         let mut clusters = Clusters::default();
-        let updates = steps.iter().map(|&(action, lock, session)| {
-            clusters.append(Step {
-                action,
-                lock,
-                session,
-            })
-        });
+        let updates = steps
+            .iter()
+            .map(|&(action, lock, session)| clusters.append(Step { action, lock, session }));
         Batch::in_lock_order(&Arc::default(), updates.collect()).len()
     };
     use Action::{Delete, Put};

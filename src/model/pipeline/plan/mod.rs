@@ -48,12 +48,7 @@ pub struct TooLarge {
 
 impl ToMessage for TooLarge {
     fn to_message(&self) -> Message {
-        let Self {
-            index,
-            ops,
-            capacity,
-            txn_ops_max,
-        } = self;
+        let Self { index, ops, capacity, txn_ops_max } = self;
         let enough = enough_txn_ops(*ops);
         message![
             "entry {index} changes {ops} keys or ranges in one revision, but one transaction on \
@@ -80,10 +75,7 @@ impl Planner {
         let capacity = capacity(list_max(limits.txn_ops_max));
         Self {
             capacity,
-            limits: BatchLimits {
-                batch_ops_max: limits.batch_ops_max.min(capacity),
-                ..limits
-            },
+            limits: BatchLimits { batch_ops_max: limits.batch_ops_max.min(capacity), ..limits },
             open: Batch::new(&scope, None),
             scope,
             end: None,
@@ -109,9 +101,7 @@ impl Planner {
         let ops = update.change.writes(&self.scope).count();
         // A revision with only deletes does not have to fit in one transaction.
         let fits = ops <= self.capacity || !update.change.has_puts(&self.scope);
-        let must_end = self
-            .open
-            .must_end_before(&update, &self.limits, self.end, history);
+        let must_end = self.open.must_end_before(&update, &self.limits, self.end, history);
         if must_end || !fits && !self.open().is_empty() {
             return Ok(Some(update));
         }

@@ -54,12 +54,10 @@ fn capacity_at(list_max: usize, depth: usize) -> usize {
 
 /// Nests `ops` so that every list is within its limit. Returns `None` if they do not fit.
 pub fn nest<T>(ops: Vec<T>, list_max: usize) -> Option<Vec<Nested<T>>> {
-    (0..=DEPTH_MAX)
-        .find(|depth| capacity_at(list_max, *depth) >= ops.len())
-        .map(|depth| {
-            let mut rest = ops.into_iter();
-            fill(&mut rest, list_max, depth)
-        })
+    (0..=DEPTH_MAX).find(|depth| capacity_at(list_max, *depth) >= ops.len()).map(|depth| {
+        let mut rest = ops.into_iter();
+        fill(&mut rest, list_max, depth)
+    })
 }
 
 /// Takes as many operations as fit in a list of `list_max` elements with `depth` levels below it.
@@ -105,10 +103,7 @@ mod tests {
 
     #[test]
     fn a_short_list_is_left_flat() {
-        assert_eq!(
-            nest(vec![1, 2], 2),
-            Some(vec![Nested::Op(1), Nested::Op(2)])
-        );
+        assert_eq!(nest(vec![1, 2], 2), Some(vec![Nested::Op(1), Nested::Op(2)]));
         assert_eq!(nest(Vec::<u8>::new(), 2), Some(vec![]));
     }
 

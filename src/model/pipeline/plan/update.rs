@@ -42,14 +42,7 @@ pub enum UpdateOrigin {
 impl Update {
     #[must_use]
     pub fn new(origin: UpdateOrigin, position: Position, change: Change) -> Self {
-        Self {
-            origin,
-            position,
-            change,
-            is_merged: false,
-            members: None,
-            frozen: None,
-        }
+        Self { origin, position, change, is_merged: false, members: None, frozen: None }
     }
 
     /// Removes and returns the first half.

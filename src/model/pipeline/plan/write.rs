@@ -71,11 +71,8 @@ impl Size {
 
     pub(super) fn of_range(range: &KeyRange, scope: &Scope) -> Self {
         let bytes = |range: &KeyRange| range.start().len() + range.end().map_or(1, Bytes::len);
-        Self::of_item(
-            bytes(range),
-            scope.ranges_to_standby(range).iter().map(bytes),
-        )
-        .scaled_for(scope)
+        Self::of_item(bytes(range), scope.ranges_to_standby(range).iter().map(bytes))
+            .scaled_for(scope)
     }
 
     /// In a shared scope, each key is written together with a private copy and a compare.
@@ -87,19 +84,13 @@ impl Size {
     }
 
     fn of_item(bytes: usize, ops: impl IntoIterator<Item = usize>) -> Self {
-        let size = |ops, bytes| Self {
-            ops,
-            bytes: OVERHEAD_BYTES + bytes,
-        };
+        let size = |ops, bytes| Self { ops, bytes: OVERHEAD_BYTES + bytes };
         let ops = ops.into_iter().map(|bytes| size(1, bytes));
         ops.fold(size(0, bytes), Self::and)
     }
 
     pub(super) fn and(self, other: Self) -> Self {
-        Self {
-            ops: self.ops + other.ops,
-            bytes: self.bytes + other.bytes,
-        }
+        Self { ops: self.ops + other.ops, bytes: self.bytes + other.bytes }
     }
 }
 
@@ -107,10 +98,7 @@ impl Change {
     /// The operations for the keys in scope, which may run in any order. Keys are written without
     /// their leases; the ledger records those.
     pub fn writes(&self, scope: &Scope) -> impl Iterator<Item = Write> {
-        let deletes = self
-            .deletes
-            .iter()
-            .flat_map(|range| scope.ranges_to_standby(range));
+        let deletes = self.deletes.iter().flat_map(|range| scope.ranges_to_standby(range));
         let puts = self.puts.iter().filter_map(|(key, row)| {
             Some(Write::Put(Put {
                 key: scope.to_standby(key)?,
@@ -138,11 +126,8 @@ impl Change {
         let puts = puts.map(|(key, row)| Size::of_row(key, row, scope));
         let deletes = deletes.map(|range| Size::of_range(range, scope));
         let reputs = self.reputs.iter().map(|(_, key)| key.len());
-        let others = reputs
-            .chain(self.leases.keys().map(|_| 0))
-            .map(|bytes| Size::of_item(bytes, None));
-        puts.chain(deletes)
-            .chain(others)
-            .fold(Size::default(), Size::and)
+        let others =
+            reputs.chain(self.leases.keys().map(|_| 0)).map(|bytes| Size::of_item(bytes, None));
+        puts.chain(deletes).chain(others).fold(Size::default(), Size::and)
     }
 }

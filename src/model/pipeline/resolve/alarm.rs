@@ -59,29 +59,17 @@ pub(super) struct Candidates {
 }
 
 impl Layers {
-    const PLAIN: Self = Self {
-        auth: true,
-        capped: false,
-        corrupt: false,
-    };
+    const PLAIN: Self = Self { auth: true, capped: false, corrupt: false };
 
     /// Only the layer of this alarm type, without auth.
     fn alone(kind: i32) -> Self {
-        Self {
-            auth: false,
-            capped: kind == NO_SPACE,
-            corrupt: kind == CORRUPT,
-        }
+        Self { auth: false, capped: kind == NO_SPACE, corrupt: kind == CORRUPT }
     }
 }
 
 impl Default for Alarms {
     fn default() -> Self {
-        Self {
-            raised: BTreeSet::new(),
-            online: Some(Layers::PLAIN),
-            restarts_seen: false,
-        }
+        Self { raised: BTreeSet::new(), online: Some(Layers::PLAIN), restarts_seen: false }
     }
 }
 
@@ -134,18 +122,13 @@ impl Alarms {
     pub(super) fn candidates(&self, rules: &Rules) -> Candidates {
         let by_set = self.layers_by_set();
         if rules.alarms_keep_layers {
-            return Candidates {
-                layers: vec![by_set],
-                is_decidable: true,
-            };
+            return Candidates { layers: vec![by_set], is_decidable: true };
         }
         let mut layers = match self.online {
             Some(online) => vec![online, by_set],
             None => {
                 let alone = [NO_SPACE, CORRUPT].into_iter();
-                let alone = alone
-                    .filter(|kind| self.is_raised(*kind))
-                    .map(Layers::alone);
+                let alone = alone.filter(|kind| self.is_raised(*kind)).map(Layers::alone);
                 alone.chain([Layers::PLAIN, by_set]).collect()
             }
         };
@@ -153,18 +136,11 @@ impl Alarms {
             layers.auth |= rules.alarms_keep_auth;
         }
         layers.dedup();
-        Candidates {
-            layers,
-            is_decidable: self.online.is_some() && !self.restarts_seen,
-        }
+        Candidates { layers, is_decidable: self.online.is_some() && !self.restarts_seen }
     }
 
     pub(super) fn layers_by_set(&self) -> Layers {
-        Layers {
-            auth: true,
-            capped: self.is_raised(NO_SPACE),
-            corrupt: self.is_raised(CORRUPT),
-        }
+        Layers { auth: true, capped: self.is_raised(NO_SPACE), corrupt: self.is_raised(CORRUPT) }
     }
 
     fn is_raised(&self, kind: i32) -> bool {
@@ -185,11 +161,7 @@ impl Alarms {
         let member = MemberId(request.member_id);
         let kind = request.alarm;
         let is_raised = self.raised.contains(&(member, kind));
-        let change = AlarmChange {
-            member,
-            kind,
-            raises: request.action == ACTIVATE,
-        };
+        let change = AlarmChange { member, kind, raises: request.action == ACTIVATE };
         match request.action {
             GET => Err(Because(READ_ONLY)),
             ACTIVATE if kind == NONE && rules.alarm_none_ignored => {
@@ -229,11 +201,7 @@ impl Alarms {
         }
         // Every member resets its layers when the first alarm of a type is raised or the last one
         // is cleared.
-        self.online = Some(if is_raised {
-            Layers::alone(kind)
-        } else {
-            Layers::PLAIN
-        });
+        self.online = Some(if is_raised { Layers::alone(kind) } else { Layers::PLAIN });
         self.restarts_seen = false;
     }
 }

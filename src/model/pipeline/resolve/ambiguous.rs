@@ -48,13 +48,7 @@ impl PrimaryState {
         values: &Values,
         evidence: &Evidence,
     ) -> LookupVerdict {
-        let search = Search {
-            state: self,
-            entry,
-            later,
-            values,
-            evidence,
-        };
+        let search = Search { state: self, entry, later, values, evidence };
         match search.run() {
             Ok(outcome) => LookupVerdict::Settled(Box::new(outcome)),
             Err(open) => open,
@@ -73,12 +67,7 @@ impl PrimaryState {
         self.remember_side_in_ledger();
         self.alarms.narrow_to(&layers);
         let disagreement = None;
-        self.decide_and_apply(entry, values, |_| {
-            Ok(Decided {
-                decision,
-                disagreement,
-            })
-        })
+        self.decide_and_apply(entry, values, |_| Ok(Decided { decision, disagreement }))
     }
 }
 
@@ -102,10 +91,7 @@ fn outcomes(
         let mut known = found.iter_mut();
         match known.find(|known| known.decision.agrees_with(&decision)) {
             Some(known) => known.ways.push(way),
-            None => found.push(Outcome {
-                decision,
-                ways: vec![way],
-            }),
+            None => found.push(Outcome { decision, ways: vec![way] }),
         }
     }
     found.sort_by_key(|outcome| matches!(outcome.decision, Decision::Nothing(_)));
@@ -309,9 +295,7 @@ impl History<'_> {
         let no_values = Values::default();
         let values = if is_real { values } else { &no_values };
         match outcomes(&self.state, values, entry, ways) {
-            Ok(found) => Ok(Some(
-                found.into_iter().map(|found| found.decision).collect(),
-            )),
+            Ok(found) => Ok(Some(found.into_iter().map(|found| found.decision).collect())),
             Err(wanted @ LookupVerdict::NeedsValues(_)) if is_real => Err(wanted),
             Err(_) => Ok(None),
         }

@@ -68,10 +68,7 @@ impl From<KeyMeta> for Row {
 impl Change {
     #[must_use]
     pub fn deleting(ranges: impl IntoIterator<Item = KeyRange>) -> Self {
-        Self {
-            deletes: ranges.into_iter().collect(),
-            ..Self::default()
-        }
+        Self { deletes: ranges.into_iter().collect(), ..Self::default() }
     }
 
     /// The net effect of a watch's events on the keys. A deletion has version 0.
@@ -103,10 +100,7 @@ impl Change {
     #[must_use]
     pub fn granting(leases: impl IntoIterator<Item = (LeaseId, i64)>) -> Self {
         let leases = leases.into_iter().map(|(id, ttl)| (id, Some(ttl)));
-        Self {
-            leases: leases.collect(),
-            ..Self::default()
-        }
+        Self { leases: leases.collect(), ..Self::default() }
     }
 
     #[must_use]
@@ -126,9 +120,7 @@ impl Change {
     }
 
     pub fn granted(&self) -> impl Iterator<Item = (LeaseId, i64)> {
-        self.leases
-            .iter()
-            .filter_map(|(id, ttl)| Some((*id, (*ttl)?)))
+        self.leases.iter().filter_map(|(id, ttl)| Some((*id, (*ttl)?)))
     }
 
     pub fn puts_in(&self, range: &KeyRange) -> impl Iterator<Item = (&Bytes, &Row)> {
@@ -179,10 +171,7 @@ impl Change {
         let mut kept = self.item_count() / 2;
         if kept == 0 {
             let auth = Some(self.auth.as_mut()?.split_off()?);
-            return Some(Self {
-                auth,
-                ..Self::default()
-            });
+            return Some(Self { auth, ..Self::default() });
         }
         let mut deletes: Vec<KeyRange> = self.deletes.iter().cloned().collect();
         let second = Self {
@@ -288,9 +277,7 @@ impl PrimaryState {
         while let Some(first) = keys.next() {
             let from = KeyRange::from(Bytes::copy_from_slice(first));
             let later = self.keys_in(&from).filter(|(live, _)| *live != first);
-            let last = later
-                .map_while(|(live, _)| keys.next_if(|key| *key == live))
-                .last();
+            let last = later.map_while(|(live, _)| keys.next_if(|key| *key == live)).last();
             ranges.insert(single(first).hull(&single(last.unwrap_or(first))));
         }
         ranges

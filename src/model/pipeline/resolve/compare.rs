@@ -39,11 +39,7 @@ pub(super) fn decide_all(
             Verdict::Needs(keys) => needed.extend(keys),
         }
     }
-    Ok(if needed.is_empty() {
-        Verdict::Holds
-    } else {
-        Verdict::Needs(needed)
-    })
+    Ok(if needed.is_empty() { Verdict::Holds } else { Verdict::Needs(needed) })
 }
 
 /// A compare on a range must be true for every key in it. If no key matches, a VALUE compare fails
@@ -56,21 +52,14 @@ fn decide(
 ) -> Result<Verdict, ResolveProblem> {
     let target = Target::of(state, compare);
     let range = KeyRange::of_request(&compare.key, &compare.range_end);
-    let mut found = range
-        .iter()
-        .flat_map(|range| state.keys_in(range))
-        .peekable();
+    let mut found = range.iter().flat_map(|range| state.keys_in(range)).peekable();
     if found.peek().is_none() {
         let holds = match target {
             Target::Value(_, _) => false,
             Target::Number(_, operand) => matches(compare.result, 0_i64.cmp(&operand)),
             Target::Unknown => matches(compare.result, Ordering::Equal),
         };
-        return Ok(if holds {
-            Verdict::Holds
-        } else {
-            Verdict::Fails
-        });
+        return Ok(if holds { Verdict::Holds } else { Verdict::Fails });
     }
     let mut needed = BTreeSet::new();
     for (key, meta) in found {
@@ -96,11 +85,7 @@ fn decide(
             return Ok(Verdict::Fails);
         }
     }
-    Ok(if needed.is_empty() {
-        Verdict::Holds
-    } else {
-        Verdict::Needs(needed)
-    })
+    Ok(if needed.is_empty() { Verdict::Holds } else { Verdict::Needs(needed) })
 }
 
 /// The key's value, if it was fetched. Fails if it does not match the primary's digest.
@@ -113,9 +98,9 @@ fn fetched<'v>(
     match values.of(key) {
         None => Ok(None),
         Some(Some(value)) if state.digest_key().digest(value) == meta.digest => Ok(Some(value)),
-        Some(_) => Err(ResolveProblem::StandbyDiffers {
-            key: DisplayKey(Bytes::copy_from_slice(key)),
-        }),
+        Some(_) => {
+            Err(ResolveProblem::StandbyDiffers { key: DisplayKey(Bytes::copy_from_slice(key)) })
+        }
     }
 }
 

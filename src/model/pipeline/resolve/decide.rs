@@ -34,10 +34,7 @@ pub(super) fn possible_ways(state: &PrimaryState, entry: &Entry) -> Vec<Way> {
     let candidates = state.candidate_versions.iter();
     let others = candidates.flat_map(|candidates| &candidates.others);
     let mut ways = Vec::new();
-    for rules in others
-        .map(|(_, rules)| *rules)
-        .chain([state.settings.rules])
-    {
+    for rules in others.map(|(_, rules)| *rules).chain([state.settings.rules]) {
         let mut alarms = state.alarms.candidates(&rules);
         if alarms.is_decidable {
             alarms.layers.truncate(1);
@@ -48,13 +45,7 @@ pub(super) fn possible_ways(state: &PrimaryState, entry: &Entry) -> Vec<Way> {
         let lost_root = stale_root_role(state, &rules, entry).filter(|root| *root);
         let roots = [None].into_iter().chain(lost_root.map(Some));
         for (layers, view, root, passes) in iproduct!(alarms.layers, views, roots, [true, false]) {
-            ways.push(Way {
-                rules,
-                layers,
-                view,
-                root,
-                passes: Some(passes),
-            });
+            ways.push(Way { rules, layers, view, root, passes: Some(passes) });
         }
     }
     ways
@@ -129,13 +120,7 @@ fn decide_by_rules(
     let views = views(state, rules, RequestClass::of(&entry.op));
     let candidates = state.alarms.candidates(rules);
     let (reference, others) = candidates.layers.split_first().ok_or(NO_LAYERS)?;
-    let way = |view, layers, root| Way {
-        rules: *rules,
-        layers,
-        view,
-        root,
-        passes: None,
-    };
+    let way = |view, layers, root| Way { rules: *rules, layers, view, root, passes: None };
     let usual = way(views.reference, *reference, None);
     let decision = decide_one(state, &usual, values, entry)?;
 
@@ -143,11 +128,7 @@ fn decide_by_rules(
     // could be the majority's.
     let by_layers = others.iter().map(|layers| {
         let halt = (!candidates.is_decidable).then_some(LAYERS_UNKNOWN);
-        (
-            way(views.reference, *layers, None),
-            Cause::AlarmLayers,
-            halt,
-        )
+        (way(views.reference, *layers, None), Cause::AlarmLayers, halt)
     });
     let by_view = views.other.map(|view| {
         let halt = (!views.is_decidable).then_some(VIEW_UNKNOWN);
@@ -155,11 +136,7 @@ fn decide_by_rules(
     });
     let by_record = stale_root_role(state, rules, entry).map(|root| {
         let halt = root.then_some(RECORD_UNKNOWN);
-        (
-            way(views.reference, *reference, Some(root)),
-            Cause::FormerRecord,
-            halt,
-        )
+        (way(views.reference, *reference, Some(root)), Cause::FormerRecord, halt)
     });
 
     let mut disagreement = None;
@@ -176,10 +153,7 @@ fn decide_by_rules(
             disagreement = Some(Disagreement { cause, keys });
         }
     }
-    Ok(Decided {
-        decision,
-        disagreement,
-    })
+    Ok(Decided { decision, disagreement })
 }
 
 /// If members may read a stale record of the requesting user, returns whether that record has the
@@ -245,11 +219,7 @@ struct Views {
 fn views(state: &PrimaryState, rules: &Rules, request: RequestClass<'_>) -> Views {
     let is_stripped = rules.others_drop_ranges && has_top_level_range(request);
     if !is_stripped {
-        return Views {
-            reference: Applier::Proposer,
-            other: None,
-            is_decidable: true,
-        };
+        return Views { reference: Applier::Proposer, other: None, is_decidable: true };
     }
     let (reference, other) = match state.settings.voters {
         1 => (Applier::Proposer, Applier::Others),
@@ -283,10 +253,7 @@ fn needs(first: Decision, other: Decision) -> Decided {
         };
         Some(keys)
     });
-    Decided {
-        decision: Decision::Needs(keys.flatten().collect()),
-        disagreement: None,
-    }
+    Decided { decision: Decision::Needs(keys.flatten().collect()), disagreement: None }
 }
 
 const FIELD_UNKNOWN: ResolveProblem = ResolveProblem::Undecided {

@@ -43,10 +43,7 @@ impl DigestKey {
         for (seed, part) in (0_u64..).zip(secret.chunks_mut(16)) {
             part.copy_from_slice(&xxh3_128_with_seed(random, seed).to_le_bytes());
         }
-        Self {
-            random: *random,
-            secret,
-        }
+        Self { random: *random, secret }
     }
 
     /// The bytes from which the key was derived.

@@ -33,10 +33,8 @@ pub(super) fn decide(
         RequestClass::LeaseGrant(grant) => lease::grant(state, grant),
         RequestClass::LeaseRevoke(revoke) => lease::revoke(state, LeaseId(revoke.id)),
         RequestClass::LeaseCheckpoint(checkpoint) => {
-            let left = checkpoint
-                .checkpoints
-                .iter()
-                .map(|lease| (LeaseId(lease.id), lease.remaining_ttl));
+            let left =
+                checkpoint.checkpoints.iter().map(|lease| (LeaseId(lease.id), lease.remaining_ttl));
             Ok(Effect::Remaining(left.collect()))
         }
         RequestClass::Alarm(alarm) => state.alarms.decide(rules, alarm).map(Effect::Alarm),

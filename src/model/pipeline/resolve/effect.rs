@@ -15,10 +15,7 @@ use super::resolved::EntryOutcome;
 use super::state::PrimaryState;
 
 #[derive(Clone, Debug, PartialEq)]
-#[allow(
-    clippy::large_enum_variant,
-    reason = "one for each entry, and none is kept"
-)]
+#[allow(clippy::large_enum_variant, reason = "one for each entry, and none is kept")]
 pub(super) enum Decision {
     /// The entry has no effect, for the given reason.
     Nothing(&'static str),

@@ -44,20 +44,13 @@ impl ResolveError {
 
 impl ToMessage for ResolveError {
     fn to_message(&self) -> Message {
-        let Self {
-            index,
-            kind,
-            problem,
-        } = self;
+        let Self { index, kind, problem } = self;
         let cause = message!["cannot evaluate entry {index} ({kind}): ", problem];
         let ResolveProblem::VersionsDiffer { first, .. } = problem else {
             return cause;
         };
-        let id = if first.is_beyond_known() {
-            "etcd-version-too-new"
-        } else {
-            "etcd-version-ambiguous"
-        };
+        let id =
+            if first.is_beyond_known() { "etcd-version-too-new" } else { "etcd-version-ambiguous" };
         cause.with_id(id)
     }
 }
@@ -125,11 +118,7 @@ impl ToMessage for ResolveProblem {
                 "the role has several permissions for this key in an unknown order, which decides \
                  whether the grant removes access"
             ],
-            Self::CompactionLosesKeys {
-                revision,
-                keys,
-                first,
-            } => message![
+            Self::CompactionLosesKeys { revision, keys, first } => message![
                 "the compaction at revision {revision} loses live keys in the primary, because \
                  that revision deleted and recreated them ({keys} keys, the first is {first}; etcd \
                  issue 22376)",

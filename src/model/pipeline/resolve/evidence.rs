@@ -145,14 +145,12 @@ impl Fact {
         match self {
             Self::Revision(revision) => state.position.revision == *revision,
             Self::Lease { id, exists } => state.lease(*id).is_some() == *exists,
-            Self::Compaction {
-                revision,
-                is_reached,
-            } => (state.position.compact_revision >= *revision) == *is_reached,
-            Self::AuthStatus {
-                is_enabled,
-                revision,
-            } => state.auth.is_enabled() == *is_enabled && state.auth.revision() == *revision,
+            Self::Compaction { revision, is_reached } => {
+                (state.position.compact_revision >= *revision) == *is_reached
+            }
+            Self::AuthStatus { is_enabled, revision } => {
+                state.auth.is_enabled() == *is_enabled && state.auth.revision() == *revision
+            }
             Self::User { name, roles } => {
                 let user = state.auth.users().get(name);
                 has_same_items(user.map(|user| user.roles.as_slice()), roles.as_deref())

@@ -89,10 +89,7 @@ use decide::{Decided, decide};
 use effect::Decision;
 
 #[derive(Clone, Debug, PartialEq)]
-#[allow(
-    clippy::large_enum_variant,
-    reason = "nearly all are done, and none is kept"
-)]
+#[allow(clippy::large_enum_variant, reason = "nearly all are done, and none is kept")]
 pub enum Resolution {
     /// The entry was applied to the state.
     Done(Resolved),
@@ -126,20 +123,13 @@ impl PrimaryState {
         values: &Values,
         decide: impl FnOnce(&Self) -> Result<Decided, ResolveProblem>,
     ) -> Result<Resolution, ResolveError> {
-        let failed = |problem| ResolveError {
-            index: entry.index,
-            kind: entry.op.kind(),
-            problem,
-        };
+        let failed = |problem| ResolveError { index: entry.index, kind: entry.op.kind(), problem };
         let expected = self.position.index.next();
         if entry.index != expected {
             return Err(failed(ResolveProblem::OutOfOrder { expected }));
         }
         let decided = decide(self).map_err(failed)?;
-        let before = self
-            .side_in_ledger
-            .clone()
-            .unwrap_or_else(|| self.side_state());
+        let before = self.side_in_ledger.clone().unwrap_or_else(|| self.side_state());
         let (outcome, mut change) = match decided.decision {
             Decision::Nothing(reason) => (EntryOutcome::None(reason), Change::default()),
             Decision::Effect(effect) => effect.apply(self),

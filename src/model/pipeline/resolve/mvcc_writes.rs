@@ -56,11 +56,7 @@ impl<'a> EntryWriter<'a> {
         let earlier = self.written.get(key);
         let stored = self.state.key(key);
         let is_gone = self.deleted.contains(key);
-        let current = if is_gone {
-            None
-        } else {
-            earlier.map(|written| &written.meta).or(stored)
-        };
+        let current = if is_gone { None } else { earlier.map(|written| &written.meta).or(stored) };
         let reput = earlier.is_some_and(|written| written.reput)
             || (is_gone && (earlier.is_some() || stored.is_some()));
 
@@ -86,8 +82,7 @@ impl<'a> EntryWriter<'a> {
             digest,
         };
         self.deleted.remove(&KeyRange::single(key));
-        self.written
-            .insert(key.clone(), Written { meta, value, reput });
+        self.written.insert(key.clone(), Written { meta, value, reput });
         Ok(())
     }
 
@@ -98,12 +93,7 @@ impl<'a> EntryWriter<'a> {
     /// Returns the net effect, or `None` if the entry wrote nothing and so creates no revision. The
     /// effect may be empty: putting a new key and deleting it again still creates a revision.
     pub(super) fn finish(self) -> Option<Change> {
-        let Self {
-            state,
-            revision,
-            written,
-            deleted,
-        } = self;
+        let Self { state, revision, written, deleted } = self;
         let held = |range: &&KeyRange| state.has_key_in(range);
         let mut change = Change::deleting(deleted.iter().filter(held).cloned());
         if written.is_empty() && change.is_empty() {

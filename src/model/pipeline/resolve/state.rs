@@ -48,13 +48,7 @@ impl KeyMeta {
     /// can only be compared by value.
     #[must_use]
     pub fn of_value(digest: Digest) -> Self {
-        Self {
-            created: Revision(0),
-            modified: Revision(0),
-            version: 0,
-            lease: LeaseId(0),
-            digest,
-        }
+        Self { created: Revision(0), modified: Revision(0), version: 0, lease: LeaseId(0), digest }
     }
 }
 
@@ -102,11 +96,8 @@ pub struct Position {
 impl Position {
     /// The position of a new cluster. An empty store has revision 1, so the first write gets
     /// revision 2.
-    pub const START: Self = Self {
-        index: RaftIndex(0),
-        revision: Revision(1),
-        compact_revision: Revision(-1),
-    };
+    pub const START: Self =
+        Self { index: RaftIndex(0), revision: Revision(1), compact_revision: Revision(-1) };
 }
 
 /// The primary's metadata at one log index: keys, leases, users, roles, alarms and revisions.
@@ -178,11 +169,7 @@ impl PrimaryState {
 
     /// Adds a lease that existed at the state's position. Restore all leases before the first key.
     pub fn restore_lease(&mut self, id: LeaseId, ttl: i64, remaining: i64) {
-        let lease = Lease {
-            ttl,
-            remaining,
-            keys: BTreeSet::new(),
-        };
+        let lease = Lease { ttl, remaining, keys: BTreeSet::new() };
         self.leases.insert(id, lease);
     }
 
@@ -272,10 +259,7 @@ impl PrimaryState {
             }
         }
         self.set_rules(rules);
-        self.candidate_versions = Some(CandidateVersions {
-            first: *first,
-            others: different,
-        });
+        self.candidate_versions = Some(CandidateVersions { first: *first, others: different });
         Ok(())
     }
 
@@ -321,9 +305,7 @@ impl PrimaryState {
 
     /// The keys in `range`, in ascending order.
     pub fn keys_in(&self, range: &KeyRange) -> impl Iterator<Item = (&[u8], &KeyMeta)> {
-        self.keys
-            .range::<[u8], _>(range.bounds())
-            .map(|(key, meta)| (key.as_ref(), meta))
+        self.keys.range::<[u8], _>(range.bounds()).map(|(key, meta)| (key.as_ref(), meta))
     }
 
     /// Counts the keys in `ranges`, and keeps [`Self::counted_keys`] current from now on.
@@ -363,9 +345,7 @@ impl PrimaryState {
     /// The uncompacted revisions that deleted and re-put keys, with those keys. A compaction at
     /// exactly such a revision loses the keys on the primary (etcd issue 22376).
     pub fn reputs(&self) -> impl Iterator<Item = (Revision, impl Iterator<Item = &[u8]>)> {
-        self.reputs
-            .iter()
-            .map(|(revision, keys)| (*revision, keys.iter().map(AsRef::as_ref)))
+        self.reputs.iter().map(|(revision, keys)| (*revision, keys.iter().map(AsRef::as_ref)))
     }
 
     /// The number of keys that `revision` deleted and re-put, and the first of them.
@@ -445,18 +425,13 @@ impl PrimaryState {
     /// hit.
     pub(super) fn compact(&mut self, revision: Revision) {
         self.position.compact_revision = revision;
-        self.reputs = self
-            .reputs
-            .split_off(&Revision(revision.0.saturating_add(1)));
+        self.reputs = self.reputs.split_off(&Revision(revision.0.saturating_add(1)));
     }
 
     /// The parts of the state that entries change as a side effect. Compared before and after an
     /// entry, so that its change includes them.
     pub(super) fn side_state(&self) -> SideState {
-        SideState {
-            stale_user_changes: self.stale_users.changes(),
-            alarms: self.alarms.clone(),
-        }
+        SideState { stale_user_changes: self.stale_users.changes(), alarms: self.alarms.clone() }
     }
 
     /// Call this before the side state changes between two entries.

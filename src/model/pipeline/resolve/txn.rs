@@ -35,10 +35,7 @@ use super::way::Applier;
 pub(super) enum Step<'a> {
     Put(&'a PutRequest),
     Delete(&'a DeleteRangeRequest),
-    Range {
-        request: &'a RangeRequest,
-        is_nested: bool,
-    },
+    Range { request: &'a RangeRequest, is_nested: bool },
 }
 
 /// Evaluates the compares against the state before the entry, and returns the requests of the
@@ -52,11 +49,7 @@ pub(super) fn plan<'a>(
     let mut steps = Vec::new();
     let mut needed = BTreeSet::new();
     select_branches(state, values, txn, Level::Top, &mut steps, &mut needed)?;
-    if needed.is_empty() {
-        Ok(steps)
-    } else {
-        Err(Needs(needed))
-    }
+    if needed.is_empty() { Ok(steps) } else { Err(Needs(needed)) }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -85,10 +78,9 @@ fn select_branches<'a>(
         match &op.request {
             Some(Request::RequestPut(put)) => steps.push(Step::Put(put)),
             Some(Request::RequestDeleteRange(delete)) => steps.push(Step::Delete(delete)),
-            Some(Request::RequestRange(request)) => steps.push(Step::Range {
-                request,
-                is_nested: level == Level::Nested,
-            }),
+            Some(Request::RequestRange(request)) => {
+                steps.push(Step::Range { request, is_nested: level == Level::Nested })
+            }
             Some(Request::RequestTxn(inner)) => {
                 select_branches(state, values, inner, Level::Nested, steps, needed)?;
             }
@@ -124,9 +116,7 @@ pub(super) fn run(
         match step {
             Step::Put(put) => check_put(state, put)?,
             Step::Delete(_) => {}
-            Step::Range {
-                is_nested: false, ..
-            } if view == Applier::Others => {}
+            Step::Range { is_nested: false, .. } if view == Applier::Others => {}
             Step::Range { request, .. } => check_range(state, request)?,
         }
     }
@@ -139,10 +129,9 @@ pub(super) fn run(
                     writer.delete(range);
                 }
             }
-            Step::Range {
-                request,
-                is_nested: true,
-            } if rules.undefined_sort_crashes && is_unsortable(request) => {
+            Step::Range { request, is_nested: true }
+                if rules.undefined_sort_crashes && is_unsortable(request) =>
+            {
                 return Err(Problem(UNSORTABLE));
             }
             Step::Range { .. } => {}

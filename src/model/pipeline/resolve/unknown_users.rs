@@ -50,11 +50,7 @@ impl UnknownUsers {
             | RequestClass::Txn(_)
             | RequestClass::LeaseRevoke(_) => {
                 let name = &entry.header.username;
-                let mut roles = auth
-                    .users()
-                    .get(name)
-                    .into_iter()
-                    .flat_map(|user| &user.roles);
+                let mut roles = auth.users().get(name).into_iter().flat_map(|user| &user.roles);
                 let has_changed =
                     self.users.contains(name) || roles.any(|role| self.roles.contains(role));
                 let possibly_stale = auth.revision()..auth.revision().saturating_add(self.omitted);

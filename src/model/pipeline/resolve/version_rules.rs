@@ -42,10 +42,7 @@ impl ToMessage for UnknownVersion {
 /// The version tags of the etcd repository: `apply_auth.go`, `auth/store.go`, `quota.go`,
 /// `key_index.go`, `pkg/adt/interval_tree.go`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(
-    clippy::struct_excessive_bools,
-    reason = "each is one independent switch between releases"
-)]
+#[allow(clippy::struct_excessive_bools, reason = "each is one independent switch between releases")]
 pub struct Rules {
     /// Permissions are checked for the requests and compares of nested Txns. Otherwise those are
     /// not checked at all.

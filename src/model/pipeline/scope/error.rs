@@ -110,10 +110,7 @@ impl ToMessage for ScopeProblem {
                 hint = "omit this prefix"
             ],
             Self::NothingToExclude(prefix) => message![
-                format!(
-                    "--exclude-prefix {}: no included key has this prefix",
-                    show(prefix)
-                ),
+                format!("--exclude-prefix {}: no included key has this prefix", show(prefix)),
                 hint = "correct or omit it"
             ],
             Self::Excluded(prefix) => message![

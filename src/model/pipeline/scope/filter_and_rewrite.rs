@@ -61,12 +61,7 @@ impl Scope {
                 Some(_) | None => standby.push(part.standby.clone()),
             }
         }
-        Self {
-            prefixes,
-            parts,
-            by_standby,
-            standby,
-        }
+        Self { prefixes, parts, by_standby, standby }
     }
 
     /// The scope's prefixes, in canonical form.
@@ -133,10 +128,7 @@ impl Scope {
     /// [`Scope::parts`].
     #[must_use]
     pub fn range_to_primary(&self, range: &KeyRange) -> Option<KeyRange> {
-        let part = self
-            .parts
-            .iter()
-            .find(|part| part.standby.contains(range.start()))?;
+        let part = self.parts.iter().find(|part| part.standby.contains(range.start()))?;
         let Rewrite { from, to } = part.rewrite.clone();
         let back = Rewrite { from: to, to: from };
         back.rewrite_range(range).intersection(&part.primary)
@@ -178,8 +170,7 @@ impl Scope {
 
     /// The number of parts that start at or before `key`.
     fn parts_up_to(&self, key: &[u8]) -> usize {
-        self.parts
-            .partition_point(|part| part.primary.start().as_ref() <= key)
+        self.parts.partition_point(|part| part.primary.start().as_ref() <= key)
     }
 }
 
@@ -192,11 +183,7 @@ impl Default for Scope {
 impl Part {
     /// A part whose keys are not rewritten.
     fn kept(keys: KeyRange) -> Self {
-        Self {
-            primary: keys.clone(),
-            standby: keys,
-            rewrite: Rewrite::default(),
-        }
+        Self { primary: keys.clone(), standby: keys, rewrite: Rewrite::default() }
     }
 }
 

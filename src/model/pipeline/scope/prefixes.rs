@@ -183,21 +183,15 @@ impl fmt::Display for Prefixes {
         if options.is_empty() {
             return write!(f, "every key{suffix}");
         }
-        let words = options
-            .into_iter()
-            .map(|(option, value)| format!("--{option}={}", shell_word(&value)));
+        let words =
+            options.into_iter().map(|(option, value)| format!("--{option}={}", shell_word(&value)));
         write!(f, "{}{suffix}", words.collect::<Vec<_>>().join(" "))
     }
 }
 
 impl fmt::Display for Rewrite {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "{}={}",
-            prefix_syntax::show(&self.from),
-            prefix_syntax::show(&self.to)
-        )
+        write!(f, "{}={}", prefix_syntax::show(&self.from), prefix_syntax::show(&self.to))
     }
 }
 

@@ -14,12 +14,7 @@ fn key(text: &str) -> Bytes {
 }
 
 fn prefixes(include: &[&str], exclude: &[&str], rewrite: &[&str]) -> Prefixes {
-    let texts = |texts: &[&str]| {
-        texts
-            .iter()
-            .map(|text| (*text).to_owned())
-            .collect::<Vec<_>>()
-    };
+    let texts = |texts: &[&str]| texts.iter().map(|text| (*text).to_owned()).collect::<Vec<_>>();
     parse(&texts(include), &texts(exclude), &texts(rewrite)).unwrap()
 }
 
@@ -59,10 +54,7 @@ fn default_scope_is_everything_except_reserved_keys() {
     assert_eq!(all.prefixes().to_string(), "every key");
     assert_eq!(
         all.standby_ranges(),
-        [
-            range("\0", reserved::PREFIX),
-            KeyRange::from(key("-etcd-syncer-meta-0"))
-        ]
+        [range("\0", reserved::PREFIX), KeyRange::from(key("-etcd-syncer-meta-0"))]
     );
     assert_eq!(all.to_standby(&key("a")), Some(key("a")));
     assert!(!all.contains(b"-etcd-syncer-meta-/s/checkpoint"));
@@ -74,11 +66,7 @@ fn default_scope_is_everything_except_reserved_keys() {
 fn example_in_the_module_docs_is_correct() {
     let scope = scope(&["a/", "c/"], &["a/tmp/"], &["c/=b/"]);
     let everything = KeyRange::from(key("\0"));
-    let expected = [
-        range("a/", "a/tmp/"),
-        range("a/tmp0", "a0"),
-        range("b/", "b0"),
-    ];
+    let expected = [range("a/", "a/tmp/"), range("a/tmp0", "a0"), range("b/", "b0")];
     assert_eq!(scope.ranges_to_standby(&everything), expected);
     assert_eq!(scope.standby_ranges(), expected);
     let cut = scope.ranges_to_standby(&range("a/z", "c/k"));
@@ -125,10 +113,7 @@ fn every_key_can_be_put_under_a_prefix() {
     let ours = format!("copy/{}", reserved::PREFIX);
     assert_eq!(
         scope.standby_ranges(),
-        [
-            range("copy/\0", &ours),
-            range("copy/-etcd-syncer-meta-0", "copy0")
-        ]
+        [range("copy/\0", &ours), range("copy/-etcd-syncer-meta-0", "copy0")]
     );
 }
 
@@ -161,50 +146,20 @@ fn invalid_prefixes_are_rejected_with_the_option_name() {
             &[],
             "--include-prefix -etcd-syncer-meta-/s: these keys are reserved for etcd-syncer",
         ),
-        (
-            &["a/"],
-            &["b/"],
-            &[],
-            "--exclude-prefix b/: no included key has this prefix",
-        ),
-        (
-            &[],
-            &["-etcd-syncer-meta-/"],
-            &[],
-            "no included key has this prefix",
-        ),
+        (&["a/"], &["b/"], &[], "--exclude-prefix b/: no included key has this prefix"),
+        (&[], &["-etcd-syncer-meta-/"], &[], "no included key has this prefix"),
         (
             &["a/", "b/"],
             &["a"],
             &[],
             "--include-prefix a/: --exclude-prefix excludes all of these keys",
         ),
-        (
-            &["a/"],
-            &[],
-            &["b/=c/"],
-            "--rewrite-prefix b/=c/: no key in scope starts with \"b/\"",
-        ),
+        (&["a/"], &[], &["b/=c/"], "--rewrite-prefix b/=c/: no key in scope starts with \"b/\""),
         (&["a/"], &["a/b/"], &["a/b/=c/"], "no key in scope"),
-        (
-            &["a/b"],
-            &[],
-            &["a/=c/", "a/b=d"],
-            "--rewrite-prefix a/=c/: no key in scope",
-        ),
-        (
-            &[],
-            &[],
-            &["a="],
-            "--rewrite-prefix a=: the key \"a\" itself",
-        ),
+        (&["a/b"], &[], &["a/=c/", "a/b=d"], "--rewrite-prefix a/=c/: no key in scope"),
+        (&[], &[], &["a="], "--rewrite-prefix a=: the key \"a\" itself"),
         (&[], &[], &["="], "would have an empty name"),
-        (
-            &["a/"],
-            &[],
-            &["a/=b/", "a/=c/"],
-            "--rewrite-prefix a/=b/ and a/=c/ conflict",
-        ),
+        (&["a/"], &[], &["a/=b/", "a/=c/"], "--rewrite-prefix a/=b/ and a/=c/ conflict"),
         (
             &["a/"],
             &[],
@@ -246,10 +201,7 @@ fn rewrites_may_swap_two_prefixes() {
     let swapped = scope(&["a/", "b/"], &[], &["a/=b/", "b/=a/"]);
     assert_eq!(swapped.to_standby(&key("a/1")), Some(key("b/1")));
     assert_eq!(swapped.to_standby(&key("b/1")), Some(key("a/1")));
-    assert_eq!(
-        swapped.standby_ranges(),
-        [range("a/", "a0"), range("b/", "b0")]
-    );
+    assert_eq!(swapped.standby_ranges(), [range("a/", "a0"), range("b/", "b0")]);
 }
 
 #[test]
@@ -273,10 +225,7 @@ fn escapes_in_prefixes_are_parsed_and_formatted() {
     let odd = prefixes(&["\\x00\\xFF\\\\é"], &["a b\\x20"], &["\\x3d\\x2c=b=c"]);
     assert_eq!(odd.include, [Bytes::from_static(b"\0\xff\\\xc3\xa9")]);
     assert_eq!(odd.exclude, [Bytes::from_static(b"a b ")]);
-    let rewrite = Rewrite {
-        from: key("=,"),
-        to: key("b=c"),
-    };
+    let rewrite = Rewrite { from: key("=,"), to: key("b=c") };
     assert_eq!(odd.rewrite, [rewrite]);
     assert_eq!(
         odd.to_string(),
@@ -292,10 +241,9 @@ fn escapes_in_prefixes_are_parsed_and_formatted() {
         ("\\n", "\\xHH"),
     ] {
         let text = [text.to_owned()];
-        for (option, (include, exclude)) in [
-            ("include-prefix", (&text[..], &[][..])),
-            ("exclude-prefix", (&[], &text)),
-        ] {
+        for (option, (include, exclude)) in
+            [("include-prefix", (&text[..], &[][..])), ("exclude-prefix", (&[], &text))]
+        {
             let (named, value, why) = parse(include, exclude, &[]).unwrap_err();
             assert_eq!((named, &value), (option, &text[0]));
             assert!(why.contains(words), "{why}");
@@ -321,13 +269,7 @@ fn keys(length: usize) -> Vec<Bytes> {
         from = keys.len();
         keys.extend(longer);
     }
-    let ours = [
-        "-",
-        "-etcd",
-        "-etcd-syncer-meta-/",
-        "-etcd-syncer-meta-/s",
-        "-etcd-syncer-meta-0",
-    ];
+    let ours = ["-", "-etcd", "-etcd-syncer-meta-/", "-etcd-syncer-meta-/s", "-etcd-syncer-meta-0"];
     let mut keys: Vec<Bytes> = keys.into_iter().skip(1).map(Bytes::from).collect();
     keys.extend(ours.map(key));
     keys
@@ -363,8 +305,7 @@ fn any_range() -> impl Strategy<Value = Option<KeyRange>> {
 /// The standby names of all test keys, according to the model.
 fn names(prefixes: &Prefixes) -> BTreeMap<Bytes, Bytes> {
     let all = keys(3).into_iter();
-    all.filter_map(|key| Some((key.clone(), model(prefixes, &key)?)))
-        .collect()
+    all.filter_map(|key| Some((key.clone(), model(prefixes, &key)?))).collect()
 }
 
 fn assert_ascending(ranges: &[KeyRange]) {
@@ -434,19 +375,13 @@ fn assert_is_wrong(prefixes: &Prefixes, error: &ScopeError) {
         ScopeProblem::NothingToRewrite { rewrite } => {
             let mut others = prefixes.rewrite.clone();
             others.retain(|other| other != rewrite);
-            let without = Prefixes {
-                rewrite: others,
-                ..prefixes.clone()
-            };
+            let without = Prefixes { rewrite: others, ..prefixes.clone() };
             for key in begins(&rewrite.from) {
                 assert_eq!(model(prefixes, &key), model(&without, &key));
             }
         }
         ScopeProblem::NothingToExclude(prefix) => {
-            let without = Prefixes {
-                exclude: Vec::new(),
-                ..prefixes.clone()
-            };
+            let without = Prefixes { exclude: Vec::new(), ..prefixes.clone() };
             assert!(begins(prefix).all(|key| model(&without, &key).is_none()));
         }
         ScopeProblem::Excluded(prefix) | ScopeProblem::IncludesReserved(prefix) => {
@@ -497,8 +432,5 @@ fn enough_random_scopes_are_valid_and_have_rewrites() {
             rewriting += usize::from(!scope.prefixes().rewrite.is_empty());
         }
     }
-    assert!(
-        good > 100 && rewriting > 25,
-        "{good} good, {rewriting} rewriting"
-    );
+    assert!(good > 100 && rewriting > 25, "{good} good, {rewriting} rewriting");
 }

@@ -31,11 +31,7 @@ impl Prefixes {
         }
         let bytes = self.bytes();
         if bytes > BYTES_MAX {
-            return Err(ScopeProblem::TooLong {
-                bytes,
-                most: BYTES_MAX,
-            }
-            .into());
+            return Err(ScopeProblem::TooLong { bytes, most: BYTES_MAX }.into());
         }
         Ok(())
     }
@@ -80,10 +76,7 @@ impl Prefixes {
 
     fn bytes(&self) -> usize {
         let prefixes = self.include.iter().chain(&self.exclude);
-        let rewrites = self
-            .rewrite
-            .iter()
-            .map(|Rewrite { from, to }| from.len() + to.len());
+        let rewrites = self.rewrite.iter().map(|Rewrite { from, to }| from.len() + to.len());
         prefixes.map(Bytes::len).chain(rewrites).sum()
     }
 }

@@ -79,19 +79,13 @@ mod tests {
             assert_eq!(found, suggestion.map(str::as_bytes), "{prefix}");
         }
         let prefixes = Prefixes {
-            include: vec![
-                Bytes::from_static(b"/registry/*"),
-                Bytes::from_static(b"a/"),
-            ],
+            include: vec![Bytes::from_static(b"/registry/*"), Bytes::from_static(b"a/")],
             ..Prefixes::default()
         };
         let warnings = prefixes.warnings();
         assert_eq!(warnings.len(), 1, "{warnings:?}");
         let warning = &warnings[0];
-        assert!(
-            warning.starts_with("--include-prefix /registry/*: "),
-            "{warning}"
-        );
+        assert!(warning.starts_with("--include-prefix /registry/*: "), "{warning}");
         assert!(warning.ends_with("did you mean /registry/?"), "{warning}");
     }
 }

@@ -9,23 +9,13 @@ use super::limits::{DEPTH_MAX, PAGE_BYTES_MAX};
 #[derive(Debug, thiserror::Error)]
 #[error("{}", self.to_message())]
 pub enum BboltError {
-    Read {
-        offset: u64,
-        bytes: usize,
-        why: io::Error,
-    },
+    Read { offset: u64, bytes: usize, why: io::Error },
     TooShort(u64),
     BigEndian,
     NoMeta,
     Meta(&'static str),
-    Truncated {
-        need: u64,
-        have: u64,
-    },
-    Page {
-        page: u64,
-        flaw: PageCorruption,
-    },
+    Truncated { need: u64, have: u64 },
+    Page { page: u64, flaw: PageCorruption },
 }
 
 impl ToMessage for BboltError {

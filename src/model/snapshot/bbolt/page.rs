@@ -23,9 +23,7 @@ impl PageHeader {
     pub(super) fn parse(page: &[u8], id: u64) -> Result<Self, PageCorruption> {
         // These reads cannot fail, because no page is shorter than its header.
         let own = u64_at(page, 0).ok_or(PageCorruption::NoSuchPage)?;
-        let flags_and_count = u32_at(page, 8)
-            .ok_or(PageCorruption::NoSuchPage)?
-            .to_le_bytes();
+        let flags_and_count = u32_at(page, 8).ok_or(PageCorruption::NoSuchPage)?.to_le_bytes();
         let overflow = u32_at(page, 12).ok_or(PageCorruption::NoSuchPage)?;
         if own != id {
             return Err(PageCorruption::WrongId(own));
@@ -40,11 +38,7 @@ impl PageHeader {
         if kind == PageKind::Branch && count == 0 {
             return Err(PageCorruption::NoChildren);
         }
-        Ok(Self {
-            kind,
-            count,
-            overflow,
-        })
+        Ok(Self { kind, count, overflow })
     }
 }
 

@@ -19,14 +19,7 @@ pub(super) struct PageReader<'a, S: ?Sized> {
 
 impl<'a, S: PageSource + ?Sized> PageReader<'a, S> {
     pub(super) fn new(source: &'a S, page_bytes: u64, high_water: u64) -> Self {
-        Self {
-            source,
-            page_bytes,
-            high_water,
-            buffer: Vec::new(),
-            first: 0,
-            count: 0,
-        }
+        Self { source, page_bytes, high_water, buffer: Vec::new(), first: 0, count: 0 }
     }
 
     /// Reads the header of page `id`, which must exist. `ahead` lists the pages that will be read

@@ -73,10 +73,7 @@ impl<S: PageSource> Database<S> {
                 return Err(PageCorruption::NotInBucket(found.item.index).of(found.page));
             }
             let place = BucketRoot::parse(&found).map_err(|flaw| flaw.of(found.page))?;
-            buckets.push(NamedBucket {
-                name: found.item.key.into(),
-                bucket: Bucket(place),
-            });
+            buckets.push(NamedBucket { name: found.item.key.into(), bucket: Bucket(place) });
             Ok(())
         })?;
         Ok((walker, buckets))
@@ -89,11 +86,9 @@ impl BucketRoot {
         let bad_length = PageCorruption::BucketLength(found.item.index, value.len());
         let root = u64_at(value, 0).ok_or(bad_length)?;
         match root {
-            0 if value.len() >= BUCKET_BYTES + HEADER_BYTES => Ok(Self::Inline {
-                page: found.page,
-                at: found.value_at(),
-                bytes: value.len(),
-            }),
+            0 if value.len() >= BUCKET_BYTES + HEADER_BYTES => {
+                Ok(Self::Inline { page: found.page, at: found.value_at(), bytes: value.len() })
+            }
             1.. if value.len() == BUCKET_BYTES => Ok(Self::Tree(root)),
             _ => Err(bad_length),
         }
@@ -132,9 +127,7 @@ impl<S: PageSource> Walker<'_, S> {
     ) -> Result<(), E> {
         let visit = |found: LeafItem<'_>| {
             if found.item.is_bucket {
-                return Err(PageCorruption::NestedBucket(found.item.index)
-                    .of(found.page)
-                    .into());
+                return Err(PageCorruption::NestedBucket(found.item.index).of(found.page).into());
             }
             visit(Element {
                 key: found.item.key,
@@ -272,11 +265,7 @@ impl TreeLevel {
 
     fn of_root(id: u64) -> Self {
         Self {
-            pages: vec![LevelPage {
-                id,
-                lower: UNBOUNDED,
-                upper: UNBOUNDED,
-            }],
+            pages: vec![LevelPage { id, lower: UNBOUNDED, upper: UNBOUNDED }],
             ..Self::default()
         }
     }
@@ -293,11 +282,7 @@ impl TreeLevel {
             if let Some(before) = self.pages.get_mut(children..).and_then(<[_]>::last_mut) {
                 before.upper = lower;
             }
-            self.pages.push(LevelPage {
-                id: item.child,
-                lower,
-                upper: UNBOUNDED,
-            });
+            self.pages.push(LevelPage { id: item.child, lower, upper: UNBOUNDED });
         }
         if let Some(upper) = parent.upper {
             let upper = self.add_key(upper)?;
@@ -317,10 +302,7 @@ impl TreeLevel {
     }
 
     fn bounds(&self, page: &LevelPage) -> Bounds<'_> {
-        Bounds {
-            lower: self.key(page.lower),
-            upper: self.key(page.upper),
-        }
+        Bounds { lower: self.key(page.lower), upper: self.key(page.upper) }
     }
 
     /// Returns the separator key with this index; None for `UNBOUNDED`.

@@ -11,9 +11,7 @@ impl Visited {
     /// `pages` must have been checked against the length of the file.
     pub(super) fn new(pages: u64) -> Self {
         let words = usize::try_from(pages.div_ceil(64)).unwrap_or(usize::MAX);
-        Self {
-            words: vec![0; words],
-        }
+        Self { words: vec![0; words] }
     }
 
     /// Marks a page; false if it was marked before or does not exist.

@@ -49,11 +49,7 @@ impl<W: Write + Seek> BboltWriter<W> {
         // The meta pages are filled in at the end.
         out.write_all(&[0; 2 * PAGE_BYTES])?;
         out.write_all(&padded(header(FREELIST_PAGE, FREELIST, 0, 0)))?;
-        Ok(Self {
-            out,
-            next_page: FREELIST_PAGE + 1,
-            buckets: BTreeMap::new(),
-        })
+        Ok(Self { out, next_page: FREELIST_PAGE + 1, buckets: BTreeMap::new() })
     }
 
     pub fn bucket(&mut self, name: &str) -> BucketWriter<'_, W> {
@@ -79,12 +75,8 @@ impl<W: Write + Seek> BboltWriter<W> {
         let root = tree.flush()?;
         self.out.seek(SeekFrom::Start(0))?;
         for txid in [0, 1] {
-            let meta = Meta {
-                page_bytes: PAGE_BYTES as u64,
-                root,
-                high_water: self.next_page,
-                txid,
-            };
+            let meta =
+                Meta { page_bytes: PAGE_BYTES as u64, root, high_water: self.next_page, txid };
             self.out.write_all(&padded(meta.encode(FREELIST_PAGE)))?;
         }
         self.out.seek(SeekFrom::End(0))?;
@@ -220,11 +212,7 @@ impl PageDraft {
     }
 
     fn push(&mut self, key: &[u8], value: &[u8], child: u64) {
-        self.elements.push(DraftElement {
-            key_bytes: key.len(),
-            value_bytes: value.len(),
-            child,
-        });
+        self.elements.push(DraftElement { key_bytes: key.len(), value_bytes: value.len(), child });
         self.data.extend_from_slice(key);
         self.data.extend_from_slice(value);
     }

@@ -51,10 +51,7 @@ pub type Reputs = Vec<(Revision, Box<[u8]>)>;
 impl Collector {
     #[must_use]
     pub(in crate::snapshot) fn new(compact_revision: Revision) -> Self {
-        Self {
-            compact_revision,
-            ..Self::default()
-        }
+        Self { compact_revision, ..Self::default() }
     }
 
     /// `value` is the location of the record's value in the file.
@@ -66,9 +63,7 @@ impl Collector {
     ) -> Result<(), RecordDecodeError> {
         let row = if at.is_tombstone {
             if record.key.is_empty() {
-                return Err(RecordDecodeError::Unknown(
-                    "it is a tombstone without a key",
-                ));
+                return Err(RecordDecodeError::Unknown("it is a tombstone without a key"));
             }
             KeyRow::default()
         } else {
@@ -82,18 +77,10 @@ impl Collector {
                 ..KeyRow::default()
             }
         };
-        let row = KeyRow {
-            modified: at.main.0,
-            sub: at.sub,
-            ..row
-        };
+        let row = KeyRow { modified: at.main.0, sub: at.sub, ..row };
         let place = self.keep_newest(record.key, row)?;
         if at.main > self.compact_revision {
-            let touch = KeyEvent {
-                revision: at.main.0,
-                row: place,
-                sub: at.sub,
-            };
+            let touch = KeyEvent { revision: at.main.0, row: place, sub: at.sub };
             if at.is_tombstone {
                 self.deletions.push(touch);
             } else if record.created == at.main && at.sub > 0 {
@@ -115,19 +102,13 @@ impl Collector {
             |known: &Slot| known.hash == slot.hash && self.rows.name(known.row) == name;
         let Some(known) = self.table.find(slot.table_hash(), is_of_name) else {
             self.rows.push(name, row);
-            self.table
-                .insert_unique(slot.table_hash(), slot, Slot::table_hash);
+            self.table.insert_unique(slot.table_hash(), slot, Slot::table_hash);
             return Ok(slot.row);
         };
         if let Some(stored) = self.rows.row_mut(known.row) {
             match (row.modified, row.sub).cmp(&(stored.modified, stored.sub)) {
                 std::cmp::Ordering::Less => {}
-                std::cmp::Ordering::Greater => {
-                    *stored = KeyRow {
-                        name_at: stored.name_at,
-                        ..row
-                    }
-                }
+                std::cmp::Ordering::Greater => *stored = KeyRow { name_at: stored.name_at, ..row },
                 std::cmp::Ordering::Equal => {
                     return Err(RecordDecodeError::Unknown(
                         "a key has two records with the same revision",

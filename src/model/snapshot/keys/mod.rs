@@ -68,9 +68,7 @@ impl LiveKeys {
 
     #[must_use]
     pub fn find(&self, key: &[u8]) -> Option<LiveKey<'_>> {
-        let place = self
-            .order
-            .binary_search_by(|row| self.rows.name(*row).cmp(key));
+        let place = self.order.binary_search_by(|row| self.rows.name(*row).cmp(key));
         self.get(place.ok()?)
     }
 

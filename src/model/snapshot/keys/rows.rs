@@ -64,10 +64,7 @@ impl Rows {
             modified: Revision(row.modified),
             version: row.version,
             lease: LeaseId(row.lease),
-            value: ValueAt {
-                offset: row.value,
-                bytes: row.value_bytes,
-            },
+            value: ValueAt { offset: row.value, bytes: row.value_bytes },
         }
     }
 
@@ -83,10 +80,7 @@ impl Rows {
             };
             let name_bytes = name.len();
             self.names.copy_within(name, names_end);
-            self.rows[live] = KeyRow {
-                name_at: names_end,
-                ..row
-            };
+            self.rows[live] = KeyRow { name_at: names_end, ..row };
             live += 1;
             names_end += name_bytes;
         }

@@ -56,11 +56,7 @@ impl SortWord {
         if rest.len() > WORD_BYTES {
             length += 1;
         }
-        Self {
-            bytes,
-            length,
-            place,
-        }
+        Self { bytes, length, place }
     }
 
     /// True if the words are equal, so that later bytes must decide the order.

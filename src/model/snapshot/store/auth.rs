@@ -34,11 +34,7 @@ pub fn user(key: &[u8], value: &[u8]) -> Result<(String, User), RecordDecodeErro
     } else {
         Password::Hash(Secret::new(Bytes::copy_from_slice(hash)))
     };
-    let user = User {
-        password,
-        login,
-        roles,
-    };
+    let user = User { password, login, roles };
     Ok((text("the name of a user", name)?, user))
 }
 
@@ -75,11 +71,7 @@ pub fn role(key: &[u8], value: &[u8]) -> Result<(String, Role), RecordDecodeErro
 }
 
 fn permission(permission: &[u8]) -> Result<Permission, RecordDecodeError> {
-    let mut found = Permission {
-        kind: 0,
-        key: Bytes::new(),
-        range_end: Bytes::new(),
-    };
+    let mut found = Permission { kind: 0, key: Bytes::new(), range_end: Bytes::new() };
     let mut fields = WireFields::of(permission);
     while let Some((field, wire)) = fields.next_field()? {
         match field {
@@ -99,9 +91,7 @@ pub fn stored_user(name: &str, user: &User) -> Option<etcdpb::StoredUser> {
         Password::Hash(hash) => hash.expose().to_vec(),
         Password::Clear(_) | Password::Digest(_) => return None,
     };
-    let options = etcdpb::UserAddOptions {
-        no_password: user.login == Login::NoPassword,
-    };
+    let options = etcdpb::UserAddOptions { no_password: user.login == Login::NoPassword };
     Some(etcdpb::StoredUser {
         name: name.to_owned(),
         password: hash.into(),
@@ -111,18 +101,12 @@ pub fn stored_user(name: &str, user: &User) -> Option<etcdpb::StoredUser> {
 }
 
 pub fn stored_role(name: &str, role: &Role) -> etcdpb::StoredRole {
-    let permissions = role
-        .permissions()
-        .iter()
-        .map(|permission| etcdpb::Permission {
-            perm_type: permission.kind,
-            key: permission.key.clone(),
-            range_end: permission.range_end.clone(),
-        });
-    etcdpb::StoredRole {
-        name: name.to_owned(),
-        permissions: permissions.collect(),
-    }
+    let permissions = role.permissions().iter().map(|permission| etcdpb::Permission {
+        perm_type: permission.kind,
+        key: permission.key.clone(),
+        range_end: permission.range_end.clone(),
+    });
+    etcdpb::StoredRole { name: name.to_owned(), permissions: permissions.collect() }
 }
 
 #[cfg(test)]
@@ -148,10 +132,7 @@ mod tests {
             (user.login, user.password)
         };
         let empty = Password::Hash(Secret::new(""));
-        assert_eq!(
-            login(b"\x22\x02\x08\x01"),
-            (Login::NoPassword, Password::None)
-        );
+        assert_eq!(login(b"\x22\x02\x08\x01"), (Login::NoPassword, Password::None));
         assert_eq!(login(b"\x22\x00"), (Login::Password, empty.clone()));
         assert_eq!(login(b"\x22\x02\x08\x00"), (Login::Password, empty.clone()));
         assert_eq!(login(b""), (Login::Unspecified, empty));

@@ -61,10 +61,7 @@ mod tests {
     fn a_member_is_read() {
         let stored = br#"{"id":12544681736289351421,"peerURLs":["http://a:1"],"isLearner":true}"#;
         let found = member(b"ae1797c3b9a6a6fd", stored);
-        assert!(
-            matches!(found, Err(RecordDecodeError::Mismatch(_))),
-            "{found:?}"
-        );
+        assert!(matches!(found, Err(RecordDecodeError::Mismatch(_))), "{found:?}");
         let id = MemberId(12_544_681_736_289_351_421);
         let found = member(id.to_string().as_bytes(), stored).unwrap();
         let expected = Member {

@@ -123,15 +123,8 @@ mod tests {
     #[test]
     fn record_is_encoded_and_its_lease_can_be_stripped() {
         let written = put("key/2".into(), "val-2".into(), Revision(3));
-        assert_eq!(
-            written,
-            b"\x0a\x05key/2\x10\x03\x18\x03\x20\x01\x2a\x05val-2"
-        );
-        for lease in [
-            &b""[..],
-            b"\x30\x07",
-            b"\x30\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01",
-        ] {
+        assert_eq!(written, b"\x0a\x05key/2\x10\x03\x18\x03\x20\x01\x2a\x05val-2");
+        for lease in [&b""[..], b"\x30\x07", b"\x30\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01"] {
             let leased = [&written, lease].concat();
             assert_eq!(without_lease(&leased).unwrap(), written);
             let leased = [lease, &written].concat();
@@ -143,10 +136,7 @@ mod tests {
     #[test]
     fn tombstone_contains_only_the_key() {
         let record = KeyRecord::decode(b"\x0a\x07key/145").unwrap();
-        let expected = KeyRecord {
-            key: b"key/145",
-            ..KeyRecord::default()
-        };
+        let expected = KeyRecord { key: b"key/145", ..KeyRecord::default() };
         assert_eq!(record, expected);
     }
 
@@ -163,10 +153,7 @@ mod tests {
                 version,
                 ..KeyRecord::default()
             };
-            assert!(
-                record.check_put(Revision(3)).is_err(),
-                "{created} {version}"
-            );
+            assert!(record.check_put(Revision(3)).is_err(), "{created} {version}");
         }
         assert!(KeyRecord::default().check_put(Revision(0)).is_err());
     }

@@ -72,11 +72,7 @@ mod tests {
         let id = 0x76fd_a1f8_234a_72df_i64;
         let value = b"\x08\xdf\xe5\xa9\x9a\x82\xbf\xe8\xfe\x76\x10\x90\x1c";
         let found = lease(&id.to_be_bytes(), value).unwrap();
-        let expected = LeaseRecord {
-            id: LeaseId(id),
-            ttl: 3600,
-            remaining: 0,
-        };
+        let expected = LeaseRecord { id: LeaseId(id), ttl: 3600, remaining: 0 };
         assert_eq!(found, expected);
         let found = lease(&11_i64.to_be_bytes(), b"\x08\x0b\x10\xd0\x0f\x18\xa4\x0d").unwrap();
         assert_eq!((found.ttl, found.remaining), (2000, 1700));

@@ -73,9 +73,6 @@ pub(super) fn text(what: &'static str, bytes: &[u8]) -> Result<String, RecordDec
 }
 
 pub(super) fn u64_be(what: &'static str, bytes: &[u8]) -> Result<u64, RecordDecodeError> {
-    let length = |_| RecordDecodeError::Length {
-        what,
-        bytes: bytes.len(),
-    };
+    let length = |_| RecordDecodeError::Length { what, bytes: bytes.len() };
     bytes.try_into().map(u64::from_be_bytes).map_err(length)
 }

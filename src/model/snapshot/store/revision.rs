@@ -25,20 +25,14 @@ impl RecordKey {
             [] => false,
             [b't'] => true,
             [_] => {
-                return Err(RecordDecodeError::Unknown(
-                    "its revision ends with an unknown mark",
-                ));
+                return Err(RecordDecodeError::Unknown("its revision ends with an unknown mark"));
             }
             [_, _, ..] => return Err(length(key)),
         };
         let (main, sub) = parse(revision).ok_or_else(|| length(key))??;
         // A sub revision is bounded by the number of keys, or of operations in a request.
         let sub = u32::try_from(sub).map_err(|_| RecordDecodeError::Range("its sub revision"))?;
-        Ok(Self {
-            main,
-            sub,
-            is_tombstone,
-        })
+        Ok(Self { main, sub, is_tombstone })
     }
 
     /// Encodes the key of a put. Bucket `meta` stores compact revisions in the same format.
@@ -55,10 +49,7 @@ impl RecordKey {
 }
 
 fn length(revision: &[u8]) -> RecordDecodeError {
-    RecordDecodeError::Length {
-        what: "its revision",
-        bytes: revision.len(),
-    }
+    RecordDecodeError::Length { what: "its revision", bytes: revision.len() }
 }
 
 /// Parses the main and sub revision. None unless `bytes` has 17 bytes.
@@ -69,9 +60,7 @@ fn parse(bytes: &[u8]) -> Option<Result<(Revision, i64), RecordDecodeError>> {
     let main = i64::from_be_bytes(*main);
     let sub = i64::from_be_bytes(sub);
     if separator != b'_' {
-        return Some(Err(RecordDecodeError::Unknown(
-            "its revision has no underscore",
-        )));
+        return Some(Err(RecordDecodeError::Unknown("its revision has no underscore")));
     }
     if main < 0 || sub < 0 {
         return Some(Err(RecordDecodeError::Range("its revision")));
@@ -91,26 +80,14 @@ mod tests {
 
     #[test]
     fn revisions_are_read() {
-        let record = |main, sub, is_tombstone| RecordKey {
-            main: Revision(main),
-            sub,
-            is_tombstone,
-        };
-        assert_eq!(
-            RecordKey::parse(&key(3, 0, b"")).unwrap(),
-            record(3, 0, false)
-        );
-        assert_eq!(
-            RecordKey::parse(&key(430, 7, b"t")).unwrap(),
-            record(430, 7, true)
-        );
+        let record =
+            |main, sub, is_tombstone| RecordKey { main: Revision(main), sub, is_tombstone };
+        assert_eq!(RecordKey::parse(&key(3, 0, b"")).unwrap(), record(3, 0, false));
+        assert_eq!(RecordKey::parse(&key(430, 7, b"t")).unwrap(), record(430, 7, true));
         let stored = b"\0\0\0\0\0\0\x01\xae_\0\0\0\0\0\0\0\0t";
         assert_eq!(RecordKey::parse(stored).unwrap(), record(430, 0, true));
         let most = key(i64::MAX, u32::MAX.into(), b"");
-        assert_eq!(
-            RecordKey::parse(&most).unwrap(),
-            record(i64::MAX, u32::MAX, false)
-        );
+        assert_eq!(RecordKey::parse(&most).unwrap(), record(i64::MAX, u32::MAX, false));
         assert_eq!(RecordKey::parse_main(&key(9, 0, b"")).unwrap(), Revision(9));
         assert_eq!(RecordKey::encode(Revision(430), 7), key(430, 7, b""));
     }

@@ -113,25 +113,19 @@ fn result_of_a_failover() {
     case("a part of the keys leaves a running primary", &|report| {
         report.is_primary_needed = true;
     });
-    case(
-        "auth is enabled; alice has no password; an alarm",
-        &|report| {
-            report.user = Some("etcd-syncer-promoted".to_owned());
-            report.users_without_password = strings(&["alice"]);
-            report.alarms = strings(&["Nospace on member 7"]);
-        },
-    );
+    case("auth is enabled; alice has no password; an alarm", &|report| {
+        report.user = Some("etcd-syncer-promoted".to_owned());
+        report.users_without_password = strings(&["alice"]);
+        report.alarms = strings(&["Nospace on member 7"]);
+    });
     case("auth is enabled; root has no password", &|report| {
         report.user = Some("etcd-syncer-promoted".to_owned());
         report.users_without_password = strings(&["root"]);
     });
-    case(
-        "auth could not be enabled; alice has no password",
-        &|report| {
-            report.is_open_to_anybody = true;
-            report.users_without_password = strings(&["alice"]);
-        },
-    );
+    case("auth could not be enabled; alice has no password", &|report| {
+        report.is_open_to_anybody = true;
+        report.users_without_password = strings(&["alice"]);
+    });
     case("--standby-cert names bob, who has role reader", &|report| {
         let name = "bob".to_owned();
         let roles = strings(&["reader"]);
@@ -154,13 +148,10 @@ fn result_of_a_switchover() {
     let mut cases = Cases::default();
     let mut case = variants_of(switchover(), &mut cases);
     case("impact Same, without leases and auth", &|_| ());
-    case(
-        "impact Same, with leases, and tokens that hang",
-        &|report| {
-            report.repeated_puts.leased_keys = 3;
-            report.tokens_hang = true;
-        },
-    );
+    case("impact Same, with leases, and tokens that hang", &|report| {
+        report.repeated_puts.leased_keys = 3;
+        report.tokens_hang = true;
+    });
     for error in [None, Some("still leads to the old primary")] {
         case("with --application-endpoint", &|report| {
             report.application_endpoint = Some(crate::RouteReport {
@@ -188,19 +179,14 @@ fn result_of_a_switchover() {
             report.told_up_to = cancelled;
         });
     }
-    case("2 leased keys have expired", &|report| {
-        report.leases.missing = 2
-    });
+    case("2 leased keys have expired", &|report| report.leases.missing = 2);
     case("no stream replicates some keys", &|report| {
         report.lost_keys = vec!["NO STREAM REPLICATES 1 key (/red/k)".into()];
     });
-    case(
-        "an earlier command opened a standby with leases",
-        &|report| {
-            report.are_keys_checked = false;
-            report.seconds_without_writes = None;
-        },
-    );
+    case("an earlier command opened a standby with leases", &|report| {
+        report.are_keys_checked = false;
+        report.seconds_without_writes = None;
+    });
     case("repeated after the guard was released", &|report| {
         report.is_primary_fenced = false;
         report.seconds_without_writes = None;

@@ -117,10 +117,7 @@ impl MissingUsers {
         for part in split_change(self.change.clone()) {
             let fingerprint = replica.checkpoint().fingerprint;
             let update = next_update(replica.state().position(), fingerprint, part);
-            replica
-                .apply(update)
-                .await
-                .map_err(|error| Fatal::new(error.cause(), error))?;
+            replica.apply(update).await.map_err(|error| Fatal::new(error.cause(), error))?;
         }
         Ok(())
     }
@@ -130,10 +127,7 @@ impl MissingUsers {
 fn with_passwords_of(replicated: &AuthState, archived: &AuthState) -> AuthState {
     let mut wanted = archived.clone();
     for (name, user) in archived.users() {
-        if let Some(known) = replicated
-            .users()
-            .get(name)
-            .filter(|known| known.login == user.login)
+        if let Some(known) = replicated.users().get(name).filter(|known| known.login == user.login)
         {
             let mut user = user.clone();
             user.password = known.password.clone();

@@ -49,10 +49,7 @@ pub enum CodecError {
     Unknown(SchemaError),
     /// A frame exceeds the limit, on the wire or once decoded.
     #[error("a frame of {claimed_bytes} bytes exceeds the limit of {limit_bytes}")]
-    TooLong {
-        claimed_bytes: u64,
-        limit_bytes: u64,
-    },
+    TooLong { claimed_bytes: u64, limit_bytes: u64 },
     #[error("unknown msgapp frame kind {kind}")]
     FrameKind { kind: u8 },
     #[error("corrupt frame: {what}")]
@@ -99,9 +96,6 @@ fn entry_count(message: &[u8]) -> usize {
 fn check_length(claimed_bytes: u64, limit_bytes: usize) -> Result<usize, CodecError> {
     match usize::try_from(claimed_bytes) {
         Ok(length) if length <= limit_bytes => Ok(length),
-        _ => Err(CodecError::TooLong {
-            claimed_bytes,
-            limit_bytes: limit_bytes as u64,
-        }),
+        _ => Err(CodecError::TooLong { claimed_bytes, limit_bytes: limit_bytes as u64 }),
     }
 }

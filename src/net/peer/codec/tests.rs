@@ -76,10 +76,7 @@ fn recorded_msgapp_frames_become_messages() {
     for chunk_bytes in [1, 7, 8, 9, 64, 1000] {
         let frames = read_msgapp(&bytes, chunk_bytes).unwrap();
         let shown: Vec<_> = frames.iter().filter_map(outline).collect();
-        let wanted: [Outline; 2] = [
-            (2, 2, 6, 7, vec![(2, 7, 31)]),
-            (2, 2, 7, 8, vec![(2, 8, 31)]),
-        ];
+        let wanted: [Outline; 2] = [(2, 2, 6, 7, vec![(2, 7, 31)]), (2, 2, 7, 8, vec![(2, 8, 31)])];
         assert_eq!(shown, wanted, "in chunks of {chunk_bytes}");
         for frame in frames {
             let Frame::Message(message) = frame else {
@@ -92,19 +89,15 @@ fn recorded_msgapp_frames_become_messages() {
 
 #[test]
 fn new_leader_frame_and_commit_only_frames_are_decoded() {
-    let bytes = hex(
-        "00 02 0000000000000039 08 03 10 eda5bf8781c4dad348 18 87cba19a8ed8a9b66b 20 03 28 02
+    let bytes =
+        hex("00 02 0000000000000039 08 03 10 eda5bf8781c4dad348 18 87cba19a8ed8a9b66b 20 03 28 02
          30 d003 3a 07 08 00 10 03 18 d103 40 d003 4a0a12080a0228001000180050005800
-         01 0000000000000000 00000000000001d0 01 0000000000000000 00000000000001d1",
-    );
+         01 0000000000000000 00000000000001d0 01 0000000000000000 00000000000001d1");
     let frames = read_msgapp(&bytes, 5).unwrap();
     assert_eq!(frames[0], Frame::LinkHeartbeat);
     let shown: Vec<_> = frames.iter().filter_map(outline).collect();
-    let wanted: [Outline; 3] = [
-        (3, 2, 464, 464, vec![(3, 465, 0)]),
-        (3, 3, 465, 464, vec![]),
-        (3, 3, 465, 465, vec![]),
-    ];
+    let wanted: [Outline; 3] =
+        [(3, 2, 464, 464, vec![(3, 465, 0)]), (3, 3, 465, 464, vec![]), (3, 3, 465, 465, vec![])];
     assert_eq!(shown, wanted);
 }
 
@@ -115,16 +108,10 @@ fn link_heartbeats_of_all_etcd_versions_are_decoded() {
         "0000000000000014 0808 1000 1800 2000 2800 3000 4000 5000 5800 6800",
         "0000000000000002 0808",
     ] {
-        assert_eq!(
-            read_messages(&hex(bytes), 3),
-            Ok(vec![Frame::LinkHeartbeat])
-        );
+        assert_eq!(read_messages(&hex(bytes), 3), Ok(vec![Frame::LinkHeartbeat]));
     }
     assert_eq!(LINK_HEARTBEAT_MESSAGE, hex("0000000000000002 0808"));
-    assert_eq!(
-        read_msgapp(LINK_HEARTBEAT_MSGAPP, 1),
-        Ok(vec![Frame::LinkHeartbeat])
-    );
+    assert_eq!(read_msgapp(LINK_HEARTBEAT_MSGAPP, 1), Ok(vec![Frame::LinkHeartbeat]));
 }
 
 #[test]
@@ -176,10 +163,8 @@ fn encoded_responses_match_recorded_bytes() {
 
 #[test]
 fn payloads_are_not_copied() {
-    let message = Message {
-        entries: vec![entry(7, b"payload of the entry")],
-        ..Message::default()
-    };
+    let message =
+        Message { entries: vec![entry(7, b"payload of the entry")], ..Message::default() };
     let bytes = Bytes::from(prost::Message::encode_to_vec(&message));
     let range = bytes.as_ptr_range();
     let decoded = decode_message(bytes.clone(), LIMIT).unwrap();
@@ -198,20 +183,11 @@ fn unknown_fields_are_distinguished_from_corruption() {
         ("8001 01", "field 16 in raftpb.Message"),
         ("3a 02 2a00", "field 5 in raftpb.Message.entries"),
         ("4a 02 1a00", "field 3 in raftpb.Message.snapshot"),
-        (
-            "4a 04 12 02 2000",
-            "field 4 in raftpb.Message.snapshot.metadata",
-        ),
-        (
-            "4a 06 12 04 0a 02 3000",
-            "field 6 in raftpb.Message.snapshot.metadata.conf_state",
-        ),
+        ("4a 04 12 02 2000", "field 4 in raftpb.Message.snapshot.metadata"),
+        ("4a 06 12 04 0a 02 3000", "field 6 in raftpb.Message.snapshot.metadata.conf_state"),
     ] {
         let error = decode_message(hex(bytes).into(), LIMIT).unwrap_err();
-        assert!(
-            matches!(error, CodecError::Unknown(_)),
-            "{bytes}: {error:?}"
-        );
+        assert!(matches!(error, CodecError::Unknown(_)), "{bytes}: {error:?}");
         let error = error.to_string();
         let wanted = format!("unknown {wanted}: the primary");
         assert!(error.starts_with(&wanted), "{bytes}: {error}");
@@ -237,10 +213,7 @@ fn unknown_fields_are_distinguished_from_corruption() {
         "808080808001 00",
     ] {
         let got = decode_message(hex(bytes).into(), LIMIT);
-        assert!(
-            matches!(got, Err(CodecError::Malformed(_))),
-            "{bytes}: {got:?}"
-        );
+        assert!(matches!(got, Err(CodecError::Malformed(_))), "{bytes}: {got:?}");
     }
 }
 
@@ -251,9 +224,7 @@ fn an_unknown_field_stops_either_stream() {
     assert!(is_unknown(read_messages(&hex(frame), 100)));
     assert!(is_unknown(read_msgapp(&hex(&format!("02 {frame}")), 100)));
     let mut bytes = recorded_puts();
-    bytes.extend(hex(
-        "01 0000000000000001 0000000000000002 3000 0000000000000009",
-    ));
+    bytes.extend(hex("01 0000000000000001 0000000000000002 3000 0000000000000009"));
     assert!(is_unknown(read_msgapp(&bytes, 100)));
 }
 
@@ -262,36 +233,20 @@ fn oversized_lengths_are_rejected_without_allocating() {
     for claim in ["0000000000100001", "4000000000000000", "ffffffffffffffff"] {
         let mut decoder = StreamDecoder::message(LIMIT);
         decoder.push(&hex(claim));
-        assert!(
-            matches!(decoder.next_frame(), Err(CodecError::TooLong { .. })),
-            "{claim}"
-        );
+        assert!(matches!(decoder.next_frame(), Err(CodecError::TooLong { .. })), "{claim}");
         let whole = hex(&format!("02 {claim}"));
-        assert!(
-            matches!(read_msgapp(&whole, 9), Err(CodecError::TooLong { .. })),
-            "{claim}"
-        );
+        assert!(matches!(read_msgapp(&whole, 9), Err(CodecError::TooLong { .. })), "{claim}");
         let mut entries = recorded_puts();
         entries.extend(hex(&format!("01 {claim}")));
-        assert!(
-            matches!(read_msgapp(&entries, 99), Err(CodecError::TooLong { .. })),
-            "{claim}"
-        );
+        assert!(matches!(read_msgapp(&entries, 99), Err(CodecError::TooLong { .. })), "{claim}");
         let mut entry = recorded_puts();
         entry.extend(hex(&format!("01 0000000000000001 {claim}")));
-        assert!(
-            matches!(read_msgapp(&entry, 99), Err(CodecError::TooLong { .. })),
-            "{claim}"
-        );
+        assert!(matches!(read_msgapp(&entry, 99), Err(CodecError::TooLong { .. })), "{claim}");
     }
     let mut decoder = StreamDecoder::message(MESSAGE_BYTES_MAX);
     decoder.push(&hex("000000001f000000"));
     assert_eq!(decoder.next_frame(), Ok(None));
-    assert!(
-        decoder.buffer.capacity() < 1024,
-        "{}",
-        decoder.buffer.capacity()
-    );
+    assert!(decoder.buffer.capacity() < 1024, "{}", decoder.buffer.capacity());
 }
 
 #[test]
@@ -310,12 +265,7 @@ fn entries_frame_requires_a_preceding_full_message() {
 }
 
 fn entry(index: u64, data: &[u8]) -> Entry {
-    Entry {
-        r#type: 1,
-        term: 3,
-        index,
-        data: Bytes::copy_from_slice(data),
-    }
+    Entry { r#type: 1, term: 3, index, data: Bytes::copy_from_slice(data) }
 }
 
 /// Encodes the msgapp stream as a member does.
@@ -355,10 +305,8 @@ impl MsgAppEncoder {
 fn any_append() -> impl Strategy<Value = Message> {
     let payloads = proptest::collection::vec(proptest::collection::vec(any::<u8>(), 0..40), 0..4);
     (1_u64..4, 0_u64..3, 0_u64..20, payloads).prop_map(|(term, back, index, payloads)| {
-        let entries = (index + 1..)
-            .zip(payloads)
-            .map(|(index, data)| entry(index, &data))
-            .collect();
+        let entries =
+            (index + 1..).zip(payloads).map(|(index, data)| entry(index, &data)).collect();
         Message {
             r#type: 3,
             from: LEADER.0,
@@ -374,29 +322,23 @@ fn any_append() -> impl Strategy<Value = Message> {
 }
 
 fn any_message() -> impl Strategy<Value = Message> {
-    (
-        any_append(),
-        any::<(u32, bool, u64)>(),
-        any::<Option<Vec<u64>>>(),
-    )
-        .prop_map(|(append, (kind, reject, reject_hint), voters)| Message {
+    (any_append(), any::<(u32, bool, u64)>(), any::<Option<Vec<u64>>>()).prop_map(
+        |(append, (kind, reject, reject_hint), voters)| Message {
             r#type: kind % 24,
             reject,
             reject_hint,
             snapshot: voters.map(|voters| Snapshot {
                 data: Bytes::from_static(b"{}"),
                 metadata: Some(SnapshotMetadata {
-                    conf_state: Some(ConfState {
-                        voters,
-                        ..ConfState::default()
-                    }),
+                    conf_state: Some(ConfState { voters, ..ConfState::default() }),
                     index: 5,
                     term: 2,
                 }),
             }),
             context: Bytes::from(reject_hint.to_le_bytes().to_vec()),
             ..append
-        })
+        },
+    )
 }
 
 proptest! {

@@ -32,19 +32,12 @@ pub(super) struct BodyBuffer<'a> {
 
 impl<'a> BodyBuffer<'a> {
     pub(super) fn new(memory: &'a Semaphore) -> Self {
-        Self {
-            bytes: BytesMut::new(),
-            memory,
-            permits: None,
-        }
+        Self { bytes: BytesMut::new(), memory, permits: None }
     }
 
     fn push(&mut self, chunk: &[u8]) -> Result<(), BodyError> {
         let count = u32::try_from(chunk.len()).map_err(|_| BodyError::NoRoom)?;
-        let permit = self
-            .memory
-            .try_acquire_many(count)
-            .map_err(|_| BodyError::NoRoom)?;
+        let permit = self.memory.try_acquire_many(count).map_err(|_| BodyError::NoRoom)?;
         match &mut self.permits {
             Some(permits) => permits.merge(permit),
             None => self.permits = Some(permit),

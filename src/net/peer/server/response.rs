@@ -43,11 +43,7 @@ pub(super) struct PeerResponse {
 
 impl PeerResponse {
     fn new(status: SafeStatus, body: Body) -> Self {
-        Self {
-            status,
-            headers: HeaderMap::new(),
-            body,
-        }
+        Self { status, headers: HeaderMap::new(), body }
     }
 
     fn header(mut self, name: HeaderName, value: &'static str) -> Self {

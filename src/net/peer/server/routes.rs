@@ -99,9 +99,7 @@ fn accept_stream(
         Some(_) | None => return Err(not_found(texts::INVALID_PATH)),
     };
     let from = MemberId::parse_hex(from).ok_or_else(|| not_found(texts::INVALID_FROM))?;
-    let link = shared
-        .link(from)
-        .ok_or_else(|| not_found(texts::SENDER_NOT_FOUND))?;
+    let link = shared.link(from).ok_or_else(|| not_found(texts::SENDER_NOT_FOUND))?;
     handshake::check_to(headers, identity).map_err(PeerResponse::refusal)?;
     shared.mark_contacted();
     if kind == StreamKind::MsgApp && *shared.is_voter.borrow() {
@@ -208,9 +206,7 @@ fn version(shared: &TransportState) -> PeerResponse {
 /// exits if it is not in that list. The learner's list can be outdated, whereas an error makes the
 /// member try the next URL (`cluster_util.go` getClusterFromRemotePeers).
 fn members(shared: &TransportState) -> PeerResponse {
-    let text = shared
-        .joined()
-        .map_or(MEMBERS_UNKNOWN, |_| "ask a voting member");
+    let text = shared.joined().map_or(MEMBERS_UNKNOWN, |_| "ask a voting member");
     PeerResponse::text(SafeStatus::UNAVAILABLE, text)
 }
 

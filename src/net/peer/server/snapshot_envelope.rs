@@ -97,9 +97,5 @@ fn open(
     };
     let terms_fit = offer.snapshot_term > Term(0) && offer.snapshot_term <= offer.term;
     let is_valid = is_snapshot && is_ours && terms_fit && offer.index > RaftIndex(0);
-    is_valid.then_some(Envelope {
-        offer,
-        message,
-        rest,
-    })
+    is_valid.then_some(Envelope { offer, message, rest })
 }

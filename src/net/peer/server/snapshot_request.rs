@@ -94,10 +94,7 @@ pub(super) async fn handle(
         tracing::debug!(%from, %index, "rejected a snapshot: an earlier one is already installed");
         return Err(AbortConnection);
     }
-    match shared
-        .transfers
-        .begin(&shared.config, &shared.stats, link, envelope.offer)
-    {
+    match shared.transfers.begin(&shared.config, &shared.stats, link, envelope.offer) {
         Ok(transfer) => {
             tracing::debug!(%from, %index, "receiving a snapshot");
             run_transfer(shared, body, envelope, transfer, link).await

@@ -79,27 +79,17 @@ const WINDOW: Duration = Duration::from_secs(1);
 
 impl RateMeter {
     pub(crate) fn new(now: Instant) -> Self {
-        Self {
-            since: now,
-            bytes: 0,
-            rate: 0,
-        }
+        Self { since: now, bytes: 0, rate: 0 }
     }
 
     /// Adds `bytes`, and returns the rate of the last full window, or of the first window so far.
     pub(crate) fn note(&mut self, now: Instant, bytes: u64) -> u64 {
         self.bytes = self.bytes.saturating_add(bytes);
         let elapsed = now.saturating_duration_since(self.since);
-        let millis = u64::try_from(elapsed.as_millis())
-            .unwrap_or(u64::MAX)
-            .max(1);
+        let millis = u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX).max(1);
         let rate = self.bytes.saturating_mul(1000) / millis;
         if elapsed >= WINDOW {
-            *self = Self {
-                since: now,
-                bytes: 0,
-                rate,
-            };
+            *self = Self { since: now, bytes: 0, rate };
         } else if self.rate == 0 {
             return rate;
         }

@@ -25,11 +25,7 @@ pub struct ReceivedSnapshot {
 
 impl ReceivedSnapshot {
     pub(crate) fn new(message: Message, file: SpoolFile, transfer: Arc<Transfer>) -> Self {
-        Self {
-            message: Box::new(message),
-            database: Arc::new(file),
-            transfer,
-        }
+        Self { message: Box::new(message), database: Arc::new(file), transfer }
     }
 
     #[must_use]

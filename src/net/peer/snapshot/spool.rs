@@ -36,17 +36,8 @@ const COMPLETE: &str = "db";
 #[error("{}", self.to_message())]
 pub(crate) enum SpoolError {
     NoDirectory,
-    NoSpace {
-        directory: PathBuf,
-        free_bytes: u64,
-        free_bytes_min: u64,
-        written_bytes: u64,
-    },
-    Io {
-        what: &'static str,
-        path: PathBuf,
-        source: io::Error,
-    },
+    NoSpace { directory: PathBuf, free_bytes: u64, free_bytes_min: u64, written_bytes: u64 },
+    Io { what: &'static str, path: PathBuf, source: io::Error },
     Abandoned,
 }
 
@@ -54,12 +45,7 @@ impl ToMessage for SpoolError {
     fn to_message(&self) -> Message {
         match self {
             Self::NoDirectory => message!["no snapshot directory is configured"],
-            Self::NoSpace {
-                directory,
-                free_bytes,
-                free_bytes_min,
-                written_bytes,
-            } => message![
+            Self::NoSpace { directory, free_bytes, free_bytes_min, written_bytes } => message![
                 format!(
                     "the disk of {} is full: {free_bytes} bytes are free after {written_bytes} \
                      were written, and {free_bytes_min} must remain free",
@@ -80,11 +66,7 @@ impl ToMessage for SpoolError {
 }
 
 fn io_error(what: &'static str, path: &Path) -> impl FnOnce(io::Error) -> SpoolError {
-    move |source| SpoolError::Io {
-        what,
-        path: path.to_owned(),
-        source,
-    }
+    move |source| SpoolError::Io { what, path: path.to_owned(), source }
 }
 
 /// The file name of a transfer in the spool.
@@ -323,17 +305,13 @@ mod tests {
     };
 
     fn spool(directory: &Path) -> Spool {
-        Spool {
-            dir: directory.join("spool"),
-            free_bytes_min: 0,
-        }
+        Spool { dir: directory.join("spool"), free_bytes_min: 0 }
     }
 
     fn names(spool: &Spool) -> Vec<String> {
         let entries = fs::read_dir(&spool.dir).unwrap();
-        let mut names: Vec<_> = entries
-            .map(|entry| entry.unwrap().file_name().into_string().unwrap())
-            .collect();
+        let mut names: Vec<_> =
+            entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
         names.sort();
         names
     }
@@ -380,14 +358,8 @@ mod tests {
     #[tokio::test]
     async fn low_disk_space_is_reported_before_writing() {
         let directory = tempfile::tempdir().unwrap();
-        let spool = Spool {
-            free_bytes_min: u64::MAX,
-            ..spool(directory.path())
-        };
-        let error = SpoolWriter::begin(spool.clone(), NAME)
-            .finish()
-            .await
-            .unwrap_err();
+        let spool = Spool { free_bytes_min: u64::MAX, ..spool(directory.path()) };
+        let error = SpoolWriter::begin(spool.clone(), NAME).finish().await.unwrap_err();
         assert!(matches!(error, SpoolError::NoSpace { .. }), "{error}");
         assert!(error.to_string().contains("free enough space"), "{error}");
         assert!(names(&spool).is_empty());
@@ -402,14 +374,9 @@ mod tests {
         let path = spool.dir.join("x.part");
         let mut spooled = SpoolFile { path, bytes: 0 };
         let (blocks, queue) = mpsc::channel(2);
-        blocks
-            .try_send(Block::Data(Bytes::from_static(b"x")))
-            .unwrap();
+        blocks.try_send(Block::Data(Bytes::from_static(b"x"))).unwrap();
         let error = write_blocks(&spool, &full, &mut spooled, queue).unwrap_err();
-        assert!(
-            matches!(error, SpoolError::NoSpace { free_bytes: 0, .. }),
-            "{error}"
-        );
+        assert!(matches!(error, SpoolError::NoSpace { free_bytes: 0, .. }), "{error}");
     }
 
     #[tokio::test]
@@ -424,10 +391,7 @@ mod tests {
                 break error.to_string();
             }
         };
-        assert!(
-            error.contains("create") && error.contains("spool"),
-            "{error}"
-        );
+        assert!(error.contains("create") && error.contains("spool"), "{error}");
     }
 
     #[test]
@@ -448,12 +412,7 @@ mod tests {
         assert_eq!(clear(&spool.dir).unwrap(), 2);
         assert_eq!(
             names(&spool),
-            [
-                "5-1000--4.db",
-                "5-1000-535b-4.db.txt",
-                "5-1000.db",
-                "notes.db"
-            ]
+            ["5-1000--4.db", "5-1000-535b-4.db.txt", "5-1000.db", "notes.db"]
         );
     }
 }

@@ -84,15 +84,8 @@ impl Transfers {
         };
         let transfer = Arc::new(Transfer {
             offer,
-            number: latest
-                .transfer
-                .as_ref()
-                .map_or(0, |previous| previous.number + 1),
-            state: watch::Sender::new(TransferState {
-                progress,
-                cancelled: None,
-                is_latest: true,
-            }),
+            number: latest.transfer.as_ref().map_or(0, |previous| previous.number + 1),
+            state: watch::Sender::new(TransferState { progress, cancelled: None, is_latest: true }),
             link: Arc::clone(link),
             config: Arc::clone(config),
             stats: Arc::clone(stats),
@@ -125,19 +118,13 @@ impl TransferState {
     /// Whether the outcome of the leader's request is still undecided.
     fn is_open(&self) -> bool {
         self.cancelled.is_none()
-            && matches!(
-                self.progress.phase,
-                TransferPhase::Receiving | TransferPhase::Held
-            )
+            && matches!(self.progress.phase, TransferPhase::Receiving | TransferPhase::Held)
     }
 }
 
 impl Transfer {
     pub(crate) fn name(&self) -> SpoolName {
-        SpoolName {
-            offer: self.offer,
-            number: self.number,
-        }
+        SpoolName { offer: self.offer, number: self.number }
     }
 
     pub(crate) fn progress(&self) -> TransferProgress {
@@ -240,7 +227,5 @@ impl Transfer {
 pub(crate) fn start_backoff(config: &TransportConfig, link: &MemberLink) -> Instant {
     let min = config.snapshot_retry_min;
     let max = config.snapshot_retry_max;
-    link.snapshot_backoff()
-        .begin(Instant::now(), min, max)
-        .until
+    link.snapshot_backoff().begin(Instant::now(), min, max).until
 }

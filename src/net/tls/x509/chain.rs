@@ -33,11 +33,7 @@ pub(in crate::tls) fn verify<'a>(
     if rules.roots.iter().any(|root| root.der == leaf.der) {
         return Ok(());
     }
-    let mut search = Search {
-        rules,
-        intermediates,
-        checks_left: SIGNATURE_CHECKS_MAX,
-    };
+    let mut search = Search { rules, intermediates, checks_left: SIGNATURE_CHECKS_MAX };
     search.extend(&[], leaf)
 }
 
@@ -139,15 +135,11 @@ fn check_authority(
         None => (is_root && issuer.x509.version != X509Version::V3, None),
     };
     if !is_ca {
-        return Err(CertificateFault::unusable(
-            "its basic constraints lack CA:TRUE",
-        ));
+        return Err(CertificateFault::unusable("its basic constraints lack CA:TRUE"));
     }
     let usage = extensions.key_usage;
     if usage.is_some_and(|usage| usage.flags != 0 && !usage.key_cert_sign()) {
-        return Err(CertificateFault::unusable(
-            "its key usage lacks keyCertSign",
-        ));
+        return Err(CertificateFault::unusable("its key usage lacks keyCertSign"));
     }
     if path_max.is_some_and(|max| cas_below > max as usize) {
         return Err(CertificateFault::unusable(
@@ -179,7 +171,5 @@ fn check_usage(certificate: &Parsed<'_>, role: TlsRole) -> Result<(), Certificat
         TlsRole::Client => usage.any || usage.client_auth,
         TlsRole::Server => usage.any || usage.server_auth,
     });
-    is_allowed
-        .then_some(())
-        .ok_or(CertificateFault::WrongUsage { role })
+    is_allowed.then_some(()).ok_or(CertificateFault::WrongUsage { role })
 }

@@ -76,12 +76,7 @@ impl<'a> Parsed<'a> {
                 extensions.unhandled_critical = Some(extension.oid.clone());
             }
         }
-        Some(Self {
-            summary: Certificate::of(&x509)?,
-            der,
-            x509,
-            extensions,
-        })
+        Some(Self { summary: Certificate::of(&x509)?, der, x509, extensions })
     }
 
     pub(in crate::tls) fn constrains_names(&self) -> bool {
@@ -124,10 +119,7 @@ impl<'a> Extensions<'a> {
                 return Some(!self.alternative_names.is_empty());
             }
             ParsedExtension::NameConstraints(constraints) => {
-                let lists = [
-                    &constraints.permitted_subtrees,
-                    &constraints.excluded_subtrees,
-                ];
+                let lists = [&constraints.permitted_subtrees, &constraints.excluded_subtrees];
                 // `x509-parser` silently omits a list that it cannot parse.
                 if lists.into_iter().flatten().count() != sequence_length(extension.value)? {
                     return None;
@@ -139,10 +131,7 @@ impl<'a> Extensions<'a> {
                 return Some(handled == permitted.len() + excluded.len());
             }
             ParsedExtension::CertificatePolicies(policies) => {
-                self.policies = policies
-                    .iter()
-                    .map(|policy| policy.policy_id.clone())
-                    .collect();
+                self.policies = policies.iter().map(|policy| policy.policy_id.clone()).collect();
             }
             ParsedExtension::PolicyMappings(all) => self.policy_mappings = all.mappings.clone(),
             ParsedExtension::PolicyConstraints(constraints) => {

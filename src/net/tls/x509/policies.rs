@@ -42,9 +42,7 @@ pub(super) fn check(chain: &[&Parsed<'_>]) -> Result<(), CertificateFault> {
     }
     let is_required = explicit <= 1 || leaf.extensions.require_explicit_policy == Some(0);
     if is_required && narrow(&expected, &leaf.extensions.policies, any > 0).is_empty() {
-        return Err(CertificateFault::unusable(
-            "it lacks a policy that its CA requires",
-        ));
+        return Err(CertificateFault::unusable("it lacks a policy that its CA requires"));
     }
     Ok(())
 }
@@ -76,9 +74,7 @@ fn map<'a>(
         let from = mapping.issuer_domain_policy.as_bytes();
         let to = mapping.subject_domain_policy.as_bytes();
         if from == ANY_POLICY || to == ANY_POLICY {
-            return Err(CertificateFault::unusable(
-                "its CA has a mapping of anyPolicy",
-            ));
+            return Err(CertificateFault::unusable("its CA has a mapping of anyPolicy"));
         }
         kept.remove(from);
         if allows_mapping && valid.contains(from) {

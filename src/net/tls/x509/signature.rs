@@ -231,9 +231,7 @@ impl Key {
             return find(&CURVES, &identifier.parameters.as_ref()?.as_oid().ok()?);
         }
         if let Ok(PublicKey::RSA(rsa)) = key.parsed() {
-            return RSA_MODULUS_BYTES
-                .contains(&rsa.modulus.len())
-                .then_some(Self::Rsa);
+            return RSA_MODULUS_BYTES.contains(&rsa.modulus.len()).then_some(Self::Rsa);
         }
         (identifier.algorithm == oids::OID_SIG_ED25519).then_some(Self::Ed25519)
     }

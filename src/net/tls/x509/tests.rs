@@ -62,8 +62,5 @@ fn the_search_among_cas_that_all_sign_each_other_is_bounded() {
     let crossed: Vec<_> = crossed.collect();
     let parsed = crossed.iter().map(|ca| Parsed::new(ca.der()).unwrap());
     let fault = check(&leaf(&cas[0]), &parsed.collect::<Vec<_>>(), ca().der());
-    assert_eq!(
-        fault.unwrap_err(),
-        "cannot be used: its chain has too many CAs"
-    );
+    assert_eq!(fault.unwrap_err(), "cannot be used: its chain has too many CAs");
 }

@@ -161,11 +161,8 @@ const ALREADY_APPLIED_ERRORS: [KnownError; 6] = [
 ];
 
 /// Errors that mean that the cached auth store is out of date.
-const STALE_STORE_ERRORS: [KnownError; 3] = [
-    KnownError::RootUserMissing,
-    KnownError::RootRoleMissing,
-    KnownError::InvalidAuthManagement,
-];
+const STALE_STORE_ERRORS: [KnownError; 3] =
+    [KnownError::RootUserMissing, KnownError::RootRoleMissing, KnownError::InvalidAuthManagement];
 
 fn is_name_unknown(failure: &Failure) -> bool {
     failure.is(KnownError::UserNotFound) || failure.is(KnownError::RoleNotFound)
@@ -218,14 +215,10 @@ impl EtcdStandby {
         A: Message + Default + Send + Sync + 'static,
     {
         let connection = self.cluster.connection().await?;
-        let reads = requests
-            .clone()
-            .into_iter()
-            .map(|request| self.send_on(&connection, path, request));
-        let responses: Vec<Result<A, Failure>> = stream::iter(reads)
-            .buffered(CONCURRENT_READS)
-            .collect()
-            .await;
+        let reads =
+            requests.clone().into_iter().map(|request| self.send_on(&connection, path, request));
+        let responses: Vec<Result<A, Failure>> =
+            stream::iter(reads).buffered(CONCURRENT_READS).collect().await;
         let mut found = Vec::with_capacity(responses.len());
         for (request, response) in requests.into_iter().zip(responses) {
             let response = match response {
@@ -252,9 +245,7 @@ impl EtcdStandby {
         Q: Message + Send + Sync + 'static,
         A: Message + Default + Send + Sync + 'static,
     {
-        let response = connection
-            .call(path, request)
-            .map_err(etcd_client::Error::GRpcStatus);
+        let response = connection.call(path, request).map_err(etcd_client::Error::GRpcStatus);
         self.cluster.attempt(response.boxed()).await
     }
 
@@ -310,11 +301,7 @@ impl EtcdStandby {
                     let request = grant(role, permission);
                     self.send_on(to, ROLE_GRANT_PERMISSION, request).await
                 }
-                AuthCall::RevokePermission {
-                    role,
-                    key,
-                    range_end,
-                } => {
+                AuthCall::RevokePermission { role, key, range_end } => {
                     let request = etcdpb::AuthRoleRevokePermissionRequest {
                         role: role.clone(),
                         key: key.clone(),

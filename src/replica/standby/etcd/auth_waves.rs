@@ -25,19 +25,14 @@ pub(super) async fn send_in_waves<'a, C, F: Future<Output = Result<(), Failure>>
     while results.len() < calls.len() {
         let started = Instant::now();
         let wave = join_all(calls[results.len()..].iter().take(concurrent).map(&send)).await;
-        let is_unanswered = wave
-            .iter()
-            .any(|result| matches!(result, Err(Failure::Unknown(_))));
+        let is_unanswered = wave.iter().any(|result| matches!(result, Err(Failure::Unknown(_))));
         results.extend(wave);
         if is_unanswered {
             let unsent = Failure::NotApplied("an earlier change got no response".into());
             results.resize(calls.len(), Err(unsent));
         }
-        concurrent = if started.elapsed() < FAST_WAVE {
-            CONCURRENT_MAX.min(2 * concurrent)
-        } else {
-            1
-        };
+        concurrent =
+            if started.elapsed() < FAST_WAVE { CONCURRENT_MAX.min(2 * concurrent) } else { 1 };
     }
     results
 }
@@ -63,10 +58,7 @@ mod tests {
                 result.map_err(|_| Failure::Unknown("timeout".into()))
             }
         });
-        (
-            results.await.iter().flatten().count(),
-            started.elapsed().as_millis(),
-        )
+        (results.await.iter().flatten().count(), started.elapsed().as_millis())
     }
 
     #[tokio::test(start_paused = true)]

@@ -109,9 +109,7 @@ impl EtcdStandby {
             None => self.txn_ops_max().await?,
         };
         self.txn_ops_max = Some(limit);
-        let ops = copies
-            .operations(&self.cluster, &transaction.writes, self.adoption)
-            .await?;
+        let ops = copies.operations(&self.cluster, &transaction.writes, self.adoption).await?;
         let count = ops.len();
         // The operations include the ledger's records, so the slots reserved for those are free for
         // the per-key conditions.
@@ -126,10 +124,7 @@ impl EtcdStandby {
     }
 
     fn keys(&self) -> KeyReader<'_> {
-        KeyReader {
-            cluster: &self.cluster,
-            copies: self.copies.as_ref(),
-        }
+        KeyReader { cluster: &self.cluster, copies: self.copies.as_ref() }
     }
 
     async fn accepts_txn_ops(&self, count: usize) -> Result<bool, Failure> {
@@ -160,13 +155,9 @@ impl Standby for EtcdStandby {
             return Ok(Vec::new());
         };
         self.adoption = Adoption::FromStreams;
-        let mut survey = copies
-            .survey(&self.cluster, self.scope.standby_ranges(), known)
-            .await?;
+        let mut survey = copies.survey(&self.cluster, self.scope.standby_ranges(), known).await?;
         let owned = copies.owned(&self.cluster, &survey.shadowed).await?;
-        survey
-            .shadowed
-            .retain(|key| owned.get(key).is_none_or(|found| found.owner.is_stream()));
+        survey.shadowed.retain(|key| owned.get(key).is_none_or(|found| found.owner.is_stream()));
         Ok([survey.vacated, survey.shadowed].concat())
     }
 
@@ -176,11 +167,7 @@ impl Standby for EtcdStandby {
 
     fn chain_len_max(&self) -> usize {
         // The conditions on shared keys are read before each transaction.
-        if self.ordered.is_available() && self.copies.is_none() {
-            GROUP_LEN_MAX
-        } else {
-            1
-        }
+        if self.ordered.is_available() && self.copies.is_none() { GROUP_LEN_MAX } else { 1 }
     }
 
     async fn write(&mut self, transaction: &Transaction) -> Result<TxnOutcome, Failure> {
@@ -229,10 +216,7 @@ impl Standby for EtcdStandby {
         let cluster = Arc::clone(&self.background);
         let copies = self.copies.clone();
         Box::pin(async move {
-            let keys = KeyReader {
-                cluster: &cluster,
-                copies: copies.as_ref(),
-            };
+            let keys = KeyReader { cluster: &cluster, copies: copies.as_ref() };
             let page = keys.values(&request.range, request.limit).await;
             if page.as_ref().is_err_and(Failure::is_retryable) {
                 cluster.switch_endpoint();
@@ -253,10 +237,7 @@ impl Standby for EtcdStandby {
         &mut self,
         range: &BoundedRange,
     ) -> Result<Vec<(Bytes, KeyRevisions)>, Failure> {
-        let public = KeyReader {
-            cluster: &self.cluster,
-            copies: None,
-        };
+        let public = KeyReader { cluster: &self.cluster, copies: None };
         public.revisions(range, usize::MAX).await
     }
 

@@ -95,10 +95,7 @@ impl EtcdStandby {
                 let later = std::iter::repeat_n(txn.clone(), count.saturating_sub(1));
                 return self.ordered.send(&self.cluster, txn.clone(), later).await;
             }
-            Ok(Sent {
-                proposed: 0,
-                response: send_concurrently(&self.cluster, txn, count).await?,
-            })
+            Ok(Sent { proposed: 0, response: send_concurrently(&self.cluster, txn, count).await? })
         })
     }
 }

@@ -35,10 +35,7 @@ impl KeyReader<'_> {
             .take_kvs()
             .into_iter()
             .map(KeyValue::from)
-            .map(|kv| KeyValue {
-                key: self.name(range, kv.key),
-                ..kv
-            });
+            .map(|kv| KeyValue { key: self.name(range, kv.key), ..kv });
         Ok(found.collect())
     }
 
@@ -109,11 +106,6 @@ impl From<etcd_client::KeyValue> for KeyValue {
         let lease = LeaseId(kv.lease());
         let created = Revision(kv.create_revision());
         let (key, value) = kv.into_key_value();
-        Self {
-            key: key.into(),
-            value: value.into(),
-            lease,
-            created,
-        }
+        Self { key: key.into(), value: value.into(), lease, created }
     }
 }

@@ -92,9 +92,7 @@ impl PeerPort {
             Ok(urls) => urls,
             Err(error) => return vec![error.without_id()],
         };
-        let members = urls
-            .iter()
-            .map(|url| Member::connect(url, self.tls(), cluster));
+        let members = urls.iter().map(|url| Member::connect(url, self.tls(), cluster));
         let members = futures_util::future::join_all(members).await;
         let errors = members.into_iter().filter_map(Result::err);
         errors.map(|error| error.to_message()).collect()
@@ -132,20 +130,14 @@ impl PeerPort {
             );
         }
         if !std::mem::replace(&mut state.is_retrying, true) {
-            let was_unreachable = matches!(
-                error,
-                LeaderError::NotFound(_) | LeaderError::NotDiscovered(_)
-            );
+            let was_unreachable =
+                matches!(error, LeaderError::NotFound(_) | LeaderError::NotDiscovered(_));
             tokio::spawn(retry(Arc::downgrade(&self.0), was_unreachable));
         }
     }
 
     async fn find_leader(&self, cluster: ClusterId) -> Result<Member, LeaderError> {
-        let urls = self
-            .urls()
-            .get(None)
-            .await
-            .map_err(LeaderError::NotDiscovered)?;
+        let urls = self.urls().get(None).await.map_err(LeaderError::NotDiscovered)?;
         Member::find_leader(&urls, self.tls(), cluster).await
     }
 

@@ -44,28 +44,13 @@ const RESPONSE_BYTES_MAX: usize = 256 << 10;
 #[error("{}", self.to_message())]
 pub(super) enum LeaderError {
     Status(#[from] Failure),
-    Http {
-        url: String,
-        error: Box<HttpError>,
-    },
-    NotPeerPort {
-        url: String,
-        status: StatusCode,
-    },
-    OtherCluster {
-        url: String,
-        found: ClusterId,
-        expected: ClusterId,
-    },
+    Http { url: String, error: Box<HttpError> },
+    NotPeerPort { url: String, status: StatusCode },
+    OtherCluster { url: String, found: ClusterId, expected: ClusterId },
     NotDiscovered(Message),
-    Follower {
-        url: String,
-    },
+    Follower { url: String },
     NotFound(Vec<LeaderError>),
-    Refused {
-        url: String,
-        status: StatusCode,
-    },
+    Refused { url: String, status: StatusCode },
     NotApplied,
     NoAuthRevision,
 }
@@ -73,19 +58,14 @@ pub(super) enum LeaderError {
 impl ToMessage for LeaderError {
     fn to_message(&self) -> Message {
         match self {
-            Self::Status(failure) => message![
-                "cannot query the standby's status: ",
-                failure.detail().without_id()
-            ],
+            Self::Status(failure) => {
+                message!["cannot query the standby's status: ", failure.detail().without_id()]
+            }
             Self::Http { url, error } => message!["{url}: ", with_causes(&**error).without_id()],
             Self::NotPeerPort { url, status } => {
                 message!["{url} is not a peer URL of etcd (HTTP {status})"]
             }
-            Self::OtherCluster {
-                url,
-                found,
-                expected,
-            } => {
+            Self::OtherCluster { url, found, expected } => {
                 message!["{url} belongs to cluster {found}, and the standby is cluster {expected}"]
             }
             Self::NotDiscovered(error) => {
@@ -94,11 +74,8 @@ impl ToMessage for LeaderError {
             Self::Follower { url } => message!["{url} is not the leader"],
             Self::NotFound(errors) => {
                 let errors = join_failures(errors.iter().map(Self::to_message));
-                message![
-                    "no URL in --standby-peer-urls reaches the standby's leader (",
-                    errors
-                ]
-                .with_detail(")")
+                message!["no URL in --standby-peer-urls reaches the standby's leader (", errors]
+                    .with_detail(")")
             }
             Self::Refused { url, status } => message!["{url} rejected a proposal (HTTP {status})"],
             Self::NotApplied => {
@@ -141,16 +118,8 @@ impl Member {
         let url = url.to_owned();
         let status = reply.status;
         match handshake::cluster(&reply.headers) {
-            Some(found) if found == expected => Ok(Self {
-                url,
-                connection,
-                round_trip: TIMEOUT,
-            }),
-            Some(found) => Err(LeaderError::OtherCluster {
-                url,
-                found,
-                expected,
-            }),
+            Some(found) if found == expected => Ok(Self { url, connection, round_trip: TIMEOUT }),
+            Some(found) => Err(LeaderError::OtherCluster { url, found, expected }),
             None => Err(LeaderError::NotPeerPort { url, status }),
         }
     }
@@ -178,10 +147,7 @@ impl Member {
     }
 
     async fn verify_leader(mut self) -> Result<Self, LeaderError> {
-        let renewal = HttpCall {
-            method: Method::POST,
-            ..HttpCall::get("/leases")
-        };
+        let renewal = HttpCall { method: Method::POST, ..HttpCall::get("/leases") };
         let reply = self.send(renewal, TIMEOUT).await?;
         if reply.status == StatusCode::NOT_FOUND && reply.body.starts_with(b"lease not found") {
             Ok(self)
@@ -192,10 +158,7 @@ impl Member {
 
     async fn send(&mut self, call: HttpCall, timeout: Duration) -> Result<Reply, LeaderError> {
         let began = Instant::now();
-        let sent = self
-            .connection
-            .send(call, timeout, RESPONSE_BYTES_MAX)
-            .await;
+        let sent = self.connection.send(call, timeout, RESPONSE_BYTES_MAX).await;
         self.round_trip = self.round_trip.min(began.elapsed());
         sent.map_err(|error| http_error(&self.url, error))
     }
@@ -257,10 +220,7 @@ pub(super) async fn read_login(cluster: &Cluster) -> Result<Login, LeaderError> 
     };
     let auth_revision = auth_revision.ok_or(LeaderError::NoAuthRevision)?;
     cluster.read_header().await?;
-    Ok(Login {
-        user,
-        auth_revision,
-    })
+    Ok(Login { user, auth_revision })
 }
 
 impl Leader {

@@ -61,10 +61,7 @@ impl Proposal {
         };
         let data = Bytes::from(request.encode_to_vec());
         let bytes = data.len();
-        self.message.entries.push(Entry {
-            data,
-            ..Entry::default()
-        });
+        self.message.entries.push(Entry { data, ..Entry::default() });
         bytes
     }
 
@@ -87,20 +84,14 @@ mod tests {
 
     #[test]
     fn an_empty_proposal_is_never_sent() {
-        assert_eq!(
-            Proposal::new(MemberId(7), &Login::default(), 0).take(),
-            None
-        );
+        assert_eq!(Proposal::new(MemberId(7), &Login::default(), 0).take(), None);
     }
 
     #[test]
     fn entries_are_normal_ones_with_distinct_nonzero_ids() {
         let user = "app".to_owned();
         let auth_revision = 12;
-        let login = Login {
-            user,
-            auth_revision,
-        };
+        let login = Login { user, auth_revision };
         let mut proposal = Proposal::new(MemberId(7), &login, REQUEST_IDS - 1);
         for _ in 0..3 {
             proposal.push(TxnRequest::default());

@@ -56,10 +56,7 @@ impl Sent {
 
 impl OrderedWriter {
     pub(in crate::standby) fn new(port: Option<PeerPort>) -> Self {
-        Self {
-            port,
-            ..Self::default()
-        }
+        Self { port, ..Self::default() }
     }
 
     pub(in crate::standby) fn port(&self) -> Option<&PeerPort> {
@@ -140,10 +137,7 @@ impl OrderedWriter {
         later: impl ExactSizeIterator<Item = TxnRequest> + Send,
     ) -> ProposedGroup {
         let Some(leader) = self.leader.as_mut().filter(|_| later.len() > 0) else {
-            return ProposedGroup {
-                proposed: 0,
-                last: first,
-            };
+            return ProposedGroup { proposed: 0, last: first };
         };
         let mut proposal = Proposal::new(leader.id, &leader.login, fastrand::u64(..REQUEST_IDS));
         let mut last = first.clone();
@@ -161,17 +155,11 @@ impl OrderedWriter {
                 count += 1;
             }
             let Some(message) = proposal.take() else {
-                return ProposedGroup {
-                    proposed: count,
-                    last,
-                };
+                return ProposedGroup { proposed: count, last };
             };
             if let Err(error) = leader.propose(message, TIMEOUT).await {
                 self.note_failure(&error);
-                return ProposedGroup {
-                    proposed: 0,
-                    last: first,
-                };
+                return ProposedGroup { proposed: 0, last: first };
             }
         }
     }

@@ -60,18 +60,13 @@ impl Copies {
                     Write::Put(_) | Write::Delete(_) => {}
                 }
             }
-            let keys: Vec<Bytes> = puts
-                .iter()
-                .map(|put| &put.key)
-                .chain(&deletes)
-                .cloned()
-                .collect();
+            let keys: Vec<Bytes> =
+                puts.iter().map(|put| &put.key).chain(&deletes).cloned().collect();
             let mut pairs = self.pairs(cluster, &keys, Detail::Revisions).await?;
             ops.extend(deletes.iter().filter_map(|key| pairs.get(key)?.delete(key)));
             let delete = |key: Bytes, pair: KeyAndCopy| ops.extend(pair.delete(&key));
             let landmarks = Landmarks::unavailable();
-            self.scan(cluster, &ranges, &landmarks, Detail::Revisions, delete)
-                .await?;
+            self.scan(cluster, &ranges, &landmarks, Detail::Revisions, delete).await?;
 
             let restored = select(&puts, &pairs, |put, ownership| {
                 put.value == Value::Kept && ownership == Ownership::Deleted

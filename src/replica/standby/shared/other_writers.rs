@@ -53,10 +53,7 @@ impl KeySample {
                 None => name,
             }
         };
-        Self {
-            count: keys.len() as u64,
-            names: keys.take(shown).map(name).collect(),
-        }
+        Self { count: keys.len() as u64, names: keys.take(shown).map(name).collect() }
     }
 }
 
@@ -142,9 +139,7 @@ impl OtherWriters {
         let mut is_first = true;
         let mut landmarks = Landmarks::unavailable();
         loop {
-            let Err(failure) = self
-                .try_observe(cluster, copies, scope, &mut landmarks)
-                .await;
+            let Err(failure) = self.try_observe(cluster, copies, scope, &mut landmarks).await;
             if self.counted.send_replace(None).is_some() || std::mem::take(&mut is_first) {
                 tracing::warn!(error = %failure, "cannot watch the shared keys, retrying");
             }
@@ -201,18 +196,11 @@ impl OtherWriters {
         scope: &[KeyRange],
         landmarks: &Landmarks,
     ) -> Result<Landmarks, Failure> {
-        let Survey {
-            vacated,
-            shadowed,
-            foreign,
-            sample,
-        } = copies.survey(cluster, scope, landmarks).await?;
+        let Survey { vacated, shadowed, foreign, sample } =
+            copies.survey(cluster, scope, landmarks).await?;
         self.deleted.send_modify(|keys| keys.extend(vacated));
-        let lookups: Vec<Bytes> = shadowed
-            .iter()
-            .step_by(shadowed.len() / OWNER_LOOKUPS_MAX + 1)
-            .cloned()
-            .collect();
+        let lookups: Vec<Bytes> =
+            shadowed.iter().step_by(shadowed.len() / OWNER_LOOKUPS_MAX + 1).cloned().collect();
         let mut owners = copies.owned(cluster, &lookups).await?.into_values();
         self.counted.send_replace(Some(SurveyCounts {
             foreign: KeySample::of(foreign.iter()),

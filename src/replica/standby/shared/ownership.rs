@@ -51,16 +51,10 @@ impl Copies {
     pub(super) fn write(&self, write: &Write) -> Conditional {
         let write = match write {
             Write::Put(put) if is_reserved(&put.key) => write.clone(),
-            Write::Put(put) => Write::Put(Put {
-                key: self.key(&put.key),
-                ..put.clone()
-            }),
+            Write::Put(put) => Write::Put(Put { key: self.key(&put.key), ..put.clone() }),
             Write::Delete(range) => Write::Delete(self.range(range)),
         };
-        Conditional {
-            write,
-            modified: None,
-        }
+        Conditional { write, modified: None }
     }
 }
 
@@ -144,10 +138,7 @@ impl Adoption {
             }
             Self::Unchanged { until } => {
                 *owner == Owner::Unknown
-                    && pair
-                        .public
-                        .as_ref()
-                        .is_some_and(|key| key.modified <= until)
+                    && pair.public.as_ref().is_some_and(|key| key.modified <= until)
             }
             Self::Orphans => matches!(owner, Owner::Unknown | Owner::StoppedStream(_)),
             Self::FromStreams => owner.is_stream(),
@@ -175,21 +166,12 @@ impl KeyAndCopy {
             (_, Value::Kept) => Value::Given(self.copy.as_ref()?.value.clone()),
         };
         let modified = self.public.as_ref().map_or(0, |public| public.modified);
-        let put = Put {
-            value,
-            ..put.clone()
-        };
-        Some(Conditional {
-            write: Write::Put(put),
-            modified: Some(modified),
-        })
+        let put = Put { value, ..put.clone() };
+        Some(Conditional { write: Write::Put(put), modified: Some(modified) })
     }
 
     pub(super) fn delete(&self, key: &Bytes) -> Option<Conditional> {
-        let ours = self
-            .public
-            .as_ref()
-            .filter(|_| self.ownership() == Ownership::Owned)?;
+        let ours = self.public.as_ref().filter(|_| self.ownership() == Ownership::Owned)?;
         Some(Conditional {
             write: Write::Delete(KeyRange::single(key)),
             modified: Some(ours.modified),
@@ -204,22 +186,11 @@ mod tests {
     #[test]
     fn only_absent_or_owned_keys_are_written_and_only_if_unchanged() {
         let version = |modified| {
-            (modified > 0).then_some(KeyState {
-                modified,
-                value: Bytes::new(),
-                lease: LeaseId(0),
-            })
+            (modified > 0).then_some(KeyState { modified, value: Bytes::new(), lease: LeaseId(0) })
         };
-        let put = Put {
-            key: "k".into(),
-            value: Value::Given("v".into()),
-            lease: LeaseId(0),
-        };
+        let put = Put { key: "k".into(), value: Value::Given("v".into()), lease: LeaseId(0) };
         for (public, copy) in (0..3).flat_map(|public| (0..3).map(move |copy| (public, copy))) {
-            let pair = KeyAndCopy {
-                public: version(public),
-                copy: version(copy),
-            };
+            let pair = KeyAndCopy { public: version(public), copy: version(copy) };
             let condition = |op: Option<Conditional>| op.map(|op| op.modified.unwrap());
             let is_ours = public > 0 && public == copy;
             assert_eq!(
@@ -235,19 +206,8 @@ mod tests {
     fn initial_copy_adopts_no_key_written_after_it_started() {
         let value = Bytes::from("v");
         let lease = LeaseId(0);
-        let put = Put {
-            key: "k".into(),
-            value: Value::Given(value.clone()),
-            lease,
-        };
-        let pair = KeyAndCopy {
-            public: Some(KeyState {
-                modified: 5,
-                value,
-                lease,
-            }),
-            copy: None,
-        };
+        let put = Put { key: "k".into(), value: Value::Given(value.clone()), lease };
+        let pair = KeyAndCopy { public: Some(KeyState { modified: 5, value, lease }), copy: None };
         let takes = |before| Adoption::SameValue { before }.allows(&put, &pair, &Owner::Unknown);
         assert_eq!([4, 6].map(takes), [false, true]);
     }

@@ -68,10 +68,8 @@ impl Copies {
             let mut size = KEYS_AT_ONCE;
             while !rest.is_empty() {
                 let (now, later) = rest.split_at(rest.len().min(size * REQUESTS_AT_ONCE));
-                let reads: Vec<_> = now
-                    .chunks(size)
-                    .map(|chunk| self.read(cluster, chunk, detail))
-                    .collect();
+                let reads: Vec<_> =
+                    now.chunks(size).map(|chunk| self.read(cluster, chunk, detail)).collect();
                 match try_join_all(reads).await {
                     Ok(found) => {
                         pairs.extend(found.into_iter().flat_map(|page| page.pairs));
@@ -98,12 +96,8 @@ impl Copies {
             let size = PageSize::Keys(detail.page_keys().into());
             let mut pager = Pager::new(range.clone(), size, landmarks.clone());
             while let Some(request) = pager.request() {
-                let PairPage {
-                    mut pairs,
-                    complete_until,
-                } = self
-                    .read(cluster, std::slice::from_ref(&request.range), detail)
-                    .await?;
+                let PairPage { mut pairs, complete_until } =
+                    self.read(cluster, std::slice::from_ref(&request.range), detail).await?;
                 pairs.retain(|key, _| complete_until.as_ref().is_none_or(|last| key <= last));
                 let summary = PageSummary {
                     keys: pairs.len(),
@@ -141,10 +135,7 @@ impl Copies {
         let mut responses = cluster.txn(&txn).await?.0.responses.into_iter();
         let mut pairs = Pairs::new();
         let mut ends = Vec::new();
-        for (range, is_copy) in ranges
-            .iter()
-            .flat_map(|range| [(range, false), (range, true)])
-        {
+        for (range, is_copy) in ranges.iter().flat_map(|range| [(range, false), (range, true)]) {
             let response = responses.next().and_then(|op| op.response);
             let Some(PbTxnOpResponse::ResponseRange(page)) = response else {
                 return Err(Failure::Unknown("a response without its keys".into()));
@@ -153,11 +144,7 @@ impl Copies {
             for kv in page.kvs {
                 let key = last.insert(self.original(range, kv.key.into()));
                 let pair = pairs.entry(key.clone()).or_default();
-                let side = if is_copy {
-                    &mut pair.copy
-                } else {
-                    &mut pair.public
-                };
+                let side = if is_copy { &mut pair.copy } else { &mut pair.public };
                 *side = Some(KeyState {
                     modified: kv.mod_revision,
                     value: kv.value.into(),
@@ -166,10 +153,7 @@ impl Copies {
             }
             ends.extend(last.filter(|_| page.more));
         }
-        Ok(PairPage {
-            pairs,
-            complete_until: ends.into_iter().min(),
-        })
+        Ok(PairPage { pairs, complete_until: ends.into_iter().min() })
     }
 
     /// Reads the value, copy and owner of each of `keys` that exists.
@@ -193,9 +177,7 @@ impl Copies {
             }
             for name in stream_names(cluster).await? {
                 let lock = cluster.describe_leases(&[lock_lease_id(&name)]).await?;
-                for (key, theirs) in Self::of(&name)
-                    .pairs(cluster, keys, Detail::Revisions)
-                    .await?
+                for (key, theirs) in Self::of(&name).pairs(cluster, keys, Detail::Revisions).await?
                 {
                     if theirs.ownership() == Ownership::Owned
                         && let Some(OwnedKey { owner, .. }) = owned.get_mut(&key)

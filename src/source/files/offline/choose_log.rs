@@ -52,19 +52,14 @@ pub fn decide(known: RaftIndex, voters: &BTreeSet<MemberId>, candidates: &[Candi
     let present: BTreeSet<MemberId> = candidates.iter().map(|log| log.member).collect();
     let is_majority =
         |voters: &BTreeSet<MemberId>| voters.intersection(&present).count() * 2 > voters.len();
-    let undecided = Election {
-        winner: None,
-        bound: known,
-    };
+    let undecided = Election { winner: None, bound: known };
     if !is_majority(voters) {
         return undecided;
     }
     let mut electorate = voters.clone();
     loop {
-        let eligible = candidates
-            .iter()
-            .enumerate()
-            .filter(|(_, log)| electorate.contains(&log.member));
+        let eligible =
+            candidates.iter().enumerate().filter(|(_, log)| electorate.contains(&log.member));
         let Some((winner, log)) = eligible.max_by_key(|(_, log)| log.last) else {
             return undecided;
         };
@@ -74,10 +69,7 @@ pub fn decide(known: RaftIndex, voters: &BTreeSet<MemberId>, candidates: &[Candi
         if electorate.len() > before {
             continue;
         }
-        let majority_lost = log
-            .changes
-            .iter()
-            .find(|change| !is_majority(&change.voters));
+        let majority_lost = log.changes.iter().find(|change| !is_majority(&change.voters));
         return Election {
             winner: Some(winner),
             bound: majority_lost.map_or(log.last.index, |change| change.index),

@@ -65,18 +65,12 @@ impl Recovery {
     pub fn of(dirs: Vec<MemberDir>) -> Result<Self, RecoveryError> {
         check_identities(&dirs)?;
         // The most up-to-date log among those with the highest commit index.
-        let best = dirs
-            .iter()
-            .enumerate()
-            .max_by_key(|(_, dir)| (dir.commit(), dir.last()));
+        let best = dirs.iter().enumerate().max_by_key(|(_, dir)| (dir.commit(), dir.last()));
         let (reference, dir) = best.ok_or(RecoveryError::NoDirectory)?;
         let known = dir.commit();
         let members = dir
             .membership_at(known)?
-            .ok_or_else(|| RecoveryError::NoMembers {
-                dir: dir.name(),
-                index: known,
-            })?;
+            .ok_or_else(|| RecoveryError::NoMembers { dir: dir.name(), index: known })?;
         let candidates = dirs
             .iter()
             .map(|dir| candidate(dir, known, &members))
@@ -190,12 +184,10 @@ impl Recovery {
     #[must_use]
     pub fn database(&self, until: RaftIndex) -> Option<LocatedDatabase<'_>> {
         let until = until.min(self.bound);
-        let databases = self.dirs.iter().filter_map(|dir| {
-            Some(LocatedDatabase {
-                dir,
-                database: dir.database()?,
-            })
-        });
+        let databases = self
+            .dirs
+            .iter()
+            .filter_map(|dir| Some(LocatedDatabase { dir, database: dir.database()? }));
         // Index 0 means that the member has applied nothing.
         let usable = databases.filter(|LocatedDatabase { database, .. }| {
             let index = database.position.index;
@@ -262,10 +254,7 @@ impl Recovery {
         }
         self.check_not_restored_after(index)?;
         if index > self.bound {
-            return Err(RecoveryError::NothingNew {
-                checkpoint: index,
-                bound: self.bound,
-            });
+            return Err(RecoveryError::NothingNew { checkpoint: index, bound: self.bound });
         }
         let spans = self.spans(index.next())?;
         // The files also have the members' URLs.
@@ -327,29 +316,15 @@ impl Recovery {
             let farthest = holders.max_by_key(|dir| dir.commit());
             let Some(dir) = farthest.filter(|dir| dir.commit() >= next) else {
                 let firsts = self.dirs.iter().map(|dir| dir.wal().first());
-                let first = firsts
-                    .filter(|first| *first > next)
-                    .min()
-                    .unwrap_or(log_start);
-                return Err(RecoveryError::NotHeld {
-                    wanted: next,
-                    first,
-                });
+                let first = firsts.filter(|first| *first > next).min().unwrap_or(log_start);
+                return Err(RecoveryError::NotHeld { wanted: next, first });
             };
             let last = dir.commit().min(RaftIndex(log_start.0 - 1));
-            spans.push(LogSpan {
-                dir,
-                first: next,
-                last,
-            });
+            spans.push(LogSpan { dir, first: next, last });
             next = last.next();
         }
         if next <= self.bound {
-            spans.push(LogSpan {
-                dir: self.source(),
-                first: next,
-                last: self.bound,
-            });
+            spans.push(LogSpan { dir: self.source(), first: next, last: self.bound });
         }
         Ok(spans)
     }
@@ -429,18 +404,11 @@ fn candidate(
             members.apply(index, change)?;
             let after = voters(&members);
             if after != before {
-                changes.push(VoterChange {
-                    index,
-                    voters: after.clone(),
-                });
+                changes.push(VoterChange { index, voters: after.clone() });
                 before = after;
             }
             Ok(())
         })?;
     }
-    Ok(Candidate {
-        member: dir.member(),
-        last,
-        changes,
-    })
+    Ok(Candidate { member: dir.member(), last, changes })
 }

@@ -76,20 +76,13 @@ impl OfflineResolver {
     /// `compared` must have seen all entries that will be applied.
     #[must_use]
     pub fn new(state: PrimaryState, compared: ComparedKeys) -> Self {
-        Self {
-            state,
-            compared,
-            values: BTreeMap::new(),
-        }
+        Self { state, compared, values: BTreeMap::new() }
     }
 
     /// Starts before the first entry of a new cluster.
     #[must_use]
     pub fn empty(settings: ResolverSettings, compared: ComparedKeys) -> Self {
-        let settings = ResolverSettings {
-            voters: 1,
-            ..settings
-        };
+        let settings = ResolverSettings { voters: 1, ..settings };
         Self::new(PrimaryState::new(settings, Position::START), compared)
     }
 
@@ -102,25 +95,13 @@ impl OfflineResolver {
     ) -> Result<Self, BboltError> {
         let voters = contents.member_ids().voters.len().max(1);
         let digests = snapshot::digests(file, &contents.keys, &settings.digest_key)?;
-        let state = contents.primary_state(ResolverSettings { voters, ..settings }, |place, _| {
-            digests[place]
-        });
+        let state = contents
+            .primary_state(ResolverSettings { voters, ..settings }, |place, _| digests[place]);
         let mut values = BTreeMap::new();
-        for key in contents
-            .keys
-            .iter()
-            .filter(|key| compared.contains(key.key))
-        {
-            values.insert(
-                Bytes::copy_from_slice(key.key),
-                snapshot::value(file, key.value)?,
-            );
+        for key in contents.keys.iter().filter(|key| compared.contains(key.key)) {
+            values.insert(Bytes::copy_from_slice(key.key), snapshot::value(file, key.value)?);
         }
-        Ok(Self {
-            state,
-            compared,
-            values,
-        })
+        Ok(Self { state, compared, values })
     }
 
     #[must_use]
@@ -159,10 +140,7 @@ impl OfflineResolver {
     fn keep(&mut self, resolved: &Resolved) {
         for range in resolved.change.deletes.iter() {
             let (start, end) = range.bounds();
-            let bounds = (
-                start.map(Bytes::copy_from_slice),
-                end.map(Bytes::copy_from_slice),
-            );
+            let bounds = (start.map(Bytes::copy_from_slice), end.map(Bytes::copy_from_slice));
             let gone = self.values.extract_if::<_, (_, _)>(bounds, |_, _| true);
             gone.for_each(drop);
         }

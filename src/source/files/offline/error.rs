@@ -93,12 +93,7 @@ impl RecoveryError {
         match self {
             Self::Io { what, path, source } => message!["cannot {what} {path}: ", source],
             Self::Wal { dir, source } => message!["{dir}: ", source],
-            Self::Suspect {
-                dir,
-                file,
-                offset,
-                what,
-            } => message![
+            Self::Suspect { dir, file, offset, what } => message![
                 "{dir}: WAL file {file}, offset {offset}: the log is unreadable beyond this point, \
                  but {what} after it, which etcd would discard"
             ],
@@ -112,28 +107,18 @@ impl RecoveryError {
                 "{dir}: the log marks entry {commit} as committed, but ends at {last}: WAL files \
                  are missing or truncated"
             ],
-            Self::DatabaseTooOld {
-                dir,
-                applied,
-                start,
-            } => message![
+            Self::DatabaseTooOld { dir, applied, start } => message![
                 "{dir}: the database has applied entries only up to {applied}, but the log starts \
                  with a snapshot at entry {start}: the files do not belong together"
             ],
             Self::OtherCluster { dir, found, wanted } => {
                 message!["{dir} belongs to cluster {found}, but cluster {wanted} is expected"]
             }
-            Self::SameMember {
-                first,
-                second,
-                member,
-            } => message!["{first} and {second} both belong to member {member}"],
+            Self::SameMember { first, second, member } => {
+                message!["{first} and {second} both belong to member {member}"]
+            }
             Self::NoDirectory => message!["no data directory was specified"],
-            Self::Contradiction {
-                first,
-                second,
-                index,
-            } => message![
+            Self::Contradiction { first, second, index } => message![
                 "{first} and {second} disagree about committed entry {index}: one of them is \
                  damaged, or comes from another history of the cluster"
             ],
@@ -181,9 +166,9 @@ impl ToMessage for RecoveryError {
             Self::OtherCluster { .. } => cause
                 .with_hint("omit this directory, or select its cluster's stream with --stream")
                 .with_id("data-dir-of-another-cluster"),
-            Self::SameMember { .. } => cause
-                .with_hint("pass only the newer one")
-                .with_id("same-member-twice"),
+            Self::SameMember { .. } => {
+                cause.with_hint("pass only the newer one").with_id("same-member-twice")
+            }
             Self::NoDirectory => cause.with_hint("pass at least one data directory of the primary"),
             Self::Contradiction { .. } => {
                 cause.with_hint("omit the directory that you do not trust")

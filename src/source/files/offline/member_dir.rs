@@ -33,44 +33,26 @@ impl MemberDir {
     /// Opens and checks a stopped member's data directory.
     /// Without a database, the commit index comes from the log alone.
     pub fn open(path: &Path) -> Result<Self, RecoveryError> {
-        let wal_error = |source| RecoveryError::Wal {
-            dir: path.display().to_string(),
-            source,
-        };
+        let wal_error = |source| RecoveryError::Wal { dir: path.display().to_string(), source };
         let snaps = SnapDir::of(path)?;
         let directory = wal::locate(path).map_err(wal_error)?;
         // Lock the database first: a running server would change the log too.
         let _lock = snaps.database(RaftIndex(0))?;
         let wal = Wal::open(directory).map_err(wal_error)?;
         let start = wal.start().map_or(RaftIndex(0), |start| start.index);
-        let dir = Self {
-            path: path.to_owned(),
-            database: snaps.database(start)?,
-            wal,
-            snaps,
-        };
+        let dir = Self { path: path.to_owned(), database: snaps.database(start)?, wal, snaps };
         dir.check()?;
         Ok(dir)
     }
 
     fn check(&self) -> Result<(), RecoveryError> {
         let dir = self.name();
-        if let WalEnd::Suspect {
-            file,
-            offset,
-            records,
-            ..
-        } = self.wal.end()
-        {
+        if let WalEnd::Suspect { file, offset, records, .. } = self.wal.end() {
             return Err(RecoveryError::Suspect {
                 dir,
                 file: file.to_string(),
                 offset: *offset,
-                what: if *records {
-                    "there are records"
-                } else {
-                    "there is data"
-                },
+                what: if *records { "there are records" } else { "there is data" },
             });
         }
         let last = self.last().index;
@@ -89,11 +71,7 @@ impl MemberDir {
         // Index 0 means that none was stored: a server that was killed early has applied nothing on
         // disk, and its log starts at the first entry.
         if applied < start && applied != RaftIndex(0) {
-            return Err(RecoveryError::DatabaseTooOld {
-                dir,
-                applied,
-                start,
-            });
+            return Err(RecoveryError::DatabaseTooOld { dir, applied, start });
         }
         Ok(())
     }
@@ -141,10 +119,7 @@ impl MemberDir {
     /// Returns the membership at a committed entry, or `None` if the files do not reach back far
     /// enough.
     pub fn membership_at(&self, index: RaftIndex) -> Result<Option<Membership>, RecoveryError> {
-        let Some(KnownMembership {
-            index: base,
-            mut membership,
-        }) = self.membership_base(index)?
+        let Some(KnownMembership { index: base, mut membership }) = self.membership_base(index)?
         else {
             return Ok(None);
         };
@@ -166,10 +141,7 @@ impl MemberDir {
             }
             // etcd skips unreadable snapshots too.
             if let Some(snap) = self.snaps.read(name)? {
-                return Ok(Some(KnownMembership {
-                    index: at,
-                    membership: snap.membership(),
-                }));
+                return Ok(Some(KnownMembership { index: at, membership: snap.membership() }));
             }
         }
         for record in self.wal.snapshots().rev() {
@@ -178,17 +150,12 @@ impl MemberDir {
                 && record.index <= self.wal.commit()
             {
                 let membership = Membership::new([], &conf_state_to_raft(state));
-                return Ok(Some(KnownMembership {
-                    index: record.index,
-                    membership,
-                }));
+                return Ok(Some(KnownMembership { index: record.index, membership }));
             }
         }
         let has_first_entry = reaches(RaftIndex(0));
-        Ok(has_first_entry.then(|| KnownMembership {
-            index: RaftIndex(0),
-            membership: Membership::default(),
-        }))
+        Ok(has_first_entry
+            .then(|| KnownMembership { index: RaftIndex(0), membership: Membership::default() }))
     }
 
     /// Calls `visit` with every conf change among the entries `first ..= last`.
@@ -230,9 +197,7 @@ impl MemberDir {
 /// # Source
 /// etcd `etcdutl/snapshot/v3_snapshot.go`, `saveWALAndSnap`.
 pub fn restored_at<S: Segments>(wal: &Wal<S>) -> Result<Option<RaftIndex>, wal::WalError> {
-    let first_snapshot = wal
-        .snapshots()
-        .find(|snapshot| snapshot.index > RaftIndex(0));
+    let first_snapshot = wal.snapshots().find(|snapshot| snapshot.index > RaftIndex(0));
     let has_first_entry = wal.first() == RaftIndex(1) && !wal.is_captured();
     let Some(snapshot) = first_snapshot.filter(|_| has_first_entry) else {
         return Ok(None);

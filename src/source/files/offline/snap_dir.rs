@@ -27,11 +27,7 @@ impl SnapDir {
     /// Lists the snapshots of a data directory. A missing `snap` directory counts as empty.
     pub(super) fn of(data_dir: &Path) -> Result<Self, RecoveryError> {
         let nested = data_dir.join("member/snap");
-        let path = if nested.is_dir() {
-            nested
-        } else {
-            data_dir.join("snap")
-        };
+        let path = if nested.is_dir() { nested } else { data_dir.join("snap") };
         let mut names = Vec::new();
         if path.is_dir() {
             let listed = std::fs::read_dir(&path).map_err(|error| io("list", &path, error))?;
@@ -102,16 +98,10 @@ fn open_database(path: &Path) -> Result<Option<MemberDatabase>, RecoveryError> {
         Err(error) => return Err(io("find", path, error)),
     }
     let file = DbFile::open(path)?;
-    let position = snapshot::position(&file).map_err(|source| RecoveryError::Database {
-        path: shown(),
-        source: Box::new(source),
-    })?;
+    let position = snapshot::position(&file)
+        .map_err(|source| RecoveryError::Database { path: shown(), source: Box::new(source) })?;
     let path = path.to_owned();
-    Ok(Some(MemberDatabase {
-        path,
-        file,
-        position,
-    }))
+    Ok(Some(MemberDatabase { path, file, position }))
 }
 
 fn io(what: &'static str, path: &Path, source: std::io::Error) -> RecoveryError {

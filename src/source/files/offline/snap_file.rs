@@ -55,10 +55,7 @@ impl SnapName {
     #[must_use]
     pub fn parse(name: &str) -> Option<Self> {
         let (term, index) = number_pair(name.strip_suffix(".snap")?)?;
-        Some(Self {
-            term: Term(term),
-            index: RaftIndex(index),
-        })
+        Some(Self { term: Term(term), index: RaftIndex(index) })
     }
 }
 

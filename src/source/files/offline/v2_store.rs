@@ -41,8 +41,7 @@ pub(super) fn parse(json: &[u8]) -> Result<V2Members, String> {
     let mut tree = V2Members::default();
     for (id, node) in children(cluster.members) {
         let id = MemberId::parse_hex(&id).ok_or("a member id is not a hexadecimal number")?;
-        tree.members
-            .push(member(id, node.children.unwrap_or_default())?);
+        tree.members.push(member(id, node.children.unwrap_or_default())?);
     }
     for (id, _) in children(cluster.removed) {
         let id = MemberId::parse_hex(&id).ok_or("a member id is not a hexadecimal number")?;
@@ -209,10 +208,7 @@ mod tests {
             ("", "invalid member tree at line"),
             (r#"{"Root":{"Children":null}}"#, "the tree has no members"),
             (r#"{"Root":"secret"}"#, "invalid member tree at line"),
-            (
-                &node("xyz", "{}"),
-                "a member id is not a hexadecimal number",
-            ),
+            (&node("xyz", "{}"), "a member id is not a hexadecimal number"),
             (&node("a1", "secret"), "the attributes of member a1"),
         ] {
             let error = parse(json.as_bytes()).unwrap_err();
@@ -224,11 +220,7 @@ mod tests {
 
     #[test]
     fn deep_nesting_and_too_many_members_are_rejected() {
-        let deep = format!(
-            r#"{{"WatcherHub":{}{}}}"#,
-            "[".repeat(1 << 20),
-            "]".repeat(1 << 20)
-        );
+        let deep = format!(r#"{{"WatcherHub":{}{}}}"#, "[".repeat(1 << 20), "]".repeat(1 << 20));
         assert!(parse(deep.as_bytes()).is_err());
         let many = |count| {
             let members: Vec<String> = (0..count).map(|id| format!(r#""{id:x}":{{}}"#)).collect();
@@ -237,10 +229,7 @@ mod tests {
                 members.join(",")
             ))
         };
-        assert_eq!(
-            parse(many(10_000).as_bytes()).unwrap().members.len(),
-            10_000
-        );
+        assert_eq!(parse(many(10_000).as_bytes()).unwrap().members.len(), 10_000);
         assert!(parse(many(10_001).as_bytes()).is_err());
     }
 }

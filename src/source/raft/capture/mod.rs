@@ -98,9 +98,7 @@ impl Capture {
         for entry in entries {
             advance(&mut self.position, entry);
         }
-        let bytes = entries
-            .iter()
-            .map(|entry| entry.entry.data.len() + ENTRY_BYTES);
+        let bytes = entries.iter().map(|entry| entry.entry.data.len() + ENTRY_BYTES);
         let bytes = u32::try_from(bytes.sum::<usize>()).unwrap_or(WAITING_BYTES_MAX);
         let keeps_up = self.capacity.available_permits() as u64 == u64::from(WAITING_BYTES_MAX);
         let capacity = Arc::clone(&self.capacity);
@@ -113,11 +111,7 @@ impl Capture {
             return;
         };
         self.is_dropping = false;
-        let batch = CaptureBatch {
-            position,
-            entries: entries.to_vec(),
-            _permit: capacity,
-        };
+        let batch = CaptureBatch { position, entries: entries.to_vec(), _permit: capacity };
         if self.batches.send(batch).is_err() {
             return;
         }
@@ -204,9 +198,7 @@ impl CaptureThread<'_> {
     fn attempt(&mut self, batch: Option<&CaptureBatch>) -> Result<(), segments::CaptureError> {
         let files = match &mut self.files {
             Some(files) => files,
-            None => self
-                .files
-                .insert(CaptureFiles::open(self.path, self.member)?),
+            None => self.files.insert(CaptureFiles::open(self.path, self.member)?),
         };
         match batch {
             Some(batch) => files.write(batch.position.clone(), &batch.entries),
@@ -249,10 +241,7 @@ mod tests {
         }
     }
 
-    const US: Metadata = Metadata {
-        member: MemberId(8),
-        cluster: ClusterId(7),
-    };
+    const US: Metadata = Metadata { member: MemberId(8), cluster: ClusterId(7) };
 
     #[tokio::test(start_paused = true)]
     async fn an_unwritable_directory_delays_replication_only_once() {

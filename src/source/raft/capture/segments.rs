@@ -84,15 +84,10 @@ impl ToMessage for CaptureError {
                 ),
                 hint = "set --capture to another directory"
             ],
-            Self::Damaged(name) => message![
-                "{name} is damaged",
-                hint = "set --capture to another directory"
-            ],
-            Self::History {
-                index,
-                theirs,
-                ours,
-            } => message![
+            Self::Damaged(name) => {
+                message!["{name} is damaged", hint = "set --capture to another directory"]
+            }
+            Self::History { index, theirs, ours } => message![
                 "the captured log has term {theirs} at index {index}, but the stream has term \
                  {ours}: the primary was restored or rebuilt",
                 hint = "set --capture to another directory"
@@ -161,11 +156,7 @@ impl<'a> CaptureFiles<'a> {
         }
         let ours = position.term;
         if ours < theirs || (ours != theirs && position.index == index) {
-            return Err(CaptureError::History {
-                index,
-                theirs,
-                ours,
-            });
+            return Err(CaptureError::History { index, theirs, ours });
         }
         let mut out = Vec::new();
         let mut open = match self.open.take() {
@@ -190,11 +181,8 @@ impl<'a> CaptureFiles<'a> {
             self.last_index = RaftIndex(entry.index);
             self.last_term = Term(entry.term);
         }
-        let state = HardState {
-            commit: self.last_index,
-            term: self.last_term,
-            ..HardState::default()
-        };
+        let state =
+            HardState { commit: self.last_index, term: self.last_term, ..HardState::default() };
         self.writer.state(state, &mut out);
         open.file.write_all(&out)?;
         open.bytes += out.len() as u64;
@@ -220,10 +208,7 @@ impl<'a> CaptureFiles<'a> {
                  snapshot"
             );
         }
-        let name = SegmentName {
-            sequence: self.sequence,
-            index: position.index.0,
-        };
+        let name = SegmentName { sequence: self.sequence, index: position.index.0 };
         let mut head = Vec::new();
         self.writer.head(position, &mut head);
         // The file gets its final name only once its header is on disk.
@@ -239,11 +224,7 @@ impl<'a> CaptureFiles<'a> {
         file.sync_data()?;
         std::fs::rename(unfinished, self.path.join(name.to_string()))?;
         self.sequence += 1;
-        Ok(OpenSegment {
-            file,
-            bytes: head.len() as u64,
-            version: position.etcd_version,
-        })
+        Ok(OpenSegment { file, bytes: head.len() as u64, version: position.etcd_version })
     }
 
     pub(super) fn finish(self) -> Result<(), CaptureError> {
@@ -265,10 +246,7 @@ mod tests {
 
     use super::*;
 
-    const US: Metadata = Metadata {
-        member: MemberId(8),
-        cluster: ClusterId(7),
-    };
+    const US: Metadata = Metadata { member: MemberId(8), cluster: ClusterId(7) };
 
     fn position(index: u64, term: u64) -> Snapshot {
         Snapshot {
@@ -309,9 +287,7 @@ mod tests {
     }
 
     fn indexes(wal: &Wal<Directory>) -> Vec<u64> {
-        wal.all_entries()
-            .map(|entry| entry.unwrap().index)
-            .collect()
+        wal.all_entries().map(|entry| entry.unwrap().index).collect()
     }
 
     #[test]
@@ -346,15 +322,9 @@ mod tests {
         files.write(position(0, 0), &changed).unwrap();
         files.write(position(2, 2), &entries(3..=4, 2)).unwrap();
         let newer = Version::parse("3.7.0-rc.1").unwrap();
-        let upgraded = Snapshot {
-            etcd_version: Some(newer),
-            ..position(4, 2)
-        };
+        let upgraded = Snapshot { etcd_version: Some(newer), ..position(4, 2) };
         files.write(upgraded.clone(), &entries(5..=6, 2)).unwrap();
-        let installed = Snapshot {
-            index: RaftIndex(9),
-            ..upgraded
-        };
+        let installed = Snapshot { index: RaftIndex(9), ..upgraded };
         files.write(installed, &entries(10..=11, 3)).unwrap();
         files.finish().unwrap();
         let wal = open(directory.path());
@@ -371,15 +341,9 @@ mod tests {
         let path = directory.path();
         write(path, position(0, 0), 1..=5).unwrap();
         let held = CaptureFiles::open(path, US).unwrap();
-        assert!(matches!(
-            CaptureFiles::open(path, US),
-            Err(CaptureError::Locked)
-        ));
+        assert!(matches!(CaptureFiles::open(path, US), Err(CaptureError::Locked)));
         drop(held);
-        let other = Metadata {
-            member: MemberId(9),
-            ..US
-        };
+        let other = Metadata { member: MemberId(9), ..US };
         let error = CaptureFiles::open(path, other).unwrap_err().to_string();
         let words = "the directory contains the log of member 8 of cluster 7, but this learner \
                      is member 9";
@@ -388,10 +352,7 @@ mod tests {
         for start in [position(5, 3), position(4, 3), position(9, 1)] {
             let next = start.index.0 + 1;
             let error = write(path, start, next..=next + 1);
-            assert!(
-                matches!(error, Err(CaptureError::History { .. })),
-                "{error:?}"
-            );
+            assert!(matches!(error, Err(CaptureError::History { .. })), "{error:?}");
         }
         assert_eq!(indexes(&open(path)), [1, 2, 3, 4, 5]);
     }

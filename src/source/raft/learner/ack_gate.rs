@@ -46,12 +46,7 @@ struct Matched {
 impl AckGate {
     #[must_use]
     pub fn new(durable: RaftIndex) -> Self {
-        Self {
-            is_open: false,
-            durable,
-            acknowledged: RaftIndex(0),
-            matched: None,
-        }
+        Self { is_open: false, durable, acknowledged: RaftIndex(0), matched: None }
     }
 
     #[must_use]
@@ -77,11 +72,7 @@ impl AckGate {
     }
 
     fn limit(&self) -> RaftIndex {
-        if self.is_open {
-            RaftIndex(u64::MAX)
-        } else {
-            self.durable
-        }
+        if self.is_open { RaftIndex(u64::MAX) } else { self.durable }
     }
 
     /// Lowers raft's acknowledgement of `index` to one that may be sent now.
@@ -89,19 +80,10 @@ impl AckGate {
         let limit = self.limit();
         let matched = match &mut self.matched {
             Some(known) if known.leader == leader && known.term == term => known,
-            slot => slot.insert(Matched {
-                leader,
-                term,
-                index,
-                acked: RaftIndex(0),
-            }),
+            slot => slot.insert(Matched { leader, term, index, acked: RaftIndex(0) }),
         };
         matched.index = matched.index.max(index);
-        let ack = Ack {
-            to: leader,
-            term,
-            index: index.min(limit),
-        };
+        let ack = Ack { to: leader, term, index: index.min(limit) };
         matched.acked = matched.acked.max(ack.index);
         self.note(ack)
     }
@@ -111,11 +93,7 @@ impl AckGate {
     /// # Panics
     /// If `index` is below the durable index.
     pub fn advance_durable(&mut self, index: RaftIndex) -> Option<Ack> {
-        assert!(
-            index >= self.durable,
-            "the durable index fell from {} to {index}",
-            self.durable
-        );
+        assert!(index >= self.durable, "the durable index fell from {} to {index}", self.durable);
         self.durable = index;
         self.due()
     }
@@ -129,19 +107,12 @@ impl AckGate {
             return None;
         }
         matched.acked = allowed;
-        let ack = Ack {
-            to: matched.leader,
-            term: matched.term,
-            index: allowed,
-        };
+        let ack = Ack { to: matched.leader, term: matched.term, index: allowed };
         Some(self.note(ack))
     }
 
     fn note(&mut self, ack: Ack) -> Ack {
-        assert!(
-            ack.index <= self.limit(),
-            "an acknowledgement runs ahead of the durable index"
-        );
+        assert!(ack.index <= self.limit(), "an acknowledgement runs ahead of the durable index");
         self.acknowledged = self.acknowledged.max(ack.index);
         ack
     }
@@ -155,11 +126,7 @@ mod tests {
     const B: MemberId = MemberId(2);
 
     fn ack(to: MemberId, term: u64, index: u64) -> Ack {
-        Ack {
-            to,
-            term: Term(term),
-            index: RaftIndex(index),
-        }
+        Ack { to, term: Term(term), index: RaftIndex(index) }
     }
 
     #[test]

@@ -35,21 +35,9 @@ struct PendingAck {
 
 impl AckLossDetector {
     pub(super) fn note_sent(&mut self, now: Instant, response: &Message) {
-        let leader = Leader {
-            id: MemberId(response.to),
-            term: Term(response.term),
-        };
-        if self
-            .0
-            .as_ref()
-            .is_none_or(|pending| pending.leader != leader)
-        {
-            self.0 = Some(PendingAck {
-                leader,
-                index: response.index,
-                since: now,
-                is_late: false,
-            });
+        let leader = Leader { id: MemberId(response.to), term: Term(response.term) };
+        if self.0.as_ref().is_none_or(|pending| pending.leader != leader) {
+            self.0 = Some(PendingAck { leader, index: response.index, since: now, is_late: false });
         }
     }
 
@@ -85,37 +73,18 @@ mod tests {
     fn lost_acks_are_detected_from_heartbeats() {
         let start = Instant::now();
         let at = |seconds| start + Duration::from_secs(seconds);
-        let ack = |index| Message {
-            to: 1,
-            term: 3,
-            index,
-            ..Message::default()
-        };
-        let beat = |term, commit| Message {
-            from: 1,
-            term,
-            commit,
-            ..Message::default()
-        };
+        let ack = |index| Message { to: 1, term: 3, index, ..Message::default() };
+        let beat = |term, commit| Message { from: 1, term, commit, ..Message::default() };
         let mut unheard = AckLossDetector::default();
-        assert!(
-            !unheard.note_heartbeat(at(0), &beat(3, 0)),
-            "nothing was said"
-        );
+        assert!(!unheard.note_heartbeat(at(0), &beat(3, 0)), "nothing was said");
         unheard.note_sent(at(0), &ack(7));
-        assert!(
-            !unheard.note_heartbeat(at(4), &beat(3, 6)),
-            "it may be under way"
-        );
+        assert!(!unheard.note_heartbeat(at(4), &beat(3, 6)), "it may be under way");
         assert!(!unheard.note_heartbeat(at(5), &beat(3, 7)), "heard");
         unheard.note_sent(at(5), &ack(8));
         unheard.note_sent(at(9), &ack(9));
         assert!(!unheard.note_heartbeat(at(10), &beat(4, 0)), "another term");
         assert!(unheard.note_heartbeat(at(10), &beat(3, 7)));
-        assert!(
-            !unheard.note_heartbeat(at(14), &beat(3, 7)),
-            "said a moment ago"
-        );
+        assert!(!unheard.note_heartbeat(at(14), &beat(3, 7)), "said a moment ago");
         assert!(unheard.note_heartbeat(at(15), &beat(3, 7)));
         unheard.note_sent(at(16), &Message { term: 4, ..ack(8) });
         assert!(!unheard.note_heartbeat(at(17), &beat(3, 7)), "a new leader");

@@ -31,11 +31,8 @@ pub(crate) fn to_raft(message: raftpb::Message) -> Result<eraftpb::Message, Conv
         Some(MessageKind::Snap) => eraftpb::MessageType::MsgSnapshot,
         _ => return Err(ConvertError::MessageType(message.r#type)),
     };
-    let entries: Vec<_> = message
-        .entries
-        .into_iter()
-        .map(entry_to_raft)
-        .collect::<Result<_, _>>()?;
+    let entries: Vec<_> =
+        message.entries.into_iter().map(entry_to_raft).collect::<Result<_, _>>()?;
     let metadata = message.snapshot.and_then(|snapshot| snapshot.metadata);
     Ok(eraftpb::Message {
         msg_type,
@@ -83,10 +80,7 @@ fn entry_to_raft(entry: raftpb::Entry) -> Result<eraftpb::Entry, ConvertError> {
         0 => eraftpb::EntryType::EntryNormal,
         1 => eraftpb::EntryType::EntryConfChange,
         entry_type => {
-            return Err(ConvertError::EntryType {
-                index: entry.index,
-                entry_type,
-            });
+            return Err(ConvertError::EntryType { index: entry.index, entry_type });
         }
     };
     Ok(eraftpb::Entry {
@@ -135,12 +129,7 @@ mod tests {
             term: 3,
             log_term: 4,
             index: 5,
-            entries: vec![raftpb::Entry {
-                r#type: 1,
-                term: 6,
-                index: 7,
-                data: Bytes::from("d"),
-            }],
+            entries: vec![raftpb::Entry { r#type: 1, term: 6, index: 7, data: Bytes::from("d") }],
             commit: 8,
             ..raftpb::Message::default()
         };
@@ -150,10 +139,7 @@ mod tests {
         assert_eq!((raft.log_term, raft.index, raft.commit), (4, 5, 8));
         let entry = &raft.entries[0];
         assert_eq!(entry.get_entry_type(), eraftpb::EntryType::EntryConfChange);
-        assert_eq!(
-            (entry.term, entry.index, entry.data.as_ref()),
-            (6, 7, b"d".as_ref())
-        );
+        assert_eq!((entry.term, entry.index, entry.data.as_ref()), (6, 7, b"d".as_ref()));
     }
 
     #[test]
@@ -161,10 +147,7 @@ mod tests {
         let taken = [MessageKind::App, MessageKind::Heartbeat, MessageKind::Snap];
         let taken = taken.map(MessageKind::number);
         for r#type in (0..30).filter(|kind| !taken.contains(kind)) {
-            let message = raftpb::Message {
-                r#type,
-                ..raftpb::Message::default()
-            };
+            let message = raftpb::Message { r#type, ..raftpb::Message::default() };
             assert_eq!(to_raft(message), Err(ConvertError::MessageType(r#type)));
         }
     }
@@ -194,10 +177,7 @@ mod tests {
         let metadata = raft.get_snapshot().get_metadata();
         assert_eq!((raft.term, metadata.index, metadata.term), (5, 285, 4));
         let members = metadata.get_conf_state();
-        assert_eq!(
-            (members.get_voters(), members.get_learners()),
-            (&[1, 2][..], &[9][..])
-        );
+        assert_eq!((members.get_voters(), members.get_learners()), (&[1, 2][..], &[9][..]));
     }
 
     #[test]
@@ -211,28 +191,14 @@ mod tests {
             ..eraftpb::Message::default()
         };
         let sent = from_raft(message.clone()).unwrap();
-        assert_eq!(
-            (sent.r#type, sent.index, sent.commit),
-            (MessageKind::AppResp.number(), 5, 0)
-        );
+        assert_eq!((sent.r#type, sent.index, sent.commit), (MessageKind::AppResp.number(), 5, 0));
         message.msg_type = eraftpb::MessageType::MsgRequestVote;
         assert_eq!(from_raft(message), Err(ConvertError::MessageType(5)));
     }
 
     #[test]
     fn an_entry_of_an_unknown_type_is_refused_with_its_index() {
-        let entry = raftpb::Entry {
-            r#type: 2,
-            term: 1,
-            index: 9,
-            data: Bytes::new(),
-        };
-        assert_eq!(
-            entry_to_raft(entry),
-            Err(ConvertError::EntryType {
-                index: 9,
-                entry_type: 2
-            })
-        );
+        let entry = raftpb::Entry { r#type: 2, term: 1, index: 9, data: Bytes::new() };
+        assert_eq!(entry_to_raft(entry), Err(ConvertError::EntryType { index: 9, entry_type: 2 }));
     }
 }

@@ -14,11 +14,7 @@ pub enum Delivery {
     Entries(Vec<CommittedEntry>),
     /// The leader has compacted entries that the learner needs. The standby must become a copy of
     /// this database; entries then continue after its index.
-    Snapshot {
-        database: Arc<SpoolFile>,
-        at: LogPosition,
-        installed: Installed,
-    },
+    Snapshot { database: Arc<SpoolFile>, at: LogPosition, installed: Installed },
     /// The standby is not at a consistent index, and the leader is sending its log from the first
     /// entry instead of a snapshot. The standby must be emptied first.
     LogFromStart(Installed),

@@ -13,28 +13,17 @@ pub enum LearnerError {
     /// The leader's match index is beyond the local log: acknowledged entries were lost (rule H16).
     /// From etcd 3.6 on, the leader does not resend them.
     #[error("{}", self.to_message())]
-    AckedEntriesLost {
-        leader: MemberId,
-        believed: RaftIndex,
-        last: RaftIndex,
-    },
+    AckedEntriesLost { leader: MemberId, believed: RaftIndex, last: RaftIndex },
     /// `AckedEntriesLost`, where the entries are known to have gone only to the archive.
     #[error("{}", self.to_message())]
-    RanWithoutStandby {
-        believed: RaftIndex,
-        last: RaftIndex,
-    },
+    RanWithoutStandby { believed: RaftIndex, last: RaftIndex },
     /// An operator must decide which history the standby keeps.
     #[error("{}", self.to_message())]
     NewHistory(#[from] NewHistory),
     #[error("{}", self.to_message())]
     SnapshotWithoutLearner { leader: MemberId, index: RaftIndex },
     #[error("leader {leader} sent a snapshot at index {index} with an invalid member list: {why}")]
-    SnapshotMembers {
-        leader: MemberId,
-        index: RaftIndex,
-        why: &'static str,
-    },
+    SnapshotMembers { leader: MemberId, index: RaftIndex, why: &'static str },
     #[error("cannot resume from index {index}, which has an invalid member list: {why}")]
     LogStartMembers { index: RaftIndex, why: &'static str },
     #[error(transparent)]
@@ -48,11 +37,7 @@ pub enum LearnerError {
 impl ToMessage for LearnerError {
     fn to_message(&self) -> Message {
         match self {
-            Self::AckedEntriesLost {
-                leader,
-                believed,
-                last,
-            } => message![
+            Self::AckedEntriesLost { leader, believed, last } => message![
                 "leader {leader} expects this learner to have index {believed}, but its last index \
                  is {last}: the standby was emptied or restored from a backup, or the learner was \
                  used without this standby or for another --stream",

@@ -27,10 +27,7 @@ const RESOLUTION: Duration = Duration::from_millis(10);
 
 impl LagClock {
     pub(crate) fn new(durable: RaftIndex) -> Self {
-        Self {
-            commits: VecDeque::new(),
-            durable,
-        }
+        Self { commits: VecDeque::new(), durable }
     }
 
     /// Records the primary's commit index.
@@ -44,10 +41,7 @@ impl LagClock {
             Some(last) if now.saturating_duration_since(last.seen_at) < RESOLUTION => {
                 last.index = commit
             }
-            _ => self.commits.push_back(SeenCommit {
-                index: commit,
-                seen_at: now,
-            }),
+            _ => self.commits.push_back(SeenCommit { index: commit, seen_at: now }),
         }
     }
 
@@ -79,11 +73,7 @@ mod tests {
         clock.note(at(30), RaftIndex(9));
         assert_eq!(clock.behind_since(), Some(at(10)));
         clock.release(RaftIndex(7));
-        assert_eq!(
-            clock.behind_since(),
-            Some(at(10)),
-            "8 came within the same moment"
-        );
+        assert_eq!(clock.behind_since(), Some(at(10)), "8 came within the same moment");
         clock.release(RaftIndex(8));
         assert_eq!(clock.behind_since(), Some(at(30)));
         clock.release(RaftIndex(9));

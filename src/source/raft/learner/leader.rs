@@ -12,9 +12,6 @@ pub(super) struct Leader {
 
 impl Leader {
     pub(super) fn sender_of(message: &Message) -> Self {
-        Self {
-            id: MemberId(message.from),
-            term: Term(message.term),
-        }
+        Self { id: MemberId(message.from), term: Term(message.term) }
     }
 }

@@ -50,10 +50,7 @@ impl LogMatch {
 
     /// Records a newly committed entry.
     pub(super) fn note(&mut self, index: RaftIndex, data: &[u8]) {
-        self.last = Some(LastEntry {
-            index,
-            fingerprint: Fingerprint::of(data),
-        });
+        self.last = Some(LastEntry { index, fingerprint: Fingerprint::of(data) });
     }
 
     /// Returns a rejection if this is a new leader's first append and it starts after the last
@@ -81,11 +78,7 @@ impl LogMatch {
         match theirs {
             Some(entry) if Fingerprint::of(&entry.data) != fingerprint => {
                 let term = Term(entry.term);
-                Err(NewHistory::OtherEntry {
-                    leader,
-                    index,
-                    term,
-                })
+                Err(NewHistory::OtherEntry { leader, index, term })
             }
             Some(_) | None => Ok(()),
         }

@@ -21,11 +21,8 @@ pub(crate) struct MemoryLog {
 
 impl MemoryLog {
     pub(crate) fn new(start: LogPosition) -> Self {
-        let hard_state = HardState {
-            term: start.term.0,
-            commit: start.index.0,
-            ..HardState::default()
-        };
+        let hard_state =
+            HardState { term: start.term.0, commit: start.index.0, ..HardState::default() };
         Self {
             initial: RaftState::new(hard_state, start.members.conf_state()),
             start: start.index,
@@ -50,14 +47,9 @@ impl MemoryLog {
     pub(crate) fn append(&mut self, entries: Vec<Entry>) {
         for entry in entries {
             let index = RaftIndex(entry.index);
-            assert!(
-                index <= self.last().next(),
-                "a gap in the log before index {index}"
-            );
+            assert!(index <= self.last().next(), "a gap in the log before index {index}");
             self.terms.put(index, Term(entry.term));
-            let kept = self
-                .entries
-                .partition_point(|stored| stored.index < index.0);
+            let kept = self.entries.partition_point(|stored| stored.index < index.0);
             self.entries.truncate(kept);
             self.entries.push_back(entry);
         }
@@ -65,9 +57,7 @@ impl MemoryLog {
 
     /// Drops the entries up to `index`, which have been delivered.
     pub(crate) fn drop_delivered(&mut self, index: RaftIndex) {
-        let delivered = self
-            .entries
-            .partition_point(|stored| stored.index <= index.0);
+        let delivered = self.entries.partition_point(|stored| stored.index <= index.0);
         self.entries.drain(..delivered);
     }
 }
@@ -106,8 +96,7 @@ impl Storage for MemoryLog {
             return Err(StorageError::Compacted.into());
         }
         let term = self.terms.at(RaftIndex(index));
-        term.map(|term| term.0)
-            .ok_or_else(|| StorageError::Unavailable.into())
+        term.map(|term| term.0).ok_or_else(|| StorageError::Unavailable.into())
     }
 
     fn first_index(&self) -> raft::Result<u64> {
@@ -141,10 +130,7 @@ struct TermRun {
 impl TermRuns {
     /// An empty log that starts after `index`, whose term is `term`.
     fn new(index: RaftIndex, term: Term) -> Self {
-        Self {
-            runs: vec![TermRun { first: index, term }],
-            last: index,
-        }
+        Self { runs: vec![TermRun { first: index, term }], last: index }
     }
 
     /// `None` before the start of the log and after its last entry.
@@ -171,9 +157,7 @@ mod tests {
     use super::*;
 
     fn terms_of(terms: &TermRuns, indexes: std::ops::RangeInclusive<u64>) -> Vec<Option<u64>> {
-        indexes
-            .map(|index| terms.at(RaftIndex(index)).map(|term| term.0))
-            .collect()
+        indexes.map(|index| terms.at(RaftIndex(index)).map(|term| term.0)).collect()
     }
 
     #[test]

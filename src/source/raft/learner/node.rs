@@ -157,19 +157,14 @@ impl RaftNode {
 
     /// Whether the primary has a single voter, which no other member can replace as leader.
     pub(super) fn has_one_voter(&self) -> bool {
-        let voters = self
-            .membership
-            .members()
-            .filter(|member| !member.is_learner);
+        let voters = self.membership.members().filter(|member| !member.is_learner);
         voters.count() == 1
     }
 
     /// The leader of the current term, if it has sent a message.
     #[must_use]
     pub fn leader(&self) -> Option<MemberId> {
-        self.leader
-            .filter(|leader| leader.term == self.term())
-            .map(|leader| leader.id)
+        self.leader.filter(|leader| leader.term == self.term()).map(|leader| leader.id)
     }
 
     #[must_use]
@@ -228,9 +223,7 @@ impl RaftNode {
     fn step(&mut self, message: raftpb::Message) -> Result<(), LearnerError> {
         let leader = Leader::sender_of(&message);
         let raft_message = convert::to_raft(message)?;
-        self.raw
-            .step(raft_message)
-            .map_err(|error| raft_error("a message", &error))?;
+        self.raw.step(raft_message).map_err(|error| raft_error("a message", &error))?;
         if self.leader != Some(leader) {
             self.leader = Some(leader);
             self.events.push_back(Event::Leader(leader.id, leader.term));
@@ -244,10 +237,7 @@ impl RaftNode {
     /// # Panics
     /// If `index` is below the durable index, or above the last committed entry.
     pub fn handle_durable(&mut self, index: RaftIndex) {
-        assert!(
-            index <= self.committed(),
-            "durable index {index} is beyond the committed entries"
-        );
+        assert!(index <= self.committed(), "durable index {index} is beyond the committed entries");
         if let Some(ack) = self.gate.advance_durable(index) {
             self.messages.push_back(self.append_response(ack));
         }
@@ -278,21 +268,15 @@ impl RaftNode {
         if believed <= last {
             return Ok(());
         }
-        Err(LearnerError::AckedEntriesLost {
-            leader: MemberId(message.from),
-            believed,
-            last,
-        })
+        Err(LearnerError::AckedEntriesLost { leader: MemberId(message.from), believed, last })
     }
 
     /// Entries that are committed locally must be identical in every leader's log. raft-rs panics
     /// on a conflict, which a restored primary can cause.
     fn check_history(&self, message: &raftpb::Message) -> Result<(), LearnerError> {
         let preceding = (RaftIndex(message.index), Term(message.log_term));
-        let entries = message
-            .entries
-            .iter()
-            .map(|entry| (RaftIndex(entry.index), Term(entry.term)));
+        let entries =
+            message.entries.iter().map(|entry| (RaftIndex(entry.index), Term(entry.term)));
         let committed = self.committed();
         for (index, theirs) in std::iter::once(preceding).chain(entries) {
             if index > committed {
@@ -327,12 +311,9 @@ impl RaftNode {
         });
         match conflict {
             None => Ok(()),
-            Some(ours) => Err(LearnerError::from(NewHistory::OtherTerm {
-                leader,
-                index: at,
-                theirs,
-                ours,
-            })),
+            Some(ours) => {
+                Err(LearnerError::from(NewHistory::OtherTerm { leader, index: at, theirs, ours }))
+            }
         }
     }
 
@@ -392,11 +373,7 @@ impl RaftNode {
         let index = RaftIndex(entry.index);
         let is_conf_change = entry.entry_type == eraftpb::EntryType::EntryConfChange;
         self.log_match.note(index, &entry.data);
-        let members = if is_conf_change {
-            self.change_members(index, &entry)?
-        } else {
-            None
-        };
+        let members = if is_conf_change { self.change_members(index, &entry)? } else { None };
         self.committed.push_back(CommittedEntry {
             entry: Committed {
                 index,
@@ -459,10 +436,7 @@ pub(super) fn log_start_of(message: &raftpb::Message) -> LogPosition {
 }
 
 fn raft_error(what: &str, error: &raft::Error) -> LearnerError {
-    LearnerError::Raft {
-        what: what.to_owned(),
-        why: error.to_string(),
-    }
+    LearnerError::Raft { what: what.to_owned(), why: error.to_string() }
 }
 
 /// Removes the entries up to `committed` from an append, if it also contains later entries.
@@ -471,9 +445,7 @@ fn raft_error(what: &str, error: &raft::Error) -> LearnerError {
 /// acknowledges its whole log, but the durable index can fall in the middle of a message. A probing
 /// leader continues from the acknowledged index, and would not resend the ignored entries.
 fn trim_committed(message: &mut raftpb::Message, committed: RaftIndex) {
-    let known = message
-        .entries
-        .partition_point(|entry| entry.index <= committed.0);
+    let known = message.entries.partition_point(|entry| entry.index <= committed.0);
     if known == message.entries.len() {
         return;
     }

@@ -39,9 +39,7 @@ impl Learner {
         let is_voter = self.is_voter();
         for message in responses {
             let to = MemberId(message.to);
-            let is_connected = streams
-                .iter()
-                .any(|link| link.member == to && link.msgapp_dialled);
+            let is_connected = streams.iter().any(|link| link.member == to && link.msgapp_dialled);
             if is_connected || is_voter {
                 self.detached.remove(&to);
             } else if now - *self.detached.entry(to).or_insert(now) < STREAM_WAIT_MAX {
@@ -151,9 +149,7 @@ impl Learner {
     /// When to check the open snapshot requests next, if there are any.
     pub(super) fn next_snapshot_check(&self) -> Option<Instant> {
         let mut snapshots = self.open_snapshots();
-        snapshots
-            .next()
-            .map(|_| Instant::now() + SNAPSHOT_CHECK_INTERVAL)
+        snapshots.next().map(|_| Instant::now() + SNAPSHOT_CHECK_INTERVAL)
     }
 
     /// The snapshots whose leaders are still waiting for a response.

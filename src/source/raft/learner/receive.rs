@@ -44,10 +44,7 @@ impl ReceiveBuffer {
     /// `limit_bytes` applies to all data that is received and not yet durable.
     #[must_use]
     pub fn new(node: RaftNode, limit_bytes: usize) -> Self {
-        let undurable = Undurable {
-            first: node.durable().next(),
-            ..Undurable::default()
-        };
+        let undurable = Undurable { first: node.durable().next(), ..Undurable::default() };
         Self {
             node,
             reorder: Reorder::new(limit_bytes),
@@ -73,10 +70,7 @@ impl ReceiveBuffer {
 
     #[must_use]
     pub fn counts(&self) -> DiscardCounts {
-        DiscardCounts {
-            dropped: self.counts.dropped + self.reorder.dropped_count(),
-            ..self.counts
-        }
+        DiscardCounts { dropped: self.counts.dropped + self.reorder.dropped_count(), ..self.counts }
     }
 
     /// Processes an append or a heartbeat. After an error, nothing may be sent to the primary.
@@ -88,8 +82,7 @@ impl ReceiveBuffer {
         let durable = self.node.durable();
         let term = self.node.term();
         let has_one_voter = self.node.has_one_voter();
-        self.restore_detector
-            .note(now, durable, term, has_one_voter, &message)?;
+        self.restore_detector.note(now, durable, term, has_one_voter, &message)?;
         if message.r#type != MessageKind::App.number() {
             self.reorder.observe_term(message.term);
             return self.step(now, message);
@@ -112,8 +105,7 @@ impl ReceiveBuffer {
     pub fn handle_durable(&mut self, now: Instant, index: RaftIndex) -> Result<(), LearnerError> {
         self.node.handle_durable(index);
         self.undurable.release(index);
-        self.reorder
-            .set_limit(now, self.limit_bytes.saturating_sub(self.undurable.bytes));
+        self.reorder.set_limit(now, self.limit_bytes.saturating_sub(self.undurable.bytes));
         self.drain(now)
     }
 
@@ -166,18 +158,13 @@ impl ReceiveBuffer {
             // committed part of the append, so that the limit is exceeded by one message at most.
             if message.last_index() > message.commit {
                 self.reorder.note_dropped(now, &message);
-                message
-                    .entries
-                    .retain(|entry| entry.index <= message.commit);
+                message.entries.retain(|entry| entry.index <= message.commit);
             }
         }
         let costs: Vec<_> = message
             .entries
             .iter()
-            .map(|entry| EntryCost {
-                index: entry.index,
-                bytes: entry_cost_bytes(entry),
-            })
+            .map(|entry| EntryCost { index: entry.index, bytes: entry_cost_bytes(entry) })
             .collect();
         if self.node.handle_message(message)? {
             self.undurable.note(&costs, self.node.last_index());
@@ -191,8 +178,7 @@ impl ReceiveBuffer {
     /// accepts a message of any size.
     fn make_room(&mut self, now: Instant, message: &Message) -> bool {
         let wanted = self.undurable.bytes + cost_bytes(message);
-        self.reorder
-            .set_limit(now, self.limit_bytes.saturating_sub(wanted));
+        self.reorder.set_limit(now, self.limit_bytes.saturating_sub(wanted));
         wanted <= self.limit_bytes || self.undurable.bytes == 0
     }
 }

@@ -73,10 +73,7 @@ pub(super) struct Reorder {
 impl Reorder {
     /// `limit_bytes` applies to the buffered messages, measured by [`cost_bytes`].
     pub(super) fn new(limit_bytes: usize) -> Self {
-        Self {
-            limit_bytes,
-            ..Self::default()
-        }
+        Self { limit_bytes, ..Self::default() }
     }
 
     pub(super) fn held_bytes(&self) -> usize {
@@ -242,15 +239,8 @@ impl Reorder {
         // leader ignores a rejection at or below its match index.
         let index = message.last_index();
         if self.dropped.as_ref().is_none_or(|last| index > last.index) {
-            let log_term = message
-                .entries
-                .last()
-                .map_or(message.log_term, |entry| entry.term);
-            self.dropped = Some(Message {
-                index,
-                log_term,
-                ..probe_for(message)
-            });
+            let log_term = message.entries.last().map_or(message.log_term, |entry| entry.term);
+            self.dropped = Some(Message { index, log_term, ..probe_for(message) });
         }
         if self.held.is_empty() {
             self.deadline = Some(now + self.gap_timeout());

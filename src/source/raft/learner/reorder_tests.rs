@@ -55,10 +55,7 @@ fn a_descending_burst_comes_out_ascending() {
     assert_eq!(first.index, 10);
     let (delivered, last) = drain(&mut buffer, now, 11);
     assert_eq!(delivered, (11..=20).map(|i| (i, 1)).collect::<Vec<_>>());
-    assert_eq!(
-        (last, buffer.held_bytes(), buffer.poll_timeout()),
-        (21, 0, None)
-    );
+    assert_eq!((last, buffer.held_bytes(), buffer.poll_timeout()), (21, 0, None));
 }
 
 #[test]
@@ -104,11 +101,7 @@ fn entries_win_over_an_empty_message_of_the_same_index() {
         let mut empty = append(20, 0, 0);
         empty.commit = 19;
         let full = append(20, 3, 10);
-        let order = if empty_first {
-            [empty, full]
-        } else {
-            [full, empty]
-        };
+        let order = if empty_first { [empty, full] } else { [full, empty] };
         for message in order {
             assert_eq!(buffer.offer(now, message, 10), None);
         }
@@ -128,10 +121,7 @@ fn unfilled_gap_is_probed_and_buffered_appends_are_kept() {
     assert_eq!(buffer.poll_timeout(), Some(start + GAP_TIMEOUT));
     assert_eq!(buffer.poll(start + GAP_TIMEOUT - MS, 0), None);
     let probe = append(50, 0, 0);
-    assert_eq!(
-        buffer.poll(start + GAP_TIMEOUT, 0),
-        Some(ReorderStep::Probe(probe))
-    );
+    assert_eq!(buffer.poll(start + GAP_TIMEOUT, 0), Some(ReorderStep::Probe(probe)));
     assert_eq!(buffer.poll(start + GAP_TIMEOUT, 0), None);
     // The leader fills the gap, and the buffered append is still used.
     let filler = append(0, 50, 10);
@@ -202,10 +192,7 @@ fn gap_that_is_being_filled_is_not_probed() {
         assert!(buffer.offer(now, append(index, 1, 10), index).is_some());
         now += GAP_TIMEOUT - MS;
     }
-    assert!(matches!(
-        buffer.poll(now, 100),
-        Some(ReorderStep::Deliver(_))
-    ));
+    assert!(matches!(buffer.poll(now, 100), Some(ReorderStep::Deliver(_))));
 }
 
 #[test]
@@ -221,10 +208,7 @@ fn highest_appends_are_dropped_and_reported_after_draining() {
     assert!(matches!(buffer.poll(now, 20), Some(ReorderStep::Deliver(m)) if m.index == 20));
     assert!(matches!(buffer.poll(now, 25), Some(ReorderStep::Deliver(m)) if m.index == 25));
     // The probe has the index of the last dropped entry.
-    assert_eq!(
-        buffer.poll(now, 30),
-        Some(ReorderStep::Probe(append(45, 0, 0)))
-    );
+    assert_eq!(buffer.poll(now, 30), Some(ReorderStep::Probe(append(45, 0, 0))));
     assert_eq!(buffer.poll(now + GAP_TIMEOUT * 100, 30), None);
     assert_eq!(buffer.poll_timeout(), None);
 }
@@ -251,14 +235,7 @@ fn new_term_clears_the_buffer_and_old_term_bypasses_it() {
     assert_eq!(buffer.held.len(), 1);
     assert!(buffer.offer(now, append(20, 5, 10), 10).is_some());
     buffer.observe_term(4);
-    assert_eq!(
-        (
-            buffer.held.len(),
-            buffer.held_bytes(),
-            buffer.poll_timeout()
-        ),
-        (0, 0, None)
-    );
+    assert_eq!((buffer.held.len(), buffer.held_bytes(), buffer.poll_timeout()), (0, 0, None));
 }
 
 #[test]
@@ -369,10 +346,7 @@ fn catch_up(entries: u64, more: u64, limit_bytes: usize, entries_per_message: u6
     while last < entries + more {
         now += MS;
         let elapsed = now - start;
-        assert!(
-            elapsed < Duration::from_secs(600),
-            "stuck at {last}, {rejects} rejects"
-        );
+        assert!(elapsed < Duration::from_secs(600), "stuck at {last}, {rejects} rejects");
         assert!(buffer.held_bytes() <= limit_bytes);
         if elapsed.as_millis().is_multiple_of(100) {
             leader.is_paused = false;
@@ -383,10 +357,8 @@ fn catch_up(entries: u64, more: u64, limit_bytes: usize, entries_per_message: u6
         }
         wire.extend(leader.burst());
         let arrived = wire.pop_front();
-        let mut steps: Vec<Message> = arrived
-            .and_then(|message| buffer.offer(now, message, last))
-            .into_iter()
-            .collect();
+        let mut steps: Vec<Message> =
+            arrived.and_then(|message| buffer.offer(now, message, last)).into_iter().collect();
         loop {
             for message in steps.drain(..) {
                 if message.index <= last {
@@ -406,11 +378,7 @@ fn catch_up(entries: u64, more: u64, limit_bytes: usize, entries_per_message: u6
             }
         }
     }
-    Outcome {
-        rejects,
-        sent_bytes: leader.sent_bytes,
-        elapsed: now - start,
-    }
+    Outcome { rejects, sent_bytes: leader.sent_bytes, elapsed: now - start }
 }
 
 #[test]
@@ -418,22 +386,14 @@ fn large_buffer_needs_one_rejection_and_no_resends() {
     let outcome = catch_up(3000, 200, BIG, 10);
     assert_eq!(outcome.rejects, 1);
     let least = 3200 * (1000 + ENTRY_OVERHEAD_BYTES);
-    assert!(
-        outcome.sent_bytes < least + least / 10,
-        "{}",
-        outcome.sent_bytes
-    );
+    assert!(outcome.sent_bytes < least + least / 10, "{}", outcome.sent_bytes);
 }
 
 #[test]
 fn a_small_buffer_converges() {
     for limit_bytes in [1_000_000, 300_000, 50_000] {
         let outcome = catch_up(3000, 200, limit_bytes, 10);
-        assert!(
-            outcome.elapsed < Duration::from_secs(120),
-            "{:?}",
-            outcome.elapsed
-        );
+        assert!(outcome.elapsed < Duration::from_secs(120), "{:?}", outcome.elapsed);
     }
 }
 

@@ -41,38 +41,21 @@ pub enum NewHistory {
     #[error(
         "leader {leader} has term {theirs} at index {index}, but this stream applied term {ours}"
     )]
-    OtherTerm {
-        leader: MemberId,
-        index: RaftIndex,
-        theirs: Term,
-        ours: Term,
-    },
+    OtherTerm { leader: MemberId, index: RaftIndex, theirs: Term, ours: Term },
     #[error(
         "leader {leader} has a different entry of term {term} at index {index} than this stream \
          applied: old data files were restored, as happens after a failed upgrade"
     )]
-    OtherEntry {
-        leader: MemberId,
-        index: RaftIndex,
-        term: Term,
-    },
+    OtherEntry { leader: MemberId, index: RaftIndex, term: Term },
     #[error(
         "the log of leader {leader} ends at index {last}, but this stream applied index {applied}"
     )]
-    ShorterLog {
-        leader: MemberId,
-        last: RaftIndex,
-        applied: RaftIndex,
-    },
+    ShorterLog { leader: MemberId, last: RaftIndex, applied: RaftIndex },
     #[error(
         "leader {leader} has term {theirs}, but this stream already followed a leader of term \
          {ours}"
     )]
-    LowerTerm {
-        leader: MemberId,
-        theirs: Term,
-        ours: Term,
-    },
+    LowerTerm { leader: MemberId, theirs: Term, ours: Term },
 }
 
 impl NewHistory {
@@ -148,38 +131,22 @@ impl RestoreDetector {
         let theirs = Term(message.term);
         self.is_lower_last = theirs < ours;
         if theirs < ours {
-            let times = self.lower_term.get_or_insert(MessageTimes {
-                first: now,
-                latest: now,
-            });
+            let times = self.lower_term.get_or_insert(MessageTimes { first: now, latest: now });
             times.latest = now;
-            let limit = if has_one_voter {
-                LATE_MAX
-            } else {
-                REPLACED_MAX
-            };
+            let limit = if has_one_voter { LATE_MAX } else { REPLACED_MAX };
             if now.saturating_duration_since(times.first) >= limit {
-                return Err(NewHistory::LowerTerm {
-                    leader,
-                    theirs,
-                    ours,
-                });
+                return Err(NewHistory::LowerTerm { leader, theirs, ours });
             }
             return Ok(());
         }
-        self.lower_term
-            .take_if(|times| now - times.latest >= LATE_MAX);
+        self.lower_term.take_if(|times| now - times.latest >= LATE_MAX);
         let last = RaftIndex(message.last_index().max(message.commit));
         if last >= applied {
             self.shorter_log = None;
         } else if message.r#type == MessageKind::App.number()
             && has_lasted(now, &mut self.shorter_log, LATE_MAX)
         {
-            return Err(NewHistory::ShorterLog {
-                leader,
-                last,
-                applied,
-            });
+            return Err(NewHistory::ShorterLog { leader, last, applied });
         }
         Ok(())
     }
@@ -197,14 +164,7 @@ mod tests {
     const LEADER: MemberId = MemberId(1);
 
     fn message(kind: MessageKind, term: u64, (index, commit): (u64, u64)) -> Message {
-        Message {
-            r#type: kind.number(),
-            from: LEADER.0,
-            term,
-            index,
-            commit,
-            ..Message::default()
-        }
+        Message { r#type: kind.number(), from: LEADER.0, term, index, commit, ..Message::default() }
     }
 
     #[test]
@@ -229,16 +189,8 @@ mod tests {
         use MessageKind::{App, Heartbeat};
         let applied = RaftIndex(100);
         let ours = Term(5);
-        let shorter = NewHistory::ShorterLog {
-            leader: LEADER,
-            last: RaftIndex(60),
-            applied,
-        };
-        let lower = NewHistory::LowerTerm {
-            leader: LEADER,
-            theirs: Term(4),
-            ours,
-        };
+        let shorter = NewHistory::ShorterLog { leader: LEADER, last: RaftIndex(60), applied };
+        let lower = NewHistory::LowerTerm { leader: LEADER, theirs: Term(4), ours };
         let start = Instant::now();
         for (heard, ends) in [
             (vec![message(App, 5, (100, 90))], None),
@@ -246,14 +198,8 @@ mod tests {
             // A heartbeat's commit index is capped at the leader's match index for the learner.
             (vec![message(Heartbeat, 6, (0, 0))], None),
             (vec![message(App, 6, (50, 60))], Some((2, shorter))),
-            (
-                vec![message(App, 6, (50, 60)), message(App, 6, (100, 60))],
-                None,
-            ),
-            (
-                vec![message(App, 6, (50, 60)), message(Heartbeat, 6, (0, 100))],
-                None,
-            ),
+            (vec![message(App, 6, (50, 60)), message(App, 6, (100, 60))], None),
+            (vec![message(App, 6, (50, 60)), message(Heartbeat, 6, (0, 100))], None),
             (vec![message(Heartbeat, 4, (0, 0))], Some((100, lower))),
             (
                 vec![message(Heartbeat, 4, (0, 0)), message(Heartbeat, 5, (0, 0))],
@@ -280,10 +226,7 @@ mod tests {
         let beat = message(MessageKind::Heartbeat, 4, (0, 0));
         for (has_one_voter, ends) in [(false, false), (true, true)] {
             let mut detector = RestoreDetector::default();
-            assert_eq!(
-                detector.note(start, applied, ours, has_one_voter, &beat),
-                Ok(())
-            );
+            assert_eq!(detector.note(start, applied, ours, has_one_voter, &beat), Ok(()));
             let end = detector.note(start + LATE_MAX, applied, ours, has_one_voter, &beat);
             assert_eq!(end.is_err(), ends);
         }

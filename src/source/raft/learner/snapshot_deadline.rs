@@ -42,9 +42,8 @@ pub(super) fn cancel_reason(
     if stuck.is_some_and(|stuck| stuck >= STUCK_MAX) {
         return Some(Cancelled::StandbyStuck);
     }
-    let retained_bytes = bytes_per_second
-        .max(BYTES_PER_SECOND_MIN)
-        .saturating_mul(wait.lasted.as_secs());
+    let retained_bytes =
+        bytes_per_second.max(BYTES_PER_SECOND_MIN).saturating_mul(wait.lasted.as_secs());
     let is_over_budget = retained_bytes > KEPT_BYTES_MIN.max(wait.database_bytes / 4);
     (is_over_budget && !wait.is_answered).then_some(Cancelled::TooLong)
 }
@@ -85,10 +84,7 @@ mod tests {
             let end = cancel_reason(wait(seconds, database), None, rate);
             assert_eq!(end, ends.then_some(Cancelled::TooLong), "{seconds} {rate}");
         }
-        let answered = OpenSnapshotRequest {
-            is_answered: true,
-            ..wait(10_000, 0)
-        };
+        let answered = OpenSnapshotRequest { is_answered: true, ..wait(10_000, 0) };
         assert_eq!(cancel_reason(answered, None, 0), None);
     }
 }

@@ -54,20 +54,12 @@ impl SnapshotWait {
         message: &Message,
     ) -> Reaction {
         if message.r#type == MessageKind::Heartbeat.number() {
-            if self
-                .leader_match
-                .is_some_and(|known| message.term < known.term)
-            {
+            if self.leader_match.is_some_and(|known| message.term < known.term) {
                 return Reaction::Ignore;
             }
-            self.leader_match = Some(LeaderMatch {
-                from: message.from,
-                term: message.term,
-                index: message.commit,
-            });
-            let is_early = self
-                .responded_at
-                .is_some_and(|at| now - at < RESPONSE_PERIOD);
+            self.leader_match =
+                Some(LeaderMatch { from: message.from, term: message.term, index: message.commit });
+            let is_early = self.responded_at.is_some_and(|at| now - at < RESPONSE_PERIOD);
             if message.commit > 0 && is_early {
                 return Reaction::Ignore;
             }
@@ -123,10 +115,7 @@ mod tests {
             from: 1,
             term,
             index,
-            entries: vec![Entry {
-                index: index + 1,
-                ..Entry::default()
-            }],
+            entries: vec![Entry { index: index + 1, ..Entry::default() }],
             ..Message::default()
         }
     }
@@ -164,10 +153,7 @@ mod tests {
         assert_eq!(old, Reaction::Ignore);
         let reject = response(waiting.take(&append(3, 70)));
         assert_eq!((reject.to, reject.from, reject.term), (1, 9, 3));
-        assert_eq!(
-            (reject.index, reject.reject, reject.reject_hint),
-            (70, true, 0)
-        );
+        assert_eq!((reject.index, reject.reject, reject.reject_hint), (70, true, 0));
         let old = waiting.take(&append(2, 70));
         assert_eq!(old, Reaction::Ignore);
         let first = waiting.take(&append(3, 0));

@@ -298,9 +298,7 @@ impl Learner {
             }
             LearnerState::Installing(_) => {}
         }
-        self.channels
-            .view
-            .send_modify(|view| view.last_heard = Some(now));
+        self.channels.view.send_modify(|view| view.last_heard = Some(now));
         Ok(())
     }
 
@@ -343,20 +341,12 @@ impl Learner {
         let (installed, done) = oneshot::channel();
         // Deliver the earlier entries first.
         self.flush_node(Instant::now())?;
-        self.state = LearnerState::Installing(Installing {
-            done,
-            at,
-            snapshot,
-            newer: None,
-        });
+        self.state = LearnerState::Installing(Installing { done, at, snapshot, newer: None });
         self.send_delivery(delivery(Installed(installed)))
     }
 
     fn send_delivery(&self, delivery: Delivery) -> Result<(), LearnerEnd> {
-        self.channels
-            .deliveries
-            .send(delivery)
-            .map_err(|_| LearnerEnd::ChannelsClosed)
+        self.channels.deliveries.send(delivery).map_err(|_| LearnerEnd::ChannelsClosed)
     }
 
     /// Resumes following the log after an installation.
@@ -422,9 +412,7 @@ impl Learner {
                 }
                 self.transport.refresh();
                 if *change == MemberChange::Removed(self.us) {
-                    return Err(LearnerEnd::Removed(format!(
-                        "by the entry at index {index}"
-                    )));
+                    return Err(LearnerEnd::Removed(format!("by the entry at index {index}")));
                 }
                 if *change == MemberChange::Promoted(self.us) {
                     self.transport.set_voter();

@@ -19,28 +19,13 @@ fn node() -> RaftNode {
 }
 
 fn data(term: u64, index: u64) -> raftpb::Entry {
-    raftpb::Entry {
-        r#type: 0,
-        term,
-        index,
-        data: Bytes::from(format!("e{index}")),
-    }
+    raftpb::Entry { r#type: 0, term, index, data: Bytes::from(format!("e{index}")) }
 }
 
 fn conf_change(term: u64, index: u64, r#type: u32, id: u64, context: &str) -> raftpb::Entry {
     let context = Bytes::copy_from_slice(context.as_bytes());
-    let change = raftpb::ConfChange {
-        id: 0,
-        r#type,
-        node_id: id,
-        context,
-    };
-    raftpb::Entry {
-        r#type: 1,
-        term,
-        index,
-        data: change.encode_to_vec().into(),
-    }
+    let change = raftpb::ConfChange { id: 0, r#type, node_id: id, context };
+    raftpb::Entry { r#type: 1, term, index, data: change.encode_to_vec().into() }
 }
 
 fn append(
@@ -87,12 +72,7 @@ fn ack(to: u64, term: u64, index: u64) -> raftpb::Message {
 }
 
 fn reject(to: u64, term: u64, index: u64, hint: (u64, u64)) -> raftpb::Message {
-    raftpb::Message {
-        reject: true,
-        reject_hint: hint.0,
-        log_term: hint.1,
-        ..ack(to, term, index)
-    }
+    raftpb::Message { reject: true, reject_hint: hint.0, log_term: hint.1, ..ack(to, term, index) }
 }
 
 fn step(node: &mut RaftNode, message: raftpb::Message) -> Vec<raftpb::Message> {
@@ -105,28 +85,14 @@ fn sent(node: &mut RaftNode) -> Vec<raftpb::Message> {
 }
 
 fn committed(node: &mut RaftNode) -> Vec<u64> {
-    std::iter::from_fn(|| node.poll_committed())
-        .map(|committed| committed.entry.index.0)
-        .collect()
+    std::iter::from_fn(|| node.poll_committed()).map(|committed| committed.entry.index.0).collect()
 }
 
 fn bootstrap() -> Vec<raftpb::Entry> {
     vec![
-        conf_change(
-            1,
-            1,
-            0,
-            LEADER,
-            r#"{"id":1,"peerURLs":["http://a"],"name":"m1"}"#,
-        ),
+        conf_change(1, 1, 0, LEADER, r#"{"id":1,"peerURLs":["http://a"],"name":"m1"}"#),
         data(2, 2),
-        conf_change(
-            2,
-            3,
-            3,
-            US.0,
-            r#"{"id":9,"peerURLs":["http://us"],"isLearner":true}"#,
-        ),
+        conf_change(2, 3, 3, US.0, r#"{"id":9,"peerURLs":["http://us"],"isLearner":true}"#),
     ]
 }
 
@@ -138,10 +104,7 @@ fn joins_from_the_log_and_acks_only_durable_entries() {
     let all = append(LEADER, 2, (0, 0), bootstrap(), 2);
     assert_eq!(step(&mut node, all), [ack(LEADER, 2, 0)]);
     assert_eq!(committed(&mut node), [1, 2]);
-    assert_eq!(
-        step(&mut node, append(LEADER, 2, (3, 2), vec![], 3)),
-        [ack(LEADER, 2, 0)]
-    );
+    assert_eq!(step(&mut node, append(LEADER, 2, (3, 2), vec![], 3)), [ack(LEADER, 2, 0)]);
     assert_eq!(committed(&mut node), [3]);
     node.handle_durable(RaftIndex(2));
     assert_eq!(sent(&mut node), [ack(LEADER, 2, 2)]);
@@ -171,10 +134,7 @@ fn append_starting_below_the_commit_index_adds_later_entries() {
     sent(&mut node);
     let mut entries = bootstrap().split_off(1);
     entries.extend([data(2, 4), data(2, 5)]);
-    assert_eq!(
-        step(&mut node, append(LEADER, 2, (1, 1), entries, 9)),
-        [ack(LEADER, 2, 1)]
-    );
+    assert_eq!(step(&mut node, append(LEADER, 2, (1, 1), entries, 9)), [ack(LEADER, 2, 1)]);
     assert_eq!(committed(&mut node), [4, 5]);
     let next = append(LEADER, 2, (5, 2), vec![data(2, 6)], 9);
     assert_eq!(step(&mut node, next), [ack(LEADER, 2, 1)]);
@@ -225,10 +185,7 @@ fn different_term_below_the_commit_index_is_an_error() {
         assert!(
             matches!(
                 error,
-                LearnerError::NewHistory(NewHistory::OtherTerm {
-                    index: RaftIndex(2),
-                    ..
-                })
+                LearnerError::NewHistory(NewHistory::OtherTerm { index: RaftIndex(2), .. })
             ),
             "{error}"
         );
@@ -263,10 +220,7 @@ fn message_from_an_old_term_is_ignored() {
 fn a_commit_index_beyond_the_entries_commits_only_the_entries() {
     let mut node = node();
     step(&mut node, append(LEADER, 2, (0, 0), bootstrap(), 1000));
-    assert_eq!(
-        (node.committed(), node.leader_commit()),
-        (RaftIndex(3), RaftIndex(1000))
-    );
+    assert_eq!((node.committed(), node.leader_commit()), (RaftIndex(3), RaftIndex(1000)));
     assert_eq!(committed(&mut node), [1, 2, 3]);
 }
 
@@ -281,23 +235,12 @@ fn conf_changes_are_reported_and_promotion_starts_no_campaign() {
     assert_eq!(answers, [ack(LEADER, 2, 0)], "no vote, no campaign");
     let events: Vec<_> = std::iter::from_fn(|| node.poll_event()).collect();
     assert_eq!(events[0], Event::Leader(MemberId(LEADER), Term(2)));
-    assert_eq!(
-        events[3],
-        Event::Members(RaftIndex(4), MemberChange::Promoted(US))
-    );
-    assert_eq!(
-        events[4],
-        Event::Members(RaftIndex(5), MemberChange::Removed(US))
-    );
+    assert_eq!(events[3], Event::Members(RaftIndex(4), MemberChange::Promoted(US)));
+    assert_eq!(events[4], Event::Members(RaftIndex(5), MemberChange::Removed(US)));
     let entries: Vec<_> = std::iter::from_fn(|| node.poll_committed()).collect();
     let members: Vec<_> = entries
         .iter()
-        .map(|committed| {
-            committed
-                .members
-                .as_ref()
-                .map(|m| (m.voters.clone(), m.learners.clone()))
-        })
+        .map(|committed| committed.members.as_ref().map(|m| (m.voters.clone(), m.learners.clone())))
         .collect();
     assert_eq!(
         members,
@@ -335,17 +278,11 @@ fn node_resumes_from_a_checkpoint() {
 #[test]
 fn unknown_entry_type_is_an_error() {
     let mut node = node();
-    let entry = raftpb::Entry {
-        r#type: 2,
-        ..data(2, 1)
-    };
+    let entry = raftpb::Entry { r#type: 2, ..data(2, 1) };
     let error = node.handle_message(append(LEADER, 2, (0, 0), vec![entry], 1));
     assert_eq!(
         error,
-        Err(LearnerError::Convert(ConvertError::EntryType {
-            index: 1,
-            entry_type: 2
-        }))
+        Err(LearnerError::Convert(ConvertError::EntryType { index: 1, entry_type: 2 }))
     );
 }
 
@@ -411,10 +348,7 @@ fn snapshot_beyond_the_log_is_needed_and_leaves_the_node_unchanged() {
 fn node_started_at_a_snapshot_acknowledges_its_message() {
     let mut node = node_at(285, 4);
     let message = snapshot(LEADER, 5, (285, 4), group(&[LEADER, OTHER], &[US.0]));
-    assert_eq!(
-        node.handle_snapshot(message.clone()),
-        Ok(SnapshotOutcome::Covered)
-    );
+    assert_eq!(node.handle_snapshot(message.clone()), Ok(SnapshotOutcome::Covered));
     assert_eq!(sent(&mut node), [ack(LEADER, 5, 285)]);
     assert_eq!(node.leader(), Some(MemberId(LEADER)));
     assert_eq!(node.term(), Term(5));
@@ -500,10 +434,7 @@ fn snapshot_without_the_learner_or_with_invalid_members_fails() {
     let leader = MemberId(LEADER);
     let index = RaftIndex(400);
     let without = offer(group(&[LEADER, OTHER], &[7])).unwrap_err();
-    assert_eq!(
-        without,
-        LearnerError::SnapshotWithoutLearner { leader, index }
-    );
+    assert_eq!(without, LearnerError::SnapshotWithoutLearner { leader, index });
     assert!(without.to_string().contains("PRIMARY member add --learner"));
     for bad in [
         group(&[], &[US.0]),
@@ -512,10 +443,7 @@ fn snapshot_without_the_learner_or_with_invalid_members_fails() {
         group(&[LEADER, 0], &[US.0]),
     ] {
         let error = offer(bad).unwrap_err();
-        assert!(
-            matches!(error, LearnerError::SnapshotMembers { .. }),
-            "{error}"
-        );
+        assert!(matches!(error, LearnerError::SnapshotMembers { .. }), "{error}");
     }
     // A node also refuses to start with such members, on which raft-rs would abort the process.
     let start = LogPosition {
@@ -525,10 +453,7 @@ fn snapshot_without_the_learner_or_with_invalid_members_fails() {
         ..LogPosition::default()
     };
     let error = RaftNode::new(US, start, []).unwrap_err();
-    assert!(
-        matches!(error, LearnerError::LogStartMembers { .. }),
-        "{error}"
-    );
+    assert!(matches!(error, LearnerError::LogStartMembers { .. }), "{error}");
     // A learner that was promoted to a voter is still a member.
     let promoted = offer(group(&[LEADER, US.0], &[]));
     assert_eq!(promoted, Ok(SnapshotOutcome::Needed));
@@ -569,10 +494,7 @@ fn conf_changes_apply_to_members_without_known_urls() {
 
 /// An entry with the same index and term as `data`, but a different payload.
 fn other(term: u64, index: u64) -> raftpb::Entry {
-    raftpb::Entry {
-        data: Bytes::from(format!("o{index}")),
-        ..data(term, index)
-    }
+    raftpb::Entry { data: Bytes::from(format!("o{index}")), ..data(term, index) }
 }
 
 /// A node with entries up to index 6 of term 2, all durable.
@@ -595,10 +517,7 @@ fn different_entry_from_a_restored_leader_is_detected() {
     }));
     let mut node = node_at_6();
     let theirs = (4..=9).map(|index| other(2, index)).collect();
-    assert_eq!(
-        node.handle_message(append(LEADER, 2, (3, 2), theirs, 9)),
-        expected
-    );
+    assert_eq!(node.handle_message(append(LEADER, 2, (3, 2), theirs, 9)), expected);
 
     // Split over two appends: the first is acknowledged only up to its own end.
     let mut node = node_at_6();
@@ -614,13 +533,7 @@ fn new_leader_is_asked_to_resend_the_last_committed_entry() {
         let mut node = node_at_6();
         // The new leader starts at the last committed entry, or beyond it.
         for after in [6, 8] {
-            let next = append(
-                OTHER,
-                3 + after,
-                (after, 2),
-                vec![data(3, after + 1)],
-                after,
-            );
+            let next = append(OTHER, 3 + after, (after, 2), vec![data(3, after + 1)], after);
             let asked = reject(OTHER, 3 + after, after, (5, 0));
             assert_eq!(step(&mut node, next), [asked]);
         }

@@ -164,12 +164,7 @@ async fn the_service_keeps_archiving_after_its_learner_is_removed() -> Result<()
         .lines()
         .find_map(|line| line.strip_prefix("RestartPreventExitStatus="))
         .context("the unit lists no codes")?;
-    ensure!(
-        code != 0
-            && !final_codes
-                .split(' ')
-                .any(|listed| listed.parse() == Ok(code))
-    );
+    ensure!(code != 0 && !final_codes.split(' ').any(|listed| listed.parse() == Ok(code)));
     let _syncer = host.start(None)?;
     host.put("b").await?;
     host.archive.wait_for(&host.primary).await.map(drop)

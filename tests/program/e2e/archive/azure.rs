@@ -58,14 +58,8 @@ fn token() -> String {
         "aud": "https://storage.azure.com", "iss": format!("https://sts.windows.net/{TENANT}/"),
         "iat": now - 60, "nbf": now - 60, "exp": now + 3600,
     });
-    let parts = [
-        json!({"alg": "RS256", "typ": "JWT"}),
-        claims,
-        json!("unsigned"),
-    ];
-    parts
-        .map(|part| BASE64_URL_SAFE_NO_PAD.encode(part.to_string()))
-        .join(".")
+    let parts = [json!({"alg": "RS256", "typ": "JWT"}), claims, json!("unsigned")];
+    parts.map(|part| BASE64_URL_SAFE_NO_PAD.encode(part.to_string())).join(".")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -90,10 +84,7 @@ async fn a_running_instance_changes_between_all_kinds_of_credentials() -> Result
     let sas_token = azurite.sas_token()?;
     for credentials in [
         format!("AZURE_STORAGE_SAS_TOKEN={sas_token}"),
-        format!(
-            "{application}\nAZURE_FEDERATED_TOKEN_FILE={}",
-            assertion.display()
-        ),
+        format!("{application}\nAZURE_FEDERATED_TOKEN_FILE={}", assertion.display()),
         format!("{application}\nAZURE_CLIENT_SECRET=secret-of-the-client"),
     ] {
         azurite.set_credentials(&credentials)?;
@@ -105,18 +96,10 @@ async fn a_running_instance_changes_between_all_kinds_of_credentials() -> Result
     let expired = sas_token.replace("se=2099", "se=2020");
     azurite.set_credentials(&format!("AZURE_STORAGE_SAS_TOKEN={expired}"))?;
     let refusal = String::from_utf8(archive.run(&["archive"]).await?.stderr)?;
-    assert_contains_all(
-        &refusal,
-        &["renew the credentials", "expired at 2020-01-01"],
-    )?;
+    assert_contains_all(&refusal, &["renew the credentials", "expired at 2020-01-01"])?;
     let log = syncer.log()?;
     let signature = sas_token.split_once("sig=").context("no signature")?.1;
-    for secret in [
-        AZURE_KEY,
-        signature,
-        "token-of-the-pod",
-        "secret-of-the-client",
-    ] {
+    for secret in [AZURE_KEY, signature, "token-of-the-pod", "secret-of-the-client"] {
         ensure!(!log.contains(secret), "{log}");
     }
     Ok(())
@@ -130,13 +113,8 @@ async fn objects_expire_and_an_archived_base_is_cold() -> Result<()> {
     let endpoints = format!("--primary-endpoints={}", primary.endpoints());
     let own_url = format!("--advertise-peer-url=http://127.0.0.1:{}", free_port()?);
     let attach = ["attach", "--dry-run", "--json", "--data-dir=data"];
-    let checks = archive
-        .text(&[&attach[..], &[&endpoints, &own_url]].concat())
-        .await?;
-    ensure!(
-        checks.contains("is writable") && !checks.contains("never expire"),
-        "{checks}"
-    );
+    let checks = archive.text(&[&attach[..], &[&endpoints, &own_url]].concat()).await?;
+    ensure!(checks.contains("is writable") && !checks.contains("never expire"), "{checks}");
 
     let options = ["--archive-retention=10s", "--archive-keep=monthly=1"];
     let mut syncer = archive.attach(&primary, None, &options).await?;
@@ -153,14 +131,9 @@ async fn objects_expire_and_an_archived_base_is_cold() -> Result<()> {
     syncer.kill()?;
 
     let mut words = stored.split(['=', ' ', '"']);
-    let name = words
-        .find(|word| word.ends_with(".age"))
-        .context("no name")?;
+    let name = words.find(|word| word.ends_with(".age")).context("no name")?;
     let name = format!("{STREAM}/v4/{name}");
-    let until = format!(
-        "--until-time={}",
-        point["time"].as_str().context("no time")?
-    );
+    let until = format!("--until-time={}", point["time"].as_str().context("no time")?);
     let restore = ["restore", "restored.db", &until];
     azurite.set_tier(&name, "Archive").await?;
     assert_fails(&archive.run(&restore).await?, 1, "archive-object-cold")?;

@@ -43,25 +43,17 @@ fn files_below(directory: &Path) -> Result<Vec<PathBuf>> {
 }
 
 fn contains(bytes: &[u8], text: &str) -> bool {
-    bytes
-        .windows(text.len())
-        .any(|window| window == text.as_bytes())
+    bytes.windows(text.len()).any(|window| window == text.as_bytes())
 }
 
 /// The secret and the public key of both key files.
 fn key_material() -> impl Iterator<Item = &'static str> {
-    let words = [OLD_KEY, NEW_KEY]
-        .into_iter()
-        .flat_map(str::split_whitespace);
+    let words = [OLD_KEY, NEW_KEY].into_iter().flat_map(str::split_whitespace);
     words.filter(|word| word.starts_with("age1") || word.starts_with("AGE-"))
 }
 
 fn key_id(key: &str) -> Result<String> {
-    let hash = tool(
-        "sha256sum",
-        &[],
-        &tool("age-keygen", &["-y"], key.as_bytes())?,
-    )?;
+    let hash = tool("sha256sum", &[], &tool("age-keygen", &["-y"], key.as_bytes())?)?;
     Ok(String::from_utf8(hash[..8].to_vec())?)
 }
 
@@ -80,9 +72,7 @@ async fn try_attach(archive: &Archive, primary: &Cluster, key_file: &str) -> Res
     let key_file = format!("--archive-key-file={key_file}");
     let own_url = format!("--advertise-peer-url=http://127.0.0.1:{}", free_port()?);
     let args = ["attach", "--dry-run", "--json", "--data-dir=data"];
-    let output = archive
-        .run(&[&args[..], &[&endpoints, &key_file, &own_url]].concat())
-        .await?;
+    let output = archive.run(&[&args[..], &[&endpoints, &key_file, &own_url]].concat()).await?;
     ensure!(!output.status.success(), "{output:?}");
     Ok(String::from_utf8(output.stdout)?)
 }
@@ -103,9 +93,7 @@ async fn a_life_cycle_with_a_rotation_leaves_nothing_readable_and_everything_res
     paris.put("name-in-a-base", "value-in-a-base", None).await?;
     sites.protect_paris().await?;
     archive.wait_for(&sites[Paris]).await?;
-    paris
-        .put("name-in-the-log", "value-in-the-log", None)
-        .await?;
+    paris.put("name-in-the-log", "value-in-the-log", None).await?;
     paris.user_add("user-in-the-log", "password", None).await?;
     archive.wait_for(&sites[Paris]).await?;
     let before = read_keys(&paris).await?;
@@ -113,15 +101,11 @@ async fn a_life_cycle_with_a_rotation_leaves_nothing_readable_and_everything_res
     archive.set_keys(&[NEW_KEY, OLD_KEY])?;
     let ids = [key_id(NEW_KEY)?, key_id(OLD_KEY)?];
     let has_rotated = |status: &Value| status["archive"]["keys"] == serde_json::json!(ids);
-    sites
-        .wait_status("the keys are reloaded", has_rotated)
-        .await?;
+    sites.wait_status("the keys are reloaded", has_rotated).await?;
     sites.report("switch --to berlin").await?;
     archive.wait_for(&sites[Berlin]).await?;
     let mut berlin = sites[Berlin].client().await?;
-    berlin
-        .put("name-in-a-watch", "value-in-a-watch", None)
-        .await?;
+    berlin.put("name-in-a-watch", "value-in-a-watch", None).await?;
     let after = read_keys(&berlin).await?;
     berlin.delete("name-in-the-log", None).await?;
     archive.wait_for(&sites[Berlin]).await?;
@@ -154,10 +138,7 @@ async fn a_life_cycle_with_a_rotation_leaves_nothing_readable_and_everything_res
         let stored = fs::read(&file)?;
         let visible = [file.as_os_str().as_encoded_bytes(), &stored].concat();
         ensure!(
-            !secrets
-                .into_iter()
-                .chain(key_material())
-                .any(|text| contains(&visible, text)),
+            !secrets.into_iter().chain(key_material()).any(|text| contains(&visible, text)),
             "{file:?}"
         );
         if !stored.is_empty() {
@@ -188,10 +169,7 @@ async fn a_wrong_or_forgotten_key_changes_nothing_and_leaves_no_gap() -> Result<
     fs::write(&wrong, NEW_KEY)?;
 
     let lacks_key = format!("does not contain key {}", key_id(OLD_KEY)?);
-    for (key_file, finding) in [
-        ("none", "--archive-key-file is not set"),
-        (&wrong, &lacks_key),
-    ] {
+    for (key_file, finding) in [("none", "--archive-key-file is not set"), (&wrong, &lacks_key)] {
         let option = format!("--archive-key-file={key_file}");
         for words in ["archive", "archive --verify", "restore none.db", "history"] {
             let args = Vec::from_iter(words.split(' ').chain([&*option]));
@@ -204,31 +182,19 @@ async fn a_wrong_or_forgotten_key_changes_nothing_and_leaves_no_gap() -> Result<
         ensure!(status["archive"]["restorable_until"].is_null(), "{status}");
         let index = primary.status(0).await?.raft_index();
         let has_entry = |status: &Value| status["raft"]["committed"].as_u64() >= Some(index);
-        syncer
-            .wait_status("the entry has arrived", PATIENCE, has_entry)
-            .await?;
+        syncer.wait_status("the entry has arrived", PATIENCE, has_entry).await?;
         // A stop tries to upload the spool.
         syncer.terminate()?;
         syncer.wait_exit(PATIENCE).await?;
-        ensure!(
-            files_below(&archive.path("store"))? == stored,
-            "{key_file:?}"
-        );
+        ensure!(files_below(&archive.path("store"))? == stored, "{key_file:?}");
     }
 
-    restart(
-        &mut syncer,
-        &primary,
-        &[&format!("--archive-key-file={wrong}")],
-    )?;
+    restart(&mut syncer, &primary, &[&format!("--archive-key-file={wrong}")])?;
     wait_problem(&mut syncer, &lacks_key).await?;
     fs::write(&wrong, OLD_KEY)?;
     flush_archive(&mut syncer, &primary).await?;
     let listing = archive.json(&["archive", "--verify"]).await?;
-    ensure!(
-        listing["gaps"][0].is_null() && listing["ranges"][0]["bases"] == 1,
-        "{listing}"
-    );
+    ensure!(listing["gaps"][0].is_null() && listing["ranges"][0]["bases"] == 1, "{listing}");
     ensure!(archive.listed_revisions().await?.len() == 2);
     Ok(())
 }
@@ -243,14 +209,8 @@ async fn a_key_for_a_plain_archive_needs_a_new_url() -> Result<()> {
     let archive = archive.encrypted()?;
     let checks = try_attach(&archive, &primary, &archive.key_file).await?;
     assert_contains_all(&checks, &["new URL"])?;
-    assert_fails(
-        &archive.run(&["restore", "none.db"]).await?,
-        1,
-        "archive-not-encrypted",
-    )?;
-    archive
-        .text(&["restore", "plain.db", "--archive-key-file=none"])
-        .await?;
+    assert_fails(&archive.run(&["restore", "none.db"]).await?, 1, "archive-not-encrypted")?;
+    archive.text(&["restore", "plain.db", "--archive-key-file=none"]).await?;
 
     let [_, key_file] = archive.options();
     restart(&mut syncer, &primary, &[&key_file])?;
@@ -291,32 +251,18 @@ async fn fail_over(keys: Option<&str>, is_set: bool) -> Result<()> {
     }
     let [url, key_file] = archive.options();
     let options = Vec::from_iter([&*url].into_iter().chain(is_set.then_some(&*key_file)));
-    let preview = command(
-        "promote",
-        &standby,
-        &[&options[..], &["--dry-run"]].concat(),
-    )
-    .await?;
+    let preview = command("promote", &standby, &[&options[..], &["--dry-run"]].concat()).await?;
     let preview = String::from_utf8([preview.stdout, preview.stderr].concat())?;
     let report = report("promote", &standby, &[&options[..], &["--yes"]].concat()).await?;
     let (_, found) = read_keys(&standby.client().await?).await?;
     if is_set && keys == Some(OLD_KEY) {
-        ensure!(
-            values(found) == values(all) && !preview.contains("LACKS"),
-            "{preview}"
-        );
+        ensure!(values(found) == values(all) && !preview.contains("LACKS"), "{preview}");
         return Ok(());
     }
-    ensure!(
-        values(found) == values(early) && report["missing_at_least"] == 3,
-        "{report}"
-    );
+    ensure!(values(found) == values(early) && report["missing_at_least"] == 3, "{report}");
     let findings = ["THE STANDBY LACKS 3 ", "--archive-key-file"];
     assert_contains_all(&preview, &findings)?;
-    assert_contains_all(
-        step(&report, "archived-writes-missing").context(preview)?,
-        &findings,
-    )
+    assert_contains_all(step(&report, "archived-writes-missing").context(preview)?, &findings)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

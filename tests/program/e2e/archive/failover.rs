@@ -22,18 +22,14 @@ pub(super) struct Scene {
 }
 
 pub(super) fn values(keys: Keys) -> Vec<(Vec<u8>, Vec<u8>, i64)> {
-    let own = keys
-        .into_iter()
-        .filter(|(key, _)| !key.starts_with(META_PREFIX));
-    own.map(|(key, stored)| (key, stored.value, stored.lease))
-        .collect()
+    let own = keys.into_iter().filter(|(key, _)| !key.starts_with(META_PREFIX));
+    own.map(|(key, stored)| (key, stored.value, stored.lease)).collect()
 }
 
 pub(super) fn step<'a>(report: &'a Value, id: &str) -> Result<&'a str> {
     let mut steps = report["steps"].as_array().into_iter().flatten();
     let step = steps.find(|step| step["id"] == id);
-    step.and_then(|step| step["what"].as_str())
-        .with_context(|| format!("no {id} in {report}"))
+    step.and_then(|step| step["what"].as_str()).with_context(|| format!("no {id} in {report}"))
 }
 
 /// Runs a failover that must stop before the fence, and returns its stderr.
@@ -50,20 +46,13 @@ pub(super) async fn stopped_failover(standby: &Cluster, archive: &Archive) -> Re
 
 pub(super) async fn accept_loss(standby: &Cluster, archive: &Archive) -> Result<Value> {
     let [url, key_file] = archive.options();
-    report(
-        "promote",
-        standby,
-        &["--yes", "--accept-loss", &url, &key_file],
-    )
-    .await
+    report("promote", standby, &["--yes", "--accept-loss", &url, &key_file]).await
 }
 
 /// The line about the archived writes that the standby lacks.
 pub(super) fn missing_writes(stderr: &str) -> Result<&str> {
     let mut lines = stderr.lines();
-    lines
-        .find(|line| line.contains("that the archive has"))
-        .context(stderr.to_owned())
+    lines.find(|line| line.contains("that the archive has")).context(stderr.to_owned())
 }
 
 impl Scene {
@@ -88,20 +77,13 @@ impl Scene {
         wait_in_sync(&mut syncer, &primary).await?;
         standby.kill(0)?;
         for number in 0..writes {
-            client
-                .put(format!("late/{}", number % 50), number.to_string(), None)
-                .await?;
+            client.put(format!("late/{}", number % 50), number.to_string(), None).await?;
         }
         let lease = PutOptions::new().with_lease(client.lease_grant(600, None).await?.id());
         client.put("leased", "", Some(lease)).await?;
         client.delete("early", None).await?;
         archive.wait_for(&primary).await?;
-        Ok(Self {
-            archive,
-            primary,
-            standby,
-            syncer,
-        })
+        Ok(Self { archive, primary, standby, syncer })
     }
 
     /// Another timeline continues the first, with more history than the standby's quota holds.
@@ -144,12 +126,7 @@ impl Scene {
         self.primary.kill(0)?;
         self.standby.restart(0).await?;
         let [url, key_file] = self.archive.options();
-        report(
-            "promote",
-            &self.standby,
-            &[&["--yes", &url, &key_file], args].concat(),
-        )
-        .await
+        report("promote", &self.standby, &[&["--yes", &url, &key_file], args].concat()).await
     }
 }
 
@@ -186,10 +163,7 @@ async fn the_standby_of_a_watch_source_is_recovered() -> Result<()> {
 async fn the_log_is_recovered_across_a_change_of_members() -> Result<()> {
     let mut scene = Box::pin(Scene::after_outage(Source::Raft, 1)).await?;
     let members = scene.primary.member_list().await?;
-    let voter = members
-        .iter()
-        .find(|member| !member.is_learner())
-        .context("no voter")?;
+    let voter = members.iter().find(|member| !member.is_learner()).context("no voter")?;
     let urls = [voter.peer_urls(), &["http://127.0.0.1:1".to_owned()]].concat();
     let mut client = scene.primary.client().await?;
     client.member_update(voter.id(), urls).await?;
@@ -218,12 +192,7 @@ async fn promote_at_first_base(replicated: &str, archived: &str) -> Result<Value
     let syncer = archive.watch(&primary, None).await?;
     primary.client().await?.put("late", "", None).await?;
     archive.wait_for(&primary).await?;
-    let mut scene = Scene {
-        archive,
-        primary,
-        standby,
-        syncer,
-    };
+    let mut scene = Scene { archive, primary, standby, syncer };
     scene.standby.kill(0)?;
     scene.promote(&[]).await
 }
@@ -250,9 +219,7 @@ async fn writes_that_are_not_recovered_are_counted_and_restorable() -> Result<()
     ensure!(report["missing_at_least"].as_u64() >= Some(22), "{report}");
     assert_contains_all(warning, &["restore", "--stream", "--timeline"])?;
     let terminal = Terminal::new(scene.standby.binaries()?)?;
-    let printed = terminal
-        .run(warning.split('`').nth(1).context("no command")?, "")
-        .await?;
+    let printed = terminal.run(warning.split('`').nth(1).context("no command")?, "").await?;
     ensure!(printed.contains("21 keys, 1 lease"), "{printed}");
 
     // The promoted cluster never had the archive's last state, so it must not stand in for it.
@@ -394,18 +361,11 @@ async fn lose_store_and_standby(
     s3.process.kill()?;
     let mut client = primary.client().await?;
     for number in 0..700 {
-        client
-            .put(format!("late/{}", number % 50), number.to_string(), None)
-            .await?;
+        client.put(format!("late/{}", number % 50), number.to_string(), None).await?;
     }
     syncer.wait_logged("base-kept").await?;
     let (_, expected) = read_keys(&client).await?;
-    let mut scene = Scene {
-        archive,
-        primary,
-        standby,
-        syncer,
-    };
+    let mut scene = Scene { archive, primary, standby, syncer };
     scene.primary.kill(0)?;
     restart_store(&mut scene, &mut s3).await?;
     eventually("the kept base is stored", PATIENCE, async || {
@@ -444,10 +404,7 @@ async fn fail_over_after_an_oversized_put(raises_limit: bool) -> Result<()> {
     primary.kill(0)?;
     let stderr = stopped_failover(&standby, &archive).await?;
     let warning = missing_writes(&stderr)?;
-    ensure!(
-        warning.contains("too large") && !warning.contains("gap"),
-        "{warning}"
-    );
+    ensure!(warning.contains("too large") && !warning.contains("gap"), "{warning}");
     if !raises_limit {
         let report = accept_loss(&standby, &archive).await?;
         return step(&report, "archived-writes-missing").map(drop);

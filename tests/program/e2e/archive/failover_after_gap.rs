@@ -21,9 +21,7 @@ impl Scene {
         let mut client = scene.primary.client().await?;
         let lease = PutOptions::new().with_lease(client.lease_grant(600, None).await?.id());
         client.put("lock", "", Some(lease)).await?;
-        client
-            .delete("late/1", Some(DeleteOptions::new().with_prefix()))
-            .await?;
+        client.delete("late/1", Some(DeleteOptions::new().with_prefix())).await?;
         client.put("late/2", "changed", None).await?;
         client.user_add("added", "password", None).await?;
         client.compact(read_keys(&client).await?.0, None).await?;
@@ -44,15 +42,9 @@ impl Scene {
         let (revision, expected) = read_keys(&self.primary.client().await?).await?;
         let report = self.promote(&[]).await?;
         ensure!(report["revision"] == revision, "{report}");
-        ensure!(
-            step(&report, "archived-writes-missing").is_err(),
-            "{report}"
-        );
+        ensure!(step(&report, "archived-writes-missing").is_err(), "{report}");
         let mut client = self.standby.client().await?;
-        ensure!(
-            values(read_keys(&client).await?.1) == values(expected),
-            "{report}"
-        );
+        ensure!(values(read_keys(&client).await?.1) == values(expected), "{report}");
         ensure!(client.user_list().await?.users() == ["added"], "{report}");
         Ok(())
     }
@@ -71,9 +63,7 @@ impl Scene {
     async fn put_large_keys(&self, count: u8) -> Result<()> {
         let mut client = self.primary.client().await?;
         for number in 0..count {
-            client
-                .put(format!("large/{number}"), vec![number; 100_000], None)
-                .await?;
+            client.put(format!("large/{number}"), vec![number; 100_000], None).await?;
         }
         client.compact(read_keys(&client).await?.0, None).await?;
         Ok(())
@@ -131,23 +121,14 @@ async fn an_interrupted_installation_is_completed() -> Result<()> {
     scene.standby.restart(0).await?;
     let link = Link::to(&scene.standby.endpoints()).await?;
     link.pause_after(1_700_000);
-    let args = [
-        "promote",
-        "--yes",
-        "--force",
-        "--standby-endpoints",
-        &link.url,
-    ];
+    let args = ["promote", "--yes", "--force", "--standby-endpoints", &link.url];
     tokio::select! {
         output = Box::pin(scene.archive.run(&args)) => anyhow::bail!("not held: {output:?}"),
         paused = link.wait_paused() => paused?,
     }
     drop(link);
     let refusal = report("promote", &scene.standby, &["--dry-run"]).await;
-    ensure!(
-        format!("{refusal:?}").contains("half installed"),
-        "{refusal:?}"
-    );
+    ensure!(format!("{refusal:?}").contains("half installed"), "{refusal:?}");
     scene.standby.kill(0)?;
     Box::pin(scene.assert_recovers_everything()).await
 }
@@ -165,19 +146,13 @@ async fn a_store_that_hangs_after_its_first_response_is_waited_for_once() -> Res
     let mut syncer = archive.attach(&primary, Some(&standby), &[]).await?;
     syncer.kill()?;
     primary.kill(0)?;
-    let quirks = Quirks {
-        hangs_at: Some("log"),
-        ..Quirks::default()
-    };
+    let quirks = Quirks { hangs_at: Some("log"), ..Quirks::default() };
     let front = S3Front::start(&s3, quirks).await?;
     let started = Instant::now();
     let hanging = Archive::at(s3.url_via(&front.endpoint()))?;
     let report = promote_with(&standby, &hanging).await?;
     ensure!(started.elapsed() < bound(Duration::from_secs(15)));
-    ensure!(
-        step(&report, "archive-not-checked")?.contains("within 10s"),
-        "{report}"
-    );
+    ensure!(step(&report, "archive-not-checked")?.contains("within 10s"), "{report}");
     Ok(())
 }
 
@@ -185,9 +160,7 @@ async fn a_store_that_hangs_after_its_first_response_is_waited_for_once() -> Res
 async fn a_promoted_prefix_does_not_stand_in_for_the_whole_primary() -> Result<()> {
     let (mut primary, standby) = clusters(Version::V3_6, Version::V3_6).await?;
     let archive = Archive::in_directory()?;
-    let mut syncer = archive
-        .attach(&primary, Some(&standby), &["--include-prefix=app/"])
-        .await?;
+    let mut syncer = archive.attach(&primary, Some(&standby), &["--include-prefix=app/"]).await?;
     for key in ["other", "app/key"] {
         primary.client().await?.put(key, "", None).await?;
     }
@@ -196,13 +169,9 @@ async fn a_promoted_prefix_does_not_stand_in_for_the_whole_primary() -> Result<(
     syncer.kill()?;
     primary.kill(0)?;
     promote_with(&standby, &archive).await?;
-    let mut syncer = archive
-        .instance_of(Source::Watch, &standby, None)?
-        .spawn()?;
+    let mut syncer = archive.instance_of(Source::Watch, &standby, None)?.spawn()?;
     let warns = |status: &Value| status["archive"]["warning"].is_string();
-    syncer
-        .wait_status("a second history", PATIENCE, warns)
-        .await?;
+    syncer.wait_status("a second history", PATIENCE, warns).await?;
     let output = archive.run(&["restore", "plain.db"]).await?;
     ensure!(String::from_utf8(output.stderr)?.contains("timeline-ambiguous"));
     Ok(())
@@ -226,28 +195,12 @@ async fn the_standby_of_a_watch_notices_a_restore_that_keeps_the_cluster_id() ->
 
 /// Restores the primary to a revision before the deletion of the key `early`.
 async fn restore_and_fail_over(mut scene: Scene) -> Result<()> {
-    scene
-        .archive
-        .restore_into(&mut scene.primary, &["--until-revision=3"])
-        .await?;
+    scene.archive.restore_into(&mut scene.primary, &["--until-revision=3"]).await?;
     Box::pin(scene.watch_again()).await?;
     let preview = scene.promote(&["--dry-run"]).await?;
-    ensure!(
-        preview["caveats"].to_string().contains("was restored"),
-        "{preview}"
-    );
+    ensure!(preview["caveats"].to_string().contains("was restored"), "{preview}");
     let report = promote_with(&scene.standby, &scene.archive).await?;
-    ensure!(
-        scene
-            .standby
-            .client()
-            .await?
-            .get("early", None)
-            .await?
-            .count()
-            == 1,
-        "{report}"
-    );
+    ensure!(scene.standby.client().await?.get("early", None).await?.count() == 1, "{report}");
     let printed = run_hint(&scene.standby, step(&report, "primary-was-restored")?).await?;
     ensure!(printed.contains("3 keys"), "{printed}");
     Ok(())
@@ -268,10 +221,7 @@ async fn the_hint_for_an_unavailable_archive_works_once_it_returns() -> Result<(
         let [mounted, away] = ["store", "away"].map(|name| scene.archive.path(name));
         std::fs::rename(&mounted, &away)?;
         let preview = scene.promote(&["--dry-run"]).await?;
-        ensure!(
-            preview["caveats"].to_string().contains("may be lost"),
-            "{preview}"
-        );
+        ensure!(preview["caveats"].to_string().contains("may be lost"), "{preview}");
         let report = promote_with(&scene.standby, &scene.archive).await?;
         std::fs::rename(away, mounted)?;
         let hint = step(&report, "archive-not-checked")?;
@@ -312,18 +262,11 @@ async fn seeded_scene(replicated_keys: &[&str], writes: usize) -> Result<Scene> 
     wait_in_sync(&mut syncer, &primary).await?;
     standby.kill(0)?;
     for number in 0..writes {
-        client
-            .put(format!("key/{number}"), vec![1; 1_000], None)
-            .await?;
+        client.put(format!("key/{number}"), vec![1; 1_000], None).await?;
     }
     archive.wait_for(&primary).await?;
     syncer.kill()?;
-    Ok(Scene {
-        archive,
-        primary,
-        standby,
-        syncer,
-    })
+    Ok(Scene { archive, primary, standby, syncer })
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -341,24 +284,12 @@ async fn the_first_recovered_write_keeps_its_revision() -> Result<()> {
 async fn the_log_is_not_applied_again_after_a_part_of_a_snapshots_history() -> Result<()> {
     let mut scene = Box::pin(aligned_scene(600)).await?;
     let (_, expected) = read_keys(&scene.primary.client().await?).await?;
-    scene
-        .primary
-        .save(0, &scene.archive.path("primary.db"))
-        .await?;
+    scene.primary.save(0, &scene.archive.path("primary.db")).await?;
     scene.standby.restart(0).await?;
     let link = Link::to(&scene.standby.endpoints()).await?;
     link.pause_after(100_000);
-    let id = format!(
-        "--primary-cluster-id={:x}",
-        scene.primary.cluster_id().await?
-    );
-    let args = [
-        "replay",
-        "--snapshot=primary.db",
-        &id,
-        "--standby-endpoints",
-        &link.url,
-    ];
+    let id = format!("--primary-cluster-id={:x}", scene.primary.cluster_id().await?);
+    let args = ["replay", "--snapshot=primary.db", &id, "--standby-endpoints", &link.url];
     tokio::select! {
         output = Box::pin(scene.archive.run(&args)) => anyhow::bail!("not held: {output:?}"),
         paused = link.wait_paused() => paused?,

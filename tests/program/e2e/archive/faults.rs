@@ -24,9 +24,8 @@ async fn check_listing(archive: &Archive, primary: &Client) -> Result<usize> {
         let from = time(&range["from"])?;
         let until = time(&range["until"])?;
         for at in [from, Timestamp(fastrand::u64(from.0..=until.0)), until] {
-            let found = archive
-                .restore_into(&mut restored, &[&format!("--until-time={at}")])
-                .await?;
+            let found =
+                archive.restore_into(&mut restored, &[&format!("--until-time={at}")]).await?;
             assert_identical(&read_keys_at(primary, found.0).await?, &found)?;
             last = found.0;
         }
@@ -39,20 +38,13 @@ async fn check_listing(archive: &Archive, primary: &Client) -> Result<usize> {
         let refused = archive.run(&["restore", "none.db", &inside]).await?;
         assert_fails(&refused, 1, "not-restorable")?;
         let text = String::from_utf8(refused.stderr)?;
-        ensure!(
-            ends.iter().all(|end| text.contains(&end.to_string())),
-            "{text}"
-        );
+        ensure!(ends.iter().all(|end| text.contains(&end.to_string())), "{text}");
     }
     Ok(gaps.len())
 }
 
 async fn work(primary: &Cluster, seed: u64) -> Result<()> {
-    Workload::new(seed)
-        .operations(150)
-        .run(primary)
-        .await
-        .map(drop)
+    Workload::new(seed).operations(150).run(primary).await.map(drop)
 }
 
 async fn bucket(provider: Provider) -> Result<(Bucket, Archive)> {
@@ -98,9 +90,7 @@ async fn kills_a_new_leader_and_a_slow_store_leave_no_gap(provider: Provider) ->
         let index = primary.status(0).await?.raft_index() + 30;
         let killing = async {
             let is_midway = |it: &Value| it["raft"]["received"].as_u64() > Some(index);
-            syncer
-                .wait_status("entries arrive", PATIENCE, is_midway)
-                .await?;
+            syncer.wait_status("entries arrive", PATIENCE, is_midway).await?;
             syncer.respawn()
         };
         tokio::try_join!(work(&primary, seed), killing)?;
@@ -126,9 +116,7 @@ async fn a_full_spool_leaves_one_gap_and_the_standby_in_sync(provider: Provider)
     work(&primary, 1).await?;
     let mut client = primary.client().await?;
     // Incompressible, and enough for a base of two parts.
-    let value: Vec<u8> = std::iter::repeat_with(|| fastrand::u8(..))
-        .take(300_000)
-        .collect();
+    let value: Vec<u8> = std::iter::repeat_with(|| fastrand::u8(..)).take(300_000).collect();
     for _ in 0..30 {
         client.put("large", value.clone(), None).await?;
         wait_in_sync(&mut syncer, &primary).await?;
@@ -144,14 +132,9 @@ async fn a_full_spool_leaves_one_gap_and_the_standby_in_sync(provider: Provider)
     ensure!(bytes? < (1 << 20) + 310_000);
 
     syncer.respawn()?;
-    let shows_spool = |status: &Value| {
-        status["archive"]["summary"]
-            .to_string()
-            .contains("not uploaded")
-    };
-    syncer
-        .wait_status("the spool is shown", PATIENCE, shows_spool)
-        .await?;
+    let shows_spool =
+        |status: &Value| status["archive"]["summary"].to_string().contains("not uploaded");
+    syncer.wait_status("the spool is shown", PATIENCE, shows_spool).await?;
 
     store.restart().await?;
     flush_archive(&mut syncer, &primary).await?;
@@ -183,15 +166,11 @@ async fn takeovers_leave_no_gap_once_the_killed_instance_is_back(provider: Provi
     work(&primary, 4).await?;
     flush_archive(&mut one, &primary).await?;
     two.respawn()?;
-    eventually(
-        "the passive instance uploads its spool",
-        PATIENCE,
-        async || {
-            let listing = archive.json(&["archive"]).await?;
-            ensure!(listing["gaps"][0].is_null(), "{listing}");
-            Ok(())
-        },
-    )
+    eventually("the passive instance uploads its spool", PATIENCE, async || {
+        let listing = archive.json(&["archive"]).await?;
+        ensure!(listing["gaps"][0].is_null(), "{listing}");
+        Ok(())
+    })
     .await?;
     ensure!(check_listing(&archive, &primary.client().await?).await? == 0);
     Ok(())
@@ -199,9 +178,7 @@ async fn takeovers_leave_no_gap_once_the_killed_instance_is_back(provider: Provi
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_compacted_log_and_a_lost_data_directory_each_leave_a_listed_gap() -> Result<()> {
-    let primary = Cluster::builder(Version::V3_6)
-        .snapshot_count(20)
-        .catch_up_entries(20);
+    let primary = Cluster::builder(Version::V3_6).snapshot_count(20).catch_up_entries(20);
     let primary = primary.start().await?;
     let archive = Archive::in_directory()?;
     let mut syncer = archive.attach(&primary, None, &[]).await?;
@@ -224,9 +201,7 @@ async fn rolled_back_primary(provider: Provider, has_standby: bool) -> Result<()
     let (_store, archive) = bucket(provider).await?;
     let (mut primary, mut other) = clusters(Version::V3_6, Version::V3_6).await?;
     let standby = has_standby.then_some(&other);
-    let mut syncer = archive
-        .attach(&primary, standby, &["--on-new-history=copy"])
-        .await?;
+    let mut syncer = archive.attach(&primary, standby, &["--on-new-history=copy"]).await?;
     primary.stop(0).await?;
     primary.copy_files(0, &archive.path("files"))?;
     primary.restart(0).await?;
@@ -249,31 +224,13 @@ async fn rolled_back_primary(provider: Provider, has_standby: bool) -> Result<()
     syncer.kill()?;
 
     let listing = archive.json(&["archive", "--verify"]).await?;
-    let old = listing["ranges"][0]["timeline"]
-        .as_str()
-        .context("no timeline")?;
-    assert_identical(
-        &lost,
-        &archive
-            .restore_into(&mut other, &["--timeline", old])
-            .await?,
-    )?;
+    let old = listing["ranges"][0]["timeline"].as_str().context("no timeline")?;
+    assert_identical(&lost, &archive.restore_into(&mut other, &["--timeline", old]).await?)?;
     let current = read_keys(&primary.client().await?).await?;
     let new = listing["latest"][1].as_str().context("no second history")?;
-    assert_identical(
-        &current,
-        &archive
-            .restore_into(&mut other, &["--timeline", new])
-            .await?,
-    )?;
-    assert_fails(
-        &archive.run(&["restore", "none.db"]).await?,
-        1,
-        "timeline-ambiguous",
-    )?;
-    let refused = archive
-        .run(&["restore", "none.db", "--until-revision=10"])
-        .await?;
+    assert_identical(&current, &archive.restore_into(&mut other, &["--timeline", new]).await?)?;
+    assert_fails(&archive.run(&["restore", "none.db"]).await?, 1, "timeline-ambiguous")?;
+    let refused = archive.run(&["restore", "none.db", "--until-revision=10"]).await?;
     assert_fails(&refused, 1, "timeline-ambiguous")
 }
 
@@ -307,9 +264,7 @@ async fn a_restore_waits_for_a_routine_upload_and_warns_of_one_that_fails() -> R
     store.stop().await?;
     work(&primary, 2).await?;
     let has_spool = |status: &Value| status["archive"]["spool_bytes"].as_u64() > Some(1000);
-    syncer
-        .wait_status("the writes are pending", PATIENCE, has_spool)
-        .await?;
+    syncer.wait_status("the writes are pending", PATIENCE, has_spool).await?;
     syncer.kill()?;
     store.restart().await?;
     ensure!(warns().await?);
@@ -354,9 +309,7 @@ async fn the_logged_command_grants_the_role_that_a_base_needs() -> Result<()> {
     let mut syncer = archive.attach(&primary, None, &[]).await?;
     syncer.kill()?;
     std::fs::remove_dir_all(archive.path("store"))?;
-    primary
-        .etcdctl(&["user", "revoke-role", SYNCER, "root"])
-        .await?;
+    primary.etcdctl(&["user", "revoke-role", SYNCER, "root"]).await?;
     syncer.respawn()?;
     let logged = syncer.wait_logged("root-role-missing").await?;
     let grant = logged.split('`').nth(1).context("no command")?;

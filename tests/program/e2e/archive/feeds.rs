@@ -43,9 +43,7 @@ async fn watch_alone(version: Version) -> Result<()> {
         archive.wait_for(&primary).await?;
     }
     let lease = client.lease_grant(600, None).await?.id();
-    client
-        .put("leased", "", Some(PutOptions::new().with_lease(lease)))
-        .await?;
+    client.put("leased", "", Some(PutOptions::new().with_lease(lease))).await?;
     states.push(read_keys(&client).await?);
     archive.wait_for(&primary).await?;
     for state in &states {
@@ -53,23 +51,12 @@ async fn watch_alone(version: Version) -> Result<()> {
     }
     ensure!(read_leases(&restored.client().await?).await?[&lease].granted_ttl == 600);
     let listing = archive.json(&["archive", "--verify"]).await?;
-    ensure!(
-        listing["ranges"].as_array().map(Vec::len) == Some(2),
-        "{listing}"
-    );
-    ensure!(
-        listing["gaps"].as_array().map(Vec::len) == Some(1),
-        "{listing}"
-    );
-    let status = syncer
-        .wait_status("archiving", PATIENCE, is_watching)
-        .await?;
+    ensure!(listing["ranges"].as_array().map(Vec::len) == Some(2), "{listing}");
+    ensure!(listing["gaps"].as_array().map(Vec::len) == Some(1), "{listing}");
+    let status = syncer.wait_status("archiving", PATIENCE, is_watching).await?;
     ensure!(status["verdict"]["headline"] == "Archiving", "{status}");
     ensure!(primary.member_list().await?.len() == 1);
-    assert_contains_all(
-        &archive.text(&["restore", "note.db"]).await?,
-        &["a watch has recorded"],
-    )
+    assert_contains_all(&archive.text(&["restore", "note.db"]).await?, &["a watch has recorded"])
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -79,33 +66,21 @@ async fn the_watch_source_archives_without_a_standby_under_compactions() -> Resu
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_watch_without_the_root_role_says_so_at_the_start() -> Result<()> {
-    let primary = Cluster::builder(Version::V3_6)
-        .secured(Login::Both)
-        .start()
-        .await?;
+    let primary = Cluster::builder(Version::V3_6).secured(Login::Both).start().await?;
     let archive = Archive::in_directory()?;
     let mut syncer = archive.watch(&primary, None).await?;
     syncer.kill()?;
-    primary
-        .etcdctl(&["user", "revoke-role", SYNCER, "root"])
-        .await?;
+    primary.etcdctl(&["user", "revoke-role", SYNCER, "root"]).await?;
     syncer.respawn()?;
     syncer.wait_logged("root-role-missing").await?;
-    primary
-        .etcdctl(&["user", "grant-role", SYNCER, "root"])
-        .await?;
-    syncer
-        .wait_status("archiving", PATIENCE, is_watching)
-        .await
-        .map(drop)
+    primary.etcdctl(&["user", "grant-role", SYNCER, "root"]).await?;
+    syncer.wait_status("archiving", PATIENCE, is_watching).await.map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_unknown_etcd_version_is_archived_through_a_watch() -> Result<()> {
     let directory = tempfile::tempdir()?;
-    let binaries = Version::V3_5
-        .binaries()?
-        .with_unknown_minor_version(directory.path())?;
+    let binaries = Version::V3_5.binaries()?.with_unknown_minor_version(directory.path())?;
     let primary = Cluster::builder(Version::V3_5).start_from(binaries).await?;
     let archive = Archive::in_directory()?;
     let builder = archive.instance(&primary, None)?;
@@ -153,13 +128,9 @@ async fn readers_see_one_history_across_an_outage_of_the_standby_and_a_switchove
     for _ in 0..600 {
         paris.put("counter", "", None).await?;
     }
-    paris
-        .delete("/lost/", Some(DeleteOptions::new().with_prefix()))
-        .await?;
+    paris.delete("/lost/", Some(DeleteOptions::new().with_prefix())).await?;
     let deleted = read_keys(&paris).await?.0;
-    sites
-        .wait_status("a watch is archived", is_watching)
-        .await?;
+    sites.wait_status("a watch is archived", is_watching).await?;
     let last = work(&sites[Paris], 1).await?;
     archive.wait_for(&sites[Paris]).await?;
     let mut states = Vec::new();
@@ -175,9 +146,7 @@ async fn readers_see_one_history_across_an_outage_of_the_standby_and_a_switchove
         }
     }
     let range = format!("--deletions={}-{deleted}", first + 1);
-    let preview = sites
-        .report(&format!("undo --prefix=/lost/ {range} --dry-run"))
-        .await?;
+    let preview = sites.report(&format!("undo --prefix=/lost/ {range} --dry-run")).await?;
     assert_contains_all(&preview.to_string(), &["/lost/a", "/lost/c"])?;
 
     let watched_at = time_of_change(&archive, deleted).await?;
@@ -190,16 +159,11 @@ async fn readers_see_one_history_across_an_outage_of_the_standby_and_a_switchove
     ensure!(time_of_change(&archive, deleted).await? == watched_at);
     let suggested = sites.run("history --prefix=/lost/").await?;
     ensure!(!suggested.contains("--timeline"), "{suggested}");
-    sites
-        .report(&format!("undo --prefix=/lost/ {range}"))
-        .await?;
+    sites.report(&format!("undo --prefix=/lost/ {range}")).await?;
     ensure!(sites.has(Berlin, "/lost/a").await? && sites.has(Berlin, "/lost/c").await?);
 
     let listing = archive.json(&["archive", "--verify"]).await?;
-    ensure!(
-        listing["gaps"][0].is_null() && listing["latest"][1].is_null(),
-        "{listing}"
-    );
+    ensure!(listing["gaps"][0].is_null() && listing["latest"][1].is_null(), "{listing}");
     let listed = archive.listed_revisions().await?;
     let start = listed
         .iter()
@@ -240,18 +204,10 @@ async fn an_abandoned_site_is_not_restored_as_the_latest_state() -> Result<()> {
     sites.put(Berlin, "abandoned").await?;
     archive.wait_for(&sites[Berlin]).await?;
     sites[Berlin].kill(0)?;
-    let preview = sites
-        .try_run("promote --to paris --as-is --dry-run")
-        .await?;
-    assert_contains_all(
-        &String::from_utf8(preview.stderr)?,
-        &["THE ARCHIVE HAS", "restore.md"],
-    )?;
+    let preview = sites.try_run("promote --to paris --as-is --dry-run").await?;
+    assert_contains_all(&String::from_utf8(preview.stderr)?, &["THE ARCHIVE HAS", "restore.md"])?;
     let unmounted = Archive::in_directory()?;
-    let words = format!(
-        "promote --to paris --as-is --dry-run --archive={}",
-        unmounted.url
-    );
+    let words = format!("promote --to paris --as-is --dry-run --archive={}", unmounted.url);
     let preview = sites.try_run(&words).await?;
     assert_contains_all(
         &String::from_utf8(preview.stderr)?,
@@ -294,9 +250,7 @@ async fn a_standby_that_is_unusable_at_a_restart_does_not_end_the_archive() -> R
 
     // Without an earlier archive, the error is a mistake in the configuration.
     let unused = Archive::in_directory()?;
-    let mut first = unused
-        .instance_of(Source::Watch, &primary, Some(&standby))?
-        .spawn()?;
+    let mut first = unused.instance_of(Source::Watch, &primary, Some(&standby))?.spawn()?;
     ensure!(first.wait_exit(PATIENCE).await? == Some(14));
 
     syncer.respawn()?;
@@ -331,9 +285,7 @@ async fn a_change_is_undone_after_a_round_trip() -> Result<()> {
         sites.wait_protected(site).await?;
     }
     let last = archive.wait_for(&sites[Paris]).await?;
-    sites
-        .report(&format!("undo --prefix=first --changes={revision}-{last}"))
-        .await?;
+    sites.report(&format!("undo --prefix=first --changes={revision}-{last}")).await?;
     let found = read_keys(&sites[Paris].client().await?).await?.1;
     ensure!(found[&b"first"[..]].value == good[&b"first"[..]].value);
     Ok(())

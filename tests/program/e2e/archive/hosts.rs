@@ -15,10 +15,8 @@ async fn the_log_is_archived_although_no_base_fits_into_the_data_directory() -> 
     std::fs::create_dir(&data_dir)?;
     let on_small_disk = archive.path("on-small-disk");
     let mount = format!("mount -t tmpfs -o size=8m tmpfs {}", data_dir.display());
-    let script = format!(
-        "#!/bin/sh\nexec unshare -rm sh -c '{mount} && exec \"$@\"' - {} \"$@\"",
-        binary()
-    );
+    let script =
+        format!("#!/bin/sh\nexec unshare -rm sh -c '{mount} && exec \"$@\"' - {} \"$@\"", binary());
     std::fs::write(&on_small_disk, script)?;
     std::fs::set_permissions(&on_small_disk, std::fs::Permissions::from_mode(0o755))?;
     let builder = archive.instance(&primary, None)?.data_dir(&data_dir);
@@ -29,9 +27,7 @@ async fn the_log_is_archived_although_no_base_fits_into_the_data_directory() -> 
 
     let mut client = primary.client().await?;
     let mut write_and_restore = async |bytes| {
-        let value: Vec<u8> = std::iter::repeat_with(|| fastrand::u8(..))
-            .take(bytes)
-            .collect();
+        let value: Vec<u8> = std::iter::repeat_with(|| fastrand::u8(..)).take(bytes).collect();
         let written = client.put("key", value, None).await?;
         let revision = written.header().map(|header| header.revision());
         eventually("the write is restored", PATIENCE, async || {
@@ -91,22 +87,14 @@ async fn all_files_belong_to_the_owner_of_the_data_directory() -> Result<()> {
     }
     ensure!(std::fs::read_dir(archive.path("store"))?.next().is_none());
 
-    let builder = archive
-        .instance(&primary, None)?
-        .data_dir(&archive.path("data"));
+    let builder = archive.instance(&primary, None)?.data_dir(&archive.path("data"));
     primary.add_learner(&builder.peer_url()).await?;
     let mut syncer = builder.spawn()?;
     flush_archive(&mut syncer, &primary).await?;
     syncer.terminate()?;
     syncer.wait_exit(PATIENCE).await?;
     let mut find = std::process::Command::new("find");
-    let found = find
-        .args(directories)
-        .args(["!", "-uid", &service.to_string()])
-        .output()?;
-    ensure!(
-        found.status.success() && found.stdout.is_empty(),
-        "{found:?}"
-    );
+    let found = find.args(directories).args(["!", "-uid", &service.to_string()]).output()?;
+    ensure!(found.status.success() && found.stdout.is_empty(), "{found:?}");
     Ok(())
 }

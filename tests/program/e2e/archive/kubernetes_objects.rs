@@ -44,12 +44,9 @@ impl Scene {
         for key in [NAMESPACE, OTHER_VOLUME] {
             client.put(key, object(&json!({})), None).await?;
         }
-        for (key, name) in [
-            (VOLUME, "volume"),
-            (DEPLOYMENT, "deployment"),
-            (POD, "pod"),
-            (LEASE, "lease"),
-        ] {
+        for (key, name) in
+            [(VOLUME, "volume"), (DEPLOYMENT, "deployment"), (POD, "pod"), (LEASE, "lease")]
+        {
             client.put(key, fixture(name)?, None).await?;
         }
         let archive = Archive::in_directory()?;
@@ -77,19 +74,14 @@ impl Scene {
         let (_, rest) = shown.split_once(introduction).context(shown.to_owned())?;
         let start = rest.find("etcd-syncer undo").context(shown.to_owned())?;
         let command = rest[start..].split(['`', '\n']).next().unwrap_or_default();
-        Terminal::new(self.primary.binaries()?)?
-            .run(command, "yes\n")
-            .await
+        Terminal::new(self.primary.binaries()?)?.run(command, "yes\n").await
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_bad_release_is_readable_and_its_undo_starts_no_replaced_pod() -> Result<()> {
     let mut scene = Scene::start().await?;
-    scene
-        .client
-        .put(DEPLOYMENT, fixture("bad-deployment")?, None)
-        .await?;
+    scene.client.put(DEPLOYMENT, fixture("bad-deployment")?, None).await?;
     scene.client.delete(POD, None).await?;
     scene.client.delete(OTHER_VOLUME, None).await?;
     for _ in 0..70 {
@@ -102,44 +94,23 @@ async fn a_bad_release_is_readable_and_its_undo_starts_no_replaced_pod() -> Resu
     let shown = scene.text("history --namespace=shop --show-values").await?;
     assert_contains_all(
         &shown,
-        &[
-            "-         image: web:good",
-            "+         image: web:bad",
-            "Omitted 71 ",
-        ],
+        &["-         image: web:good", "+         image: web:bad", "Omitted 71 "],
     )?;
-    ensure!(
-        !shown.contains("manage") && !shown.contains("To undo the deletion"),
-        "{shown}"
-    );
-    assert_contains_all(
-        &scene.text("history --until=1h").await?,
-        &["Listed 0 revisions"],
-    )?;
-    let yaml = scene
-        .archive
-        .text(&["show", DEPLOYMENT, "--until-revision=7"])
-        .await?;
+    ensure!(!shown.contains("manage") && !shown.contains("To undo the deletion"), "{shown}");
+    assert_contains_all(&scene.text("history --until=1h").await?, &["Listed 0 revisions"])?;
+    let yaml = scene.archive.text(&["show", DEPLOYMENT, "--until-revision=7"]).await?;
     assert_contains_all(&yaml, &["kind: Deployment\n", "image: web:good\n"])?;
     let now = format!("--until-time={flushed_at}");
     let yaml = scene.archive.text(&["show", DEPLOYMENT, &now]).await?;
     assert_contains_all(&yaml, &["image: web:bad\n"])?;
     let raw = scene.archive.run(&["show", DEPLOYMENT, "--raw"]).await?;
     ensure!(raw.stdout == fixture("bad-deployment")?);
-    assert_fails(
-        &scene.archive.run(&["show", POD]).await?,
-        1,
-        "key-not-found",
-    )?;
+    assert_fails(&scene.archive.run(&["show", POD]).await?, 1, "key-not-found")?;
 
     let undo = "undo --namespace=shop --until-revision=7 --show-values --yes";
     assert_contains_all(
         &scene.text(undo).await?,
-        &[
-            "+         image: web:good",
-            "rebuild them: 1 key",
-            "Restored: 1 key",
-        ],
+        &["+         image: web:good", "rebuild them: 1 key", "Restored: 1 key"],
     )?;
     ensure!(!scene.exists(POD).await? && !scene.exists(OTHER_VOLUME).await?);
     scene.text(&format!("{undo} --pattern={POD}")).await?;
@@ -147,17 +118,8 @@ async fn a_bad_release_is_readable_and_its_undo_starts_no_replaced_pod() -> Resu
 
     let tenant = "/tenant/namespaces/shop";
     scene.client.put(tenant, object(&json!({})), None).await?;
-    let until = format!(
-        "--until-revision={}",
-        scene.archive.wait_for(&scene.primary).await?
-    );
-    let args = [
-        "undo",
-        "--namespace=shop",
-        &until,
-        &scene.endpoints,
-        "--yes",
-    ];
+    let until = format!("--until-revision={}", scene.archive.wait_for(&scene.primary).await?);
+    let args = ["undo", "--namespace=shop", &until, &scene.endpoints, "--yes"];
     assert_fails(&scene.archive.run(&args).await?, 1, "namespace-ambiguous")
 }
 
@@ -213,26 +175,17 @@ async fn a_reset_spares_what_the_cluster_has_done_since_and_lists_new_objects() 
     let undo = format!("undo --namespace=shop --until-revision={good} --yes --json");
     let report: Value = serde_json::from_str(&scene.text(&undo).await?)?;
     let keys = &report["keys"];
-    for (result, key) in [
-        ("restored", &*changed),
-        ("status_only", &idle),
-        ("claimed", VOLUME),
-        ("created", quota),
-    ] {
+    for (result, key) in
+        [("restored", &*changed), ("status_only", &idle), ("claimed", VOLUME), ("created", quota)]
+    {
         ensure!(keys[result] == json!([key]), "{keys}");
     }
     let revision = scene.archive.wait_for(&scene.primary).await?;
     let yaml = scene.archive.text(&["show", &changed]).await?;
     assert_contains_all(&yaml, &["image: web:good", "lastScheduleTime"])?;
     scene.text(&undo).await?;
-    ensure!(
-        read_keys(&scene.client).await?.0 == revision,
-        "a repeated undo has written"
-    );
-    assert_contains_all(
-        &scene.text("history --namespace=shpo").await?,
-        &["No selected key"],
-    )
+    ensure!(read_keys(&scene.client).await?.0 == revision, "a repeated undo has written");
+    assert_contains_all(&scene.text("history --namespace=shpo").await?, &["No selected key"])
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -245,18 +198,10 @@ async fn the_preview_warns_of_an_update_that_encryption_hides() -> Result<()> {
     scene.client.delete(secret, None).await?;
     let (last, _) = read_keys(&scene.client).await?;
     let range = format!("--deletions={}-{last}", last - 1);
-    let args = [
-        "undo",
-        "--namespace=shop",
-        &range,
-        &scene.endpoints,
-        "--dry-run",
-    ];
+    let args = ["undo", "--namespace=shop", &range, &scene.endpoints, "--dry-run"];
     let warnings = String::from_utf8(scene.archive.run(&args).await?.stderr)?;
     assert_contains_all(&warnings, &[&format!("start the range at {last}")])?;
-    scene
-        .text(&format!("undo --namespace=shop --deletions={last} --yes"))
-        .await?;
+    scene.text(&format!("undo --namespace=shop --deletions={last} --yes")).await?;
     ensure!(scene.client.get(secret, None).await?.kvs()[0].value() == b"k8s:enc:new");
     Ok(())
 }

@@ -51,14 +51,9 @@ async fn a_read_only_directory_gets_the_remedy_for_the_units_sandbox() -> Result
     assert_contains_all(&format!("{refused:?}"), &["ReadWritePaths"])?;
 
     let mut syncer = instance(&archive, &primary, &program)?.spawn()?;
-    let has_remedy = |status: &Value| {
-        status["archive"]["problem"]
-            .to_string()
-            .contains("ReadWritePaths")
-    };
-    syncer
-        .wait_status("the remedy", PATIENCE, has_remedy)
-        .await?;
+    let has_remedy =
+        |status: &Value| status["archive"]["problem"].to_string().contains("ReadWritePaths");
+    syncer.wait_status("the remedy", PATIENCE, has_remedy).await?;
 
     let builder = instance(&archive, &primary, &program)?;
     let mut syncer = builder.data_dir(&archive.path("store/data")).spawn()?;

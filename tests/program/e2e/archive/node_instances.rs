@@ -41,11 +41,7 @@ async fn another_node_continues_the_backup_without_a_gap() -> Result<()> {
     let mut instances = Vec::new();
     for endpoint in primary.client_endpoints() {
         let builder = archive.instance_of(Source::Watch, &primary, None)?;
-        instances.push(
-            builder
-                .only_args([format!("--primary-endpoints={endpoint}")])
-                .spawn()?,
-        );
+        instances.push(builder.only_args([format!("--primary-endpoints={endpoint}")]).spawn()?);
     }
     let lost = recording_one(&instances).await?;
     let first = archive.wait_for(&primary).await?;
@@ -60,10 +56,7 @@ async fn another_node_continues_the_backup_without_a_gap() -> Result<()> {
     let (last, _) = read_keys(&client).await?;
     eventually("the archive has every revision", PATIENCE, async || {
         let listed = archive.listed_revisions().await?;
-        ensure!(
-            listed.ends_with(&Vec::from_iter(first + 1..=last)),
-            "{listed:?}"
-        );
+        ensure!(listed.ends_with(&Vec::from_iter(first + 1..=last)), "{listed:?}");
         let listing = archive.json(&["archive"]).await?;
         let is_whole = listing["gaps"][0].is_null() && listing["latest"][1].is_null();
         ensure!(is_whole, "{listing}");
@@ -82,11 +75,7 @@ async fn the_advice_after_a_loss_leads_to_the_data_and_ends_with_the_restore() -
     }
     let archive = Archive::in_directory()?;
     let mut instances = vec![archive.watch(&primary, None).await?];
-    instances.push(
-        archive
-            .instance_of(Source::Watch, &primary, None)?
-            .spawn()?,
-    );
+    instances.push(archive.instance_of(Source::Watch, &primary, None)?.spawn()?);
     client.delete("data/10", None).await?;
     let (_, lost) = read_keys(&client).await?;
     archive.wait_for(&primary).await?;
@@ -94,25 +83,16 @@ async fn the_advice_after_a_loss_leads_to_the_data_and_ends_with_the_restore() -
     let mut syncer = instances.remove(0);
     primary.kill(0)?;
     let has_problem = |status: &Value| status["archive"]["problem"].is_string();
-    syncer
-        .wait_status("the outage is reported", PATIENCE, has_problem)
-        .await?;
+    syncer.wait_status("the outage is reported", PATIENCE, has_problem).await?;
     primary.rebuild().await?;
     primary.wait_ready().await?;
     primary.client().await?.put("default", "", None).await?;
     let has_warning = |status: &Value| status["archive"]["warning"].is_string();
     let is_settled = |status: &Value| has_warning(status) || !has_problem(status);
-    syncer
-        .wait_status("the outage has ended", PATIENCE, is_settled)
-        .await?;
+    syncer.wait_status("the outage has ended", PATIENCE, is_settled).await?;
     let status = syncer.status().await?;
-    ensure!(
-        is_recording(&status),
-        "the lost instance is relied on: {status}"
-    );
-    syncer
-        .wait_status("the loss is reported", PATIENCE, has_warning)
-        .await?;
+    ensure!(is_recording(&status), "the lost instance is relied on: {status}");
+    syncer.wait_status("the loss is reported", PATIENCE, has_warning).await?;
     let warning = syncer.status().await?["archive"]["warning"].to_string();
     syncer.kill()?;
 
@@ -121,9 +101,7 @@ async fn the_advice_after_a_loss_leads_to_the_data_and_ends_with_the_restore() -
     assert_fails(&refused, 1, "timeline-ambiguous")?;
     let candidates = String::from_utf8(refused.stderr)?;
     ensure!(candidates.contains(", 1 key at"), "{candidates}");
-    let (_, with_data) = candidates
-        .split_once(", 10 keys at")
-        .context(candidates.clone())?;
+    let (_, with_data) = candidates.split_once(", 10 keys at").context(candidates.clone())?;
     let mut terminal = Terminal::new(primary.binaries()?)?;
     let command = with_data.split('`').nth(1).context(candidates.clone())?;
     let printed = terminal.run(command, "").await?;
@@ -132,22 +110,13 @@ async fn the_advice_after_a_loss_leads_to_the_data_and_ends_with_the_restore() -
     terminal.export("ETCD_SYNCER_ARCHIVE", &archive.url);
     terminal.export("ETCD_SYNCER_STREAM", STREAM);
     let command = warning.split('`').nth(1).context(warning.clone())?;
-    ensure!(
-        command.contains("restore restored.db --timeline"),
-        "{warning}"
-    );
-    terminal
-        .run(&format!("rm restored.db && {command}"), "")
-        .await?;
-    primary
-        .restore(&terminal.directory().join("restored.db"))
-        .await?;
+    ensure!(command.contains("restore restored.db --timeline"), "{warning}");
+    terminal.run(&format!("rm restored.db && {command}"), "").await?;
+    primary.restore(&terminal.directory().join("restored.db")).await?;
     ensure!(read_keys(&primary.client().await?).await?.1 == lost);
 
     syncer.respawn()?;
-    syncer
-        .wait_status("the backup continues", PATIENCE, is_recording)
-        .await?;
+    syncer.wait_status("the backup continues", PATIENCE, is_recording).await?;
     let status = syncer.status().await?;
     ensure!(!has_warning(&status), "{status}");
     ensure!(archive.json(&["restore", "final.db"]).await?["keys"] == 10);

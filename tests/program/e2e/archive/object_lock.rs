@@ -20,11 +20,7 @@ async fn request(s3: &S3, method: &str, path: &str, options: &[&str]) -> Result<
         .args(["--aws-sigv4", "aws:amz:us-east-1:s3"])
         .args(["--user", &format!("tester:{S3_SECRET}")])
         .args(["--header", "x-amz-content-sha256: UNSIGNED-PAYLOAD"])
-        .args([
-            "--request",
-            method,
-            &format!("{}/vault{path}", s3.endpoint()),
-        ])
+        .args(["--request", method, &format!("{}/vault{path}", s3.endpoint())])
         .args(options);
     let output = curl.output().await?;
     ensure!(output.status.success(), "{method} {path}: {output:?}");
@@ -42,13 +38,7 @@ fn elements<'a>(xml: &'a str, name: &str) -> Vec<&'a str> {
 async fn removing_the_delete_markers_brings_a_deleted_archive_back() -> Result<()> {
     tools::require(&["curl"])?;
     let s3 = S3::start().await?;
-    request(
-        &s3,
-        "PUT",
-        "",
-        &["--header", "x-amz-bucket-object-lock-enabled: true"],
-    )
-    .await?;
+    request(&s3, "PUT", "", &["--header", "x-amz-bucket-object-lock-enabled: true"]).await?;
     let as_xml = "Content-Type: application/xml";
     let rule = ["--header", MD5_OF_RULE, "--header", as_xml, "--data", RULE];
     request(&s3, "PUT", "?object-lock=", &rule).await?;
@@ -56,11 +46,7 @@ async fn removing_the_delete_markers_brings_a_deleted_archive_back() -> Result<(
     let archive = Archive::at(url)?;
     let mut primary = Cluster::builder(Version::V3_6).start().await?;
     let mut syncer = archive.attach(&primary, None, &[]).await?;
-    primary
-        .client()
-        .await?
-        .put("important", "value", None)
-        .await?;
+    primary.client().await?.put("important", "value", None).await?;
     flush_archive(&mut syncer, &primary).await?;
     let state = read_keys(&primary.client().await?).await?;
     syncer.kill()?;

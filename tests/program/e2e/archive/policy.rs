@@ -13,9 +13,7 @@ async fn attach_and_the_status_spell_out_the_retention_and_a_missing_key() -> Re
     let endpoints = format!("--primary-endpoints={}", primary.endpoints());
     let own_url = format!("--advertise-peer-url=http://127.0.0.1:{}", free_port()?);
     let attach = ["attach", "--dry-run", "--json", "--data-dir=data"];
-    let checks = archive
-        .text(&[&attach[..], &[&endpoints, &own_url, retention]].concat())
-        .await?;
+    let checks = archive.text(&[&attach[..], &[&endpoints, &own_url, retention]].concat()).await?;
     let policy = ["keeps every state for 1 minute", "not encrypted"];
     assert_contains_all(&checks, &policy)?;
 
@@ -40,13 +38,9 @@ async fn the_printed_command_applies_a_much_shorter_retention() -> Result<()> {
     syncer.respawn()?;
     let notice = |status: &Value| status["archive"]["notices"][0].to_string();
     let is_announced = |status: &Value| notice(status).contains("much shorter");
-    let status = syncer
-        .wait_status("the deletion is announced", PATIENCE, is_announced)
-        .await?;
+    let status = syncer.wait_status("the deletion is announced", PATIENCE, is_announced).await?;
     let terminal = Terminal::new(primary.binaries()?)?;
-    terminal
-        .paste(&notice(&status), &["confirm-retention"])
-        .await?;
+    terminal.paste(&notice(&status), &["confirm-retention"]).await?;
     let mut client = primary.client().await?;
     eventually("the first base expires", PATIENCE, async || {
         client.put("clock", "", None).await?;

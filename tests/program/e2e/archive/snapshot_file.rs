@@ -21,14 +21,7 @@ impl Scene {
         let primary = Cluster::builder(version).start().await?;
         let directory = tempfile::tempdir()?;
         let mut client = primary.client().await?;
-        for key in [
-            "/app/a",
-            "/app/b",
-            "/app/rewritten",
-            "/changed",
-            "/deleted",
-            "/same",
-        ] {
+        for key in ["/app/a", "/app/b", "/app/rewritten", "/changed", "/deleted", "/same"] {
             client.put(key, "saved\x1b", None).await?;
         }
         let file = directory.path().join("saved.db").display().to_string();
@@ -48,11 +41,7 @@ impl Scene {
     }
 
     async fn run_on(&self, cluster: &Cluster, line: &str) -> Result<Output> {
-        self.run(&format!(
-            "{line} --primary-endpoints={}",
-            cluster.endpoints()
-        ))
-        .await
+        self.run(&format!("{line} --primary-endpoints={}", cluster.endpoints())).await
     }
 }
 
@@ -69,10 +58,7 @@ async fn one_command_brings_a_prefix_back_and_changes_no_other_key() -> Result<(
         let (_, mut after) = read_keys(&client).await?;
         for key in ["/app/a", "/app/b"] {
             let restored = after.remove(key.as_bytes());
-            ensure!(
-                restored.is_some_and(|key| key.value == b"saved\x1b"),
-                "{key}"
-            );
+            ensure!(restored.is_some_and(|key| key.value == b"saved\x1b"), "{key}");
         }
         ensure!(after == before, "{version:?}");
     }
@@ -88,23 +74,12 @@ async fn a_damaged_file_writes_nothing_and_another_cluster_is_noticed() -> Resul
     let intact = std::fs::read(&path)?;
     let mut flipped = intact.clone();
     flipped[intact.len() / 2] ^= 1;
-    let gzip = std::process::Command::new("gzip")
-        .arg("-c")
-        .arg(&path)
-        .output()?;
+    let gzip = std::process::Command::new("gzip").arg("-c").arg(&path).output()?;
     for (content, id, reason) in [
-        (
-            &intact[..intact.len() - 1],
-            "snapshot-unusable",
-            "truncated",
-        ),
+        (&intact[..intact.len() - 1], "snapshot-unusable", "truncated"),
         (&intact[..8192], "snapshot-unusable", "truncated"),
         (&flipped, "snapshot-unusable", "hash"),
-        (
-            &gzip.stdout,
-            "database-compressed",
-            "decompress it with gzip",
-        ),
+        (&gzip.stdout, "database-compressed", "decompress it with gzip"),
     ] {
         std::fs::write(&path, content)?;
         let output = scene.run_on(&scene.primary, UNDO).await?;
@@ -117,20 +92,10 @@ async fn a_damaged_file_writes_nothing_and_another_cluster_is_noticed() -> Resul
     let overwrite = format!("{UNDO} --overwrite");
     let other = Cluster::builder(Version::V3_6).start().await?;
     other.client().await?.put("/app/a", "own", None).await?;
-    assert_fails(
-        &scene.run_on(&other, &overwrite).await?,
-        1,
-        "unrelated-cluster",
-    )?;
+    assert_fails(&scene.run_on(&other, &overwrite).await?, 1, "unrelated-cluster")?;
     let preview = scene.run_on(&other, &format!("{UNDO} --dry-run")).await?;
     assert_contains_all(&String::from_utf8(preview.stderr)?, &["another cluster"])?;
-    ensure!(
-        scene
-            .run_on(&scene.primary, &overwrite)
-            .await?
-            .status
-            .success()
-    );
+    ensure!(scene.run_on(&scene.primary, &overwrite).await?.status.success());
     let (_, keys) = read_keys(&client).await?;
     ensure!(keys[&b"/app/rewritten"[..]].value == b"saved\x1b");
 

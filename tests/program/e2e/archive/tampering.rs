@@ -42,14 +42,8 @@ impl Content {
             Self::OfAnotherObject => bytes = fs::read(other)?,
             Self::Decrypted => bytes = decrypt()?,
             Self::UnderAnotherKey => {
-                let public = NEW_KEY
-                    .split_whitespace()
-                    .find(|word| word.starts_with("age1"));
-                bytes = tool(
-                    "age",
-                    &["-r", public.context("no public key")?],
-                    &decrypt()?,
-                )?;
+                let public = NEW_KEY.split_whitespace().find(|word| word.starts_with("age1"));
+                bytes = tool("age", &["-r", public.context("no public key")?], &decrypt()?)?;
             }
         }
         Ok(bytes)
@@ -89,17 +83,10 @@ async fn record(
     let mut client = primary.client().await?;
     let mut segments = Vec::new();
     while segments.len() < count {
-        client
-            .put("counter", segments.len().to_string(), None)
-            .await?;
+        client.put("counter", segments.len().to_string(), None).await?;
         flush_archive(syncer, primary).await?;
         // The first segment may precede the base.
-        segments = archive
-            .files("log")?
-            .into_iter()
-            .skip(1)
-            .filter(has_entries)
-            .collect();
+        segments = archive.files("log")?.into_iter().skip(1).filter(has_entries).collect();
     }
     Ok(segments)
 }
@@ -130,9 +117,7 @@ async fn restore_refuses_each_changed_object_even_with_a_valid_checksum() -> Res
 
     // A well-formed object of a plain archive cannot stand in for an encrypted one.
     let plain = Content::Decrypted.of(&archive, &segments[0], &segments[1])?;
-    let plain_name = renamed_for(&segments[0], &plain)?
-        .with_extension("")
-        .with_extension("");
+    let plain_name = renamed_for(&segments[0], &plain)?.with_extension("").with_extension("");
     replace(&segments[0], &plain_name, &plain)?;
     let refused = archive.run(&restore).await?;
     assert_fails(&refused, 1, "archive-object-missing")?;

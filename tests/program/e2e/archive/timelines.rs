@@ -20,37 +20,25 @@ async fn an_emptied_primary_is_not_the_latest_state_and_its_restore_is_linked() 
     primary.rebuild().await?;
     let suggests_restore =
         |status: &Value| status.to_string().contains("restore it from the archive");
-    syncer
-        .wait_status("a restore is suggested", PATIENCE, suggests_restore)
-        .await?;
+    syncer.wait_status("a restore is suggested", PATIENCE, suggests_restore).await?;
     syncer.kill()?;
     let endpoints = format!("--primary-endpoints={}", primary.endpoints());
     let own_url = format!("--advertise-peer-url={}", syncer.peer_url());
-    let checks = archive
-        .text(&["attach", "--dry-run", "--json", &endpoints, &own_url])
-        .await?;
+    let checks = archive.text(&["attach", "--dry-run", "--json", &endpoints, &own_url]).await?;
     assert_contains_all(&checks, &["may not continue"])?;
 
     syncer = archive.attach(&primary, None, &[]).await?;
     ensure!(syncer.metric("etcd_syncer_archive_other_history").await? == 1.0);
     syncer.kill()?;
-    assert_fails(
-        &archive.run(&["restore", "none.db"]).await?,
-        1,
-        "timeline-ambiguous",
-    )?;
+    assert_fails(&archive.run(&["restore", "none.db"]).await?, 1, "timeline-ambiguous")?;
 
     let listing = archive.json(&["archive"]).await?;
     let original = listing["latest"][0].as_str().context("no timeline")?;
     let file = archive.path("restored.db").display().to_string();
-    let restored = archive
-        .json(&["restore", &file, "--timeline", original])
-        .await?;
+    let restored = archive.json(&["restore", &file, "--timeline", original]).await?;
     let command = restored["restore"][0].as_str().context("no command")?;
     let terminal = Terminal::new(primary.binaries()?)?;
-    terminal
-        .run(&format!("{command}\nmv *.etcd new"), "")
-        .await?;
+    terminal.run(&format!("{command}\nmv *.etcd new"), "").await?;
     primary.kill(0)?;
     primary.restore_files(0, &terminal.directory().join("new"))?;
     primary.restart(0).await?;
@@ -76,8 +64,7 @@ async fn a_promoted_standby_stays_the_latest_state_when_the_old_primary_returns(
     archive.attach(&new, None, &[]).await?;
 
     old.restart(0).await?;
-    old.etcdctl(&["member", "remove", learner.as_str().context("no learner")?])
-        .await?;
+    old.etcdctl(&["member", "remove", learner.as_str().context("no learner")?]).await?;
     let returned = archive.attach(&old, None, &[]).await?;
     ensure!(returned.status().await?["archive"]["warning"].is_string());
     let restored = archive.json(&["restore", "restored.db"]).await?;
@@ -98,9 +85,7 @@ async fn a_promotion_replaces_an_unjoined_timeline_and_an_emptied_primary() -> R
     syncer.kill()?;
     // As if the log had ended before it was joined with the watch, whose base has no learner.
     let notes = std::fs::read_dir(archive.path(&format!("store/{STREAM}/v2")))?;
-    let mut joins = notes
-        .flatten()
-        .map(|timeline| timeline.path().join("joins"));
+    let mut joins = notes.flatten().map(|timeline| timeline.path().join("joins"));
     std::fs::remove_dir_all(joins.find(|path| path.exists()).context("no join")?)?;
 
     old.rebuild().await?;
@@ -109,10 +94,7 @@ async fn a_promotion_replaces_an_unjoined_timeline_and_an_emptied_primary() -> R
     archive.watch(&old, None).await?.kill()?;
     old.kill(0)?;
     let before = archive.json(&["archive"]).await?;
-    ensure!(
-        before["latest"].as_array().map(Vec::len) == Some(2),
-        "{before}"
-    );
+    ensure!(before["latest"].as_array().map(Vec::len) == Some(2), "{before}");
 
     report("promote", &new, &["--yes"]).await?;
     let _syncer = archive.watch(&new, None).await?;
@@ -120,9 +102,7 @@ async fn a_promotion_replaces_an_unjoined_timeline_and_an_emptied_primary() -> R
 
     let history = archive.run(&["history"]).await?;
     let notes = String::from_utf8(history.stderr)?;
-    let (_, rest) = notes
-        .split_once("pass --timeline=")
-        .context(notes.clone())?;
+    let (_, rest) = notes.split_once("pass --timeline=").context(notes.clone())?;
     let omitted = rest.split_whitespace().next().context("no timeline")?;
     let restore = ["restore", "omitted.db", "--timeline", omitted];
     ensure!(archive.json(&restore).await?["keys"] == 1);
@@ -146,14 +126,7 @@ async fn assert_restores_former_primary(archive: &Archive) -> Result<()> {
     let listing = archive.json(&["archive"]).await?;
     let latest = listing["latest"][0].as_str().context("no timeline")?;
     let start = listing["ranges"][0]["from"].as_str().context("no range")?;
-    let restore = [
-        "restore",
-        "former.db",
-        "--timeline",
-        latest,
-        "--until-time",
-        start,
-    ];
+    let restore = ["restore", "former.db", "--timeline", latest, "--until-time", start];
     let output = archive.run(&restore).await?;
     ensure!(output.status.success(), "{output:?}");
     assert_contains_all(
@@ -175,10 +148,7 @@ async fn assert_linked_as(archive: &Archive, cluster: &Cluster, relation: &str) 
                 }
             }
         }
-        ensure!(
-            links.iter().any(|link| link.starts_with(relation)),
-            "{links:?}"
-        );
+        ensure!(links.iter().any(|link| link.starts_with(relation)), "{links:?}");
         Ok(())
     })
     .await

@@ -11,18 +11,12 @@ use etcd_syncer_harness::{
 use serde_json::json;
 
 async fn create_keys(client: &mut Client) -> Result<()> {
-    client
-        .put(b"/app/\x1b`\xff".to_vec(), vec![7; 1_400_000], None)
-        .await?;
+    client.put(b"/app/\x1b`\xff".to_vec(), vec![7; 1_400_000], None).await?;
     for number in 0..150 {
-        client
-            .put(format!("/app/{number}"), number.to_string(), None)
-            .await?;
+        client.put(format!("/app/{number}"), number.to_string(), None).await?;
     }
     let lease = client.lease_grant(600, None).await?.id();
-    client
-        .put("/app/lock", "", Some(PutOptions::new().with_lease(lease)))
-        .await?;
+    client.put("/app/lock", "", Some(PutOptions::new().with_lease(lease))).await?;
     Ok(())
 }
 
@@ -32,19 +26,14 @@ async fn two_commands_bring_a_deleted_prefix_back() -> Result<()> {
 }
 
 pub(in crate::e2e) async fn bring_a_deleted_prefix_back(version: Version) -> Result<()> {
-    let primary = Cluster::builder(version)
-        .secured(Login::Certificates)
-        .start()
-        .await?;
+    let primary = Cluster::builder(version).secured(Login::Certificates).start().await?;
     let archive = Archive::in_directory()?;
     let mut client = primary.client().await?;
     let mut syncer = archive.attach(&primary, None, &[]).await?;
     create_keys(&mut client).await?;
     flush_archive(&mut syncer, &primary).await?;
     let ((_, before), time) = (read_keys(&client).await?, Timestamp::now());
-    client
-        .delete("/app/", Some(DeleteOptions::new().with_prefix()))
-        .await?;
+    client.delete("/app/", Some(DeleteOptions::new().with_prefix())).await?;
     for key in ["/app/1", "/app/new", "/other"] {
         client.put(key, "later", None).await?;
     }
@@ -60,9 +49,7 @@ pub(in crate::e2e) async fn bring_a_deleted_prefix_back(version: Version) -> Res
     let until = format!("--until-time={time}");
     let selected = [as_strs(&login), vec!["--prefix=/app/"]].concat();
     let by_time = [&["undo", &until], &selected[..]].concat();
-    let preview = archive
-        .json(&[&by_time[..], &["--dry-run", "--missing-only"]].concat())
-        .await?;
+    let preview = archive.json(&[&by_time[..], &["--dry-run", "--missing-only"]].concat()).await?;
     ensure!(preview["keys"]["kept"] == json!(["/app/1"]), "{preview}");
     let undo = archive.suggested_undo(&selected).await?;
     let terminal = Terminal::new(primary.binaries()?)?;
@@ -81,10 +68,7 @@ pub(in crate::e2e) async fn bring_a_deleted_prefix_back(version: Version) -> Res
     }
     ensure!(after.1.len() == before.len() + 2);
     archive.text(&by_time).await?;
-    ensure!(
-        read_keys(&client).await? == after,
-        "a repeated undo has written"
-    );
+    ensure!(read_keys(&client).await? == after, "a repeated undo has written");
     flush_archive(&mut syncer, &primary).await?;
     let shown = archive.text(&["history", "--pattern=/a*"]).await?;
     assert_contains_all(&shown, &["was created again"])?;
@@ -112,12 +96,7 @@ async fn undo_writes_only_to_the_current_primary() -> Result<()> {
             .await
     };
     assert_fails(&undo(&other).await?, 1, "not-the-primary")?;
-    report(
-        "switch",
-        &other,
-        &["--yes", "--primary-endpoints", &primary.endpoints()],
-    )
-    .await?;
+    report("switch", &other, &["--yes", "--primary-endpoints", &primary.endpoints()]).await?;
     other.client().await?.put("a", "2", None).await?;
     assert_fails(&undo(&primary).await?, 1, "not-the-primary")?;
     ensure!(undo(&other).await?.status.success());

@@ -26,24 +26,13 @@ impl Scene {
     }
 
     async fn start_in(archive: Archive, version: Version, etcd_args: &[&str]) -> Result<Self> {
-        let primary = Cluster::builder(version)
-            .extra_args(etcd_args.to_vec())
-            .start()
-            .await?;
+        let primary = Cluster::builder(version).extra_args(etcd_args.to_vec()).start().await?;
         let syncer = archive.attach(&primary, None, &[]).await?;
-        Ok(Self {
-            syncer,
-            archive,
-            client: primary.client().await?,
-            primary,
-        })
+        Ok(Self { syncer, archive, client: primary.client().await?, primary })
     }
 
     async fn run_on(&self, cluster: &Cluster, line: &str) -> Result<Output> {
-        let line = format!(
-            "{line} --prefix=/app/ --primary-endpoints={}",
-            cluster.endpoints()
-        );
+        let line = format!("{line} --prefix=/app/ --primary-endpoints={}", cluster.endpoints());
         self.archive.run(&line.split(' ').collect::<Vec<_>>()).await
     }
 
@@ -62,30 +51,20 @@ impl Scene {
     }
 
     async fn delete_all(&mut self) -> Result<()> {
-        self.client
-            .delete("/app/", Some(DeleteOptions::new().with_prefix()))
-            .await?;
+        self.client.delete("/app/", Some(DeleteOptions::new().with_prefix())).await?;
         Ok(())
     }
 
     async fn elect(&mut self, node: &str) -> Result<()> {
         let lease = self.client.lease_grant(600, None).await?.id();
-        self.client
-            .put(
-                "/app/leader",
-                node,
-                Some(PutOptions::new().with_lease(lease)),
-            )
-            .await?;
+        self.client.put("/app/leader", node, Some(PutOptions::new().with_lease(lease))).await?;
         Ok(())
     }
 
     /// In the order of the keys.
     async fn values(&self) -> Result<Vec<String>> {
         let keys = read_keys(&self.client).await?.1.into_values();
-        Ok(keys
-            .map(|key| String::from_utf8_lossy(&key.value).into_owned())
-            .collect())
+        Ok(keys.map(|key| String::from_utf8_lossy(&key.value).into_owned()).collect())
     }
 }
 
@@ -110,9 +89,7 @@ async fn the_printed_command_reverts_only_the_accident() -> Result<()> {
     scene.elect("b").await?;
 
     let listing = scene.archive.json(&["archive"]).await?;
-    let timeline = listing["ranges"][0]["timeline"]
-        .as_str()
-        .context("no timeline")?;
+    let timeline = listing["ranges"][0]["timeline"].as_str().context("no timeline")?;
     // The archive does not have these writes yet.
     let args = [
         "--prefix=/app/",
@@ -126,14 +103,8 @@ async fn the_printed_command_reverts_only_the_accident() -> Result<()> {
     ];
     let undo = scene.archive.suggested_undo(&args).await?;
     assert_contains_all(&undo, &["--archive-key-file"])?;
-    assert_fails(
-        &scene.run("undo --deletions=28 --yes").await?,
-        1,
-        "marked-for-deletion",
-    )?;
-    let shown = Terminal::new(scene.primary.binaries()?)?
-        .run(&undo, "yes\n")
-        .await?;
+    assert_fails(&scene.run("undo --deletions=28 --yes").await?, 1, "marked-for-deletion")?;
+    let shown = Terminal::new(scene.primary.binaries()?)?.run(&undo, "yes\n").await?;
     assert_contains_all(&shown, &["/app/leader", "at revision 30"])?;
     ensure!(scene.values().await? == [CLAIM, "b", "changed"]);
     scene.text("undo --until-revision=4 --yes").await?;
@@ -151,84 +122,43 @@ async fn a_bad_write_is_shown_on_request_and_reverted_in_the_right_cluster() -> 
     scene.client.put("/app/a", "same\ngood\x1b", None).await?;
     scene.client.put("/app/a", "same\nwrong", None).await?;
     scene.flush().await?;
-    for plain in [
-        "history",
-        "undo --changes=3 --dry-run",
-        "undo --changes=3 --dry-run --json",
-    ] {
+    for plain in ["history", "undo --changes=3 --dry-run", "undo --changes=3 --dry-run --json"] {
         let shown = scene.text(plain).await?;
-        ensure!(
-            !shown.contains("good") && !shown.contains("c2FtZQ"),
-            "{shown}"
-        );
+        ensure!(!shown.contains("good") && !shown.contains("c2FtZQ"), "{shown}");
     }
-    let preview = scene
-        .text("undo --changes=3 --dry-run --show-values")
-        .await?;
+    let preview = scene.text("undo --changes=3 --dry-run --show-values").await?;
     assert_contains_all(&preview, &["- wrong", r"+ good\u{1b}"])?;
-    let report = scene
-        .text("undo --changes=3 --show-values --yes --json")
-        .await?;
+    let report = scene.text("undo --changes=3 --show-values --yes --json").await?;
     let report: Value = serde_json::from_str(&report)?;
-    ensure!(
-        report["values"]["/app/a"]["old"] == "c2FtZQpnb29kGw==",
-        "{report}"
-    );
-    ensure!(
-        report["written"] == json!({"first": 4, "last": 4}),
-        "{report}"
-    );
+    ensure!(report["values"]["/app/a"]["old"] == "c2FtZQpnb29kGw==", "{report}");
+    ensure!(report["written"] == json!({"first": 4, "last": 4}), "{report}");
     ensure!(scene.values().await? == ["same\ngood\x1b"]);
 
     let mut other = Cluster::builder(Version::V3_6).start().await?;
     let overwrite = "undo --until-revision=2 --yes";
-    ensure!(
-        scene
-            .run_on(&other, "undo --until-revision=3 --yes")
-            .await?
-            .status
-            .success()
-    );
-    assert_fails(
-        &scene.run_on(&other, overwrite).await?,
-        1,
-        "unrelated-cluster",
-    )?;
+    ensure!(scene.run_on(&other, "undo --until-revision=3 --yes").await?.status.success());
+    assert_fails(&scene.run_on(&other, overwrite).await?, 1, "unrelated-cluster")?;
     ensure!(read_keys(&other.client().await?).await?.0 == 2);
-    ensure!(
-        scene
-            .run_on(&other, &format!("{overwrite} --force"))
-            .await?
-            .status
-            .success()
-    );
+    ensure!(scene.run_on(&other, &format!("{overwrite} --force")).await?.status.success());
     ensure!(read_keys(&other.client().await?).await?.0 == 3);
     // A restored cluster descends from the archived one.
     scene.client.put("/app/b", "old", None).await?;
     scene.client.put("/app/b", "new", None).await?;
     scene.flush().await?;
     scene.archive.restore_into(&mut other, &[]).await?;
-    let output = scene
-        .run_on(&other, "undo --until-revision=5 --yes")
-        .await?;
+    let output = scene.run_on(&other, "undo --until-revision=5 --yes").await?;
     ensure!(output.status.success(), "{output:?}");
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn neither_the_quota_nor_the_largest_value_defeats_an_undo() -> Result<()> {
-    let limits = [
-        "--quota-backend-bytes=8000000",
-        "--max-request-bytes=200000",
-    ];
+    let limits = ["--quota-backend-bytes=8000000", "--max-request-bytes=200000"];
     let mut scene = Scene::start(Version::V3_5, &limits).await?;
     let largest = format!("/app/{}", "x".repeat(200));
     scene.client.put(&*largest, vec![1; 199_700], None).await?;
     for number in 0..44 {
-        scene
-            .client
-            .put(format!("/app/{number}"), vec![2; 100_000], None)
-            .await?;
+        scene.client.put(format!("/app/{number}"), vec![2; 100_000], None).await?;
     }
     scene.delete_all().await?;
     scene.flush().await?;
@@ -244,14 +174,9 @@ async fn neither_the_quota_nor_the_largest_value_defeats_an_undo() -> Result<()>
     scene.flush().await?;
     let output = scene.run("undo --deletions=47 --yes --json").await?;
     let report: Value = serde_json::from_slice(&output.stdout)?;
-    ensure!(
-        output.status.code() == Some(1) && report["errors"][&largest].is_string(),
-        "{report}"
-    );
+    ensure!(output.status.code() == Some(1) && report["errors"][&largest].is_string(), "{report}");
     scene.client.put("/other", "", None).await?;
-    let all = etcd_client::GetOptions::new()
-        .with_prefix()
-        .with_count_only();
+    let all = etcd_client::GetOptions::new().with_prefix().with_count_only();
     ensure!(scene.client.get("/app/", Some(all)).await?.count() == 44);
     Ok(())
 }
@@ -260,24 +185,15 @@ async fn neither_the_quota_nor_the_largest_value_defeats_an_undo() -> Result<()>
 async fn a_stuck_namespace_returns_whole_and_no_lock_is_revived() -> Result<()> {
     let mut scene = Scene::start(Version::V3_7, &[]).await?;
     let lease = scene.client.lease_grant(600, None).await?.id();
-    let locks = [
-        format!("/app/locks/{lease:x}"),
-        "/app/locks/named".to_owned(),
-    ];
+    let locks = [format!("/app/locks/{lease:x}"), "/app/locks/named".to_owned()];
     for lock in &locks {
-        scene
-            .client
-            .put(&**lock, "", Some(PutOptions::new().with_lease(lease)))
-            .await?;
+        scene.client.put(&**lock, "", Some(PutOptions::new().with_lease(lease))).await?;
     }
     for (key, value) in [
         ("/registry/leases/system/manager", "k8s:enc:a"),
         ("/app/namespaces/shop", "{}"),
         ("/app/secrets/shop/token", "k8s:enc:good"),
-        (
-            "/app/namespaces/shop",
-            r#"{"metadata":{"deletionTimestamp":"2026"}}"#,
-        ),
+        ("/app/namespaces/shop", r#"{"metadata":{"deletionTimestamp":"2026"}}"#),
         ("/app/secrets/shop/token", "k8s:enc:marked"),
         ("/registry/leases/system/manager", "k8s:enc:b"),
     ] {
@@ -295,9 +211,7 @@ async fn a_stuck_namespace_returns_whole_and_no_lock_is_revived() -> Result<()> 
     scene.text("undo --deletions=7-11 --yes").await?;
     scene.text("undo --until-revision=2 --yes").await?;
     ensure!(scene.values().await? == ["{}", "k8s:enc:good", "k8s:enc:b"]);
-    scene
-        .text("undo --changes=7-11 --prefix=/registry/ --overwrite --yes")
-        .await?;
+    scene.text("undo --changes=7-11 --prefix=/registry/ --overwrite --yes").await?;
     ensure!(scene.values().await? == ["", "", "{}", "k8s:enc:good", "k8s:enc:b"]);
 
     // This time, the release follows the accident, and deletes nothing.
@@ -305,9 +219,7 @@ async fn a_stuck_namespace_returns_whole_and_no_lock_is_revived() -> Result<()> 
     scene.client.delete(&*locks[1], None).await?;
     scene.flush().await?;
     let (last, _) = read_keys(&scene.client).await?;
-    scene
-        .text(&format!("undo --deletions={last} --yes"))
-        .await?;
+    scene.text(&format!("undo --deletions={last} --yes")).await?;
     ensure!(scene.values().await? == ["{}", "k8s:enc:good", "k8s:enc:b"]);
     Ok(())
 }
@@ -323,10 +235,7 @@ async fn a_write_that_a_restore_has_dropped_counts_for_nothing() -> Result<()> {
     scene.client.put("/app/b", "vanished", None).await?;
     scene.flush().await?;
     scene.syncer.kill()?;
-    scene
-        .archive
-        .restore_into(&mut scene.primary, &["--until-revision=5"])
-        .await?;
+    scene.archive.restore_into(&mut scene.primary, &["--until-revision=5"]).await?;
     let in_gap = Timestamp::now();
     let preview = scene.text("undo --deletions=4 --dry-run --json").await?;
     let preview: Value = serde_json::from_str(&preview)?;
@@ -337,16 +246,9 @@ async fn a_write_that_a_restore_has_dropped_counts_for_nothing() -> Result<()> {
     scene.flush().await?;
 
     let shown = scene.text(&format!("history --since={in_gap}")).await?;
-    let command = |word| {
-        shown
-            .split('`')
-            .find(|part| part.contains(word))
-            .context(shown.clone())
-    };
+    let command = |word| shown.split('`').find(|part| part.contains(word)).context(shown.clone());
     let terminal = Terminal::new(scene.primary.binaries()?)?;
-    terminal
-        .run(&command("FIRST-LAST")?.replace("FIRST-LAST", "4"), "yes\n")
-        .await?;
+    terminal.run(&command("FIRST-LAST")?.replace("FIRST-LAST", "4"), "yes\n").await?;
     terminal.run(command("--deletions=8-")?, "yes\n").await?;
     ensure!(scene.values().await? == ["good", "vanished", "other"]);
     Ok(())
@@ -359,16 +261,8 @@ async fn a_writable_primary_that_was_replaced_is_refused() -> Result<()> {
     client.put("/app/a", "1", None).await?;
     let archive = Archive::in_directory()?;
     let syncer = archive.attach(&primary, Some(&standby), &[]).await?;
-    let mut scene = Scene {
-        syncer,
-        archive,
-        client,
-        primary,
-    };
-    let undo = format!(
-        "undo --until-revision=2 --yes --standby-endpoints={}",
-        standby.endpoints()
-    );
+    let mut scene = Scene { syncer, archive, client, primary };
+    let undo = format!("undo --until-revision=2 --yes --standby-endpoints={}", standby.endpoints());
     scene.text(&undo).await?;
     report("promote", &standby, &["--yes", "--force"]).await?;
     scene.delete_all().await?;
@@ -395,11 +289,7 @@ async fn real_values_return_over_defaults_but_not_silently_across_a_gap() -> Res
     assert_contains_all(&values, &["+ real"])?;
     scene.syncer.kill()?;
     let members = scene.client.member_list().await?;
-    for learner in members
-        .members()
-        .iter()
-        .filter(|member| member.is_learner())
-    {
+    for learner in members.members().iter().filter(|member| member.is_learner()) {
         scene.client.member_remove(learner.id()).await?;
     }
     scene.client.put("/app/a", "revoked", None).await?;
@@ -409,9 +299,7 @@ async fn real_values_return_over_defaults_but_not_silently_across_a_gap() -> Res
     let undo = scene.run("undo --deletions=6 --yes").await?;
     assert_fails(&undo, 1, "later-changes-unknown")?;
     ensure!(scene.values().await? == ["other"]);
-    terminal
-        .run(command.context("no command")?, "yes\n")
-        .await?;
+    terminal.run(command.context("no command")?, "yes\n").await?;
     ensure!(scene.values().await? == ["real", "other"]);
     Ok(())
 }
@@ -429,10 +317,7 @@ async fn a_user_of_one_prefix_does_not_write_to_a_possible_standby() -> Result<(
         admin.user_grant_role(name, name).await?;
     }
     admin
-        .role_grant_permission(
-            "app",
-            etcd_client::Permission::read_write("/app/").with_prefix(),
-        )
+        .role_grant_permission("app", etcd_client::Permission::read_write("/app/").with_prefix())
         .await?;
     admin.auth_enable().await?;
     std::fs::write(scene.archive.path("password"), "secret")?;
@@ -455,12 +340,7 @@ async fn a_leader_that_has_resigned_does_not_return() -> Result<()> {
         } else {
             archive.attach(&primary, None, &[]).await?
         };
-        let mut scene = Scene {
-            syncer,
-            archive,
-            client,
-            primary,
-        };
+        let mut scene = Scene { syncer, archive, client, primary };
         let lease = scene.client.lease_grant(600, None).await?.id();
         for election in ["/app/early", "/app/late"] {
             let mut won = scene.client.campaign(election, "node", lease).await?;
@@ -468,19 +348,13 @@ async fn a_leader_that_has_resigned_does_not_return() -> Result<()> {
                 scene.delete_all().await?;
             }
             let leader = won.take_leader().context("no leader")?;
-            scene
-                .client
-                .resign(Some(ResignOptions::new().with_leader(leader)))
-                .await?;
+            scene.client.resign(Some(ResignOptions::new().with_leader(leader))).await?;
         }
         scene.client.put("/other", "other", None).await?;
         scene.archive.wait_for(&scene.primary).await?;
 
         let shown = scene.text("history").await?;
-        ensure!(
-            shown.contains("--deletions=6") && !shown.contains("--deletions=4"),
-            "{shown}"
-        );
+        ensure!(shown.contains("--deletions=6") && !shown.contains("--deletions=4"), "{shown}");
         for extent in ["--deletions=4-6", "--until-revision=5"] {
             let shown = scene.text(&format!("undo {extent} --yes")).await?;
             ensure!(!shown.contains("roles"), "{shown}");
@@ -497,19 +371,11 @@ async fn a_failover_is_noticed_after_the_prompt_and_without_the_new_primary() ->
     client.put("/app/a", "1", None).await?;
     let archive = Archive::in_directory()?;
     let syncer = archive.attach(&primary, Some(&standby), &[]).await?;
-    let mut scene = Scene {
-        syncer,
-        archive,
-        client,
-        primary,
-    };
+    let mut scene = Scene { syncer, archive, client, primary };
     scene.client.put("/app/a", "2", None).await?;
     scene.flush().await?;
     scene.syncer.kill()?;
-    let undo = format!(
-        "undo --until-revision=2 --standby-endpoints={}",
-        standby.endpoints()
-    );
+    let undo = format!("undo --until-revision=2 --standby-endpoints={}", standby.endpoints());
     let command = format!(
         "etcd-syncer {undo} --prefix=/app/ --stream={STREAM} --archive={} --primary-endpoints={}",
         scene.archive.url,
@@ -557,20 +423,14 @@ async fn history_warns_of_an_emptied_primary() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn bad_writes_on_both_sides_of_a_restore_are_undone_with_one_range() -> Result<()> {
     let mut scene = Scene::start(Version::V3_6, &[]).await?;
-    for (key, value) in [
-        ("/other", "kept"),
-        ("/app/a", "good"),
-        ("/app/a", "bad"),
-        ("/other", "dropped"),
-    ] {
+    for (key, value) in
+        [("/other", "kept"), ("/app/a", "good"), ("/app/a", "bad"), ("/other", "dropped")]
+    {
         scene.client.put(key, value, None).await?;
     }
     scene.flush().await?;
     scene.syncer.kill()?;
-    scene
-        .archive
-        .restore_into(&mut scene.primary, &["--until-revision=4"])
-        .await?;
+    scene.archive.restore_into(&mut scene.primary, &["--until-revision=4"]).await?;
     scene.syncer = scene.archive.watch(&scene.primary, None).await?;
     scene.archive.wait_for(&scene.primary).await?;
     scene.client = scene.primary.client().await?;
@@ -581,9 +441,7 @@ async fn bad_writes_on_both_sides_of_a_restore_are_undone_with_one_range() -> Re
     assert_fails(&refusal, 1, "not-restorable")?;
     let hints = String::from_utf8(refusal.stderr)?;
     assert_contains_all(&hints, &[&format!("{},", last - 1)])?;
-    scene
-        .text(&format!("undo --changes=4-{last} --yes"))
-        .await?;
+    scene.text(&format!("undo --changes=4-{last} --yes")).await?;
     ensure!(scene.values().await? == ["good", "kept"]);
     Ok(())
 }
@@ -597,35 +455,23 @@ async fn an_object_that_the_api_server_could_not_decode_does_not_return_silently
         json!({"spec": {"versions": versions}}).to_string()
     };
     let widget = json!({"apiVersion": "example.com/v1beta1", "kind": "Widget", "metadata": {}});
-    scene
-        .client
-        .put(definition, defining(&["v1beta1"]), None)
-        .await?;
+    scene.client.put(definition, defining(&["v1beta1"]), None).await?;
     for (key, value) in [
         ("/app/k8s/example.com/widgets/shop/w", &*widget.to_string()),
-        (
-            "/app/k8s/secrets/shop/token",
-            "k8s:enc:aescbc:v1:retired:data",
-        ),
+        ("/app/k8s/secrets/shop/token", "k8s:enc:aescbc:v1:retired:data"),
         ("/app/k8s/pods/shop/p", "k8s\0damaged"),
     ] {
         scene.client.put(key, value, None).await?;
         scene.client.delete(key, None).await?;
     }
-    scene
-        .client
-        .put(definition, defining(&["v1"]), None)
-        .await?;
+    scene.client.put(definition, defining(&["v1"]), None).await?;
     scene.flush().await?;
     let undo = "undo --deletions=4-8 --yes";
     let refused = scene.run(undo).await?;
     assert_fails(&refused, 1, "api-version-removed")?;
     let facts = ["v1beta1", "aescbc:v1:retired", "1 Kubernetes object"];
     assert_contains_all(&String::from_utf8(refused.stderr)?, &facts)?;
-    scene
-        .client
-        .put(definition, defining(&["v1", "v1beta1"]), None)
-        .await?;
+    scene.client.put(definition, defining(&["v1", "v1beta1"]), None).await?;
     scene.text(undo).await?;
     ensure!(scene.values().await?.len() == 4);
     Ok(())

@@ -13,16 +13,12 @@ use serde_json::{Value, json};
 
 async fn put_leased(client: &mut Client, key: &str) -> Result<()> {
     let lease = client.lease_grant(600, None).await?.id();
-    client
-        .put(key, "node", Some(PutOptions::new().with_lease(lease)))
-        .await?;
+    client.put(key, "node", Some(PutOptions::new().with_lease(lease))).await?;
     Ok(())
 }
 
 async fn delete_all(client: &mut Client) -> Result<()> {
-    client
-        .delete("/app/", Some(DeleteOptions::new().with_prefix()))
-        .await?;
+    client.delete("/app/", Some(DeleteOptions::new().with_prefix())).await?;
     Ok(())
 }
 
@@ -81,11 +77,7 @@ async fn a_range_continues_from_a_watch_into_the_log_and_skips_a_possible_lock()
     ensure!(keys["lock"] == json!(["/app/leader"]), "{keys}");
     // Changing the source has left a gap.
     undo(&archive, &primary, &["--deletions=5-7", "--yes", "--force"]).await?;
-    let values = read_keys(client)
-        .await?
-        .1
-        .into_values()
-        .map(|key| key.value);
+    let values = read_keys(client).await?.1.into_values().map(|key| key.value);
     ensure!(values.eq(["watched", "logged", "other"].map(str::as_bytes)));
     Ok(())
 }
@@ -114,9 +106,7 @@ async fn a_release_or_a_deletion_during_the_prompt_is_respected() -> Result<()> 
     client.put("/app/token", "revoked", None).await?;
     client.delete("/app/token", None).await?;
     let release = Txn::new().or_else([TxnOp::delete("/app/leader", None)]);
-    client
-        .txn(Txn::new().and_then([TxnOp::txn(release)]))
-        .await?;
+    client.txn(Txn::new().and_then([TxnOp::txn(release)])).await?;
     flush_archive(&mut syncer, &primary).await?;
     let keys = undo(&archive, &primary, &["--until-revision=7", "--dry-run"]).await?;
     ensure!(keys["lock"] == json!(["/app/leader"]), "{keys}");
@@ -142,12 +132,7 @@ async fn a_time_that_is_not_archived_yet_is_awaited() -> Result<()> {
     })
     .await?;
     client.put("/app/a", "bad", None).await?;
-    let keys = undo(
-        &archive,
-        &primary,
-        &[&format!("--until-time={time}"), "--yes"],
-    )
-    .await?;
+    let keys = undo(&archive, &primary, &[&format!("--until-time={time}"), "--yes"]).await?;
     ensure!(keys["restored"] == json!(["/app/a"]), "{keys}");
     Ok(())
 }
@@ -174,13 +159,9 @@ async fn a_former_leader_does_not_return_with_the_configuration() -> Result<()> 
         ensure!(keys["lock"] == json!(["/app/leader"]), "{extent}: {keys}");
     }
     let endpoints = format!("--primary-endpoints={}", primary.endpoints());
-    let shown = archive
-        .text(&["history", "--prefix=/app/", &endpoints])
-        .await?;
+    let shown = archive.text(&["history", "--prefix=/app/", &endpoints]).await?;
     let command = shown.split('`').find(|part| part.ends_with("--overwrite"));
-    Terminal::new(primary.binaries()?)?
-        .run(command.context("no command")?, "yes\n")
-        .await?;
+    Terminal::new(primary.binaries()?)?.run(command.context("no command")?, "yes\n").await?;
     let (_, keys) = read_keys(client).await?;
     ensure!(keys.into_values().map(|key| key.value).eq([b"real"]));
 
@@ -210,13 +191,7 @@ async fn a_deletion_after_the_archive_has_stopped_is_not_undone_unasked() -> Res
     delete_all(client).await?;
     std::fs::write(terminal.directory().join("typed"), "yes\n")?;
     let endpoints = format!("--primary-endpoints={}", primary.endpoints());
-    let scripted = [
-        "undo",
-        "--prefix=/app/",
-        "--deletions=3",
-        "--yes",
-        &endpoints,
-    ];
+    let scripted = ["undo", "--prefix=/app/", "--deletions=3", "--yes", &endpoints];
     assert_fails(&archive.run(&scripted).await?, 1, "later-changes-unknown")?;
     shows(&terminal, "later-changes-unknown").await?;
     ensure!(read_keys(client).await?.1.is_empty());
@@ -278,10 +253,7 @@ async fn an_object_is_not_restored_without_its_terminating_container() -> Result
         let alone = ["undo", "--pattern", OBJECT, &range, &endpoints, "--yes"];
         assert_fails(&archive.run(&alone).await?, 1, "marked-for-deletion")?;
         let keys = undo(&archive, &primary, &[&range, "--yes"]).await?;
-        ensure!(
-            keys["restored"].as_array().map(Vec::len) == Some(2),
-            "{keys}"
-        );
+        ensure!(keys["restored"].as_array().map(Vec::len) == Some(2), "{keys}");
     }
     Ok(())
 }
@@ -335,16 +307,8 @@ async fn a_dependent_of_a_recreated_owner_is_not_restored_unasked() -> Result<()
         let args = ["undo", prefix, "--deletions=4", "--yes", &endpoints];
         assert_fails(&archive.run(&args).await?, 1, "owner-recreated")?;
     }
-    undo(
-        &archive,
-        &primary,
-        &["--deletions=4", "--dry-run", "--overwrite"],
-    )
-    .await?;
+    undo(&archive, &primary, &["--deletions=4", "--dry-run", "--overwrite"]).await?;
     let keys = undo(&archive, &primary, &["--deletions=4", "--yes", "--force"]).await?;
-    ensure!(
-        keys == json!({"restored": [SECRET], "kept": [OWNER]}),
-        "{keys}"
-    );
+    ensure!(keys == json!({"restored": [SECRET], "kept": [OWNER]}), "{keys}");
     Ok(())
 }

@@ -15,13 +15,9 @@ use super::failover::Scene;
 const IDS_END: i64 = 100;
 
 async fn grant(client: &mut Client, id: i64, ttl: i64, keys: &[&str]) -> Result<()> {
-    client
-        .lease_grant(ttl, Some(LeaseGrantOptions::new().with_id(id)))
-        .await?;
+    client.lease_grant(ttl, Some(LeaseGrantOptions::new().with_id(id))).await?;
     for key in keys {
-        client
-            .put(*key, "", Some(PutOptions::new().with_lease(id)))
-            .await?;
+        client.put(*key, "", Some(PutOptions::new().with_lease(id))).await?;
     }
     Ok(())
 }
@@ -75,9 +71,7 @@ async fn restores_and_undoes(version: Version) -> Result<()> {
     let archive = Archive::in_directory()?;
     let _syncer = archive.watch(&primary, None).await?;
     client.lease_revoke(51).await?;
-    client
-        .delete("service/", Some(DeleteOptions::new().with_prefix()))
-        .await?;
+    client.delete("service/", Some(DeleteOptions::new().with_prefix())).await?;
     Box::pin(change_leases(&archive, &primary)).await?;
     let endpoints = format!("--primary-endpoints={}", primary.endpoints());
     archive
@@ -109,9 +103,6 @@ async fn a_failover_grants_exactly_the_leases_that_the_primary_had() -> Result<(
     let report = scene.promote(&[]).await?;
     let found = ttls_in(&scene.standby).await?;
     let found = Vec::from_iter(found.range(1..IDS_END).map(|(id, ttl)| (*id, *ttl)));
-    ensure!(
-        found == [(2, 602), (3, 3600), (5, 605)],
-        "{found:?}: {report}"
-    );
+    ensure!(found == [(2, 602), (3, 3600), (5, 605)], "{found:?}: {report}");
     Ok(())
 }

@@ -21,24 +21,13 @@ async fn etcdctl(cluster: &Cluster, commands: &[&str]) -> Result<()> {
 }
 
 async fn add_users(primary: &Cluster) -> Result<()> {
-    etcdctl(
-        primary,
-        &[
-            "user add kept:kept",
-            "user add rotated:old",
-            "user add deleted:deleted",
-        ],
-    )
-    .await
+    etcdctl(primary, &["user add kept:kept", "user add rotated:old", "user add deleted:deleted"])
+        .await
 }
 
 /// Creates no revision.
 async fn change_users(primary: &Cluster) -> Result<()> {
-    primary
-        .client()
-        .await?
-        .user_change_password("rotated", "new")
-        .await?;
+    primary.client().await?.user_change_password("rotated", "new").await?;
     let commands = [
         "user delete deleted",
         "role add reader",
@@ -50,9 +39,7 @@ async fn change_users(primary: &Cluster) -> Result<()> {
 }
 
 async fn restored_users(archive: &Archive, args: &[&str]) -> Result<AuthState> {
-    archive
-        .text(&[&["restore", "users.db", "--force"], args].concat())
-        .await?;
+    archive.text(&[&["restore", "users.db", "--force"], args].concat()).await?;
     Ok(snapshot::auth(DbFile::open(&archive.path("users.db"))?)?)
 }
 
@@ -72,9 +59,7 @@ async fn wait_for_users(archive: &Archive, primary: &Cluster) -> Result<AuthStat
 
 async fn may_log_in(cluster: &Cluster, user: &str, password: &str) -> Result<bool> {
     let tls = cluster.security().context("no TLS")?.access(true)?.tls;
-    let options = ConnectOptions::new()
-        .with_tls(tls)
-        .with_user(user, password);
+    let options = ConnectOptions::new().with_tls(tls).with_user(user, password);
     match Box::pin(Client::connect(cluster.client_endpoints(), Some(options))).await {
         Ok(_) => Ok(true),
         Err(error) if error.to_string().contains("authentication failed") => Ok(false),
@@ -101,11 +86,7 @@ async fn restores_users(version: Version) -> Result<()> {
 
     // A watch that resumes has no new base.
     syncer.kill()?;
-    primary
-        .client()
-        .await?
-        .user_change_password("kept", "later")
-        .await?;
+    primary.client().await?.user_change_password("kept", "later").await?;
     syncer.respawn()?;
     wait_for_users(&archive, &primary).await.map(drop)
 }
@@ -128,9 +109,7 @@ async fn unchanged_users_cost_an_idle_primary_no_entry_and_no_snapshot() -> Resu
         Ok(())
     })
     .await?;
-    let snapshots = primary
-        .metric(0, "etcd_disk_backend_snapshot_duration_seconds_count")
-        .await?;
+    let snapshots = primary.metric(0, "etcd_disk_backend_snapshot_duration_seconds_count").await?;
     ensure!(snapshots == 1.0, "{snapshots}");
     Ok(())
 }
@@ -143,11 +122,8 @@ struct Failover {
 /// While the standby is down, the users change and auth is enabled. Only a watch records that.
 async fn fail_over(version: Version, source: Source, args: &[&str]) -> Result<Failover> {
     let secured = |login| Cluster::builder(version).secured(login);
-    let (mut primary, mut standby) = clusters(
-        secured(Login::ProductionPrimary),
-        secured(Login::ProductionStandby),
-    )
-    .await?;
+    let (mut primary, mut standby) =
+        clusters(secured(Login::ProductionPrimary), secured(Login::ProductionStandby)).await?;
     etcdctl(&primary, &["auth disable", "put key value"]).await?;
     let archive = Archive::in_directory()?;
     let mut syncer = match source {
@@ -182,35 +158,16 @@ async fn fail_over(version: Version, source: Source, args: &[&str]) -> Result<Fa
 
 async fn recovers_users(source: Source) -> Result<()> {
     let Failover { standby, report } = Box::pin(fail_over(Version::V3_6, source, &[])).await?;
-    ensure!(
-        has_step(&report, "users-recovered-from-archive"),
-        "{report}"
-    );
+    ensure!(has_step(&report, "users-recovered-from-archive"), "{report}");
     standby.require_auth().await?;
     for (user, password) in [("kept", "kept"), ("rotated", "new"), ("added", "added")] {
-        ensure!(
-            may_log_in(&standby, user, password).await?,
-            "{user}: {report}"
-        );
+        ensure!(may_log_in(&standby, user, password).await?, "{user}: {report}");
     }
     for (user, password) in [("rotated", "old"), ("deleted", "deleted")] {
-        ensure!(
-            !may_log_in(&standby, user, password).await?,
-            "{user}: {report}"
-        );
+        ensure!(!may_log_in(&standby, user, password).await?, "{user}: {report}");
     }
-    ensure!(
-        standby
-            .etcdctl(&["role", "get", "reader"])
-            .await?
-            .contains("/app/")
-    );
-    ensure!(
-        standby
-            .etcdctl(&["user", "get", "added"])
-            .await?
-            .contains("reader")
-    );
+    ensure!(standby.etcdctl(&["role", "get", "reader"]).await?.contains("/app/"));
+    ensure!(standby.etcdctl(&["user", "get", "added"]).await?.contains("reader"));
     Ok(())
 }
 
@@ -229,10 +186,7 @@ async fn a_standby_that_accepts_no_hashes_keeps_its_passwords() -> Result<()> {
     let Failover { standby, report } =
         Box::pin(fail_over(Version::V3_4, Source::Raft, &[])).await?;
     ensure!(may_log_in(&standby, "kept", "kept").await?, "{report}");
-    ensure!(
-        !may_log_in(&standby, "deleted", "deleted").await?,
-        "{report}"
-    );
+    ensure!(!may_log_in(&standby, "deleted", "deleted").await?, "{report}");
     ensure!(has_step(&report, "archived-users-unknown"), "{report}");
     Ok(())
 }

@@ -29,10 +29,7 @@ async fn a_start_and_the_commands_list_only_the_ends_of_a_week() -> Result<()> {
     take_listings();
     let attach = ["attach", "--dry-run", &endpoints, &own_url, &data_dir];
     let checks = archive.text(&attach).await?;
-    ensure!(
-        checks.contains("8 bases") && take_listings() <= LISTINGS_MAX,
-        "{checks}"
-    );
+    ensure!(checks.contains("8 bases") && take_listings() <= LISTINGS_MAX, "{checks}");
 
     syncer.respawn()?;
     flush_archive(&mut syncer, &primary).await?;
@@ -49,10 +46,7 @@ async fn a_start_and_the_commands_list_only_the_ends_of_a_week() -> Result<()> {
     let range = &listing["ranges"][0];
     let has_week =
         range["bases"] == DAYS + 1 && range["entries"].as_u64() > Some(DAYS * SEGMENTS_PER_DAY);
-    ensure!(
-        has_week && listing["gaps"] == serde_json::json!([]),
-        "{listing}"
-    );
+    ensure!(has_week && listing["gaps"] == serde_json::json!([]), "{listing}");
     let oldest = Timestamp::parse(range["from"].as_str().context("no time")?);
     let oldest = oldest.map_err(anyhow::Error::msg)?;
     let target = format!("--until-time={}", Timestamp(oldest.0 + 600_000));
@@ -63,9 +57,7 @@ async fn a_start_and_the_commands_list_only_the_ends_of_a_week() -> Result<()> {
     flush_archive(&mut syncer, &primary).await?;
     let restart = store.take_requests();
     ensure!(restart.listings <= LISTINGS_MAX, "{restart:?}");
-    let reported = syncer
-        .metric("etcd_syncer_archive_oldest_restorable_timestamp_seconds")
-        .await?;
+    let reported = syncer.metric("etcd_syncer_archive_oldest_restorable_timestamp_seconds").await?;
     ensure!((reported - oldest.unix_seconds()).abs() < 1.0, "{reported}");
     Ok(())
 }

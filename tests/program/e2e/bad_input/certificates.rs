@@ -25,19 +25,9 @@ fn timestamp(time: SystemTime) -> String {
 /// its fault in the message.
 fn rejected() -> [(CertificateSpec, String); 4] {
     let now = SystemTime::now();
-    let expired = CertificateSpec {
-        from: now - HOUR * 2,
-        until: now - HOUR,
-        ..valid()
-    };
-    let not_client = CertificateSpec {
-        for_clients: false,
-        ..valid()
-    };
-    let revoked = CertificateSpec {
-        serial: REVOKED,
-        ..valid()
-    };
+    let expired = CertificateSpec { from: now - HOUR * 2, until: now - HOUR, ..valid() };
+    let not_client = CertificateSpec { for_clients: false, ..valid() };
+    let revoked = CertificateSpec { serial: REVOKED, ..valid() };
     let other_address = CertificateSpec::new(LEARNER, &["10.0.0.7"]);
     [
         (expired, timestamp(now - HOUR)),
@@ -48,9 +38,7 @@ fn rejected() -> [(CertificateSpec, String); 4] {
 }
 
 async fn assert_cannot_connect(syncer: &mut Syncer, fact: &str) -> Result<()> {
-    assert_waits(syncer, "joining", "primary-unreachable", &[fact])
-        .await
-        .map(drop)
+    assert_waits(syncer, "joining", "primary-unreachable", &[fact]).await.map(drop)
 }
 
 #[tokio::test]
@@ -64,10 +52,7 @@ async fn check_wrong_certificates(version: Version) -> Result<()> {
     let (primary, standby) = clusters(primary, V3_7).await?;
     let security = primary.security().context("the primary is not secured")?;
     let builder = Syncer::builder(&primary, &standby)?;
-    let early = CertificateSpec {
-        from: SystemTime::now() + HOUR,
-        ..valid()
-    };
+    let early = CertificateSpec { from: SystemTime::now() + HOUR, ..valid() };
     // This case comes first: a certificate that is not yet valid does not replace a valid one.
     security.issue_like(&early, LEARNER)?;
     let mut syncer = builder.spawn()?;
@@ -76,18 +61,10 @@ async fn check_wrong_certificates(version: Version) -> Result<()> {
         security.issue_like(&spec, LEARNER)?;
         assert_cannot_connect(&mut syncer, &fact).await?;
     }
-    let not_server = CertificateSpec {
-        for_servers: false,
-        ..valid()
-    };
+    let not_server = CertificateSpec { for_servers: false, ..valid() };
     security.issue_like(&not_server, LEARNER)?;
-    let reason = assert_waits(
-        &mut syncer,
-        "joining",
-        "own-certificate-unfit",
-        &["serverAuth"],
-    )
-    .await?;
+    let reason =
+        assert_waits(&mut syncer, "joining", "own-certificate-unfit", &["serverAuth"]).await?;
     assert_wording("joining-own-certificate-unfit", &reason);
     check_untrusted_cas(security, &mut syncer).await?;
     security.issue_like(&valid(), LEARNER)?;
@@ -119,9 +96,7 @@ async fn check_untrusted_cas(security: &Security, syncer: &mut Syncer) -> Result
 async fn wrong_url_scheme_is_reported_for_plain_and_tls_members() -> Result<()> {
     let (plain, secured) = clusters(V3_7, one_member().secured(Login::Certificates)).await?;
     let url = secured.peer_urls()[0].replace("https:", "http:");
-    let mut syncer = Syncer::builder(&secured, &plain)?
-        .primary_peer_urls(vec![url])
-        .spawn()?;
+    let mut syncer = Syncer::builder(&secured, &plain)?.primary_peer_urls(vec![url]).spawn()?;
     assert_cannot_connect(&mut syncer, "https://").await?;
     let url = plain.peer_urls()[0].replace("http:", "https:");
     let mut syncer = Syncer::builder(&plain, &secured)?

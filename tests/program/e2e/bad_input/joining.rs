@@ -29,13 +29,8 @@ async fn a_primary_that_is_down_is_waited_for() -> Result<()> {
     primary.stop(0).await?;
     let mut syncer = builder.spawn()?;
     let url = primary.peer_urls()[0].clone();
-    let reason = assert_waits(
-        &mut syncer,
-        "joining",
-        "primary-unreachable",
-        &[&url, "refused"],
-    )
-    .await?;
+    let reason =
+        assert_waits(&mut syncer, "joining", "primary-unreachable", &[&url, "refused"]).await?;
     assert_wording("joining-primary-down", &reason);
     primary.restart(0).await?;
     wait_streaming(&mut syncer).await?;
@@ -77,12 +72,7 @@ async fn exits_when_primary_endpoints_belong_to_another_cluster() -> Result<()> 
     let builder = Syncer::builder(&primary, &standby)?.args(["--primary-endpoints", &endpoints]);
     primary.add_learner(&builder.peer_url()).await?;
     let mut syncer = builder.spawn()?;
-    let facts = [
-        "--primary-endpoints",
-        "--primary-peer-urls",
-        ids[0].as_str(),
-        &ids[1],
-    ];
+    let facts = ["--primary-endpoints", "--primary-peer-urls", ids[0].as_str(), &ids[1]];
     let id = "primary-endpoints-of-another-cluster";
     let error = assert_exits(&mut syncer, 11, id, &facts).await?;
     assert_wording("run-primary-endpoints-of-another-cluster", &error);
@@ -102,10 +92,8 @@ async fn suggested_member_add_command_works() -> Result<()> {
     let command = reason.split('`').nth(1).context("no command")?;
     let mut parts = command.split(' ');
     ensure!(parts.next() == Some("etcdctl"), "{command}");
-    let output = tokio::process::Command::new(V3_7.binaries()?.etcdctl)
-        .args(parts)
-        .output()
-        .await?;
+    let output =
+        tokio::process::Command::new(V3_7.binaries()?.etcdctl).args(parts).output().await?;
     ensure!(output.status.success(), "{command}: {output:?}");
     wait_streaming(&mut syncer).await?;
     assert_stops(&mut syncer).await
@@ -117,9 +105,7 @@ async fn halts_when_added_as_a_voter() -> Result<()> {
     let builder = Syncer::builder(&primary, &standby)?;
     let url = builder.peer_url();
     let peer_urls = format!("--peer-urls={url}");
-    primary
-        .etcdctl(&["member", "add", "syncer", &peer_urls])
-        .await?;
+    primary.etcdctl(&["member", "add", "syncer", &peer_urls]).await?;
     let mut syncer = builder.spawn()?;
     wait_phase(&mut syncer, "halted").await?;
     primary.client().await?.put("unharmed", "", None).await?;

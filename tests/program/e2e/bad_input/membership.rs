@@ -13,11 +13,7 @@ use super::{
 
 #[tokio::test]
 async fn exits_when_the_learner_is_removed() -> Result<()> {
-    let mut pair = Pair::builder(V3_7, V3_7)
-        .key("a", "1")
-        .seeded()
-        .start()
-        .await?;
+    let mut pair = Pair::builder(V3_7, V3_7).key("a", "1").seeded().start().await?;
     pair.primary.client().await?.put("last", "", None).await?;
     pair.wait_in_sync().await?;
     let mut standby = pair.standby.client().await?;
@@ -37,10 +33,7 @@ async fn exits_when_the_learner_is_removed() -> Result<()> {
 
 #[tokio::test]
 async fn exits_when_the_learner_was_removed_while_paused() -> Result<()> {
-    let mut pair = Pair::builder(V3_7, V3_7)
-        .args(["--lock-ttl=10m"])
-        .start()
-        .await?;
+    let mut pair = Pair::builder(V3_7, V3_7).args(["--lock-ttl=10m"]).start().await?;
     let learner = learner_id(&pair.primary).await?;
     pair.syncer.pause()?;
     pair.primary.remove_member(learner).await?;
@@ -48,11 +41,7 @@ async fn exits_when_the_learner_was_removed_while_paused() -> Result<()> {
     pair.primary.client().await?.put("after", "", None).await?;
     pair.syncer.resume()?;
     assert_exits_on_event(&mut pair.syncer, 17, "learner-removed", &[]).await?;
-    pair.primary
-        .client()
-        .await?
-        .put("unharmed", "", None)
-        .await?;
+    pair.primary.client().await?.put("unharmed", "", None).await?;
     Ok(())
 }
 
@@ -76,12 +65,8 @@ async fn conf_changes_that_the_primary_rejects_are_ignored() -> Result<()> {
     let members = (checkpoint.voters.len(), checkpoint.learners.len());
     ensure!(members == (1, 1), "{members:?}");
     let events = pair.syncer.events("membership-changed")?;
-    let changes = events[logged_before..]
-        .iter()
-        .map(|line| Some(line.split_once(" change=")?.1));
-    let changes: Vec<&str> = changes
-        .collect::<Option<_>>()
-        .context("an event has no change")?;
+    let changes = events[logged_before..].iter().map(|line| Some(line.split_once(" change=")?.1));
+    let changes: Vec<&str> = changes.collect::<Option<_>>().context("an event has no change")?;
     ensure!(changes.len() == 2, "{events:?}");
     assert_wording("log-rejected-membership-changes", &changes.join("\n"));
     Ok(())
@@ -102,13 +87,7 @@ async fn exits_when_another_writer_advances_the_checkpoint() -> Result<()> {
     let facts = ["-etcd-syncer-meta-/test/checkpoint", "0000000000000abc"];
     let reason = assert_exits_on_event(&mut pair.syncer, 18, "checkpoint-fenced", &facts).await?;
     assert_wording("halted-checkpoint-fenced", &reason);
-    ensure!(
-        client.get("late", None).await?.kvs().is_empty(),
-        "the key was written"
-    );
-    ensure!(
-        stored_checkpoint(&mut client).await? == foreign,
-        "the checkpoint was overwritten"
-    );
+    ensure!(client.get("late", None).await?.kvs().is_empty(), "the key was written");
+    ensure!(stored_checkpoint(&mut client).await? == foreign, "the checkpoint was overwritten");
     Ok(())
 }

@@ -31,10 +31,7 @@ async fn wrong_peer_urls_are_explained() -> Result<()> {
         .spawn()?;
     let facts = ["etcd-b.invalid", LOOKUP_FAILED];
     let reason = assert_waits(&mut syncer, "joining", "primary-unreachable", &facts).await?;
-    assert_wording(
-        "joining-unknown-host",
-        &without_detail(&reason, LOOKUP_FAILED, "; hint"),
-    );
+    assert_wording("joining-unknown-host", &without_detail(&reason, LOOKUP_FAILED, "; hint"));
     Ok(())
 }
 
@@ -85,9 +82,7 @@ async fn wrong_stream_name_is_explained_with_a_working_remedy() -> Result<()> {
     assert_wording("replay-stream-overlaps", &error);
     run_quoted_commands(&error).await?;
     let mut client = pair.standby.client().await?;
-    let checkpoint = client
-        .get("-etcd-syncer-meta-/test/checkpoint", None)
-        .await?;
+    let checkpoint = client.get("-etcd-syncer-meta-/test/checkpoint", None).await?;
     ensure!(checkpoint.kvs().is_empty(), "the checkpoint still exists");
     Ok(())
 }

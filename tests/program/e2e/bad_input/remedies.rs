@@ -34,10 +34,7 @@ async fn attach_with(primary: &Cluster, standby: &Cluster, url: &str, more: &str
     let output = run(tempfile::tempdir()?.path(), &args, &[]).await?;
     let report: Value = serde_json::from_slice(&output.stdout).context(format!("{output:?}"))?;
     let mut checks = report["checks"].as_array().context("no checks")?.iter();
-    checks
-        .rfind(|check| check["what"] == "learner")
-        .cloned()
-        .context("no check of the learner")
+    checks.rfind(|check| check["what"] == "learner").cloned().context("no check of the learner")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -46,19 +43,11 @@ async fn attach_reports_a_learner_with_a_missing_url_or_of_another_stream() -> R
     let builder = Syncer::builder(&primary, &standby)?;
     // The learner must be found although its URL was added in a different spelling.
     let url = builder.peer_url().replace("127.0.0.1", "localhost");
-    primary
-        .add_learner(&url.replace("localhost", "LocalHost"))
-        .await?;
+    primary.add_learner(&url.replace("localhost", "LocalHost")).await?;
     let builder = builder.advertise(format!("{}/", url.to_uppercase()));
     let mut syncer = builder.args(["--include-prefix=wrong/"]).spawn()?;
     let is_acknowledged = |status: &Value| status["raft"]["acknowledged"].as_u64() > Some(0);
-    syncer
-        .wait_status(
-            "the instance acknowledges an entry",
-            PATIENCE,
-            is_acknowledged,
-        )
-        .await?;
+    syncer.wait_status("the instance acknowledges an entry", PATIENCE, is_acknowledged).await?;
 
     let replica = format!("http://127.0.0.1:{}", free_port()?);
     let more = format!("--stream=test --include-prefix=wrong/ --replica-peer-urls={replica}");
@@ -70,9 +59,7 @@ async fn attach_reports_a_learner_with_a_missing_url_or_of_another_stream() -> R
     attach_with(&primary, &standby, &url, &format!("--yes {more}")).await?;
     let members = primary.member_list().await?;
     ensure!(
-        members
-            .iter()
-            .any(|member| member.is_learner() && member.peer_urls().len() == 2),
+        members.iter().any(|member| member.is_learner() && member.peer_urls().len() == 2),
         "{members:?}"
     );
     syncer.kill()?;
@@ -108,10 +95,7 @@ async fn halted_instance_exits_after_a_promotion() -> Result<()> {
     ensure!(promoted.status.success(), "{promoted:?}");
     assert_exit_code(&mut pair.syncer, 18).await?;
     let log = pair.syncer.log()?;
-    assert_wording(
-        "log-exit-after-promotion",
-        log.lines().last().context("the log is empty")?,
-    );
+    assert_wording("log-exit-after-promotion", log.lines().last().context("the log is empty")?);
     Ok(())
 }
 

@@ -15,9 +15,7 @@ async fn snapshots_sent(primary: &Cluster) -> Result<f64> {
     let metrics = http_get(&address, "/metrics").await?.body;
     let count = |name: &str| -> f64 {
         let lines = metrics.lines().filter(|line| line.starts_with(name));
-        lines
-            .filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok())
-            .sum()
+        lines.filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok()).sum()
     };
     Ok(count("etcd_network_snapshot_send_success{")
         + count("etcd_network_snapshot_send_failures{")

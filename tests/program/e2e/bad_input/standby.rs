@@ -66,9 +66,7 @@ async fn assert_recovers(pair: &mut Pair) -> Result<()> {
     pair.wait_same().await?;
     let is_writing =
         |status: &Value| status["phase"] == "streaming" && status["standby_trouble"].is_null();
-    pair.syncer
-        .wait_status("writes succeed again", PATIENCE, is_writing)
-        .await?;
+    pair.syncer.wait_status("writes succeed again", PATIENCE, is_writing).await?;
     wait_ready(&pair.syncer).await?;
     assert_stops(&mut pair.syncer).await
 }
@@ -80,11 +78,7 @@ async fn assert_each_state_once(primary: &Cluster, standby: &Cluster) -> Result<
     let (_, copies) = read_keys(&standby.client().await?).await?;
     for (key, stored) in &originals {
         let copy = copies.get(key).context("a key is missing")?;
-        ensure!(
-            stored.version == copy.version,
-            "{}: {stored:?} and {copy:?}",
-            key.escape_ascii()
-        );
+        ensure!(stored.version == copy.version, "{}: {stored:?} and {copy:?}", key.escape_ascii());
     }
     Ok(())
 }
@@ -92,10 +86,7 @@ async fn assert_each_state_once(primary: &Cluster, standby: &Cluster) -> Result<
 #[tokio::test]
 async fn standby_quorum_loss_neither_loses_nor_duplicates_writes() -> Result<()> {
     let args = ["--history=keep", "--standby-timeout=1s", "--lock-ttl=10m"];
-    let mut pair = Pair::builder(V3_7, one_member().members(3))
-        .args(args)
-        .start()
-        .await?;
+    let mut pair = Pair::builder(V3_7, one_member().members(3)).args(args).start().await?;
     let writer = Writer::start(&pair.primary).await?;
     wait_for_progress(&mut pair.syncer).await?;
     let leader = pair.standby.leader().await?;
@@ -110,9 +101,7 @@ async fn standby_quorum_loss_neither_loses_nor_duplicates_writes() -> Result<()>
     }
     let is_failing =
         |status: &Value| status["phase"] == "streaming" && status["standby_trouble"].is_string();
-    pair.syncer
-        .wait_status("a write fails", PATIENCE, is_failing)
-        .await?;
+    pair.syncer.wait_status("a write fails", PATIENCE, is_failing).await?;
     assert_not_ready(&pair.syncer, "/standby_trouble").await?;
     for member in killed {
         pair.standby.spawn(member)?;
@@ -130,17 +119,9 @@ async fn a_standby_that_is_down_at_first_is_waited_for() -> Result<()> {
     standby.stop(0).await?;
     let mut syncer = builder.spawn()?;
     let address = standby.client_address(0)?;
-    let reason = assert_waits(
-        &mut syncer,
-        "contacting",
-        "standby-unreachable",
-        &[&address],
-    )
-    .await?;
-    assert_wording(
-        "contacting-standby-down",
-        &without_detail(&reason, ": ", "; hint"),
-    );
+    let reason =
+        assert_waits(&mut syncer, "contacting", "standby-unreachable", &[&address]).await?;
+    assert_wording("contacting-standby-down", &without_detail(&reason, ": ", "; hint"));
     standby.restart(0).await?;
     wait_streaming(&mut syncer).await?;
     assert_stops(&mut syncer).await
@@ -156,23 +137,16 @@ async fn fill_standby(pair: &Pair) -> Result<String> {
     for number in 0..1_000 {
         let key = format!("big/{}", number % 4);
         let index = put_alone(&pair.primary, &key, vec![0; 64 << 10]).await?;
-        let rejection = eventually(
-            "the entry is replicated or rejected",
-            PATIENCE,
-            async || {
-                let status = pair.syncer.status().await?;
-                if status["raft"]["durable"].as_u64() >= Some(index) {
-                    return Ok(None);
-                }
-                ensure!(
-                    status["standby_trouble_id"] == "standby-out-of-space",
-                    "{status}"
-                );
-                let checkpoint = stored_checkpoint(&mut standby.clone()).await?;
-                ensure!(checkpoint.index.0 < index, "the entry was applied");
-                reason_at(&status, "/standby_trouble").map(Some)
-            },
-        );
+        let rejection = eventually("the entry is replicated or rejected", PATIENCE, async || {
+            let status = pair.syncer.status().await?;
+            if status["raft"]["durable"].as_u64() >= Some(index) {
+                return Ok(None);
+            }
+            ensure!(status["standby_trouble_id"] == "standby-out-of-space", "{status}");
+            let checkpoint = stored_checkpoint(&mut standby.clone()).await?;
+            ensure!(checkpoint.index.0 < index, "the entry was applied");
+            reason_at(&status, "/standby_trouble").map(Some)
+        });
         if let Some(reason) = rejection.await? {
             return Ok(reason);
         }
@@ -183,21 +157,11 @@ async fn fill_standby(pair: &Pair) -> Result<String> {
 #[tokio::test]
 async fn full_standby_is_reported_and_replication_resumes_afterwards() -> Result<()> {
     let standby = one_member().extra_args(["--quota-backend-bytes=2097152"]);
-    let mut pair = Pair::builder(V3_7, standby)
-        .args(["--lock-ttl=10m"])
-        .start()
-        .await?;
+    let mut pair = Pair::builder(V3_7, standby).args(["--lock-ttl=10m"]).start().await?;
     let reason = Box::pin(fill_standby(&pair)).await?;
-    let facts = [
-        "database space exceeded",
-        "--quota-backend-bytes",
-        " alarm disarm`",
-    ];
+    let facts = ["database space exceeded", "--quota-backend-bytes", " alarm disarm`"];
     assert_contains_all(&reason, &facts)?;
-    assert_wording(
-        "standby-out-of-space",
-        &without_detail(&reason, "(", "); hint"),
-    );
+    assert_wording("standby-out-of-space", &without_detail(&reason, "(", "); hint"));
     assert_not_ready(&pair.syncer, "/standby_trouble").await?;
     let mut client = pair.primary.client().await?;
     for number in 0..40 {
@@ -206,9 +170,7 @@ async fn full_standby_is_reported_and_replication_resumes_afterwards() -> Result
     let standby = &pair.standby;
     let status = standby.status(0).await?;
     let revision = status.header().context("no header")?.revision().to_string();
-    standby
-        .etcdctl(&["compact", "--physical", &revision])
-        .await?;
+    standby.etcdctl(&["compact", "--physical", &revision]).await?;
     standby.etcdctl(&["defrag"]).await?;
     standby.etcdctl(&["alarm", "disarm"]).await?;
     assert_recovers(&mut pair).await
@@ -228,10 +190,7 @@ async fn oversized_batch_is_split_and_oversized_entry_halts() -> Result<()> {
     let builder = builder.args(["--revisions=any"]);
     let (mut syncer, _) = attach_within(&primary, builder, PATIENCE).await?;
     wait_same_keys_and_values(&primary, &standby, PATIENCE).await?;
-    ensure!(
-        syncer.has_logged("transaction-split")?,
-        "no batch was split"
-    );
+    ensure!(syncer.has_logged("transaction-split")?, "no batch was split");
 
     put_alone(&primary, "before", Vec::new()).await?;
     let index = put_alone(&primary, "large", vec![0; 200_000]).await?;
@@ -248,21 +207,14 @@ async fn oversized_batch_is_split_and_oversized_entry_halts() -> Result<()> {
 }
 
 async fn put_at_once(primary: &Cluster, prefix: &str, keys: usize) -> Result<u64> {
-    let ops: Vec<_> = (0..keys)
-        .map(|key| TxnOp::put(format!("{prefix}/{key:03}"), "", None))
-        .collect();
-    primary
-        .client()
-        .await?
-        .txn(Txn::new().and_then(ops))
-        .await?;
+    let ops: Vec<_> =
+        (0..keys).map(|key| TxnOp::put(format!("{prefix}/{key:03}"), "", None)).collect();
+    primary.client().await?.txn(Txn::new().and_then(ops)).await?;
     Ok(primary.status(0).await?.raft_index())
 }
 
 fn revisions(keys: &Keys, prefix: &str) -> Vec<i64> {
-    let matching = keys
-        .iter()
-        .filter(|(key, _)| key.starts_with(prefix.as_bytes()));
+    let matching = keys.iter().filter(|(key, _)| key.starts_with(prefix.as_bytes()));
     let mut found: Vec<i64> = matching.map(|(_, stored)| stored.mod_revision).collect();
     found.dedup();
     found
@@ -276,20 +228,12 @@ async fn low_max_txn_ops_nests_writes_and_oversized_revision_halts() -> Result<(
     for number in 0..60 {
         client.put(format!("single/{number}"), "", None).await?;
     }
-    client
-        .delete(
-            "first/",
-            Some(etcd_client::DeleteOptions::new().with_prefix()),
-        )
-        .await?;
+    client.delete("first/", Some(etcd_client::DeleteOptions::new().with_prefix())).await?;
     let mut syncer = attach(&primary, &standby, &[]).await?;
     put_at_once(&primary, "second", 27).await?;
     wait_same_keys_and_values(&primary, &standby, PATIENCE).await?;
     let (_, keys) = read_keys(&standby.client().await?).await?;
-    ensure!(
-        revisions(&keys, "second").len() == 1,
-        "a revision was split"
-    );
+    ensure!(revisions(&keys, "second").len() == 1, "a revision was split");
 
     let index = put_at_once(&primary, "third", 100).await?;
     let entry = format!("entry {index} ");

@@ -107,13 +107,8 @@ async fn standby_with_foreign_keys_or_checkpoint_is_not_modified() -> Result<()>
     let learner = primary.add_learner(&builder.peer_url()).await?;
     let cluster = primary.cluster_id().await?;
     let mut syncer = builder.spawn()?;
-    let error = assert_exits(
-        &mut syncer,
-        14,
-        "standby-not-empty",
-        &["foreign", "\"test\""],
-    )
-    .await?;
+    let error =
+        assert_exits(&mut syncer, 14, "standby-not-empty", &["foreign", "\"test\""]).await?;
     assert_wording("run-standby-not-empty", &error);
     client.delete("foreign", None).await?;
 
@@ -149,17 +144,12 @@ async fn wrong_standby_endpoints_are_reported() -> Result<()> {
         tokio::try_join!(clusters(V3_7, V3_7), one_member().start())?;
     let mut reasons = Vec::new();
     for (endpoint, facts) in [
-        (
-            "http://etcd-b.invalid:2379",
-            &["etcd-b.invalid", LOOKUP_FAILED][..],
-        ),
+        ("http://etcd-b.invalid:2379", &["etcd-b.invalid", LOOKUP_FAILED][..]),
         (&standby.peer_urls()[0], &[" 2379"]),
     ] {
         let builder = Syncer::builder(&primary, &standby)?;
         let learner = primary.add_learner(&builder.peer_url()).await?;
-        let mut syncer = builder
-            .standby_endpoints(vec![endpoint.to_owned()])
-            .spawn()?;
+        let mut syncer = builder.standby_endpoints(vec![endpoint.to_owned()]).spawn()?;
         let reason = assert_waits(&mut syncer, "contacting", "standby-unreachable", facts).await?;
         reasons.push(without_detail(&reason, LOOKUP_FAILED, "; hint"));
         syncer.kill()?;

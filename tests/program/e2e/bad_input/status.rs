@@ -32,29 +32,19 @@ async fn wait_report(
 ) -> Result<Value> {
     let directory = tempfile::tempdir()?;
     let args = [&["status", "--json"], args].concat();
-    eventually(
-        "`status` reports the expected state",
-        PATIENCE,
-        async || {
-            let output = run(directory.path(), &args, envs).await?;
-            let report = serde_json::from_slice(&output.stdout)?;
-            ensure!(
-                output.status.code() == Some(code) && accepts(&report),
-                "{output:?}"
-            );
-            Ok(report)
-        },
-    )
+    eventually("`status` reports the expected state", PATIENCE, async || {
+        let output = run(directory.path(), &args, envs).await?;
+        let report = serde_json::from_slice(&output.stdout)?;
+        ensure!(output.status.code() == Some(code) && accepts(&report), "{output:?}");
+        Ok(report)
+    })
     .await
 }
 
 /// An instance's rows, without the rows and the estimate that depend on timing.
 fn stable_rows(text: &str) -> String {
     let evidence = text.lines().skip_while(|row| !row.starts_with("in sync"));
-    let rows = text
-        .lines()
-        .take_while(|row| !row.starts_with("events"))
-        .chain(evidence);
+    let rows = text.lines().take_while(|row| !row.starts_with("events")).chain(evidence);
     let rows = rows.filter(|row| !row.starts_with("check") && !row.starts_with("revisions"));
     let rows = rows.map(|row| match (row.split_once(" ("), row.split_once(')')) {
         (Some((before, _)), Some((_, after))) if row.starts_with("headroom") => {
@@ -67,37 +57,21 @@ fn stable_rows(text: &str) -> String {
 
 /// A table without its padding, which depends on the length of the addresses.
 fn unpadded(table: &str) -> String {
-    let rows = table
-        .lines()
-        .map(|row| row.split_whitespace().collect::<Vec<_>>().join(" "));
+    let rows = table.lines().map(|row| row.split_whitespace().collect::<Vec<_>>().join(" "));
     rows.map(|row| row + "\n").collect()
 }
 
 #[tokio::test]
 async fn status_shows_a_running_instance_as_text_and_as_json() -> Result<()> {
-    let Pair {
-        mut syncer,
-        primary,
-        standby,
-    } = Pair::start(V3_7, V3_7).await?;
+    let Pair { mut syncer, primary, standby } = Pair::start(V3_7, V3_7).await?;
     let is_settled =
         |status: &Value| status["scope_keys"]["standby"] == 0 && status["loss"]["entries"] == 0;
-    syncer
-        .wait_status("the keys are counted", PATIENCE, is_settled)
-        .await?;
+    syncer.wait_status("the keys are counted", PATIENCE, is_settled).await?;
     let address = syncer.status_address();
     let args = ["status", "--listen-status", &address];
     let url = syncer.peer_url();
     let cluster = format!("{:x}", standby.cluster_id().await?);
-    let facts = [
-        &url,
-        &cluster,
-        " 0 keys",
-        " 0 leases",
-        "\nheadroom ",
-        "\ncheck ",
-        "\nevents ",
-    ];
+    let facts = [&url, &cluster, " 0 keys", " 0 leases", "\nheadroom ", "\ncheck ", "\nevents "];
     let text = wait_shown(&args[1..], 0, &facts).await?;
     assert_wording("status-of-an-instance", &stable_rows(&text));
 
@@ -111,10 +85,7 @@ async fn status_shows_a_running_instance_as_text_and_as_json() -> Result<()> {
         ensure!(keys(&shown) == keys(&page), "{field}: {shown} and {page}");
     }
 
-    let narrow = format!(
-        "stty cols 60 rows 24; NO_COLOR=1 etcd-syncer {} || true",
-        args.join(" ")
-    );
+    let narrow = format!("stty cols 60 rows 24; NO_COLOR=1 etcd-syncer {} || true", args.join(" "));
     let shown = Terminal::new(standby.binaries()?)?.run(&narrow, "").await?;
     ensure!(
         shown.contains("at risk") && shown.lines().all(|line| line.chars().count() <= 60),
@@ -123,25 +94,13 @@ async fn status_shows_a_running_instance_as_text_and_as_json() -> Result<()> {
 
     // Stdout is a closed pipe, as after `| head` has exited.
     let watch = [&args[..], &["--watch"]].concat();
-    for args in [
-        &args[..],
-        &watch,
-        &["completions", "bash"],
-        &["version"],
-        &["-h"],
-    ] {
+    for args in [&args[..], &watch, &["completions", "bash"], &["version"], &["-h"]] {
         let (_, closed) = std::io::pipe()?;
         let mut program = tokio::process::Command::new(binary());
-        program
-            .args(args)
-            .stdout(closed)
-            .stderr(std::process::Stdio::piped());
+        program.args(args).stdout(closed).stderr(std::process::Stdio::piped());
         let exiting = program.kill_on_drop(true).spawn()?.wait_with_output();
         let output = tokio::time::timeout(PATIENCE, exiting).await??;
-        ensure!(
-            output.stderr.is_empty() && output.status.code().is_some(),
-            "{args:?}: {output:?}"
-        );
+        ensure!(output.stderr.is_empty() && output.status.code().is_some(), "{args:?}: {output:?}");
     }
     Ok(())
 }
@@ -162,12 +121,7 @@ async fn status_of_a_standby_shows_its_streams() -> Result<()> {
     wait_same_keys_and_values(&primary, &standby, PATIENCE).await?;
     // The instance is found at the address that it published.
     let address = active.status_address();
-    let facts = [
-        " 0 entries",
-        "1 active, 1 passive",
-        &address,
-        "1 stream, 1 ",
-    ];
+    let facts = [" 0 entries", "1 active, 1 passive", &address, "1 stream, 1 "];
     tables += &wait_shown(&flags, 0, &facts).await?;
     let is_checked = |report: &Value| {
         let writer = &report["streams"][0]["writer"];
@@ -190,9 +144,7 @@ async fn status_of_a_standby_shows_its_streams() -> Result<()> {
     let promoted = command("promote", &standby, &["--yes"]).await?;
     ensure!(promoted.status.success(), "{promoted:?}");
     let mut client = standby.client().await?;
-    client
-        .put("-etcd-syncer-meta-/test0/checkpoint", "x", None)
-        .await?;
+    client.put("-etcd-syncer-meta-/test0/checkpoint", "x", None).await?;
     tables += &wait_shown(&flags, 1, &["2 streams"]).await?;
     assert_wording("status-of-a-standby", &unpadded(&tables));
     let has_both_states = |report: &Value| {

@@ -22,9 +22,7 @@ async fn disrupt(syncer: &mut Syncer, primary: &mut Cluster) -> Result<usize> {
         wait_phase(syncer, "streaming").await?;
         let target = revision(&syncer.status().await?) + 100;
         let has_progressed = |status: &Value| revision(status) >= target;
-        syncer
-            .wait_status("writes are replicated", PATIENCE, has_progressed)
-            .await?;
+        syncer.wait_status("writes are replicated", PATIENCE, has_progressed).await?;
         if round == 1 {
             killed = primary.leader().await?;
             primary.kill(killed)?;
@@ -91,13 +89,7 @@ async fn captured(version: Version) -> Result<()> {
     syncer.terminate()?;
     syncer.wait_exit(PATIENCE).await?;
     let empty = Cluster::builder(Version::V3_7).start().await?;
-    assert_replay_refused(
-        &empty,
-        &["--data-dir", file],
-        (16, "entry-not-in-logs"),
-        &[],
-    )
-    .await?;
+    assert_replay_refused(&empty, &["--data-dir", file], (16, "entry-not-in-logs"), &[]).await?;
     let report = replay_report(&other, &["--data-dir", file]).await?;
     ensure!(report["from_index"].as_u64() > Some(0), "{report}");
     let replayed = keys(&other).await?;

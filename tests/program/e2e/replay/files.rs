@@ -31,24 +31,10 @@ async fn no_output_replaces_an_input() -> Result<()> {
     }
     // An earlier dump is replaced.
     for _ in 0..2 {
-        replay_report(
-            &standby,
-            &[&inputs[..], &["--dump-state", path(&dump)?]].concat(),
-        )
-        .await?;
+        replay_report(&standby, &[&inputs[..], &["--dump-state", path(&dump)?]].concat()).await?;
     }
-    let seed = [
-        "seed",
-        "--force",
-        "--from=link",
-        "--primary-cluster-id=1",
-        "state.partial",
-    ];
-    assert_fails(
-        &run(directory.path(), &seed, &[]).await?,
-        64,
-        "output-is-input",
-    )?;
+    let seed = ["seed", "--force", "--from=link", "--primary-cluster-id=1", "state.partial"];
+    assert_fails(&run(directory.path(), &seed, &[]).await?, 64, "output-is-input")?;
     let instance = [
         "run",
         "--dump-state=state.partial",
@@ -57,11 +43,7 @@ async fn no_output_replaces_an_input() -> Result<()> {
         &format!("--primary-endpoints={}", primary.endpoints()),
         &format!("--standby-endpoints={}", standby.endpoints()),
     ];
-    assert_fails(
-        &run(directory.path(), &instance, &[]).await?,
-        64,
-        "dump-state-overwrites",
-    )?;
+    assert_fails(&run(directory.path(), &instance, &[]).await?, 64, "dump-state-overwrites")?;
     ensure!(fs::read(&backup)? == saved);
     Ok(())
 }
@@ -101,20 +83,9 @@ async fn sigterm_ends_a_replay_that_waits_for_a_file() -> Result<()> {
     primary.stop(0).await?;
     let disk = primary.data_dir(0)?;
     let pipe = disk.join("member/snap/0000000000000001-0000000000000001.snap");
-    ensure!(
-        Command::new("mkfifo")
-            .arg(&pipe)
-            .stdin(Stdio::null())
-            .status()?
-            .success()
-    );
+    ensure!(Command::new("mkfifo").arg(&pipe).stdin(Stdio::null()).status()?.success());
     let mut replay = Command::new(binary());
-    replay.args([
-        "replay",
-        "--data-dir",
-        path(disk)?,
-        "--standby-endpoints=http://127.0.0.1:1",
-    ]);
+    replay.args(["replay", "--data-dir", path(disk)?, "--standby-endpoints=http://127.0.0.1:1"]);
     let log = tempfile::NamedTempFile::new()?;
     let mut replay = Process::spawn("replay", replay, log.path())?;
     // Opening the pipe for writing succeeds once the command has opened it for reading.
@@ -123,10 +94,6 @@ async fn sigterm_ends_a_replay_that_waits_for_a_file() -> Result<()> {
         async || rustix::fs::open(&pipe, flags, rustix::fs::Mode::empty()).context("no reader");
     let _writer = eventually("the command reads the pipe", PATIENCE, open).await?;
     replay.terminate(Duration::from_secs(8)).await?;
-    ensure!(
-        replay.log()?.contains("replay was interrupted"),
-        "{}",
-        replay.log()?
-    );
+    ensure!(replay.log()?.contains("replay was interrupted"), "{}", replay.log()?);
     Ok(())
 }

@@ -39,13 +39,8 @@ struct Recorder<'a> {
 
 async fn values(cluster: &Cluster) -> Result<(i64, Values)> {
     let (revision, keys) = read_keys(&cluster.client().await?).await?;
-    let keys = keys
-        .into_iter()
-        .filter(|(key, _)| !key.starts_with(META_PREFIX));
-    Ok((
-        revision,
-        keys.map(|(key, stored)| (key, stored.value)).collect(),
-    ))
+    let keys = keys.into_iter().filter(|(key, _)| !key.starts_with(META_PREFIX));
+    Ok((revision, keys.map(|(key, stored)| (key, stored.value)).collect()))
 }
 
 impl Recorder<'_> {
@@ -53,11 +48,7 @@ impl Recorder<'_> {
         for _ in 0..count {
             let (revision, _) = values(cluster).await?;
             // Every history writes the same key at a revision, so only the values differ.
-            cluster
-                .client()
-                .await?
-                .put(format!("k{revision}"), history, None)
-                .await?;
+            cluster.client().await?.put(format!("k{revision}"), history, None).await?;
             self.states.push(values(cluster).await?.1);
         }
         Ok(())
@@ -135,24 +126,15 @@ async fn empty(standby: &Cluster) -> Result<()> {
 async fn fill(standby: &Cluster, moment: &Moment, revision: i64) -> Result<()> {
     empty(standby).await?;
     let until = format!("--until-revision={revision}");
-    let args = [
-        "--snapshot",
-        path(&moment.backup)?,
-        "--wal",
-        path(&moment.disk)?,
-        &until,
-    ];
+    let args = ["--snapshot", path(&moment.backup)?, "--wal", path(&moment.disk)?, &until];
     replay_report(standby, &args).await.map(drop)
 }
 
 async fn all_pairings(version: Version) -> Result<()> {
     let (mut primary, standby) = clusters(version, Version::V3_6).await?;
     let directory = tempfile::tempdir()?;
-    let mut recorder = Recorder {
-        directory: directory.path(),
-        moments: Vec::new(),
-        states: Vec::new(),
-    };
+    let mut recorder =
+        Recorder { directory: directory.path(), moments: Vec::new(), states: Vec::new() };
     recorder.record(&primary, "original", 0).await?;
     recorder.record(&primary, "original", 6).await?;
     primary.restore(&recorder.moments[0].backup).await?;
@@ -171,27 +153,13 @@ async fn all_pairings(version: Version) -> Result<()> {
         let is_one_history = first.history == second.history;
         let mut assert_outcome = |found: Option<Values>, revision, before: &Values| {
             refusals += usize::from(found.is_none());
-            let later = if revision > second.disk_revision {
-                before
-            } else {
-                &second.at_disk
-            };
-            let is_right = found
-                .as_ref()
-                .map_or(!is_one_history, |found| found == later);
-            ensure!(
-                is_right,
-                "{} at revision {revision} and {disk}: {found:?}",
-                first.history
-            );
+            let later = if revision > second.disk_revision { before } else { &second.at_disk };
+            let is_right = found.as_ref().map_or(!is_one_history, |found| found == later);
+            ensure!(is_right, "{} at revision {revision} and {disk}: {found:?}", first.history);
             Ok(())
         };
         empty(&standby).await?;
-        let output = replay(
-            &standby,
-            &["--snapshot", path(&first.backup)?, "--wal", disk],
-        )
-        .await?;
+        let output = replay(&standby, &["--snapshot", path(&first.backup)?, "--wal", disk]).await?;
         if String::from_utf8_lossy(&output.stderr).contains("does not record the term") {
             // Only a log that reaches the index of an etcd 3.4 backup has that backup's term.
             let is_reached = is_one_history && first.backup_revision <= second.disk_revision;
@@ -202,18 +170,11 @@ async fn all_pairings(version: Version) -> Result<()> {
             assert_outcome(found, first.backup_revision, &first.at_backup)?;
         }
 
-        for (revision, before) in [
-            (first.backup_revision, &first.at_backup),
-            (first.disk_revision, &first.at_disk),
-        ] {
+        for (revision, before) in
+            [(first.backup_revision, &first.at_backup), (first.disk_revision, &first.at_disk)]
+        {
             fill(&standby, first, revision).await?;
-            let args = [
-                "--yes",
-                "--primary-endpoints",
-                &endpoints,
-                "--data-dir",
-                disk,
-            ];
+            let args = ["--yes", "--primary-endpoints", &endpoints, "--data-dir", disk];
             let output = command("promote", &standby, &args).await?;
             let found = recorder.judge(&standby, before, &output).await?;
             assert_outcome(found, revision, before)?;
@@ -243,9 +204,8 @@ async fn failover_refuses_the_disk_of_a_restored_primary_without_advising_a_resy
     }
     pair.primary.stop(0).await?;
     let (_, before) = values(&pair.standby).await?;
-    let output = pair
-        .try_move("promote", &["--data-dir", path(pair.primary.data_dir(0)?)?])
-        .await?;
+    let output =
+        pair.try_move("promote", &["--data-dir", path(pair.primary.data_dir(0)?)?]).await?;
     assert_fails(&output, 16, TWO_HISTORIES)?;
     ensure!(!String::from_utf8(output.stderr)?.contains("resync"));
     pair.run_move("promote", &["--accept-loss"]).await?;
@@ -260,11 +220,7 @@ async fn disks_of_two_histories_do_not_form_a_majority() -> Result<()> {
     let directory = tempfile::tempdir()?;
     let disks = ["first", "second"].map(|name| directory.path().join(name));
     for (member, disk) in disks.iter().enumerate() {
-        primary
-            .client_of(member)
-            .await?
-            .put("key", path(disk)?, None)
-            .await?;
+        primary.client_of(member).await?.put("key", path(disk)?, None).await?;
         primary.stop(member).await?;
         primary.copy_files(member, disk)?;
         primary.rebuild().await?;
@@ -300,13 +256,8 @@ async fn backup_and_log_without_evidence_are_reported_as_unproven() -> Result<()
     primary.stop(0).await?;
     let disk = primary.data_dir(0)?;
     let of_two = ["--snapshot", path(&old)?, "--wal", path(disk)?];
-    assert_replay_refused(
-        &standby,
-        &of_two,
-        (16, TWO_HISTORIES),
-        &["old.db", "--data-dir"],
-    )
-    .await?;
+    assert_replay_refused(&standby, &of_two, (16, TWO_HISTORIES), &["old.db", "--data-dir"])
+        .await?;
     let wal = disk.join("member/wal");
     let output = replay(&standby, &["--snapshot", path(&new)?, "--wal", path(&wal)?]).await?;
     ensure!(output.status.success(), "{output:?}");

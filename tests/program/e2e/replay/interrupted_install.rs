@@ -21,9 +21,7 @@ async fn checkpoint(standby: &Cluster) -> Result<Option<Checkpoint>> {
     let mut kv = standby.client().await?.kv_client();
     let found = kv.get(key.as_ref(), None).await?;
     let found = found.kvs().first();
-    Ok(found
-        .map(|found| Checkpoint::decode(found.value()))
-        .transpose()?)
+    Ok(found.map(|found| Checkpoint::decode(found.value())).transpose()?)
 }
 
 async fn interrupted(version: Version) -> Result<()> {
@@ -42,14 +40,9 @@ async fn interrupted(version: Version) -> Result<()> {
     let mut kv = primary.client().await?.kv_client();
     for first in (0..KEYS).step_by(100) {
         let puts = (first..first + 100).map(|number| {
-            TxnOp::put(
-                format!("many/{number:05}"),
-                format!("{number:VALUE_BYTES$}"),
-                None,
-            )
+            TxnOp::put(format!("many/{number:05}"), format!("{number:VALUE_BYTES$}"), None)
         });
-        kv.txn(Txn::new().and_then(puts.collect::<Vec<_>>()))
-            .await?;
+        kv.txn(Txn::new().and_then(puts.collect::<Vec<_>>())).await?;
     }
     Workload::new(32).operations(300).run(&primary).await?;
     // The link holds the installation halfway, and the small batches are applied up to there.

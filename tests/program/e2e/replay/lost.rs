@@ -98,11 +98,7 @@ async fn killed(version: Version, snapshot_count: u64) -> Result<()> {
 /// The instance is killed, and the primary accepts more writes before it is lost. `replay` recovers
 /// those from its data directory.
 async fn drained(version: Version) -> Result<()> {
-    let Pair {
-        mut syncer,
-        mut primary,
-        standby,
-    } = Pair::start(version, Version::V3_5).await?;
+    let Pair { mut syncer, mut primary, standby } = Pair::start(version, Version::V3_5).await?;
     Workload::new(3).operations(300).run(&primary).await?;
     wait_same_keys_and_values(&primary, &standby, PATIENCE).await?;
     syncer.kill()?;
@@ -113,10 +109,7 @@ async fn drained(version: Version) -> Result<()> {
     let report = replay_report(&standby, &args).await?;
     let from = &report["from_index"];
     let to = &report["to_index"];
-    ensure!(
-        from.as_u64() > Some(0) && from.as_u64() < to.as_u64(),
-        "{report}"
-    );
+    ensure!(from.as_u64() > Some(0) && from.as_u64() < to.as_u64(), "{report}");
     ensure!(report["installed_index"].is_null(), "{report}");
     primary.restart(0).await?;
     assert_same_keys_and_values(&primary, &standby).await?;
@@ -193,10 +186,7 @@ async fn undetermined(version: Version) -> Result<()> {
     let tail = &report["undetermined"][0];
     ensure!(tail["applied"] == false, "{report}");
     let listed = tail["entries"].as_array().context("no list")?;
-    ensure!(
-        tail["count"].as_u64() == Some(listed.len() as u64),
-        "{tail}"
-    );
+    ensure!(tail["count"].as_u64() == Some(listed.len() as u64), "{tail}");
     let last = listed.last().context("no entry")?;
     let bound = &report["to_index"];
     ensure!(last["keys"] == serde_json::json!(["\"alone/2\""]), "{tail}");
@@ -204,10 +194,7 @@ async fn undetermined(version: Version) -> Result<()> {
     let first = listed.first().context("no entry")?["index"].as_u64();
     ensure!(first == bound.as_u64().map(|bound| bound + 1), "{report}");
     let replayed = keys(&standby).await?;
-    ensure!(
-        !replayed.iter().any(|key| key.starts_with("alone/")),
-        "{replayed:?}"
-    );
+    ensure!(!replayed.iter().any(|key| key.starts_with("alone/")), "{replayed:?}");
 
     let mut including = args.to_vec();
     including.push("--include-undetermined");
@@ -225,18 +212,12 @@ const VERSIONS: [Version; 1] = [Version::V3_6];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn whole_wal_of_a_single_member_is_replayed() -> Result<()> {
-    on(&VERSIONS, async |version| {
-        Box::pin(killed(version, 1_000_000)).await
-    })
-    .await
+    on(&VERSIONS, async |version| Box::pin(killed(version, 1_000_000)).await).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn compacted_log_is_replayed_on_top_of_the_database() -> Result<()> {
-    on(&VERSIONS, async |version| {
-        Box::pin(killed(version, 50)).await
-    })
-    .await
+    on(&VERSIONS, async |version| Box::pin(killed(version, 50)).await).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

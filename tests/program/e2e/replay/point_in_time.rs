@@ -44,21 +44,12 @@ async fn mistake(version: Version) -> Result<()> {
     let until = args("--until-index", index.to_string());
     let until = as_strs(&until);
     let same = replay_report(&by_index, &until).await?;
-    ensure!(
-        same["to_index"] == index && same["revision"] == last,
-        "{same}"
-    );
+    ensure!(same["to_index"] == index && same["revision"] == last, "{same}");
     ensure!(keys(&by_index).await? == replayed, "by index");
 
     let back = args("--until-index", (index - 1).to_string());
     let back = as_strs(&back);
-    assert_replay_refused(
-        &standby,
-        &back,
-        (16, "cannot-roll-back"),
-        &["--until-index"],
-    )
-    .await?;
+    assert_replay_refused(&standby, &back, (16, "cannot-roll-back"), &["--until-index"]).await?;
 
     // Without a limit, the replay applies the remaining entries.
     for standby in [&standby, &by_index] {

@@ -21,11 +21,8 @@ async fn only_keys_in_scope_are_replayed() -> Result<()> {
     let full_version = primary.binaries()?.version.clone();
     let data_dir = path(primary.data_dir(0)?)?.to_owned();
     let wal = format!("{data_dir}/member/wal");
-    let scope = [
-        "--include-prefix=app/",
-        "--exclude-prefix=app/tmp/",
-        "--rewrite-prefix=app/=copy/",
-    ];
+    let scope =
+        ["--include-prefix=app/", "--exclude-prefix=app/tmp/", "--rewrite-prefix=app/=copy/"];
     for (standby, from) in [(&by_database, &data_dir), (&by_log, &wal)] {
         let plain = ["--data-dir", from, "--primary-version", &full_version];
         let mut standby_client = standby.client().await?;
@@ -36,10 +33,7 @@ async fn only_keys_in_scope_are_replayed() -> Result<()> {
         let scoped = [&plain[..], &scope].concat();
         replay_report(standby, &scoped).await?;
         let replayed = keys(standby).await?;
-        ensure!(
-            replayed == ["app/1", "copy.", "copy/1", "other/2"],
-            "{replayed:?}"
-        );
+        ensure!(replayed == ["app/1", "copy.", "copy/1", "other/2"], "{replayed:?}");
         let value = standby_client.get("app/1", None).await?;
         let value = value.kvs().first().map(|kv| kv.value().to_vec());
         ensure!(value.as_deref() == Some(b"standby"), "{value:?}");
@@ -48,13 +42,7 @@ async fn only_keys_in_scope_are_replayed() -> Result<()> {
         let again = replay_report(standby, &scoped).await?;
         ensure!(again["batches"] == 0, "{again}");
     }
-    let wrong = [
-        "--data-dir",
-        &wal,
-        "--include-prefix=",
-        "--primary-version",
-        &full_version,
-    ];
+    let wrong = ["--data-dir", &wal, "--include-prefix=", "--primary-version", &full_version];
     let output = replay_without_effect(&by_log, &wrong).await?;
     assert_mentions(&output, 64, &["--include-prefix"])
 }

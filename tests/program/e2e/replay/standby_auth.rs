@@ -26,19 +26,11 @@ async fn replay_and_resync_require_a_login_when_the_standby_has_auth() -> Result
     }
     // The primary has users of its own, which replace those of the standby.
     primary.etcdctl(&["put", "key", "value"]).await?;
-    for line in [
-        "user add alice:alice",
-        "role add reader",
-        "user grant-role alice reader",
-    ] {
+    for line in ["user add alice:alice", "role add reader", "user grant-role alice reader"] {
         let args: Vec<&str> = line.split(' ').collect();
         primary.etcdctl(&args).await?;
     }
-    for line in [
-        "user add root:rooted",
-        "user grant-role root root",
-        "auth enable",
-    ] {
+    for line in ["user add root:rooted", "user grant-role root root", "auth enable"] {
         let args: Vec<&str> = line.split(' ').collect();
         primary.etcdctl(&args).await?;
     }
@@ -67,10 +59,7 @@ async fn replay_and_resync_require_a_login_when_the_standby_has_auth() -> Result
     ensure!(done.status.success(), "{done:?}");
     let options = ConnectOptions::new().with_user("root", "rooted");
     let mut client = Client::connect(&endpoints, Some(options)).await?;
-    ensure!(
-        client.get("key", None).await?.kvs().len() == 1,
-        "the key is missing"
-    );
+    ensure!(client.get("key", None).await?.kvs().len() == 1, "the key is missing");
     let mut users = client.user_list().await?.users().to_vec();
     users.sort();
     ensure!(users == ["alice", "root", "syncer"], "{users:?}");
@@ -84,9 +73,6 @@ async fn replay_and_resync_require_a_login_when_the_standby_has_auth() -> Result
     // Log in again: the replay set the password again, which invalidates the user's tokens.
     let options = ConnectOptions::new().with_user("root", "rooted");
     let mut client = Client::connect(&endpoints, Some(options)).await?;
-    ensure!(
-        client.get("key", None).await?.kvs().len() == 1,
-        "the key is missing"
-    );
+    ensure!(client.get("key", None).await?.kvs().len() == 1, "the key is missing");
     Ok(())
 }

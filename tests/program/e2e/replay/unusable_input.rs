@@ -106,12 +106,7 @@ async fn replay_removed_member(version: Version) -> Result<()> {
     })
     .await?;
     let dir = path(primary.data_dir(removed)?)?;
-    let args = [
-        "--data-dir",
-        dir,
-        "--primary-version",
-        primary.full_version(removed)?,
-    ];
+    let args = ["--data-dir", dir, "--primary-version", primary.full_version(removed)?];
     let output = replay(&standby, &args).await?;
     if !output.status.success() {
         let error = (1, "data-dir-of-removed-member");

@@ -22,9 +22,7 @@ async fn the_learner_is_removed(sites: &mut NamedSites) -> Result<()> {
     sites.run("detach --yes").await?;
     sites.restart_instance(0)?;
     let status = sites
-        .wait_status("no learner", |status| {
-            status["waiting_for_id"] == "learner-not-added"
-        })
+        .wait_status("no learner", |status| status["waiting_for_id"] == "learner-not-added")
         .await?;
     let advice = status["waiting_for"].as_str().unwrap_or_default();
     sites.paste(advice, &["attach", "--to=berlin"]).await?;
@@ -32,12 +30,8 @@ async fn the_learner_is_removed(sites: &mut NamedSites) -> Result<()> {
 }
 
 async fn a_switchover_is_interrupted(sites: &NamedSites) -> Result<()> {
-    sites
-        .interrupt("switch --yes --to berlin", "primary-frozen")
-        .await?;
-    let error = sites
-        .refusal("rejoin --yes paris", "move-unfinished")
-        .await?;
+    sites.interrupt("switch --yes --to berlin", "primary-frozen").await?;
+    let error = sites.refusal("rejoin --yes paris", "move-unfinished").await?;
     sites.paste(&error, &["switch", "--abort"]).await?;
     sites.wait_protected(Paris).await
 }
@@ -47,9 +41,7 @@ async fn the_standby_is_emptied(sites: &mut NamedSites) -> Result<()> {
     sites.wait_role(Berlin, "undecided", "empty").await?;
     let found = sites.report("detach --dry-run").await?;
     ensure!(found["learner"]["is_certain"] == true, "{found}");
-    sites
-        .refusal("rejoin --yes paris", "roles-undecided")
-        .await?;
+    sites.refusal("rejoin --yes paris", "roles-undecided").await?;
     let status = failing_status(sites, "roles_undecided").await?;
     sites.paste(&status, &["attach", "--to=berlin"]).await?;
     sites.wait_protected(Paris).await
@@ -70,9 +62,7 @@ async fn the_standby_is_restored_from_an_older_seed(sites: &mut NamedSites) -> R
     sites[Berlin].kill_all()?;
     assert_fails(&sites.try_run("check").await?, 2, "site-unreadable")?;
     sites[Berlin].restore(&file).await?;
-    sites
-        .wait_status("halted", |status| status["phase"] == "halted")
-        .await?;
+    sites.wait_status("halted", |status| status["phase"] == "halted").await?;
     sites.report("rejoin berlin").await?;
     sites.wait_protected(Paris).await?;
     sites.run("check").await.map(drop)
@@ -80,18 +70,10 @@ async fn the_standby_is_restored_from_an_older_seed(sites: &mut NamedSites) -> R
 
 async fn a_host_misspells_the_standbys_name(sites: &NamedSites) -> Result<()> {
     let file = std::fs::read_to_string(sites.path("instance-0.yaml"))?;
-    std::fs::write(
-        sites.path("typo.yaml"),
-        file.replace("  berlin:", "  Berlin:"),
-    )?;
-    let refused = sites
-        .try_run("attach --to Berlin --yes --config=typo.yaml")
-        .await?;
+    std::fs::write(sites.path("typo.yaml"), file.replace("  berlin:", "  Berlin:"))?;
+    let refused = sites.try_run("attach --to Berlin --yes --config=typo.yaml").await?;
     ensure!(!refused.status.success(), "{refused:?}");
-    assert_contains_all(
-        &String::from_utf8(refused.stderr)?,
-        &["its records call it \"berlin\""],
-    )?;
+    assert_contains_all(&String::from_utf8(refused.stderr)?, &["its records call it \"berlin\""])?;
     sites.wait_protected(Paris).await
 }
 
@@ -162,9 +144,7 @@ async fn a_passive_instance_causes_no_needless_advice() -> Result<()> {
     let text = std::fs::read_to_string(&file)?.replacen("endpoints: ", &endpoints, 1);
     std::fs::write(&file, text)?;
     sites.restart_instance(1)?;
-    sites
-        .wait_status("passive", |status| status["phase"] == "waiting")
-        .await?;
+    sites.wait_status("passive", |status| status["phase"] == "waiting").await?;
     // An instance that started over at the dead member would warn five times a second.
     tokio::time::sleep(Duration::from_secs(2)).await;
     let log = std::fs::read_to_string(sites.path("instance-1.log"))?;
@@ -180,13 +160,9 @@ async fn the_primary_is_emptied(sites: &mut NamedSites) -> Result<()> {
     for _ in 0..50 {
         sites.put(Paris, "after the loss").await?;
     }
-    sites
-        .wait_role(Paris, "undecided", "accepts_writes")
-        .await?;
+    sites.wait_role(Paris, "undecided", "accepts_writes").await?;
     let status = failing_status(sites, "roles_undecided").await?;
-    sites
-        .refusal("promote --yes --to berlin", "history-diverged")
-        .await?;
+    sites.refusal("promote --yes --to berlin", "history-diverged").await?;
     sites.paste(&status, &["promote", "--force"]).await?;
     // This backup says that its cluster has replaced the other site.
     sites[Berlin].save(0, &sites.path("berlin.db")).await?;
@@ -201,14 +177,8 @@ async fn the_standby_is_restored_from_the_primarys_backup(sites: &mut NamedSites
     let backup = sites.path("berlin.db");
     sites[Paris].kill(0)?;
     sites[Paris].restore(&backup).await?;
-    sites
-        .wait_role(Paris, "undecided", "accepts_writes")
-        .await?;
-    for words in [
-        "promote --yes --to paris",
-        "rejoin --yes berlin",
-        "rejoin --yes paris",
-    ] {
+    sites.wait_role(Paris, "undecided", "accepts_writes").await?;
+    for words in ["promote --yes --to paris", "rejoin --yes berlin", "rejoin --yes paris"] {
         sites.refusal(words, "roles-undecided").await?;
     }
     sites.put(Berlin, "newer").await?;
@@ -224,9 +194,7 @@ async fn the_standby_is_restored_from_the_primarys_backup(sites: &mut NamedSites
 
 /// Berlin's own backup says that it has replaced Paris, which has rejoined and been chosen since.
 async fn an_outdated_claim_is_restored(sites: &mut NamedSites) -> Result<()> {
-    sites
-        .hang_up("switch --yes --to paris", "primary-frozen")
-        .await?;
+    sites.hang_up("switch --yes --to paris", "primary-frozen").await?;
     let backup = sites.path("berlin.db");
     sites[Berlin].kill(0)?;
     sites[Berlin].restore(&backup).await?;

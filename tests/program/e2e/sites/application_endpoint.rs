@@ -25,36 +25,21 @@ async fn a_move_fails_unless_the_address_follows_it() -> Result<()> {
     let options = format!("application-endpoint: {}\non-open-timeout: 3s", router.url);
     let mut sites = NamedSites::configure(both, Source::Watch, &options)?;
     sites.protect_paris().await?;
-    assert_contains_all(
-        &wait_for_route(&sites, "primary").await?,
-        &["leads to paris"],
-    )?;
+    assert_contains_all(&wait_for_route(&sites, "primary").await?, &["leads to paris"])?;
 
     let switched = sites.try_run("switch --to berlin --yes").await?;
     assert_fails(&switched, 1, "applications-not-moved")?;
     let report = String::from_utf8(switched.stdout)?;
-    assert_contains_all(
-        &report,
-        &["Clients: NOT MOVED", "still leads to the old primary"],
-    )?;
+    assert_contains_all(&report, &["Clients: NOT MOVED", "still leads to the old primary"])?;
     sites.put(Berlin, "open").await?;
     ensure!(sites.put(Paris, "frozen").await.is_err());
-    assert_contains_all(
-        &wait_for_route(&sites, "wrong_cluster").await?,
-        &["WRONG CLUSTER"],
-    )?;
+    assert_contains_all(&wait_for_route(&sites, "wrong_cluster").await?, &["WRONG CLUSTER"])?;
     drop(router);
-    assert_contains_all(
-        &wait_for_route(&sites, "nowhere").await?,
-        &["leads to no cluster"],
-    )?;
+    assert_contains_all(&wait_for_route(&sites, "nowhere").await?, &["leads to no cluster"])?;
 
     let repaired = sites[Berlin].client_address(0)?;
     let words = format!("promote --to berlin --application-endpoint={repaired}");
     let route = &sites.report(&words).await?["application_endpoint"];
-    ensure!(
-        route["error"].is_null() && route["seconds"].as_f64() > Some(0.0),
-        "{route}"
-    );
+    ensure!(route["error"].is_null() && route["seconds"].as_f64() > Some(0.0), "{route}");
     Ok(())
 }

@@ -114,13 +114,9 @@ impl Case {
         let seen = clients.send_command("end").await?;
 
         for printed in [&dry_run, &report] {
-            self.compare(printed, &seen)
-                .with_context(|| format!("{printed}\n{seen:#}"))?;
+            self.compare(printed, &seen).with_context(|| format!("{printed}\n{seen:#}"))?;
         }
-        ensure!(
-            report.contains("one more put for 8 leased keys"),
-            "{report}"
-        );
+        ensure!(report.contains("one more put for 8 leased keys"), "{report}");
         Ok(())
     }
 

@@ -18,10 +18,7 @@ use serde_json::Value;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_lease_is_renewed_through_grpc_proxy() -> Result<()> {
     on(&[Version::V3_6], async |version| {
-        let cluster = Cluster::builder(version)
-            .reached(Way::GrpcProxy)
-            .start()
-            .await?;
+        let cluster = Cluster::builder(version).reached(Way::GrpcProxy).start().await?;
         let endpoints = vec![cluster.public_endpoints()];
         let mut other = connect(&endpoints).await?;
         let standby = standby(endpoints, AuthSession::new(None));
@@ -66,21 +63,11 @@ async fn each_member_behind_a_balancer_is_checked() -> Result<()> {
     let mut sites = NamedSites::configure(clusters(paris, berlin).await?, Source::Watch, "")?;
     let mut expiring = CertificateSpec::new("m1", &["127.0.0.1", "m1.example.com"]);
     expiring.until = SystemTime::now() + Duration::from_secs(3_600);
-    sites[Berlin]
-        .security()
-        .context("no TLS")?
-        .issue_like(&expiring, "m1")?;
+    sites[Berlin].security().context("no TLS")?.issue_like(&expiring, "m1")?;
     sites.protect_paris().await?;
-    let warns = |status: &Value| {
-        status["certificates"]
-            .to_string()
-            .contains("presents expires at")
-    };
+    let warns = |status: &Value| status["certificates"].to_string().contains("presents expires at");
     let status = sites.wait_status("the member's expiry", warns).await?;
-    ensure!(
-        status["failover_risks"] == serde_json::json!([]),
-        "{status}"
-    );
+    ensure!(status["failover_risks"] == serde_json::json!([]), "{status}");
 
     sites[Berlin].stop(2).await?;
     let is_degraded = |status: &Value| {
@@ -99,9 +86,7 @@ async fn each_member_behind_a_balancer_is_checked() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn attach_names_a_member_without_an_endpoint_and_needs_role_root() -> Result<()> {
-    let paris = Cluster::builder(Version::V3_5)
-        .members(3)
-        .secured(Login::Certificates);
+    let paris = Cluster::builder(Version::V3_5).members(3).secured(Login::Certificates);
     let sites = NamedSites::configure(clusters(paris, Version::V3_5).await?, Source::Watch, "")?;
     sites.put(Paris, "first").await?;
     let file = sites.path("instance-0.yaml");
@@ -116,9 +101,6 @@ async fn attach_names_a_member_without_an_endpoint_and_needs_role_root() -> Resu
 
     let output = sites.try_run("attach --to berlin --dry-run --json").await?;
     ensure!(!output.status.success(), "{output:?}");
-    let expected = [
-        "the /metrics of m2 cannot be read",
-        "could neither be frozen",
-    ];
+    let expected = ["the /metrics of m2 cannot be read", "could neither be frozen"];
     assert_contains_all(&String::from_utf8(output.stdout)?, &expected)
 }

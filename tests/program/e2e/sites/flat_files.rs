@@ -37,10 +37,7 @@ async fn wait_verdict(pair: &Installation, state: &str) -> Result<Value> {
     eventually(state, PATIENCE, async || {
         let output = pair.try_run(Forward, "status --json").await?;
         let verdict = serde_json::from_slice::<Value>(&output.stdout)?["verdict"].take();
-        ensure!(
-            verdict["state"] == state && !output.status.success(),
-            "{output:?}"
-        );
+        ensure!(verdict["state"] == state && !output.status.success(), "{output:?}");
         Ok(verdict)
     })
     .await
@@ -73,9 +70,7 @@ async fn a_contradicted_command_is_refused_and_a_contradicted_service_alerts() -
     pair.b.restart(0).await?;
     pair.start_instance(Forward)?;
     wait_verdict(&pair, "split_brain").await?;
-    let stale = pair
-        .try_run(Forward, "promote --fence-primary --yes")
-        .await?;
+    let stale = pair.try_run(Forward, "promote --fence-primary --yes").await?;
     assert_fails(&stale, 1, "no-standby")?;
 
     let routes = std::fs::read_to_string(pair.directory().join("routes"))?;
@@ -113,13 +108,8 @@ async fn an_outdated_guard_spares_the_rebuilt_primary() -> Result<()> {
     let terminal = Terminal::new(pair.a.binaries()?)?;
     // The file's paths are relative.
     let password = "standby-password";
-    std::fs::copy(
-        pair.directory().join(password),
-        terminal.directory().join(password),
-    )?;
-    terminal
-        .paste(&String::from_utf8(refused.stderr)?, &["--as-is"])
-        .await?;
+    std::fs::copy(pair.directory().join(password), terminal.directory().join(password))?;
+    terminal.paste(&String::from_utf8(refused.stderr)?, &["--as-is"]).await?;
     pair.start_instance(Reverse)?;
     eventually("B is frozen", PATIENCE, async || {
         ensure!(put(&pair.b).await.is_err(), "B accepts writes");

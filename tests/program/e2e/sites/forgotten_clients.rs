@@ -74,20 +74,14 @@ async fn a_hold_ends_with_the_next_move() -> Result<()> {
     let mut sites = configured(Version::V3_6, Source::Raft).await?;
     sites.protect_paris().await?;
     sites[Paris].client().await?.lease_grant(600, None).await?;
-    let mut holding = sites
-        .subcommand("switch --to berlin --yes --hold 1h")
-        .spawn()?;
+    let mut holding = sites.subcommand("switch --to berlin --yes --hold 1h").spawn()?;
     sites.wait_role(Berlin, "primary", "accepts_writes").await?;
     let rejoining = async || sites.report("rejoin paris").await;
     eventually("the switchover has ended", PATIENCE, rejoining).await?;
     sites.wait_protected(Berlin).await?;
     ensure!(holding.try_wait()?.is_none());
     sites.report("switch --to paris").await?;
-    ensure!(
-        tokio::time::timeout(PATIENCE, holding.wait())
-            .await??
-            .success()
-    );
+    ensure!(tokio::time::timeout(PATIENCE, holding.wait()).await??.success());
     Ok(())
 }
 

@@ -63,10 +63,7 @@ impl Prometheus {
         let mut panels = self.dashboard["panels"].as_array().into_iter().flatten();
         let panel = panels.find(|panel| panel["title"] == question && panel["gridPos"]["y"] == 0);
         let panel = panel.context("not in the first row")?;
-        let mut query = panel["targets"][0]["expr"]
-            .as_str()
-            .context("no query")?
-            .to_owned();
+        let mut query = panel["targets"][0]["expr"].as_str().context("no query")?.to_owned();
         for variable in ["$namespace", "$job", "$stream"] {
             query = query.replace(variable, ".*");
         }
@@ -97,10 +94,7 @@ impl Prometheus {
             let pages = alerts.filter(|alert| {
                 alert["state"] == "firing" && alert["labels"]["severity"] == "critical"
             });
-            let page = pages
-                .exactly_one()
-                .ok()
-                .with_context(|| response.to_string())?;
+            let page = pages.exactly_one().ok().with_context(|| response.to_string())?;
             ensure!(page["labels"]["alertname"] == name, "{page}");
             Ok(page["annotations"].clone())
         })
@@ -112,20 +106,12 @@ impl Prometheus {
 async fn the_dashboard_describes_each_incident() -> Result<()> {
     let store = tempfile::tempdir()?;
     let archive = store.path().join("archive");
-    let options = format!(
-        "archive: file://{}\nfence-primary: false",
-        archive.display()
-    );
+    let options = format!("archive: file://{}\nfence-primary: false", archive.display());
     let both = clusters(Version::V3_6, Version::V3_6).await?;
     let mut sites = NamedSites::configure(both, Source::Raft, &options)?;
     sites.protect_paris().await?;
     let prometheus = Prometheus::start(&sites, "1s")?;
-    let healthy = [
-        (DOWN, "No"),
-        (FAILOVER, "Yes"),
-        (RESTORE, "Yes"),
-        (CLIENTS, "None seen"),
-    ];
+    let healthy = [(DOWN, "No"), (FAILOVER, "Yes"), (RESTORE, "Yes"), (CLIENTS, "None seen")];
     prometheus.wait_for(&healthy).await?;
 
     sites.kill_instance(0);
@@ -137,9 +123,7 @@ async fn the_dashboard_describes_each_incident() -> Result<()> {
     std::fs::rename(&archive, &moved)?;
     std::fs::write(&archive, "")?;
     sites.restart_instance(0)?;
-    prometheus
-        .wait_for(&[(FAILOVER, "Yes"), (RESTORE, "Not the latest writes")])
-        .await?;
+    prometheus.wait_for(&[(FAILOVER, "Yes"), (RESTORE, "Not the latest writes")]).await?;
     sites.kill_instance(0);
     std::fs::remove_file(&archive)?;
     std::fs::rename(&moved, &archive)?;
@@ -147,9 +131,7 @@ async fn the_dashboard_describes_each_incident() -> Result<()> {
     prometheus.wait_for(&healthy).await?;
 
     sites[Berlin].kill_all()?;
-    prometheus
-        .wait_for(&[(DOWN, "No"), (FAILOVER, "No")])
-        .await?;
+    prometheus.wait_for(&[(DOWN, "No"), (FAILOVER, "No")]).await?;
     sites[Berlin].restart_all().await?;
     prometheus.wait_for(&healthy).await?;
 
@@ -157,9 +139,7 @@ async fn the_dashboard_describes_each_incident() -> Result<()> {
     let lost = [(DOWN, "Yes"), (FAILOVER, "Yes, but writes may be lost")];
     prometheus.wait_for(&lost).await?;
     sites.report("failover berlin").await?;
-    prometheus
-        .wait_for(&[(DOWN, "No"), (FAILOVER, "No"), (RESTORE, "Yes")])
-        .await?;
+    prometheus.wait_for(&[(DOWN, "No"), (FAILOVER, "No"), (RESTORE, "Yes")]).await?;
 
     sites[Paris].restart_all().await?;
     prometheus.wait_for(&[(CLIENTS, "Split brain")]).await?;
@@ -174,21 +154,12 @@ async fn a_lost_primary_pages_within_a_minute() -> Result<()> {
     let mut sites = super::configured(Version::V3_6, Source::Raft).await?;
     sites.protect_paris().await?;
     let prometheus = Prometheus::start(&sites, "15s")?;
-    prometheus
-        .wait_for(&[(DOWN, "No"), (RESTORE, "No archive is configured")])
-        .await?;
+    prometheus.wait_for(&[(DOWN, "No"), (RESTORE, "No archive is configured")]).await?;
     sites[Paris].kill_all()?;
     let lost = Instant::now();
     let annotations = prometheus.wait_for_page("EtcdSyncerPrimaryDown").await?;
-    ensure!(
-        lost.elapsed() < Duration::from_secs(60),
-        "{:?}",
-        lost.elapsed()
-    );
+    ensure!(lost.elapsed() < Duration::from_secs(60), "{:?}", lost.elapsed());
     let runbook = &annotations["runbook_url"];
-    ensure!(
-        runbook == "https://example.com/runbooks/promote.md",
-        "{runbook}"
-    );
+    ensure!(runbook == "https://example.com/runbooks/promote.md", "{runbook}");
     Ok(())
 }

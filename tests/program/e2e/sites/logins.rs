@@ -20,9 +20,7 @@ async fn a_round_trip_leaves_no_stray_user_or_password() -> Result<()> {
     sites.protect_paris().await?;
     let mut berlin = sites[Berlin].client().await?;
     berlin.user_change_password("app", "stray").await?;
-    sites
-        .refusal("switch --yes --to berlin", "standby-users-changed")
-        .await?;
+    sites.refusal("switch --yes --to berlin", "standby-users-changed").await?;
     let mut check = sites.subcommand("check --json");
     let output = check.env("TMPDIR", sites.path("missing")).output().await?;
     ensure!(output.status.code() == Some(2), "{output:?}");
@@ -32,16 +30,12 @@ async fn a_round_trip_leaves_no_stray_user_or_password() -> Result<()> {
     // A running instance could delete this user at any time.
     sites.kill_instance(0);
     berlin.user_add("stray", "stray", None).await?;
-    let forecast = sites
-        .run("promote --to berlin --force --dry-run --json")
-        .await?;
+    let forecast = sites.run("promote --to berlin --force --dry-run --json").await?;
     ensure!(forecast.contains("is only in the standby"), "{forecast}");
     sites.restart_instance(0)?;
     sites.wait_protected(Paris).await?;
     sites.run("check --repair").await?;
-    sites[Berlin]
-        .etcdctl(&["--user=app:right", "user", "get", "app"])
-        .await?;
+    sites[Berlin].etcdctl(&["--user=app:right", "user", "get", "app"]).await?;
 
     for to in [Berlin, Paris] {
         sites.report(&format!("switch --to {to}")).await?;
@@ -49,17 +43,12 @@ async fn a_round_trip_leaves_no_stray_user_or_password() -> Result<()> {
         frozen.user_change_password("app", "stray").await?;
         sites.report(&format!("rejoin {}", to.other())).await?;
         sites.wait_protected(to).await?;
-        sites[to.other()]
-            .etcdctl(&["--user=app:right", "user", "get", "app"])
-            .await?;
+        sites[to.other()].etcdctl(&["--user=app:right", "user", "get", "app"]).await?;
     }
     let users = sites[Paris].client().await?.user_list().await?;
     ensure!(users.users() == ["app", HOST, "root"], "{users:?}");
     let users = sites[Berlin].client().await?.user_list().await?;
-    ensure!(
-        users.users() == ["app", "etcd-syncer", HOST, "root"],
-        "{users:?}"
-    );
+    ensure!(users.users() == ["app", "etcd-syncer", HOST, "root"], "{users:?}");
     Ok(())
 }
 
@@ -71,10 +60,7 @@ async fn root_as_a_login_and_a_guard_without_its_role_are_reported() -> Result<(
     sites.run("attach --yes").await?;
     let file = sites.path("instance-0.yaml");
     let text = std::fs::read_to_string(&file)?;
-    std::fs::write(
-        file,
-        text.replace("  berlin:\n", "  berlin:\n    user: root\n"),
-    )?;
+    std::fs::write(file, text.replace("  berlin:\n", "  berlin:\n    user: root\n"))?;
     sites.refusal("attach --yes", "site-login-is-root").await?;
     sites.restart_instance(0)?;
     sites.wait_protected(Paris).await?;
@@ -103,9 +89,7 @@ async fn auth_can_be_enabled_after_a_move() -> Result<()> {
     sites.run("rejoin paris --dry-run").await?;
 
     berlin.user_delete("etcd-syncer").await?;
-    let printed = sites
-        .refusal("rejoin paris --yes", "roles-undecided")
-        .await?;
+    let printed = sites.refusal("rejoin paris --yes", "roles-undecided").await?;
     ensure!(printed.contains("user add etcd-syncer"), "{printed}");
     Ok(())
 }

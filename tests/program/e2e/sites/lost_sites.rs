@@ -65,12 +65,8 @@ async fn berlin_is_rebuilt_from_a_seed(sites: &mut NamedSites) -> Result<()> {
     sites[Berlin].kill(0)?;
     sites.report("promote --to paris").await?;
     sites.seed(Berlin).await?;
-    sites
-        .wait_role(Berlin, "rejoining", "has_checkpoint")
-        .await?;
-    sites
-        .refusal("switch --yes --to berlin", "no-standby")
-        .await?;
+    sites.wait_role(Berlin, "rejoining", "has_checkpoint").await?;
+    sites.refusal("switch --yes --to berlin", "no-standby").await?;
     let printed = sites.run("rejoin berlin --yes").await?;
     the_peer_port_is_briefly_in_use(sites).await?;
     sites.wait_protected(Paris).await?;
@@ -124,26 +120,16 @@ async fn a_failed_hook_is_repeatable_and_an_unfinished_rejoin_needs_consent() ->
     sites.wait_role(Paris, "replaced", "frozen").await?;
     sites.put(Berlin, "later").await?;
     sites.kill_instance(0);
-    sites
-        .interrupt("rejoin paris --yes", "checkpoint-written")
-        .await?;
+    sites.interrupt("rejoin paris --yes", "checkpoint-written").await?;
     sites[Berlin].kill(0)?;
     let refusal = sites.try_run("promote --to paris --yes").await?;
-    assert_fails(
-        &refusal,
-        Cause::CannotResume.exit_code().into(),
-        "rejoin-unfinished",
-    )?;
-    let preview = sites
-        .try_run("promote --to paris --accept-loss --dry-run")
-        .await?;
+    assert_fails(&refusal, Cause::CannotResume.exit_code().into(), "rejoin-unfinished")?;
+    let preview = sites.try_run("promote --to paris --accept-loss --dry-run").await?;
     let summary = String::from_utf8([preview.stdout, preview.stderr].concat())?;
     ensure!(summary.contains("NOT FINISHED ITS REJOIN"), "{summary}");
 
     sites.restart_instance(0)?;
-    sites
-        .wait_role(Paris, "rejoining", "has_checkpoint")
-        .await?;
+    sites.wait_role(Paris, "rejoining", "has_checkpoint").await?;
     let advice = failing_status(&sites, "promoted").await?;
     sites.paste(&advice, &["promote", "--accept-loss"]).await?;
     sites.assert_hooks(&[Berlin, Paris])?;
@@ -161,15 +147,11 @@ async fn an_unfinished_rejoin_is_promoted_after_the_primary_was_emptied() -> Res
     sites.protect_paris().await?;
     sites.report("switch --to berlin").await?;
     sites.kill_instance(0);
-    sites
-        .interrupt("rejoin paris --yes", "checkpoint-written")
-        .await?;
+    sites.interrupt("rejoin paris --yes", "checkpoint-written").await?;
     sites.empty(Berlin).await?;
     sites.restart_instance(0)?;
     let advice = failing_status(&sites, "roles_undecided").await?;
-    sites
-        .paste(&advice, &["promote", "--force", "--accept-loss"])
-        .await?;
+    sites.paste(&advice, &["promote", "--force", "--accept-loss"]).await?;
     ensure!(sites.has(Paris, "first").await?);
     sites.assert_hooks(&[Berlin, Paris])
 }
@@ -210,23 +192,17 @@ async fn an_unrelated_cluster_at_a_lost_sites_addresses_is_not_frozen() -> Resul
     unrelated.client().await?.put("theirs", "", None).await?;
     let file = sites.path("unrelated.db");
     unrelated.save(0, &file).await?;
-    sites[Paris]
-        .restore_with(&file, &["--initial-cluster-token=unrelated"])
-        .await?;
+    sites[Paris].restore_with(&file, &["--initial-cluster-token=unrelated"]).await?;
     ensure!(sites[Paris].cluster_id().await? != old_id);
     let is_in_doubt = |status: &Value| status.to_string().contains("or to another cluster");
-    sites
-        .wait_status("the guard has examined it", is_in_doubt)
-        .await?;
+    sites.wait_status("the guard has examined it", is_in_doubt).await?;
     ensure!(!sites.try_run("status").await?.status.success());
     sites.put(Paris, "still-theirs").await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_rejoin_changes_nothing_while_the_primary_would_refuse_the_learner() -> Result<()> {
-    let berlin = Cluster::builder(Version::V3_6)
-        .members(3)
-        .with_reconfig_check();
+    let berlin = Cluster::builder(Version::V3_6).members(3).with_reconfig_check();
     let mut sites =
         NamedSites::configure(clusters(Version::V3_6, berlin).await?, Source::Raft, "")?;
     sites.protect_paris().await?;
@@ -235,10 +211,7 @@ async fn a_rejoin_changes_nothing_while_the_primary_would_refuse_the_learner() -
     sites[Berlin].kill(follower)?;
     let refused = sites.try_run("rejoin paris --yes").await?;
     let printed = String::from_utf8(refused.stderr)?;
-    ensure!(
-        !refused.status.success() && printed.contains("do not respond"),
-        "{printed}"
-    );
+    ensure!(!refused.status.success() && printed.contains("do not respond"), "{printed}");
     ensure!(sites.put(Paris, "late").await.is_err());
     Ok(())
 }
@@ -260,9 +233,7 @@ async fn a_rejoin_from_a_new_host_removes_the_learner_of_the_lost_host() -> Resu
     sites[Paris].restart(0).await?;
 
     sites.configure_instance(Source::Raft, archive)?;
-    let output = sites
-        .try_run("rejoin paris --yes --config=instance-1.yaml")
-        .await?;
+    let output = sites.try_run("rejoin paris --yes --config=instance-1.yaml").await?;
     ensure!(output.status.success(), "{output:?}");
     let warnings = String::from_utf8(output.stderr)?;
     ensure!(!warnings.contains("may not continue"), "{warnings}");

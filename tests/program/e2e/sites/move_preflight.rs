@@ -33,9 +33,7 @@ async fn a_missing_hook_stops_only_a_switchover() -> Result<()> {
     let refused = sites.try_run("switch --to berlin --yes").await?;
     ensure!(refused.status.code() == Some(64), "{refused:?}");
     sites.put(Paris, "not frozen").await?;
-    let forecast = sites
-        .report("promote --to berlin --force --dry-run")
-        .await?;
+    let forecast = sites.report("promote --to berlin --force --dry-run").await?;
     ensure!(has_caveat(&forecast, "hook"), "{forecast}");
     Ok(())
 }
@@ -43,9 +41,7 @@ async fn a_missing_hook_stops_only_a_switchover() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_version_without_a_way_back_stops_only_a_switchover() -> Result<()> {
     let directory = tempfile::tempdir()?;
-    let unknown = Version::V3_5
-        .binaries()?
-        .with_unknown_minor_version(directory.path())?;
+    let unknown = Version::V3_5.binaries()?.with_unknown_minor_version(directory.path())?;
     let cluster = || Cluster::builder(Version::V3_5);
     let both = tokio::try_join!(cluster().start(), cluster().start_from(unknown))?;
     let mut sites = NamedSites::configure(both, Source::Raft, "")?;
@@ -90,16 +86,11 @@ async fn nothing_is_recovered_from_a_corrupt_member() -> Result<()> {
     let mut options = AlarmOptions::new();
     options.with_member(status.header().context("no header")?.member_id());
     let mut paris = sites[Paris].client().await?;
-    paris
-        .alarm(AlarmAction::Activate, AlarmType::Corrupt, Some(options))
-        .await?;
+    paris.alarm(AlarmAction::Activate, AlarmType::Corrupt, Some(options)).await?;
 
     let forecast = sites.try_run("promote --to berlin --dry-run").await?;
     let printed = String::from_utf8(forecast.stderr)?;
-    ensure!(
-        printed.contains("corrupt member has WILL BE LOST"),
-        "{printed}"
-    );
+    ensure!(printed.contains("corrupt member has WILL BE LOST"), "{printed}");
     let report = sites.report("promote --to berlin").await?;
     ensure!(report["missing_at_least"].as_u64() > Some(0), "{report}");
     ensure!(!sites.has(Berlin, "doubtful").await?);
@@ -138,9 +129,8 @@ async fn an_idle_primary_does_not_count_as_out_of_contact() -> Result<()> {
     tokio::time::sleep(Duration::from_secs(IDLE_SECONDS)).await;
     sites[Paris].kill_all()?;
     let killed = tokio::time::Instant::now();
-    let report = eventually("the failover", PATIENCE, async || {
-        sites.report("promote --to berlin").await
-    });
+    let report =
+        eventually("the failover", PATIENCE, async || sites.report("promote --to berlin").await);
     let report = report.await?;
     let number = |name: &str| report[name].as_u64().context("no number");
     let seconds = (number("told_up_to")? - number("revision")? - 200) / 4;

@@ -119,10 +119,7 @@ impl Application {
         }
         args.push(address(cluster)?);
         let process = GoClient::start("clients/application", &args).await?;
-        Ok(Self {
-            process,
-            has_password,
-        })
+        Ok(Self { process, has_password })
     }
 
     fn compare(&self, printed: &str, seen: &Value) -> Result<()> {
@@ -149,11 +146,7 @@ impl Scene {
     async fn start(version: Version, way: Way, tokens: Tokens) -> Result<Self> {
         let both = start_clusters(version, way, tokens).await?;
         // A learner needs the list of members, which the proxy hides.
-        let source = if way == Way::GrpcProxy {
-            Source::Watch
-        } else {
-            Source::Raft
-        };
+        let source = if way == Way::GrpcProxy { Source::Watch } else { Source::Raft };
         let mut sites = NamedSites::configure(both, source, "")?;
         sites[Paris].make_old().await?;
         sites.protect_paris().await?;
@@ -182,10 +175,7 @@ impl Scene {
     async fn check_early_warnings(&self) -> Result<()> {
         let checks = self.sites.run("attach --dry-run --json").await?;
         ensure!(checks.contains(WOULD_HANG) == self.tokens_hang, "{checks}");
-        ensure!(
-            checks.contains("would go unnoticed") == self.hides_writers(),
-            "{checks}"
-        );
+        ensure!(checks.contains("would go unnoticed") == self.hides_writers(), "{checks}");
         let is_expected = |status: &Value| match status["failover_risks"].to_string() {
             risks if self.tokens_hang => risks.contains(WOULD_HANG),
             risks => risks == "[]",
@@ -241,9 +231,7 @@ impl Scene {
 }
 
 fn works(seen: &Value) -> bool {
-    ["writer", "watch", "lock"]
-        .iter()
-        .all(|client| seen[client] == "works")
+    ["writer", "watch", "lock"].iter().all(|client| seen[client] == "works")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -257,16 +245,8 @@ async fn an_unseeded_standby_is_known_beforehand_to_need_a_restart_of_all_client
     let is_warned = |status: &Value| status["revision"]["is_too_far_below"] == true;
     sites.wait_status("the warning", is_warned).await?;
     let report = sites.report("promote --to berlin --force").await?;
-    ensure!(
-        report["clients"] == "below" && report["tokens_hang"] == false,
-        "{report}"
-    );
-    ensure!(
-        report["steps"]
-            .to_string()
-            .contains("raft-index-not-needed"),
-        "{report}"
-    );
+    ensure!(report["clients"] == "below" && report["tokens_hang"] == false, "{report}");
+    ensure!(report["steps"].to_string().contains("raft-index-not-needed"), "{report}");
 
     sites.empty(Paris).await?;
     let summary = String::from_utf8(sites.try_run("rejoin paris --dry-run").await?.stderr)?;
@@ -302,10 +282,7 @@ async fn a_move_closes_a_small_gap_for_simple_tokens() -> Result<()> {
         ensure!(sites[Berlin].status(0).await?.raft_index() < index);
         let report = sites.report(words).await?;
         ensure!(report["tokens_hang"] == false, "{report}");
-        ensure!(
-            sites[Berlin].status(0).await?.raft_index() > index,
-            "{report}"
-        );
+        ensure!(sites[Berlin].status(0).await?.raft_index() > index, "{report}");
     }
     Ok(())
 }

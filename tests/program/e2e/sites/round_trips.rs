@@ -41,9 +41,7 @@ async fn rejoin(sites: &NamedSites, old: Site) -> Result<()> {
     sites.paste(&status, &["rejoin"]).await?;
     sites.wait_protected(primary).await?;
     for stale in ["switch --yes --to", "promote --yes --to", "rejoin --yes"] {
-        sites
-            .refusal(&format!("{stale} {primary}"), "wrong-direction")
-            .await?;
+        sites.refusal(&format!("{stale} {primary}"), "wrong-direction").await?;
     }
     sites.run("status").await?;
     sites.run("check").await.map(drop)
@@ -71,11 +69,7 @@ async fn undo_a_deletion(sites: &NamedSites, primary: Site) -> Result<()> {
     let undo = eventually("the deletion is archived", PATIENCE, async || {
         let history = sites.run("history --prefix=/app/").await?;
         let is_complete = |line: &&str| line.trim().starts_with("etcd-syncer undo");
-        Ok(history
-            .lines()
-            .rfind(is_complete)
-            .context(history.clone())?
-            .to_owned())
+        Ok(history.lines().rfind(is_complete).context(history.clone())?.to_owned())
     });
     sites.paste(&undo.await?, &["undo"]).await?;
     ensure!(sites.has(primary, "/app/a").await?);

@@ -20,22 +20,14 @@ async fn protected() -> Result<NamedSites> {
 
 async fn queue_for_lock(cluster: &Cluster, lease: i64) -> Result<()> {
     let options = PutOptions::new().with_lease(lease);
-    cluster
-        .client()
-        .await?
-        .put(format!("lock/{lease:x}"), "", Some(options))
-        .await?;
+    cluster.client().await?.put(format!("lock/{lease:x}"), "", Some(options)).await?;
     Ok(())
 }
 
 async fn create_revisions(cluster: &Cluster) -> Result<Vec<i64>> {
     let all = Some(GetOptions::new().with_prefix());
     let locks = cluster.client().await?.get("lock/", all).await?;
-    Ok(locks
-        .kvs()
-        .iter()
-        .map(|key| key.create_revision())
-        .collect())
+    Ok(locks.kvs().iter().map(|key| key.create_revision()).collect())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -43,9 +35,7 @@ async fn locks_from_after_a_failover_survive_the_failback() -> Result<()> {
     let mut sites = Box::pin(protected()).await?;
     let mut paris = sites[Paris].client().await?;
     for lease in 1..=4 {
-        paris
-            .lease_grant(600, Some(LeaseGrantOptions::new().with_id(lease)))
-            .await?;
+        paris.lease_grant(600, Some(LeaseGrantOptions::new().with_id(lease))).await?;
     }
     for lease in [4, 1] {
         queue_for_lock(&sites[Paris], lease).await?;
@@ -64,10 +54,7 @@ async fn locks_from_after_a_failover_survive_the_failback() -> Result<()> {
     sites.wait_protected(Berlin).await?;
     let report = sites.report("switch --to paris").await?;
     let found = create_revisions(&sites[Paris]).await?;
-    ensure!(
-        found == expected,
-        "{found:?} instead of {expected:?}: {report}"
-    );
+    ensure!(found == expected, "{found:?} instead of {expected:?}: {report}");
     Ok(())
 }
 
@@ -90,11 +77,7 @@ async fn the_guard_survives_a_deletion_of_all_keys() -> Result<()> {
 /// Leaves the record of a command whose clock was an hour fast. The next choice comes after it.
 async fn choose_with_fast_clock(cluster: &Cluster) -> Result<()> {
     let time = Timestamp::now().0 / 1000 + 3600;
-    cluster
-        .client()
-        .await?
-        .put(reserved::open_key(STREAM), time.to_string(), None)
-        .await?;
+    cluster.client().await?.put(reserved::open_key(STREAM), time.to_string(), None).await?;
     Ok(())
 }
 
@@ -205,9 +188,7 @@ async fn a_site_that_rejoins_a_restored_primary_can_be_promoted() -> Result<()> 
 async fn a_rejoin_lists_the_deletions_of_an_abandoned_site() -> Result<()> {
     let sites = Box::pin(protected()).await?;
     // A rejoin that is confirmed too late reports the new roles, and changes nothing.
-    sites
-        .confirm_after("rejoin berlin", "switch --to berlin", "no-standby")
-        .await?;
+    sites.confirm_after("rejoin berlin", "switch --to berlin", "no-standby").await?;
     sites[Berlin].client().await?.delete("first", None).await?;
     sites.report("promote --to paris --as-is").await?;
     sites.put(Paris, "never in berlin").await?;
@@ -238,9 +219,7 @@ async fn a_site_that_is_restored_from_the_other_one_gets_its_own_login() -> Resu
         sites[Paris].kill_all()?;
         sites[Berlin].kill_all()?;
         sites[site].restore(&backup).await?;
-        let report = sites
-            .report(&format!("promote --to {site} --as-is"))
-            .await?;
+        let report = sites.report(&format!("promote --to {site} --as-is")).await?;
         ensure!(report["steps"][0]["id"] == "login-created", "{report}");
         sites.restart_instance(0)?;
         sites.wait_role(site, "primary", "accepts_writes").await?;
@@ -255,29 +234,21 @@ async fn a_full_primary_is_reported_and_can_be_abandoned() -> Result<()> {
     let mut member = AlarmOptions::new();
     member.with_member(sites[Berlin].member_id(0)?);
     let mut berlin = sites[Berlin].client().await?;
-    berlin
-        .alarm(AlarmAction::Activate, AlarmType::Nospace, Some(member))
-        .await?;
+    berlin.alarm(AlarmAction::Activate, AlarmType::Nospace, Some(member)).await?;
     sites.wait_role(Berlin, "primary", "full").await?;
     // The guard cannot be lowered, so a running instance would race with the choice.
     sites.kill_instance(0);
     let report = sites.report("promote --to paris --as-is").await?;
     let steps = report["steps"].to_string();
-    ensure!(
-        steps.contains("guard-not-lowered") && !steps.contains("disarm"),
-        "{steps}"
-    );
+    ensure!(steps.contains("guard-not-lowered") && !steps.contains("disarm"), "{steps}");
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restored_site_gets_its_login_although_its_certificate_is_accepted() -> Result<()> {
     let secured = |login| Cluster::builder(Version::V3_6).secured(login);
-    let both = clusters(
-        secured(Login::ProductionPrimary),
-        secured(Login::ProductionStandby),
-    )
-    .await?;
+    let both =
+        clusters(secured(Login::ProductionPrimary), secured(Login::ProductionStandby)).await?;
     let mut sites = NamedSites::configure(both, Source::Raft, "")?;
     sites.put(Paris, "first").await?;
     let backup = sites.path("paris.db");

@@ -61,10 +61,7 @@ async fn a_seed_has_only_the_keys_in_scope_or_is_refused() -> Result<()> {
     sites.put(Paris, "kept").await?;
     sites.put(Paris, "/events/one").await?;
     let mut renaming = sites.subcommand("seed --to berlin seed.db");
-    let refused = renaming
-        .env("ETCD_SYNCER_REWRITE_PREFIX", "a=b")
-        .output()
-        .await?;
+    let refused = renaming.env("ETCD_SYNCER_REWRITE_PREFIX", "a=b").output().await?;
     ensure!(refused.status.code() == Some(64), "{refused:?}");
     ensure!(!sites.path("seed.db").exists());
 

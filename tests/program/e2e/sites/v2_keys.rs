@@ -86,9 +86,7 @@ async fn log_shows_the_keys_without_the_primarys_endpoints() -> Result<()> {
     let pair = Pair::builder(with_v2_api(Version::V3_5), Version::V3_6);
     let mut pair = Box::pin(pair.start()).await?;
     v2_request(&pair.primary, "PUT", "leader?value=node1").await?;
-    pair.syncer
-        .wait_status("the risk", PATIENCE, has_risk)
-        .await?;
+    pair.syncer.wait_status("the risk", PATIENCE, has_risk).await?;
     eventually("a failover would warn", PATIENCE, async || {
         let forecast = command("promote", &pair.standby, &["--force", "--dry-run"]).await?;
         assert_contains_all(&String::from_utf8(forecast.stderr)?, &[WARNING])

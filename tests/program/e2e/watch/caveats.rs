@@ -28,19 +28,10 @@ async fn user_without_role_root_opens_the_standby_or_fails_the_dry_run() -> Resu
         if !is_ready {
             println!("etcd {version}: {text}");
             // From 3.4.42 on, a member of 3.4 shows even its status only to role root.
-            let reason = if version == Version::V3_4 {
-                "needs role root"
-            } else {
-                "compacts"
-            };
-            ensure!(
-                !version.is_3_4_before(42)? && text.contains(reason),
-                "{text}"
-            );
+            let reason = if version == Version::V3_4 { "needs role root" } else { "compacts" };
+            ensure!(!version.is_3_4_before(42)? && text.contains(reason), "{text}");
             root.user_grant_role(SYNCER, "root").await?;
-            return report("switch", &standby, &["--yes", &urls])
-                .await
-                .map(drop);
+            return report("switch", &standby, &["--yes", &urls]).await.map(drop);
         }
         drop(run_until_step("switch", &standby, &["--yes", &urls], "standby-fenced").await?);
         let (succeeded, text) = run_subcommand("switch", &standby, &["--abort", &urls]).await?;

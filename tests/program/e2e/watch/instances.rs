@@ -14,11 +14,8 @@ use super::{fill, head_and_replicated, watching_pair};
 /// The test acts as a second instance that has acquired the lock and has not written yet.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_lock_of_another_instance_is_not_renewed() -> Result<()> {
-    let Pair {
-        mut syncer,
-        standby,
-        primary: _primary,
-    } = watching_pair(Version::V3_6, &["--lock-ttl=3s"]).await?;
+    let Pair { mut syncer, standby, primary: _primary } =
+        watching_pair(Version::V3_6, &["--lock-ttl=3s"]).await?;
     let client = standby.client().await?;
     let lock = lock_lease_id(STREAM).0;
     syncer.pause()?;
@@ -53,17 +50,10 @@ async fn a_failing_dump_does_not_hide_a_halt() -> Result<()> {
     for source in [Source::Watch, Source::Raft] {
         let standby = Cluster::builder(Version::V3_6).extra_args(["--max-request-bytes=65536"]);
         let builder = Pair::builder(Version::V3_6, standby).source(source);
-        let mut pair = builder
-            .args(["--dump-state=/dev/null/state"])
-            .start()
-            .await?;
+        let mut pair = builder.args(["--dump-state=/dev/null/state"]).start().await?;
         pair.wait_in_sync().await?;
         let large = vec![0; 100_000];
-        pair.primary
-            .client()
-            .await?
-            .put("large", large, None)
-            .await?;
+        pair.primary.client().await?.put("large", large, None).await?;
         wait_phase(&mut pair.syncer, "halted").await?;
         let reason = pair.syncer.status().await?["halted"]["reason"].to_string();
         ensure!(reason.contains("--max-request-bytes"), "{reason}");
@@ -83,9 +73,7 @@ async fn only_copy_of_a_lost_primary_is_installed_before_a_handover() -> Result<
         // Small batches do not delay the lock's renewals on the slow link.
         anyhow::Ok(builder.args(["--watch-catch-up-max=1", "--batch-bytes-max=100000"]))
     };
-    let mut first = builder()?
-        .standby_endpoints(vec![link.url.clone()])
-        .spawn()?;
+    let mut first = builder()?.standby_endpoints(vec![link.url.clone()]).spawn()?;
     first.wait_logged("lock-acquired").await?;
     let _second = builder()?.spawn()?;
     first.wait_logged("writing-differences").await?;
@@ -93,9 +81,7 @@ async fn only_copy_of_a_lost_primary_is_installed_before_a_handover() -> Result<
     let (revision, _) = read_keys(&primary.client().await?).await?;
     let has_last_put =
         |status: &serde_json::Value| head_and_replicated(status).first() == Some(&revision);
-    first
-        .wait_status("the watch has the last put", PATIENCE, has_last_put)
-        .await?;
+    first.wait_status("the watch has the last put", PATIENCE, has_last_put).await?;
     primary.kill(0)?;
     let client = standby.client().await?;
     let copied = eventually("the standby has every key", PATIENCE, async || {
@@ -103,7 +89,5 @@ async fn only_copy_of_a_lost_primary_is_installed_before_a_handover() -> Result<
         ensure!(client.clone().get("la", all).await?.count() == 61);
         Ok(())
     });
-    copied
-        .await
-        .with_context(|| first.log().unwrap_or_default())
+    copied.await.with_context(|| first.log().unwrap_or_default())
 }

@@ -22,23 +22,12 @@ async fn streams(primary: &Cluster, standby: &Cluster, count: usize) -> Result<V
     for number in 0..count {
         let lease = client.lease_grant(600, None).await?.id();
         let leased = PutOptions::new().with_lease(lease);
-        client
-            .put(format!("/{number}/lock"), "", Some(leased))
-            .await?;
+        client.put(format!("/{number}/lock"), "", Some(leased)).await?;
         let builder = Syncer::builder(primary, standby)?.source(Source::Watch);
         let builder = builder.stream(&format!("s{number}"));
-        syncers.push(
-            builder
-                .args([format!("--include-prefix=/{number}/")])
-                .spawn()?,
-        );
+        syncers.push(builder.args([format!("--include-prefix=/{number}/")]).spawn()?);
     }
-    try_join_all(
-        syncers
-            .iter_mut()
-            .map(|syncer| wait_in_sync(syncer, primary)),
-    )
-    .await?;
+    try_join_all(syncers.iter_mut().map(|syncer| wait_in_sync(syncer, primary))).await?;
     Ok(syncers)
 }
 
@@ -100,10 +89,7 @@ async fn idle_prefixes_cost_the_standby_little_and_stay_in_sync() -> Result<()> 
     ensure!(transactions <= 2 * WRITES, "{transactions} transactions");
     let all_in_sync = eventually("all are in sync", PATIENCE, async || {
         let (code, table) = run(&standby, &["status"]).await?;
-        ensure!(
-            code == Some(0) && rows_with(&table, "yes").len() == 8,
-            "{table}"
-        );
+        ensure!(code == Some(0) && rows_with(&table, "yes").len() == 8, "{table}");
         Ok(())
     });
     all_in_sync.await?;
@@ -119,10 +105,7 @@ async fn idle_prefixes_cost_the_standby_little_and_stay_in_sync() -> Result<()> 
         }
         let streams = stream_reports(&standby).await?;
         let stored = |number: usize| streams[number]["checkpoint"]["revision"].as_i64();
-        ensure!(
-            stored(4).context("no checkpoint")? < revision,
-            "{streams:?}"
-        );
+        ensure!(stored(4).context("no checkpoint")? < revision, "{streams:?}");
         Ok(())
     })
     .await?;
@@ -133,10 +116,7 @@ async fn idle_prefixes_cost_the_standby_little_and_stay_in_sync() -> Result<()> 
     client.put("/2/key", "", None).await?;
     let one_is_reported = eventually("status reports the stream", PATIENCE, async || {
         let (code, table) = run(&standby, &["status"]).await?;
-        ensure!(
-            code == Some(1) && rows_with(&table, "no") == ["s2"],
-            "{table}"
-        );
+        ensure!(code == Some(1) && rows_with(&table, "no") == ["s2"], "{table}");
         Ok(())
     });
     one_is_reported.await?;
@@ -157,12 +137,7 @@ async fn status_reads_the_standbys_of_configuration_files() -> Result<()> {
     }
     let status = async |args: &[&str]| {
         let mut status = tokio::process::Command::new(binary());
-        let output = status
-            .arg("status")
-            .args(args)
-            .current_dir(&directory)
-            .output()
-            .await?;
+        let output = status.arg("status").args(args).current_dir(&directory).output().await?;
         let text = String::from_utf8([output.stdout, output.stderr].concat())?;
         anyhow::Ok((output.status.code(), text))
     };
@@ -175,10 +150,7 @@ async fn status_reads_the_standbys_of_configuration_files() -> Result<()> {
         eventually("both streams are in sync", PATIENCE, async || {
             let (code, table) = status(args).await?;
             ensure!(code == Some(expected), "{args:?}: {code:?} {table}");
-            ensure!(
-                rows_with(&table, "yes") == ["s0", "s1"],
-                "{args:?}: {table}"
-            );
+            ensure!(rows_with(&table, "yes") == ["s0", "s1"], "{args:?}: {table}");
             ensure!(rows_with(&table, "no") == not_in_sync, "{args:?}: {table}");
             Ok(())
         })
@@ -208,10 +180,7 @@ async fn a_failover_names_the_other_streams_or_takes_all() -> Result<()> {
     let log = directory.path().join("hook");
     let hook = format!("--on-open=echo $ON_OPEN_STREAM >> {}", log.display());
     let (code, text) = run(&standby, &["promote", "--all-streams", "--yes", &hook]).await?;
-    ensure!(
-        code == Some(0) && text.contains("now accepts writes."),
-        "{text}"
-    );
+    ensure!(code == Some(0) && text.contains("now accepts writes."), "{text}");
     ensure!(std::fs::read_to_string(log)? == "s0,s1,s2,s3\n");
     ensure!(states(&standby).await? == ["promoted"; 4]);
     assert_leases_attached(&standby, 4).await
@@ -270,9 +239,7 @@ async fn a_switchover_of_all_streams_loses_no_write() -> Result<()> {
     let keys = async |cluster: &Cluster| {
         let all = Some(GetOptions::new().with_prefix().with_keys_only());
         let found = cluster.client().await?.get("/", all).await?;
-        anyhow::Ok(Vec::from_iter(
-            found.kvs().iter().map(|kv| kv.key().to_vec()),
-        ))
+        anyhow::Ok(Vec::from_iter(found.kvs().iter().map(|kv| kv.key().to_vec())))
     };
     let moved = keys(&standby).await?;
     ensure!(moved.len() > 5 && moved == keys(&primary).await?);
@@ -309,17 +276,11 @@ async fn a_switchover_refuses_to_leave_a_stream_behind() -> Result<()> {
     let fail_back = async |(to, from): (&Cluster, &Cluster), number: usize| {
         let stream = format!("s{number}");
         let urls = endpoints(from);
-        let back = [
-            "switch", "--back", "--yes", &dir, "--stream", &stream, &urls,
-        ];
+        let back = ["switch", "--back", "--yes", &dir, "--stream", &stream, &urls];
         let (code, text) = run(to, &back).await?;
         ensure!(code == Some(0), "{text}");
-        let builder = Syncer::builder(from, to)?
-            .source(Source::Watch)
-            .stream(&stream);
-        let mut syncer = builder
-            .args([format!("--include-prefix=/{number}/")])
-            .spawn()?;
+        let builder = Syncer::builder(from, to)?.source(Source::Watch).stream(&stream);
+        let mut syncer = builder.args([format!("--include-prefix=/{number}/")]).spawn()?;
         wait_in_sync(&mut syncer, from).await?;
         Ok(syncer)
     };
@@ -328,10 +289,7 @@ async fn a_switchover_refuses_to_leave_a_stream_behind() -> Result<()> {
     let first = fail_back((&old, &new), 0).await?;
     let switch_home = ["switch", "--all-streams", "--yes", &from_new];
     let (code, text) = run(&old, &switch_home).await?;
-    ensure!(
-        code == Some(1) && text.contains("replicate back: s1"),
-        "{text}"
-    );
+    ensure!(code == Some(1) && text.contains("replicate back: s1"), "{text}");
     let second = fail_back((&old, &new), 1).await?;
     let (code, text) = run(&old, &switch_home).await?;
     ensure!(code == Some(0), "{text}");
@@ -356,23 +314,13 @@ async fn an_abort_never_unfreezes_the_primary_of_a_forgotten_stream() -> Result<
     wait_in_sync(&mut syncer, &other).await?;
     let from = endpoints(&primary);
     let (code, text) = run(&standby, &["switch", "--all-streams", "--yes", &from]).await?;
-    ensure!(
-        code == Some(0) && text.contains("Only the keys of s0"),
-        "{text}"
-    );
+    ensure!(code == Some(0) && text.contains("Only the keys of s0"), "{text}");
     drop(moved);
     let (code, text) = run(&standby, &["promote", "--forget", "--stream=s0", "--yes"]).await?;
     ensure!(code == Some(0), "{text}");
     let (code, text) = run(&standby, &["switch", "--all-streams", "--abort", &from]).await?;
     ensure!(code == Some(11), "{text}");
-    ensure!(
-        primary
-            .client()
-            .await?
-            .put("/0/key", "", None)
-            .await
-            .is_err()
-    );
+    ensure!(primary.client().await?.put("/0/key", "", None).await.is_err());
     Ok(())
 }
 

@@ -29,10 +29,7 @@ async fn watching_pair(primary: Version, args: &[&str]) -> Result<Pair> {
 
 /// Starts an instance with the watch source, and waits until the standby is in sync.
 async fn watching(primary: &Cluster, standby: &Cluster, args: &[&str]) -> Result<Syncer> {
-    let mut syncer = Syncer::builder(primary, standby)?
-        .source(Source::Watch)
-        .args(args)
-        .spawn()?;
+    let mut syncer = Syncer::builder(primary, standby)?.source(Source::Watch).args(args).spawn()?;
     wait_in_sync(&mut syncer, primary).await?;
     Ok(syncer)
 }
@@ -91,10 +88,7 @@ async fn run_subcommand(
 ) -> Result<(bool, String)> {
     let output = command(subcommand, standby, args).await?;
     let text = String::from_utf8([output.stdout, output.stderr].concat())?;
-    Ok((
-        output.status.success(),
-        text.split_whitespace().collect::<Vec<_>>().join(" "),
-    ))
+    Ok((output.status.success(), text.split_whitespace().collect::<Vec<_>>().join(" ")))
 }
 
 /// Runs `attach`. Returns whether it succeeded, and its check named `what` with this outcome.
@@ -119,9 +113,7 @@ async fn many_keys_in_few_revisions_are_copied() -> Result<()> {
     let mut client = primary.client().await?;
     for txn in 0..801 {
         let puts = (0..125).map(|put| TxnOp::put(format!("{txn}/{put}"), "", None));
-        client
-            .txn(Txn::new().and_then(Vec::from_iter(puts)))
-            .await?;
+        client.txn(Txn::new().and_then(Vec::from_iter(puts))).await?;
     }
     let mut syncer = watching(&primary, &standby, &[]).await?;
     let status = wait_in_sync(&mut syncer, &primary).await?;
@@ -183,11 +175,7 @@ async fn stop_if_running(syncer: &mut Syncer) -> Result<()> {
 /// Restores the primary with `args`, and makes `writes` writes. The stream must halt with `id`, and
 /// leave the standby unmodified until it is allowed to copy the new history.
 async fn halts_after_restore(args: &[&str], writes: usize, id: &str) -> Result<()> {
-    let Pair {
-        mut syncer,
-        mut primary,
-        standby,
-    } = watching_pair(Version::V3_6, &[]).await?;
+    let Pair { mut syncer, mut primary, standby } = watching_pair(Version::V3_6, &[]).await?;
     let backup = tempfile::NamedTempFile::new()?;
     primary.save(0, backup.path()).await?;
     primary.client().await?.put("only here", "", None).await?;
@@ -256,16 +244,10 @@ async fn second_instance_takes_over() -> Result<()> {
 async fn k3s_is_recognised_and_its_stream_changes_the_source() -> Result<()> {
     let k3s = Cluster::builder(Version::V3_6).name_suffix("-3f9a01bc");
     let (primary, mut standby) = clusters(k3s, Version::V3_6).await?;
-    primary
-        .client()
-        .await?
-        .put("k3s/apiaddresses", "[]", None)
-        .await?;
+    primary.client().await?.put("k3s/apiaddresses", "[]", None).await?;
     seed(&primary, &mut standby, &[]).await?;
     let urls = endpoints(&primary);
-    let builder = Syncer::builder(&primary, &standby)?
-        .source(Source::Raft)
-        .args([&urls]);
+    let builder = Syncer::builder(&primary, &standby)?.source(Source::Raft).args([&urls]);
     let peer_url = builder.peer_url();
     let peers = primary.peer_urls().join(",");
     let args = [

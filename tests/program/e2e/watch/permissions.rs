@@ -46,14 +46,10 @@ async fn a_reader_of_all_keys_seeds_and_compares_by_pages() -> Result<()> {
         assert_aligned(&primary, &standby).await?;
         assert_eq!(syncer.metric("etcd_syncer_source_warnings").await?, 1.0);
         let (succeeded, text) = run_subcommand("switch", &standby, &args_with("--yes")).await?;
-        ensure!(
-            !succeeded && text.contains("must have role root to freeze the primary"),
-            "{text}"
-        );
+        ensure!(!succeeded && text.contains("must have role root to freeze the primary"), "{text}");
 
         let mut root = primary.client().await?;
-        root.user_add("app", "", Some(UserAddOptions::new().with_no_pwd()))
-            .await?;
+        root.user_add("app", "", Some(UserAddOptions::new().with_no_pwd())).await?;
         root.user_grant_role(SYNCER, "root").await?;
         let has_user = async || Ok(standby.client().await?.user_get("app").await?);
         eventually("the standby has the user", PATIENCE, has_user).await?;

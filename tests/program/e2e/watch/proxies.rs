@@ -81,13 +81,7 @@ fn as_user(user: &str, proxy: &GrpcProxy, both: (&Cluster, &Cluster)) -> Result<
     Syncer::builder(both.0, both.1)?
         .source(Source::Watch)
         .env("ETCD_SYNCER_PRIMARY_PASSWORD", "secret")
-        .args([
-            "--include-prefix=app/",
-            "--primary-user",
-            user,
-            "--primary-endpoints",
-            &proxy.url,
-        ])
+        .args(["--include-prefix=app/", "--primary-user", user, "--primary-endpoints", &proxy.url])
         .spawn()
 }
 
@@ -114,9 +108,7 @@ async fn a_quiet_prefix_stays_in_sync_without_progress_responses() -> Result<()>
     let is_stored = |status: &serde_json::Value| {
         status["not_in_sync"].is_null() && status["revision"]["primary"] == revision
     };
-    let status = syncer
-        .wait_status("the checkpoint", 2 * PATIENCE, is_stored)
-        .await?;
+    let status = syncer.wait_status("the checkpoint", 2 * PATIENCE, is_stored).await?;
     assert_eq!(status["source"]["figures"]["comparisons"], 0);
     Ok(())
 }
@@ -141,10 +133,7 @@ async fn a_watch_that_does_not_open_is_reported_as_such() -> Result<()> {
     direct.user_change_password("root", "changed").await?;
     let mut syncer = as_user("app", &proxy, (&primary, &standby))?;
     let is_reported = |status: &serde_json::Value| status["not_in_sync_id"] == "watch-not-opened";
-    syncer
-        .wait_status("the reason", PATIENCE, is_reported)
-        .await
-        .map(drop)
+    syncer.wait_status("the reason", PATIENCE, is_reported).await.map(drop)
 }
 
 /// The standby's keys, without etcd-syncer's metadata.

@@ -37,9 +37,7 @@ async fn defragments_during_transfer(source: Source) -> Result<()> {
         let is_under_way = |status: &serde_json::Value| {
             status["snapshot"]["received_bytes"].as_u64() > Some(4 * u64::from(BYTES_PER_SECOND))
         };
-        syncer
-            .wait_status("the transfer is under way", PATIENCE, is_under_way)
-            .await?;
+        syncer.wait_status("the transfer is under way", PATIENCE, is_under_way).await?;
         (link, syncer)
     } else {
         let link = Link::slow(&primary.endpoints(), BYTES_PER_SECOND).await?;
@@ -81,10 +79,7 @@ async fn the_snapshot_for_a_change_to_the_raft_source_is_limited_in_size() -> Re
     let syncer = builder.spawn()?;
     eventually("the snapshot is refused", PATIENCE, async || {
         let log = syncer.log()?;
-        ensure!(
-            log.contains("cannot save a snapshot") && log.contains("1000 bytes"),
-            "{log}"
-        );
+        ensure!(log.contains("cannot save a snapshot") && log.contains("1000 bytes"), "{log}");
         Ok(())
     })
     .await
@@ -103,10 +98,7 @@ async fn a_snapshot_is_limited_in_size_and_repeated_after_a_failure() -> Result<
     let mut syncer = Syncer::builder(&primary, &standby)?
         .source(Source::Watch)
         .env("ETCD_SYNCER_WATCH_CATCH_UP_MAX", "1")
-        .env(
-            "ETCD_SYNCER_PRIMARY_ENDPOINTS",
-            format!("http://{}", relay.address),
-        )
+        .env("ETCD_SYNCER_PRIMARY_ENDPOINTS", format!("http://{}", relay.address))
         .args(["--snapshot-bytes-max=1000000"])
         .spawn()?;
     eventually("the snapshot is refused", PATIENCE, async || {

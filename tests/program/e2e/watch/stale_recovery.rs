@@ -21,11 +21,7 @@ enum Restore {
 }
 
 async fn promotion_deletes_no_key(restore: Restore) -> Result<()> {
-    let Pair {
-        mut syncer,
-        mut primary,
-        standby,
-    } = watching_pair(Version::V3_6, &[]).await?;
+    let Pair { mut syncer, mut primary, standby } = watching_pair(Version::V3_6, &[]).await?;
     let backup = tempfile::NamedTempFile::new()?;
     for _ in 0..20 {
         put_last(&primary.client().await?).await?;
@@ -51,10 +47,7 @@ async fn promotion_deletes_no_key(restore: Restore) -> Result<()> {
     primary.stop(0).await?;
     let data_dir = format!("--data-dir={}", primary.data_dir(0)?.display());
     let (succeeded, text) = run_subcommand("promote", &standby, &["--yes", &data_dir]).await?;
-    ensure!(
-        !succeeded && text.contains("restored from a backup"),
-        "{text}"
-    );
+    ensure!(!succeeded && text.contains("restored from a backup"), "{text}");
     let kept = standby.client().await?.get("only here", None).await?;
     ensure!(kept.count() == 1, "{text}");
     Ok(())
@@ -113,9 +106,6 @@ async fn lagging_member_removes_no_user_or_lease_in_a_promotion() -> Result<()> 
     let done = report("promote", &standby, &["--yes", "--force", &urls]).await?;
     ensure!(step_ids(&done).contains(&"recovered-by-watch"), "{done}");
     has_users().await?;
-    assert_eq!(
-        copy.lease_time_to_live(lease, None).await?.granted_ttl(),
-        600
-    );
+    assert_eq!(copy.lease_time_to_live(lease, None).await?.granted_ttl(), 600);
     Ok(())
 }

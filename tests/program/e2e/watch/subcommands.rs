@@ -20,10 +20,7 @@ async fn switchover_replicates_leases_and_users_not_yet_polled() -> Result<()> {
         seed(&primary, &mut standby, &["--source=watch"]).await?;
         let urls = endpoints(&primary);
         let (succeeded, text) = run_subcommand("switch", &standby, &["--yes", &urls]).await?;
-        ensure!(
-            !succeeded && text.contains("instance is watching"),
-            "{text}"
-        );
+        ensure!(!succeeded && text.contains("instance is watching"), "{text}");
         let mut syncer = watching(&primary, &standby, &["--watch-poll-every=1h"]).await?;
         run_workload(&primary, 1).await?;
         assert_aligned(&primary, &standby).await?;
@@ -42,21 +39,11 @@ async fn switchover_replicates_leases_and_users_not_yet_polled() -> Result<()> {
         }
         let mut new = standby.client().await?;
         let moved = read_leases(&new).await?;
-        ensure!(
-            leases
-                .iter()
-                .all(|(id, lease)| moved.get(id) == Some(lease)),
-            "{moved:?}"
-        );
+        ensure!(leases.iter().all(|(id, lease)| moved.get(id) == Some(lease)), "{moved:?}");
 
         let directory = tempfile::tempdir()?;
         let dir = format!("--dir={}", directory.path().display());
-        report(
-            "switch",
-            &primary,
-            &["--back", "--yes", &dir, &endpoints(&standby)],
-        )
-        .await?;
+        report("switch", &primary, &["--back", "--yes", &dir, &endpoints(&standby)]).await?;
         let back = watching(&standby, &primary, &[]).await?;
         // The checkpoint from `switch --back` still has the form of a learner's.
         let (is_ready, text) =
@@ -78,14 +65,8 @@ async fn promotion_recovers_writes_from_a_survivor_or_its_data_directory() -> Re
     let start = |members| Cluster::builder(Version::V3_4).members(members).start();
     let (mut primary, first, second) = tokio::try_join!(start(2), start(1), start(1))?;
     run_workload(&primary, 1).await?;
-    drop(tokio::try_join!(
-        watching(&primary, &first, &[]),
-        watching(&primary, &second, &[])
-    )?);
-    let etcd_dir = format!(
-        "--etcd-dir={}",
-        first.binaries()?.etcd.with_file_name("").display()
-    );
+    drop(tokio::try_join!(watching(&primary, &first, &[]), watching(&primary, &second, &[]))?);
+    let etcd_dir = format!("--etcd-dir={}", first.binaries()?.etcd.with_file_name("").display());
     report("drill", &first, &[&etcd_dir]).await?;
     run_workload(&primary, 2).await?;
     let (revision, keys) = read_keys(&primary.client_of(0).await?).await?;
@@ -93,16 +74,10 @@ async fn promotion_recovers_writes_from_a_survivor_or_its_data_directory() -> Re
     for (standby, lost, source) in [(&first, 1, endpoints(&primary)), (&second, 0, data_dir)] {
         primary.kill(lost)?;
         let done = report("promote", standby, &["--yes", &source]).await?;
-        ensure!(
-            done["revision"] == revision && done["brought_over"].as_u64() > Some(0),
-            "{done}"
-        );
+        ensure!(done["revision"] == revision && done["brought_over"].as_u64() > Some(0), "{done}");
         let (_, copies) = read_keys(&standby.client().await?).await?;
         for (key, stored) in &keys {
-            assert_eq!(
-                (&copies[key].value, copies[key].lease),
-                (&stored.value, stored.lease)
-            );
+            assert_eq!((&copies[key].value, copies[key].lease), (&stored.value, stored.lease));
         }
     }
     Ok(())
@@ -117,15 +92,10 @@ async fn users_and_a_freeze_are_seen_without_a_revision() -> Result<()> {
     client.role_add("early").await?;
     let mut syncer = watching(&primary, &standby, &["--watch-poll-every=1h"]).await?;
     copy.role_get("early").await?;
-    for (action, is_frozen) in [
-        (AlarmAction::Activate, true),
-        (AlarmAction::Deactivate, false),
-    ] {
+    for (action, is_frozen) in [(AlarmAction::Activate, true), (AlarmAction::Deactivate, false)] {
         let mut options = AlarmOptions::new();
         options.with_member(freeze::member(ClusterId(1), "test", 1).0);
-        client
-            .alarm(action, AlarmType::Corrupt, Some(options))
-            .await?;
+        client.alarm(action, AlarmType::Corrupt, Some(options)).await?;
         syncer
             .wait_status("the freeze", PATIENCE, |status| {
                 status["is_frozen"] == is_frozen && status["not_in_sync"].is_string() == is_frozen
@@ -133,12 +103,7 @@ async fn users_and_a_freeze_are_seen_without_a_revision() -> Result<()> {
             .await?;
     }
     client.role_add("late").await?;
-    report(
-        "promote",
-        &standby,
-        &["--yes", "--force", &endpoints(&primary)],
-    )
-    .await?;
+    report("promote", &standby, &["--yes", "--force", &endpoints(&primary)]).await?;
     copy.role_get("late").await?;
     Ok(())
 }

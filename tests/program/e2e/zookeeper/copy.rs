@@ -45,22 +45,11 @@ async fn follows(zookeeper_version: &str, version: Version) -> Result<()> {
     let mut syncer = stream(&relay.address, &etcd)?.spawn()?;
     wait_not_in_sync(&mut syncer, "zookeeper-no-nodes").await?;
     let status = syncer.status().await?.to_string();
-    ensure!(
-        status.contains("one-shot") == (zookeeper_version < "3.6"),
-        "{status}"
-    );
+    ensure!(status.contains("one-shot") == (zookeeper_version < "3.6"), "{status}");
     nodes
-        .add(&[
-            "/dubbo",
-            "/dubbo-admin",
-            "/dubbo/config",
-            "/dubbo/config/a",
-            "/dubbo/configs",
-        ])
+        .add(&["/dubbo", "/dubbo-admin", "/dubbo/config", "/dubbo/config/a", "/dubbo/configs"])
         .await?;
-    nodes
-        .add(&["/dubbo/again", "/dubbo/0", "/dubbo/0/服务"])
-        .await?;
+    nodes.add(&["/dubbo/again", "/dubbo/0", "/dubbo/0/服务"]).await?;
     for round in 0..2 {
         wait_keys(&etcd, &change(&mut nodes, round).await?).await?;
     }
@@ -95,10 +84,7 @@ async fn follows(zookeeper_version: &str, version: Version) -> Result<()> {
     wait_keys(&etcd, &change(&mut nodes, 4).await?).await?;
 
     second.kill()?;
-    etcd.client()
-        .await?
-        .delete("-etcd-syncer-meta-/test/ledger/", all)
-        .await?;
+    etcd.client().await?.delete("-etcd-syncer-meta-/test/ledger/", all).await?;
     let tree = change(&mut nodes, 5).await?;
     second.respawn()?;
     wait_keys(&etcd, &tree).await?;
@@ -121,11 +107,9 @@ async fn follows(zookeeper_version: &str, version: Version) -> Result<()> {
 
 #[tokio::test]
 async fn recursive_watches_follow_through_outages() -> Result<()> {
-    for (zookeeper_version, version) in cases(&[
-        ("3.9", Version::V3_7),
-        ("3.8", Version::V3_6),
-        ("3.6", Version::V3_5),
-    ]) {
+    for (zookeeper_version, version) in
+        cases(&[("3.9", Version::V3_7), ("3.8", Version::V3_6), ("3.6", Version::V3_5)])
+    {
         Box::pin(follows(zookeeper_version, *version)).await?;
     }
     Ok(())
@@ -146,15 +130,9 @@ async fn tls_login_and_chroot_work_and_uncopyable_nodes_are_reported() -> Result
     let authority = Authority::new("zookeeper")?;
     let ca = authority.write(&directory.path().join("ca.pem"))?;
     let store = directory.path().join("store.pem");
-    let pair = authority.issue(
-        &CertificateSpec::new("both", &["127.0.0.1"]),
-        directory.path(),
-        "both",
-    )?;
-    std::fs::write(
-        &store,
-        [std::fs::read(&pair.key)?, std::fs::read(&pair.cert)?].concat(),
-    )?;
+    let pair =
+        authority.issue(&CertificateSpec::new("both", &["127.0.0.1"]), directory.path(), "both")?;
+    std::fs::write(&store, [std::fs::read(&pair.key)?, std::fs::read(&pair.cert)?].concat())?;
     let settings = format!(
         "secureClientPort={port}\nsecureClientPortAddress=127.0.0.1\n\
          serverCnxnFactory=org.apache.zookeeper.server.NettyServerCnxnFactory\n\
@@ -166,16 +144,9 @@ async fn tls_login_and_chroot_work_and_uncopyable_nodes_are_reported() -> Result
     let etcd = Cluster::builder(Version::V3_6).secured(Login::Passwords);
     let (zookeeper, etcd) = tokio::try_join!(zookeeper, Box::pin(etcd.start()))?;
     let mut nodes = zookeeper.client().await?;
-    nodes
-        .add(&["/prod", "/prod/a", "/prod/a/b", "/other"])
-        .await?;
-    let user = Credentials {
-        name: "dubbo".to_owned(),
-        password: Secret::new("s3cret"),
-    };
-    nodes
-        .send([Request::login(&user), restrict("/prod/a")])
-        .await?;
+    nodes.add(&["/prod", "/prod/a", "/prod/a/b", "/other"]).await?;
+    let user = Credentials { name: "dubbo".to_owned(), password: Secret::new("s3cret") };
+    nodes.send([Request::login(&user), restrict("/prod/a")]).await?;
     let [right, wrong] = ["s3cret", "other"].map(|password| {
         let file = directory.path().join(password.len().to_string());
         std::fs::write(&file, password)
@@ -191,19 +162,12 @@ async fn tls_login_and_chroot_work_and_uncopyable_nodes_are_reported() -> Result
         .args(&right)
         .spawn()?;
     let tree = [("/", "/prod"), ("/a", "/prod/a"), ("/a/b", "/prod/a/b")];
-    let mut tree: Tree = tree
-        .map(|(key, value)| (key.to_owned(), value.to_owned()))
-        .into();
+    let mut tree: Tree = tree.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
     wait_in_sync(&mut syncer).await?;
     etcd.client().await?.delete("/a", None).await?;
     wait_keys(&etcd, &tree).await?;
 
-    nodes
-        .send([
-            set("/prod/a", &"x".repeat(1_000_000)),
-            set("/prod/a/b", "replicated"),
-        ])
-        .await?;
+    nodes.send([set("/prod/a", &"x".repeat(1_000_000)), set("/prod/a/b", "replicated")]).await?;
     let reason = wait_reason(&mut syncer, "(/a)").await?;
     wait_figures(&mut syncer, &[("oversized_nodes", 1)]).await?;
     ensure!(reason.contains("--max-request-bytes=20"), "{reason}");
@@ -220,10 +184,7 @@ async fn tls_login_and_chroot_work_and_uncopyable_nodes_are_reported() -> Result
     wait_keys(&etcd, &tree).await?;
     let plain = format!("--zookeeper-servers={}/prod", zookeeper.connect_string());
     let (code, found) = findings(&etcd, &plain).await?;
-    ensure!(
-        code == Some(2) && found["unreadable"].is_array(),
-        "{code:?} {found}"
-    );
+    ensure!(code == Some(2) && found["unreadable"].is_array(), "{code:?} {found}");
     ensure!(!syncer.log()?.contains("s3cret"));
     Ok(())
 }

@@ -12,35 +12,25 @@ use super::{outcome, wait_figures, wait_not_in_sync};
 
 async fn register(zookeeper: &ZooKeeper) -> Result<Nodes> {
     let mut session = zookeeper.client().await?;
-    session
-        .send((0..100).map(|number| create(&provider(number, 4), "", Kind::Ephemeral)))
-        .await?;
+    session.send((0..100).map(|number| create(&provider(number, 4), "", Kind::Ephemeral))).await?;
     Ok(session)
 }
 
 #[tokio::test]
 async fn an_empty_tree_or_another_ensemble_deletes_nothing() -> Result<()> {
-    let (original, other, etcd) = tokio::try_join!(
-        ZooKeeper::start("3.9"),
-        ZooKeeper::start("3.9"),
-        etcd(Version::V3_6)
-    )?;
+    let (original, other, etcd) =
+        tokio::try_join!(ZooKeeper::start("3.9"), ZooKeeper::start("3.9"), etcd(Version::V3_6))?;
     original.client().await?.add_services(4).await?;
     let mut providers = register(&original).await?;
     let tree = providers.tree("/dubbo").await?;
     let relay = Relay::to(&original.connect_string()).await?;
-    let mut syncer = stream(&relay.address, &etcd)?
-        .args(["--hold-deletions=0s"])
-        .spawn()?;
+    let mut syncer = stream(&relay.address, &etcd)?.args(["--hold-deletions=0s"]).spawn()?;
     wait_in_sync(&mut syncer).await?;
 
     relay.redirect_to(Some(&other.connect_string()));
     wait_not_in_sync(&mut syncer, "zookeeper-tree-emptied").await?;
     wait_figures(&mut syncer, &[("held_keys", 109)]).await?;
-    for alerting in [
-        "etcd_syncer_zookeeper_other_tree",
-        "etcd_syncer_zookeeper_holding",
-    ] {
+    for alerting in ["etcd_syncer_zookeeper_other_tree", "etcd_syncer_zookeeper_holding"] {
         ensure!(syncer.metric(alerting).await? == 1.0);
     }
     wait_keys(&etcd, &tree).await?;

@@ -16,10 +16,7 @@ use serde_json::Value;
 /// Runs a subcommand, and returns its exit code and its combined stdout and stderr.
 async fn outcome(subcommand: &str, etcd: &Cluster, args: &[&str]) -> Result<(Option<i32>, String)> {
     let output = command(subcommand, etcd, args).await?;
-    Ok((
-        output.status.code(),
-        String::from_utf8([output.stdout, output.stderr].concat())?,
-    ))
+    Ok((output.status.code(), String::from_utf8([output.stdout, output.stderr].concat())?))
 }
 
 /// Runs `check --json`, and returns its exit code and its findings by kind.

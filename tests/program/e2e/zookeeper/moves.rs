@@ -26,10 +26,8 @@ struct Registry {
 
 impl Registry {
     async fn start(source: Source) -> Result<Self> {
-        let (zookeeper, both) = tokio::try_join!(
-            ZooKeeper::start("3.9"),
-            clusters(Version::V3_6, Version::V3_6)
-        )?;
+        let (zookeeper, both) =
+            tokio::try_join!(ZooKeeper::start("3.9"), clusters(Version::V3_6, Version::V3_6))?;
         let mut sites = NamedSites::configure(both, source, "")?;
         let mut nodes = zookeeper.client().await?;
         let paths = ["/dubbo", "/dubbo/changes", "/dubbo/dies", "/dubbo/lives"];
@@ -37,12 +35,7 @@ impl Registry {
         let mut feed = feed(&zookeeper.connect_string(), &sites[Paris])?;
         wait_in_sync(&mut feed).await?;
         sites.protect_paris().await?;
-        Ok(Self {
-            feed,
-            sites,
-            nodes,
-            zookeeper,
-        })
+        Ok(Self { feed, sites, nodes, zookeeper })
     }
 
     async fn change_nodes(&mut self) -> Result<()> {
@@ -124,11 +117,7 @@ async fn a_failover_keeps_the_ownership_and_the_old_site_rejoins() -> Result<()>
     assert_contains_all(&forecast["warnings"][0].to_string(), &["in", "deleted"])?;
     sites.report("rejoin paris").await?;
     sites.wait_protected(Berlin).await?;
-    ensure!(
-        keys(&sites[Paris].client().await?, RECORDS)
-            .await?
-            .is_empty()
-    );
+    ensure!(keys(&sites[Paris].client().await?, RECORDS).await?.is_empty());
     Ok(())
 }
 
@@ -140,10 +129,7 @@ async fn the_printed_command_adopts_keys_of_unknown_ownership() -> Result<()> {
     let status = wait_not_in_sync(&mut registry.feed, "ownership-unknown").await?;
     let berlin = &registry.sites[Berlin];
     ensure!(registry.sites.has(Berlin, "/dubbo/dies").await?);
-    let servers = format!(
-        "--zookeeper-servers={}",
-        registry.zookeeper.connect_string()
-    );
+    let servers = format!("--zookeeper-servers={}", registry.zookeeper.connect_string());
     let checked = command_without_stream(berlin, &["check", "--stream=in", &servers]).await?;
     ensure!(checked.status.code() == Some(2), "{checked:?}");
 

@@ -60,9 +60,7 @@ async fn container_node_as_prefix_may_be_deleted_and_recreated() -> Result<()> {
     wait_in_sync(&mut syncer).await?;
     nodes.send([delete("/jobs/one")]).await?;
     wait_keys(&etcd, &nodes.tree("/dubbo").await?).await?;
-    nodes
-        .send(job().into_iter().chain([delete("/dubbo/a")]))
-        .await?;
+    nodes.send(job().into_iter().chain([delete("/dubbo/a")])).await?;
     let mut tree = nodes.tree("/dubbo").await?;
     tree.extend(nodes.tree("/jobs").await?);
     wait_keys(&etcd, &tree).await?;
@@ -74,9 +72,7 @@ async fn container_node_as_prefix_may_be_deleted_and_recreated() -> Result<()> {
         Ok(())
     })
     .await?;
-    nodes
-        .send(job().into_iter().chain([delete("/dubbo/b")]))
-        .await?;
+    nodes.send(job().into_iter().chain([delete("/dubbo/b")])).await?;
     syncer.respawn()?;
     tree.remove("/dubbo/b");
     wait_keys(&etcd, &tree).await?;
@@ -108,10 +104,7 @@ async fn an_enforced_login_is_reported_with_its_option() -> Result<()> {
     let (zookeeper, etcd) = tokio::try_join!(zookeeper, etcd(Version::V3_6))?;
     let mut syncer = stream(&zookeeper.connect_string(), &etcd)?.spawn()?;
     let reason = wait_reason(&mut syncer, "--zookeeper-user").await?;
-    ensure!(
-        reason.contains(&BadResponse::NeedsLogin.to_string()),
-        "{reason}"
-    );
+    ensure!(reason.contains(&BadResponse::NeedsLogin.to_string()), "{reason}");
     Ok(())
 }
 
@@ -122,9 +115,7 @@ async fn a_response_above_the_limit_is_refused() -> Result<()> {
     let name = "x".repeat(1_000_000);
     nodes.add(&["/dubbo"]).await?;
     let children = (0..17).map(|number| format!("/dubbo/{number}{name}"));
-    nodes
-        .send(children.map(|path| create(&path, "", Kind::Persistent)))
-        .await?;
+    nodes.send(children.map(|path| create(&path, "", Kind::Persistent))).await?;
     let mut syncer = stream(&zookeeper.connect_string(), &etcd)?
         .args([format!("--receive-bytes-max={}", 16 << 20)])
         .spawn()?;
@@ -164,10 +155,7 @@ async fn a_certificate_with_only_a_common_name_is_valid_for_that_host() -> Resul
     let (zookeeper, etcd) = tokio::try_join!(zookeeper, etcd(Version::V3_6))?;
     zookeeper.client().await?.add(&["/dubbo"]).await?;
     let mut syncer = stream(&format!("127.0.0.1:{port}"), &etcd)?
-        .env(
-            "ETCD_SYNCER_ZOOKEEPER_CACERT",
-            directory.path().join("ca.pem"),
-        )
+        .env("ETCD_SYNCER_ZOOKEEPER_CACERT", directory.path().join("ca.pem"))
         .args(["--zookeeper-server-name=zk.test"])
         .spawn()?;
     wait_in_sync(&mut syncer).await?;

@@ -27,11 +27,8 @@ pub(super) fn ordinary() -> Row {
 
 pub(super) fn keys() -> Vec<Row> {
     let signed = |name, key, options| row(name, [ca().key(key), leaf().signed(options)]);
-    let forged = |name, key, options| {
-        signed(name, key, options)
-            .trusting(Namesake)
-            .refused(UNKNOWN_CA)
-    };
+    let forged =
+        |name, key, options| signed(name, key, options).trusting(Namesake).refused(UNKNOWN_CA);
     vec![
         row("version 1", [ca(), bare()]).no_server("127.0.0.1"),
         row("P-384", [ca().key(P384), leaf().key(P384)]),
@@ -63,9 +60,7 @@ pub(super) fn leaves() -> Vec<Row> {
     vec![
         row("self-signed, also the CA", [leaf().with(IS_CA)]),
         row("self-signed, without CA:TRUE", [leaf()]),
-        row("self-signed, unknown", [leaf().with(IS_CA)])
-            .trusting(Namesake)
-            .refused(UNKNOWN_CA),
+        row("self-signed, unknown", [leaf().with(IS_CA)]).trusting(Namesake).refused(UNKNOWN_CA),
         row("self-signed, expired", [leaf().signed("-days -1")]).refused("expired"),
         row("expired", [ca(), leaf().signed("-days -1")]).refused("expired"),
         with("leaf with CA:TRUE", IS_CA),
@@ -90,9 +85,7 @@ pub(super) fn chains() -> Vec<Row> {
     let no_ca = || bare().with("basicConstraints=CA:FALSE");
     let for_servers = || ca().with("extendedKeyUsage=serverAuth");
     vec![
-        root("unknown root", ca())
-            .trusting(Nothing)
-            .refused(UNKNOWN_CA),
+        root("unknown root", ca()).trusting(Nothing).refused(UNKNOWN_CA),
         root("leaf is trusted", ca()).trusting(Position(1)),
         root("root of version 1", bare()),
         root("root without CA:TRUE", leaf()).refused("CA:TRUE"),
@@ -102,9 +95,7 @@ pub(super) fn chains() -> Vec<Row> {
         root("root for CRLs", ca().with("keyUsage=cRLSign")).refused("keyCertSign"),
         middle("intermediate", last_ca()),
         middle("intermediate is trusted", ca()).trusting(Position(1)),
-        middle("forged intermediate", ca())
-            .trusting(Namesake)
-            .refused(UNKNOWN_CA),
+        middle("forged intermediate", ca()).trusting(Namesake).refused(UNKNOWN_CA),
         middle("signed by a leaf", leaf()).refused("CA:TRUE"),
         middle("signed by a leaf with CA:FALSE", no_ca()).refused("CA:TRUE"),
         middle("signed by a leaf of version 1", bare()).refused("CA:TRUE"),
@@ -156,15 +147,10 @@ pub(super) fn policies() -> Vec<Row> {
     const OURS: &str = "certificatePolicies=1.2.3";
     const OTHER: &str = "certificatePolicies=1.2.4";
     const ANY: &str = "certificatePolicies=2.5.29.32.0";
-    let strict = || {
-        ca().with(OURS)
-            .with("policyConstraints=critical,requireExplicitPolicy:0")
-    };
+    let strict = || ca().with(OURS).with("policyConstraints=critical,requireExplicitPolicy:0");
     let mapping = || strict().with("policyMappings=critical,1.2.3:1.2.4");
     let no_any = strict().with("inhibitAnyPolicy=critical,0");
-    let no_mapping = ca()
-        .with(OURS)
-        .with("policyConstraints=inhibitPolicyMapping:0");
+    let no_mapping = ca().with(OURS).with("policyConstraints=inhibitPolicyMapping:0");
     let after_one = ca().with("policyConstraints=requireExplicitPolicy:1");
     let after_two = ca().with("policyConstraints=requireExplicitPolicy:2");
     let under = |name, middle, policy| row(name, [ca(), middle, leaf().with(policy)]);
@@ -177,10 +163,7 @@ pub(super) fn policies() -> Vec<Row> {
         under("policy mapped away", mapping(), OURS).refused("policy"),
         under("required after one", after_one, OURS).refused("policy"),
         under("required after two", after_two, OURS),
-        row(
-            "mapping inhibited",
-            [ca(), no_mapping, mapping(), leaf().with(OTHER)],
-        )
-        .refused("policy"),
+        row("mapping inhibited", [ca(), no_mapping, mapping(), leaf().with(OTHER)])
+            .refused("policy"),
     ]
 }

@@ -45,12 +45,7 @@ impl Ends {
         let peer = format!("http://127.0.0.1:{}", free_port()?);
         let mut etcd = Command::new(binaries.etcd);
         etcd.current_dir(&directory)
-            .args([
-                "--listen-client-urls",
-                &url,
-                "--advertise-client-urls",
-                &url,
-            ])
+            .args(["--listen-client-urls", &url, "--advertise-client-urls", &url])
             .args(["--listen-peer-urls", &peer])
             .args(["--initial-advertise-peer-urls", &peer])
             .arg(format!("--initial-cluster=default={peer}"))
@@ -111,11 +106,8 @@ impl Ends {
             .arg(format!("--cert={}", theirs.cert.display()))
             .arg(format!("--key={}", theirs.key.display()))
             .args(["--dial-timeout=60s", "--command-timeout=60s", "get", "key"]);
-        let etcdctl = Process::spawn(
-            "etcdctl",
-            command,
-            &self.directory.path().join("etcdctl.log"),
-        )?;
+        let etcdctl =
+            Process::spawn("etcdctl", command, &self.directory.path().join("etcdctl.log"))?;
         let incoming = timeout(PATIENCE, listener.accept()).await;
         let (tcp, _) = incoming.with_context(|| etcdctl.log_excerpt())??;
         let accepted = timeout(PATIENCE, Stream::accept(tcp, "etcdctl", Some(&tls))).await?;

@@ -24,9 +24,7 @@ async fn compare_verdicts(
     tools::require(&["openssl"])?;
     let mut generator = Generator::new()?;
     let ordinary = generator.generate(&cases::ordinary())?;
-    let pairs = rows
-        .iter()
-        .map(|row| generator.generate(row).context(row.name));
+    let pairs = rows.iter().map(|row| generator.generate(row).context(row.name));
     let pairs = pairs.collect::<Result<Vec<_>>>()?;
     let ends = Ends::start(version, flags, generator.write_roots()?, ordinary).await?;
     let mut wrong = Vec::new();
@@ -34,10 +32,9 @@ async fn compare_verdicts(
     for (row, pair) in rows.iter().zip(&pairs) {
         let as_client = Box::pin(ends.as_client(pair)).await.context(row.name)?;
         let as_server = Box::pin(ends.as_server(pair)).await.context(row.name)?;
-        for (role, verdicts, fault) in [
-            ("client", as_client, row.client_fault),
-            ("server", as_server, row.server_fault),
-        ] {
+        for (role, verdicts, fault) in
+            [("client", as_client, row.client_fault), ("server", as_server, row.server_fault)]
+        {
             let is_right = match (fault, &verdicts.etcd, &verdicts.ours) {
                 (None, Ok(()), Ok(())) => true,
                 (Some(term), Err(_), Err(error)) => error.contains(term),
@@ -47,10 +44,7 @@ async fn compare_verdicts(
                 errors += &format!("{}, as {role}:\n  {error}\n", row.name);
             }
             if !is_right {
-                wrong.push(format!(
-                    "{}, as {role}: expected {fault:?}, {verdicts:?}",
-                    row.name
-                ));
+                wrong.push(format!("{}, as {role}: expected {fault:?}, {verdicts:?}", row.name));
             }
         }
     }
@@ -78,11 +72,6 @@ async fn keys_and_signatures_with_tls_1_2() -> Result<()> {
 
 #[tokio::test]
 async fn chains_and_extensions() -> Result<()> {
-    let rows = [
-        cases::leaves(),
-        cases::chains(),
-        cases::name_constraints(),
-        cases::policies(),
-    ];
+    let rows = [cases::leaves(), cases::chains(), cases::name_constraints(), cases::policies()];
     compare_verdicts("tls-table-chains", Version::V3_7, &[], &rows.concat()).await
 }

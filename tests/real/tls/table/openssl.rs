@@ -22,11 +22,7 @@ pub(super) struct Link {
 }
 
 pub(super) fn bare() -> Link {
-    Link {
-        key: P256,
-        extensions: Vec::new(),
-        options: "",
-    }
+    Link { key: P256, extensions: Vec::new(), options: "" }
 }
 
 impl Link {
@@ -105,11 +101,7 @@ pub(super) struct Generator {
 
 impl Generator {
     pub(super) fn new() -> Result<Self> {
-        Ok(Self {
-            directory: tempfile::tempdir()?,
-            rows: 0,
-            roots: String::new(),
-        })
+        Ok(Self { directory: tempfile::tempdir()?, rows: 0, roots: String::new() })
     }
 
     /// Returns the leaf's key, and a file with the whole chain.
@@ -135,10 +127,7 @@ impl Generator {
         let (leaf, key) = signer.context("an empty chain")?;
         chain.reverse();
         fs::write(self.path(&leaf), chain.concat())?;
-        Ok(KeyPairPaths {
-            cert: self.path(&leaf),
-            key: self.path(&key),
-        })
+        Ok(KeyPairPaths { cert: self.path(&leaf), key: self.path(&key) })
     }
 
     pub(super) fn write_roots(&self) -> Result<PathBuf> {
@@ -186,9 +175,7 @@ impl Generator {
 
     fn openssl(&self, command: &str) -> Result<String> {
         let mut openssl = Command::new("openssl");
-        openssl
-            .args(command.split_whitespace())
-            .current_dir(&self.directory);
+        openssl.args(command.split_whitespace()).current_dir(&self.directory);
         let output = openssl.output().context("run openssl")?;
         ensure!(output.status.success(), "openssl {command}: {output:?}");
         Ok(String::from_utf8(output.stdout)?)

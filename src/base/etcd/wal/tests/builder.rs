@@ -16,14 +16,8 @@ pub(super) struct Log {
 
 impl Default for Log {
     fn default() -> Self {
-        let metadata = Metadata {
-            member: MemberId(7),
-            cluster: ClusterId(9),
-        };
-        Self {
-            files: Vec::new(),
-            writer: WalWriter::new(metadata, 0),
-        }
+        let metadata = Metadata { member: MemberId(7), cluster: ClusterId(9) };
+        Self { files: Vec::new(), writer: WalWriter::new(metadata, 0) }
     }
 }
 
@@ -56,12 +50,7 @@ impl Log {
     }
 
     pub(super) fn entry(&mut self, index: u64, term: u64, data: &[u8]) -> &mut Self {
-        let entry = raftpb::Entry {
-            r#type: 0,
-            term,
-            index,
-            data: Bytes::copy_from_slice(data),
-        };
+        let entry = raftpb::Entry { r#type: 0, term, index, data: Bytes::copy_from_slice(data) };
         self.record(2, entry.encode_to_vec())
     }
 
@@ -72,20 +61,12 @@ impl Log {
     }
 
     pub(super) fn state(&mut self, term: u64, commit: u64) -> &mut Self {
-        let state = storagepb::HardState {
-            term,
-            vote: 7,
-            commit,
-        };
+        let state = storagepb::HardState { term, vote: 7, commit };
         self.record(3, state.encode_to_vec())
     }
 
     pub(super) fn snapshot(&mut self, index: u64, term: u64) -> &mut Self {
-        let snapshot = storagepb::WalSnapshot {
-            index,
-            term,
-            ..storagepb::WalSnapshot::default()
-        };
+        let snapshot = storagepb::WalSnapshot { index, term, ..storagepb::WalSnapshot::default() };
         self.record(5, snapshot.encode_to_vec())
     }
 

@@ -104,10 +104,7 @@ fn entries_may_be_missing_before_a_snapshot_only() {
     after.snapshot(8, 2).entries(9..=10, 2);
     after.state(2, 9);
     let wal = after.open().unwrap();
-    let gap = Gap {
-        first: RaftIndex(4),
-        last: RaftIndex(8),
-    };
+    let gap = Gap { first: RaftIndex(4), last: RaftIndex(8) };
     assert_eq!(wal.gaps(), [gap]);
     assert_eq!(wal.first(), RaftIndex(9));
     assert_eq!(wal.start().unwrap().index, RaftIndex(8));
@@ -199,19 +196,9 @@ fn terms_are_known_only_for_entries_and_snapshots() {
     let wal = log.open().unwrap();
     let terms = (0..=21).map(|index| wal.term_of(RaftIndex(index)).map(|term| term.0));
     let mut expected = vec![None; 22];
-    for (index, term) in [
-        (0, 0),
-        (1, 1),
-        (2, 1),
-        (3, 2),
-        (4, 2),
-        (5, 4),
-        (6, 4),
-        (9, 5),
-        (10, 5),
-        (11, 5),
-        (20, 7),
-    ] {
+    for (index, term) in
+        [(0, 0), (1, 1), (2, 1), (3, 2), (4, 2), (5, 4), (6, 4), (9, 5), (10, 5), (11, 5), (20, 7)]
+    {
         expected[index] = Some(term);
     }
     assert_eq!(terms.collect::<Vec<_>>(), expected);
@@ -229,16 +216,10 @@ fn inconsistent_or_missing_records_are_rejected() {
     assert_eq!(problem(&other), RecordProblem::RecordType(6));
     let mut other = log.clone();
     other.entry(0, 1, b"");
-    assert_eq!(
-        problem(&other),
-        RecordProblem::Number("an entry's index", 0)
-    );
+    assert_eq!(problem(&other), RecordProblem::Number("an entry's index", 0));
     let mut other = log.clone();
     other.state(1, u64::MAX);
-    assert!(matches!(
-        problem(&other),
-        RecordProblem::Number(_, u64::MAX)
-    ));
+    assert!(matches!(problem(&other), RecordProblem::Number(_, u64::MAX)));
     let mut other = Log::default();
     other.cut(0);
     other.files[0].1.drain(..16);
@@ -251,8 +232,5 @@ fn inconsistent_or_missing_records_are_rejected() {
     other.cut(0);
     other.last().truncate(16);
     assert_eq!(problem(&other), RecordProblem::NoMetadata);
-    assert!(matches!(
-        Log::default().open(),
-        Err(WalError::NoFiles { .. })
-    ));
+    assert!(matches!(Log::default().open(), Err(WalError::NoFiles { .. })));
 }

@@ -83,10 +83,7 @@ fn zeroed_sector_followed_by_records_is_a_suspect_end() {
 fn flipped_bit_is_reported_as_corruption() {
     let (mut log, begins) = log();
     log.last()[begins[9] + 900] ^= 1;
-    let Err(WalError::Damaged {
-        offset, problem, ..
-    }) = log.open()
-    else {
+    let Err(WalError::Damaged { offset, problem, .. }) = log.open() else {
         panic!("not refused");
     };
     assert_eq!(offset, begins[9] as u64);
@@ -152,16 +149,10 @@ fn only_the_last_file_may_be_torn() {
         };
         if length == begins[9] {
             // Only the next file's checksum reveals a truncation at a record boundary.
-            assert!(
-                matches!(problem, RecordProblem::BrokenCrcChain { .. }),
-                "{problem}"
-            );
+            assert!(matches!(problem, RecordProblem::BrokenCrcChain { .. }), "{problem}");
             assert!(file.starts_with("0000000000000001-"));
         } else {
-            assert!(
-                matches!(problem, RecordProblem::PastEndOfFile { .. }),
-                "{problem}"
-            );
+            assert!(matches!(problem, RecordProblem::PastEndOfFile { .. }), "{problem}");
         }
     }
 }

@@ -10,9 +10,7 @@ use crate::etcd::wal::{HardState, MemorySegments, Metadata, SegmentName, Wal, Wa
 fn hex(text: &str) -> Vec<u8> {
     let digits: Vec<char> = text.chars().filter(|c| c.is_ascii_hexdigit()).collect();
     let pairs = digits.chunks(2).map(|pair| pair.iter().collect::<String>());
-    pairs
-        .map(|pair| u8::from_str_radix(&pair, 16).unwrap())
-        .collect()
+    pairs.map(|pair| u8::from_str_radix(&pair, 16).unwrap()).collect()
 }
 
 #[test]
@@ -27,10 +25,7 @@ fn file_header_written_by_etcd_3_5_1_is_read() {
     let head = hex("0400000000000084 08041000 00000000 \
          1f00000000000081 080110a3e080a107 1a1508fdededbeb1 b2ea8bae0110a9a8 fba3fa96bdb447 00 \
          0e00000000000082 0805109cc5bbe406 1a0408001000 0000");
-    let name = SegmentName {
-        sequence: 0,
-        index: 0,
-    };
+    let name = SegmentName { sequence: 0, index: 0 };
     let wal = Wal::open(MemorySegments(vec![(name, Bytes::from(head))])).unwrap();
     let metadata = Metadata {
         member: MemberId(12_544_681_736_289_351_421),

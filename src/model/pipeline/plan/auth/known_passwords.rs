@@ -56,10 +56,7 @@ impl KnownPasswords {
     /// Adopts a user that already exists on the standby. Its password will be set again.
     pub fn adopt(&mut self, name: &str, may_log_in: bool) {
         let password = StandbyPassword::Unsure;
-        let told = KnownUser {
-            may_log_in,
-            password,
-        };
+        let told = KnownUser { may_log_in, password };
         self.0.insert(name.to_owned(), told);
     }
 
@@ -84,10 +81,7 @@ impl KnownPasswords {
             AuthCall::AddUser { name, first } => {
                 let may_log_in = *first != FirstPassword::NoPassword;
                 let password = StandbyPassword::Unusable;
-                let told = KnownUser {
-                    may_log_in,
-                    password,
-                };
+                let told = KnownUser { may_log_in, password };
                 self.0.insert(name.clone(), told);
             }
             AuthCall::DeleteUser { name } => {
@@ -141,9 +135,7 @@ impl KnownPasswords {
 
     /// The user's password; `Unsure` for an unknown user.
     pub(super) fn password_of(&self, name: &str) -> &StandbyPassword {
-        self.0
-            .get(name)
-            .map_or(&StandbyPassword::Unsure, |told| &told.password)
+        self.0.get(name).map_or(&StandbyPassword::Unsure, |told| &told.password)
     }
 }
 
@@ -162,10 +154,7 @@ impl KnownUser {
                 }
             }
         };
-        Self {
-            may_log_in,
-            password,
-        }
+        Self { may_log_in, password }
     }
 }
 

@@ -63,20 +63,11 @@ impl Version {
         for (name, role) in auth.roles() {
             parts.extend([b"role", name.as_bytes()]);
             for permission in role.permissions() {
-                let kind = usize::try_from(permission.kind)
-                    .ok()
-                    .and_then(|at| b"rwb".get(at..=at));
-                parts.extend([
-                    kind.unwrap_or_default(),
-                    &permission.key,
-                    &permission.range_end,
-                ]);
+                let kind = usize::try_from(permission.kind).ok().and_then(|at| b"rwb".get(at..=at));
+                parts.extend([kind.unwrap_or_default(), &permission.key, &permission.range_end]);
             }
         }
-        Self {
-            revision: auth.revision(),
-            digest: xxh3_64(&parts.join(&0)),
-        }
+        Self { revision: auth.revision(), digest: xxh3_64(&parts.join(&0)) }
     }
 }
 
@@ -110,9 +101,7 @@ impl Owner {
 impl Owners {
     /// The streams that have an entry.
     pub fn streams(&self) -> impl Iterator<Item = &String> {
-        self.primaries
-            .values()
-            .flat_map(|owner| owner.streams.keys())
+        self.primaries.values().flat_map(|owner| owner.streams.keys())
     }
 
     #[must_use]
@@ -144,12 +133,7 @@ impl Owners {
         owner.without_password.extend(forward.without_password);
         let entry = Entry {
             is_all: entry.is_all,
-            names: entry
-                .names
-                .iter()
-                .filter(|_| !entry.is_all)
-                .cloned()
-                .collect(),
+            names: entry.names.iter().filter(|_| !entry.is_all).cloned().collect(),
             ..Entry::default()
         };
         owner.streams.insert(stream.to_owned(), entry);

@@ -87,14 +87,8 @@ pub fn reconcile(
         draft.role(name, role.permissions());
     }
     // Run each step for all users before the next step, as independent calls may run concurrently.
-    let users = wanted
-        .users()
-        .iter()
-        .filter(|(name, _)| *name != options.own_user);
-    let added: Vec<bool> = users
-        .clone()
-        .map(|(name, user)| draft.add_user(name, user))
-        .collect();
+    let users = wanted.users().iter().filter(|(name, _)| *name != options.own_user);
+    let added: Vec<bool> = users.clone().map(|(name, user)| draft.add_user(name, user)).collect();
     for ((name, user), is_new) in users.clone().zip(added) {
         if may_log_in(user) {
             draft.password(name, user, is_new);
@@ -145,9 +139,7 @@ impl Draft<'_> {
     }
 
     fn is_foreign(&self, name: &Name) -> bool {
-        self.options
-            .managed
-            .is_some_and(|managed| !managed.contains(name))
+        self.options.managed.is_some_and(|managed| !managed.contains(name))
     }
 
     /// Ensures that etcd-syncer's own user exists and has the root role.
@@ -168,10 +160,7 @@ impl Draft<'_> {
     fn grant_root_to_own_user(&mut self) {
         let ours = self.options.own_user;
         if self.store.users.contains_key(ours) && !self.store.is_root(ours) {
-            self.push(AuthCall::GrantRole {
-                user: ours.to_owned(),
-                role: ROOT.to_owned(),
-            });
+            self.push(AuthCall::GrantRole { user: ours.to_owned(), role: ROOT.to_owned() });
         }
     }
 
@@ -215,9 +204,7 @@ impl Draft<'_> {
 
     fn role(&mut self, name: &str, wanted: &[Permission]) {
         if !self.store.roles.contains_key(name) {
-            self.push(AuthCall::AddRole {
-                name: name.to_owned(),
-            });
+            self.push(AuthCall::AddRole { name: name.to_owned() });
         }
         // The root role needs no permissions, and etcd 3.6 reports one that was never granted.
         if name == ROOT {
@@ -242,11 +229,7 @@ impl Draft<'_> {
             let Some(kind) = kind.filter(|_| is_first) else {
                 continue;
             };
-            let permission = Permission {
-                kind,
-                key: key.clone(),
-                range_end: range_end.clone(),
-            };
+            let permission = Permission { kind, key: key.clone(), range_end: range_end.clone() };
             if !permission.has_valid_range() {
                 let shortfall = &mut self.plan.shortfall.permissions;
                 shortfall.push((name.to_owned(), permission));
@@ -270,18 +253,11 @@ impl Draft<'_> {
             let range_end = permission.range_end.clone();
             self.revoke(role, key, range_end);
         }
-        self.push(AuthCall::GrantPermission {
-            role: role.to_owned(),
-            permission,
-        });
+        self.push(AuthCall::GrantPermission { role: role.to_owned(), permission });
     }
 
     fn revoke(&mut self, role: &str, key: Bytes, range_end: Bytes) {
-        self.push(AuthCall::RevokePermission {
-            role: role.to_owned(),
-            key,
-            range_end,
-        });
+        self.push(AuthCall::RevokePermission { role: role.to_owned(), key, range_end });
     }
 
     /// Returns true if the user had to be added.
@@ -289,11 +265,8 @@ impl Draft<'_> {
         if self.store.users.contains_key(name) {
             return false;
         }
-        let first = if may_log_in(wanted) {
-            FirstPassword::Random
-        } else {
-            FirstPassword::NoPassword
-        };
+        let first =
+            if may_log_in(wanted) { FirstPassword::Random } else { FirstPassword::NoPassword };
         let name = name.to_owned();
         self.push(AuthCall::AddUser { name, first });
         true
@@ -306,29 +279,19 @@ impl Draft<'_> {
             if self.is_kept_root(name) && role == ROOT {
                 continue;
             }
-            self.push(AuthCall::RevokeRole {
-                user: name.to_owned(),
-                role: role.clone(),
-            });
+            self.push(AuthCall::RevokeRole { user: name.to_owned(), role: role.clone() });
         }
         // etcd refuses to grant a role that does not exist, and such a role grants no access
         // anyway.
         let exists = |role: &&String| *role == ROOT || self.wanted.roles().contains_key(*role);
         let missing = roles.into_iter().filter(|role| !held.contains(*role));
         for role in missing.filter(exists).collect::<Vec<_>>() {
-            self.push(AuthCall::GrantRole {
-                user: name.to_owned(),
-                role: role.clone(),
-            });
+            self.push(AuthCall::GrantRole { user: name.to_owned(), role: role.clone() });
         }
     }
 
     fn password(&mut self, name: &str, wanted: &User, is_new: bool) {
-        let held = if is_new {
-            &StandbyPassword::Unusable
-        } else {
-            self.given.password_of(name)
-        };
+        let held = if is_new { &StandbyPassword::Unusable } else { self.given.password_of(name) };
         let takes_hashes = self.store.accepts_hashes;
         let is_current = held.is(&wanted.password, self.options.digest_key);
         if is_current {

@@ -74,20 +74,14 @@ impl UserSelection {
         let mut mixed = Names::new();
         match self {
             Self::All => {
-                return Selection {
-                    selected: auth.clone(),
-                    mixed,
-                };
+                return Selection { selected: auth.clone(), mixed };
             }
             Self::None => return Selection { selected, mixed },
             Self::Scope => {}
         }
         for (name, role) in auth.roles().iter().filter(|(name, _)| *name != ROOT) {
-            let renamed: Vec<_> = role
-                .permissions()
-                .iter()
-                .map(|permission| in_standby(permission, scope))
-                .collect();
+            let renamed: Vec<_> =
+                role.permissions().iter().map(|permission| in_standby(permission, scope)).collect();
             if renamed.iter().all(Option::is_none) {
                 continue;
             }
@@ -95,18 +89,12 @@ impl UserSelection {
                 mixed.insert(Name::Role(name.clone()));
                 continue;
             };
-            let sorted = renamed
-                .into_iter()
-                .flatten()
-                .sorted_by_key(|permission| permission.key.clone());
+            let sorted =
+                renamed.into_iter().flatten().sorted_by_key(|permission| permission.key.clone());
             selected.insert_role(name.clone(), Role::new(sorted.collect()));
         }
         for (name, user) in auth.users().iter().filter(|(name, _)| *name != ROOT) {
-            if user
-                .roles
-                .iter()
-                .any(|role| selected.roles().contains_key(role))
-            {
+            if user.roles.iter().any(|role| selected.roles().contains_key(role)) {
                 selected.insert_user(name.clone(), user.clone());
             }
         }
@@ -119,13 +107,10 @@ fn in_standby(permission: &Permission, scope: &Scope) -> Option<Vec<Permission>>
     let range = KeyRange::of_request(&permission.key, &permission.range_end)?;
     let mut outside = RangeSet::from_iter([range.clone()]);
     scope.parts().for_each(|(part, _)| outside.remove(part));
-    let renamed = scope
-        .ranges_to_standby(&range)
-        .into_iter()
-        .map(|range| Permission {
-            kind: permission.kind,
-            key: range.start().clone(),
-            range_end: range.request_end(),
-        });
+    let renamed = scope.ranges_to_standby(&range).into_iter().map(|range| Permission {
+        kind: permission.kind,
+        key: range.start().clone(),
+        range_end: range.request_end(),
+    });
     outside.is_empty().then(|| renamed.collect())
 }

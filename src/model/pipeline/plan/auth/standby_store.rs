@@ -61,11 +61,7 @@ impl Store {
                     grant(permissions, permission);
                 }
             }
-            AuthCall::RevokePermission {
-                role,
-                key,
-                range_end,
-            } => {
+            AuthCall::RevokePermission { role, key, range_end } => {
                 if let Some(permissions) = self.roles.get_mut(role) {
                     permissions.retain(|old| old.key != *key || old.range_end != *range_end);
                 }
@@ -102,9 +98,7 @@ impl Store {
     /// True if `user` has the root role.
     #[must_use]
     pub fn is_root(&self, user: &str) -> bool {
-        self.users
-            .get(user)
-            .is_some_and(|roles| roles.contains(ROOT))
+        self.users.get(user).is_some_and(|roles| roles.contains(ROOT))
     }
 }
 
@@ -132,10 +126,7 @@ impl Permissions {
     pub fn of(stored: &[Permission]) -> Self {
         let mut union = BTreeMap::new();
         for permission in stored {
-            if !matches!(
-                permission.kind,
-                Permission::READ | Permission::WRITE | Permission::BOTH
-            ) {
+            if !matches!(permission.kind, Permission::READ | Permission::WRITE | Permission::BOTH) {
                 continue;
             }
             let range = (permission.key.clone(), permission.range_end.clone());

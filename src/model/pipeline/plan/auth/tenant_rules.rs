@@ -95,12 +95,8 @@ impl Tenant<'_> {
         let Selection { selected, mixed } = self.selection.select(auth, self.scope);
         let mut names = names_of(&selected);
         names.remove(&Name::User(self.own_user.to_owned()));
-        let others: Names = claimed
-            .primaries
-            .values()
-            .flat_map(|other| &other.names)
-            .cloned()
-            .collect();
+        let others: Names =
+            claimed.primaries.values().flat_map(|other| &other.names).cloned().collect();
         if earlier.is_none() {
             let inherited = self.inherited.iter().filter(|name| self.store.has(name));
             for name in inherited.filter(|name| !others.contains(name)) {
@@ -130,11 +126,8 @@ impl Tenant<'_> {
         let existing = owner.existing_users(&managed, self.store);
         managed.iter().for_each(|name| owner.claim(name, auth));
         owner.note_creations(&selected, &managed, self.store);
-        let wanted = if is_alone {
-            selected
-        } else {
-            self.restrict(&selected, &owner, &managed, &mut kept)
-        };
+        let wanted =
+            if is_alone { selected } else { self.restrict(&selected, &owner, &managed, &mut kept) };
         let is_current = |name: &&String| {
             let mut siblings = owner.streams.values();
             let name = Name::User((*name).clone());
@@ -164,15 +157,9 @@ impl Tenant<'_> {
     fn current_record(&self) -> (Owners, Owner) {
         let mut others = self.owners.clone();
         let streams = &self.neighbours.streams;
-        let mut owner = others
-            .primaries
-            .remove(&self.primary.to_string())
-            .unwrap_or_default();
-        let has_stream = |id: &String| {
-            streams
-                .values()
-                .any(|stream| stream.primary.to_string() == *id)
-        };
+        let mut owner = others.primaries.remove(&self.primary.to_string()).unwrap_or_default();
+        let has_stream =
+            |id: &String| streams.values().any(|stream| stream.primary.to_string() == *id);
         others.primaries.retain(|id, _| has_stream(id));
         for (name, Neighbour { is_promoted, .. }) in streams {
             match (is_promoted, owner.streams.get_mut(name)) {
@@ -183,9 +170,7 @@ impl Tenant<'_> {
             }
         }
         owner.streams.retain(|name, entry| {
-            let is_sibling = streams
-                .get(name)
-                .is_some_and(|stream| stream.primary == self.primary);
+            let is_sibling = streams.get(name).is_some_and(|stream| stream.primary == self.primary);
             name == self.stream || is_sibling || entry.is_released
         });
         owner.has_residents |= self.neighbours.has_residents;
@@ -266,10 +251,7 @@ impl Tenant<'_> {
                 kept.insert(role(ROOT));
             }
             let roles = roles.into_iter().cloned().collect();
-            let definition = User {
-                roles,
-                ..definition.clone()
-            };
+            let definition = User { roles, ..definition.clone() };
             wanted.insert_user(name.clone(), definition);
         }
         wanted
@@ -342,9 +324,7 @@ impl Owner {
     }
 
     fn has_released(&self, name: &Name) -> bool {
-        self.streams
-            .values()
-            .any(|sibling| sibling.is_released && sibling.names.contains(name))
+        self.streams.values().any(|sibling| sibling.is_released && sibling.names.contains(name))
     }
 
     fn existing_users(&self, managed: &Names, store: &Store) -> Logins {
@@ -370,18 +350,14 @@ impl Share {
 
     #[must_use]
     pub fn manages(&self, name: &Name) -> bool {
-        self.managed
-            .as_ref()
-            .is_none_or(|managed| managed.contains(name))
+        self.managed.as_ref().is_none_or(|managed| managed.contains(name))
     }
 
     /// The record to store once the standby has the wanted state. `stored` is the current record.
     /// `None` if it needs no change, apart from a version that no other stream depends on.
     #[must_use]
     pub fn settled(&self, stored: &Owners, has_passwords: bool) -> Option<Owners> {
-        let Self {
-            primary, stream, ..
-        } = self;
+        let Self { primary, stream, .. } = self;
         let mut settled = self.claimed.clone();
         let owner = settled.primaries.get_mut(primary)?;
         let wanted = names_of(&self.wanted);
@@ -396,12 +372,7 @@ impl Share {
         }
         let mut own = owner.streams.remove(stream)?;
         own.is_applied = has_passwords && !self.is_behind;
-        let siblings = || {
-            owner
-                .streams
-                .values()
-                .filter(|sibling| !sibling.is_released)
-        };
+        let siblings = || owner.streams.values().filter(|sibling| !sibling.is_released);
         let is_needed = siblings().any(|sibling| sibling.overlaps(&own))
             && !siblings().any(|sibling| sibling.is_all && sibling.version == own.version);
         let earlier = stored
@@ -415,11 +386,7 @@ impl Share {
         if settled == *stored {
             return None;
         }
-        let own = settled
-            .primaries
-            .get_mut(primary)?
-            .streams
-            .get_mut(stream)?;
+        let own = settled.primaries.get_mut(primary)?.streams.get_mut(stream)?;
         own.version = version;
         Some(settled)
     }

@@ -68,11 +68,7 @@ fn differing<T: Clone + PartialEq>(
 
 impl AuthState {
     pub(in crate::pipeline::resolve) fn unchanged(&self) -> AuthChange {
-        AuthChange {
-            enabled: self.enabled,
-            revision: self.revision,
-            ..AuthChange::default()
-        }
+        AuthChange { enabled: self.enabled, revision: self.revision, ..AuthChange::default() }
     }
 
     pub(in crate::pipeline::resolve) fn apply(&mut self, change: &AuthChange) {

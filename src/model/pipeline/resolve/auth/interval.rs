@@ -25,10 +25,7 @@ impl Interval {
             [0] => Bytes::new(),
             _ => range_end.clone(),
         };
-        Self {
-            begin: key.clone(),
-            end,
-        }
+        Self { begin: key.clone(), end }
     }
 
     pub(super) fn of_permission(permission: &Permission) -> Self {

@@ -47,11 +47,7 @@ const RIGHT: usize = 1;
 
 impl Tree {
     pub(super) fn build(intervals: impl IntoIterator<Item = Interval>, ties: Ties) -> Self {
-        let mut tree = Self {
-            nodes: Vec::new(),
-            root: None,
-            ties,
-        };
+        let mut tree = Self { nodes: Vec::new(), root: None, ties };
         for interval in intervals {
             tree.insert(interval);
         }
@@ -101,10 +97,7 @@ impl Tree {
         match wanted.position_relative_to(&node.interval) {
             Ordering::Less => self.visit(left, wanted, met),
             Ordering::Greater => {
-                let whole = Interval {
-                    begin: node.interval.begin.clone(),
-                    end: node.max.clone(),
-                };
+                let whole = Interval { begin: node.interval.begin.clone(), end: node.max.clone() };
                 if whole.position_relative_to(wanted).is_eq() {
                     self.visit(left, wanted, met);
                     self.visit(right, wanted, met);

@@ -101,11 +101,7 @@ impl PermissionCheck<'_> {
     ) -> Result<bool, ResolveProblem> {
         let wanted = Interval::of(key, range_end);
         // Keep the order in which etcd inserts permissions into its interval tree.
-        let roles = || {
-            user.roles
-                .iter()
-                .filter_map(|name| self.auth.roles.get(name))
-        };
+        let roles = || user.roles.iter().filter_map(|name| self.auth.roles.get(name));
         let intervals: Vec<Interval> = roles()
             .flat_map(|role| &role.permissions)
             .filter(|permission| right.is_granted_by(permission.kind))
@@ -119,17 +115,9 @@ impl PermissionCheck<'_> {
                 "an inverted range is checked against permissions in an unknown order",
             ));
         }
-        let ties = if self.rules.permission_ties_by_end {
-            Ties::ByEnd
-        } else {
-            Ties::Right
-        };
+        let ties = if self.rules.permission_ties_by_end { Ties::ByEnd } else { Ties::Right };
         let tree = Tree::build(intervals, ties);
-        Ok(if range_end.is_empty() {
-            tree.intersects(&wanted)
-        } else {
-            tree.contains(&wanted)
-        })
+        Ok(if range_end.is_empty() { tree.intersects(&wanted) } else { tree.contains(&wanted) })
     }
 }
 

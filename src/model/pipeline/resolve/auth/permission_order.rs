@@ -95,8 +95,7 @@ fn tied_keys(permissions: &[Permission]) -> BTreeSet<Bytes> {
 /// none.
 pub(super) fn revoke(role: &mut Role, key: &Bytes, range_end: &Bytes) -> bool {
     let before = role.permissions.len();
-    role.permissions
-        .retain(|old| old.key != *key || old.range_end != *range_end);
+    role.permissions.retain(|old| old.key != *key || old.range_end != *range_end);
     let left = role.permissions.iter().filter(|old| old.key == *key);
     if left.count() < 2 {
         role.unordered.remove(key);

@@ -65,54 +65,34 @@ pub(in crate::pipeline::resolve) fn decide(
 }
 
 fn next_revision(auth: &AuthState) -> AuthChange {
-    AuthChange {
-        revision: auth.revision + 1,
-        ..auth.unchanged()
-    }
+    AuthChange { revision: auth.revision + 1, ..auth.unchanged() }
 }
 
 fn set_user(auth: &AuthState, name: &str, user: Option<User>) -> AuthChange {
-    AuthChange {
-        users: [(name.to_owned(), user)].into(),
-        ..next_revision(auth)
-    }
+    AuthChange { users: [(name.to_owned(), user)].into(), ..next_revision(auth) }
 }
 
 fn set_role(auth: &AuthState, name: &str, role: Option<Role>) -> AuthChange {
-    AuthChange {
-        roles: [(name.to_owned(), role)].into(),
-        ..next_revision(auth)
-    }
+    AuthChange { roles: [(name.to_owned(), role)].into(), ..next_revision(auth) }
 }
 
 fn enable(auth: &AuthState) -> Decided {
     if auth.enabled {
         return Err(Because("auth is enabled already"));
     }
-    let root = auth
-        .users
-        .get(ROOT)
-        .ok_or(Because("root user does not exist"))?;
+    let root = auth.users.get(ROOT).ok_or(Because("root user does not exist"))?;
     if !root.is_root() {
         return Err(Because("root user does not have root role"));
     }
     // The only change that does not increment the auth revision.
-    Ok(AuthChange {
-        enabled: true,
-        toggles: true,
-        ..auth.unchanged()
-    })
+    Ok(AuthChange { enabled: true, toggles: true, ..auth.unchanged() })
 }
 
 fn disable(auth: &AuthState) -> Decided {
     if !auth.enabled {
         return Err(Because("auth is disabled already"));
     }
-    Ok(AuthChange {
-        enabled: false,
-        toggles: true,
-        ..next_revision(auth)
-    })
+    Ok(AuthChange { enabled: false, toggles: true, ..next_revision(auth) })
 }
 
 fn add_user(auth: &AuthState, way: &Way, request: &etcdpb::AuthUserAddRequest) -> Decided {
@@ -134,11 +114,7 @@ fn add_user(auth: &AuthState, way: &Way, request: &etcdpb::AuthUserAddRequest) -
     } else {
         password(way, &request.password, &request.hashed_password)?
     };
-    let user = User {
-        password,
-        login,
-        roles: Vec::new(),
-    };
+    let user = User { password, login, roles: Vec::new() };
     Ok(set_user(auth, name, Some(user)))
 }
 
@@ -161,10 +137,7 @@ fn change_password(
     } else {
         password(way, &request.password, &request.hashed_password)?
     };
-    let user = User {
-        password,
-        ..user.clone()
-    };
+    let user = User { password, ..user.clone() };
     Ok(set_user(auth, name, Some(user)))
 }
 

@@ -73,10 +73,7 @@ impl StaleUserTracker {
 
     /// Records that no buffer contains a stale record any more.
     fn forget(&mut self) {
-        *self = Self {
-            changes: self.changes + 1,
-            ..Self::default()
-        };
+        *self = Self { changes: self.changes + 1, ..Self::default() };
     }
 
     /// A counter that changes whenever `parts` must be stored again.

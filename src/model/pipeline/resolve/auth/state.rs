@@ -27,12 +27,7 @@ impl Default for AuthState {
 impl AuthState {
     #[must_use]
     pub fn new(enabled: bool, revision: u64) -> Self {
-        Self {
-            enabled,
-            revision,
-            users: BTreeMap::new(),
-            roles: BTreeMap::new(),
-        }
+        Self { enabled, revision, users: BTreeMap::new(), roles: BTreeMap::new() }
     }
 
     pub fn insert_user(&mut self, name: String, user: User) {
@@ -171,10 +166,7 @@ impl Role {
     /// Restores a stored role. The order of the permissions for the keys in `unordered` is unknown.
     #[must_use]
     pub fn restored(permissions: Vec<Permission>, unordered: BTreeSet<Bytes>) -> Self {
-        Self {
-            permissions,
-            unordered,
-        }
+        Self { permissions, unordered }
     }
 
     /// The permissions, sorted by key.

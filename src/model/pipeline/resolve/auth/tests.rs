@@ -16,19 +16,11 @@ fn interval((key, end): (&'static str, &'static str)) -> Interval {
 }
 
 fn search(tree: &Tree, wanted: &Interval, is_point: bool) -> bool {
-    if is_point {
-        tree.intersects(wanted)
-    } else {
-        tree.contains(wanted)
-    }
+    if is_point { tree.intersects(wanted) } else { tree.contains(wanted) }
 }
 
 /// Permissions, a request, and the results of etcd's tree up to 3.6 and from 3.7.
-type Answered = (
-    &'static [(&'static str, &'static str)],
-    (&'static str, &'static str),
-    [bool; 2],
-);
+type Answered = (&'static [(&'static str, &'static str)], (&'static str, &'static str), [bool; 2]);
 
 /// Results from the trees of etcd 3.6.14 and 3.7.1. In each case, the request or a permission is
 /// inverted or starts at the empty key.
@@ -42,36 +34,12 @@ const ANSWERED: &[Answered] = &[
     (&[("", "\0")], ("c", "c"), [false, false]),
     (&[("", ""), ("b", "\0")], ("b", "g"), [true, true]),
     (&[("", ""), ("b", "f")], ("d", "b"), [true, true]),
-    (
-        &[("a", "\0"), ("a", "c"), ("h", "")],
-        ("f", "a"),
-        [false, true],
-    ),
-    (
-        &[("a", "\0"), ("b", ""), ("a", "b")],
-        ("c", "a"),
-        [false, true],
-    ),
-    (
-        &[("a", "h"), ("f", "a"), ("a", "")],
-        ("e", "a"),
-        [false, true],
-    ),
-    (
-        &[("a", "d"), ("a", "\0"), ("a", "d")],
-        ("h", "a"),
-        [true, false],
-    ),
-    (
-        &[("b", "d"), ("d", "\0"), ("d", "")],
-        ("h", "b"),
-        [true, false],
-    ),
-    (
-        &[("a", ""), ("f", "h"), ("f", "d"), ("c", "")],
-        ("g", "f"),
-        [true, false],
-    ),
+    (&[("a", "\0"), ("a", "c"), ("h", "")], ("f", "a"), [false, true]),
+    (&[("a", "\0"), ("b", ""), ("a", "b")], ("c", "a"), [false, true]),
+    (&[("a", "h"), ("f", "a"), ("a", "")], ("e", "a"), [false, true]),
+    (&[("a", "d"), ("a", "\0"), ("a", "d")], ("h", "a"), [true, false]),
+    (&[("b", "d"), ("d", "\0"), ("d", "")], ("h", "b"), [true, false]),
+    (&[("a", ""), ("f", "h"), ("f", "d"), ("c", "")], ("g", "f"), [true, false]),
 ];
 
 #[test]
@@ -113,11 +81,7 @@ proptest! {
 }
 
 fn permission(kind: i32, key: &'static str, range_end: &'static str) -> Permission {
-    Permission {
-        kind,
-        key: key.into(),
-        range_end: range_end.into(),
-    }
+    Permission { kind, key: key.into(), range_end: range_end.into() }
 }
 
 fn granted(permissions: &[Permission]) -> Role {
@@ -152,11 +116,8 @@ fn grant_replaces_only_the_first_permission_of_its_key() {
 
 #[test]
 fn revoke_removes_all_permissions_for_its_range() {
-    let mut role = granted(&[
-        permission(2, "k", ""),
-        permission(2, "k", "z"),
-        permission(1, "k", "z"),
-    ]);
+    let mut role =
+        granted(&[permission(2, "k", ""), permission(2, "k", "z"), permission(1, "k", "z")]);
     assert!(!revoke(&mut role, &"k".into(), &"y".into()));
     assert!(revoke(&mut role, &"k".into(), &"z".into()));
     assert_eq!(role, Role::new(vec![permission(2, "k", "")]));
@@ -245,20 +206,13 @@ fn access_equals_the_primarys_in_every_order_of_permissions() {
             if random.u8(..5) == 0 {
                 let count = stored.len();
                 stored.retain(|old: &Permission| old.key != key || old.range_end != new.range_end);
-                assert_eq!(
-                    revoke(&mut role, &new.key, &new.range_end),
-                    stored.len() < count
-                );
+                assert_eq!(revoke(&mut role, &new.key, &new.range_end), stored.len() < count);
             } else {
                 let before = access(&stored);
                 grant_in_etcd(&mut stored, &new, &mut random);
                 if grant(&mut role, new.clone(), None).is_err() {
                     let earlier = before[&(new.key.clone(), new.range_end.clone())];
-                    assert_ne!(
-                        earlier & !(new.kind + 1),
-                        0,
-                        "seed {seed}: no access is removed"
-                    );
+                    assert_ne!(earlier & !(new.kind + 1), 0, "seed {seed}: no access is removed");
                     grant(&mut role, new, Some(&stored)).unwrap();
                     lookups += 1;
                 }

@@ -11,11 +11,7 @@ const NO_SPACE: i32 = 1;
 const CORRUPT: i32 = 2;
 
 fn alarm(action: i32, member_id: u64, alarm: i32) -> Op {
-    Op::Alarm(AlarmRequest {
-        action,
-        member_id,
-        alarm,
-    })
+    Op::Alarm(AlarmRequest { action, member_id, alarm })
 }
 
 fn raise(member: u64, kind: i32) -> Op {
@@ -52,22 +48,15 @@ fn new(version: &str) -> Fixture {
 fn secured(version: &str) -> Fixture {
     let mut f = new(version);
     let mut auth = AuthState::new(true, 5);
-    let root = User {
-        password: Password::None,
-        login: Login::Password,
-        roles: vec!["root".into()],
-    };
+    let root =
+        User { password: Password::None, login: Login::Password, roles: vec!["root".into()] };
     auth.insert_user("root".into(), root);
     f.state.restore_auth(auth);
     f
 }
 
 fn root_header() -> Header {
-    Header {
-        id: 1,
-        username: "root".into(),
-        auth_revision: 100,
-    }
+    Header { id: 1, username: "root".into(), auth_revision: 100 }
 }
 
 fn put_op() -> Op {
@@ -80,14 +69,7 @@ fn the_set_of_alarms_follows_the_requests() {
     let member = MemberId(1);
     let kind = NO_SPACE;
     let resolved = f.done(raise(1, NO_SPACE));
-    assert!(
-        resolved
-            .change
-            .alarms
-            .unwrap()
-            .raised()
-            .eq([(member, kind)])
-    );
+    assert!(resolved.change.alarms.unwrap().raised().eq([(member, kind)]));
     assert_eq!(resolved.outcome, EntryOutcome::Effect);
     f.nothing(raise(1, NO_SPACE), "alarm is raised already");
     f.nothing(clear(2, NO_SPACE), "alarm is not raised");
@@ -99,14 +81,7 @@ fn the_set_of_alarms_follows_the_requests() {
     let raised: Vec<_> = f.state.alarms().raised().collect();
     assert_eq!(raised, [(MemberId(1), 1), (MemberId(2), 1)]);
     let resolved = f.done(clear(1, NO_SPACE));
-    assert!(
-        resolved
-            .change
-            .alarms
-            .unwrap()
-            .raised()
-            .eq([(MemberId(2), kind)])
-    );
+    assert!(resolved.change.alarms.unwrap().raised().eq([(MemberId(2), kind)]));
     f.nothing(put_op(), "no space alarm");
     f.done(clear(2, NO_SPACE));
     f.changes(put_op());
@@ -146,10 +121,7 @@ fn nospace_rejects_requests_that_need_space() {
         f.nothing(grant(8, 60), reason);
         let run = |success, failure| Op::Txn(txn(vec![], success, failure));
         f.nothing(run(vec![op(put("a", ""))], vec![]), reason);
-        f.nothing(
-            run(vec![op(delete("a", ""))], vec![op(put("a", ""))]),
-            reason,
-        );
+        f.nothing(run(vec![op(delete("a", ""))], vec![op(put("a", ""))]), reason);
         f.changes(run(vec![op(delete("a", ""))], vec![]));
         f.changes(Op::DeleteRange(delete("c", "")));
         assert_eq!(f.done(revoke(7)).outcome, EntryOutcome::Effect);
@@ -171,11 +143,7 @@ fn nospace_rejects_nested_puts_in_newer_versions() {
     ] {
         let asks = [
             always(vec![nested(vec![op(put("a", ""))])]),
-            Op::Txn(txn(
-                vec![],
-                vec![nested(vec![nested(vec![op(put("a", ""))])])],
-                vec![],
-            )),
+            Op::Txn(txn(vec![], vec![nested(vec![nested(vec![op(put("a", ""))])])], vec![])),
         ];
         for ask in asks {
             let mut f = new(version);
@@ -236,12 +204,7 @@ fn up_to_3_5_an_alarm_replaces_all_layers_while_members_stay_up() {
     // Permissions are no longer checked, but a member that restarted since would reject the delete.
     let resolved = f.done(Op::DeleteRange(delete("a", "")));
     assert_eq!(resolved.keys(), deletes(vec![single("a")]));
-    let disagreement = |keys| {
-        Some(Disagreement {
-            cause: Cause::AlarmLayers,
-            keys,
-        })
-    };
+    let disagreement = |keys| Some(Disagreement { cause: Cause::AlarmLayers, keys });
     assert_eq!(resolved.disagreement, disagreement(vec![single("a")]));
     let resolved = f.done(add_role("r"));
     assert_eq!(resolved.outcome, EntryOutcome::Effect);
@@ -302,10 +265,7 @@ fn up_to_3_5_layers_are_not_known_once_a_member_started() {
     f.done(raise(1, NO_SPACE));
     f.nothing(published(), "cluster information");
     let problem = f.halts(Op::DeleteRange(delete("a", "")));
-    assert!(
-        matches!(problem, ResolveProblem::MembersDisagree(_)),
-        "{problem}"
-    );
+    assert!(matches!(problem, ResolveProblem::MembersDisagree(_)), "{problem}");
     // The stream continues if all possible layers give the same result.
     f.nothing(put_op(), "no space alarm");
     // Clearing the alarm gives all members the same layers.

@@ -30,12 +30,7 @@ impl Primary {
             state.resolve(entry).unwrap();
             state.clone()
         });
-        Self {
-            first,
-            states: states.collect(),
-            entries,
-            keeps_history,
-        }
+        Self { first, states: states.collect(), entries, keeps_history }
     }
 
     fn now(&self) -> &PrimaryState {
@@ -51,9 +46,7 @@ impl Primary {
         if !self.keeps_history && write.revision < self.now().position.revision {
             Presence::Compacted
         } else if deletes.iter().all(|range| !state.has_key_in(range))
-            && puts
-                .iter()
-                .all(|(key, row)| state.key(key) == Some(&row.meta))
+            && puts.iter().all(|(key, row)| state.key(key) == Some(&row.meta))
         {
             let committed = self.now().position.index;
             Presence::Present { committed }
@@ -203,11 +196,7 @@ fn outcomes_with_the_same_revision_are_told_apart_by_their_writes() {
 }
 
 fn alarm(action: i32, alarm: i32) -> Op {
-    Op::Alarm(AlarmRequest {
-        action,
-        member_id: 1,
-        alarm,
-    })
+    Op::Alarm(AlarmRequest { action, member_id: 1, alarm })
 }
 
 /// A primary of 3.5 with the alarm NOSPACE that rejects puts, and one that accepts them again.

@@ -18,10 +18,7 @@ fn delete_user(name: &str) -> Op {
 }
 
 fn grant_role(user: &str, role: &str) -> Op {
-    Op::AuthUserGrantRole(etcdpb::AuthUserGrantRoleRequest {
-        user: user.into(),
-        role: role.into(),
-    })
+    Op::AuthUserGrantRole(etcdpb::AuthUserGrantRoleRequest { user: user.into(), role: role.into() })
 }
 
 fn revoke_role(name: &str, role: &str) -> Op {
@@ -42,11 +39,7 @@ fn delete_role(name: &str) -> Op {
 fn permit(role: &str, kind: i32, key: &'static str, end: &'static str) -> Op {
     Op::AuthRoleGrantPermission(etcdpb::AuthRoleGrantPermissionRequest {
         name: role.into(),
-        perm: Some(etcdpb::Permission {
-            perm_type: kind,
-            key: key.into(),
-            range_end: end.into(),
-        }),
+        perm: Some(etcdpb::Permission { perm_type: kind, key: key.into(), range_end: end.into() }),
     })
 }
 
@@ -73,31 +66,13 @@ fn hash(of: &'static str) -> Password {
 #[derive(Debug, PartialEq)]
 enum Edit {
     Disabled,
-    UserAdded {
-        name: String,
-        login: Login,
-        password: Password,
-    },
-    UserDeleted {
-        name: String,
-    },
-    PasswordChanged {
-        name: String,
-        password: Password,
-    },
-    UserRoles {
-        name: String,
-        roles: Vec<String>,
-    },
-    RoleAdded {
-        name: String,
-    },
-    RoleDeleted {
-        name: String,
-    },
-    RolePermissions {
-        permissions: Vec<Permission>,
-    },
+    UserAdded { name: String, login: Login, password: Password },
+    UserDeleted { name: String },
+    PasswordChanged { name: String, password: Password },
+    UserRoles { name: String, roles: Vec<String> },
+    RoleAdded { name: String },
+    RoleDeleted { name: String },
+    RolePermissions { permissions: Vec<Permission> },
 }
 
 /// The entry's change, as a list of differences from the previous state.
@@ -106,39 +81,27 @@ fn edits(before: &AuthState, resolved: Resolved) -> Vec<Edit> {
     let roles = change.roles.into_iter().map(|(name, role)| match role {
         None => Edit::RoleDeleted { name },
         Some(_) if !before.roles().contains_key(&name) => Edit::RoleAdded { name },
-        Some(role) => Edit::RolePermissions {
-            permissions: role.permissions().to_vec(),
-        },
+        Some(role) => Edit::RolePermissions { permissions: role.permissions().to_vec() },
     });
     let users =
-        change
-            .users
-            .into_iter()
-            .map(|(name, user)| match (before.users().get(&name), user) {
-                (_, None) => Edit::UserDeleted { name },
-                (None, Some(user)) => user_added(&name, user.login, user.password),
-                (Some(old), Some(User { roles, .. })) if old.roles != roles => {
-                    Edit::UserRoles { name, roles }
-                }
-                (Some(_), Some(User { password, .. })) => Edit::PasswordChanged { name, password },
-            });
+        change.users.into_iter().map(|(name, user)| match (before.users().get(&name), user) {
+            (_, None) => Edit::UserDeleted { name },
+            (None, Some(user)) => user_added(&name, user.login, user.password),
+            (Some(old), Some(User { roles, .. })) if old.roles != roles => {
+                Edit::UserRoles { name, roles }
+            }
+            (Some(_), Some(User { password, .. })) => Edit::PasswordChanged { name, password },
+        });
     let disabled = (change.toggles && !change.enabled).then_some(Edit::Disabled);
     roles.chain(users).chain(disabled).collect()
 }
 
 fn user_added(name: &str, login: Login, password: Password) -> Edit {
-    Edit::UserAdded {
-        name: name.into(),
-        login,
-        password,
-    }
+    Edit::UserAdded { name: name.into(), login, password }
 }
 
 fn user_roles(name: &str, roles: &[&str]) -> Edit {
-    Edit::UserRoles {
-        name: name.into(),
-        roles: roles.iter().map(|role| (*role).into()).collect(),
-    }
+    Edit::UserRoles { name: name.into(), roles: roles.iter().map(|role| (*role).into()).collect() }
 }
 
 const READ: i32 = 0;
@@ -183,10 +146,7 @@ impl Fixture {
             f.auth_changes(op);
         }
         assert_eq!(
-            f.done(Op::AuthEnable)
-                .change
-                .auth
-                .map(|auth| (auth.enabled, auth.toggles)),
+            f.done(Op::AuthEnable).change.auth.map(|auth| (auth.enabled, auth.toggles)),
             Some((true, true))
         );
         f.login("u");
@@ -211,46 +171,25 @@ fn user_and_role_requests_are_applied() {
     f.nothing(add_user("x", "a"), "password hash cannot be read");
     assert_eq!(
         f.auth_changes(change_password("u", "", "aGkh")),
-        [Edit::PasswordChanged {
-            name: name(),
-            password: hash("hi!")
-        }]
+        [Edit::PasswordChanged { name: name(), password: hash("hi!") }]
     );
     // Setting the same password again also increments the auth revision.
     f.auth_changes(change_password("u", "", "aGkh"));
     f.nothing(change_password("x", "", ""), "user name not found");
-    f.nothing(
-        change_password("u", "", "a"),
-        "password hash cannot be read",
-    );
+    f.nothing(change_password("u", "", "a"), "password hash cannot be read");
 
-    assert_eq!(
-        f.auth_changes(add_role("r")),
-        [Edit::RoleAdded { name: "r".into() }]
-    );
+    assert_eq!(f.auth_changes(add_role("r")), [Edit::RoleAdded { name: "r".into() }]);
     f.nothing(add_role("r"), "role name already exists");
     f.nothing(add_role(""), "role name is empty");
-    assert_eq!(
-        f.auth_changes(grant_role("u", "r")),
-        [user_roles("u", &["r"])]
-    );
+    assert_eq!(f.auth_changes(grant_role("u", "r")), [user_roles("u", &["r"])]);
     // The root role does not have to exist.
-    assert_eq!(
-        f.auth_changes(grant_role("u", "root")),
-        [user_roles("u", &["r", "root"])]
-    );
+    assert_eq!(f.auth_changes(grant_role("u", "root")), [user_roles("u", &["r", "root"])]);
     f.auth_changes(add_role("a"));
-    assert_eq!(
-        f.auth_changes(grant_role("u", "a")),
-        [user_roles("u", &["a", "r", "root"])]
-    );
+    assert_eq!(f.auth_changes(grant_role("u", "a")), [user_roles("u", &["a", "r", "root"])]);
     f.nothing(grant_role("u", "r"), "role is granted already");
     f.nothing(grant_role("x", "r"), "user name not found");
     f.nothing(grant_role("u", "x"), "role name not found");
-    assert_eq!(
-        f.auth_changes(revoke_role("u", "root")),
-        [user_roles("u", &["a", "r"])]
-    );
+    assert_eq!(f.auth_changes(revoke_role("u", "root")), [user_roles("u", &["a", "r"])]);
     f.nothing(revoke_role("u", "root"), "role is not granted");
     f.nothing(revoke_role("x", "r"), "user name not found");
 
@@ -258,17 +197,10 @@ fn user_and_role_requests_are_applied() {
     f.auth_changes(grant_role("v", "r"));
     assert_eq!(
         f.auth_changes(delete_role("r")),
-        [
-            Edit::RoleDeleted { name: "r".into() },
-            user_roles("u", &["a"]),
-            user_roles("v", &[]),
-        ]
+        [Edit::RoleDeleted { name: "r".into() }, user_roles("u", &["a"]), user_roles("v", &[]),]
     );
     f.nothing(delete_role("r"), "role name not found");
-    assert_eq!(
-        f.auth_changes(delete_user("u")),
-        [Edit::UserDeleted { name: name() }]
-    );
+    assert_eq!(f.auth_changes(delete_user("u")), [Edit::UserDeleted { name: name() }]);
     f.nothing(delete_user("u"), "user name not found");
 }
 
@@ -284,29 +216,14 @@ fn permission_requests_are_applied() {
         let short = permissions.iter().map(|p| (p.kind, p.key.clone()));
         short.collect::<Vec<_>>()
     };
-    assert_eq!(
-        permissions(&mut f, permit("r", BOTH, "k", "m")),
-        [(2, "k".into())]
-    );
+    assert_eq!(permissions(&mut f, permit("r", BOTH, "k", "m")), [(2, "k".into())]);
     // Repeating a grant also increments the auth revision.
-    assert_eq!(
-        permissions(&mut f, permit("r", BOTH, "k", "m")),
-        [(2, "k".into())]
-    );
-    assert_eq!(
-        permissions(&mut f, permit("r", 9, "a", "\0")),
-        [(9, "a".into()), (2, "k".into())]
-    );
+    assert_eq!(permissions(&mut f, permit("r", BOTH, "k", "m")), [(2, "k".into())]);
+    assert_eq!(permissions(&mut f, permit("r", 9, "a", "\0")), [(9, "a".into()), (2, "k".into())]);
     f.nothing(permit("x", READ, "k", ""), "role name not found");
     f.nothing(forbid("x", "k", "m"), "role name not found");
-    f.nothing(
-        forbid("r", "k", ""),
-        "permission is not granted to the role",
-    );
-    assert_eq!(
-        permissions(&mut f, forbid("r", "a", "\0")),
-        [(2, "k".into())]
-    );
+    f.nothing(forbid("r", "k", ""), "permission is not granted to the role");
+    assert_eq!(permissions(&mut f, forbid("r", "a", "\0")), [(2, "k".into())]);
     for (key, end) in [("", ""), ("", "b"), ("m", "k"), ("m", "m")] {
         f.nothing(permit("r", READ, key, end), "invalid auth management");
     }
@@ -335,26 +252,15 @@ fn auth_is_enabled_only_with_a_root() {
     f.auth_changes(grant_role("root", "root"));
     let before = f.state.auth().revision();
     assert_eq!(
-        f.done(Op::AuthEnable)
-            .change
-            .auth
-            .map(|auth| (auth.enabled, auth.toggles)),
+        f.done(Op::AuthEnable).change.auth.map(|auth| (auth.enabled, auth.toggles)),
         Some((true, true))
     );
-    assert_eq!(
-        f.state.auth().revision(),
-        before,
-        "enabling alone counts not"
-    );
+    assert_eq!(f.state.auth().revision(), before, "enabling alone counts not");
     f.login("root");
     f.nothing(Op::AuthEnable, "auth is enabled already");
 
     f.auth_changes(add_role("root"));
-    for op in [
-        delete_user("root"),
-        delete_role("root"),
-        revoke_role("root", "root"),
-    ] {
+    for op in [delete_user("root"), delete_role("root"), revoke_role("root", "root")] {
         f.nothing(op, "invalid auth management");
     }
     assert_eq!(f.auth_changes(Op::AuthDisable), [Edit::Disabled]);
@@ -366,11 +272,9 @@ fn auth_is_enabled_only_with_a_root() {
 #[test]
 fn auth_changes_need_an_admin_but_no_current_auth_revision() {
     let mut f = Fixture::secured("3.5.33");
-    for (username, reason) in [
-        ("", "user name is empty"),
-        ("x", "user name not found"),
-        ("u", "permission denied"),
-    ] {
+    for (username, reason) in
+        [("", "user name is empty"), ("x", "user name not found"), ("u", "permission denied")]
+    {
         f.login(username);
         for op in [
             Op::AuthEnable,
@@ -400,11 +304,7 @@ fn credentials_are_checked_in_order() {
     let mut f = Fixture::secured("3.5.33");
     let now = f.state.auth().revision();
     let mut put_as = |username: &str, auth_revision, reason: Option<&'static str>| {
-        f.header = Header {
-            id: 1,
-            username: username.into(),
-            auth_revision,
-        };
+        f.header = Header { id: 1, username: username.into(), auth_revision };
         let op = Op::Put(put("k1", ""));
         match reason {
             Some(reason) => f.nothing(op, reason),
@@ -439,23 +339,11 @@ fn keys_must_be_within_the_permitted_ranges() {
     // `prev_kv` needs read access, and `ignore_value` does not.
     f.changes(Op::Put(put("w", "")));
     let prev_kv = true;
-    f.denied(Op::Put(PutRequest {
-        prev_kv,
-        ..put("w", "")
-    }));
-    f.denied(Op::DeleteRange(DeleteRangeRequest {
-        prev_kv,
-        ..delete("w", "")
-    }));
+    f.denied(Op::Put(PutRequest { prev_kv, ..put("w", "") }));
+    f.denied(Op::DeleteRange(DeleteRangeRequest { prev_kv, ..delete("w", "") }));
     f.changes(Op::Put(put_value_kept("w", 0)));
-    f.changes(Op::Put(PutRequest {
-        prev_kv,
-        ..put("k", "")
-    }));
-    f.changes(Op::DeleteRange(DeleteRangeRequest {
-        prev_kv,
-        ..delete("k", "m")
-    }));
+    f.changes(Op::Put(PutRequest { prev_kv, ..put("k", "") }));
+    f.changes(Op::DeleteRange(DeleteRangeRequest { prev_kv, ..delete("k", "m") }));
 }
 
 #[test]
@@ -494,11 +382,7 @@ fn a_txn_is_checked_in_both_branches() {
 fn nested_ops_are_checked_by_newer_versions() {
     let inner = || nested(vec![op(put("z", ""))]);
     let reading = || {
-        op(txn(
-            vec![compare(0, 0, "z", TargetUnion::Version(0))],
-            vec![op(put("k2", ""))],
-            vec![],
-        ))
+        op(txn(vec![compare(0, 0, "z", TargetUnion::Version(0))], vec![op(put("k2", ""))], vec![]))
     };
     let ranging = || nested(vec![op(range_at(0)), op(put("k2", ""))]);
     for make in [inner as fn() -> RequestOp, reading, ranging] {
@@ -524,17 +408,9 @@ fn nested_ops_are_checked_by_newer_versions() {
 
 #[test]
 fn a_nested_range_is_never_dropped() {
-    let at = |key: &'static str| RangeRequest {
-        key: key.into(),
-        ..RangeRequest::default()
-    };
-    let ask = |top, inner| {
-        always(vec![
-            op(put("k1", "")),
-            op(at(top)),
-            nested(vec![op(at(inner))]),
-        ])
-    };
+    let at = |key: &'static str| RangeRequest { key: key.into(), ..RangeRequest::default() };
+    let ask =
+        |top, inner| always(vec![op(put("k1", "")), op(at(top)), nested(vec![op(at(inner))])]);
     let mut f = Fixture::secured("3.6.14");
     f.denied(ask("k", "z"));
     f.denied(ask("z", "z"));
@@ -597,30 +473,20 @@ fn grants_and_compactions_need_no_permissions() {
     let mut f = Fixture::secured("3.5.33");
     f.header = Header::default();
     assert_eq!(f.done(grant(8, 60)).outcome, EntryOutcome::Effect);
-    assert_eq!(
-        f.done(revoke(8)).outcome,
-        EntryOutcome::Effect,
-        "it has no keys"
-    );
+    assert_eq!(f.done(revoke(8)).outcome, EntryOutcome::Effect, "it has no keys");
     assert_eq!(f.done(compact(2)).outcome, EntryOutcome::Effect);
 }
 
 #[test]
 fn only_the_proposer_checks_permissions_of_top_level_ranges() {
-    let secret = || RangeRequest {
-        key: "secret".into(),
-        ..RangeRequest::default()
-    };
+    let secret = || RangeRequest { key: "secret".into(), ..RangeRequest::default() };
     let asks = || {
         [
             Op::Txn(txn(vec![], vec![op(put("k5", "")), op(secret())], vec![])),
             Op::Txn(txn(vec![], vec![op(put("k5", ""))], vec![op(secret())])),
         ]
     };
-    let disagreement = Disagreement {
-        cause: Cause::TopLevelRange,
-        keys: vec![single("k5")],
-    };
+    let disagreement = Disagreement { cause: Cause::TopLevelRange, keys: vec![single("k5")] };
     for ask in asks() {
         let mut f = Fixture::secured("3.6.14");
         let resolved = f.done(ask.clone());
@@ -664,59 +530,19 @@ fn passwords_come_in_three_forms() {
     let clear = |text: &'static str| Password::Clear(Secret::new(text));
     let rows = [
         // Hashed by the proposing member.
-        (
-            "3.5.0",
-            add("", "aGk=", options(false)),
-            Some((Login::Password, hash("hi"))),
-        ),
-        (
-            "3.5.0",
-            add("p", "aGk=", None),
-            Some((Login::Password, hash("hi"))),
-        ),
+        ("3.5.0", add("", "aGk=", options(false)), Some((Login::Password, hash("hi")))),
+        ("3.5.0", add("p", "aGk=", None), Some((Login::Password, hash("hi")))),
         // Proposed by 3.4 and applied by a newer version.
-        (
-            "3.6.0",
-            add("p", "", None),
-            Some((Login::Password, clear("p"))),
-        ),
-        (
-            "3.6.0",
-            add("", "", None),
-            Some((Login::Password, hash(""))),
-        ),
-        (
-            "3.6.0",
-            add("p", "!", options(true)),
-            Some((Login::NoPassword, Password::None)),
-        ),
+        ("3.6.0", add("p", "", None), Some((Login::Password, clear("p")))),
+        ("3.6.0", add("", "", None), Some((Login::Password, hash("")))),
+        ("3.6.0", add("p", "!", options(true)), Some((Login::NoPassword, Password::None))),
         ("3.6.0", add("p", "!", None), None),
         // 3.4 ignores the hash.
-        (
-            "3.4.23",
-            add("p", "aGk=", options(false)),
-            Some((Login::Password, clear("p"))),
-        ),
-        (
-            "3.4.23",
-            add("", "!", None),
-            Some((Login::Password, clear(""))),
-        ),
-        (
-            "3.4.23",
-            add("p", "", options(true)),
-            Some((Login::NoPassword, Password::None)),
-        ),
-        (
-            "3.4.3",
-            add("p", "", None),
-            Some((Login::Password, hash(""))),
-        ),
-        (
-            "3.4.3",
-            add("p", "", options(false)),
-            Some((Login::Password, clear("p"))),
-        ),
+        ("3.4.23", add("p", "aGk=", options(false)), Some((Login::Password, clear("p")))),
+        ("3.4.23", add("", "!", None), Some((Login::Password, clear("")))),
+        ("3.4.23", add("p", "", options(true)), Some((Login::NoPassword, Password::None))),
+        ("3.4.3", add("p", "", None), Some((Login::Password, hash("")))),
+        ("3.4.3", add("p", "", options(false)), Some((Login::Password, clear("p")))),
     ];
     for (version, op, expected) in rows {
         let mut f = Fixture::new();
@@ -732,10 +558,7 @@ fn passwords_come_in_three_forms() {
     f.state.set_rules(rules_of("3.4.23"));
     f.auth_changes(add(&"p".repeat(72), "", None));
     let problem = f.halts(change_password("u", &"p".repeat(73), ""));
-    assert!(
-        matches!(problem, ResolveProblem::Unpredictable(_)),
-        "{problem}"
-    );
+    assert!(matches!(problem, ResolveProblem::Unpredictable(_)), "{problem}");
 }
 
 #[test]
@@ -744,11 +567,7 @@ fn password_change_depends_on_the_user_options() {
         let mut f = Fixture::new();
         f.state.set_rules(rules_of(version));
         let mut auth = AuthState::default();
-        let user = User {
-            password: Password::None,
-            login,
-            roles: vec![],
-        };
+        let user = User { password: Password::None, login, roles: vec![] };
         auth.insert_user("u".into(), user);
         f.state.restore_auth(auth);
         let before = f.state.auth().clone();
@@ -758,24 +577,13 @@ fn password_change_depends_on_the_user_options() {
             Err(problem) => Err(problem),
         }
     };
-    let to = |password| {
-        Ok(vec![Edit::PasswordChanged {
-            name: "u".into(),
-            password,
-        }])
-    };
+    let to = |password| Ok(vec![Edit::PasswordChanged { name: "u".into(), password }]);
     let clear = || change_password("u", "p", "");
     let hashed = || change_password("u", "", "aGk=");
     let p = || Password::Clear(Secret::new("p"));
-    assert_eq!(
-        changed("3.5.8", Login::NoPassword, hashed()),
-        to(Password::None)
-    );
+    assert_eq!(changed("3.5.8", Login::NoPassword, hashed()), to(Password::None));
     assert_eq!(changed("3.4.23", Login::NoPassword, clear()), to(p()));
-    assert_eq!(
-        changed("3.5.8", Login::Unspecified, hashed()),
-        to(hash("hi"))
-    );
+    assert_eq!(changed("3.5.8", Login::Unspecified, hashed()), to(hash("hi")));
     assert_eq!(changed("3.4.23", Login::Unspecified, clear()), to(p()));
     let crash = changed("3.5.7", Login::Unspecified, hashed());
     assert!(matches!(crash, Err(ResolveProblem::Poison(_))), "{crash:?}");
@@ -791,10 +599,7 @@ fn debug_output_contains_no_password() {
         ..etcdpb::AuthUserAddRequest::default()
     }));
     let shown = format!("{resolved:?} {:?}", f.state);
-    assert!(
-        shown.contains("Clear([secret])") && !shown.contains("hunter2"),
-        "{shown}"
-    );
+    assert!(shown.contains("Clear([secret])") && !shown.contains("hunter2"), "{shown}");
 }
 
 /// Enables auth, grants and revokes the root role of `u`, and sends the following entries as `u`.
@@ -818,14 +623,8 @@ fn deleted_admin_may_still_be_read_from_a_stale_record() {
         f.auth_changes(delete_user("u"));
         f.login("u");
         if version.starts_with("3.5.3") {
-            assert_eq!(
-                f.halts(add_role("x")),
-                ResolveProblem::MembersDisagree(SEEN)
-            );
-            assert_eq!(
-                f.halts(Op::Put(put("x", ""))),
-                ResolveProblem::MembersDisagree(SEEN)
-            );
+            assert_eq!(f.halts(add_role("x")), ResolveProblem::MembersDisagree(SEEN));
+            assert_eq!(f.halts(Op::Put(put("x", ""))), ResolveProblem::MembersDisagree(SEEN));
         } else {
             f.nothing(add_role("x"), "user name not found");
             f.denied(Op::Put(put("x", "")));
@@ -844,10 +643,7 @@ fn stale_record_needs_other_users_written_before_and_after() {
     // b sorts before u, and is written after it.
     f.auth_changes(add_user("b", ""));
     f.login("u");
-    assert_eq!(
-        f.halts(add_role("x")),
-        ResolveProblem::MembersDisagree(SEEN)
-    );
+    assert_eq!(f.halts(add_role("x")), ResolveProblem::MembersDisagree(SEEN));
     // The permissions that u has through other roles do not depend on the record.
     f.changes(Op::Put(put("k1", "")));
 
@@ -855,12 +651,7 @@ fn stale_record_needs_other_users_written_before_and_after() {
     for _ in 0..19_998 {
         f.changes(Op::Put(put("k1", "")));
     }
-    let told = f
-        .done(Op::Put(put("k1", "")))
-        .change
-        .auth
-        .unwrap()
-        .stale_users;
+    let told = f.done(Op::Put(put("k1", ""))).change.auth.unwrap().stale_users;
     assert!(told.users.is_empty() && told.first.is_none(), "{told:?}");
     f.denied(add_role("x"));
 }
@@ -873,10 +664,7 @@ fn stale_record_is_tracked_across_an_upgrade() {
     f.auth_changes(add_user("b", ""));
     f.state.set_rules(rules_of("3.5.33"));
     f.login("u");
-    assert_eq!(
-        f.halts(add_role("x")),
-        ResolveProblem::MembersDisagree(SEEN)
-    );
+    assert_eq!(f.halts(add_role("x")), ResolveProblem::MembersDisagree(SEEN));
 }
 
 /// An instance that resumes from the ledger must halt just like one that saw all entries.
@@ -892,21 +680,14 @@ fn stale_record_is_tracked_across_a_restart() {
     f.denied(add_role("x"));
     f.state.apply(&change);
     f.login("u");
-    assert_eq!(
-        f.halts(add_role("x")),
-        ResolveProblem::MembersDisagree(SEEN)
-    );
+    assert_eq!(f.halts(add_role("x")), ResolveProblem::MembersDisagree(SEEN));
 }
 
 #[test]
 fn stale_record_may_hide_a_new_admin() {
     let mut f = Fixture::secured("3.5.33");
     f.login("root");
-    for op in [
-        add_user("a", ""),
-        grant_role("u", "root"),
-        change_password("a", "", ""),
-    ] {
+    for op in [add_user("a", ""), grant_role("u", "root"), change_password("a", "", "")] {
         f.auth_changes(op);
     }
     f.login("u");
@@ -939,11 +720,7 @@ fn omitted_changes_of_users_block_only_the_writes_that_may_depend_on_them() {
         let mut write = entry(8, Op::Put(put("key", "value")));
         write.header.username = user.to_owned();
         write.header.auth_revision = state.auth().revision() + later_revisions;
-        assert_eq!(
-            unknown.may_affect(&write, state.auth()),
-            is_affected,
-            "{user}"
-        );
+        assert_eq!(unknown.may_affect(&write, state.auth()), is_affected, "{user}");
         assert!(!unknown.may_affect(&write, &AuthState::default()));
     }
 }

@@ -137,10 +137,7 @@ impl AuthModel {
         if header.auth_revision == 0 || header.auth_revision < self.auth_revision {
             return false;
         }
-        let rights: Vec<_> = roles
-            .iter()
-            .filter_map(|role| self.roles.get(role))
-            .collect();
+        let rights: Vec<_> = roles.iter().filter_map(|role| self.roles.get(role)).collect();
         let allows = |point: &[u8], (key, end, kind): &(Bytes, Bytes, i32)| {
             (*kind == 2 || *kind == i32::from(writes)) && holds(point, key, end)
         };
@@ -295,14 +292,11 @@ fn release_row(release: MinorPatch) -> usize {
 
 fn takes_space(release: MinorPatch, op: &Op) -> bool {
     fn has_put(txn: &TxnRequest, deep: bool) -> bool {
-        txn.success
-            .iter()
-            .chain(&txn.failure)
-            .any(|op| match op.request.as_ref().unwrap() {
-                Request::RequestPut(_) => true,
-                Request::RequestTxn(inner) => deep && has_put(inner, deep),
-                _ => false,
-            })
+        txn.success.iter().chain(&txn.failure).any(|op| match op.request.as_ref().unwrap() {
+            Request::RequestPut(_) => true,
+            Request::RequestTxn(inner) => deep && has_put(inner, deep),
+            _ => false,
+        })
     }
     let deep = [(5, 33), (6, 14), (7, 1)].contains(&release);
     match op {
@@ -313,9 +307,8 @@ fn takes_space(release: MinorPatch, op: &Op) -> bool {
 }
 
 /// One key from every interval between two range boundaries that the tests use.
-const POINTS: [&[u8]; 12] = [
-    b"a", b"a\0", b"b", b"b\0", b"c", b"c\0", b"d", b"d\0", b"dd", b"dd\0", b"e", b"e\0",
-];
+const POINTS: [&[u8]; 12] =
+    [b"a", b"a\0", b"b", b"b\0", b"c", b"c\0", b"d", b"d\0", b"dd", b"dd\0", b"e", b"e\0"];
 
 fn holds(point: &[u8], key: &Bytes, end: &Bytes) -> bool {
     match end.as_ref() {

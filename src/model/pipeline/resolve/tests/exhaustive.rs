@@ -25,10 +25,7 @@ fn alphabet() -> Vec<Op> {
         Op::Put(put_lease_kept("b", "2")),
         Op::Put(put_value_kept("a", 0)),
         Op::Put(put_value_kept("b", 1)),
-        Op::Put(PutRequest {
-            ignore_lease: true,
-            ..put_value_kept("b", 0)
-        }),
+        Op::Put(PutRequest { ignore_lease: true, ..put_value_kept("b", 0) }),
         // Every form of delete.
         Op::DeleteRange(delete("a", "")),
         Op::DeleteRange(delete("b", "")),
@@ -59,11 +56,7 @@ fn alphabet() -> Vec<Op> {
         always(vec![
             op(put_leased("b", "7", 2)),
             op(txn(a_exists(), vec![op(put("a", "7"))], vec![])),
-            op(txn(
-                vec![],
-                vec![op(delete("b", ""))],
-                vec![op(put("a", "8"))],
-            )),
+            op(txn(vec![], vec![op(delete("b", ""))], vec![op(put("a", "8"))])),
         ]),
         run(txn(
             vec![value_compare(1, "a", "1"), value_compare(2, "b", "3")],

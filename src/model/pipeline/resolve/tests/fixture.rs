@@ -26,10 +26,7 @@ impl Resolved {
             value: row.value.clone().unwrap(),
             lease: row.meta.lease,
         });
-        Keys {
-            puts: puts.collect(),
-            deletes: self.change.deletes.iter().cloned().collect(),
-        }
+        Keys { puts: puts.collect(), deletes: self.change.deletes.iter().cloned().collect() }
     }
 }
 
@@ -59,13 +56,8 @@ impl Fixture {
         values: &Values,
     ) -> Result<Resolution, ResolveProblem> {
         let index = self.state.position().index.next();
-        let entry = Entry {
-            header: self.header.clone(),
-            ..entry(index.0, op)
-        };
-        self.state
-            .resolve_with(&entry, values)
-            .map_err(|error| error.problem)
+        let entry = Entry { header: self.header.clone(), ..entry(index.0, op) };
+        self.state.resolve_with(&entry, values).map_err(|error| error.problem)
     }
 
     pub(super) fn done(&mut self, op: Op) -> Resolved {
@@ -94,10 +86,7 @@ impl Fixture {
             kind,
             outcome: EntryOutcome::None(reason),
             disagreement: None,
-            change: Change {
-                alarms: resolved.change.alarms.clone(),
-                ..Change::default()
-            },
+            change: Change { alarms: resolved.change.alarms.clone(), ..Change::default() },
         };
         assert_eq!(resolved, expected);
     }
@@ -125,33 +114,19 @@ impl Fixture {
 
     /// Whether a compare succeeds on this state.
     pub(super) fn holds(&self, compare: Compare) -> bool {
-        let mut copy = Self {
-            state: self.state.clone(),
-            header: self.header.clone(),
-        };
-        let op = Op::Txn(txn(
-            vec![compare],
-            vec![op(put("yes", ""))],
-            vec![op(put("no", ""))],
-        ));
+        let mut copy = Self { state: self.state.clone(), header: self.header.clone() };
+        let op = Op::Txn(txn(vec![compare], vec![op(put("yes", ""))], vec![op(put("no", ""))]));
         copy.done(op);
         copy.meta("yes").is_some()
     }
 }
 
 pub(super) fn given(key: &'static str, value: &'static str, lease: i64) -> Put {
-    Put {
-        key: key.into(),
-        value: Value::Given(value.into()),
-        lease: LeaseId(lease),
-    }
+    Put { key: key.into(), value: Value::Given(value.into()), lease: LeaseId(lease) }
 }
 
 pub(super) fn kept(key: &'static str, lease: i64) -> Put {
-    Put {
-        value: Value::Kept,
-        ..given(key, "", lease)
-    }
+    Put { value: Value::Kept, ..given(key, "", lease) }
 }
 
 pub(super) fn single(key: &'static str) -> KeyRange {
@@ -163,17 +138,11 @@ pub(super) fn between(start: &'static [u8], end: &'static [u8]) -> KeyRange {
 }
 
 pub(super) fn puts(puts: Vec<Put>) -> Keys {
-    Keys {
-        puts,
-        deletes: vec![],
-    }
+    Keys { puts, deletes: vec![] }
 }
 
 pub(super) fn deletes(deletes: Vec<KeyRange>) -> Keys {
-    Keys {
-        puts: vec![],
-        deletes,
-    }
+    Keys { puts: vec![], deletes }
 }
 
 pub(super) fn always(ops: Vec<RequestOp>) -> Op {

@@ -34,10 +34,7 @@ pub(super) enum Continuation {
 
 impl Harness {
     pub(super) fn new(voters: usize) -> Self {
-        let settings = ResolverSettings {
-            voters,
-            ..settings()
-        };
+        let settings = ResolverSettings { voters, ..settings() };
         Self {
             voters,
             state: PrimaryState::new(settings, Position::START),
@@ -67,19 +64,11 @@ impl Harness {
         };
         assert_eq!(modelled, Ok(()), "a crash went unnoticed: {op:?}");
         assert_eq!(otherwise, Ok(()), "a crash went unnoticed: {op:?}");
-        assert_eq!(
-            resolved.disagreement.is_some(),
-            other != self.model,
-            "{op:?}"
-        );
+        assert_eq!(resolved.disagreement.is_some(), other != self.model, "{op:?}");
         if let (Op::Compaction(_), true) = (op, before.compacted < self.model.compacted) {
             assert!(!before.reputs.contains(&self.model.compacted), "{op:?}");
         }
-        assert_eq!(
-            resolved.outcome == EntryOutcome::Effect,
-            before != self.model,
-            "{op:?}"
-        );
+        assert_eq!(resolved.outcome == EntryOutcome::Effect, before != self.model, "{op:?}");
         assert_well_formed(&resolved, &before, &self.model);
         self.standby.write(resolved);
         assert_equal(&self.state, &self.standby, &self.model);
@@ -118,10 +107,8 @@ pub(super) fn resolve(
     header: &Header,
     op: &Op,
 ) -> Result<Resolved, ResolveProblem> {
-    let entry = Entry {
-        header: header.clone(),
-        ..entry(state.position().index.next().0, op.clone())
-    };
+    let entry =
+        Entry { header: header.clone(), ..entry(state.position().index.next().0, op.clone()) };
     let mut values = Values::default();
     let mut asked = 0;
     loop {

@@ -10,10 +10,7 @@ use super::*;
 fn a_put_writes_one_key_in_one_revision() {
     let mut f = Fixture::new();
     let resolved = f.done(Op::Put(put("a", "1")));
-    assert_eq!(
-        Some(&resolved.change.puts[&Bytes::from("a")].meta),
-        f.state.key(b"a")
-    );
+    assert_eq!(Some(&resolved.change.puts[&Bytes::from("a")].meta), f.state.key(b"a"));
     assert_eq!(
         resolved,
         Resolved {
@@ -35,25 +32,13 @@ fn a_put_writes_one_key_in_one_revision() {
 #[test]
 fn a_put_can_keep_value_and_lease() {
     let mut f = Fixture::new();
-    assert_eq!(
-        f.changes(Op::Put(put_value_kept("b", 0))),
-        puts(vec![kept("b", 0)])
-    );
+    assert_eq!(f.changes(Op::Put(put_value_kept("b", 0))), puts(vec![kept("b", 0)]));
     assert!(f.attached(7).is_empty(), "lease 0 detaches");
-    assert_eq!(
-        f.changes(Op::Put(put_value_kept("c", 7))),
-        puts(vec![kept("c", 7)])
-    );
-    assert_eq!(
-        f.changes(Op::Put(put_lease_kept("c", "9"))),
-        puts(vec![given("c", "9", 7)])
-    );
+    assert_eq!(f.changes(Op::Put(put_value_kept("c", 7))), puts(vec![kept("c", 7)]));
+    assert_eq!(f.changes(Op::Put(put_lease_kept("c", "9"))), puts(vec![given("c", "9", 7)]));
     assert_eq!(f.attached(7), [b"c"]);
     // A value that is sent along with `ignore_value` is not written.
-    let both = PutRequest {
-        value: "8".into(),
-        ..put_value_kept("c", 0)
-    };
+    let both = PutRequest { value: "8".into(), ..put_value_kept("c", 0) };
     assert_eq!(f.changes(Op::Put(both)), puts(vec![kept("c", 0)]));
     assert!(f.holds(compare(0, 3, "c", TargetUnion::Value("9".into()))));
 }
@@ -75,14 +60,8 @@ fn deletes_accept_every_form_of_range() {
         (changes, left.concat())
     };
     assert_eq!(gone("b", b""), (deletes(vec![single("b")]), b"ac".into()));
-    assert_eq!(
-        gone("a", b"c"),
-        (deletes(vec![between(b"a", b"c")]), b"c".into())
-    );
-    assert_eq!(
-        gone("b", ALL),
-        (deletes(vec![KeyRange::from("b".into())]), b"a".into())
-    );
+    assert_eq!(gone("a", b"c"), (deletes(vec![between(b"a", b"c")]), b"c".into()));
+    assert_eq!(gone("b", ALL), (deletes(vec![KeyRange::from("b".into())]), b"a".into()));
     let mut f = Fixture::new();
     for (start, end) in [("zzz", ""), ("z", "a"), ("a", "a"), ("d", "e")] {
         f.nothing(Op::DeleteRange(delete(start, end)), "no key changes");
@@ -106,10 +85,7 @@ fn range_delete_is_split_around_a_key_that_is_put_again() {
         changes,
         Keys {
             puts: vec![given("b", "9", 0)],
-            deletes: vec![
-                between(b"a", b"b"),
-                KeyRange::from(b"b\0".as_slice().into())
-            ],
+            deletes: vec![between(b"a", b"b"), KeyRange::from(b"b\0".as_slice().into())],
         }
     );
     assert_eq!(f.meta("b"), Some((5, 5, 1, 0)));
@@ -134,10 +110,7 @@ fn repeated_writes_of_a_key_reduce_to_the_last() {
     let changes = f.changes(always(vec![
         op(put("c", "4")),
         op(put_value_kept("c", 7)),
-        nested(vec![
-            op(put_lease_kept("c", "5")),
-            op(put_value_kept("a", 0)),
-        ]),
+        nested(vec![op(put_lease_kept("c", "5")), op(put_value_kept("a", 0))]),
         op(put_value_kept("c", 7)),
     ]));
     assert_eq!(changes, puts(vec![kept("a", 0), given("c", "5", 7)]));
@@ -148,11 +121,8 @@ fn repeated_writes_of_a_key_reduce_to_the_last() {
 #[test]
 fn overlapping_deletes_become_one() {
     let mut f = Fixture::new();
-    let changes = f.changes(always(vec![
-        op(delete("a", "c")),
-        op(delete("b", "d")),
-        op(delete("x", "y")),
-    ]));
+    let changes =
+        f.changes(always(vec![op(delete("a", "c")), op(delete("b", "d")), op(delete("x", "y"))]));
     assert_eq!(changes, deletes(vec![between(b"a", b"d")]));
 }
 
@@ -167,19 +137,14 @@ fn nested_compares_see_the_state_before_the_entry() {
             vec![op(put("k2", "no"))],
         )),
     ]));
-    assert_eq!(
-        changes,
-        puts(vec![given("k1", "x", 0), given("k2", "no", 0)])
-    );
+    assert_eq!(changes, puts(vec![given("k1", "x", 0), given("k2", "no", 0)]));
 }
 
 #[test]
 fn siblings_run_in_order() {
     let mut f = Fixture::new();
-    let changes = f.changes(always(vec![
-        nested(vec![op(put("k", "1"))]),
-        nested(vec![op(delete("k", ""))]),
-    ]));
+    let changes =
+        f.changes(always(vec![nested(vec![op(put("k", "1"))]), nested(vec![op(delete("k", ""))])]));
     assert_eq!(changes, Keys::default());
 }
 
@@ -191,25 +156,16 @@ fn a_txn_is_refused_as_a_whole() {
         (op(put_leased("h", "1", 777)), "lease not found"),
         (op(put_value_kept("h", 0)), "key not found"),
         (nested(vec![op(put_lease_kept("h", "1"))]), "key not found"),
-        (
-            nested(vec![op(range_at(100_000))]),
-            "range at a future revision",
-        ),
+        (nested(vec![op(range_at(100_000))]), "range at a future revision"),
     ];
     for (bad, reason) in refused {
         f.nothing(always(vec![good(), bad]), reason);
     }
     // Puts are checked against the state before the entry, so an earlier put does not help.
-    f.nothing(
-        always(vec![good(), op(put_value_kept("g", 0))]),
-        "key not found",
-    );
+    f.nothing(always(vec![good(), op(put_value_kept("g", 0))]), "key not found");
     // The branch that is not taken is not checked.
-    let changes = f.changes(Op::Txn(txn(
-        vec![],
-        vec![good()],
-        vec![op(put_leased("h", "1", 777))],
-    )));
+    let changes =
+        f.changes(Op::Txn(txn(vec![], vec![good()], vec![op(put_leased("h", "1", 777))])));
     assert_eq!(changes, puts(vec![given("g", "1", 0)]));
 }
 
@@ -240,10 +196,7 @@ fn ranges_between_compact_and_current_revision_are_accepted() {
 fn only_the_proposer_checks_top_level_ranges() {
     let ask = || always(vec![op(put("d1", "")), op(range_at(100_000))]);
     let reason = "range at a future revision";
-    let disagreement = || Disagreement {
-        cause: Cause::TopLevelRange,
-        keys: vec![single("d1")],
-    };
+    let disagreement = || Disagreement { cause: Cause::TopLevelRange, keys: vec![single("d1")] };
 
     let mut three = Fixture::new();
     let resolved = three.done(ask());
@@ -259,10 +212,7 @@ fn only_the_proposer_checks_top_level_ranges() {
     let mut two = Fixture::new();
     two.state.set_voters(2);
     let problem = two.halts(ask());
-    assert!(
-        matches!(problem, ResolveProblem::MembersDisagree(_)),
-        "{problem}"
-    );
+    assert!(matches!(problem, ResolveProblem::MembersDisagree(_)), "{problem}");
 
     let mut new = Fixture::new();
     new.state.set_rules(rules_of("3.7.1"));
@@ -281,11 +231,7 @@ fn entries_that_crash_members_halt() {
         always(vec![op(delete("a", ALL)), op(put_value_kept("b", 0))]),
         always(vec![op(delete("a", ALL)), op(put_lease_kept("b", "1"))]),
         always(vec![RequestOp { request: None }]),
-        Op::Txn(txn(
-            vec![],
-            vec![],
-            vec![nested(vec![RequestOp { request: None }])],
-        )),
+        Op::Txn(txn(vec![], vec![], vec![nested(vec![RequestOp { request: None }])])),
         always(vec![nested(vec![op(RangeRequest {
             sort_order: 0,
             sort_target: 5,
@@ -298,22 +244,12 @@ fn entries_that_crash_members_halt() {
     }
     let mut new = Fixture::new();
     new.state.set_rules(rules_of("3.7.1"));
-    let undefined = RangeRequest {
-        sort_target: 5,
-        ..range_at(0)
-    };
+    let undefined = RangeRequest { sort_target: 5, ..range_at(0) };
     new.changes(always(vec![op(put("a", "")), nested(vec![op(undefined)])]));
     // Harmless: a defined target, or a top-level Range, which only crashes the proposer, once.
-    let range = |sort_order, sort_target| RangeRequest {
-        sort_order,
-        sort_target,
-        ..range_at(0)
-    };
-    for harmless in [
-        nested(vec![op(range(2, 4))]),
-        nested(vec![op(range(7, 0))]),
-        op(range(1, 5)),
-    ] {
+    let range = |sort_order, sort_target| RangeRequest { sort_order, sort_target, ..range_at(0) };
+    for harmless in [nested(vec![op(range(2, 4))]), nested(vec![op(range(7, 0))]), op(range(1, 5))]
+    {
         f.changes(always(vec![op(put("a", "")), harmless]));
     }
 }
@@ -321,10 +257,7 @@ fn entries_that_crash_members_halt() {
 #[test]
 fn ignore_lease_with_a_missing_lease_crashes_members() {
     let mut f = Fixture::new();
-    let meta = KeyMeta {
-        lease: LeaseId(99),
-        ..*f.state.key(b"a").expect("exists")
-    };
+    let meta = KeyMeta { lease: LeaseId(99), ..*f.state.key(b"a").expect("exists") };
     f.state.restore_key(b"a", meta);
     let problem = f.halts(Op::Put(put_lease_kept("a", "1")));
     assert!(matches!(problem, ResolveProblem::Poison(_)), "{problem}");
@@ -425,10 +358,7 @@ fn compares_of_ranges_must_hold_for_every_key() {
 }
 
 fn by_order(result: i32, key: &'static str, end: &'static [u8], value: &'static str) -> Compare {
-    Compare {
-        range_end: end.into(),
-        ..compare(result, 3, key, TargetUnion::Value(value.into()))
-    }
+    Compare { range_end: end.into(), ..compare(result, 3, key, TargetUnion::Value(value.into())) }
 }
 
 fn values(of: &[(&'static str, Option<&'static str>)]) -> Values {
@@ -444,11 +374,7 @@ fn ordering_compare_requests_all_needed_values() {
     let mut f = Fixture::new();
     let ask = Op::Txn(txn(
         vec![by_order(1, "a", ALL, "0")],
-        vec![op(txn(
-            vec![by_order(2, "b", b"", "9")],
-            vec![op(put("b", "less"))],
-            vec![],
-        ))],
+        vec![op(txn(vec![by_order(2, "b", b"", "9")], vec![op(put("b", "less"))], vec![]))],
         vec![op(put("no", ""))],
     ));
     let needs = |keys: &[&'static str]| {
@@ -473,10 +399,7 @@ fn ordering_compare_requests_all_needed_values() {
 fn values_are_not_requested_when_another_compare_fails() {
     let mut f = Fixture::new();
     let changes = f.changes(Op::Txn(txn(
-        vec![
-            by_order(1, "a", b"", "0"),
-            compare(0, 0, "a", TargetUnion::Version(9)),
-        ],
+        vec![by_order(1, "a", b"", "0"), compare(0, 0, "a", TargetUnion::Version(9))],
         vec![],
         vec![op(put("no", ""))],
     )));
@@ -491,9 +414,7 @@ fn fetched_value_with_a_wrong_digest_halts() {
         let values = values(&[("a", wrong)]);
         assert_eq!(
             f.try_with(ask.clone(), &values),
-            Err(ResolveProblem::StandbyDiffers {
-                key: DisplayKey("a".into())
-            })
+            Err(ResolveProblem::StandbyDiffers { key: DisplayKey("a".into()) })
         );
     }
 }
@@ -516,13 +437,7 @@ fn compactions_only_go_forward_and_not_into_the_future() {
 
 #[test]
 fn a_compaction_that_loses_live_keys_halts() {
-    let rewrite = || {
-        always(vec![
-            op(delete("a", ALL)),
-            op(put("b", "9")),
-            op(put("c", "9")),
-        ])
-    };
+    let rewrite = || always(vec![op(delete("a", ALL)), op(put("b", "9")), op(put("c", "9"))]);
     let mut f = Fixture::new();
     f.changes(rewrite());
     f.changes(Op::Put(put("z", "")));
@@ -550,12 +465,9 @@ fn a_compaction_that_loses_live_keys_halts() {
 #[test]
 fn grant_raises_the_ttl_to_the_minimum() {
     let mut f = Fixture::new();
-    for (id, ttl, stored) in [
-        (1, 1, 2),
-        (2, 60, 60),
-        (-3, -5, 2),
-        (4, 9_000_000_000, 9_000_000_000),
-    ] {
+    for (id, ttl, stored) in
+        [(1, 1, 2), (2, 60, 60), (-3, -5, 2), (4, 9_000_000_000, 9_000_000_000)]
+    {
         let resolved = f.done(grant(id, ttl));
         assert_eq!(resolved.change, Change::granting([(LeaseId(id), stored)]));
         assert_eq!(resolved.outcome, EntryOutcome::Effect);
@@ -585,10 +497,7 @@ fn a_revoke_deletes_the_attached_keys_in_one_revision() {
             change: resolved.change.clone()
         }
     );
-    assert_eq!(
-        resolved.keys(),
-        deletes(vec![single("a").hull(&single("b"))])
-    );
+    assert_eq!(resolved.keys(), deletes(vec![single("a").hull(&single("b"))]));
     f.nothing(revoke(7), "lease not found");
     f.done(grant(7, 60));
     let resolved = f.done(revoke(7));
@@ -614,38 +523,15 @@ fn lease_checkpoint_only_records_the_remaining_ttl() {
 #[test]
 fn kinds_without_effect_are_counted() {
     let mut f = Fixture::new();
-    let alarm = |action| {
-        Op::Alarm(etcdpb::AlarmRequest {
-            action,
-            member_id: 1,
-            alarm: 1,
-        })
-    };
-    let v2 = Op::V2 {
-        name: None,
-        version: None,
-        method: "PUT".into(),
-        path: "/0/version".into(),
-    };
+    let alarm = |action| Op::Alarm(etcdpb::AlarmRequest { action, member_id: 1, alarm: 1 });
+    let v2 = Op::V2 { name: None, version: None, method: "PUT".into(), path: "/0/version".into() };
     let rows = [
         (Op::Empty, "a term opens"),
-        (
-            Op::ConfChange(etcd_syncer_base::etcd::pb::raftpb::ConfChange::default()),
-            "membership",
-        ),
+        (Op::ConfChange(etcd_syncer_base::etcd::pb::raftpb::ConfChange::default()), "membership"),
         (v2, "cluster information"),
-        (
-            Op::ClusterVersionSet(Default::default()),
-            "cluster information",
-        ),
-        (
-            Op::ClusterMemberAttrSet(Default::default()),
-            "cluster information",
-        ),
-        (
-            Op::DowngradeInfoSet(Default::default()),
-            "cluster information",
-        ),
+        (Op::ClusterVersionSet(Default::default()), "cluster information"),
+        (Op::ClusterMemberAttrSet(Default::default()), "cluster information"),
+        (Op::DowngradeInfoSet(Default::default()), "cluster information"),
         (Op::DowngradeVersionTest, "cluster information"),
         (Op::Range(range_at(1000)), "read only"),
         (Op::Authenticate(Default::default()), "read only"),
@@ -676,10 +562,7 @@ fn entries_must_be_consecutive() {
 #[test]
 fn a_restored_state_equals_the_one_it_was_taken_from() {
     let mut f = Fixture::new();
-    f.changes(always(vec![
-        op(delete("a", ALL)),
-        op(put_leased("b", "9", 7)),
-    ]));
+    f.changes(always(vec![op(delete("a", ALL)), op(put_leased("b", "9", 7))]));
     let mut copy = PrimaryState::new(settings(), f.state.position());
     for (id, lease) in f.state.leases() {
         copy.restore_lease(id, lease.ttl(), lease.remaining());
@@ -698,8 +581,5 @@ fn long_keys_are_truncated_in_messages() {
     let key = DisplayKey(vec![b'k'; 70].into());
     let shown = format!("\"{}\"... (70 bytes)", "k".repeat(64));
     assert_eq!(key.to_string(), shown);
-    assert_eq!(
-        DisplayKey(Bytes::from_static(b"\0\xff")).to_string(),
-        r#""\x00\xff""#
-    );
+    assert_eq!(DisplayKey(Bytes::from_static(b"\0\xff")).to_string(), r#""\x00\xff""#);
 }

@@ -55,48 +55,27 @@ fn entry(index: u64, op: Op) -> Entry {
 }
 
 fn put(key: &'static str, value: &'static str) -> PutRequest {
-    PutRequest {
-        key: key.into(),
-        value: value.into(),
-        ..PutRequest::default()
-    }
+    PutRequest { key: key.into(), value: value.into(), ..PutRequest::default() }
 }
 
 fn put_leased(key: &'static str, value: &'static str, lease: i64) -> PutRequest {
-    PutRequest {
-        lease,
-        ..put(key, value)
-    }
+    PutRequest { lease, ..put(key, value) }
 }
 
 fn put_value_kept(key: &'static str, lease: i64) -> PutRequest {
-    PutRequest {
-        ignore_value: true,
-        ..put_leased(key, "", lease)
-    }
+    PutRequest { ignore_value: true, ..put_leased(key, "", lease) }
 }
 
 fn put_lease_kept(key: &'static str, value: &'static str) -> PutRequest {
-    PutRequest {
-        ignore_lease: true,
-        ..put(key, value)
-    }
+    PutRequest { ignore_lease: true, ..put(key, value) }
 }
 
 fn delete(key: &'static str, end: impl Into<Bytes>) -> DeleteRangeRequest {
-    DeleteRangeRequest {
-        key: key.into(),
-        range_end: end.into(),
-        prev_kv: false,
-    }
+    DeleteRangeRequest { key: key.into(), range_end: end.into(), prev_kv: false }
 }
 
 fn range_at(revision: i64) -> RangeRequest {
-    RangeRequest {
-        key: "a".into(),
-        revision,
-        ..RangeRequest::default()
-    }
+    RangeRequest { key: "a".into(), revision, ..RangeRequest::default() }
 }
 
 fn grant(id: i64, ttl: i64) -> Op {
@@ -108,10 +87,7 @@ fn revoke(id: i64) -> Op {
 }
 
 fn compact(revision: i64) -> Op {
-    Op::Compaction(CompactionRequest {
-        revision,
-        physical: false,
-    })
+    Op::Compaction(CompactionRequest { revision, physical: false })
 }
 
 fn compare(result: i32, target: i32, key: &'static str, operand: TargetUnion) -> Compare {
@@ -125,17 +101,11 @@ fn compare(result: i32, target: i32, key: &'static str, operand: TargetUnion) ->
 }
 
 fn op(request: impl IntoRequest) -> RequestOp {
-    RequestOp {
-        request: Some(request.into_request()),
-    }
+    RequestOp { request: Some(request.into_request()) }
 }
 
 fn txn(compare: Vec<Compare>, success: Vec<RequestOp>, failure: Vec<RequestOp>) -> TxnRequest {
-    TxnRequest {
-        compare,
-        success,
-        failure,
-    }
+    TxnRequest { compare, success, failure }
 }
 
 /// A request that can be an operation of a transaction.

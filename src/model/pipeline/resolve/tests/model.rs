@@ -164,13 +164,7 @@ impl Model {
     fn holds(&self, compare: &Compare) -> bool {
         let keys = self.matching(&compare.key, &compare.range_end);
         if keys.is_empty() {
-            let nothing = Kv {
-                value: Bytes::new(),
-                created: 0,
-                modified: 0,
-                version: 0,
-                lease: 0,
-            };
+            let nothing = Kv { value: Bytes::new(), created: 0, modified: 0, version: 0, lease: 0 };
             return compare.target != 3 && holds_for(compare, &nothing);
         }
         keys.iter().all(|key| holds_for(compare, &self.keys[key]))

@@ -55,22 +55,13 @@ pub(super) enum Spans {
 pub(super) fn span(of: Spans) -> impl Strategy<Value = (Bytes, Bytes)> {
     (key(), range_end()).prop_map(move |(key, end)| {
         let is_inverted = !end.is_empty() && end.as_ref() != ALL && end <= key;
-        if of == Spans::Ordinary && is_inverted {
-            (key, Bytes::new())
-        } else {
-            (key, end)
-        }
+        if of == Spans::Ordinary && is_inverted { (key, Bytes::new()) } else { (key, end) }
     })
 }
 
 fn any_delete(spans: Spans) -> impl Strategy<Value = DeleteRangeRequest> {
-    (span(spans), prop::bool::weighted(0.2)).prop_map(|((key, range_end), prev_kv)| {
-        DeleteRangeRequest {
-            key,
-            range_end,
-            prev_kv,
-        }
-    })
+    (span(spans), prop::bool::weighted(0.2))
+        .prop_map(|((key, range_end), prev_kv)| DeleteRangeRequest { key, range_end, prev_kv })
 }
 
 fn any_range(spans: Spans) -> impl Strategy<Value = RangeRequest> {

@@ -53,11 +53,7 @@ impl Proposal {
             Age::Current => auth_revision,
             Age::Ahead => auth_revision + 3,
         };
-        Header {
-            id: 1,
-            username: self.username.into(),
-            auth_revision,
-        }
+        Header { id: 1, username: self.username.into(), auth_revision }
     }
 }
 
@@ -71,11 +67,7 @@ fn role() -> impl Strategy<Value = String> {
 
 fn grant_permission() -> impl Strategy<Value = Op> {
     (role(), 0_i32..4, span(Spans::Ordinary)).prop_map(|(name, perm_type, (key, range_end))| {
-        let perm = Some(etcdpb::Permission {
-            perm_type,
-            key,
-            range_end,
-        });
+        let perm = Some(etcdpb::Permission { perm_type, key, range_end });
         Op::AuthRoleGrantPermission(etcdpb::AuthRoleGrantPermissionRequest { name, perm })
     })
 }
@@ -117,11 +109,7 @@ fn any_alarm() -> impl Strategy<Value = Op> {
     let kind = prop_oneof![8 => 1_i32..3, 1 => Just(0), 1 => Just(5)];
     let action = prop_oneof![4 => Just(1), 5 => Just(2), 1 => Just(0), 1 => Just(7)];
     (action, 0_u64..2, kind).prop_map(|(action, member_id, alarm)| {
-        Op::Alarm(etcdpb::AlarmRequest {
-            action,
-            member_id,
-            alarm,
-        })
+        Op::Alarm(etcdpb::AlarmRequest { action, member_id, alarm })
     })
 }
 
@@ -167,10 +155,7 @@ fn preamble() -> Vec<Proposal> {
         })
     };
     let user = |name: &str| {
-        Op::AuthUserAdd(etcdpb::AuthUserAddRequest {
-            name: name.into(),
-            ..Default::default()
-        })
+        Op::AuthUserAdd(etcdpb::AuthUserAddRequest { name: name.into(), ..Default::default() })
     };
     let grant = |user: &str, role: &str| {
         Op::AuthUserGrantRole(etcdpb::AuthUserGrantRoleRequest {
@@ -188,11 +173,7 @@ fn preamble() -> Vec<Proposal> {
         perm(1, "d", ""),
         Op::AuthEnable,
     ];
-    let as_root = |op| Proposal {
-        username: "root",
-        age: Age::Current,
-        op,
-    };
+    let as_root = |op| Proposal { username: "root", age: Age::Current, op };
     ops.into_iter().map(as_root).collect()
 }
 
@@ -210,11 +191,8 @@ type Way = (ModelLayers, bool);
 impl Run {
     fn new(release: MinorPatch, voters: usize) -> Self {
         let version = Version::new(3, release.0, release.1);
-        let settings = ResolverSettings {
-            rules: Rules::of(version).expect("is known"),
-            voters,
-            ..settings()
-        };
+        let settings =
+            ResolverSettings { rules: Rules::of(version).expect("is known"), voters, ..settings() };
         Self {
             release,
             voters,
@@ -228,16 +206,10 @@ impl Run {
     /// flag that is true if the reference is known to outvote it.
     fn ways(&self) -> (Way, Vec<(Way, bool)>) {
         let fresh = self.model.fresh_gates();
-        let gates = if self.release.0 >= 6 {
-            fresh
-        } else {
-            self.model.online
-        };
+        let gates = if self.release.0 >= 6 { fresh } else { self.model.online };
         let proposes = self.voters == 1;
-        let others = vec![
-            ((fresh, proposes), !self.model.started),
-            ((gates, !proposes), self.voters != 2),
-        ];
+        let others =
+            vec![((fresh, proposes), !self.model.started), ((gates, !proposes), self.voters != 2)];
         ((gates, proposes), others)
     }
 
@@ -258,9 +230,8 @@ impl Run {
         let header = proposal.header(self.model.auth_revision);
         let (way, others) = self.ways();
         let after = self.modelled(way, &header, op);
-        let otherwise = others
-            .into_iter()
-            .map(|(way, is_known)| (self.modelled(way, &header, op), is_known));
+        let otherwise =
+            others.into_iter().map(|(way, is_known)| (self.modelled(way, &header, op), is_known));
         let differing: Vec<_> = otherwise.filter(|(model, _)| *model != after).collect();
         let crashes = after == Err(Crash) || differing.iter().any(|(m, _)| *m == Err(Crash));
 
@@ -296,11 +267,7 @@ impl Run {
         let disagreement = resolved.disagreement.as_ref();
         let is_of_former = disagreement.is_some_and(|found| found.cause == Cause::FormerRecord);
         assert!(is_former || !is_of_former, "{op:?}");
-        assert_eq!(
-            disagreement.is_some() && !is_of_former,
-            !differing.is_empty(),
-            "{op:?}"
-        );
+        assert_eq!(disagreement.is_some() && !is_of_former, !differing.is_empty(), "{op:?}");
         assert_well_formed(&resolved, &self.model.kv, &after.kv);
         self.standby.write(resolved);
         self.model = after;
@@ -318,28 +285,16 @@ impl Run {
         assert!(
             users
                 .map(|(name, roles)| (name, roles.iter().cloned().collect()))
-                .eq(model
-                    .users
-                    .iter()
-                    .map(|(name, roles)| (name, roles.clone())))
+                .eq(model.users.iter().map(|(name, roles)| (name, roles.clone())))
         );
         let roles = auth.roles().iter().map(|(name, role)| {
             let rights = role.permissions().iter();
             let rights = rights.map(|p| (p.key.clone(), p.range_end.clone(), p.kind));
             (name, rights.collect())
         });
-        assert!(
-            roles.eq(model
-                .roles
-                .iter()
-                .map(|(name, rights)| (name, rights.clone())))
-        );
+        assert!(roles.eq(model.roles.iter().map(|(name, rights)| (name, rights.clone()))));
         let raised = self.state.alarms().raised();
-        assert!(
-            raised
-                .map(|(member, kind)| (member.0, kind))
-                .eq(model.alarms.iter().copied())
-        );
+        assert!(raised.map(|(member, kind)| (member.0, kind)).eq(model.alarms.iter().copied()));
     }
 }
 

@@ -23,10 +23,7 @@ fn candidate(cluster: &Cluster, at: usize, known: usize) -> Candidate {
         },
         changes: tail
             .filter_map(|(at, entry)| {
-                Some(VoterChange {
-                    index: RaftIndex(at as u64 + 1),
-                    voters: ids(entry.voters?),
-                })
+                Some(VoterChange { index: RaftIndex(at as u64 + 1), voters: ids(entry.voters?) })
             })
             .collect(),
     }
@@ -43,23 +40,17 @@ struct Tally {
 
 /// Runs an election among the members in `present`, one of which has the commit index `known`.
 fn check(cluster: &Cluster, present: Set, known: usize, tally: &mut Tally) {
-    let there: Vec<usize> = (0..cluster.nodes.len())
-        .filter(|at| present & (1 << at) != 0)
-        .collect();
-    let candidates: Vec<Candidate> = there
-        .iter()
-        .map(|at| candidate(cluster, *at, known))
-        .collect();
+    let there: Vec<usize> =
+        (0..cluster.nodes.len()).filter(|at| present & (1 << at) != 0).collect();
+    let candidates: Vec<Candidate> =
+        there.iter().map(|at| candidate(cluster, *at, known)).collect();
     let voters = ids(cluster.voters(&cluster.committed[..known]));
     let decision = decide(RaftIndex(known as u64), &voters, &candidates);
     tally.asked += 1;
     let bound = usize::try_from(decision.bound.0).unwrap();
     let Some(winner) = decision.winner else {
         assert_eq!(bound, known);
-        assert!(!majority(
-            present,
-            cluster.voters(&cluster.committed[..known])
-        ));
+        assert!(!majority(present, cluster.voters(&cluster.committed[..known])));
         return;
     };
     tally.decided += 1;
@@ -67,11 +58,7 @@ fn check(cluster: &Cluster, present: Set, known: usize, tally: &mut Tally) {
     assert!(bound <= log.len() && bound >= known);
     // The chosen entries are committed, or extend all committed ones.
     let shared = bound.min(cluster.committed.len());
-    assert_eq!(
-        log[..shared],
-        cluster.committed[..shared],
-        "{cluster:?} {present:b}"
-    );
+    assert_eq!(log[..shared], cluster.committed[..shared], "{cluster:?} {present:b}");
     if bound == log.len() {
         assert!(bound >= cluster.committed.len(), "{cluster:?} {present:b}");
         tally.beyond_known += usize::from(bound > known);
@@ -140,10 +127,7 @@ fn no_committed_entry_is_lost_in_random_runs_with_conf_changes() {
 fn a_minority_decides_nothing() {
     let log = |member, term, index| Candidate {
         member: MemberId(member),
-        last: EntryId {
-            term: Term(term),
-            index: RaftIndex(index),
-        },
+        last: EntryId { term: Term(term), index: RaftIndex(index) },
         changes: Vec::new(),
     };
     let known = RaftIndex(5);

@@ -61,11 +61,7 @@ pub(super) enum ModelStep {
 
 impl Cluster {
     pub(super) fn new(nodes: usize, initial: Set) -> Self {
-        Self {
-            nodes: vec![ModelNode::default(); nodes],
-            initial,
-            committed: Vec::new(),
-        }
+        Self { nodes: vec![ModelNode::default(); nodes], initial, committed: Vec::new() }
     }
 
     /// The voters after these entries.
@@ -192,11 +188,7 @@ impl Cluster {
                 node.commit = length;
                 let log = &node.log[..length];
                 let shared = log.len().min(self.committed.len());
-                assert_eq!(
-                    log[..shared],
-                    self.committed[..shared],
-                    "the model is unsafe"
-                );
+                assert_eq!(log[..shared], self.committed[..shared], "the model is unsafe");
                 if log.len() > shared {
                     self.committed = log.to_vec();
                 }

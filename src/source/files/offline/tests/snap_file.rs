@@ -7,10 +7,7 @@ use prost::Message as _;
 
 use crate::files::offline::{SnapError, SnapFile, SnapName};
 
-const NAME: SnapName = SnapName {
-    term: Term(2),
-    index: RaftIndex(0x1f4),
-};
+const NAME: SnapName = SnapName { term: Term(2), index: RaftIndex(0x1f4) };
 
 fn snapshot() -> raftpb::Snapshot {
     let tree = r#"{"Root":{"Children":{"0":{"Children":{"members":{"Children":{

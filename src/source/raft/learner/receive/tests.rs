@@ -16,15 +16,9 @@ const ENTRY_BYTES: usize = 1000;
 
 #[test]
 fn undurable_bytes_are_tracked_per_index() {
-    let mut undurable = Undurable {
-        first: RaftIndex(5),
-        ..Undurable::default()
-    };
+    let mut undurable = Undurable { first: RaftIndex(5), ..Undurable::default() };
     let cost = |index, bytes| EntryCost { index, bytes };
-    undurable.note(
-        &[cost(4, 1), cost(5, 10), cost(6, 20), cost(7, 30)],
-        RaftIndex(7),
-    );
+    undurable.note(&[cost(4, 1), cost(5, 10), cost(6, 20), cost(7, 30)], RaftIndex(7));
     assert_eq!(undurable.bytes, 60);
     undurable.note(&[cost(6, 21), cost(7, 30)], RaftIndex(7));
     assert_eq!(undurable.bytes, 61, "sent again");
@@ -40,11 +34,7 @@ fn undurable_bytes_are_tracked_per_index() {
 fn malformed_messages_are_counted_and_ignored() {
     let node = RaftNode::new(US, LogPosition::default(), []).unwrap();
     let mut buffer = ReceiveBuffer::new(node, 1 << 20);
-    let entry = |(index, term)| Entry {
-        index,
-        term,
-        ..Entry::default()
-    };
+    let entry = |(index, term)| Entry { index, term, ..Entry::default() };
     let append = |term, entries: &[(u64, u64)]| Message {
         r#type: MessageKind::App.number(),
         from: LEADER,
@@ -96,14 +86,7 @@ const ENTRIES_PER_MESSAGE: u64 = 4;
 
 impl Leader {
     fn new(last: u64) -> Self {
-        Self {
-            last,
-            matched: 0,
-            next: last + 1,
-            probing: true,
-            in_flight: 0,
-            sent_entries: 0,
-        }
+        Self { last, matched: 0, next: last + 1, probing: true, in_flight: 0, sent_entries: 0 }
     }
 
     fn send(&mut self) -> Vec<Message> {
@@ -115,12 +98,7 @@ impl Leader {
             let entries: Vec<_> = (self.next..=end)
                 .map(|index| {
                     let data = Bytes::from(vec![b'x'; ENTRY_BYTES]);
-                    Entry {
-                        r#type: 0,
-                        term: 1,
-                        index,
-                        data,
-                    }
+                    Entry { r#type: 0, term: 1, index, data }
                 })
                 .collect();
             self.sent_entries += entries.len() as u64;
@@ -147,10 +125,7 @@ impl Leader {
     fn receive(&mut self, answer: &Message) {
         if answer.reject {
             if self.probing && answer.index == self.next - 1 {
-                self.next = answer
-                    .index
-                    .min(answer.reject_hint + 1)
-                    .max(self.matched + 1);
+                self.next = answer.index.min(answer.reject_hint + 1).max(self.matched + 1);
                 self.in_flight = 0;
             } else if !self.probing && answer.index > self.matched {
                 self.next = self.matched + 1;
@@ -208,9 +183,7 @@ impl World {
             self.collect();
         }
         let front = (self.buffer.node.durable().0 + durable).min(self.buffer.node.committed().0);
-        self.buffer
-            .handle_durable(self.now, RaftIndex(front))
-            .unwrap();
+        self.buffer.handle_durable(self.now, RaftIndex(front)).unwrap();
         self.collect();
         self.now += Duration::from_millis(100);
         self.leader.heartbeat();
@@ -272,10 +245,7 @@ fn memory_stays_bounded_however_slow_the_standby_is() {
                 "held {} of {limit_bytes}",
                 world.most_held
             );
-            assert!(
-                world.buffer.counts().dropped > 0,
-                "the limit was never reached"
-            );
+            assert!(world.buffer.counts().dropped > 0, "the limit was never reached");
         }
     }
 }
@@ -351,9 +321,6 @@ fn slowly_advancing_commit_index_does_not_grow_a_full_buffer() {
         world.buffer.handle_message(world.now, append).unwrap();
         assert_eq!(world.buffer.node.committed().0, commit);
         assert!(world.buffer.held_bytes() <= LIMIT_BYTES, "at {commit}");
-        world
-            .buffer
-            .handle_durable(world.now, RaftIndex(commit))
-            .unwrap();
+        world.buffer.handle_durable(world.now, RaftIndex(commit)).unwrap();
     }
 }
