@@ -33,8 +33,8 @@ const IMPURE: [&str; 11] = [
 
 /// These limits find a file or a function with several jobs. Meet them by splitting it, never by
 /// packing its statements.
-const FILE_LINES_MAX: usize = 600;
-const FUNCTION_LINES_MAX: usize = 90;
+const FILE_LINES_MAX: usize = 530;
+const FUNCTION_LINES_MAX: usize = 80;
 const LINE_CHARS_MAX: usize = 100;
 
 fn is_pure(source: &Source) -> bool {
