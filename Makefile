@@ -7,7 +7,7 @@ TARGETS = setup build static-binary notices dist image release gate publish lint
 CARGO ?= cargo
 # How many tests run at once, in place of the number in .config/nextest.toml.
 TEST_THREADS =
-NEXTEST = tests/nextest.sh $(if $(TEST_THREADS),--test-threads=$(TEST_THREADS))
+NEXTEST = tests/tools/nextest.sh $(if $(TEST_THREADS),--test-threads=$(TEST_THREADS))
 # The architecture for `make dist`, `make image` and `make release`: x86_64 or aarch64.
 MACHINE ?= $(shell uname -m)
 ARCHITECTURE = $(if $(filter aarch64,$(MACHINE)),arm64,amd64)
@@ -50,7 +50,7 @@ help:
 # Before any work, one step checks and installs the tools of all targets on the command line.
 $(TARGETS) target/notices.txt: | prerequisites
 prerequisites:
-	@tests/setup.sh $(MAKECMDGOALS)
+	@tests/tools/setup.sh $(MAKECMDGOALS)
 
 build:
 	$(CARGO) build --release
@@ -62,7 +62,7 @@ static-binary:
 notices: target/notices.txt $(if $(BINARY),,static-binary)
 	install -D -m 644 $< $(NOTICES)
 
-target/notices.txt: Cargo.toml Cargo.lock deny.toml tests/tool.sh deploy/notices.sh $(wildcard deploy/notices/* src/*/Cargo.toml)
+target/notices.txt: Cargo.toml Cargo.lock deny.toml tests/tools/tool.sh deploy/notices.sh $(wildcard deploy/notices/* src/*/Cargo.toml)
 	deploy/notices.sh $@
 
 dist: static-binary notices
@@ -107,18 +107,18 @@ chart:
 # ONLY selects among all tests.
 ifeq ($(ONLY),)
 test:
-	@tests/first-tests.sh
+	@tests/tools/first-tests.sh
 else
 test: test-all
 endif
 
 # The tests that `test` leaves out.
 test-rest:
-	tests/share-processors.sh $(NEXTEST) $(ONLY) \
+	tests/tools/share-processors.sh $(NEXTEST) $(ONLY) \
 	  --filterset 'not (kind(lib) or binary(bad_input) or test(e2e::main_promises::))'
 
 test-all:
-	tests/share-processors.sh $(NEXTEST) $(ONLY)
+	tests/tools/share-processors.sh $(NEXTEST) $(ONLY)
 
 # The former name for a part of `test-all`.
 test-long: test-all
@@ -139,7 +139,7 @@ soak-kubernetes: image
 	tests/kubernetes/soak.sh target/image/etcd-syncer-$(ARCHITECTURE).tar $(SCENARIOS)
 
 monitoring:
-	promtool=$$(tests/monitoring/install.sh) && cd deploy/monitoring && \
+	promtool=$$(tests/tools/monitoring/install.sh) && cd deploy/monitoring && \
 	  $$promtool check rules alerts.yaml && $$promtool test rules alerts_test.yaml alerts_days_test.yaml
 
 # Needs Node.js and Chromium (CHROMIUM=/path/to/it).

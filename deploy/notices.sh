@@ -5,7 +5,7 @@
 set -euo pipefail
 out=$(realpath -m "${1:?usage: deploy/notices.sh FILE}")
 cd "$(dirname "$0")/.."
-about=$(tests/tool.sh cargo-about)
+about=$(tests/tools/tool.sh cargo-about)
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 

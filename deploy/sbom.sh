@@ -9,7 +9,7 @@ set -euo pipefail
 machine=${1:?usage: deploy/sbom.sh x86_64|aarch64 FILE}
 out=$(realpath -m "${2:?usage: deploy/sbom.sh x86_64|aarch64 FILE}")
 cd "$(dirname "$0")/.."
-cyclonedx=$(tests/tool.sh cargo-cyclonedx)
+cyclonedx=$(tests/tools/tool.sh cargo-cyclonedx)
 
 archive=$(realpath "$("$machine-linux-gnu-gcc" -print-file-name=libc.a)")
 libc_package=$(dpkg-query --search "$archive" | cut -d' ' -f1)

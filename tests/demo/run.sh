@@ -2,8 +2,8 @@
 # `make demo`: builds the demo, and runs it with these arguments.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
-# shellcheck source=../first-build.sh
-source tests/first-build.sh
+# shellcheck source=../tools/first-build.sh
+source tests/tools/first-build.sh
 
 # shellcheck disable=SC2119
 build_beside_etcd

@@ -7,9 +7,9 @@
 set -euo pipefail
 binary=$(realpath "${1:?usage: $0 BINARY}")
 cd "$(dirname "$0")/../.."
-tests/prerequisites.sh root debootstrap ip systemd-nspawn
+tests/tools/prerequisites.sh root debootstrap ip systemd-nspawn
 
-etcd=$(tests/etcd/install.sh 3.6 | cut -d' ' -f2-)
+etcd=$(tests/tools/etcd/install.sh 3.6 | cut -d' ' -f2-)
 work=$(mktemp -d)
 trap 'rm -rf --one-file-system "$work"' EXIT
 

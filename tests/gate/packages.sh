@@ -53,4 +53,4 @@ chart=$("$(tests/kubernetes/tools.sh)/helm" show chart "$dist/etcd-syncer-$versi
 grep -qx "appVersion: $version" <<< "$chart" || fail "the chart installs another version than $version"
 
 ETCD_SYNCER_TEST_BINARY=$work/deb/usr/bin/etcd-syncer \
-  tests/nextest.sh --test program --filterset 'test(/^manual_steps::(tutorial|backup)$/)'
+  tests/tools/nextest.sh --test program --filterset 'test(/^manual_steps::(tutorial|backup)$/)'

@@ -24,6 +24,6 @@ run_part() {
   esac
 }
 
-# shellcheck source=../parts.sh
-source tests/parts.sh
+# shellcheck source=../tools/parts.sh
+source tests/tools/parts.sh
 run_parts "${parts[@]}"

@@ -128,7 +128,7 @@ impl Server {
 
     async fn serve(&self) -> Result<Process> {
         tools::require(&["curl"])?;
-        let mut azurite = Command::new(tools::run_script("tests/azure/install.sh", &[])?);
+        let mut azurite = Command::new(tools::run_script("tests/tools/azure/install.sh", &[])?);
         azurite
             .args(["--blobHost", "127.0.0.1", "--blobPort", &self.port.to_string()])
             .args(["--disableTelemetry", "--silent"])

@@ -141,7 +141,7 @@ impl Binaries {
     /// process.
     ///
     /// # Errors
-    /// If `tests/etcd/install.sh` fails. The error includes its stderr.
+    /// If `tests/tools/etcd/install.sh` fails. The error includes its stderr.
     pub fn of(version: &str) -> Result<Self> {
         type Installed = HashMap<String, Result<Binaries, String>>;
         static INSTALLED: Mutex<Option<Installed>> = Mutex::new(None);
@@ -163,7 +163,7 @@ impl std::fmt::Display for Version {
 }
 
 fn install(version: &str) -> Result<Binaries> {
-    let script = "tests/etcd/install.sh";
+    let script = "tests/tools/etcd/install.sh";
     let line = tools::run_script(script, &[version])?;
     let (full, directory) =
         line.split_once(' ').with_context(|| format!("{script} {version} printed {line:?}"))?;

@@ -78,7 +78,7 @@ impl Cluster {
 
     async fn propose_empty_entries(&self) -> Result<()> {
         super::tools::require(&["curl"])?;
-        let mut script = Command::new(repository().join("tests/etcd/raise-index.sh"));
+        let mut script = Command::new(repository().join("tests/tools/etcd/raise-index.sh"));
         script
             .arg(self.member(0)?.peer_url())
             .arg(self.cluster_id().await?.to_string())

@@ -51,7 +51,7 @@ impl S3 {
 }
 
 async fn serve(directory: &TestDir, address: &str) -> Result<Process> {
-    let mut minio = Command::new(tools::run_script("tests/s3/install.sh", &[])?);
+    let mut minio = Command::new(tools::run_script("tests/tools/s3/install.sh", &[])?);
     minio.args(["server", "--address", address]).arg(directory.path().join("data"));
     minio.env("HOME", directory.path()).envs([
         ("MINIO_ROOT_USER", "tester"),

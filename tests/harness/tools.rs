@@ -6,9 +6,9 @@ use anyhow::{Context, Result, ensure};
 
 use super::repository::repository;
 
-/// Fails with the remedy unless this machine has these entries of `tests/prerequisites.sh`.
+/// Fails with the remedy unless this machine has these entries of `tests/tools/prerequisites.sh`.
 pub fn require(prerequisites: &[&str]) -> Result<()> {
-    run_script("tests/prerequisites.sh", prerequisites).map(drop)
+    run_script("tests/tools/prerequisites.sh", prerequisites).map(drop)
 }
 
 /// Runs a script of this repository, and returns its trimmed output. An installer prints a path.

@@ -4,8 +4,8 @@
 #
 #   tests/hosts/bootstrap.sh SUITE PACKAGE,PACKAGE...
 set -euo pipefail
-# shellcheck source=../cache.sh
-source "$(dirname "$0")/../cache.sh"
+# shellcheck source=../tools/cache.sh
+source "$(dirname "$0")/../tools/cache.sh"
 
 suite=${1:?usage: $0 SUITE PACKAGE,PACKAGE...}
 packages=${2:?usage: $0 SUITE PACKAGE,PACKAGE...}

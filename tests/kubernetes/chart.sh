@@ -8,7 +8,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
-tests/prerequisites.sh ca-roots jq
+tests/tools/prerequisites.sh ca-roots jq
 PATH=$(tests/kubernetes/tools.sh):$PATH
 helm=${HELM:-helm}
 chart=deploy/helm/etcd-syncer

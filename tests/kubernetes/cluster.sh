@@ -17,8 +17,8 @@
 #
 # Needs root, cgroup v1, micromamba, apt-get, openssl and iproute2.
 set -euo pipefail
-# shellcheck source=../cache.sh
-source "$(dirname "$0")/../cache.sh"
+# shellcheck source=../tools/cache.sh
+source "$(dirname "$0")/../tools/cache.sh"
 
 self=$(realpath "$0")
 here=$(dirname "$self")
@@ -120,7 +120,7 @@ hosts() {
   local programs etcd images loader
   start "$1" hosts
   programs=$("$here/control-plane.sh")
-  etcd=$("$here/../etcd/install.sh" 3.6 | cut -d' ' -f2-)
+  etcd=$("$here/../tools/etcd/install.sh" 3.6 | cut -d' ' -f2-)
   mapfile -t images < <("$programs/kubeadm" config images list \
     --kubernetes-version "$("$programs/kubeadm" version --output short)")
   loader=$(ldd /bin/sh | grep -o '/[^ ]*/ld-[^ ]*')

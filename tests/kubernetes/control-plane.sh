@@ -5,8 +5,8 @@
 #
 #   tests/kubernetes/control-plane.sh [VERSION]
 set -euo pipefail
-# shellcheck source=../cache.sh
-source "$(dirname "$0")/../cache.sh"
+# shellcheck source=../tools/cache.sh
+source "$(dirname "$0")/../tools/cache.sh"
 
 version="${1:-1.34.3}"
 

@@ -9,8 +9,8 @@
 # takes minutes and 2 GB of memory.
 
 set -euo pipefail
-# shellcheck source=../cache.sh
-source "$(dirname "$0")/../cache.sh"
+# shellcheck source=../tools/cache.sh
+source "$(dirname "$0")/../tools/cache.sh"
 
 version="${1:-1.36.3}"
 cache="$cache_root/kubernetes"

@@ -30,9 +30,9 @@ scenarios=("${@:2}")
 for scenario in "${scenarios[@]}"; do
   [[ -f $here/scenarios/$scenario.sh ]] || { echo "unknown scenario $scenario" >&2; exit 64; }
 done
-ETCD=$("$ROOT/tests/etcd/install.sh" 3.6 | cut -d' ' -f2-)
-ZOOKEEPER=$("$ROOT/tests/zookeeper/install.sh" 3.9)
-MINIO=$("$ROOT/tests/s3/install.sh")
+ETCD=$("$ROOT/tests/tools/etcd/install.sh" 3.6 | cut -d' ' -f2-)
+ZOOKEEPER=$("$ROOT/tests/tools/zookeeper/install.sh" 3.9)
+MINIO=$("$ROOT/tests/tools/s3/install.sh")
 CLUSTER_DIR=$(mktemp -u "${TMPDIR:-/tmp}/cluster.XXXXXX")
 export ETCD MINIO ZOOKEEPER CLUSTER_DIR
 

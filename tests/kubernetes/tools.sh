@@ -3,8 +3,8 @@
 # Installs helm, kustomize and yq into the cache that also holds etcd, and prints their directory.
 # They come from conda-forge if micromamba is installed, and are built with Go otherwise.
 set -euo pipefail
-# shellcheck source=../cache.sh
-source "$(dirname "$0")/../cache.sh"
+# shellcheck source=../tools/cache.sh
+source "$(dirname "$0")/../tools/cache.sh"
 
 helm=4.2.0
 kustomize=5.8.1

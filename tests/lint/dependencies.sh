@@ -4,7 +4,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
-deny=$(tests/tool.sh cargo-deny)
+deny=$(tests/tools/tool.sh cargo-deny)
 "$deny" --locked check licenses sources bans
 if timeout 60 "$deny" --locked fetch db; then
   "$deny" --locked check --disable-fetch advisories

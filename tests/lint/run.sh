@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Lints everything but Rust's sources. `tests/setup.sh lint` installs the linters.
+# Lints everything but Rust's sources. `tests/tools/setup.sh lint` installs the linters.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
@@ -8,12 +8,12 @@ files() {
 }
 
 files '*.sh' .ci/run 'deploy/debian/p*' | xargs -0 shellcheck --external-sources --source-path=SCRIPTDIR
-"$(tests/tool.sh actionlint)"
+"$(tests/tools/tool.sh actionlint)"
 tests/lint/dependencies.sh
 files '*.py' | xargs -0 -r pyflakes3
 files '*.js' '*.mjs' | xargs -0 tests/lint/node_modules/.bin/eslint --config tests/lint/eslint.config.mjs
 
-dubbo=$(tests/zookeeper/install.sh dubbo)
+dubbo=$(tests/tools/zookeeper/install.sh dubbo)
 files '*.java' | xargs -0 javac -Xlint:all,-path -Werror -proc:none -cp "$dubbo/*" -d target/java
 
 unformatted=$(files '*.go' | xargs -0 gofmt -l)

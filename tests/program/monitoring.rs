@@ -11,9 +11,9 @@ use serde_json::{Value, json};
 
 const DIRECTORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy/monitoring");
 
-/// Locates `promtool`, either on `PATH` or where `tests/setup.sh` unpacks it from Debian's package.
+/// Locates `promtool`, either on `PATH` or where `tests/tools/setup.sh` unpacks it from Debian's package.
 fn promtool() -> Result<PathBuf> {
-    Ok(tools::run_script("tests/monitoring/install.sh", &[])?.into())
+    Ok(tools::run_script("tests/tools/monitoring/install.sh", &[])?.into())
 }
 
 fn run_promtool(directory: &Path, arguments: [&str; 3]) -> Result<()> {
@@ -57,7 +57,7 @@ fn dashboard_rules() -> Result<Value> {
 fn dashboard_shows_the_state_of_each_stream() -> Result<()> {
     let scratch = tempfile::tempdir()?;
     let scratch = scratch.path();
-    let tests = include_str!("../monitoring/dashboard_test.yaml");
+    let tests = include_str!("dashboard_test.yaml");
     std::fs::write(scratch.join("dashboard_test.yaml"), tests)?;
     let rules = dashboard_rules()?.to_string();
     std::fs::write(scratch.join("dashboard.json"), rules)?;

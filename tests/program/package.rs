@@ -98,7 +98,7 @@ async fn start_registry(directory: &Path, address: &str) -> Result<Process> {
     fs::create_dir_all(&settings)?;
     let without_tls = format!("[[registry]]\nlocation = '{address}'\ninsecure = true\n");
     fs::write(settings.join("registries.conf"), without_tls)?;
-    let mut command = Command::new(tools::run_script("tests/registry/install.sh", &[])?);
+    let mut command = Command::new(tools::run_script("tests/tools/registry/install.sh", &[])?);
     command.args(["serve", "registry.yml"]).current_dir(directory);
     let registry = Process::spawn("the registry", command, &directory.join("log"))?;
     let ready =

@@ -52,7 +52,7 @@ bounded=(
 run() {
   local target targets=()
   for target in $1; do targets+=(--test "$target"); done
-  tests/nextest.sh "${targets[@]}" --test-threads "${TEST_THREADS:-$2}" --filterset "$3" "${@:4}" "${only[@]}"
+  tests/tools/nextest.sh "${targets[@]}" --test-threads "${TEST_THREADS:-$2}" --filterset "$3" "${@:4}" "${only[@]}"
 }
 
 run_part() {
@@ -63,7 +63,7 @@ run_part() {
     bounds) ETCD_SYNCER_TEST_BOUNDS=1 run 'program real' 1 "test(/($(IFS='|'; echo "${bounded[*]}"))::/)" ;;
     versions)
       ETCD_SYNCER_TEST_RELEASES=all NEXTEST_PROFILE=default \
-        tests/share-processors.sh tests/nextest.sh --test program --test real "${only[@]}"
+        tests/tools/share-processors.sh tests/tools/nextest.sh --test program --test real "${only[@]}"
       ;;
     workloads)
       ETCD_SYNCER_TEST_RELEASES=all ETCD_SYNCER_TEST_OPERATIONS=${ETCD_SYNCER_TEST_OPERATIONS:-$operations} \
@@ -90,6 +90,6 @@ run_part() {
   esac
 }
 
-# shellcheck source=../parts.sh
-source tests/parts.sh
+# shellcheck source=../tools/parts.sh
+source tests/tools/parts.sh
 run_parts "${chosen[@]}"

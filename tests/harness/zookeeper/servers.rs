@@ -14,7 +14,7 @@ use super::Nodes;
 
 /// The class path for a ZooKeeper version, or for `dubbo`. Installs the jars if necessary.
 pub fn jars(name: &str) -> Result<String> {
-    let directory = tools::run_script("tests/zookeeper/install.sh", &[name])?;
+    let directory = tools::run_script("tests/tools/zookeeper/install.sh", &[name])?;
     Ok(format!("{directory}/*"))
 }
 

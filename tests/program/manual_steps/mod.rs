@@ -33,13 +33,13 @@ scenarios! {
     add_learner,
     operations,
     streams,
-    sources needs "tests/zookeeper/install.sh 3.9",
-    service_registry needs "tests/zookeeper/install.sh 3.9",
+    sources needs "tests/tools/zookeeper/install.sh 3.9",
+    service_registry needs "tests/tools/zookeeper/install.sh 3.9",
     runbooks_moves,
     runbooks_losses,
     runbooks_alerts,
-    runbooks_link needs "tests/monitoring/install.sh",
-    runbooks_zookeeper needs "tests/zookeeper/install.sh 3.9",
+    runbooks_link needs "tests/tools/monitoring/install.sh",
+    runbooks_zookeeper needs "tests/tools/zookeeper/install.sh 3.9",
 }
 
 fn install(installer: &str) -> Result<()> {

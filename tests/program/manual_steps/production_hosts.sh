@@ -93,7 +93,7 @@ has_old_index() {
   fields=$(admin 10.0.0.1 endpoint status --write-out fields) || return
   field() { awk -v name="\"$1\"" '$1 == name { print $3; exit }' <<< "$fields"; }
   (($(field RaftAppliedIndex) < 1050000)) || return 0
-  "$REPOSITORY/tests/etcd/raise-index.sh" https://10.0.0.1:2380 "$(field ClusterID)" "$(field MemberID)" \
+  "$REPOSITORY/tests/tools/etcd/raise-index.sh" https://10.0.0.1:2380 "$(field ClusterID)" "$(field MemberID)" \
     --cacert ca.crt --cert members/paris.crt --key members/paris.key
   false
 }

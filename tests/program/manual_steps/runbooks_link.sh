@@ -33,7 +33,7 @@ scrape_configs:
   - job_name: etcd-syncer
     static_configs: [{targets: ["127.0.0.1:2391", "192.0.2.2:2391"], labels: {stream: default}}]
 END
-"$("$REPOSITORY/tests/monitoring/install.sh" prometheus)" --config.file prometheus.yml \
+"$("$REPOSITORY/tests/tools/monitoring/install.sh" prometheus)" --config.file prometheus.yml \
   --storage.tsdb.path samples --web.listen-address 127.0.0.1:9090 > prometheus.log 2>&1 &
 
 query() {

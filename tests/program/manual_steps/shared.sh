@@ -229,7 +229,7 @@ hook_has_moved() {
 
 # Starts a ZooKeeper server at 127.0.0.1:2181.
 start_zookeeper() {
-  zookeeper_jars=$("$REPOSITORY/tests/zookeeper/install.sh" 3.9)
+  zookeeper_jars=$("$REPOSITORY/tests/tools/zookeeper/install.sh" 3.9)
   run_java -Dzookeeper.admin.enableServer=false -Dzookeeper.forceSync=no \
     org.apache.zookeeper.server.ZooKeeperServerMain 2181 zookeeper > zookeeper.log 2>&1 &
   eventually bash -c ': < /dev/tcp/127.0.0.1/2181'

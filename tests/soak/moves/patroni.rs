@@ -38,7 +38,7 @@ struct Node {
 
 impl Node {
     async fn start(name: &str, etcd: Value) -> Result<Self> {
-        let patroni = install("tests/patroni/install.sh").await?.join("patroni");
+        let patroni = install("tests/tools/patroni/install.sh").await?.join("patroni");
         let directory = tempfile::tempdir()?;
         let port = free_port()?;
         let api = format!("127.0.0.1:{}", free_port()?);

@@ -62,7 +62,7 @@ impl Front {
         };
         let log = self.directory.path().join("log");
         let process = Process::spawn(&format!("{:?}", self.proxy), command, &log);
-        self.process = Some(process.context("tests/setup.sh installs HAProxy")?);
+        self.process = Some(process.context("tests/tools/setup.sh installs HAProxy")?);
         Ok(())
     }
 

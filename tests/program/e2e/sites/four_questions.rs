@@ -37,7 +37,7 @@ impl Prometheus {
             }],
         });
         std::fs::write(sites.path("prometheus.yml"), config.to_string())?;
-        let program = tools::run_script("tests/monitoring/install.sh", &["prometheus"])?;
+        let program = tools::run_script("tests/tools/monitoring/install.sh", &["prometheus"])?;
         let address = format!("127.0.0.1:{}", free_port()?);
         let mut command = Command::new(program);
         command.current_dir(sites.path("")).args([

@@ -2,11 +2,11 @@
 # Prepares the machine for targets of the Makefile. It first checks the prerequisites of all these
 # targets together, and then installs their other tools into the cache.
 #
-#   tests/setup.sh [TARGET...]
+#   tests/tools/setup.sh [TARGET...]
 #
 # The default, `setup`, provides the tools of all tests.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 
 # Names for prerequisites.sh, and functions of this script.
 prerequisites=() installers=()
@@ -28,14 +28,14 @@ install_linters() {
 
 install_servers() {
   # 3.6.17 is the last 3.6 whose members read a peer's stream without a timeout.
-  tests/etcd/install.sh 3.4 3.5 3.6 3.7 3.6.17
+  tests/tools/etcd/install.sh 3.4 3.5 3.6 3.7 3.6.17
   # One test needs a version without the permission check that 3.4.44 and 3.5.30 have added.
   local version
-  version=$(tests/etcd/install.sh 3.4 | cut -d' ' -f1)
-  ((${version##*.} < 44)) || tests/etcd/install.sh 3.5.21
-  tests/zookeeper/install.sh
-  tests/s3/install.sh
-  tests/azure/install.sh
+  version=$(tests/tools/etcd/install.sh 3.4 | cut -d' ' -f1)
+  ((${version##*.} < 44)) || tests/tools/etcd/install.sh 3.5.21
+  tests/tools/zookeeper/install.sh
+  tests/tools/s3/install.sh
+  tests/tools/azure/install.sh
 }
 
 install_chart_tools() {
@@ -47,7 +47,7 @@ install_cluster() {
 }
 
 install_applications() {
-  tests/patroni/install.sh
+  tests/tools/patroni/install.sh
   tests/kubernetes/control-plane.sh
 }
 
@@ -100,7 +100,7 @@ plan() {
 
 plan "${@:-setup}"
 echo "Checking the prerequisites of: ${*:-setup}" >&2
-tests/prerequisites.sh --install "${prerequisites[@]}"
+tests/tools/prerequisites.sh --install "${prerequisites[@]}"
 for installer in "${installers[@]}"; do
   "$installer" > /dev/null
 done

@@ -3,11 +3,11 @@
 # because compiling nextest would take longer than these tests. The Makefile's `test-rest` selects
 # all other tests.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 # shellcheck source=first-build.sh
-source tests/first-build.sh
+source tests/tools/first-build.sh
 # shellcheck source=parts.sh
-source tests/parts.sh
+source tests/tools/parts.sh
 
 run_part() {
   case $1 in

@@ -2,9 +2,9 @@
 #
 # Runs `cargo nextest run` with the given arguments, and then prints the ten slowest tests.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 
-nextest=$(tests/tool.sh cargo-nextest)
+nextest=$(tests/tools/tool.sh cargo-nextest)
 
 # Cargo builds the binary before the tests of its own package, but does not tell the other packages
 # where it is.

@@ -3,7 +3,7 @@
 # Puts real etcd binaries for the tests into a cache directory outside the
 # repository.
 #
-#   tests/etcd/install.sh [VERSION...]
+#   tests/tools/etcd/install.sh [VERSION...]
 #
 # VERSION is a minor version (3.6) or a full one (3.6.14). Without arguments: 3.4 3.5
 # 3.6 3.7. `any` is the version that is quickest to get: one that is installed, else the

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Checks what the machine must provide, and reports everything that is missing in one message.
 #
-#   tests/prerequisites.sh [--install] NAME...
+#   tests/tools/prerequisites.sh [--install] NAME...
 #
 # With --install, root first gets the missing packages through apt-get. setup.sh lists the names
 # for each target of the Makefile, and a test or an installer checks the names that it needs itself.
@@ -9,7 +9,7 @@
 # The functions are called through the array `probe`.
 # shellcheck disable=SC2317
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 # Where Debian installs haproxy and debootstrap.
 PATH=$PATH:/usr/sbin:/sbin
 
@@ -47,7 +47,7 @@ has_node() {
 
 # With Go, the installer can always build etcd 3.5 or later. Without it, an attempt takes seconds.
 has_etcd() {
-  { [[ $1 != 3.4* ]] && has_go; } || tests/etcd/install.sh "$1"
+  { [[ $1 != 3.4* ]] && has_go; } || tests/tools/etcd/install.sh "$1"
 }
 
 # Sets `title`, `probe`, and either Debian's `package` or another `remedy`.
@@ -72,8 +72,8 @@ describe() {
     postgres) title=PostgreSQL probe=(has_programs pg_ctlcluster) package=postgresql ;;
     venv) title="Python's module venv" probe=(python3 -c 'import ensurepip') package=python3-venv ;;
     chromium) probe=(command -v "${CHROMIUM:-chromium}") package=chromium ;;
-    prometheus) title="prometheus and promtool" probe=(tests/monitoring/install.sh) remedy="put both into PATH" ;;
-    registry) title="docker-registry" probe=(tests/registry/install.sh) remedy="put it into PATH" ;;
+    prometheus) title="prometheus and promtool" probe=(tests/tools/monitoring/install.sh) remedy="put both into PATH" ;;
+    registry) title="docker-registry" probe=(tests/tools/registry/install.sh) remedy="put it into PATH" ;;
     rust)
       title="Rust $rust_version or later" probe=(has_version "$rust_version" "${CARGO:-cargo}" --version)
       remedy="get rustup from https://rustup.rs, and run: rustup update stable"

@@ -3,7 +3,7 @@
 # Puts the jars of ZooKeeper servers, or of Dubbo, into the cache that also contains etcd, and prints
 # the directory of each. Needs Maven.
 #
-#   tests/zookeeper/install.sh [3.4.5|3.4|3.5|3.6|3.8|3.9|dubbo]...
+#   tests/tools/zookeeper/install.sh [3.4.5|3.4|3.5|3.6|3.8|3.9|dubbo]...
 #
 # Without arguments: 3.4 and 3.9, which `make test-all` runs.
 set -euo pipefail

@@ -3,7 +3,7 @@
 # Gives a test cluster the raft index of an old one, by proposing 150,000 empty entries at a member's
 # peer port. The caller repeats this until the index is high enough, because an election drops them.
 #
-#   tests/etcd/raise-index.sh PEER_URL CLUSTER_ID MEMBER_ID [CURL_OPTION...]
+#   tests/tools/etcd/raise-index.sh PEER_URL CLUSTER_ID MEMBER_ID [CURL_OPTION...]
 #
 # The IDs are decimal.
 set -euo pipefail

@@ -3,7 +3,7 @@
 # Installs Patroni from PyPI into the cache that also holds etcd, and prints the directory of its
 # programs. Needs Python's venv module.
 #
-#   tests/patroni/install.sh [VERSION]
+#   tests/tools/patroni/install.sh [VERSION]
 set -euo pipefail
 # shellcheck source=../cache.sh
 source "$(dirname "$0")/../cache.sh"

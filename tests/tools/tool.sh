@@ -2,7 +2,7 @@
 #
 # Installs a development tool into the cache that also holds etcd, and prints its path.
 #
-#   tests/tool.sh NAME
+#   tests/tools/tool.sh NAME
 #
 # The tool comes from conda-forge if micromamba is installed and conda-forge has it, and is compiled
 # otherwise.

@@ -10,7 +10,7 @@ cargo_test=("${CARGO:-cargo}" test --locked --profile "${TEST_PROFILE:-demo}" --
 build_beside_etcd() {
   local directory minor
   echo "Building etcd-syncer, and installing etcd meanwhile. The first build takes several minutes."
-  exec 3< <(tests/etcd/install.sh "${ETCD:-any}")
+  exec 3< <(tests/tools/etcd/install.sh "${ETCD:-any}")
   # The demo is the smallest target for which cargo builds the binary too.
   "${cargo_test[@]}" --no-run --test demo "$@"
   # On failure, the installer has already printed the cause.
