@@ -105,7 +105,6 @@ impl Catalog {
         }
     }
 
-    #[must_use]
     pub fn timelines(&self) -> BTreeSet<Timeline> {
         let of_segments = self.segments.iter().map(|segment| segment.timeline);
         let of_bases = self.bases.iter().map(|base| base.timeline);
@@ -199,7 +198,6 @@ impl Catalog {
     }
 
     /// The timeline that represents the group of `member`.
-    #[must_use]
     pub fn group_of(&self, mut member: Timeline) -> Timeline {
         while let Some((timeline, lesser)) = self.joins_from(member).next()
             && timeline == member
@@ -209,7 +207,6 @@ impl Catalog {
         member
     }
 
-    #[must_use]
     pub fn are_joined(&self, one: Timeline, other: Timeline) -> bool {
         self.group_of(one) == self.group_of(other)
     }
@@ -230,7 +227,6 @@ impl Catalog {
 
     /// Where the timeline's group comes from. `None` for a timeline of version 0.3.0 that no later
     /// version has examined.
-    #[must_use]
     pub fn origin(&self, of: Timeline) -> Option<Origin> {
         let members = self.members_of(of);
         let noted = members.iter().flat_map(|member| self.noted_origins(*member));
@@ -256,7 +252,6 @@ impl Catalog {
         })
     }
 
-    #[must_use]
     pub fn link(&self, of: Timeline) -> Option<Link> {
         match self.origin(of)? {
             Origin::Follows(link) => Some(link),
@@ -276,7 +271,6 @@ impl Catalog {
     }
 
     /// All timelines of the groups in the lineage.
-    #[must_use]
     pub fn ancestry(&self, of: Timeline) -> Vec<Timeline> {
         let groups = self.lineage(of).into_iter();
         groups.flat_map(|group| self.members_of(group)).collect()

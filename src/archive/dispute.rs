@@ -168,7 +168,6 @@ impl Catalog {
     }
 
     /// True if the base, or its original, precedes a base with which two members contradict it.
-    #[must_use]
     pub fn is_contradicted(&self, base: &Object<Base>) -> bool {
         self.has_verdict(base.id(), Verdict::Contradicted)
             || self

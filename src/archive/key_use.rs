@@ -18,7 +18,6 @@ pub struct KeyUse {
 
 impl Catalog {
     /// Empty unless the archive is encrypted.
-    #[must_use]
     pub fn key_uses(&self) -> Vec<KeyUse> {
         let mut uses = BTreeMap::new();
         let bases = self.bases.iter().chain(&self.long_term);

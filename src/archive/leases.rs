@@ -11,7 +11,6 @@ use etcd_syncer_base::etcd::pb::storagepb::KeyValue;
 use itertools::Itertools as _;
 
 /// True if one revision's events may be the end of a lease.
-#[must_use]
 pub fn only_deletes(events: &[KeyValue]) -> bool {
     events.iter().all(|event| event.version == 0)
 }
@@ -25,7 +24,6 @@ pub struct RecordedLeases {
 }
 
 impl RecordedLeases {
-    #[must_use]
     pub fn of(record: &Record) -> Self {
         let ttls = record.leases.iter().map(|lease| (LeaseId(lease.id), lease.seconds));
         let listed = record.listed_leases.as_ref();

@@ -132,7 +132,6 @@ impl Catalog {
 
     /// The last range of each history. There are several if the archive has unrelated clusters, or
     /// a cluster and its copy.
-    #[must_use]
     pub fn ends<'r, 'a>(&self, ranges: &'r [Range<'a>]) -> Vec<&'r Range<'a>> {
         let groups = ranges.chunk_by(|one, next| self.are_joined(one.timeline(), next.timeline()));
         let last_ranges: Vec<&Range<'_>> =
@@ -250,7 +249,6 @@ impl Catalog {
     }
 
     /// The ranges of one cluster do not hide the gaps of another.
-    #[must_use]
     pub fn gaps(&self) -> Vec<Gap> {
         let ranges = self.usable_ranges();
         let mut gaps = Vec::new();

@@ -57,7 +57,6 @@ impl Keep {
         Ok(keep)
     }
 
-    #[must_use]
     pub fn is_none(self) -> bool {
         self == Self::default()
     }

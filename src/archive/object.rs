@@ -54,7 +54,6 @@ impl Timeline {
 
     /// A restored cluster may keep its ID, and even its learner. `history` must be random bytes
     /// that are replaced whenever replication starts over.
-    #[must_use]
     pub fn new(cluster: ClusterId, learner: MemberId, history: &[u8]) -> Self {
         let id = xxh3_64_with_seed(&Sha256::digest(history), learner.0);
         let feed = Feed::Log;
@@ -62,7 +61,6 @@ impl Timeline {
     }
 
     /// `id` must be random, so that the timeline has only one writer.
-    #[must_use]
     pub fn of_watch(cluster: ClusterId, id: u64) -> Self {
         let feed = Feed::Events;
         Self { cluster, feed, id }
@@ -80,7 +78,6 @@ impl Timeline {
         parsed.ok_or("expected a timeline as `etcd-syncer archive` lists it")
     }
 
-    #[must_use]
     pub fn is_watch(self) -> bool {
         self.feed == Feed::Events
     }

@@ -21,14 +21,12 @@ impl Policy {
     /// How long a much shorter policy waits before it deletes anything. This outlasts a weekend.
     pub const SHORTENING_DELAY: Duration = Duration::from_secs(3 * 24 * 3600);
 
-    #[must_use]
     pub fn of_period(period: Duration) -> Self {
         let keep = Keep::default();
         Self { period, keep }
     }
 
     /// Spells out the units, because `1m` may be mistaken for a month.
-    #[must_use]
     pub fn describe(self) -> String {
         if self.period == Self::OFF {
             return "leaves the retention to the store".to_owned();

@@ -32,7 +32,6 @@ pub struct Range<'a> {
 }
 
 impl<'a> Range<'a> {
-    #[must_use]
     pub fn timeline(&self) -> Timeline {
         self.first.timeline
     }
@@ -47,7 +46,6 @@ impl<'a> Range<'a> {
     }
 
     /// Every time from this one to `until` is in the range, even if the clock was set back.
-    #[must_use]
     pub fn from(&self) -> Timestamp {
         if self.start_time() <= self.until {
             return self.start_time();
@@ -67,13 +65,11 @@ impl<'a> Range<'a> {
         }
     }
 
-    #[must_use]
     pub fn last_base(&self) -> &'a Object<Base> {
         self.bases.last().unwrap_or(&self.first)
     }
 
     /// No revision of the range is higher, because an entry creates at most one.
-    #[must_use]
     pub fn revision_bound(&self) -> Revision {
         let base = self.last_base().content;
         let entries = base.index.distance_to(self.last);
@@ -81,7 +77,6 @@ impl<'a> Range<'a> {
     }
 
     /// The range reaches at least this revision.
-    #[must_use]
     pub fn certain_revision(&self) -> Revision {
         if self.timeline().is_watch() {
             self.revision_bound()
@@ -91,7 +86,6 @@ impl<'a> Range<'a> {
     }
 
     /// True if the range has everything that its cluster had at `head`.
-    #[must_use]
     pub fn reaches(&self, head: Head) -> bool {
         if self.timeline().is_watch() {
             self.revision_bound() >= head.revision
@@ -134,7 +128,6 @@ impl Catalog {
     /// The ranges that a command attempts to read, oldest first. They include the objects that an
     /// instance could not read, because another option or version may succeed. A doubted base is
     /// included only if no other base leads to its state.
-    #[must_use]
     pub fn ranges(&self) -> Vec<Range<'_>> {
         let mut ranges = join(self.bases.iter(), self.segments.iter(), &self.unusable());
         for range in &mut ranges {
@@ -145,7 +138,6 @@ impl Catalog {
     }
 
     /// The ranges that are reported as restorable, oldest first.
-    #[must_use]
     pub fn usable_ranges(&self) -> Vec<Range<'_>> {
         self.ranges_without(&self.unusable())
     }

@@ -129,7 +129,6 @@ impl Catalog {
     }
 
     /// The long-term bases whose states no range contains, the oldest first.
-    #[must_use]
     pub fn long_term_points(&self) -> Vec<&Object<Base>> {
         let ranges = self.usable_ranges();
         let is_in_range = |base: &Object<Base>| {

@@ -49,7 +49,6 @@ impl Object<Run> {
     }
 
     /// `None` if the run has several segments, whose names only a listing shows.
-    #[must_use]
     pub fn segment(&self) -> Option<Object<Segment>> {
         (!self.is_folded()).then(|| self.with_content(self.content.as_one_segment()))
     }

@@ -49,7 +49,6 @@ impl ArchivedUsers {
     }
 
     /// True if these users are no older than `other`, which the same cluster had at `time`.
-    #[must_use]
     pub fn supersedes(&self, other: &AuthState, time: Timestamp) -> bool {
         // Enabling auth is the only change that keeps the auth revision. The clock decides between
         // polls whose auth revision is unknown.

@@ -22,7 +22,6 @@ pub struct Added {
 
 impl AttachOptions {
     /// The learner's peer URLs: those of this instance and of all other instances of the stream.
-    #[must_use]
     pub fn learner_urls(&self) -> &[String] {
         &self.peers.learner_urls
     }

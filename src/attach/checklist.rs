@@ -41,7 +41,6 @@ impl Check {
         Self::new(what, CheckOutcome::Error, found, remedy)
     }
 
-    #[must_use]
     pub fn is_error(&self) -> bool {
         self.outcome == CheckOutcome::Error
     }

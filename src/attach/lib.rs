@@ -142,18 +142,15 @@ impl AttachOptions {
 
 impl Preflight {
     /// True if no check reported an error.
-    #[must_use]
     pub fn has_passed(&self) -> bool {
         !self.checks.iter().any(Check::is_error)
     }
 
-    #[must_use]
     pub fn cluster(&self) -> Option<ClusterId> {
         self.primary.as_ref().map(|primary| primary.cluster)
     }
 
     /// The id of the learner that already has this instance's advertised URL.
-    #[must_use]
     pub fn member(&self) -> Option<MemberId> {
         self.primary.as_ref().and_then(|primary| primary.learner_id)
     }

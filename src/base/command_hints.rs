@@ -81,7 +81,6 @@ pub struct ConfigFile {
 
 impl ConfigFile {
     /// Adds this file to the command, and those of `options` that the file does not supply.
-    #[must_use]
     pub fn complete(&self, mut command: Command, mut options: Vec<String>) -> Command {
         let name =
             |option: &str| option.trim_start_matches('-').split('=').next().map(str::to_owned);
@@ -106,20 +105,17 @@ impl ConfigFile {
 }
 
 impl ConnectionFlags {
-    #[must_use]
     pub fn topology(&self) -> Topology {
         self.site.as_ref().map_or(Topology::FLAT, |site| site.topology)
     }
 
     /// The path that an option of etcdctl, such as `cacert`, is set to.
-    #[must_use]
     pub fn file(&self, option: &str) -> Option<&Path> {
         let (_, path) = self.files.iter().find(|(name, _)| *name == option)?;
         Some(path)
     }
 
     /// The site's name, or else the host and port of the first endpoint.
-    #[must_use]
     pub fn host(&self) -> Option<String> {
         if let Some(site) = &self.site {
             return Some(site.name.clone());
@@ -128,7 +124,6 @@ impl ConnectionFlags {
     }
 
     /// Names this cluster by its id and a host.
-    #[must_use]
     pub fn name(&self, id: ClusterId) -> String {
         if let Some(site) = &self.site {
             return format!("{} ({id})", site.name);
@@ -138,7 +133,6 @@ impl ConnectionFlags {
     }
 
     /// The command that adds a stream's learner to the primary.
-    #[must_use]
     pub fn add_learner(&self, stream: &str, urls: &str) -> Command {
         let add = Command::etcdctl(Side::Primary, "member add")
             .arg(format!("etcd-syncer-{stream}"))
@@ -147,7 +141,6 @@ impl ConnectionFlags {
     }
 
     /// The commands that remove a learner and add it again.
-    #[must_use]
     pub fn add_again(&self, id: MemberId, stream: &str, urls: &str) -> Message {
         let remove = self.connect(Command::etcdctl(Side::Primary, "member remove").arg(id));
         message![remove, ", then ", self.add_learner(stream, urls)]
@@ -155,7 +148,6 @@ impl ConnectionFlags {
 
     /// The commands that set a learner's peer URLs to `urls`: `member update` where the etcd
     /// version makes that safe, otherwise a removal and a new learner.
-    #[must_use]
     pub fn set_urls(
         &self,
         version: Option<Version>,
@@ -171,7 +163,6 @@ impl ConnectionFlags {
     }
 
     /// The commands that add `urls` to a learner's existing peer URLs.
-    #[must_use]
     pub fn add_urls(
         &self,
         version: Option<Version>,
@@ -190,13 +181,11 @@ impl ConnectionFlags {
     /// Adds this cluster's options to an etcdctl command. If a user is configured, the command logs
     /// in as root: etcd-syncer's user may not be permitted to manage members, users and, since etcd
     /// 3.7, alarms.
-    #[must_use]
     pub fn connect(&self, etcdctl: Command) -> Command {
         self.connect_as(Some("root"), etcdctl)
     }
 
     /// Like `connect`, but logs in as `user`, or not at all if that is None.
-    #[must_use]
     pub fn connect_as(&self, user: Option<&str>, etcdctl: Command) -> Command {
         let mut options = self.options("");
         let user = user.filter(|_| self.user.is_some() || etcdctl.needs_root());
@@ -230,26 +219,22 @@ impl ConnectionFlags {
 
 impl Connections {
     /// The client URLs of both clusters.
-    #[must_use]
     pub fn endpoints(&self) -> Vec<String> {
         [&self.primary.endpoints[..], &self.standby.endpoints[..]].concat()
     }
 
     /// Adds connection options to each command in the message. With sites, also replaces the flat
     /// options that the text mentions, which such a file rejects.
-    #[must_use]
     pub fn complete(&self, message: &(impl ToMessage + ?Sized)) -> Message {
         self.rename_options(&message.to_message()).map_commands(|command| self.connect(command))
     }
 
     /// The part of `complete` that is the same for all streams: it leaves the commands unchanged.
-    #[must_use]
     pub fn rename_options(&self, message: &Message) -> Message {
         message.map(|text| self.with_site_options(text), |command| command)
     }
 
     /// How to make the leader send the snapshot that the standby waits for.
-    #[must_use]
     pub fn snapshot_remedy(&self) -> Message {
         let Some(site) = &self.standby.site else {
             return "remove the learner, add it again, and restart etcd-syncer".into();
@@ -286,7 +271,6 @@ impl Connections {
         is_of_site.then(|| format!("sites.{site}.{rest}"))
     }
 
-    #[must_use]
     pub fn connect(&self, command: Command) -> Command {
         let primary =
             || [self.primary.options("primary-"), self.primary.login("primary-")].concat();
@@ -340,7 +324,6 @@ impl Connections {
 
     /// The command that starts a failback after this stream's promotion. `None` unless the file
     /// has all connection options.
-    #[must_use]
     pub fn failback(&self) -> Option<Command> {
         if let Some(replaced) = &self.primary.site {
             return Some(self.connect(Command::syncer("rejoin").arg(&replaced.name)));
@@ -358,7 +341,6 @@ impl Connections {
 
 /// True if `member update` keeps a learner a learner. Other etcd versions turn it into a voter when
 /// its URLs change.
-#[must_use]
 pub fn update_keeps_learner(version: Version) -> bool {
     match version.major_minor() {
         (3, 5) => version.patch >= 31,

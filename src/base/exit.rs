@@ -65,18 +65,15 @@ pub enum Cause {
 
 impl Cause {
     /// True if a command, or an instance without the lock, now writes the stream.
-    #[must_use]
     pub fn is_fenced(self) -> bool {
         matches!(self, Self::Promoted | Self::Overwritten | Self::ConcurrentMove)
     }
 
     /// True if the standby rejects etcd-syncer, which is also how a promotion may first appear.
-    #[must_use]
     pub fn is_refusal(self) -> bool {
         matches!(self, Self::StandbyRefuses | Self::AccessLost)
     }
 
-    #[must_use]
     pub fn exit_code(self) -> u8 {
         match self {
             Self::Failed | Self::Emptied => 1,
@@ -113,7 +110,6 @@ pub enum Exit {
 }
 
 impl Exit {
-    #[must_use]
     pub fn code(self) -> u8 {
         match self {
             Self::Ok => 0,
@@ -185,12 +181,10 @@ impl Fatal {
         Self { message, ..self }
     }
 
-    #[must_use]
     pub fn panicked() -> Self {
         Self::new(Cause::Failed, "a task panicked").with_hint("see the log")
     }
 
-    #[must_use]
     pub fn cannot_listen(option: &str, address: SocketAddr, error: &std::io::Error) -> Self {
         let message = message![
             "{option} {address}: {error}",
@@ -254,7 +248,6 @@ impl Halt {
 
     /// True if the process should exit immediately, because no manual intervention could make this
     /// instance resume.
-    #[must_use]
     pub fn ends_process(&self) -> bool {
         self.cause.is_fenced()
             || matches!(self.cause, Cause::Removed | Cause::Emptied | Cause::TakenOver)

@@ -15,17 +15,14 @@ pub struct Timestamp(pub u64);
 pub struct Clock(pub Arc<dyn Fn() -> Timestamp + Send + Sync>);
 
 impl Clock {
-    #[must_use]
     pub fn unix_seconds(&self) -> u64 {
         self.now().since(Timestamp(0)).as_secs()
     }
 
-    #[must_use]
     pub fn system() -> Self {
         Self(Arc::new(Timestamp::now))
     }
 
-    #[must_use]
     pub fn now(&self) -> Timestamp {
         (self.0)()
     }
@@ -62,7 +59,6 @@ fn parse_with_zone(text: &str) -> Option<DateTime<FixedOffset>> {
 }
 
 impl Timestamp {
-    #[must_use]
     pub fn now() -> Self {
         let since = SystemTime::now().duration_since(UNIX_EPOCH);
         Self(milliseconds(since.unwrap_or_default()))
@@ -88,7 +84,6 @@ impl Timestamp {
     }
 
     /// Zero if `earlier` is later.
-    #[must_use]
     pub fn since(self, earlier: Self) -> Duration {
         Duration::from_millis(self.0.saturating_sub(earlier.0))
     }
@@ -98,7 +93,6 @@ impl Timestamp {
         previous.since(self) > SKEW_MAX
     }
 
-    #[must_use]
     pub fn unix_seconds(self) -> f64 {
         self.since(Self(0)).as_secs_f64()
     }

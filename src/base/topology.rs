@@ -60,7 +60,6 @@ impl Topology {
     pub const INTO_PRIMARY: Self = Self { writes_to_primary: true, ..Self::FLAT };
 
     /// The topology of a cluster with this site name.
-    #[must_use]
     pub fn of(site: Option<&str>) -> Self {
         match site {
             Some(_) => Self::SITES,

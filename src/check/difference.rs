@@ -121,13 +121,11 @@ impl Differences {
         }
     }
 
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
     /// True if the stream's writer can repair some of the differences.
-    #[must_use]
     pub fn are_repairable(&self) -> bool {
         self.0.keys().any(|kind| *kind != Kind::Ledger)
     }

@@ -117,25 +117,21 @@ const DELETION: &str = "the end of a large deletion";
 const UNDER_WAY: &str = "a running instance must finish it";
 
 impl CheckReport {
-    #[must_use]
     pub fn is_equal(&self) -> bool {
         self.differences.is_empty() && self.users.is_empty() && self.ledger.is_empty()
     }
 
     /// False if a part of the comparison has failed.
-    #[must_use]
     pub fn is_complete(&self) -> bool {
         self.not_compared.is_none() && self.passwords_not_compared.is_none()
     }
 
     /// True if the stream's writer can repair some of the differences.
-    #[must_use]
     pub fn is_repairable(&self) -> bool {
         self.differences.are_repairable() || !self.users.is_empty()
     }
 
     /// True if only a snapshot of the primary can repair the differences.
-    #[must_use]
     pub fn needs_snapshot(&self) -> bool {
         let mut groups = self.differences.iter();
         !self.ledger.is_empty() || groups.any(|group| group.kind == Kind::Ledger)

@@ -68,7 +68,6 @@ impl ClientActivity {
 
     /// Why this reading and an `earlier` one cannot rule out writers. A voter that is not connected
     /// to the majority needs no reading, because no client can write through it.
-    #[must_use]
     pub fn blind_spot(&self, earlier: &Self) -> Option<String> {
         let Self(now) = self;
         let Self(before) = earlier;
@@ -96,7 +95,6 @@ impl ClientActivity {
     }
 
     /// The writes that were rejected since an `earlier` reading. `None` if no member is in both.
-    #[must_use]
     pub fn rejected_since(&self, earlier: &Self) -> Option<u64> {
         let counts = self.0.responses.iter().filter_map(|(id, now)| {
             let now = &now.value;
@@ -109,7 +107,6 @@ impl ClientActivity {
     }
 
     /// `None` if no member was read.
-    #[must_use]
     pub fn open_watches(&self) -> Option<u64> {
         let counts = self.0.values().map(|member| member.open_watches);
         counts.reduce(|sum, count| sum + count)

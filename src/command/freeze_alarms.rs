@@ -81,7 +81,6 @@ impl Freezing for Cluster {
 
 /// True for etcd up to 3.5, where each alarm change replaces a member's whole apply chain, so that
 /// clearing NOSPACE lifts CORRUPT as well. Also true for an unparsable version.
-#[must_use]
 pub fn nospace_lifts_corrupt(version: &str) -> bool {
     Version::parse(version).is_none_or(|version| version.major_minor() < (3, 6))
 }
@@ -92,7 +91,6 @@ pub fn is_out_of_space((member, kind): &(MemberId, AlarmType)) -> bool {
 }
 
 /// The member ids whose alarms prevent all changes to keys. See also [`nospace_lifts_corrupt`].
-#[must_use]
 pub fn write_blocking_members(alarms: &[(MemberId, AlarmType)], can_thaw: bool) -> Vec<MemberId> {
     // A CORRUPT alarm that etcd raised itself is effective alone on every version.
     let is_effective = |member: &MemberId| {

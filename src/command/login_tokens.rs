@@ -55,7 +55,6 @@ pub fn try_foreign_token(standby: &MemberClients) -> BoxFuture<'_, Option<Foreig
 }
 
 /// The warning for a standby with simple tokens. `None` if every move would close the gap.
-#[must_use]
 pub fn gap_warning(standby: RaftIndex, primary: RaftIndex) -> Option<Message> {
     let entries = standby.distance_to(primary) + u64::from(UNSEEN_ENTRIES);
     let moves =

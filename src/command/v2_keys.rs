@@ -26,7 +26,6 @@ pub async fn find(tls: Option<&Tls>, endpoints: &[String]) -> Option<Message> {
 }
 
 /// `were_seen` is earlier evidence of such keys. Only a listing of the v2 API outweighs it.
-#[must_use]
 pub fn warning(listing: Option<&V2Listing>, were_seen: bool) -> Option<Message> {
     let evidence = match listing {
         Some(V2Listing::Keys { first }) => format!("has keys, such as {}", first.in_quotes()),

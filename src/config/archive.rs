@@ -91,7 +91,6 @@ fn kept_count(text: &str) -> Result<String, &'static str> {
 }
 
 impl ArchiveUrl {
-    #[must_use]
     pub fn is_given(&self) -> bool {
         self.archive.is_some()
     }

@@ -178,24 +178,20 @@ pub struct ClusterConfig {
 
 impl ClusterConfig {
     /// `None` if the configuration fixes the cluster's role.
-    #[must_use]
     pub fn site(&self) -> Option<&str> {
         Some(&self.connection_flags.site.as_ref()?.name)
     }
 
-    #[must_use]
     pub fn topology(&self) -> Topology {
         self.connection_flags.topology()
     }
 
     /// The connection options for suggested commands that involve only this primary.
-    #[must_use]
     pub fn primary_connections(&self) -> Connections {
         Connections { primary: self.connection_flags.clone(), ..Connections::default() }
     }
 
     /// The connection options for suggested commands about a stream into this standby.
-    #[must_use]
     pub fn connections(&self, primary: Option<&Self>, stream: &str) -> Connections {
         connections(Some(self), primary, stream)
     }
@@ -224,13 +220,11 @@ impl ClusterConfig {
     }
 
     /// Creates a separate client for each endpoint. Does not connect yet.
-    #[must_use]
     pub fn members(&self) -> MemberClients {
         MemberClients::new(self.endpoints.clone(), &self.session)
     }
 
     /// Creates a client that retries requests for up to `retry_timeout`. Does not connect yet.
-    #[must_use]
     pub fn cluster(&self, role: Role, retry_timeout: Duration) -> Cluster {
         let options = ClusterOptions {
             role,
@@ -249,14 +243,12 @@ impl ClusterConfig {
 
     /// Creates the client through which a command reads and writes the standby. Does not connect
     /// yet.
-    #[must_use]
     pub fn open(&self) -> EtcdStandby {
         EtcdStandby::new(self.cluster(Role::STANDBY, RETRY_FOR))
             .with_peer_port(self.peer_port.clone())
     }
 
     /// Like `open`, for a caller that has its own retry policy, as an instance does.
-    #[must_use]
     pub fn open_without_retries(&self) -> EtcdStandby {
         EtcdStandby::new(self.cluster(Role::STANDBY, Duration::ZERO))
             .with_peer_port(self.peer_port.clone())
@@ -282,7 +274,6 @@ pub(super) fn connections(
 
 impl StandbyArgs {
     /// The client URLs, which may have no scheme yet.
-    #[must_use]
     pub fn endpoints(&self) -> Vec<String> {
         self.standby_endpoints.concat()
     }
@@ -331,7 +322,6 @@ impl StandbyArgs {
     }
 
     /// The minimum TLS version for all connections.
-    #[must_use]
     pub fn min_version(&self) -> MinVersion {
         self.tls.min_version
     }
@@ -339,7 +329,6 @@ impl StandbyArgs {
 
 impl PrimaryArgs {
     /// The client URLs, which may have no scheme yet.
-    #[must_use]
     pub fn endpoints(&self) -> Vec<String> {
         self.primary_endpoints.concat()
     }

@@ -35,7 +35,6 @@ pub struct File {
 
 impl File {
     /// `None` if there is no file.
-    #[must_use]
     pub fn absolute_path(&self) -> Option<PathBuf> {
         (self.path != Path::new("")).then(|| absolute(&self.path))
     }
@@ -84,7 +83,6 @@ impl File {
     }
 
     /// The keys whose values differ, such as `archive` or `sites.paris.cert`.
-    #[must_use]
     pub fn keys_differing_from(&self, other: &Self) -> Vec<String> {
         let own = values_by_key(&self.entries);
         let other = values_by_key(&other.entries);
@@ -182,14 +180,12 @@ impl File {
     }
 
     /// True if the file describes a stream into whichever of two sites is the primary.
-    #[must_use]
     pub fn writes_to_primary(&self) -> bool {
         let direction = self.direction.as_ref();
         direction.is_some_and(|direction| direction.topology.writes_to_primary)
     }
 
     /// The value of a single-valued option.
-    #[must_use]
     pub fn value(&self, name: &str) -> Option<&str> {
         let entry = self.entries.iter().find(|entry| entry.name == name)?;
         entry.values.first().map(String::as_str)
@@ -207,7 +203,6 @@ impl File {
     }
 
     /// Sets the file's values as the defaults of the matching options of `command`.
-    #[must_use]
     pub fn applied_to(&self, command: Command) -> Command {
         command.mut_args(|option| match self.entry(&option) {
             Some(entry) => option.default_values(entry.values.clone()),
@@ -228,7 +223,6 @@ impl File {
 
     /// Returns a line for an error message, with the file and line of an option. `None` if the file
     /// does not contain that option.
-    #[must_use]
     pub fn locate(&self, option: &str) -> Option<String> {
         let mut entries = self.entries.iter();
         let Entry { name, line, values, .. } =

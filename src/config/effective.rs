@@ -34,7 +34,6 @@ pub enum OptionOrigin {
 }
 
 /// Lists the options of `run` that have a value. `config` is `None` if validation failed.
-#[must_use]
 pub fn settings(
     run: &Command,
     matches: &ArgMatches,

@@ -64,7 +64,6 @@ pub struct ApplicationEndpoint {
 }
 
 impl HookArgs {
-    #[must_use]
     pub fn application_endpoint(&self) -> Option<ApplicationEndpoint> {
         let url = self.application_endpoint.clone();
         Some(ApplicationEndpoint {
@@ -73,7 +72,6 @@ impl HookArgs {
         })
     }
 
-    #[must_use]
     pub fn hook(&self) -> Option<Hook> {
         let command = self.on_open.clone().filter(|command| !command.is_empty());
         command.map(|command| Hook { command, timeout: self.on_open_timeout })

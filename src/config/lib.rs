@@ -291,13 +291,11 @@ pub enum AfterPromotion {
 
 impl Config {
     /// The standby, if it is one of two named sites whose roles may change.
-    #[must_use]
     pub fn standby_site(&self) -> Option<&ClusterConfig> {
         self.standby.as_ref().filter(|standby| standby.topology().follows_roles)
     }
 
     /// An archive without a standby is flat.
-    #[must_use]
     pub fn topology(&self) -> Topology {
         self.standby.as_ref().map_or(Topology::FLAT, ClusterConfig::topology)
     }
@@ -327,7 +325,6 @@ impl Config {
 
     /// The URL that identifies this instance in checkpoints and on the status page: its peer URL,
     /// or else its host name with the status port.
-    #[must_use]
     pub fn url(&self) -> String {
         if let Some(peers) = self.source.learner() {
             return peers.advertise.clone();
@@ -343,7 +340,6 @@ impl Config {
     }
 
     /// The status addresses to publish in the standby.
-    #[must_use]
     pub fn status_addresses(&self) -> Vec<String> {
         if !self.advertise_status.is_empty() {
             return self.advertise_status.clone();
@@ -356,14 +352,12 @@ impl Config {
     }
 
     /// The peer URLs with which the learner is to be added, separated by commas.
-    #[must_use]
     pub fn learner_urls(&self) -> String {
         let learner = self.source.learner();
         learner.map_or_else(|| self.url(), |peers| peers.learner_urls.join(","))
     }
 
     /// The connection options for the commands that messages suggest.
-    #[must_use]
     pub fn connections(&self) -> Connections {
         Connections {
             peer_urls: self.learner_urls(),
@@ -376,13 +370,11 @@ impl Config {
     }
 
     /// The standby's peer port, if it gets ordered writes.
-    #[must_use]
     pub fn standby_peer_port(&self) -> Option<&PeerPort> {
         self.standby.as_ref()?.peer_port.as_ref()
     }
 
     /// The TLS configuration of each connection that uses TLS.
-    #[must_use]
     pub fn tls_configs(&self) -> Vec<Tls> {
         let clients = self.standby.iter().chain(&self.primary);
         let links = clients.filter_map(|client| client.session.tls());

@@ -55,7 +55,6 @@ pub(super) fn is_set(variable: &str) -> bool {
 }
 
 /// The environment variables with etcd-syncer's prefix that no subcommand reads.
-#[must_use]
 pub fn unknown_variables(program: &Command) -> Vec<String> {
     let mut names: Vec<String> = std::env::vars_os()
         .filter_map(|(name, _)| name.into_string().ok())

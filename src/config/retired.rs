@@ -53,7 +53,6 @@ impl Retired {
     }
 
     /// Adds each retired option to the subcommands that had it.
-    #[must_use]
     pub fn added_to(command: Command) -> Command {
         command.mut_subcommands(|subcommand| {
             let name = subcommand.get_name().to_owned();

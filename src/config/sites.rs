@@ -42,7 +42,6 @@ pub struct SiteOption<'a> {
 
 impl Direction {
     /// Passes the sites to the groups of connection options that `command` has.
-    #[must_use]
     pub fn applied_to(&self, command: Command, file: &ConfigFile) -> Command {
         command.mut_args(|option: Arg| {
             let name = match option.get_id().as_str() {
@@ -56,7 +55,6 @@ impl Direction {
     }
 
     /// The site and its option behind a flat name.
-    #[must_use]
     pub fn origin_of(&self, flat: &str) -> Option<SiteOption<'_>> {
         let option = site_option_of(flat)?;
         let is_of_primary = flat_name(option, Side::Primary).as_deref() == Some(flat);

@@ -40,7 +40,6 @@ impl SourceKind {
     }
 
     /// The value of `--source`.
-    #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
             Self::Raft => "raft",
@@ -49,7 +48,6 @@ impl SourceKind {
     }
 
     /// True if the source joins the primary as a learner. Otherwise it is only a client.
-    #[must_use]
     pub fn needs_learner(self) -> bool {
         match self {
             Self::Raft => true,
@@ -175,13 +173,11 @@ impl SourceConfig {
     }
 
     /// The name in options, on the status page and in metrics.
-    #[must_use]
     pub fn name(&self) -> &'static str {
         self.row().name
     }
 
     /// The settings of the learner, if the source joins the primary as one.
-    #[must_use]
     pub fn learner(&self) -> Option<&RaftSettings> {
         self.row().learner
     }

@@ -39,7 +39,6 @@ pub(super) fn required_list(
 pub(super) const VARIABLE_PREFIX: &str = "ETCD_SYNCER_";
 
 /// The name of an option's environment variable.
-#[must_use]
 pub fn variable(option: &str) -> String {
     let name = option.replace('-', "_").to_uppercase();
     format!("{VARIABLE_PREFIX}{name}")
@@ -47,7 +46,6 @@ pub fn variable(option: &str) -> String {
 
 /// True if the value is empty, so that the option counts as not set. Prefix options are the
 /// exception: an empty prefix may come from an unset variable, and is rejected later.
-#[must_use]
 pub fn is_unset(option: &Arg, value: &str) -> bool {
     value.trim().is_empty() && !option.get_id().as_str().ends_with("prefix")
 }
@@ -81,7 +79,6 @@ pub(super) fn min_version() -> impl TypedValueParser<Value = MinVersion> {
 
 /// Makes all options of a command accept common variations: `~/` in a path, `yes` or `True` for a
 /// boolean, and a choice in upper case.
-#[must_use]
 pub fn lenient(command: Command) -> Command {
     let command = command.mut_args(|option| {
         if option.get_value_parser().type_id() == TypeId::of::<PathBuf>() {

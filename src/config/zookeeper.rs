@@ -163,7 +163,6 @@ impl ZooKeeperArgs {
 }
 
 impl EnsembleArgs {
-    #[must_use]
     pub fn is_given(&self) -> bool {
         listed(&self.zookeeper_servers).next().is_some()
     }

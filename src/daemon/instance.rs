@@ -95,7 +95,6 @@ impl Instance {
 }
 
 /// An empty board for one direction, with the parts of `process` that outlast a direction.
-#[must_use]
 pub fn board_for(config: &Config, process: &Board) -> Board {
     let scope = config.replica.scope.prefixes().to_string();
     let mut board = Board::new(&config.replica.stream, scope, config.tls_configs());

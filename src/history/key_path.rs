@@ -3,7 +3,6 @@
 use bytes::Bytes;
 
 /// The key up to and including the last slash.
-#[must_use]
 pub fn directory(key: &[u8]) -> &[u8] {
     &key[..key.len() - name(key).len()]
 }

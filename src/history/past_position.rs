@@ -17,7 +17,6 @@ pub enum PastPosition {
 }
 
 impl PastPosition {
-    #[must_use]
     pub fn of_snapshot(file: &Path, past: &PastState) -> Self {
         Self::Snapshot {
             snapshot: file.display().to_string(),
@@ -25,7 +24,6 @@ impl PastPosition {
         }
     }
 
-    #[must_use]
     pub fn revision(&self) -> Revision {
         match self {
             Self::Archive(reached) => reached.revision,
@@ -34,7 +32,6 @@ impl PastPosition {
     }
 
     /// Completes a sentence such as "The keys ...".
-    #[must_use]
     pub fn describe(&self) -> String {
         match self {
             Self::Archive(Reached { revision, time, .. }) => {

@@ -150,7 +150,6 @@ const RULES: &[Rule] = &[
 ];
 
 impl Category {
-    #[must_use]
     pub fn of(key: &[u8], value: &[u8]) -> Self {
         let rules = RULES.iter().filter(|rule| rule.matches_key(key));
         let mut categories = rules.filter_map(|rule| rule.apply(key, value));
@@ -158,7 +157,6 @@ impl Category {
     }
 
     /// True if the object changes and disappears in the normal course of a cluster.
-    #[must_use]
     pub fn is_background(self) -> bool {
         matches!(self, Self::Rebuilt | Self::Transient)
     }

@@ -52,7 +52,6 @@ struct JsonMetadata {
 
 impl DeletionMark {
     /// A value that is no Kubernetes object has no mark.
-    #[must_use]
     pub fn of(value: &[u8]) -> Self {
         if value.starts_with(ENCRYPTED) {
             Self::Hidden

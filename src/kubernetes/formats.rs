@@ -19,13 +19,11 @@ const CBOR: &[u8] = b"\xd9\xd9\xf7";
 const DEPTH_MAX: u8 = 128;
 
 /// The `runtime.Unknown` of an object that is stored as protobuf.
-#[must_use]
 pub fn as_protobuf(value: &[u8]) -> Option<&[u8]> {
     value.strip_prefix(PROTOBUF)
 }
 
 /// May be true for similar values.
-#[must_use]
 pub fn may_be_object(value: &[u8]) -> bool {
     if value.starts_with(b"{") {
         return String::from_utf8_lossy(value).contains(r#""apiVersion""#);
@@ -34,14 +32,12 @@ pub fn may_be_object(value: &[u8]) -> bool {
 }
 
 /// The provider and the name of the key, such as `aescbc:v1:key1`, if the value is encrypted.
-#[must_use]
 pub fn encryption_key_of(value: &[u8]) -> Option<String> {
     let fields = value.strip_prefix(ENCRYPTED)?.split(|byte| *byte == b':');
     Some(fields.take(3).map(String::from_utf8_lossy).join(":"))
 }
 
 /// An object that is stored as JSON or CBOR. `None` also for damaged or too deeply nested CBOR.
-#[must_use]
 pub fn as_json(value: &[u8]) -> Option<Cow<'_, [u8]>> {
     let Some(cbor) = value.strip_prefix(CBOR) else {
         return value.starts_with(b"{").then_some(Cow::Borrowed(value));

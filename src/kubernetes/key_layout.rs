@@ -9,18 +9,15 @@ pub(crate) fn part_from_end(key: &[u8], place: usize) -> Option<&[u8]> {
     key.rsplit(|byte| *byte == b'/').nth(place)
 }
 
-#[must_use]
 pub fn is_namespace(key: &[u8]) -> bool {
     part_from_end(key, 1) == Some(b"namespaces")
 }
 
-#[must_use]
 pub fn is_volume(key: &[u8]) -> bool {
     part_from_end(key, 1) == Some(b"persistentvolumes")
 }
 
 /// The key of a Helm release's record, without its number.
-#[must_use]
 pub fn helm_release_of(key: &[u8]) -> Option<&[u8]> {
     let end = key.iter().rposition(|byte| !byte.is_ascii_digit())?;
     let name = part_from_end(key, 0)?;

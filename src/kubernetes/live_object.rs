@@ -49,7 +49,6 @@ fn envelope_of(kind: &str, value: &[u8]) -> Option<Envelope> {
 
 /// A past CronJob with the live status. With its past status, it would repeat its last run.
 /// `None` for any other object.
-#[must_use]
 pub fn with_live_schedule(past: &[u8], live: &[u8]) -> Option<Bytes> {
     let mut envelope = envelope_of("CronJob", past)?;
     let mut cron_job = CronJob::decode(envelope.body).ok()?;
@@ -59,18 +58,15 @@ pub fn with_live_schedule(past: &[u8], live: &[u8]) -> Option<Bytes> {
 }
 
 /// True for a PersistentVolume that now belongs to a claim of another name or namespace.
-#[must_use]
 pub fn has_other_claim(key: &[u8], past: &[u8], live: &[u8]) -> bool {
     is_volume(key) && claim_of(live).is_some_and(|claim| Some(claim) != claim_of(past))
 }
 
-#[must_use]
 pub fn is_controller_manager_lease(key: &[u8]) -> bool {
     key.ends_with(CONTROLLER_MANAGER_LEASE)
 }
 
 /// When the holder of a Lease has last renewed it, in seconds since the Unix epoch.
-#[must_use]
 pub fn renewal_time(lease: &[u8]) -> Option<i64> {
     let lease = Lease::decode(envelope_of("Lease", lease)?.body).ok()?;
     Some(lease.spec.renew_time.seconds)

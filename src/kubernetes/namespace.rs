@@ -19,19 +19,16 @@ impl Namespace {
         }
     }
 
-    #[must_use]
     pub fn name(&self) -> &str {
         &self.0
     }
 
     /// True for the key of the Namespace object itself.
-    #[must_use]
     pub fn is_stored_at(&self, key: &[u8]) -> bool {
         is_namespace(key) && part_from_end(key, 0) == Some(self.0.as_bytes())
     }
 
     /// False if the key alone shows that [`Self::contains`] is false.
-    #[must_use]
     pub fn may_contain(&self, key: &[u8]) -> bool {
         self.is_directory_of(key) || self.is_stored_at(key) || is_volume(key)
     }
@@ -41,7 +38,6 @@ impl Namespace {
     }
 
     /// A cluster-wide resource can have the namespace's name too, so a readable value decides.
-    #[must_use]
     pub fn contains(&self, key: &[u8], value: &[u8]) -> bool {
         if !self.may_contain(key) || !may_be_object(value) {
             return false;

@@ -140,7 +140,6 @@ pub struct Object {
 
 impl Object {
     /// `None` unless the value is an unencrypted object in protobuf, JSON or CBOR.
-    #[must_use]
     pub fn parse(key: &[u8], value: &[u8]) -> Option<Self> {
         let type_meta = match as_protobuf(value) {
             Some(envelope) => Envelope::decode(envelope).ok()?.type_meta,
@@ -172,7 +171,6 @@ impl Object {
     }
 
     /// The version in which the object is stored, without its group.
-    #[must_use]
     pub fn version(&self) -> &str {
         let api_version = &self.type_meta.api_version;
         api_version.split_once('/').map_or(api_version, |(_, version)| version)
@@ -184,7 +182,6 @@ impl Object {
     }
 
     /// True if this object has the place of one of the dependent's owners, but another UID.
-    #[must_use]
     pub fn replaces_owner_of(&self, dependent: &Self) -> bool {
         let namespace = &self.metadata.namespace;
         (namespace.is_empty() || *namespace == dependent.metadata.namespace)
@@ -198,7 +195,6 @@ impl Object {
 }
 
 /// The versions that a CustomResourceDefinition lists. `None` if the value cannot be read.
-#[must_use]
 pub fn defined_versions(definition: &[u8]) -> Option<Vec<String>> {
     let definition: serde_json::Value = serde_json::from_slice(&as_json(definition)?).ok()?;
     let versions = definition["spec"]["versions"].as_array()?.iter();

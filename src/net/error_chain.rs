@@ -8,7 +8,6 @@ use crate::tls::http_client::HttpError;
 use crate::tls::{ConnectionError, Diagnosis};
 
 /// Formats an error and its chain of causes on one line.
-#[must_use]
 pub fn with_causes(error: &(dyn Error + 'static)) -> Message {
     let message = own_message(error);
     match error.source() {
@@ -18,7 +17,6 @@ pub fn with_causes(error: &(dyn Error + 'static)) -> Message {
 }
 
 /// The message of one error in a chain, with the hints of the errors that pass through libraries.
-#[must_use]
 pub fn own_message(error: &(dyn Error + 'static)) -> Message {
     fn typed<E: Error + ToMessage + 'static>(error: &(dyn Error + 'static)) -> Option<Message> {
         error.downcast_ref::<E>().map(E::to_message)

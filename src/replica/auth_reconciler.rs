@@ -122,7 +122,6 @@ struct Failed {
 impl AuthReconciler {
     /// `own_user` is etcd-syncer's own user in the standby, and `passwords` describes the passwords
     /// that are already set there.
-    #[must_use]
     pub fn new(
         own_user: &str,
         access: StandbyLogin,
@@ -240,7 +239,6 @@ impl AuthReconciler {
     }
 
     /// When to call [`AuthReconciler::reconcile_to`] again even if nothing has changed.
-    #[must_use]
     pub fn recheck_at(&self) -> Option<Instant> {
         self.recheck_at
     }
@@ -251,7 +249,6 @@ impl AuthReconciler {
     }
 
     /// Users whose passwords the last reconciliation could not replicate.
-    #[must_use]
     pub fn unreplicated_passwords(&self) -> &BTreeSet<String> {
         &self.unreplicated_passwords
     }

@@ -114,25 +114,21 @@ impl<S: Standby> Claimable<S> {
         }))
     }
 
-    #[must_use]
     pub fn cluster(&self) -> ClusterId {
         self.contact.cluster
     }
 
     /// The checkpoint to resume from; at index 0 for a new stream.
-    #[must_use]
     pub fn checkpoint(&self) -> &Checkpoint {
         &self.checkpoint
     }
 
     /// The primary state at the checkpoint; empty if the ledger is not valid.
-    #[must_use]
     pub fn state(&self) -> &PrimaryState {
         &self.stored.state
     }
 
     /// True if the standby has no checkpoint of this stream yet.
-    #[must_use]
     pub fn is_first(&self) -> bool {
         self.contact.guard == Guard::EmptyScope
     }

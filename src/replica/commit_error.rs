@@ -39,7 +39,6 @@ impl ToMessage for CommitError {
 }
 
 impl CommitError {
-    #[must_use]
     pub fn cause(&self) -> Cause {
         match self {
             Self::Standby(error) => error.cause(),

@@ -85,7 +85,6 @@ const LONGEST_WAIT: Duration = Duration::from_millis(500);
 impl<S: Standby> StreamWriter<S> {
     /// Creates a writer for the checkpoint at `key`, with `guard` for its first transaction. While
     /// the writer retries, it publishes the error on `write_error`.
-    #[must_use]
     pub fn new(
         standby: S,
         key: Bytes,
@@ -106,7 +105,6 @@ impl<S: Standby> StreamWriter<S> {
     }
 
     /// The mod revision of the checkpoint, as this writer knows it. `None` if there is none yet.
-    #[must_use]
     pub fn written_at(&self) -> Option<i64> {
         match self.guard {
             Guard::WrittenAt(revision) => Some(revision),

@@ -51,7 +51,6 @@ impl ToMessage for FollowEnd {
 
 impl FollowEnd {
     /// The corresponding halt, or `None` if the stop was requested.
-    #[must_use]
     pub fn halt(&self) -> Option<Halt> {
         let cause = match self {
             Self::Stopped | Self::StoppedInFlight | Self::Closed => return None,
@@ -63,7 +62,6 @@ impl FollowEnd {
 
     /// True if a snapshot from after the halting entry gets past the halt. A value that is too
     /// large for the standby is in the snapshot too.
-    #[must_use]
     pub fn needs_later_snapshot(&self) -> bool {
         use pipeline::PipelineError::{Ambiguous, Decode, OutOfScope, Plan, Resolve};
         matches!(

@@ -54,7 +54,6 @@ pub fn landmarks(scope: &Scope, state: &PrimaryState) -> Landmarks {
 
 /// Compares the ledger with `page`, which must contain all standby keys in `seen`. That range must
 /// lie within one part of the scope.
-#[must_use]
 pub fn differences(
     scope: &Scope,
     state: &PrimaryState,

@@ -55,7 +55,6 @@ pub enum LeaseSignal {
 }
 
 impl LeaseSignal {
-    #[must_use]
     pub fn lease(self, stream: &str) -> LeaseId {
         // Stream names contain no NUL, so these ids do not collide with a stream's lock.
         lock_lease_id(&match self {
@@ -78,7 +77,6 @@ impl LeaseSignal {
     }
 
     /// The time in the latest `LastContact` among the standby's `leases`.
-    #[must_use]
     pub fn last_contact(leases: &[LeaseId], stream: &str) -> Option<u32> {
         let base = Self::LastContact(0).lease(stream);
         let times = leases.iter().map(|lease| u32::try_from(lease.0 ^ base.0));

@@ -156,7 +156,6 @@ pub struct ReplicaOptions {
 impl ReplicaOptions {
     /// True if the stream replicates any users. A shared scope has other writers' keys, whom the
     /// primary's permissions were not meant for.
-    #[must_use]
     pub fn has_users(&self) -> bool {
         !self.scope.is_shared() && self.users != Some(UserSelection::None)
     }
@@ -191,12 +190,10 @@ pub struct Replica<S> {
 }
 
 impl<S> Replica<S> {
-    #[must_use]
     pub fn checkpoint(&self) -> &Checkpoint {
         &self.checkpoint
     }
 
-    #[must_use]
     pub fn ledger(&self) -> &Ledger {
         &self.ledger
     }
@@ -207,7 +204,6 @@ impl<S> Replica<S> {
     }
 
     /// The primary state after the last resolved entry.
-    #[must_use]
     pub fn state(&self) -> &PrimaryState {
         self.pipeline.state()
     }
@@ -217,12 +213,10 @@ impl<S> Replica<S> {
         self.pipeline.set_last_revision(revision);
     }
 
-    #[must_use]
     pub fn options(&self) -> &ReplicaOptions {
         &self.options
     }
 
-    #[must_use]
     pub fn auth(&self) -> &AuthReconciler {
         &self.auth
     }

@@ -8,7 +8,6 @@ use etcd_syncer_model::pipeline::resolve::AuthState;
 const SUFFIX: &str = "-promoted";
 
 /// The name of the user that replaces the stream's user in a promoted standby.
-#[must_use]
 pub fn promoted_user(own_user: &str) -> String {
     format!("{own_user}{SUFFIX}")
 }
@@ -21,7 +20,6 @@ pub(super) fn is_promoted_user(primary: &AuthState, name: &str) -> bool {
 
 /// The users with `unreplicated` passwords that need a new one. The login of a promoted primary
 /// does not, because it is not used in the standby.
-#[must_use]
 pub fn locked_out_users(primary: &AuthState, unreplicated: &BTreeSet<String>) -> BTreeSet<String> {
     let mut users = unreplicated.clone();
     users.retain(|name| !is_promoted_user(primary, name));

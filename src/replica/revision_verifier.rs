@@ -26,7 +26,6 @@ pub struct RevisionHistory {
 const REVISIONS_MAX: usize = 1 << 16;
 
 impl RevisionHistory {
-    #[must_use]
     pub fn beginning(index: RaftIndex, revision: Revision) -> Self {
         Self { revisions: VecDeque::from([(index, revision)]), last: index }
     }
@@ -43,7 +42,6 @@ impl RevisionHistory {
     }
 
     /// The index of the last replicated entry.
-    #[must_use]
     pub fn last(&self) -> RaftIndex {
         self.last
     }
@@ -188,14 +186,12 @@ impl RevisionVerifier {
     }
 
     /// True if the members lack entries that the standby had before they were queried.
-    #[must_use]
     pub fn is_primary_behind(&self) -> bool {
         self.committed.is_some_and(|committed| committed < self.durable)
     }
 
     /// Explains why the stream is not verified although it continues: a member reported a
     /// difference, but not persistently, or contrary to the other members.
-    #[must_use]
     pub fn unverified_reason(&self) -> Option<Message> {
         let RevisionMismatch { member, index, reported, replicated } =
             self.differences(1).next()?;
@@ -215,7 +211,6 @@ impl RevisionVerifier {
     }
 
     /// True if a member differs from the standby, and more members agree with the standby.
-    #[must_use]
     pub fn has_outvoted_member(&self) -> bool {
         let differing = self.differences(1).count();
         differing > 0 && 2 * differing < self.results.len()
@@ -223,7 +218,6 @@ impl RevisionVerifier {
 
     /// A persistent difference, unless most members agree with the standby. In that case the
     /// primary's members differ among themselves.
-    #[must_use]
     pub fn difference(&self) -> Option<&RevisionMismatch> {
         let agree = self.results.values().filter(|last| last.result == CheckResult::Same);
         let differ = self.differences(PERSISTENT);

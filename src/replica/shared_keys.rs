@@ -18,7 +18,6 @@ const KEYS_AT_ONCE: usize = 500;
 
 impl<S: Standby + Leases> Replica<S> {
     /// The standby's revision after the last write.
-    #[must_use]
     pub fn standby_revision(&self) -> i64 {
         self.aligner.standby_revision()
     }

@@ -59,7 +59,6 @@ impl ToMessage for WriteError {
 }
 
 impl WriteError {
-    #[must_use]
     pub fn cause(&self) -> Cause {
         match self {
             Self::Fenced { .. } => Cause::Overwritten,

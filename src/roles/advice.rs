@@ -32,7 +32,6 @@ impl Site {
 impl Survey {
     /// True if neither site can be read, so that nothing is known about the roles. A misnamed site
     /// has been read, and contradicts the file.
-    #[must_use]
     pub fn is_unreadable(&self) -> bool {
         End::BOTH.into_iter().all(|end| {
             let reading = self[end].reading.as_ref();
@@ -41,7 +40,6 @@ impl Survey {
     }
 
     /// One sentence, without hints.
-    #[must_use]
     pub fn summary(&self) -> Message {
         let roles = self.roles();
         let primary = &self[roles.primary().unwrap_or(End::Source)].name;
@@ -72,7 +70,6 @@ impl Survey {
     }
 
     /// The summary, with what the operator can do.
-    #[must_use]
     pub fn advice(&self) -> Message {
         End::BOTH
             .into_iter()

@@ -48,7 +48,6 @@ impl Survey {
 
     /// True if a promotion is repeated while the old primary is unreadable. It then counts as a new
     /// failover, because an operator may have chosen the old primary in the meantime.
-    #[must_use]
     pub fn repeats_blindly(&self) -> bool {
         self.topology.records_choices
             && self.state(Source).is_none()
@@ -57,7 +56,6 @@ impl Survey {
 
     /// True if the target is a standby with alarms from an earlier move, which a failover clears.
     /// With a flat file, the alarms may instead belong to a switchover to a third cluster.
-    #[must_use]
     pub fn has_leftover_freeze(&self) -> bool {
         self.topology.is_exclusive
             && self.state(Target).is_some_and(|state| {
@@ -67,7 +65,6 @@ impl Survey {
     }
 
     /// True if an instance may freeze the source. See [`GuardPolicy::in_effect`] for `default`.
-    #[must_use]
     pub fn permits_freeze(&self, default: GuardPolicy) -> bool {
         let policy = self
             .state(Target)

@@ -13,7 +13,6 @@ pub struct RoleClaim {
 
 impl SiteState {
     /// The claim in this reading, unless the site was emptied or restored before the `later` one.
-    #[must_use]
     pub fn claim_inherited_by(&self, later: &Self) -> Option<RoleClaim> {
         let position = Position { revision: self.revision, index: self.index };
         let is_same_history = self.cluster == later.cluster && position.can_precede(later);
@@ -25,7 +24,6 @@ impl SiteState {
 impl Survey {
     /// True if the site accepts writes and has no records, and no standby shows its role instead.
     /// No command removes the key `site` from a named site, not even `promote --forget`.
-    #[must_use]
     pub fn may_have_lost_claim(&self, end: End) -> bool {
         let lacks_records = self.state(end).is_some_and(|state| {
             state.contents == Contents::Data && !state.is_named && state.alarm_by.is_none()
@@ -36,7 +34,6 @@ impl Survey {
     }
 
     /// The writable site that counts as replaced, but may have lost the record of a later choice.
-    #[must_use]
     pub fn replaced_without_records(&self) -> Option<End> {
         let Roles::Replaced(primary) = self.roles() else {
             return None;
@@ -47,14 +44,12 @@ impl Survey {
 
     /// `time`, from the history of the site at `end`, if it is after the other site's choice. An
     /// equal time may be the other site's own, from a backup.
-    #[must_use]
     pub fn later_choice(&self, end: End, time: Option<u64>) -> Option<u64> {
         let other = self.state(end.other())?.chosen_at;
         time.filter(|time| Some(*time) > other)
     }
 
     /// True if the other site was chosen after the site at `end` had made `claim`.
-    #[must_use]
     pub fn supersedes(&self, end: End, claim: RoleClaim) -> bool {
         self.state(end.other()).is_some_and(|other| other.chosen_at > Some(claim.chosen_at))
     }

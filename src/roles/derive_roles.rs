@@ -140,18 +140,15 @@ impl Position {
 }
 
 impl SiteState {
-    #[must_use]
     pub fn is_frozen(&self) -> bool {
         self.frozen_by.is_some()
     }
 
     /// True if the site could be the primary as it is.
-    #[must_use]
     pub fn is_candidate(&self) -> bool {
         matches!(self.contents, Contents::Data | Contents::Promoted)
     }
 
-    #[must_use]
     pub fn is_writable_candidate(&self) -> bool {
         self.is_candidate() && !self.is_frozen()
     }
@@ -168,7 +165,6 @@ impl SiteState {
         }
     }
 
-    #[must_use]
     pub fn follows(&self, primary: &Self) -> bool {
         self.contents == Contents::Checkpoint
             && self.partner == Some(primary.cluster)
@@ -177,7 +173,6 @@ impl SiteState {
 
     /// True if this standby's position cannot be in `primary`'s history, as after a restore of the
     /// primary. Read `primary` after this site, or ordinary replication could appear to be ahead.
-    #[must_use]
     pub fn is_ahead_of(&self, primary: &Self) -> bool {
         self.follows(primary) && !self.replicated.can_precede(primary)
     }
@@ -224,7 +219,6 @@ impl SiteState {
     }
 
     /// True if the site says that it has replaced the other one.
-    #[must_use]
     pub fn claims(&self) -> bool {
         self.is_writable_candidate() && self.guard.is_some()
     }
@@ -250,23 +244,19 @@ impl Index<End> for Survey {
 }
 
 impl Survey {
-    #[must_use]
     pub fn state(&self, end: End) -> Option<&SiteState> {
         self[end].reading.as_ref().ok()
     }
 
-    #[must_use]
     pub fn contents(&self, end: End) -> Option<Contents> {
         Some(self.state(end)?.contents)
     }
 
-    #[must_use]
     pub fn end_of(&self, cluster: ClusterId) -> Option<End> {
         let has_id = |end: &End| self.state(*end).is_some_and(|state| state.cluster == cluster);
         End::BOTH.into_iter().find(has_id)
     }
 
-    #[must_use]
     pub fn roles(&self) -> Roles {
         let as_seen_from = |end: End| match self.state(end.other()) {
             _ if self.is_one_cluster() => None,
@@ -276,14 +266,12 @@ impl Survey {
         End::BOTH.into_iter().find_map(as_seen_from).unwrap_or(Roles::Undecided)
     }
 
-    #[must_use]
     pub fn is_one_cluster(&self) -> bool {
         let cluster = |end| self.state(end).map(|state| state.cluster);
         cluster(End::Source).is_some() && cluster(End::Source) == cluster(End::Target)
     }
 
     /// The primary, if the other site has to rejoin it.
-    #[must_use]
     pub fn unprotected(&self) -> Option<End> {
         match self.roles() {
             Roles::Rejoining(primary) | Roles::Replaced(primary) => Some(primary),
@@ -293,7 +281,6 @@ impl Survey {
     }
 
     /// The site that has the other one as its standby, also during a move.
-    #[must_use]
     pub fn replicated(&self) -> Option<End> {
         let has_standby = |end: &End| {
             matches!(self.contents(end.other()), Some(Contents::Checkpoint | Contents::Promoting))
@@ -303,7 +290,6 @@ impl Survey {
 
     /// The site to which an abort would return. The abort itself checks that the other site was
     /// never opened, and explains how to unfreeze the primary if it cannot.
-    #[must_use]
     pub fn primary_after_abort(&self) -> Option<End> {
         let is_frozen_alone = |end: &End| {
             self.state(end.other()).is_none()
@@ -313,14 +299,12 @@ impl Survey {
     }
 
     /// True if this site has data and accepts writes, and the other one is empty.
-    #[must_use]
     pub fn serves_alone(&self, end: End) -> bool {
         self.contents(end.other()) == Some(Contents::Empty)
             && self.state(end).is_some_and(SiteState::is_writable_candidate)
     }
 
     /// The site whose rejoin has stopped halfway, if its primary cannot be read.
-    #[must_use]
     pub fn stranded(&self) -> Option<End> {
         let Roles::Presumed(primary) = self.roles() else {
             return None;
@@ -331,13 +315,11 @@ impl Survey {
 
     /// The site that instances look after: the primary that they replicate, or the replaced one
     /// that they guard.
-    #[must_use]
     pub fn followed(&self) -> Option<End> {
         self.unprotected().map(End::other).or(self.roles().primary())
     }
 
     /// The site whose writes the archive needs. `before` is the last result.
-    #[must_use]
     pub fn archived(&self, before: Option<End>) -> Option<End> {
         // If the roles are undecided although the other site is a standby, this site has lost data.
         // The operator may discard it, so it is not archived.
@@ -353,7 +335,6 @@ impl Survey {
     }
 
     /// True if both sites accept writes, and one of them has been promoted.
-    #[must_use]
     pub fn has_split_brain(&self) -> bool {
         let states = End::BOTH.map(|end| self.state(end));
         !self.is_one_cluster()
@@ -363,7 +344,6 @@ impl Survey {
 
     /// The `chosen_at` for a new primary: `now`, or later if this host's clock is behind a choice
     /// that either site has recorded.
-    #[must_use]
     pub fn next_choice(&self, now: u64) -> u64 {
         let earlier = End::BOTH.into_iter().filter_map(|end| {
             let state = self.state(end)?;
@@ -377,7 +357,6 @@ impl Survey {
 }
 
 impl Roles {
-    #[must_use]
     pub fn primary(self) -> Option<End> {
         match self {
             Self::Protected(primary)

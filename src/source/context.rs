@@ -23,7 +23,6 @@ pub struct Context {
 }
 
 impl Context {
-    #[must_use]
     pub fn new(config: Config, control: Arc<Control>, stop: CancellationToken) -> Self {
         Self { config: Arc::new(config), control, stop }
     }
@@ -33,25 +32,21 @@ impl Context {
         Self { stop, ..self.clone() }
     }
 
-    #[must_use]
     pub fn facts(&self) -> &InstanceFacts {
         self.control.facts()
     }
 
     /// For displaying the status. Decisions read [`Self::facts`].
-    #[must_use]
     pub fn board(&self) -> &Arc<Board> {
         self.control.board()
     }
 
     /// The primary's client settings, if `--primary-endpoints` is set.
-    #[must_use]
     pub fn primary_config(&self) -> Option<ClusterConfig> {
         Some(self.control.with_discovered(self.config.primary.clone()?))
     }
 
     /// Clients for the primary's members, if `--primary-endpoints` is set.
-    #[must_use]
     pub fn primary_members(&self) -> Option<MemberClients> {
         Some(self.primary_config()?.members())
     }

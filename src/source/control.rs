@@ -34,7 +34,6 @@ pub struct Control {
 }
 
 impl Control {
-    #[must_use]
     pub fn new(mut board: Board) -> Arc<Self> {
         let phase = watch::Sender::new(Phase::starting());
         board.facts.phase = phase.subscribe();
@@ -48,13 +47,11 @@ impl Control {
         })
     }
 
-    #[must_use]
     pub fn facts(&self) -> &InstanceFacts {
         &self.board.facts
     }
 
     /// For displaying the status. Decisions read [`Self::facts`].
-    #[must_use]
     pub fn board(&self) -> &Arc<Board> {
         &self.board
     }
@@ -68,7 +65,6 @@ impl Control {
     }
 
     /// Is notified of each event that applies from now on, even if the phase stays the same.
-    #[must_use]
     pub fn phase(&self) -> watch::Receiver<Phase> {
         self.phase.subscribe()
     }
@@ -81,7 +77,6 @@ impl Control {
 
     /// Puts the client URLs of members that replaced the configured ones before the configured
     /// URLs.
-    #[must_use]
     pub fn with_discovered(&self, mut client: ClusterConfig) -> ClusterConfig {
         let discovered = self.discovered_endpoints.borrow().clone();
         let endpoints = discovered.into_iter().chain(client.endpoints);

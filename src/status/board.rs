@@ -39,7 +39,6 @@ pub struct Board {
 }
 
 impl Board {
-    #[must_use]
     pub fn new(stream: &str, scope: String, tls_configs: Vec<Tls>) -> Self {
         Self {
             facts: InstanceFacts::new(stream),

@@ -114,7 +114,6 @@ impl LeasesPage {
 }
 
 impl Page {
-    #[must_use]
     pub fn of(board: &Board, now: Instant) -> Self {
         let readings = Readings::of(&board.facts, now);
         let health = Health::decide(&readings);

@@ -25,7 +25,6 @@ pub enum Reach {
 }
 
 impl Reach {
-    #[must_use]
     pub fn is_down(&self) -> bool {
         matches!(self, Self::NoLeader | Self::Silent(_) | Self::Rejecting(_))
     }
@@ -106,7 +105,6 @@ pub struct Checks {
 }
 
 impl Checks {
-    #[must_use]
     pub fn is_down(&self, side: Side) -> bool {
         match side {
             Side::Primary => self.primary_reach().is_down(),

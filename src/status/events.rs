@@ -49,7 +49,6 @@ const TEXT_CHARS_MAX: usize = 1_000;
 
 impl EventPage {
     /// The sentence, or the log line if the instance is of an earlier version.
-    #[must_use]
     pub fn readable(&self) -> &Message {
         if self.sentence.is_empty() { &self.text } else { &self.sentence }
     }

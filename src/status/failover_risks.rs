@@ -90,7 +90,6 @@ impl Page {
     }
 
     /// True if a member of the primary cannot connect to the active instance.
-    #[must_use]
     pub fn is_port_blocked(&self) -> bool {
         self.failover_risks.iter().any(|risk| risk.check == PEER_PORT)
     }

@@ -79,7 +79,6 @@ pub(super) fn latest<T: Clone>(channel: &watch::Sender<T>) -> T {
 }
 
 impl InstanceFacts {
-    #[must_use]
     pub fn new(stream: &str) -> Self {
         Self {
             stream: stream.to_owned(),
@@ -109,7 +108,6 @@ impl InstanceFacts {
     }
 
     /// The time of the last contact with the primary, for any source.
-    #[must_use]
     pub fn last_heard(&self) -> Option<Instant> {
         let learner = self.learner.borrow().last_heard;
         learner.or(self.source.borrow().last_heard)
@@ -117,7 +115,6 @@ impl InstanceFacts {
 
     /// The one definition of "busy": shutdown, a promotion and a handover of the lock all wait for
     /// this data.
-    #[must_use]
     pub fn unwritten(&self) -> Option<Unwritten> {
         let phase = self.phase.borrow().clone();
         if phase == Phase::Installing(None) {
@@ -128,7 +125,6 @@ impl InstanceFacts {
     }
 
     /// True if the standby is current up to the last commit index that a leader has sent.
-    #[must_use]
     pub fn is_drained(&self) -> bool {
         let committed = self.learner.borrow().leader_commit;
         let is_idle = *self.phase.borrow() == Phase::Streaming && !*self.replica.is_busy.borrow();
@@ -136,7 +132,6 @@ impl InstanceFacts {
     }
 
     /// True if the ledger lacks leases or users that the instance has received.
-    #[must_use]
     pub fn has_deferred_changes(&self) -> bool {
         *self.phase.borrow() == Phase::Streaming
             && self.replica.follow.borrow().has_deferred_changes
@@ -151,7 +146,6 @@ impl InstanceFacts {
 
     /// The primary's commit index: the highest that the leader has sent or a member has reported at
     /// its client URL.
-    #[must_use]
     pub fn committed(&self) -> u64 {
         let reported = self.proof.borrow().as_ref().and_then(|proof| proof.committed);
         let from_leader = self.learner.borrow().leader_commit;

@@ -170,7 +170,6 @@ impl Page {
     }
 
     /// The archive, if the instance has no standby.
-    #[must_use]
     pub fn only_archive(&self) -> Option<&ArchivePage> {
         self.archive.as_ref().filter(|archive| !archive.has_standby)
     }

@@ -27,7 +27,6 @@ pub enum Phase {
 }
 
 impl Phase {
-    #[must_use]
     pub fn starting() -> Self {
         Self::Joining("starting".into())
     }
@@ -89,7 +88,6 @@ impl PhaseName {
         Self::Promoted,
     ];
 
-    #[must_use]
     pub fn as_str(&self) -> &str {
         if let Self::Other(name) = self {
             return name;

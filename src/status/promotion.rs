@@ -72,7 +72,6 @@ pub struct LeaseLeftBehind {
 }
 
 impl OldPrimaryState {
-    #[must_use]
     pub fn name(self) -> &'static str {
         match self {
             Self::Unknown => "not checked",

@@ -22,7 +22,6 @@ impl KeysPage {
     }
 
     /// True if the scope matches no key, as far as is known.
-    #[must_use]
     pub fn is_empty_scope(self) -> bool {
         self.standby == Some(0) && self.primary.unwrap_or_default() == 0
     }

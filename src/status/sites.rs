@@ -16,7 +16,6 @@ pub struct SitePage {
 
 impl SitePage {
     /// The primary comes first.
-    #[must_use]
     pub fn both(survey: &Survey) -> Vec<Self> {
         let first = survey.roles().primary().unwrap_or(End::Source);
         vec![Self::of(survey, first), Self::of(survey, first.other())]

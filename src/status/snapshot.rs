@@ -41,12 +41,10 @@ pub struct SnapshotPage {
 
 impl SnapshotPage {
     /// True while the transfer or the installation is in progress.
-    #[must_use]
     pub fn is_under_way(&self) -> bool {
         self.stage.is_under_way()
     }
 
-    #[must_use]
     pub fn is_replayed(&self) -> bool {
         self.stage == SnapshotStage::Installing(Stage::Replaying)
     }

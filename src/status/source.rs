@@ -59,14 +59,12 @@ impl Default for SourcePage {
 }
 
 impl SourceRow {
-    #[must_use]
     pub fn new(label: &str, text: impl Into<Message>, is_warning: bool) -> Self {
         Self { label: label.to_owned(), text: text.into(), is_warning }
     }
 }
 
 impl SourcePage {
-    #[must_use]
     pub fn traits(&self) -> StatusTraits {
         StatusTraits::of(&self.name)
     }

@@ -133,12 +133,10 @@ impl State {
     }
 
     /// The name in JSON and in metrics.
-    #[must_use]
     pub fn name(self) -> &'static str {
         self.presentation().name
     }
 
-    #[must_use]
     pub fn headline(self) -> &'static str {
         self.presentation().headline
     }

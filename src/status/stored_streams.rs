@@ -69,7 +69,6 @@ pub struct StoredReplica {
 }
 
 /// The lease that a passive instance renews while it waits for the lock.
-#[must_use]
 pub fn waiting_lease(stream: &str, url: &str) -> LeaseId {
     // No stream name contains NUL, so this cannot collide with a lock's lease.
     lock_lease_id(&format!("{stream}\0waiting\0{}", canonical(url)))

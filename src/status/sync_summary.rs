@@ -9,7 +9,6 @@ use super::phase::PhaseName;
 
 impl Page {
     /// States in one sentence whether the standby is in sync, and why.
-    #[must_use]
     pub fn sync_summary(&self) -> String {
         match &self.not_in_sync {
             Some(why) => format!("no: {why}"),
@@ -18,7 +17,6 @@ impl Page {
     }
 
     /// What follows "yes" in [`Self::sync_summary`], with a warning if the scope matches no key.
-    #[must_use]
     pub fn sync_evidence_with_warning(&self, has_index: bool) -> Message {
         let evidence = self.sync_evidence(has_index);
         let Some(warning) = self.empty_scope_warning() else {

@@ -56,7 +56,6 @@ impl Upstream {
         Ok(found.into_iter().min_by_key(|found| found.is_connected))
     }
 
-    #[must_use]
     pub fn describe(&self) -> Message {
         let stream = self.stream.in_quotes();
         let primary = self.primary;
@@ -64,7 +63,6 @@ impl Upstream {
     }
 
     /// The remedy for records that no longer describe a replication.
-    #[must_use]
     pub fn removal_hint(&self) -> Message {
         let records = reserved::stream_prefix(&self.stream);
         message![

@@ -43,7 +43,6 @@ impl Writability {
     pub const FROZEN: Self = Self::Unable(Proof::Frozen);
     pub const UNVERIFIABLE: Self = Self::Unknown(Doubt::Unverifiable);
 
-    #[must_use]
     pub fn is_known(self) -> bool {
         !matches!(self, Self::Unknown(_))
     }

@@ -17,7 +17,6 @@ use super::secured_cluster::Access;
 pub(crate) const REQUEST_WITHIN: Duration = Duration::from_secs(5);
 
 /// Creates etcd-syncer's own standby client, for tests that call the library directly.
-#[must_use]
 pub fn standby(endpoints: Vec<String>, session: AuthSession) -> EtcdStandby {
     let options = ClusterOptions {
         role: Role::STANDBY,

@@ -113,7 +113,6 @@ pub async fn read_leases(client: &Client) -> Result<Leases> {
 }
 
 /// True for the leases by which stream `test` signals its contact with the primary's leader.
-#[must_use]
 pub fn is_leader_signal(lease: i64) -> bool {
     let id = |signal: LeaseSignal| signal.lease("test").0;
     [LeaseSignal::LeaderContact, LeaseSignal::Drained].map(id).contains(&lease)

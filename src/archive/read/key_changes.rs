@@ -28,25 +28,21 @@ pub struct KeyVersion {
 }
 
 impl KeyVersion {
-    #[must_use]
     pub fn is_marked(self) -> bool {
         self.mark == DeletionMark::Present
     }
 
-    #[must_use]
     pub fn may_be_lock(self, key: &[u8]) -> bool {
         // Kubernetes' events have leases, and are deleted under a condition, but are no locks.
         self.lease.0 != 0 && !self.is_kubernetes_resource(key, "events")
     }
 
     /// True for an object of this namespaced resource, under any prefix.
-    #[must_use]
     pub fn is_kubernetes_resource(self, key: &[u8], resource: &str) -> bool {
         self.is_kubernetes && key.rsplit(|byte| *byte == b'/').nth(2) == Some(resource.as_bytes())
     }
 
     /// The key of etcd's mutex has no value, unlike a registration.
-    #[must_use]
     pub fn is_mutex(self, key: &[u8]) -> bool {
         is_lock_key(key, self.lease) && self.value_bytes == 0
     }
@@ -63,7 +59,6 @@ pub struct KeyChange {
 
 impl KeyChange {
     /// The keys whose values differ in two states. The deletions come first.
-    #[must_use]
     pub fn between(earlier: &KeyVersions, later: &KeyVersions) -> Vec<Self> {
         let digest = |version: Option<KeyVersion>| version.map(|version| version.digest);
         let deleted = earlier.keys().filter(|key| !later.contains_key(*key));
@@ -76,14 +71,12 @@ impl KeyChange {
     }
 
     /// True if Kubernetes changes this key in the normal course of a cluster.
-    #[must_use]
     pub fn is_background(&self) -> bool {
         let mut versions = self.before.iter().chain(&self.after);
         versions.all(|version| version.category.is_background())
     }
 
     /// True for the update with which Kubernetes begins to delete an object.
-    #[must_use]
     pub fn adds_mark(&self) -> bool {
         self.before.is_some_and(|before| !before.is_marked())
             && self.after.is_some_and(KeyVersion::is_marked)
@@ -130,7 +123,6 @@ pub struct KeyChanges {
 
 impl KeyChanges {
     /// True if the revision is more likely the release of a lock than an accident.
-    #[must_use]
     pub fn is_probable_release(&self) -> bool {
         self.possible_release().is_some_and(|key| {
             self.may_be_conditional || self.keys[0].before.is_some_and(|held| held.is_mutex(key))
@@ -138,13 +130,11 @@ impl KeyChanges {
     }
 
     /// True if deletions in this revision are routine: the end of a lease, or a lock's release.
-    #[must_use]
     pub fn is_expected(&self) -> bool {
         self.request == RequestKind::LeaseEnd || self.is_probable_release()
     }
 
     /// The key, if the revision may be a holder's release of its lock.
-    #[must_use]
     pub fn possible_release(&self) -> Option<&Bytes> {
         let change = self.keys.first().filter(|_| self.may_be_release)?;
         change.before?.may_be_lock(&change.key).then_some(&change.key)

@@ -55,7 +55,6 @@ pub struct Remainder {
 
 impl Remainder {
     /// When the last entry arrived, by the clock of the instance that has recorded it.
-    #[must_use]
     pub fn last_arrival(&self) -> Option<Timestamp> {
         let segments = self.newest.iter().map(|segment| segment.content);
         let with_entries = segments.filter(|segment| segment.last > segment.after);
@@ -104,7 +103,6 @@ pub struct LaterWrites {
 }
 
 /// The timeline that an instance records beside this checkpoint, if it is a learner.
-#[must_use]
 pub fn timeline_of(checkpoint: &Checkpoint) -> Timeline {
     let learner = checkpoint.member.stored_id();
     Timeline::new(checkpoint.primary, learner, &checkpoint.ledger.digest_key)
@@ -268,14 +266,12 @@ impl LaterWrites {
     }
 
     /// True if the timeline is known by now to record the history that the standby has.
-    #[must_use]
     pub fn is_same_history(&self, timeline: Timeline) -> bool {
         let mut known = self.confirmed.iter().chain([&self.own]);
         known.any(|known| self.notes.are_joined(timeline, *known))
     }
 
     /// Like `is_same_history`, but the timeline may also follow after a gap.
-    #[must_use]
     pub fn continues_history(&self, timeline: Timeline) -> bool {
         let mut links = self.notes.links_before(timeline).take_while(|link| {
             link.relation == Relation::SameCluster && link.course == Course::Continues

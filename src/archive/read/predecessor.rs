@@ -226,7 +226,6 @@ fn promoted_from(past: &PastState) -> Result<Vec<Checkpoint>, Fatal> {
 
 /// The timeline that a stream followed, if its record is that of a promotion. A record that cannot
 /// be read is no evidence.
-#[must_use]
 pub fn promoted_timeline(record: &Bytes) -> Option<Timeline> {
     promoted_checkpoint(record).as_ref().map(timeline_of)
 }

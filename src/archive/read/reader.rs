@@ -123,19 +123,16 @@ impl Reader {
         Ok(())
     }
 
-    #[must_use]
     pub fn progress(&self) -> Arc<Progress> {
         Arc::clone(&self.loader.progress)
     }
 
     /// Includes the timelines that were not chosen.
-    #[must_use]
     pub fn whole_catalog(&self) -> &Catalog {
         self.unfiltered.as_ref().unwrap_or(&self.catalog)
     }
 
     /// The cluster in which the history continues, if a promotion has taken it from `cluster`.
-    #[must_use]
     pub fn replacement_of(&self, cluster: ClusterId) -> Option<ClusterId> {
         let catalog = self.whole_catalog();
         let ranges = catalog.ranges();

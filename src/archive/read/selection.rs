@@ -45,7 +45,6 @@ impl Selection {
         })
     }
 
-    #[must_use]
     pub fn of_prefix(prefix: Bytes) -> Self {
         Self { prefixes: vec![prefix], ..Self::default() }
     }
@@ -55,13 +54,11 @@ impl Selection {
         Self { namespaces, ..self }
     }
 
-    #[must_use]
     pub fn is_everything(&self) -> bool {
         self.prefixes.is_empty() && self.patterns.is_empty() && self.namespaces.is_empty()
     }
 
     /// True if the key is selected, whatever its value is.
-    #[must_use]
     pub fn contains(&self, key: &[u8]) -> bool {
         let mut patterns = self.patterns.iter();
         !is_reserved(key)

@@ -63,7 +63,6 @@ impl Store {
     }
 
     /// `None` for a directory.
-    #[must_use]
     pub fn credentials_source(&self) -> Option<CredentialsSource> {
         match &self.backend {
             Backend::Objects(_) => None,

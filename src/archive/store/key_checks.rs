@@ -62,7 +62,6 @@ impl Store {
         !matches!(self.encryption, Encryption::Off)
     }
 
-    #[must_use]
     pub fn key_file(&self) -> Option<&KeyFile> {
         match &self.encryption {
             Encryption::On(file) => Some(file),
@@ -71,7 +70,6 @@ impl Store {
     }
 
     /// The first key encrypts.
-    #[must_use]
     pub fn key_ids(&self) -> Vec<KeyId> {
         self.key_file().map(|file| file.keys().ids()).unwrap_or_default()
     }
@@ -188,7 +186,6 @@ fn key_error(text: Message) -> Fatal {
 
 impl Catalog {
     /// The warning about unencrypted objects in an encrypted archive.
-    #[must_use]
     pub fn plain_warning(&self) -> Option<Message> {
         let name = self.plain.as_ref()?.in_quotes();
         let text = message![

@@ -46,7 +46,6 @@ const EXPECTED: &str = "expected file:///ABSOLUTE/PATH, s3://BUCKET/PREFIX or \
                         az://CONTAINER/PREFIX?account=NAME";
 
 impl Location {
-    #[must_use]
     pub fn is_directory(&self) -> bool {
         matches!(self.kind, Kind::Directory(_))
     }

@@ -21,7 +21,6 @@ impl Archiver {
     }
 
     /// The cluster whose writes the store has received last.
-    #[must_use]
     pub fn last_cluster(&self) -> Option<ClusterId> {
         let catalog = self.inventory.catalog.borrow();
         let newest = catalog.segments.iter().max_by_key(|segment| segment.content.time);
@@ -29,7 +28,6 @@ impl Archiver {
     }
 
     /// Where the log of the newest history in the store ends.
-    #[must_use]
     pub fn last_index(&self) -> RaftIndex {
         let catalog = self.inventory.catalog.borrow();
         let ranges = catalog.ranges();

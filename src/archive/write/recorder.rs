@@ -50,7 +50,6 @@ pub struct Recorder {
 }
 
 impl Recorder {
-    #[must_use]
     pub fn new(
         archiver: Arc<Archiver>,
         source: LogSource,

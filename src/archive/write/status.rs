@@ -99,7 +99,6 @@ pub struct ArchiveStatus {
 impl ArchiveStatus {
     /// True while the instance's keys do not fit the archive. Earlier verifications then say
     /// nothing about a restore with these keys.
-    #[must_use]
     pub fn lacks_key(&self) -> bool {
         self.errors.contains_key(&Task::Keys)
     }

@@ -10,12 +10,10 @@ use base64::engine::{Engine as _, GeneralPurpose, GeneralPurposeConfig};
 ///
 /// # Source
 /// Go `encoding/base64`, `StdEncoding.DecodeString`.
-#[must_use]
 pub fn decode(text: &str) -> Option<Vec<u8>> {
     ENGINE.decode(text.replace(['\r', '\n'], "")).ok()
 }
 
-#[must_use]
 pub fn encode(bytes: &[u8]) -> String {
     ENGINE.encode(bytes)
 }

@@ -7,7 +7,6 @@
 pub struct Fingerprint(pub u64);
 
 impl Fingerprint {
-    #[must_use]
     pub fn of(data: &[u8]) -> Self {
         Self(((data.len() as u64) << 32) | u64::from(crc32c::crc32c(data)))
     }

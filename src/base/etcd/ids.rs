@@ -59,7 +59,6 @@ impl RaftIndex {
     }
 
     /// The number of entries in `self + 1 ..= other`; 0 if `other` is not ahead.
-    #[must_use]
     pub fn distance_to(self, other: Self) -> u64 {
         other.0.saturating_sub(self.0)
     }
@@ -67,7 +66,6 @@ impl RaftIndex {
 
 impl MemberId {
     /// Parses 1 to 16 hexadecimal digits, as in URLs and headers.
-    #[must_use]
     pub fn parse_hex(text: &str) -> Option<Self> {
         parse_hex(text).map(Self)
     }
@@ -77,7 +75,6 @@ impl ClusterId {
     /// The primary of a stream that was replayed from a saved snapshot, which records no id.
     pub const UNKNOWN: Self = Self(0);
 
-    #[must_use]
     pub fn parse_hex(text: &str) -> Option<Self> {
         parse_hex(text).map(Self)
     }

@@ -9,7 +9,6 @@ use std::collections::BTreeMap;
 use super::ids::LeaseId;
 
 /// The prefix that all candidates of the key's lock share. `None` if the key is no candidate.
-#[must_use]
 pub fn lock_of(key: &[u8], lease: LeaseId) -> Option<&[u8]> {
     if lease.0 == 0 {
         return None;
@@ -21,7 +20,6 @@ pub fn lock_of(key: &[u8], lease: LeaseId) -> Option<&[u8]> {
     (lock.is_empty() || lock.ends_with(b"/")).then_some(lock)
 }
 
-#[must_use]
 pub fn is_lock_key(key: &[u8], lease: LeaseId) -> bool {
     lock_of(key, lease).is_some()
 }

@@ -30,7 +30,6 @@ pub struct MemberIds {
 }
 
 impl MemberIds {
-    #[must_use]
     pub fn of(members: &[Member]) -> Self {
         let ids = |is_learner| {
             members
@@ -42,12 +41,10 @@ impl MemberIds {
         Self { voters: ids(false), learners: ids(true) }
     }
 
-    #[must_use]
     pub fn contains(&self, member: MemberId) -> bool {
         self.voters.contains(&member) || self.learners.contains(&member)
     }
 
-    #[must_use]
     pub fn conf_state(&self) -> ConfState {
         let numbers = |ids: &[MemberId]| ids.iter().map(|id| id.0).collect();
         ConfState {

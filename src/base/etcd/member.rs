@@ -28,7 +28,6 @@ pub struct Member {
 
 impl Member {
     /// True if `url` is one of the member's peer URLs, compared in canonical form.
-    #[must_use]
     pub fn has_peer_url(&self, url: &str) -> bool {
         let url = canonical(url);
         self.peer_urls.iter().any(|own| canonical(own) == url)

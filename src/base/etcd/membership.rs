@@ -100,7 +100,6 @@ impl Membership {
     }
 
     /// True for a current or a removed member.
-    #[must_use]
     pub fn has_ever_had(&self, id: MemberId) -> bool {
         self.members.contains_key(&id) || self.removed.contains(&id)
     }
@@ -110,7 +109,6 @@ impl Membership {
         self.members.values()
     }
 
-    #[must_use]
     pub fn conf_state(&self) -> eraftpb::ConfState {
         let ids = |is_learner| {
             let of_kind = self.members().filter(|m| m.is_learner == is_learner);

@@ -23,7 +23,6 @@ impl KeyRange {
     /// # Source
     /// etcd `mvcc/kvstore_txn.go`: an empty range end selects the single key, a single zero byte
     /// selects all keys from `key` on, and any other range end is exclusive.
-    #[must_use]
     pub fn of_request(key: &Bytes, range_end: &Bytes) -> Option<Self> {
         if range_end.is_empty() {
             return Some(Self::single(key));
@@ -34,25 +33,21 @@ impl KeyRange {
         Self::between(key.clone(), range_end.clone())
     }
 
-    #[must_use]
     pub fn single(key: &Bytes) -> Self {
         Self { start: key.clone(), end: Some(successor(key)) }
     }
 
     /// Keys `k` with `start <= k < end`; None if that is empty.
-    #[must_use]
     pub fn between(start: Bytes, end: Bytes) -> Option<Self> {
         (start < end).then_some(Self { start, end: Some(end) })
     }
 
     /// Every key from `start` on.
-    #[must_use]
     pub fn from(start: Bytes) -> Self {
         Self { start, end: None }
     }
 
     /// Every key that starts with `prefix`, which must not be empty.
-    #[must_use]
     pub fn prefix(prefix: &Bytes) -> Self {
         let mut end = prefix.to_vec();
         while let Some(last) = end.pop() {
@@ -64,19 +59,16 @@ impl KeyRange {
         Self::from(prefix.clone())
     }
 
-    #[must_use]
     pub fn start(&self) -> &Bytes {
         &self.start
     }
 
     /// The exclusive end; None if the range is unbounded.
-    #[must_use]
     pub fn end(&self) -> Option<&Bytes> {
         self.end.as_ref()
     }
 
     /// The key, if the range contains exactly one.
-    #[must_use]
     pub fn as_single(&self) -> Option<&Bytes> {
         let end = self.end.as_ref()?;
         let one = end.len() == self.start.len() + 1
@@ -86,7 +78,6 @@ impl KeyRange {
     }
 
     /// The part of the range after `key`; None if that part is empty.
-    #[must_use]
     pub fn after(&self, key: &Bytes) -> Option<Self> {
         self.intersection(&Self::from(successor(key)))
     }
@@ -94,7 +85,6 @@ impl KeyRange {
     /// Splits the range into the part that a page of keys covers, and the rest, if any. `last` is
     /// the page's last key if more keys follow. Keys that are later added after `last` fall into
     /// the rest.
-    #[must_use]
     pub fn split_after(&self, last: Option<&Bytes>) -> (Self, Option<Self>) {
         let Some(rest) = last.and_then(|last| self.after(last)) else {
             return (self.clone(), None);
@@ -103,19 +93,16 @@ impl KeyRange {
         (covered.unwrap_or_else(|| self.clone()), Some(rest))
     }
 
-    #[must_use]
     pub fn contains(&self, key: &[u8]) -> bool {
         self.start.as_ref() <= key && self.end.as_ref().is_none_or(|end| key < end.as_ref())
     }
 
-    #[must_use]
     pub fn overlaps(&self, other: &Self) -> bool {
         let starts_before_end =
             |a: &Self, b: &Self| b.end.as_ref().is_none_or(|end| a.start < *end);
         starts_before_end(self, other) && starts_before_end(other, self)
     }
 
-    #[must_use]
     pub fn intersection(&self, other: &Self) -> Option<Self> {
         if !self.overlaps(other) {
             return None;
@@ -129,7 +116,6 @@ impl KeyRange {
     }
 
     /// The parts of this range outside `hole`: at most two, in ascending order.
-    #[must_use]
     pub fn without(&self, hole: &Self) -> Vec<Self> {
         if !self.overlaps(hole) {
             return vec![self.clone()];
@@ -155,7 +141,6 @@ impl KeyRange {
     }
 
     /// The bounds in the form that `BTreeMap::range` accepts.
-    #[must_use]
     pub fn bounds(&self) -> (Bound<&[u8]>, Bound<&[u8]>) {
         let end = self.end.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
         (Bound::Included(self.start.as_ref()), end)
@@ -163,7 +148,6 @@ impl KeyRange {
 
     /// The `range_end` field of a request: empty for a single key, one zero byte for an unbounded
     /// range.
-    #[must_use]
     pub fn request_end(&self) -> Bytes {
         if self.as_single().is_some() {
             return Bytes::new();

@@ -41,7 +41,6 @@ impl RangeSet {
         }
     }
 
-    #[must_use]
     pub fn contains(&self, key: &[u8]) -> bool {
         self.ranges
             .range::<[u8], _>((Bound::Unbounded, Bound::Included(key)))
@@ -50,17 +49,14 @@ impl RangeSet {
     }
 
     /// The number of ranges, not of keys.
-    #[must_use]
     pub fn len(&self) -> usize {
         self.ranges.len()
     }
 
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.ranges.is_empty()
     }
 
-    #[must_use]
     pub fn overlaps(&self, range: &KeyRange) -> bool {
         !self.overlapping(range).is_empty()
     }

@@ -12,7 +12,6 @@ pub struct RevisionRange {
 }
 
 impl RevisionRange {
-    #[must_use]
     pub fn single(revision: Revision) -> Self {
         Self { first: revision, last: revision }
     }

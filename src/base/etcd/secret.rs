@@ -9,12 +9,10 @@ use bytes::Bytes;
 pub struct Secret(Bytes);
 
 impl Secret {
-    #[must_use]
     pub fn new(bytes: impl Into<Bytes>) -> Self {
         Self(bytes.into())
     }
 
-    #[must_use]
     pub fn expose(&self) -> &Bytes {
         &self.0
     }

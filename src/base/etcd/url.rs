@@ -3,7 +3,6 @@
 use std::net::Ipv6Addr;
 
 /// Lowercases the scheme and host, shortens an IPv6 address, and removes trailing slashes.
-#[must_use]
 pub fn canonical(url: &str) -> String {
     let url = url.trim();
     let Some((scheme, rest)) = url.split_once("://") else {
@@ -30,14 +29,12 @@ pub fn first_shared<'a>(
 
 /// True if a discovered URL uses TLS exactly when the configured ones do. A discovered URL must not
 /// drop TLS, because a password would be sent there.
-#[must_use]
 pub fn is_as_secure(url: &str, configured: &[String]) -> bool {
     let is_tls = |url: &str| url.starts_with("https://");
     is_tls(url) == configured.iter().any(|url| is_tls(url))
 }
 
 /// A URL or `HOST:PORT` with a higher port. `None` if there is no such port.
-#[must_use]
 pub fn with_port_offset(address: &str, offset: u16) -> Option<String> {
     let (host, port) = address.trim_end_matches('/').rsplit_once(':')?;
     let port = port.parse::<u16>().ok()?.checked_add(offset)?;

@@ -20,13 +20,11 @@ pub struct Version {
 }
 
 impl Version {
-    #[must_use]
     pub const fn new(major: u32, minor: u32, patch: u32) -> Self {
         Self { major, minor, patch, is_final: true }
     }
 
     /// Parses `3.5.33`, or a pre-release such as `3.7.0-rc.1`. Ignores a `+build` suffix.
-    #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let release = text.split_once('+').map_or(text, |(release, _)| release);
         let (core, is_final) = match release.split_once('-') {
@@ -42,20 +40,17 @@ impl Version {
         numbers.next().is_none().then_some(version)
     }
 
-    #[must_use]
     pub fn is_prerelease(self) -> bool {
         !self.is_final
     }
 
     /// True if a watch's progress response is sent after all earlier events. Older versions may
     /// send it ahead of them.
-    #[must_use]
     pub fn sends_progress_after_events(self) -> bool {
         self >= Self::new(3, 5, 8) || (self.major_minor() == (3, 4) && self.patch >= 25)
     }
 
     /// Major and minor, which decide compatibility.
-    #[must_use]
     pub fn major_minor(self) -> (u32, u32) {
         (self.major, self.minor)
     }
@@ -73,7 +68,6 @@ pub const LAST_KNOWN: [Version; 4] =
 
 impl Version {
     /// The latest patch of this minor version whose rules are known; `None` for a pre-release.
-    #[must_use]
     pub fn last_known(self) -> Option<Self> {
         let mut known = LAST_KNOWN.into_iter();
         let known = known.find(|known| known.major_minor() == self.major_minor());
@@ -82,7 +76,6 @@ impl Version {
 
     /// True for a patch version that is newer than the known rules. It is assumed to apply entries
     /// like the latest known patch of its minor version.
-    #[must_use]
     pub fn is_beyond_known(self) -> bool {
         LAST_KNOWN.iter().any(|known| known.minor == self.minor && *known < self)
     }

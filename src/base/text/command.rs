@@ -48,12 +48,10 @@ impl Command {
         }
     }
 
-    #[must_use]
     pub fn etcdctl(side: Side, words: &'static str) -> Self {
         Self::new("etcdctl", words, Some(Target::Cluster(side)))
     }
 
-    #[must_use]
     pub fn etcdutl(words: &'static str) -> Self {
         Self::new("etcdutl", words, None)
     }
@@ -65,12 +63,10 @@ impl Command {
     }
 
     /// The etcdctl command that adds this stream's learner to the primary.
-    #[must_use]
     pub fn add_learner() -> Self {
         Self::new("etcdctl", "member add --learner", Some(Target::NewLearner))
     }
 
-    #[must_use]
     pub fn syncer(words: &'static str) -> Self {
         let target = match words.split(' ').next() {
             Some("detach" | "seed" | "undo") => Some(Target::Primary),
@@ -84,7 +80,6 @@ impl Command {
     }
 
     /// True for `etcd-syncer promote` and `switch`, except for a failback.
-    #[must_use]
     pub fn is_promotion(&self) -> bool {
         let has = |word: &str| self.args.iter().any(|arg| arg == word);
         (has("promote") || has("switch")) && !has("--back")
@@ -109,7 +104,6 @@ impl Command {
         self
     }
 
-    #[must_use]
     pub fn needs_root(&self) -> bool {
         self.needs_root
     }
@@ -138,7 +132,6 @@ impl Command {
     }
 
     /// Appends untrusted arguments, preceded by `--` if one of them could be parsed as an option.
-    #[must_use]
     pub fn names<const N: usize>(mut self, names: [&str; N]) -> Self {
         if names.iter().any(|name| name.starts_with('-')) {
             self.args.push("--".to_owned());
@@ -148,7 +141,6 @@ impl Command {
     }
 
     /// The connection options that are still missing, or `None` if the command is complete.
-    #[must_use]
     pub fn target(&self) -> Option<Target> {
         self.target
     }

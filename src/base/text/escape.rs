@@ -27,7 +27,6 @@ impl Escape for [u8] {
 }
 
 /// Reads one escape of a printed key from the start of `text`. Returns its byte, and the rest.
-#[must_use]
 pub fn unescape(text: &[u8]) -> Option<(u8, &[u8])> {
     let digit = |digit: &u8| u8::try_from(char::from(*digit).to_digit(16)?).ok();
     match text.strip_prefix(b"\\")? {
@@ -54,7 +53,6 @@ fn without_markup(text: &str) -> String {
 
 /// Escapes only control and invisible characters. For text that may already be escaped, or that
 /// should be shown verbatim, such as the output of a program.
-#[must_use]
 pub fn printable(text: &str) -> String {
     let shown = text.chars().map(|c| {
         if is_invisible(c) && c != '\t' { c.escape_debug().to_string() } else { c.to_string() }
@@ -67,7 +65,6 @@ fn is_invisible(c: char) -> bool {
 }
 
 /// Quotes one argument of a printed command, so that a shell passes it on unchanged.
-#[must_use]
 pub fn shell_word(word: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-+:@%,=".contains(c);
     if !word.is_empty() && word.chars().all(is_plain) {

@@ -76,14 +76,12 @@ impl Message {
 
     /// Reads the one-line form, which another process has sent. The result has no commands, because
     /// text from another process is never trusted as one.
-    #[must_use]
     pub fn decode(line: &str) -> Self {
         let mut parts = line.split(HINT_PREFIX);
         let cause = Self::plain(parts.next().unwrap_or_default());
         parts.fold(cause, Self::with_hint)
     }
 
-    #[must_use]
     pub fn id(&self) -> Option<&'static str> {
         self.id
     }
@@ -110,7 +108,6 @@ impl Message {
     }
 
     /// The text before the first hint.
-    #[must_use]
     pub fn cause(&self) -> &str {
         let first_hint = self.hint_prefixes().next();
         &self.text[..first_hint.map_or(self.text.len(), |prefix| prefix.start)]
@@ -151,7 +148,6 @@ impl Message {
     }
 
     /// The cause, then each hint on its own line.
-    #[must_use]
     pub fn with_hint_lines(&self) -> String {
         let hints = self.hints().map(|hint| format!("\n  hint: {hint}"));
         self.cause().to_owned() + &String::from_iter(hints)
@@ -159,7 +155,6 @@ impl Message {
 
     /// The form in which a command prints an error: like `with_hint_lines`, with the identifier at
     /// the end of the first line.
-    #[must_use]
     pub fn to_lines(&self) -> String {
         let id = self.id.map(|id| format!(" [{id}]")).unwrap_or_default();
         let lines = self.with_hint_lines();

@@ -12,7 +12,6 @@ pub struct SharedError {
 }
 
 /// All causes, then each distinct hint once.
-#[must_use]
 pub fn join_failures(failures: impl IntoIterator<Item = Message>) -> Message {
     let failures = Vec::from_iter(failures);
     let causes = Message::plain(failures.iter().map(Message::cause).join("; "));

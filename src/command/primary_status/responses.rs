@@ -98,7 +98,6 @@ impl MemberResponse {
     }
 
     /// True if an alarm makes the primary reject writes.
-    #[must_use]
     pub fn is_frozen(&self) -> bool {
         let status = self.status.as_ref();
         status.is_some_and(|status| !status.frozen_by.is_empty())
@@ -112,7 +111,6 @@ pub struct PrimaryStatus {
 }
 
 impl PrimaryStatus {
-    #[must_use]
     pub fn writability(&self) -> Writability {
         let has_rejected =
             |member: &QueriedMember| matches!(member.response, Err(QueryError::Rejected(_)));
@@ -157,7 +155,6 @@ impl PrimaryStatus {
     }
 
     /// Why the members have no current status.
-    #[must_use]
     pub fn problems(&self) -> Message {
         join_by_cause(self.members.iter().filter_map(|member| {
             let problem = match &member.response {
@@ -209,50 +206,42 @@ impl PrimaryStatus {
 
     /// False if no member responded. The cause may be a network partition as well as a lost
     /// primary.
-    #[must_use]
     pub fn has_response(&self) -> bool {
         self.responses().next().is_some()
     }
 
-    #[must_use]
     pub fn has_quorum(&self) -> bool {
         self.responses().any(|response| response.has_quorum)
     }
 
     /// True for a primary with a quorum, unless it is proven to be frozen.
-    #[must_use]
     pub fn accepts_writes(&self) -> bool {
         self.has_quorum() && self.writability() != Writability::FROZEN
     }
 
     /// True if the primary is proven to still have the alarms of this freeze.
-    #[must_use]
     pub fn is_frozen_by(&self, member: MemberId) -> bool {
         self.writability() == Writability::FROZEN
             && self.current().all(|status| status.frozen_by.contains(&member))
     }
 
     /// True if the primary is frozen for a different standby or stream.
-    #[must_use]
     pub fn is_frozen_for_another(&self, is_own: impl Fn(MemberId) -> bool) -> bool {
         let mut members = self.statuses().flat_map(|status| &status.frozen_by);
         members.any(|by| freeze::is_member(*by) && !is_own(*by))
     }
 
     /// The highest commit index that any member reports.
-    #[must_use]
     pub fn index(&self) -> Option<RaftIndex> {
         self.statuses().map(|status| status.index).max()
     }
 
     /// The endpoint and status of the member with the highest commit index.
-    #[must_use]
     pub fn furthest(&self) -> Option<ReportedStatus<'_>> {
         self.reported().max_by_key(|member| member.status.index)
     }
 
     /// Like `furthest`, among the members whose data may be copied.
-    #[must_use]
     pub fn furthest_intact(&self) -> Option<ReportedStatus<'_>> {
         let intact = self.reported().filter(|member| !self.is_corrupt(member));
         intact.max_by_key(|member| member.status.index)
@@ -277,7 +266,6 @@ impl PrimaryStatus {
     }
 
     /// The highest revision that any member reports.
-    #[must_use]
     pub fn revision(&self) -> Option<i64> {
         self.statuses().map(|status| status.revision).max()
     }

@@ -98,7 +98,6 @@ impl Pair {
     }
 
     /// The commands that change the roles need the file of the replication between the sites.
-    #[must_use]
     pub fn advice(&self, survey: &Survey) -> Message {
         if self.connections.standby.topology().writes_to_primary {
             survey.summary()

@@ -20,7 +20,6 @@ pub struct Surveyor {
 }
 
 impl Surveyor {
-    #[must_use]
     pub fn new(source: Option<&ClusterConfig>, target: &ClusterConfig, stream: &str) -> Self {
         Self {
             source: source.map(|source| SiteReader::new(source, Role::PRIMARY, stream)),
@@ -30,7 +29,6 @@ impl Surveyor {
     }
 
     /// With this, `discover` finds the name of the sites' stream in their records.
-    #[must_use]
     pub fn of_any_stream(source: Option<&ClusterConfig>, target: &ClusterConfig) -> Self {
         Self { discovers_stream: true, ..Self::new(source, target, DEFAULT_STREAM) }
     }

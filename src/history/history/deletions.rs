@@ -47,12 +47,10 @@ pub struct Deletion {
 
 impl Deletion {
     /// True if further keys may have been deleted after the archive's end, which is at `end`.
-    #[must_use]
     pub fn may_continue_after(&self, end: Timestamp, is_archive_behind: bool) -> bool {
         self.ended.is_none() || is_archive_behind && end.since(self.activity.until) < STEP_PAUSE_MAX
     }
 
-    #[must_use]
     pub fn has_other_values(&self) -> bool {
         !self.replaced.is_empty() || !self.changed_again.is_empty()
     }
@@ -72,7 +70,6 @@ pub struct Deletions {
 
 impl Deletions {
     /// A deletion that was in progress at `since` is included from its start.
-    #[must_use]
     pub fn of(removals: &Removals, since: Timestamp) -> Self {
         let all = &removals.all[..];
         let mut verdicts = classify(all);

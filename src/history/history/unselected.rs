@@ -78,7 +78,6 @@ impl Unselected {
     }
 
     /// The keys that the same user deleted without a long pause, or while a marked key existed.
-    #[must_use]
     pub fn around(&self, deletion: &Deletion) -> Option<Outside> {
         let own = &deletion.activity;
         let is_close = |loss: &&Loss| {

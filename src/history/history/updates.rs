@@ -42,7 +42,6 @@ impl Updates {
     }
 
     /// The largest bursts, oldest first.
-    #[must_use]
     pub fn largest(mut self) -> Vec<Activity> {
         self.largest.extend(self.open.into_values());
         keep_largest(&mut self.largest);

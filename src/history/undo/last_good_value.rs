@@ -102,7 +102,6 @@ impl Observer for Revert {
 }
 
 impl Revert {
-    #[must_use]
     pub fn new(reverted: Reverted, last: Revision) -> Self {
         Self {
             reverted,
@@ -115,7 +114,6 @@ impl Revert {
         }
     }
 
-    #[must_use]
     pub fn into_items(mut self) -> Vec<UndoItem> {
         for (index, later) in self.later {
             let item = &mut self.items[index];

@@ -29,7 +29,6 @@ pub enum Extent {
 
 impl Extent {
     /// The earliest state that the undo reads.
-    #[must_use]
     pub fn start(self) -> Target {
         match self {
             Self::Until(target) => target,
@@ -248,7 +247,6 @@ impl Undo {
         self.items.iter().filter(|item| item.state.is_pending())
     }
 
-    #[must_use]
     pub fn count(&self, state: UndoState) -> usize {
         self.items.iter().filter(|item| item.state == state).count()
     }
@@ -269,7 +267,6 @@ impl Undo {
 
     /// A key that shows that the undo starts in the middle of the deletion: one of only marked
     /// keys, or the marked namespace of others. A pod that happened to be stopping shows nothing.
-    #[must_use]
     pub fn starts_too_late_for(&self) -> Option<&Bytes> {
         let past = self.items.iter().filter(|item| item.state != UndoState::Created);
         let mut marked = past.clone().filter(|item| item.wanted.is_marked()).peekable();

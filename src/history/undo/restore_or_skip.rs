@@ -47,7 +47,6 @@ pub enum UndoState {
 }
 
 impl UndoState {
-    #[must_use]
     pub fn is_pending(self) -> bool {
         matches!(self, Self::Missing | Self::Differs)
     }
@@ -137,7 +136,6 @@ impl UndoItem {
         live.digest == self.wanted.digest && live.lease == self.wanted.lease
     }
 
-    #[must_use]
     pub fn decide(&self, live: Option<LiveKey>, overwrite: Overwrite) -> UndoState {
         if self.state == UndoState::Created {
             return UndoState::Created;
@@ -203,7 +201,6 @@ impl UndoItem {
     }
 
     /// True if the key exists, and only a lease keeps it from getting its old value.
-    #[must_use]
     pub fn is_kept_for_lease(&self) -> bool {
         self.seen != 0 && matches!(self.state, UndoState::Leased | UndoState::LeaseExpired)
     }
@@ -226,7 +223,6 @@ impl UndoItem {
         self.is_named_after_lease() || self.may_be_lock() && self.may_be_released
     }
 
-    #[must_use]
     pub fn may_be_lock(&self) -> bool {
         self.wanted.may_be_lock(&self.key)
     }

@@ -31,7 +31,6 @@ pub struct Decoded {
 
 impl Decoded {
     /// `None` unless the value looks like a Kubernetes object.
-    #[must_use]
     pub fn of(value: &[u8]) -> Option<Self> {
         if let Some(key) = encryption_key_of(value) {
             let key = key.chars().take(100).collect::<String>().in_quotes();
@@ -93,7 +92,6 @@ impl Decoded {
     }
 
     /// `None` if the value cannot be read. Has no control characters but tabs and newlines.
-    #[must_use]
     pub fn to_yaml(&self) -> Option<String> {
         let options = serde_saphyr::ser_options! { folded_wrap_chars: usize::MAX };
         serde_saphyr::to_string_with_options(self.object.as_ref()?, options).ok()
@@ -101,7 +99,6 @@ impl Decoded {
 }
 
 /// True for an update that only reports the state of an object, as controllers and kubelets do.
-#[must_use]
 pub fn differs_only_in_status(before: &[u8], after: &[u8]) -> bool {
     let without_status = |value: &[u8]| {
         let mut object = Decoded::of(value)?.object?;

@@ -53,7 +53,6 @@ impl Group {
         (count >= CHANGES_MIN).then_some(Self { body, changes: count })
     }
 
-    #[must_use]
     pub fn changes(&self) -> usize {
         self.changes
     }

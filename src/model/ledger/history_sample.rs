@@ -18,7 +18,6 @@ const KEY_BYTES_MAX: usize = 1_024;
 pub struct HistorySample(pub Vec<KeyValue>);
 
 impl HistorySample {
-    #[must_use]
     pub fn of(state: &PrimaryState) -> Self {
         Self::choose(state.keys())
     }
@@ -45,13 +44,11 @@ impl HistorySample {
     }
 
     /// Each key is an `mvccpb.KeyValue` after its length.
-    #[must_use]
     pub fn encode(&self) -> Bytes {
         self.0.iter().flat_map(KeyValue::encode_length_delimited_to_vec).collect()
     }
 
     /// Ends at the first damaged record: a smaller sample only identifies the primary less well.
-    #[must_use]
     pub fn decode(mut value: Bytes) -> Self {
         let records = std::iter::from_fn(|| KeyValue::decode_length_delimited(&mut value).ok());
         Self(records.collect())

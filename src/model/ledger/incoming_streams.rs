@@ -34,7 +34,6 @@ pub struct RecordedOwnership {
 
 impl IncomingStream {
     /// All streams of the primary that were not promoted there.
-    #[must_use]
     pub fn all(primary: &PrimaryState) -> Vec<Self> {
         let has = |key: Bytes| primary.key(&key).is_some();
         let records = reserved::range();
@@ -58,7 +57,6 @@ impl IncomingStream {
 
 impl RecordedOwnership {
     /// As in the primary, `stream` owns each key that has the same mod revision as its copy.
-    #[must_use]
     pub fn of(primary: &PrimaryState, stream: &str) -> Self {
         let copies = reserved::copies(stream);
         let owned = primary.keys_in(&copies).filter_map(|(name, copy)| {

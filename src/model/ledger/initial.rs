@@ -13,7 +13,6 @@ use crate::pipeline::resolve::PrimaryState;
 
 /// Returns the keys and records of a ledger for `state`, and the extent to store in the checkpoint.
 /// Assumes that every user's password is replicated to the standby.
-#[must_use]
 pub fn initial_ledger(stream: &str, state: &PrimaryState) -> (Vec<(Bytes, Bytes)>, LedgerExtent) {
     let mut extent = LedgerExtent::empty(*state.digest_key().random());
     let mut base = BaseWriter::new(extent.generation, extent.first_journal, 0);

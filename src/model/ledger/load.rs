@@ -33,7 +33,6 @@ pub struct Loaded {
 
 impl Loaded {
     /// For a ledger without records.
-    #[must_use]
     pub fn empty(state: PrimaryState, ledger: Ledger) -> Self {
         let landmarks = Landmarks::of(state.keys().map(|(key, _)| key));
         Self { state, ledger, landmarks }
@@ -69,7 +68,6 @@ pub struct Loader {
 
 impl Loader {
     /// Creates a loader for the ledger of a checkpoint at `position`.
-    #[must_use]
     pub fn new(
         stream: &str,
         place: LedgerExtent,
@@ -130,7 +128,6 @@ impl Loader {
     }
 
     /// The key of the next record to read; None when all have been read.
-    #[must_use]
     pub fn next_key(&self) -> Option<Bytes> {
         let stream = &self.ledger.stream;
         let place = self.ledger.extent();

@@ -81,7 +81,6 @@ enum MaintenanceStep {
 
 impl LedgerWrites {
     /// True if the writes include a chunk of a new base, which is optional and can be omitted.
-    #[must_use]
     pub fn has_chunk(&self) -> bool {
         matches!(self.step, Some(MaintenanceStep::Chunk(_)))
     }
@@ -106,7 +105,6 @@ pub struct Ledger {
 
 impl Ledger {
     /// Creates an empty ledger that replaces `old`, whose records all become garbage.
-    #[must_use]
     pub fn new(stream: &str, old: Option<&LedgerExtent>, digest_key: &DigestKey) -> Self {
         let mut place = LedgerExtent::empty(*digest_key.random());
         if let Some(old) = old {
@@ -141,13 +139,11 @@ impl Ledger {
         }
     }
 
-    #[must_use]
     pub fn extent(&self) -> &LedgerExtent {
         &self.extent
     }
 
     /// The total size of the live base and journals.
-    #[must_use]
     pub fn bytes(&self) -> u64 {
         self.base_bytes + self.journal_bytes
     }
@@ -162,20 +158,17 @@ impl Ledger {
     }
 
     /// The users whose password is not replicated to the standby.
-    #[must_use]
     pub fn unreplicated_passwords(&self) -> &BTreeSet<String> {
         &self.unreplicated_passwords
     }
 
     /// True if a journal must be written even without any change, to store the users whose password
     /// is not replicated.
-    #[must_use]
     pub fn needs_journal(&self) -> bool {
         !self.is_unreplicated_set_stored
     }
 
     /// Plans the ledger writes for a batch with this `change`. Ends the current group, if any.
-    #[must_use]
     pub fn plan_writes(&self, change: &Change, digest_key: &DigestKey) -> LedgerWrites {
         let mut record = self.unchanged();
         if self.is_in_group() {
@@ -189,7 +182,6 @@ impl Ledger {
     }
 
     /// True if the checkpoint includes changes of a group that are not in a journal yet.
-    #[must_use]
     pub fn is_in_group(&self) -> bool {
         self.extent.grouped > 0
     }
@@ -206,7 +198,6 @@ impl Ledger {
 
     /// Plans the ledger writes for the next change of `group`. After its last change,
     /// [`Self::plan_writes`] ends the group.
-    #[must_use]
     pub fn plan_group_writes(&self, group: &Group, change: &Change) -> LedgerWrites {
         let mut record = self.unchanged();
         if !self.is_in_group() {
@@ -223,7 +214,6 @@ impl Ledger {
     /// Plans the journals of a bulk deletion, each to be written in its own transaction. They
     /// become live when a checkpoint stores the returned `place`. Must not be called while the
     /// ledger [is in a group](Self::is_in_group).
-    #[must_use]
     pub fn plan_bulk_delete_journals(
         &self,
         change: Change,
@@ -320,7 +310,6 @@ impl Ledger {
     }
 
     /// False if the chunk size is at its minimum.
-    #[must_use]
     pub fn can_shrink(&self) -> bool {
         self.sizes.chunk_bytes / 2 >= CHUNK_BYTES_MIN
     }
@@ -348,19 +337,16 @@ impl Ledger {
     }
 
     /// True if maintenance steps are pending.
-    #[must_use]
     pub fn has_step(&self) -> bool {
         self.rebase.is_some() || !self.obsolete_ranges.is_empty()
     }
 
     /// True if the journals have outgrown the base, so that a new base is due.
-    #[must_use]
     pub fn needs_new_base(&self) -> bool {
         self.exceeds(1)
     }
 
     /// True if maintenance may be postponed until a backlog has been written.
-    #[must_use]
     pub fn can_defer(&self) -> bool {
         !self.exceeds(DEFERRED_GROWTH)
     }

@@ -29,7 +29,6 @@ pub enum OwnershipRecord {
 }
 
 impl OwnershipRecord {
-    #[must_use]
     pub fn encode(self) -> Bytes {
         match self {
             Self::Inheriting { until } => format!("inheriting {until}").into(),
@@ -40,7 +39,6 @@ impl OwnershipRecord {
     }
 
     /// `None` for a value that this version does not know.
-    #[must_use]
     pub fn decode(value: &[u8]) -> Option<Self> {
         if value == Self::Settled.encode() {
             return Some(Self::Settled);

@@ -29,7 +29,6 @@ pub enum GuardPolicy {
 }
 
 impl GuardPolicy {
-    #[must_use]
     pub fn encode(self) -> &'static [u8] {
         match self {
             Self::Alert => b"alert",
@@ -38,7 +37,6 @@ impl GuardPolicy {
     }
 
     /// An unknown value, written by a later release, does not permit changing the old primary.
-    #[must_use]
     pub fn decode(value: &[u8]) -> Self {
         if value == Self::Freeze.encode() { Self::Freeze } else { Self::Alert }
     }
@@ -55,7 +53,6 @@ impl GuardPolicy {
 }
 
 /// The member id for a new freeze on behalf of this standby and stream.
-#[must_use]
 pub fn member(standby: ClusterId, stream: &str, random: u16) -> MemberId {
     let name = [&standby.0.to_be_bytes(), stream.as_bytes()].concat();
     let owner = u64::from(crc32c::crc32c(&name) & 0xffff);
@@ -63,13 +60,11 @@ pub fn member(standby: ClusterId, stream: &str, random: u16) -> MemberId {
 }
 
 /// True if `member` is the member id of a freeze.
-#[must_use]
 pub fn is_member(member: MemberId) -> bool {
     member.0 >> 32 == FREEZE_ID_PREFIX
 }
 
 /// True if the freeze `id` belongs to this standby and stream.
-#[must_use]
 pub fn is_for(id: MemberId, standby: ClusterId, stream: &str) -> bool {
     id.0 >> 16 == member(standby, stream, 0).0 >> 16
 }

@@ -16,7 +16,6 @@ const PROBE_ID_PREFIX: u64 = 0x4153_4b45;
 const GET: i32 = 0;
 
 /// The member id for a new probe.
-#[must_use]
 pub fn member(random: u32) -> MemberId {
     MemberId(PROBE_ID_PREFIX << 32 | u64::from(random))
 }
@@ -31,7 +30,6 @@ pub(super) fn probe_in(op: &Op) -> Option<MemberId> {
 }
 
 /// The id of the lease that acknowledges a probe.
-#[must_use]
 pub fn ack_lease(question: MemberId) -> LeaseId {
     LeaseId(question.0.cast_signed())
 }

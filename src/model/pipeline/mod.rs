@@ -106,7 +106,6 @@ enum Next {
 }
 
 impl Pipeline {
-    #[must_use]
     pub fn new(
         state: PrimaryState,
         scope: Arc<Scope>,
@@ -128,7 +127,6 @@ impl Pipeline {
         }
     }
 
-    #[must_use]
     pub fn state(&self) -> &PrimaryState {
         &self.state
     }
@@ -139,19 +137,16 @@ impl Pipeline {
         &mut self.state
     }
 
-    #[must_use]
     pub fn into_state(self) -> PrimaryState {
         self.state
     }
 
     /// The number of entries and updates that are not yet applied to the state.
-    #[must_use]
     pub fn queued(&self) -> usize {
         self.resolver.queue.len() + self.updates.len()
     }
 
     /// The number of entries and updates that are not yet part of a returned batch.
-    #[must_use]
     pub fn unwritten(&self) -> usize {
         self.queued() + self.open_updates().len() + usize::from(self.deferred_update().is_some())
     }
@@ -171,7 +166,6 @@ impl Pipeline {
         self.flush_requested = true;
     }
 
-    #[must_use]
     pub fn open_updates(&self) -> &[Update] {
         self.planner.open()
     }
@@ -185,14 +179,12 @@ impl Pipeline {
 
     /// True if the state includes writes to keys in scope that are not yet part of a returned
     /// batch.
-    #[must_use]
     pub fn has_unbatched_writes(&self) -> bool {
         let mut all = self.open_updates().iter().chain(self.deferred_update());
         all.any(|update| update.change.has_writes(&self.scope))
     }
 
     /// Like `has_unbatched_writes`, for one key. `key` is the name on the primary.
-    #[must_use]
     pub fn has_unbatched_write_to(&self, key: &[u8]) -> bool {
         let mut all = self.open_updates().iter().chain(self.deferred_update());
         all.any(|Update { change, .. }| {
@@ -201,7 +193,6 @@ impl Pipeline {
     }
 
     /// True if every update that was applied to the state is part of a returned batch.
-    #[must_use]
     pub fn is_fully_batched(&self) -> bool {
         self.open_updates().is_empty() && self.deferred_update().is_none()
     }
@@ -222,26 +213,22 @@ impl Pipeline {
     }
 
     /// The versions that may have applied the next entry; `None` if the rules are fixed.
-    #[must_use]
     pub fn version_range(&self) -> Option<VersionRange> {
         self.resolver.version_range()
     }
 
     /// The members whose version must be queried.
-    #[must_use]
     pub fn unknown_members(&self) -> BTreeMap<MemberId, PendingVersion> {
         let versions = self.resolver.versions.as_ref();
         versions.map_or_else(BTreeMap::new, VersionTracker::unknown)
     }
 
     /// The number of resolved entries of each kind.
-    #[must_use]
     pub fn tallies(&self) -> &BTreeMap<&'static str, Tally> {
         &self.resolver.tallies
     }
 
     /// True if a resolved entry has written to the v2 keyspace, which is not replicated.
-    #[must_use]
     pub fn has_v2_writes(&self) -> bool {
         self.resolver.has_v2_writes
     }

@@ -164,7 +164,6 @@ impl PrimaryLookup {
 }
 
 /// The reason for a halt if the members' reports contradict each other.
-#[must_use]
 pub fn members_differ(finding: &str) -> Message {
     message![
         finding,

@@ -10,32 +10,27 @@ use etcd_syncer_base::etcd::range::KeyRange;
 /// The prefix of every key that etcd-syncer stores in a standby for itself.
 pub const PREFIX: &str = "-etcd-syncer-meta-/";
 
-#[must_use]
 pub fn range() -> KeyRange {
     KeyRange::prefix(&Bytes::from_static(PREFIX.as_bytes()))
 }
 
 /// The prefix of all reserved keys of one stream.
-#[must_use]
 pub fn stream_prefix(stream: &str) -> String {
     format!("{PREFIX}{stream}/")
 }
 
 /// The stream that a reserved key belongs to, if any.
-#[must_use]
 pub fn stream_of(key: &[u8]) -> Option<&str> {
     let rest = key.strip_prefix(PREFIX.as_bytes())?;
     let end = rest.iter().position(|byte| *byte == b'/')?;
     std::str::from_utf8(rest.get(..end)?).ok()
 }
 
-#[must_use]
 pub fn checkpoint_key(stream: &str) -> Bytes {
     format!("{PREFIX}{stream}/checkpoint").into()
 }
 
 /// Up to checkpoint format 5, a promotion deleted the checkpoint and stored a record in this key.
-#[must_use]
 pub fn promotion_key(stream: &str) -> Bytes {
     format!("{PREFIX}{stream}/promotion").into()
 }
@@ -43,131 +38,110 @@ pub fn promotion_key(stream: &str) -> Bytes {
 /// Exists while the cluster accepts clients, so that load balancers can route by it. The value is
 /// the Unix time, in seconds, at which the cluster was opened: if both clusters have the key,
 /// clients belong to the more recent one.
-#[must_use]
 pub fn open_key(stream: &str) -> Bytes {
     format!("{PREFIX}{stream}/open").into()
 }
 
 /// The other site's `open`, or the value that a switchover is about to give it. A choice of this
 /// site comes after that time, even if the other site is lost and a clock is wrong.
-#[must_use]
 pub fn other_open_key(stream: &str) -> Bytes {
     format!("{PREFIX}{stream}/other-open").into()
 }
 
 /// Exists while the old primary of a promoted cluster must be guarded. The value is a
 /// `GuardPolicy`.
-#[must_use]
 pub fn guard_key(stream: &str) -> Bytes {
     format!("{PREFIX}{stream}/guard").into()
 }
 
 /// The name of the site for which the stream's records were written. Under another name, they came
 /// with a backup of that site.
-#[must_use]
 pub fn site_key(stream: &str) -> Bytes {
     format!("{PREFIX}{stream}/site").into()
 }
 
 /// Requests the running instance to compare and repair the standby. Deleted once that is done.
-#[must_use]
 pub fn repair_key(stream: &str) -> Bytes {
     format!("{PREFIX}{stream}/repair").into()
 }
 
 /// Written only to advance the standby's revision; the value is meaningless.
-#[must_use]
 pub fn padding_key(stream: &str) -> Bytes {
     format!("{PREFIX}{stream}/padding").into()
 }
 
 /// The range in which a stream with a shared scope stores private copies of its keys.
-#[must_use]
 pub fn copies(stream: &str) -> KeyRange {
     KeyRange::prefix(&format!("{PREFIX}{stream}/copy/").into())
 }
 
 /// Stores the `OwnershipRecord` of a shared stream that has started in this cluster after a move.
-#[must_use]
 pub fn ownership_key(stream: &str) -> Bytes {
     format!("{PREFIX}{stream}/ownership").into()
 }
 
 /// Exists once the shared stream `heir` has taken over the keys that the ledger of the stream
 /// `promoted` assigns to it. Deleted with that ledger.
-#[must_use]
 pub fn inherited_key(promoted: &str, heir: &str) -> Bytes {
     format!("{PREFIX}{promoted}/ledger/inherited/{heir}").into()
 }
 
 /// Stores the status addresses of the stream's instances, separated by commas.
-#[must_use]
 pub fn status_key(stream: &str) -> Bytes {
     format!("{PREFIX}{stream}/status").into()
 }
 
 /// Stores the options of a stream with a partial scope that commands must honour too.
-#[must_use]
 pub fn options_key(stream: &str) -> Bytes {
     format!("{PREFIX}{stream}/options").into()
 }
 
 /// Stores which primary owns which users and roles. It belongs to no stream.
-#[must_use]
 pub fn owners_key() -> Bytes {
     format!("{PREFIX}owners").into()
 }
 
 /// The range of all ledger keys of a stream, of every generation.
-#[must_use]
 pub fn ledger(stream: &str) -> KeyRange {
     KeyRange::prefix(&format!("{PREFIX}{stream}/ledger/").into())
 }
 
 /// Stores the point up to which all stray writes have been repaired. The key is inside the ledger's
 /// range so that it is deleted with the ledger when a former primary becomes a standby again.
-#[must_use]
 pub fn verified_key(stream: &str) -> Bytes {
     format!("{PREFIX}{stream}/ledger/verified").into()
 }
 
 /// Stores the `HistorySample` of the primary that a promotion replaced. Deleted with the ledger.
-#[must_use]
 pub fn sample_key(stream: &str) -> Bytes {
     format!("{PREFIX}{stream}/ledger/sample").into()
 }
 
 /// The range in which a promotion keeps the value of a lock's candidate, between deleting the key
 /// and creating it again. Deleted with the ledger.
-#[must_use]
 pub fn saved_candidates(stream: &str) -> KeyRange {
     KeyRange::prefix(&format!("{PREFIX}{stream}/ledger/candidate/").into())
 }
 
 /// The base chunks of all generations.
-#[must_use]
 pub fn ledger_bases(stream: &str) -> KeyRange {
     KeyRange::prefix(&format!("{PREFIX}{stream}/ledger/base/").into())
 }
 
 /// The base chunks of one generation.
-#[must_use]
 pub fn ledger_base(stream: &str, generation: u64) -> KeyRange {
     KeyRange::prefix(&format!("{PREFIX}{stream}/ledger/base/{generation:016x}/").into())
 }
 
-#[must_use]
 pub fn ledger_chunk(stream: &str, generation: u64, chunk: u32) -> Bytes {
     format!("{PREFIX}{stream}/ledger/base/{generation:016x}/{chunk:08x}").into()
 }
 
-#[must_use]
 pub fn ledger_journal(stream: &str, number: u64) -> Bytes {
     format!("{PREFIX}{stream}/ledger/journal/{number:016x}").into()
 }
 
 /// The individual changes that precede the journal record `number`.
-#[must_use]
 pub fn ledger_group(stream: &str, number: u64) -> Bytes {
     format!("{PREFIX}{stream}/ledger/group/{number:016x}").into()
 }

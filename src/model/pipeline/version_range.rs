@@ -10,7 +10,6 @@ pub struct VersionRange {
 }
 
 impl VersionRange {
-    #[must_use]
     pub fn exactly(version: Version) -> Self {
         Self { lowest: version, highest: version }
     }

@@ -99,7 +99,6 @@ impl CandidateVersions {
 
 impl VersionRange {
     /// The versions under which an entry must be evaluated if the members ran any of this range.
-    #[must_use]
     pub fn candidates(self) -> Vec<Version> {
         CandidateVersions { span: self, is_query_pending: false }.versions()
     }

@@ -80,7 +80,6 @@ fn write_auth<W: Write + Seek>(
 impl Contents {
     /// True if the watch source built the database, which then has no information about
     /// the primary's users.
-    #[must_use]
     pub fn is_from_client_api(&self) -> bool {
         self.raft.index == RaftIndex(0) && self.cluster.members.is_empty()
     }

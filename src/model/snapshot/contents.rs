@@ -79,13 +79,11 @@ impl Compaction {
     ///
     /// # Source
     /// etcd `server/storage/mvcc/kvstore.go`, `updateCompactRev`, `restore`.
-    #[must_use]
     pub fn revision(&self) -> Revision {
         self.scheduled.max(self.finished).unwrap_or(Revision(-1))
     }
 
     /// True if records below the compact revision are not deleted yet.
-    #[must_use]
     pub fn is_pending(&self) -> bool {
         self.scheduled > self.finished
     }
@@ -93,7 +91,6 @@ impl Compaction {
 
 impl Contents {
     /// The position from which the resolver continues.
-    #[must_use]
     pub fn position(&self) -> Position {
         Position {
             index: self.raft.index,
@@ -104,7 +101,6 @@ impl Contents {
 
     /// Returns the voters and the learners: from the conf state if one is stored, otherwise from
     /// the member records.
-    #[must_use]
     pub fn member_ids(&self) -> MemberIds {
         if let Some(state) = &self.raft.conf_state {
             return MemberIds { voters: state.voters.clone(), learners: state.learners.clone() };
@@ -119,7 +115,6 @@ impl Contents {
 
     /// The etcd version of the storage format. Before 3.6 it is inferred from the records that
     /// exist.
-    #[must_use]
     pub fn format(&self) -> &str {
         match &self.cluster.storage_version {
             Some(version) => version,

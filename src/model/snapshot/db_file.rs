@@ -85,7 +85,6 @@ impl DbFile {
     }
 
     /// The file keeps its lock.
-    #[must_use]
     pub fn into_file(self) -> File {
         self.file
     }

@@ -56,7 +56,6 @@ impl DatabaseError {
 
 impl DatabaseError {
     /// Keeps the operating system's error, by which a caller tells a failing disk from damage.
-    #[must_use]
     pub fn into_io(self) -> std::io::Error {
         if let Self::Bbolt(bbolt::BboltError::Read { why, .. }) = self {
             return why;

@@ -31,7 +31,6 @@ impl FileForm {
     }
 
     /// The length of the file without the hash.
-    #[must_use]
     pub fn content_bytes(self, size: u64) -> u64 {
         match self {
             Self::Plain => size,

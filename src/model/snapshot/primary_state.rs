@@ -6,7 +6,6 @@ use crate::pipeline::resolve::{Digest, KeyMeta, PrimaryState, ResolverSettings};
 
 impl LiveKey<'_> {
     /// The key's record in the primary state. `digest` is that of its value.
-    #[must_use]
     pub fn meta(&self, digest: Digest) -> KeyMeta {
         KeyMeta {
             created: self.created,
@@ -21,7 +20,6 @@ impl LiveKey<'_> {
 impl Contents {
     /// `digest` returns the digest of a key's value under the digest key in `settings`, for example
     /// from [`super::digests`].
-    #[must_use]
     pub fn primary_state(
         &self,
         settings: ResolverSettings,

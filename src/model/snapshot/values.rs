@@ -26,7 +26,6 @@ pub struct ValueReader<'a, S: ?Sized, T> {
 
 impl<'a, S: PageSource + ?Sized, T: Copy> ValueReader<'a, S, T> {
     /// Each requested value has a tag, which is returned with the value.
-    #[must_use]
     pub fn new(source: &'a S, mut wanted: Vec<(ValueAt, T)>) -> Self {
         wanted.sort_unstable_by_key(|(at, _)| *at);
         Self { source, wanted, next: 0, buffer: Vec::new(), buffer_at: 0 }

@@ -68,19 +68,16 @@ impl Assessment {
     }
 
     /// The number of entries that a surviving member has and the standby is missing.
-    #[must_use]
     pub fn missing(&self) -> Option<u64> {
         self.missing_after(&self.checkpoint)
     }
 
     /// The number of entries by which the primary was ahead when the checkpoint was written.
-    #[must_use]
     pub fn backlog(&self) -> Option<u64> {
         backlog(&self.checkpoint)
     }
 
     /// True if a leader's snapshot was being installed when the checkpoint was written.
-    #[must_use]
     pub fn has_unfinished_snapshot(&self) -> bool {
         self.checkpoint.phase != Phase::Streaming
             && self.checkpoint.source.traits().waits_for_snapshots
@@ -102,7 +99,6 @@ pub(crate) fn backlog(checkpoint: &Checkpoint) -> Option<u64> {
     (checkpoint.frozen.is_none() && checkpoint.backlog > 0).then_some(checkpoint.backlog)
 }
 
-#[must_use]
 pub fn unguarded_warning() -> Message {
     message![
         "no instance of this stream is active at the moment, and without one NOTHING WILL FREEZE \

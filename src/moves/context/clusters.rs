@@ -59,7 +59,6 @@ const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(120);
 
 impl Clusters {
     /// The input of operations that involve only the standby.
-    #[must_use]
     pub fn of_standby(standby: ClusterConfig, stream: String) -> Self {
         Self {
             standby,
@@ -77,7 +76,6 @@ impl Clusters {
         }
     }
 
-    #[must_use]
     pub fn surveyor(&self) -> Surveyor {
         Surveyor::new(self.primary.as_ref(), &self.standby, &self.stream)
     }
@@ -234,7 +232,6 @@ impl Clusters {
     }
 
     /// The connection options for the commands that messages suggest.
-    #[must_use]
     pub fn connections(&self) -> Connections {
         self.standby.connections(self.primary.as_ref(), &self.stream)
     }
@@ -285,7 +282,6 @@ impl Clusters {
 }
 
 /// The command that installs the snapshot that an interrupted instance has left.
-#[must_use]
 pub fn replay_unfinished(primary: ClusterId) -> Command {
     Command::syncer("replay --snapshot unfinished.db --primary-cluster-id").arg(primary)
 }

@@ -66,13 +66,11 @@ impl Group {
     }
 
     /// The streams of `--all-streams`, in order.
-    #[must_use]
     pub fn names(&self) -> &[String] {
         &self.names
     }
 
     /// True with `--all-streams`, even if the standby has only one stream.
-    #[must_use]
     pub fn is_all_streams(&self) -> bool {
         !self.names.is_empty()
     }

@@ -213,7 +213,6 @@ impl Streams {
     }
 
     /// The warning about the streams that still write to the standby, if there are any.
-    #[must_use]
     pub fn warning(&self) -> Option<Message> {
         let alternative =
             if self.is_all_streams() { "" } else { ", or move all streams with --all-streams" };
@@ -230,7 +229,6 @@ impl Streams {
     }
 }
 
-#[must_use]
 pub fn list_of_streams(names: &[impl AsRef<str>]) -> String {
     let mut shown = names.iter().take(NAMES_MAX).map(|name| name.as_ref().escaped());
     match names.len().saturating_sub(NAMES_MAX) {

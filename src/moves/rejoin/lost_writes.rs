@@ -23,7 +23,6 @@ pub struct LostWrites {
 impl LostWrites {
     /// `recorded` is the old primary's state as the new primary's ledger recorded it at the
     /// promotion. `own_users` lists etcd-syncer's own users, which are ignored.
-    #[must_use]
     pub fn of(
         old: &PrimaryState,
         recorded: &PrimaryState,
@@ -54,7 +53,6 @@ impl LostWrites {
     }
 
     /// True if overwriting the old primary loses nothing. Keys whose lease expired do not count.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.written.is_empty() && self.deleted.is_empty() && self.users.is_empty()
     }

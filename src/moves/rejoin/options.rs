@@ -45,7 +45,6 @@ pub struct RejoinOptions {
 }
 
 impl RejoinOptions {
-    #[must_use]
     pub fn new(
         standby: ClusterConfig,
         primary: ClusterConfig,

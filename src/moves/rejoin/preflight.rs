@@ -104,7 +104,6 @@ impl Rejoin {
         Ok(plan)
     }
 
-    #[must_use]
     pub fn findings(&self) -> Vec<Findings> {
         let findings = self.streams.iter().map(|stream| Findings {
             stream: stream.options.stream.clone(),
@@ -121,7 +120,6 @@ impl Rejoin {
     }
 
     /// False if the old primary is already the standby of every stream.
-    #[must_use]
     pub fn has_work(&self) -> bool {
         self.streams.iter().any(|stream| stream.records.stage() != Stage::Standby)
     }

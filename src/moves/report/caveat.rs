@@ -13,12 +13,10 @@ pub struct Caveat {
 }
 
 impl Caveat {
-    #[must_use]
     pub fn new(subject: &'static str, text: impl Into<Message>) -> Self {
         Self { subject, text: text.into(), is_loss: false }
     }
 
-    #[must_use]
     pub fn loss(subject: &'static str, text: impl Into<Message>) -> Self {
         Self { is_loss: true, ..Self::new(subject, text) }
     }

@@ -91,7 +91,6 @@ pub(crate) fn lost_locks(keys: &[Bytes]) -> Option<Message> {
 }
 
 impl ClientImpact {
-    #[must_use]
     pub fn needs_restart(self) -> bool {
         self.outcome() == ClientOutcome::Restart
     }
@@ -118,12 +117,10 @@ impl ClientImpact {
         }
     }
 
-    #[must_use]
     pub fn keeps_watches(self) -> bool {
         self.outcome() == ClientOutcome::Continue
     }
 
-    #[must_use]
     pub fn outcome(self) -> ClientOutcome {
         match self {
             Self::Same | Self::SameButLocks | Self::SameButKeys | Self::SameButKeysAndLocks => {
@@ -142,7 +139,6 @@ impl ClientImpact {
     }
 
     /// The outcome in one line.
-    #[must_use]
     pub fn summary(self) -> &'static str {
         match self.outcome() {
             ClientOutcome::Continue => "everything continues",
@@ -157,7 +153,6 @@ impl ClientImpact {
     }
 
     /// Like `summary`, but first names the clients whose tokens hang.
-    #[must_use]
     pub fn summary_with_logins(self, tokens_hang: bool) -> String {
         let summary = self.summary();
         if tokens_hang && !self.needs_restart() {
@@ -168,7 +163,6 @@ impl ClientImpact {
     }
 
     /// What must be said with the summary for it to be true.
-    #[must_use]
     pub fn exceptions(self) -> &'static [&'static str] {
         match self {
             Self::Same | Self::SameButKeys => &[],
@@ -183,7 +177,6 @@ impl ClientImpact {
     }
 
     /// Further explanations, for a dry run and `--verbose`.
-    #[must_use]
     pub fn advice(self) -> Vec<&'static str> {
         match self.outcome() {
             ClientOutcome::Continue => vec![RECONNECTION],
@@ -195,7 +188,6 @@ impl ClientImpact {
 
 impl RepeatedPuts {
     /// `None` if there are none.
-    #[must_use]
     pub fn describe(self) -> Option<String> {
         let leased = pluralize(self.leased_keys, "leased key");
         let merged = format!("up to {}", pluralize(self.merged_keys, "merged key"));

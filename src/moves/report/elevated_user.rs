@@ -23,7 +23,6 @@ impl ElevatedUser {
             .then(|| Self { name: name.to_owned(), roles: user.roles.clone() })
     }
 
-    #[must_use]
     pub fn warning(&self) -> Message {
         let roles = self.roles.iter().map(|role| role.in_quotes()).join(", ");
         message![

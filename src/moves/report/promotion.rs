@@ -112,7 +112,6 @@ pub enum DataLoss {
 }
 
 impl PromotionReport {
-    #[must_use]
     pub fn data_loss(&self) -> DataLoss {
         let is_warned = self.leases.missing > 0 || !self.lost_keys.is_empty();
         match self.missing_at_least {

@@ -54,7 +54,6 @@ pub struct StepLog<'a> {
 
 impl<'a> StepLog<'a> {
     /// Starts timing the first step. `show` is called for each finished step.
-    #[must_use]
     pub fn new(show: &'a mut dyn FnMut(&FinishedStep)) -> Self {
         Self { since: Instant::now(), done: Vec::new(), show }
     }

@@ -12,7 +12,6 @@ const ROOT_ROLE_MISSING: &str = "root-role-missing";
 const LOGIN_MISSING: &str = "login-missing";
 
 /// True for an error that a change of the cluster's users or roles can end.
-#[must_use]
 pub fn is_access_error(message: &Message) -> bool {
     matches!(message.id(), Some(LOGIN_REJECTED | ROOT_ROLE_MISSING | LOGIN_MISSING))
 }
@@ -78,7 +77,6 @@ impl Cluster {
 
     /// The warning for a primary that rejected the password, but accepts the client certificate.
     /// On a standby this is normal, because a promotion removes the user.
-    #[must_use]
     pub fn rejected_password_warning(&self) -> Option<Message> {
         if self.options.role.side != Side::Primary || !self.session.has_rejected_password() {
             return None;

@@ -10,14 +10,12 @@ pub(super) fn is_rejected(status: &Status) -> bool {
 }
 
 /// True if the request was not executed because it needs a new token.
-#[must_use]
 pub fn requires_login(message: &str) -> bool {
     let errors = [KnownError::InvalidAuthToken, KnownError::OldAuthRevision, KnownError::UserEmpty];
     errors.iter().any(|error| error.is_in(message))
 }
 
 /// True if users or roles changed while the request was queued, so a retry will succeed.
-#[must_use]
 pub fn is_stale_auth_revision(status: &Status) -> bool {
     KnownError::OldAuthRevision.is_in(status.message())
 }

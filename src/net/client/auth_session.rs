@@ -64,7 +64,6 @@ pub enum LoginOutcome {
 }
 
 impl AuthSession {
-    #[must_use]
     pub fn new(credentials: Option<Credentials>) -> Self {
         Self {
             credentials,
@@ -99,7 +98,6 @@ impl AuthSession {
     }
 
     /// The replacement for TCP, if `with_network` has set one.
-    #[must_use]
     pub fn network(&self) -> Option<&dyn Network> {
         self.network.as_deref()
     }
@@ -154,21 +152,18 @@ impl AuthSession {
     }
 
     /// The password in use, which follows a rotation.
-    #[must_use]
     pub fn password(&self) -> Option<Secret> {
         let rotated = self.password_file.as_ref().and_then(PasswordFile::accepted);
         rotated.or_else(|| Some(self.credentials.as_ref()?.password.clone()))
     }
 
     /// True if the password file has become unusable since start-up.
-    #[must_use]
     pub fn is_password_file_unusable(&self) -> bool {
         self.password_file.as_ref().is_some_and(|file| file.read().is_none())
     }
 
     /// The session that a new process would have, if the password file no longer contains the
     /// password in use. Its logins do not affect this session.
-    #[must_use]
     pub fn with_changed_password(&self) -> Option<Self> {
         let stored = self.password_file.as_ref()?.read();
         let credentials = Credentials {
@@ -183,31 +178,26 @@ impl AuthSession {
     }
 
     /// The login as it was configured at start-up.
-    #[must_use]
     pub fn credentials(&self) -> Option<&Credentials> {
         self.credentials.as_ref()
     }
 
-    #[must_use]
     pub fn tls(&self) -> Option<&Tls> {
         self.tls.as_ref()
     }
 
     /// The client certificate's common name, which etcd uses as the user name.
-    #[must_use]
     pub fn certificate_user(&self) -> Option<String> {
         self.tls.as_ref().and_then(Tls::common_name)
     }
 
     /// True after a login with a password.
-    #[must_use]
     pub fn has_token(&self) -> bool {
         self.token.lock_state().text.is_some()
     }
 
     /// The user to whom the cluster attributes requests. A token takes precedence over a
     /// certificate.
-    #[must_use]
     pub fn user(&self) -> Option<String> {
         let logged_in = self.token.lock_state().user.clone();
         logged_in.or_else(|| self.certificate_user())
@@ -246,13 +236,11 @@ impl AuthSession {
         self.padded_at.send_replace(Some(Instant::now()));
     }
 
-    #[must_use]
     pub fn padded_at(&self) -> Option<Instant> {
         *self.padded_at.borrow()
     }
 
     /// True if a denied request may succeed when it is repeated.
-    #[must_use]
     pub fn may_be_denied_wrongly(&self) -> bool {
         let changed_at = *self.users_changed_at.borrow();
         changed_at.is_some_and(|at| at.elapsed() < STALE_RECORD_FOR)
@@ -265,19 +253,16 @@ impl AuthSession {
 
     /// True if the cluster has required a new token since the last login, and there is a user to
     /// log in as.
-    #[must_use]
     pub fn is_refused(&self) -> bool {
         self.token.lock_state().is_refused && self.has_user()
     }
 
     /// True if a user is configured, by password or by client certificate.
-    #[must_use]
     pub fn has_user(&self) -> bool {
         self.credentials.is_some() || self.certificate_user().is_some()
     }
 
     /// True if the token was rejected or is about to expire.
-    #[must_use]
     pub fn is_login_due(&self) -> bool {
         let held = self.token.lock_state();
         let is_old = held.text.is_some()
@@ -287,13 +272,11 @@ impl AuthSession {
 
     /// True, once, if a login may help although the cluster has not required one. The caller should
     /// send its request even if that login fails, as it does without a quorum.
-    #[must_use]
     pub fn take_login_advice(&self) -> bool {
         std::mem::take(&mut self.token.lock_state().is_login_advised)
     }
 
     /// True if requests may run as a client certificate's user although a password is configured.
-    #[must_use]
     pub fn has_unused_password(&self) -> bool {
         self.credentials.is_some()
             && self.token.lock_state().text.is_none()
@@ -307,13 +290,11 @@ impl AuthSession {
     }
 
     /// True if the cluster has rejected the password since the last login.
-    #[must_use]
     pub fn is_password_rejected(&self) -> bool {
         self.token.lock_state().is_password_rejected
     }
 
     /// Like `has_unused_password`, because the cluster rejected the password.
-    #[must_use]
     pub fn has_rejected_password(&self) -> bool {
         self.has_unused_password() && self.is_password_rejected()
     }

@@ -43,7 +43,6 @@ pub enum Failure {
 
 impl Failure {
     /// Classifies an error of the `etcd-client` library.
-    #[must_use]
     pub fn of(error: &etcd_client::Error) -> Self {
         if let etcd_client::Error::GRpcStatus(status) = error {
             let text = describe(status);
@@ -57,7 +56,6 @@ impl Failure {
     }
 
     /// Classifies a gRPC status by its message, or else by its code.
-    #[must_use]
     pub fn from_status(code: Code, message: impl ToMessage) -> Self {
         let text = message.to_message();
         for (error, meaning) in MEANINGS {
@@ -102,50 +100,42 @@ impl Failure {
     }
 
     /// The bare message, which does not mention the cluster, as text for a log.
-    #[must_use]
     pub fn reason(&self) -> &str {
         self.bare_message()
     }
 
     /// The bare message with its hints and commands, for use in another message.
-    #[must_use]
     pub fn detail(&self) -> Message {
         self.bare_message().clone()
     }
 
     /// True if etcd has responded with this error.
-    #[must_use]
     pub fn is(&self, error: KnownError) -> bool {
         error.is_in(self.reason())
     }
 
     /// True if the cluster requires a login or a new token.
-    #[must_use]
     pub fn requires_login(&self) -> bool {
         auth_responses::requires_login(self.reason())
     }
 
     /// True if the cluster rejected the credentials, or requires some and got none.
-    #[must_use]
     pub fn is_login_rejected(&self) -> bool {
         self.is(KnownError::AuthenticationFailed) || self.requires_login()
     }
 
     /// True if the user is authenticated but does not have the required permission.
-    #[must_use]
     pub fn is_permission_denied(&self) -> bool {
         self.is(KnownError::PermissionDenied)
     }
 
     /// True if a read has failed because its revision is compacted.
-    #[must_use]
     pub fn is_compacted(&self) -> bool {
         self.is(KnownError::Compacted)
     }
 
     /// True if the cluster responded, but does not serve this caller. etcd 3.6.11 rejects a status
     /// request with "user name not found" if the client certificate names no user.
-    #[must_use]
     pub fn is_access_denied(&self) -> bool {
         let is_unknown = self.is(KnownError::UserNotFound);
         self.requires_login() || self.is_permission_denied() || is_unknown
@@ -173,7 +163,6 @@ impl Failure {
     }
 
     /// True if a retry at another endpoint may succeed.
-    #[must_use]
     pub fn is_retryable(&self) -> bool {
         matches!(self, Self::NotApplied(_) | Self::Unknown(_) | Self::ConnectionRejected(_))
     }

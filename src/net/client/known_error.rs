@@ -54,7 +54,6 @@ pub enum KnownError {
 
 impl KnownError {
     /// True if `message` reports this error. The message may have been extended since etcd sent it.
-    #[must_use]
     pub fn is_in(self, message: &str) -> bool {
         self.texts().iter().any(|text| message.contains(text))
     }
@@ -107,7 +106,6 @@ impl KnownError {
 }
 
 /// Parses the limit from `received message larger than max (2097167 vs. 2097152)`.
-#[must_use]
 pub fn exceeded_message_limit(message: &str) -> Option<u64> {
     let (_, numbers) = message.split_once("larger than max (")?;
     let (_, limit) = numbers.split_once(" vs. ")?;

@@ -30,7 +30,6 @@ pub struct StoredValue {
 
 /// Extends a read of the first key of `range` to the whole range. No other function gives a read an
 /// end, because etcd applies no write while it walks a request's range, whatever the limit.
-#[must_use]
 pub fn over(range: &BoundedRange, options: GetOptions) -> GetOptions {
     options.with_range(range.request_end())
 }

@@ -260,7 +260,6 @@ async fn request_status(to: Connection) -> Result<StatusResponse, etcd_client::E
 }
 
 /// Parses an alarm such as `memberID:7 alarm:CORRUPT` from the errors in a member's status.
-#[must_use]
 pub fn parse_alarm(error: &str) -> Option<(MemberId, AlarmType)> {
     let field = |name| {
         let mut fields = error.split_whitespace();

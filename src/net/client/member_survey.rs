@@ -71,12 +71,10 @@ impl<T> MemberSurvey<T> {
     }
 
     /// True if the voters are known, and each has responded.
-    #[must_use]
     pub fn is_complete(&self) -> bool {
         self.voters.is_some() && self.missing().next().is_none()
     }
 
-    #[must_use]
     pub fn describe_errors(&self) -> Message {
         let errors = self.errors.iter();
         join_by_cause(errors.map(|(endpoint, why)| (endpoint.as_str(), why.clone())))

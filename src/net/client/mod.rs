@@ -105,7 +105,6 @@ impl Role {
         Self { name, ..self }
     }
 
-    #[must_use]
     pub fn name(self) -> &'static str {
         self.name
     }
@@ -150,7 +149,6 @@ impl std::fmt::Debug for Cluster {
 
 impl Cluster {
     /// A login by this client is shared with all clones of `session`.
-    #[must_use]
     pub fn new(options: ClusterOptions, session: AuthSession) -> Self {
         Self { options, session, endpoint_state: Mutex::default() }
     }
@@ -189,23 +187,19 @@ impl Cluster {
         Self { options: self.options.clone(), session, endpoint_state: Mutex::new(state) }
     }
 
-    #[must_use]
     pub fn role(&self) -> Role {
         self.options.role
     }
 
-    #[must_use]
     pub fn session(&self) -> &AuthSession {
         &self.session
     }
 
-    #[must_use]
     pub fn endpoints(&self) -> &[String] {
         &self.options.endpoints
     }
 
     /// The current endpoint.
-    #[must_use]
     pub fn endpoint(&self) -> &str {
         let endpoints = &self.options.endpoints;
         endpoints.get(self.endpoint_state().endpoint).map_or("no endpoint", String::as_str)
@@ -460,7 +454,6 @@ impl Cluster {
     }
 
     /// Builds the error "cannot `what` the primary" (or standby), with the reason for the failure.
-    #[must_use]
     pub fn fatal(&self, what: &str, failure: &Failure) -> Fatal {
         let name = self.options.role.name;
         let why = failure.detail();

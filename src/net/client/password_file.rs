@@ -15,7 +15,6 @@ pub struct PasswordFile {
 
 impl PasswordFile {
     /// `read` returns `None` while the file is unusable.
-    #[must_use]
     pub fn new(read: impl Fn() -> Option<Secret> + Send + Sync + 'static) -> Self {
         Self { read: Arc::new(read), accepted: watch::Sender::default() }
     }

@@ -17,19 +17,16 @@ pub struct PeerUrls {
 }
 
 impl PeerUrls {
-    #[must_use]
     pub fn configured(urls: Vec<String>) -> Self {
         Self { known: Arc::new(Mutex::new(urls)), discovery: None }
     }
 
     /// With `is_tls`, a URL without TLS is never used.
-    #[must_use]
     pub fn discovered(cluster: Cluster, is_tls: bool) -> Self {
         Self { known: Arc::default(), discovery: Some((Arc::new(cluster), is_tls)) }
     }
 
     /// Empty before the first discovery.
-    #[must_use]
     pub fn known(&self) -> Vec<String> {
         let known = self.known.lock();
         known.unwrap_or_else(PoisonError::into_inner).clone()

@@ -41,13 +41,11 @@ pub struct MemberClients(Vec<Cluster>);
 
 impl MemberClients {
     /// See [`Cluster::rejected_password_warning`].
-    #[must_use]
     pub fn rejected_password_warning(&self) -> Option<Message> {
         self.0.first()?.rejected_password_warning()
     }
 
     /// Creates clients that do not retry, and that work without a leader.
-    #[must_use]
     pub fn new(endpoints: Vec<String>, session: &AuthSession) -> Self {
         let each = endpoints.into_iter().map(|endpoint| {
             let options = ClusterOptions {

@@ -27,7 +27,6 @@ pub struct RetryTimer {
 
 impl RetryTimer {
     /// The deadline is `timeout` from now.
-    #[must_use]
     pub fn new(timeout: Duration) -> Self {
         Self {
             began: Instant::now(),

@@ -74,7 +74,6 @@ impl Watch {
 }
 
 /// Converts a key-value of the client API to the type in which the database stores it.
-#[must_use]
 pub fn to_stored_key_value(kv: PbKeyValue) -> KeyValue {
     KeyValue {
         key: Bytes::from(kv.key),

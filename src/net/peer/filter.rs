@@ -99,7 +99,6 @@ pub enum Refused {
 /// Returns the kind of a message from `peer` if the learner should receive it: an append or a
 /// heartbeat with the right sender and recipient. Vote requests and `MsgTimeoutNow` must never
 /// reach raft-rs, which acts on them even as a learner.
-#[must_use]
 pub fn for_learner(message: &Message, peer: MemberId, us: MemberId) -> Option<MessageKind> {
     let is_ours = message.to == us.0 && message.from == peer.0;
     let kind = MessageKind::from_number(message.r#type)?;
@@ -138,7 +137,6 @@ struct SentRejection {
 }
 
 impl Filter {
-    #[must_use]
     pub fn new(us: MemberId) -> Self {
         Self {
             us,
@@ -187,7 +185,6 @@ impl Filter {
     }
 
     /// The highest term received from a leader.
-    #[must_use]
     pub fn highest_term(&self) -> Term {
         self.highest_term
     }

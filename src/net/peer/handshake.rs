@@ -77,7 +77,6 @@ pub(super) fn post(identity: Identity, version: Version, body: Bytes) -> HttpCal
 
 /// Builds `POST /raft` for a sender that is not a member. Omits `X-Server-From`, which would make
 /// the receiver remember the sender.
-#[must_use]
 pub fn post_as_outsider(cluster: ClusterId, version: Version, body: Bytes) -> HttpCall {
     let us = MemberId(0);
     let mut call = post(Identity { cluster, us }, version, body);
@@ -86,7 +85,6 @@ pub fn post_as_outsider(cluster: ClusterId, version: Version, body: Bytes) -> Ht
 }
 
 /// `to` is set for stream dials only.
-#[must_use]
 pub fn request_headers(identity: Identity, version: Version, to: Option<MemberId>) -> HeaderMap {
     let mut headers = response_headers(identity, version);
     let oldest = version::OLDEST_CLUSTER.to_string();
@@ -101,7 +99,6 @@ pub fn request_headers(identity: Identity, version: Version, to: Option<MemberId
 /// The headers of a response to a stream dial or a POST. A member drops a stream that has no
 /// `X-Server-Version`, and panics if the value is not a semantic version (rule H3;
 /// `rafthttp/util.go` serverVersion).
-#[must_use]
 pub fn response_headers(identity: Identity, version: Version) -> HeaderMap {
     let mut headers = HeaderMap::new();
     put(&mut headers, SERVER_VERSION, &version.to_string());
@@ -121,7 +118,6 @@ pub enum HeaderRefusal {
 }
 
 impl HeaderRefusal {
-    #[must_use]
     pub fn text(self) -> &'static str {
         match self {
             Self::IncompatibleVersion => texts::INCOMPATIBLE_VERSION,
@@ -159,7 +155,6 @@ pub fn check_to(headers: &HeaderMap, identity: Identity) -> Result<(), HeaderRef
     }
 }
 
-#[must_use]
 pub fn sender(headers: &HeaderMap) -> Option<MemberId> {
     text(headers, &SERVER_FROM).and_then(MemberId::parse_hex)
 }
@@ -170,7 +165,6 @@ pub fn peer_urls(headers: &HeaderMap) -> impl Iterator<Item = &str> {
     urls.into_iter().flat_map(|urls| urls.split(','))
 }
 
-#[must_use]
 pub fn cluster(headers: &HeaderMap) -> Option<ClusterId> {
     text(headers, &CLUSTER_ID).and_then(ClusterId::parse_hex)
 }
@@ -199,7 +193,6 @@ pub enum DialResponse {
 }
 
 /// Classifies the response to a stream dial. `body` is ignored for status 200.
-#[must_use]
 pub fn classify_dial_response(
     status: StatusCode,
     headers: &HeaderMap,

@@ -29,7 +29,6 @@ impl Flags {
     }
 
     /// Also accepts the `experimental-` form of the flag. The last occurrence wins.
-    #[must_use]
     pub fn value(&self, flag: &str) -> Option<&str> {
         let mut found = None;
         let mut words = self.cmdline.iter().skip(1);
@@ -47,19 +46,16 @@ impl Flags {
 
     /// How many entries the member retains when it compacts its raft log, regardless of any
     /// follower's progress. The default is etcd's `DefaultSnapshotCatchUpEntries`.
-    #[must_use]
     pub fn catch_up_entries(&self) -> u64 {
         self.number("snapshot-catchup-entries").unwrap_or(5_000)
     }
 
     /// The match index of `member`. Only the leader reports it.
-    #[must_use]
     pub fn acknowledged_by(&self, member: MemberId) -> Option<RaftIndex> {
         let index = self.raft.pointer(&format!("/progress/{:x}/match", member.0));
         index?.as_u64().map(RaftIndex)
     }
 
-    #[must_use]
     pub fn number(&self, flag: &str) -> Option<u64> {
         self.value(flag).and_then(|value| value.parse().ok())
     }

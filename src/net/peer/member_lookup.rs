@@ -114,7 +114,6 @@ pub struct FailedUrl {
 
 impl Causes {
     /// True if a running member has rejected the connection.
-    #[must_use]
     pub fn has_rejection(&self) -> bool {
         self.0.iter().any(|FailedUrl { error, .. }| {
             matches!(error, FetchError::Http(HttpError::Connect(why)) if why.is_rejection())

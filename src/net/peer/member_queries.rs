@@ -79,13 +79,11 @@ impl ToMessage for FetchError {
 
 impl FetchError {
     /// True if the URL may belong to a member that is down, or that is still replaying its log.
-    #[must_use]
     pub fn is_temporary(&self) -> bool {
         matches!(self, Self::Http(_) | Self::Starting)
     }
 
     /// The message, followed by the errors of the libraries that caused it.
-    #[must_use]
     pub fn with_causes(&self) -> Message {
         match std::error::Error::source(self) {
             Some(cause) => message![self, ": ", with_causes(cause)],

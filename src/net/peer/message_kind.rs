@@ -69,18 +69,15 @@ impl MessageKind {
         Self::ForgetLeader,
     ];
 
-    #[must_use]
     pub fn from_number(number: u32) -> Option<Self> {
         Self::ALL.get(number as usize).copied()
     }
 
-    #[must_use]
     pub fn number(self) -> u32 {
         u32::from(self as u8)
     }
 
     /// Builds a response of this kind to `message`, with only the addresses and the term set.
-    #[must_use]
     pub fn response_to(self, us: MemberId, message: &Message) -> Message {
         Message {
             r#type: self.number(),

@@ -7,7 +7,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 pub struct Counter(AtomicU64);
 
 impl Counter {
-    #[must_use]
     pub fn value(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }
@@ -41,7 +40,6 @@ impl Channel {
     pub const ALL: [Self; 4] = [Self::MsgApp, Self::Message, Self::Post, Self::Snapshot];
 
     /// The name used in metrics.
-    #[must_use]
     pub fn name(self) -> &'static str {
         match self {
             Self::MsgApp => "msgapp",
@@ -82,7 +80,6 @@ pub struct Stats {
 
 impl Stats {
     /// Excludes HTTP headers.
-    #[must_use]
     pub fn bytes_received(&self, channel: Channel) -> u64 {
         self.bytes(channel).value()
     }

@@ -51,7 +51,6 @@ pub struct Transport {
 
 impl Transport {
     /// Drain the returned queue promptly: a member closes a stream that is not read for 5 s.
-    #[must_use]
     pub fn new(config: TransportConfig) -> (Self, mpsc::Receiver<Inbound>) {
         let (inbound, inbox) = mpsc::channel(INBOX_MAX);
         let shared = Arc::new(TransportState::new(config, inbound));
@@ -155,7 +154,6 @@ impl Transport {
 
     /// Whether the primary's member list or log shows this member as a voter. etcd cannot demote a
     /// voter, so only removal ends this state.
-    #[must_use]
     pub fn is_voter(&self) -> watch::Receiver<bool> {
         self.shared.is_voter.subscribe()
     }
@@ -167,24 +165,20 @@ impl Transport {
     }
 
     /// Whether any member has contacted this instance under its member id.
-    #[must_use]
     pub fn was_contacted(&self) -> bool {
         self.shared.was_contacted.load(Ordering::Relaxed)
     }
 
     /// The member that reported the learner's removal, if any. Removal is permanent.
-    #[must_use]
     pub fn removed_by(&self) -> watch::Receiver<Option<MemberId>> {
         self.shared.removed_by.subscribe()
     }
 
     /// The members that responded to the last poll.
-    #[must_use]
     pub fn reachable_members(&self) -> BTreeSet<MemberId> {
         self.shared.reachable_members.borrow().clone()
     }
 
-    #[must_use]
     pub fn identity(&self) -> Option<Identity> {
         self.shared.identity()
     }
@@ -208,20 +202,17 @@ impl Transport {
     }
 
     /// Sorted by id, including the learner. Empty until the identity is known.
-    #[must_use]
     pub fn members(&self) -> Vec<Member> {
         self.shared.roster.borrow().clone()
     }
 
     /// The versions that the learner advertises: those of the voter with the lowest version. `None`
     /// until a member has reported its version.
-    #[must_use]
     pub fn versions(&self) -> Option<Versions> {
         *self.shared.versions.borrow()
     }
 
     /// The etcd versions that the voters have reported; more than one during a rolling upgrade.
-    #[must_use]
     pub fn voter_versions(&self) -> BTreeSet<Version> {
         self.shared.voter_versions.borrow().clone()
     }
@@ -279,30 +270,25 @@ impl Transport {
         }
     }
 
-    #[must_use]
     pub fn snapshot_progress(&self) -> Option<TransferProgress> {
         Some(self.shared.transfers.latest()?.progress())
     }
 
-    #[must_use]
     pub fn stats(&self) -> &Stats {
         &self.shared.stats
     }
 
     /// The cluster id and peer URL of each member that connected before `join`, taken from request
     /// headers and not verified.
-    #[must_use]
     pub fn pre_join_senders(&self) -> Vec<PreJoinSender> {
         self.shared.pre_join_senders().iter().cloned().collect()
     }
 
     /// The time of the last request per sender id. The ids are not verified.
-    #[must_use]
     pub fn last_request_times(&self) -> BTreeMap<MemberId, Instant> {
         self.shared.last_request_times().clone()
     }
 
-    #[must_use]
     pub fn streams(&self) -> Vec<MemberStreams> {
         let streams_of = |link: Arc<MemberLink>| MemberStreams {
             member: link.id,

@@ -18,7 +18,6 @@ pub enum ClusterVersion {
 }
 
 impl ClusterVersion {
-    #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         if text == NOT_DECIDED {
             return Some(Self::Undecided);

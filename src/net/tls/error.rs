@@ -139,7 +139,6 @@ impl ToMessage for ConnectionError {
 impl ConnectionError {
     /// True if a server is running at the address, and the two ends cannot agree on a connection.
     /// A load balancer without a backend only closes the connection, which proves nothing.
-    #[must_use]
     pub fn is_rejection(&self) -> bool {
         match self {
             Self::Unresolved { .. }
@@ -182,7 +181,6 @@ impl From<&ConnectionError> for Diagnosis {
 
 impl Diagnosis {
     /// Finds the connection error that a library has wrapped in `error`, or in one of its causes.
-    #[must_use]
     pub fn find(error: &(dyn Error + 'static)) -> Option<Self> {
         if let Some(diagnosis) = error.downcast_ref::<Self>() {
             return Some(diagnosis.clone());
@@ -205,7 +203,6 @@ impl ToMessage for Diagnosis {
 }
 
 /// True if `error` or one of its causes [is a rejection](ConnectionError::is_rejection).
-#[must_use]
 pub fn is_caused_by_rejection(error: &(dyn Error + 'static)) -> bool {
     Diagnosis::find(error).is_some_and(|diagnosis| diagnosis.is_rejection)
 }

@@ -61,7 +61,6 @@ pub struct HttpServer {
 }
 
 impl HttpServer {
-    #[must_use]
     pub fn new(
         name: &'static str,
         listener: TcpListener,
@@ -88,19 +87,16 @@ impl HttpServer {
     }
 
     /// The number of open connections.
-    #[must_use]
     pub fn open(&self) -> usize {
         lock(&self.open).values().sum()
     }
 
     /// The number of connections that were rejected because of the connection limit.
-    #[must_use]
     pub fn refused(&self) -> u64 {
         self.refused.load(Ordering::Relaxed)
     }
 
     /// The last connection error of each address.
-    #[must_use]
     pub fn refusals(&self) -> Vec<Message> {
         lock(&self.refusals).values().cloned().collect()
     }

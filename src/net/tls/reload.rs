@@ -144,7 +144,6 @@ impl Tls {
         Ok(())
     }
 
-    #[must_use]
     pub fn has_certificate(&self) -> bool {
         self.settings.pair.is_some()
     }
@@ -156,7 +155,6 @@ impl Tls {
     }
 
     /// The local certificate's common name, which etcd uses as the user name.
-    #[must_use]
     pub fn common_name(&self) -> Option<String> {
         let material = Arc::clone(&self.state().material);
         let own = material.own.as_ref()?;
@@ -182,7 +180,6 @@ impl Tls {
         }
     }
 
-    #[must_use]
     pub fn view(&self, now: SystemTime) -> CertificateStatus {
         let state = self.state();
         let unusable = state.unusable.as_ref();

@@ -73,7 +73,6 @@ impl Target {
     }
 
     /// Host and port as written in the URL.
-    #[must_use]
     pub fn authority(&self) -> &str {
         &self.authority
     }

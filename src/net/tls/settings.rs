@@ -27,7 +27,6 @@ pub struct OptionNames {
 }
 
 impl Link {
-    #[must_use]
     pub fn name(self) -> &'static str {
         match self {
             Self::Peer => "peer",
@@ -44,7 +43,6 @@ impl Link {
         if self == Self::StandbyPeer { "--standby-peer-crl-file" } else { "--peer-crl-file" }
     }
 
-    #[must_use]
     pub fn options(self) -> OptionNames {
         match self {
             Self::Peer => OptionNames {
@@ -123,7 +121,6 @@ pub enum MinVersion {
 }
 
 impl TlsSettings {
-    #[must_use]
     pub fn new(link: Link) -> Self {
         Self {
             link,
@@ -139,7 +136,6 @@ impl TlsSettings {
         }
     }
 
-    #[must_use]
     pub fn has_no_files(&self) -> bool {
         self.pair.is_none() && self.trusted_ca.is_none()
     }

@@ -102,7 +102,6 @@ impl Stream {
         })
     }
 
-    #[must_use]
     pub fn refusal(&self) -> Refusal {
         Arc::clone(&self.refusal)
     }

@@ -253,12 +253,10 @@ pub struct Read {
 }
 
 impl Read {
-    #[must_use]
     pub fn data(path: Bytes) -> Self {
         Self { part: NodePart::Data, path }
     }
 
-    #[must_use]
     pub fn children(path: Bytes) -> Self {
         Self { part: NodePart::Children, path }
     }

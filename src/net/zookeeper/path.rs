@@ -21,14 +21,12 @@ pub fn parse(text: &str) -> Result<Bytes, &'static str> {
     Ok(format!("/{rest}").into())
 }
 
-#[must_use]
 pub fn child(parent: &[u8], name: &[u8]) -> Bytes {
     let parent = parent.strip_suffix(b"/").unwrap_or(parent);
     [parent, b"/", name].concat().into()
 }
 
 /// True for the root itself and for each node below it.
-#[must_use]
 pub fn is_within(root: &[u8], path: &[u8]) -> bool {
     root == b"/" || matches!(path.strip_prefix(root), Some([] | [b'/', ..]))
 }

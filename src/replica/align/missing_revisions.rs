@@ -16,7 +16,6 @@ pub const RAISED_MAX: i64 = 2_000_000;
 pub(super) const ALIGNED_GAP_MAX: i64 = 200_000_000;
 
 /// The warning for an aligned standby that has yet to write `missing` padding revisions.
-#[must_use]
 pub fn padding_warning(missing: i64) -> Option<Message> {
     if missing <= UNREPORTED_MAX {
         return None;

@@ -214,7 +214,6 @@ fn delete_records(stream: &str) -> Command {
 
 /// The remedy for an unreadable checkpoint. It does not suggest deleting keys, because clients may
 /// be using that cluster.
-#[must_use]
 pub fn unreadable_checkpoint_hint(stream: &str) -> String {
     format!(
         "use the etcd-syncer version that wrote the checkpoint, or start stream {stream:?} \

@@ -20,7 +20,6 @@ pub struct StoredRecord<T = StreamRecord> {
 
 impl StoredRecord {
     /// Returns `None` while the stream is replicating.
-    #[must_use]
     pub fn promotion(self) -> Option<StoredRecord<Promotion>> {
         Some(StoredRecord { record: self.record.promotion()?, guard: self.guard })
     }

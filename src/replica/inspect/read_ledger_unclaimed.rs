@@ -32,7 +32,6 @@ pub struct RecordedState {
 
 impl RecordedState {
     /// Users whose passwords could not be replicated.
-    #[must_use]
     pub fn unreplicated_passwords(&self) -> &BTreeSet<String> {
         self.ledger.unreplicated_passwords()
     }

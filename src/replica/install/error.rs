@@ -88,12 +88,10 @@ impl ToMessage for InstallError {
 
 impl InstallError {
     /// True if the snapshot's history has diverged from the standby's.
-    #[must_use]
     pub fn is_new_history(&self) -> bool {
         matches!(self, Self::Older { .. } | Self::Rewritten { .. })
     }
 
-    #[must_use]
     pub fn halt(&self) -> Halt {
         let cause = match self {
             Self::Write(error) => error.cause(),

@@ -35,7 +35,6 @@ pub enum Stage {
 }
 
 impl Stage {
-    #[must_use]
     pub fn name(self) -> &'static str {
         match self {
             Self::Reading => "reading the snapshot",
@@ -48,7 +47,6 @@ impl Stage {
 
 impl Progress {
     /// The estimated time remaining, or `None` until a rate is known.
-    #[must_use]
     pub fn left(&self, now: Instant) -> Option<Duration> {
         let since = self.read.filter(|_| self.stage == Stage::Writing)?;
         let done = self.tally.compared;

@@ -123,13 +123,11 @@ impl<S: Standby + Leases> Lock<S> {
         }
     }
 
-    #[must_use]
     pub fn standby(&self) -> &S {
         &self.standby
     }
 
     /// This instance, as recorded in checkpoints.
-    #[must_use]
     pub fn holder(&self) -> &Holder {
         &self.holder
     }

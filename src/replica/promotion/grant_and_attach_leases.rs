@@ -18,7 +18,6 @@ use crate::{LeaseSignal, WriteError, key_diff};
 
 /// The TTL of each lease that a move grants in the new primary. The lock of a stream that writes
 /// into the old primary stays behind, or it would keep that stream from starting in the new one.
-#[must_use]
 pub fn moved_leases(primary: &PrimaryState) -> BTreeMap<LeaseId, i64> {
     let leases = primary.leases().map(|(id, lease)| (id, lease.ttl()));
     let mut leases = BTreeMap::from_iter(leases);
@@ -29,7 +28,6 @@ pub fn moved_leases(primary: &PrimaryState) -> BTreeMap<LeaseId, i64> {
 }
 
 impl<S: Standby> Promoting<S> {
-    #[must_use]
     pub fn lease_keeper(&self) -> &LeaseKeeper {
         &self.lease_keeper
     }
@@ -56,19 +54,16 @@ impl<S: Standby> Promoting<S> {
     }
 
     /// The leased keys that are known to have expired in the standby.
-    #[must_use]
     pub fn expired_keys(&self) -> BTreeSet<Bytes> {
         let keys = self.lease_keeper.expired().into_iter().flat_map(|lease| self.keys_of(lease));
         keys.chain(self.missing.iter().cloned()).collect()
     }
 
     /// The keys whose leases this process renews, those with the shortest TTL first.
-    #[must_use]
     pub fn renewed_keys(&self) -> Vec<Bytes> {
         self.lease_keeper.leases().into_iter().flat_map(|lease| self.keys_of(lease)).collect()
     }
 
-    #[must_use]
     pub fn attached(&self) -> Attached {
         let leases = self.state.leases().flat_map(|(_, lease)| lease.keys());
         let count = leases.filter(|key| self.scope.contains(key)).count();

@@ -101,7 +101,6 @@ impl LeaseKeeper {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    #[must_use]
     pub fn count(&self) -> usize {
         self.schedule().kept.len()
     }
@@ -131,7 +130,6 @@ impl LeaseKeeper {
     }
 
     /// The leases of `wanted` that are not kept yet.
-    #[must_use]
     pub fn missing(&self, wanted: &BTreeMap<LeaseId, i64>) -> Vec<(LeaseId, i64)> {
         let schedule = self.schedule();
         let leases = wanted.iter().map(|(lease, ttl)| (*lease, *ttl));
@@ -139,7 +137,6 @@ impl LeaseKeeper {
     }
 
     /// The kept leases for which `exists` is false: they have ended on the primary.
-    #[must_use]
     pub fn ended(&self, exists: impl Fn(LeaseId) -> bool) -> Vec<LeaseId> {
         let schedule = self.schedule();
         let kept = schedule.kept.keys().copied();

@@ -25,7 +25,6 @@ pub(super) const ONE_BY_ONE_MAX: usize = 1_000;
 
 impl<S: Standby> Promoting<S> {
     /// The leased keys that have another create revision in an aligned standby.
-    #[must_use]
     pub fn lost_locks(&self) -> &[Bytes] {
         &self.lost_locks
     }

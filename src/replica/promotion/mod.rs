@@ -197,19 +197,16 @@ impl<S: Standby> Promoting<S> {
         Ok(promoting)
     }
 
-    #[must_use]
     pub fn record(&self) -> &Promotion {
         &self.record
     }
 
     /// The primary state at the checkpoint.
-    #[must_use]
     pub fn state(&self) -> &PrimaryState {
         &self.state
     }
 
     /// Users whose passwords could not be replicated.
-    #[must_use]
     pub fn unreplicated_passwords(&self) -> &BTreeSet<String> {
         &self.unreplicated_passwords
     }
@@ -284,7 +281,6 @@ impl<S: Standby> Promoting<S> {
         self.keeps_history = true;
     }
 
-    #[must_use]
     pub fn keeps_history(&self) -> bool {
         self.keeps_history
     }

@@ -12,7 +12,6 @@ pub const PADDING_MAX: i64 = 200_000;
 pub const UNSEEN_REVISIONS: u32 = 5_000;
 
 /// True if a failover would not raise the revision of a standby that is `gap` below the primary.
-#[must_use]
 pub fn is_beyond_padding(gap: i64) -> bool {
     gap.saturating_add(UNSEEN_REVISIONS.into()) >= PADDING_MAX
 }

@@ -4,7 +4,6 @@ use etcd_syncer_base::etcd::ids::LeaseId;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The id of the lease that serves as a stream's lock.
-#[must_use]
 pub fn lock_lease_id(stream: &str) -> LeaseId {
     // etcd accepts any positive id. 0 would make it choose one.
     LeaseId((xxh3_64(stream.as_bytes()) >> 1).max(1).cast_signed())
@@ -12,7 +11,6 @@ pub fn lock_lease_id(stream: &str) -> LeaseId {
 
 /// The id of a lease that prevents the standby from being opened for clients while the primary is
 /// being unfrozen.
-#[must_use]
 pub fn thaw_lease_id(stream: &str) -> LeaseId {
     // Stream names contain no NUL, so this id does not collide with a stream's lock.
     lock_lease_id(&format!("{stream}\0thaw"))

@@ -15,19 +15,16 @@ const REVISIONS: PageSize = PageSize::Keys(10_000);
 pub struct Pages(Pager);
 
 impl Pages {
-    #[must_use]
     pub fn new(range: KeyRange, landmarks: Landmarks) -> Self {
         Self(Pager::new(range, VALUES, landmarks))
     }
 
     /// True once the last key has been read.
-    #[must_use]
     pub fn is_finished(&self) -> bool {
         self.rest().is_none()
     }
 
     /// The unread part of the range. It may start well after the last key returned.
-    #[must_use]
     pub fn rest(&self) -> Option<&KeyRange> {
         self.0.rest()
     }
@@ -43,7 +40,6 @@ impl Pages {
     }
 
     /// The next request; `None` at the end.
-    #[must_use]
     pub fn request(&self) -> Option<PageRequest> {
         self.0.request()
     }

@@ -20,24 +20,20 @@ pub struct Space {
 }
 
 impl Space {
-    #[must_use]
     pub fn free(self) -> u64 {
         self.quota.saturating_sub(self.used)
     }
 
     /// True beyond four fifths of the quota.
-    #[must_use]
     pub fn is_nearly_full(self) -> bool {
         self.free() < self.quota / 5
     }
 
     /// The most space that new records of this size take: a page is at least about half full.
-    #[must_use]
     pub fn taken_by(bytes: u64) -> u64 {
         bytes.saturating_mul(2)
     }
 
-    #[must_use]
     pub fn has_room_for(self, bytes: u64) -> bool {
         Self::taken_by(bytes) <= self.free()
     }

@@ -19,14 +19,12 @@ const FILE_BYTES_MAX: u64 = 64 << 20;
 const MODE: u32 = 0o600;
 
 /// The file's path for an instance with this data directory.
-#[must_use]
 pub fn stray_file_in(data_dir: &Path) -> PathBuf {
     data_dir.join("stray-writes.jsonl")
 }
 
 /// The file's path for a command, which must not append to an instance's file. The file is created
 /// only when needed.
-#[must_use]
 pub fn temporary_stray_file() -> PathBuf {
     let name = format!("etcd-syncer-stray-writes-{:016x}.jsonl", fastrand::u64(..));
     tempfile::env::temp_dir().join(name)

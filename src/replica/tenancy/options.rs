@@ -22,7 +22,6 @@ impl StoredOptions {
         stored.map_or(Ok(Self::default()), |stored| super::owners::decode(&key, &stored.value))
     }
 
-    #[must_use]
     pub fn encode(self) -> Bytes {
         serde_json::json!(self).to_string().into()
     }

@@ -57,7 +57,6 @@ pub struct Tenancy {
 
 impl Tenancy {
     /// `None` if the stream owns the whole standby.
-    #[must_use]
     pub fn new(cluster: &Cluster, options: &ReplicaOptions, primary: ClusterId) -> Option<Self> {
         let stream = &options.stream;
         let scope = Arc::clone(&options.scope);
@@ -106,7 +105,6 @@ impl Tenancy {
         self.note_applied(auth);
     }
 
-    #[must_use]
     pub fn selection(&self) -> UserSelection {
         self.selection
     }

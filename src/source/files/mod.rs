@@ -184,7 +184,6 @@ async fn inspect(
 }
 
 /// The error of a replay that a signal has stopped.
-#[must_use]
 pub fn stopped() -> Fatal {
     let message = message!["replay was interrupted", hint = "run the same command again to resume"];
     Fatal::new(Cause::Failed, message)

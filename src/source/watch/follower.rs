@@ -39,7 +39,6 @@ pub struct Follower<'a> {
 }
 
 impl<'a> Follower<'a> {
-    #[must_use]
     pub fn new(
         primary: &'a WatchedPrimary,
         options: WatchSettings,

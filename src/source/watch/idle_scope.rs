@@ -34,7 +34,6 @@ pub struct IdleScope {
 }
 
 impl IdleScope {
-    #[must_use]
     pub fn new(scope: Arc<Scope>, start: Revision, catch_up_max: usize) -> Self {
         Self {
             scope,

@@ -34,7 +34,6 @@ impl From<&Lease> for KnownLease {
 
 pub type KnownLeases = BTreeMap<LeaseId, KnownLease>;
 
-#[must_use]
 pub fn known_in(state: &PrimaryState) -> KnownLeases {
     let leases = state.leases();
     leases.map(|(id, lease)| (id, lease.into())).collect()
@@ -64,7 +63,6 @@ pub(super) fn possibly_keyless(
 
 /// Returns the leases to query, given the primary's lease list. A lease that is missing from the
 /// list is queried too, because a lagging member may have served the list.
-#[must_use]
 pub fn to_poll(known: &KnownLeases, listed: &[LeaseId]) -> Vec<LeaseId> {
     let mut unknown: BTreeSet<LeaseId> = listed.iter().copied().collect();
     let mut to_query = Vec::new();
@@ -84,7 +82,6 @@ pub fn to_poll(known: &KnownLeases, listed: &[LeaseId]) -> Vec<LeaseId> {
 
 /// Returns the changes that a poll has found. A lease with keys is removed only by the events that
 /// delete its keys.
-#[must_use]
 pub fn change_from_poll(known: &KnownLeases, mut leases: Ttls) -> Change {
     leases.retain(|id, ttl| {
         let old = known.get(id).map(|lease| lease.ttl);

@@ -36,7 +36,6 @@ pub(super) fn index_lead(checkpoint: &Checkpoint) -> Option<i64> {
 
 /// Splits the change from a poll into small parts, because the replica never splits a numbered
 /// update.
-#[must_use]
 pub fn split_change(change: Change) -> Vec<Change> {
     let fits = |part: &Change| {
         part.leases.len() <= LEASES_PER_UPDATE
@@ -46,7 +45,6 @@ pub fn split_change(change: Change) -> Vec<Change> {
 }
 
 /// Returns an update with the next index and the same revision as `after`.
-#[must_use]
 pub fn next_update(after: Position, fingerprint: Option<Fingerprint>, change: Change) -> Update {
     let position = Position { index: after.index.next(), ..after };
     Update::new(UpdateOrigin::Entry(Term(0), fingerprint.unwrap_or(UNSEEN)), position, change)
@@ -78,7 +76,6 @@ fn key_state(meta: &KeyMeta, is_attached: bool) -> KeyState {
 }
 
 impl Mirror {
-    #[must_use]
     pub fn new(state: &PrimaryState, fingerprint: Option<Fingerprint>) -> Self {
         let mut keyless = PrimaryState::new(state.settings().clone(), state.position());
         keyless.restore_auth(state.auth().clone());

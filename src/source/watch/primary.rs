@@ -108,13 +108,11 @@ impl WatchedPrimary {
         client.cluster(Role::PRIMARY, Duration::ZERO)
     }
 
-    #[must_use]
     pub fn sees_all_keys(&self) -> bool {
         self.range == all_keys() && !self.is_namespace
     }
 
     /// Describes the guarantees that are lost if not all keys are visible.
-    #[must_use]
     pub fn limitations(&self) -> Option<Message> {
         if self.is_namespace {
             return Some(

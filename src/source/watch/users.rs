@@ -20,7 +20,6 @@ use tokio::time::Instant;
 use super::WatchedPrimary;
 use super::read_snapshot::users_of;
 
-#[must_use]
 pub fn not_root_warning() -> Message {
     message![
         "users, roles and passwords are not replicated, and this stream does not enable auth on \
@@ -58,7 +57,6 @@ struct SnapshotAttempt {
 
 impl UserPoller {
     /// Snapshots are stored in `temp_dir` while they are read.
-    #[must_use]
     pub fn new(temp_dir: PathBuf) -> Self {
         Self {
             temp_dir,
@@ -203,7 +201,6 @@ fn listed(store: Store, known: &AuthState, revision: u64) -> AuthState {
 
 /// Returns the change from the users and roles in `state` to `new`. Passwords are compared by
 /// digest, because a ledger stores only the digest of a hash.
-#[must_use]
 pub fn users_change(state: &PrimaryState, new: &AuthState) -> Change {
     let known = state.auth();
     let mut auth = AuthChange::between(known, new);

@@ -40,7 +40,6 @@ pub enum Finding {
 }
 
 impl Finding {
-    #[must_use]
     pub fn is_difference(self) -> bool {
         matches!(self, Self::Missing | Self::Extra | Self::Value)
     }

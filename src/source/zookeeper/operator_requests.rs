@@ -161,7 +161,6 @@ impl Request {
 }
 
 /// The error for a standby that has no stream from ZooKeeper.
-#[must_use]
 pub fn no_stream() -> Fatal {
     Fatal::new(
         Cause::Failed,

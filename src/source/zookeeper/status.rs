@@ -82,7 +82,6 @@ impl ZooKeeperView {
     }
 
     /// Why the keys may differ from the tree although a session is open.
-    #[must_use]
     pub fn not_in_sync(&self) -> Option<Message> {
         if let Some(held) = &self.held {
             return Some(held.to_message());

@@ -39,18 +39,15 @@ pub struct Health {
 }
 
 impl Health {
-    #[must_use]
     pub fn of(facts: &InstanceFacts, now: Instant) -> Self {
         Self::decide(&Readings::of(facts, now))
     }
 
-    #[must_use]
     pub fn is_in_sync(&self) -> bool {
         self.finding().is_none()
     }
 
     /// True if the instance replicates, could take over, or is promoted.
-    #[must_use]
     pub fn is_ready(&self) -> bool {
         self.not_ready.is_none()
     }

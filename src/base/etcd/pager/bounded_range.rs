@@ -12,14 +12,12 @@ use crate::etcd::range::KeyRange;
 pub struct BoundedRange(pub(super) KeyRange);
 
 impl BoundedRange {
-    #[must_use]
     pub fn single(key: &Bytes) -> Self {
         Self(KeyRange::single(key))
     }
 
     /// Splits `range` at `next`, the first key after a page of known keys. Without such a key, the
     /// page is the whole range.
-    #[must_use]
     pub fn before(range: &KeyRange, next: Option<Bytes>) -> (Self, Option<KeyRange>) {
         let page = next.and_then(|next| KeyRange::between(range.start().clone(), next));
         let page = page.unwrap_or_else(|| range.clone());
@@ -28,7 +26,6 @@ impl BoundedRange {
     }
 
     /// For a range that no known key can divide. A test lists every caller with its reason.
-    #[must_use]
     pub fn unchecked(range: KeyRange) -> Self {
         Self(range)
     }

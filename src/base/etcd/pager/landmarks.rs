@@ -33,7 +33,6 @@ impl Landmarks {
 
     /// For a cluster whose keys are unknown, so that a request may span all of them. A test lists
     /// every caller with its reason.
-    #[must_use]
     pub fn unavailable() -> Self {
         Self(Arc::default())
     }
@@ -44,7 +43,6 @@ impl Landmarks {
         chosen.map(Bytes::copy_from_slice).collect()
     }
 
-    #[must_use]
     pub fn keys(&self) -> &[Bytes] {
         &self.0
     }
@@ -63,7 +61,6 @@ impl Landmarks {
     }
 
     /// Divides `range` into parts that can each be counted in one request.
-    #[must_use]
     pub fn split(&self, range: &KeyRange) -> Vec<BoundedRange> {
         let mut parts = Vec::new();
         let mut rest = range.clone();

@@ -48,7 +48,6 @@ pub enum PageSize {
 
 impl PageSize {
     /// Pages of about 1 MiB; a client accepts 4 MiB by default.
-    #[must_use]
     pub const fn adaptive(first_limit: usize) -> Self {
         Self::Bytes { target: 1 << 20, first_limit }
     }
@@ -62,7 +61,6 @@ pub struct PageRequest {
 
 impl PageRequest {
     /// The limit in the type of etcd's API.
-    #[must_use]
     pub fn api_limit(&self) -> i64 {
         i64::try_from(self.limit).unwrap_or(i64::MAX)
     }
@@ -80,7 +78,6 @@ pub struct PageSummary<'a> {
 
 impl<'a> PageSummary<'a> {
     /// Summarizes a keys-only response without a `more` flag. More keys may follow a full page.
-    #[must_use]
     pub fn of_keys<T>(request: &PageRequest, page: &'a [(Bytes, T)]) -> Self {
         let last = page.last().filter(|_| page.len() == request.limit);
         Self {
@@ -116,7 +113,6 @@ pub struct Pager {
 }
 
 impl Pager {
-    #[must_use]
     pub fn new(range: KeyRange, size: PageSize, landmarks: Landmarks) -> Self {
         let (PageSize::Keys(limit) | PageSize::Bytes { first_limit: limit, .. }) = size;
         Self {
@@ -134,7 +130,6 @@ impl Pager {
     }
 
     /// The unread part of the range; None at the end.
-    #[must_use]
     pub fn rest(&self) -> Option<&KeyRange> {
         self.rest.as_ref()
     }
@@ -147,7 +142,6 @@ impl Pager {
     }
 
     /// The next request; None at the end. Its response may be empty although more keys follow.
-    #[must_use]
     pub fn request(&self) -> Option<PageRequest> {
         let rest = self.rest.as_ref()?;
         let known = self.known_end.clone();

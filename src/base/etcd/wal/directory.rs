@@ -32,7 +32,6 @@ pub fn locate(path: &Path) -> Result<Directory, WalError> {
 }
 
 impl Directory {
-    #[must_use]
     pub fn new(path: PathBuf) -> Self {
         Self { path, first_sequence: 0 }
     }

@@ -41,7 +41,6 @@ impl<S: Segments> Wal<S> {
     }
 
     /// Streams every entry of the log in these files, skipping over gaps.
-    #[must_use]
     pub fn all_entries(&self) -> WalEntries<'_, S> {
         WalEntries::new(self, RaftIndex(0), RaftIndex(u64::MAX))
     }

@@ -110,12 +110,10 @@ impl<S: Segments> Wal<S> {
         })
     }
 
-    #[must_use]
     pub fn metadata(&self) -> Metadata {
         self.metadata
     }
 
-    #[must_use]
     pub fn hard_state(&self) -> HardState {
         self.state
     }
@@ -123,14 +121,12 @@ impl<S: Segments> Wal<S> {
     /// The commit index according to these files alone. The member's database may be further ahead.
     /// The fate of later entries is unknown: another member may know that they were committed, and
     /// a cluster's only voter commits them when it starts.
-    #[must_use]
     pub fn commit(&self) -> RaftIndex {
         self.state.commit
     }
 
     /// The last snapshot that the member applied, from which it replays its log on restart. None if
     /// that record was in a purged file.
-    #[must_use]
     pub fn start(&self) -> Option<&Snapshot> {
         let valid = |snapshot: &&Snapshot| snapshot.index <= self.state.commit;
         self.snapshots.iter().rev().find(valid)
@@ -142,20 +138,17 @@ impl<S: Segments> Wal<S> {
     }
 
     /// The first index of the log's gapless tail.
-    #[must_use]
     pub fn first(&self) -> RaftIndex {
         self.log.first()
     }
 
     /// Index and term of the last entry, which may be in a snapshot; None if the log never had an
     /// entry.
-    #[must_use]
     pub fn last(&self) -> Option<(RaftIndex, Term)> {
         self.log.last()
     }
 
     /// The term of an entry that is in the log or is the last one of a snapshot; None otherwise.
-    #[must_use]
     pub fn term_of(&self, index: RaftIndex) -> Option<Term> {
         self.log.term_of(index).or_else(|| {
             let at = |snapshot: &&Snapshot| snapshot.index == index;
@@ -163,37 +156,31 @@ impl<S: Segments> Wal<S> {
         })
     }
 
-    #[must_use]
     pub fn gaps(&self) -> Vec<Gap> {
         self.log.gaps()
     }
 
     /// How many entries were written and later replaced by those of another leader.
-    #[must_use]
     pub fn overwritten(&self) -> u64 {
         self.log.overwritten()
     }
 
     /// The etcd version that applied an entry, if the log is a capture that recorded it.
-    #[must_use]
     pub fn etcd_version_at(&self, index: RaftIndex) -> Option<Version> {
         let after = self.etcd_versions.iter().rfind(|(start, _)| *start < index);
         after.map(|(_, release)| *release)
     }
 
     /// True for a log written by `run --capture`, which contains only committed entries.
-    #[must_use]
     pub fn is_captured(&self) -> bool {
         !self.etcd_versions.is_empty()
     }
 
-    #[must_use]
     pub fn end(&self) -> &WalEnd {
         &self.end
     }
 
     /// A writer that continues the log in a new file.
-    #[must_use]
     pub fn writer(&self) -> WalWriter {
         WalWriter::new(self.metadata, self.chain)
     }

@@ -15,7 +15,6 @@ pub struct SegmentName {
 impl SegmentName {
     /// None for any other file, such as one that etcd preallocates (`0.tmp`) or keeps after a
     /// repair (`.wal.broken`).
-    #[must_use]
     pub fn parse(name: &str) -> Option<Self> {
         let (sequence, index) = number_pair(name.strip_suffix(".wal")?)?;
         Some(Self { sequence, index })

@@ -18,7 +18,6 @@ pub struct WalWriter {
 
 impl WalWriter {
     /// `chain` is the running checksum at the end of the existing log, or 0 for a new log.
-    #[must_use]
     pub fn new(metadata: Metadata, chain: u32) -> Self {
         Self { metadata, chain }
     }

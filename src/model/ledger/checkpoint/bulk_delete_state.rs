@@ -29,7 +29,6 @@ pub struct Deletion {
 impl Deletion {
     /// The lease id for deleting an entry's keys. It differs between instances and between entries,
     /// so that a delayed request cannot affect another deletion.
-    #[must_use]
     pub fn lease_of(index: RaftIndex, writer: u64) -> LeaseId {
         let positive = (writer ^ index.0) & i64::MAX.cast_unsigned();
         LeaseId(positive.max(1).cast_signed())

@@ -53,7 +53,6 @@ impl StreamRecord {
     }
 
     /// The last replicated position, also after a promotion.
-    #[must_use]
     pub fn checkpoint(&self) -> &Checkpoint {
         match self {
             Self::Following(checkpoint) => checkpoint,
@@ -62,12 +61,10 @@ impl StreamRecord {
     }
 
     /// True once a promotion has opened the cluster for clients.
-    #[must_use]
     pub fn is_open(&self) -> bool {
         matches!(self, Self::Promoted(promotion) if promotion.is_open())
     }
 
-    #[must_use]
     pub fn promotion(self) -> Option<Promotion> {
         match self {
             Self::Following(_) => None,
@@ -77,7 +74,6 @@ impl StreamRecord {
 }
 
 impl Checkpoint {
-    #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         self.encode_with(None)
     }

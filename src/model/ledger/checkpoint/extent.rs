@@ -26,7 +26,6 @@ pub struct LedgerExtent {
 }
 
 impl LedgerExtent {
-    #[must_use]
     pub fn empty(digest_key: [u8; 32]) -> Self {
         Self {
             generation: 0,

@@ -18,7 +18,6 @@ pub enum RecordedLearner {
 
 impl RecordedLearner {
     /// The member id in the stored checkpoint.
-    #[must_use]
     pub fn stored_id(self) -> MemberId {
         match self {
             Self::None => MemberId(0),

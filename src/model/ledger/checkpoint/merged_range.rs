@@ -17,7 +17,6 @@ impl Merged {
     /// The range affected by a transaction that takes the standby from the primary's revision
     /// `from` to `to`, and that commits at the standby's revision `at`, which may be lower or
     /// higher.
-    #[must_use]
     pub fn between(from: Revision, to: Revision, at: i64) -> Self {
         Self { first: Revision(at.min(from.0 + 1)), last: Revision(at.max(to.0)) }
     }
@@ -33,7 +32,6 @@ impl Merged {
 
     /// The lowest compact revision that hides the range. It is one past the end, because etcd still
     /// serves a watch that starts at the compact revision.
-    #[must_use]
     pub fn required_compaction(self) -> Revision {
         Revision(self.last.0 + 1)
     }

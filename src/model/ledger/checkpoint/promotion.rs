@@ -57,7 +57,6 @@ const STEPS: [(u32, PromotionStep); 4] = [
 
 impl Promotion {
     /// The record of a cluster that was chosen as it is, without any replication from `replaced`.
-    #[must_use]
     pub fn as_is(replaced: ClusterId, digest_key: [u8; 32], time: u64) -> Self {
         Self {
             checkpoint: Checkpoint::initial(replaced, digest_key, Prefixes::default()),
@@ -73,18 +72,15 @@ impl Promotion {
 
     /// The highest last-seen revision for which a resumed watch starts below the promotion's
     /// compaction, and is therefore cancelled as compacted. None if there is no such revision.
-    #[must_use]
     pub fn watches_cancelled_up_to(&self) -> Option<i64> {
         let hidden = self.checkpoint.merged().map_or(0, |merged| merged.required_compaction().0);
         Some(self.raised_to.max(hidden) - 2).filter(|revision| *revision > 0)
     }
 
-    #[must_use]
     pub fn is_open(&self) -> bool {
         self.step == PromotionStep::Open
     }
 
-    #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let step = STEPS.iter().find(|(_, step)| *step == self.step);
         self.checkpoint.encode_with(Some(checkpointpb::Promotion {

@@ -121,7 +121,6 @@ pub enum Numbering {
 
 impl Numbering {
     /// The initial value for a new stream.
-    #[must_use]
     pub fn new(is_aligned: bool) -> Self {
         if is_aligned { Self::Aligned { merged: None, meant_for: None } } else { Self::Own }
     }
@@ -147,7 +146,6 @@ impl Checkpoint {
 
     /// The checkpoint of a standby to which nothing has been replicated yet. The ledger is empty,
     /// and its digests use `digest_key`.
-    #[must_use]
     pub fn initial(primary: ClusterId, digest_key: [u8; 32], scope: Prefixes) -> Self {
         Self {
             source: RecordedSource::default(),
@@ -179,7 +177,6 @@ impl Checkpoint {
     }
 
     /// How many revisions `revision` is ahead of the checkpoint; 0 if it is not ahead.
-    #[must_use]
     pub fn distance_to(&self, revision: Revision) -> u64 {
         u64::try_from(revision.0 - self.revision.0).unwrap_or(0)
     }
@@ -278,7 +275,6 @@ impl Checkpoint {
         self.member = RecordedLearner::Diverged;
     }
 
-    #[must_use]
     pub fn is_marked_diverged(&self) -> bool {
         self.member == RecordedLearner::Diverged
     }
@@ -286,7 +282,6 @@ impl Checkpoint {
     /// True if a member with this raft index and revision is known to have a different history.
     /// Each revision takes at least one entry, so within one history the index's lead over the
     /// revision never shrinks.
-    #[must_use]
     pub fn is_other_history(&self, index: RaftIndex, revision: Revision) -> bool {
         let lead = index.0.cast_signed().saturating_sub(revision.0);
         let has_fallen = self.source.index_lead().is_some_and(|least| lead < least);
@@ -304,7 +299,6 @@ impl Checkpoint {
     }
 
     /// True if a snapshot is being compared with the standby's actual keys, or must be.
-    #[must_use]
     pub fn is_by_content(&self) -> bool {
         match self.phase {
             Phase::Installing { basis, .. } => basis == Basis::Content,
@@ -314,7 +308,6 @@ impl Checkpoint {
 
     /// True if the standby contains the primary's keys as of one point in time, so that it can be
     /// promoted.
-    #[must_use]
     pub fn is_consistent(&self) -> bool {
         match self.phase {
             Phase::Installing { basis, .. } => basis == Basis::Revisions,
@@ -326,20 +319,17 @@ impl Checkpoint {
     pub const REJOIN_INDEX: RaftIndex = RaftIndex(1);
 
     /// The primary's voters and learners at the checkpoint's index.
-    #[must_use]
     pub fn conf_state(&self) -> ConfState {
         let ids = |members: &[MemberId]| members.iter().map(|id| id.0).collect::<Vec<_>>();
         ConfState::from((ids(&self.voters), ids(&self.learners)))
     }
 
     /// True if the standby is a former primary that has not yet received the data of the new one.
-    #[must_use]
     pub fn is_rejoining(&self) -> bool {
         self.phase != Phase::Streaming && self.index == Self::REJOIN_INDEX
     }
 
     /// True if a failover loses at most the writes that replication had not reached yet.
-    #[must_use]
     pub fn is_promotable(&self) -> bool {
         self.is_consistent() && !self.is_rejoining()
     }

@@ -6,12 +6,10 @@ use etcd_syncer_base::etcd::ids::Revision;
 use super::{Checkpoint, Merged, Numbering};
 
 impl Checkpoint {
-    #[must_use]
     pub fn is_aligned(&self) -> bool {
         self.numbering != Numbering::Own
     }
 
-    #[must_use]
     pub fn merged(&self) -> Option<Merged> {
         match self.numbering {
             Numbering::Aligned { merged, .. } => merged,
@@ -52,7 +50,6 @@ impl Checkpoint {
 
     /// True if the primary has not yet compacted the revisions that are merged in an aligned
     /// standby.
-    #[must_use]
     pub fn has_uncompacted_merges(&self) -> bool {
         self.merged().is_some_and(|merged| self.compact_revision < merged.required_compaction())
     }

@@ -40,7 +40,6 @@ pub struct SourceTraits {
 }
 
 impl RecordedSource {
-    #[must_use]
     pub fn traits(&self) -> SourceTraits {
         match self {
             Self::Raft => SourceTraits {
@@ -126,7 +125,6 @@ pub(super) fn decode_mode(scope: &checkpointpb::Scope) -> Mode {
 }
 
 impl RecordedSource {
-    #[must_use]
     pub fn is_watch(&self) -> bool {
         matches!(self, Self::Watch(_))
     }

@@ -80,7 +80,6 @@ pub enum Op {
 
 impl Op {
     /// The cluster version (the minor version of the oldest member), if the entry sets it.
-    #[must_use]
     pub fn cluster_version(&self) -> Option<Version> {
         if let Self::ClusterVersionSet(request) = self {
             return Version::parse(&request.ver);
@@ -93,7 +92,6 @@ impl Op {
 
     /// The member whose attributes the entry publishes, if any. Every member does that when it
     /// starts.
-    #[must_use]
     pub fn started_member(&self) -> Option<MemberId> {
         if let Self::ClusterMemberAttrSet(request) = self {
             return Some(MemberId(request.member_id));
@@ -106,14 +104,12 @@ impl Op {
     }
 
     /// True if a client sets a key with the v2 API. etcd's own keys lie under `/0`.
-    #[must_use]
     pub fn writes_v2_key(&self) -> bool {
         matches!(self, Self::V2 { method, path, .. }
             if path.starts_with("/1/") && (method == "PUT" || method == "POST"))
     }
 
     /// The name of [`Self::started_member`].
-    #[must_use]
     pub fn started_member_name(&self) -> Option<&str> {
         if let Self::ClusterMemberAttrSet(request) = self {
             return Some(&request.member_attributes.as_ref()?.name);
@@ -125,7 +121,6 @@ impl Op {
     }
 
     /// The name of the request kind, for messages and counters.
-    #[must_use]
     pub fn kind(&self) -> &'static str {
         match self {
             Self::Empty => "empty",

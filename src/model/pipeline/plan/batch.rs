@@ -29,7 +29,6 @@ pub struct Batch {
 }
 
 impl Batch {
-    #[must_use]
     pub fn new(scope: &Arc<Scope>, updates: impl IntoIterator<Item = Update>) -> Self {
         let mut batch = Self {
             scope: Arc::clone(scope),
@@ -46,7 +45,6 @@ impl Batch {
     }
 
     /// The fewest batches for `updates` that keep the order of each lock's candidates.
-    #[must_use]
     pub fn in_lock_order(scope: &Arc<Scope>, updates: Vec<Update>) -> Vec<Self> {
         let mut batches: Vec<Self> = Vec::new();
         for update in updates {
@@ -58,24 +56,20 @@ impl Batch {
         batches
     }
 
-    #[must_use]
     pub fn updates(&self) -> &[Update] {
         &self.updates
     }
 
     /// The merged change of all updates.
-    #[must_use]
     pub fn change(&self) -> &Change {
         &self.change
     }
 
-    #[must_use]
     pub fn size(&self) -> Size {
         self.size
     }
 
     /// The primary's revision after the batch.
-    #[must_use]
     pub fn revision(&self) -> Option<Revision> {
         self.updates.last().map(|last| last.position.revision)
     }
@@ -112,7 +106,6 @@ impl Batch {
     /// The revision at which an aligned standby must write the batch, if that matters. For log
     /// entries it matters if the last revision created a key with a lease, because locks are
     /// ordered by create revision.
-    #[must_use]
     pub fn needs_revision(&self) -> Option<Revision> {
         let last = self.revision()?;
         let is_needed = match self.updates.last()?.origin {

@@ -24,7 +24,6 @@ pub enum CompactionPolicy {
 }
 
 impl CompactionPolicy {
-    #[must_use]
     pub fn follows(self) -> bool {
         self == Self::Follow
     }
@@ -53,7 +52,6 @@ const REVISION_PAIRS_MAX: usize = 4096;
 
 impl RevisionMap {
     /// Starts with one pair of corresponding revisions.
-    #[must_use]
     pub fn new(primary: Revision, standby: i64) -> Self {
         Self { points: VecDeque::from([RevisionPair { primary, standby }]), stride: 1, since: 1 }
     }

@@ -70,7 +70,6 @@ pub struct Planner {
 }
 
 impl Planner {
-    #[must_use]
     pub fn new(limits: BatchLimits, scope: Arc<Scope>) -> Self {
         let capacity = capacity(list_max(limits.txn_ops_max));
         Self {
@@ -117,7 +116,6 @@ impl Planner {
         Ok(None)
     }
 
-    #[must_use]
     pub fn open(&self) -> &[Update] {
         self.open.updates()
     }

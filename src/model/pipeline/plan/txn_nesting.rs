@@ -18,7 +18,6 @@ pub enum Nested<T> {
 
 /// The maximum list length for a batch under this `--max-txn-ops`. Three slots are reserved for the
 /// checkpoint, the journal and one more ledger write.
-#[must_use]
 pub fn list_max(txn_ops_max: usize) -> usize {
     txn_ops_max.saturating_sub(3)
 }
@@ -27,13 +26,11 @@ pub fn list_max(txn_ops_max: usize) -> usize {
 const DEPTH_MAX: usize = 3;
 
 /// The number of operations that fit, with nesting, under a limit of `list_max`.
-#[must_use]
 pub fn capacity(list_max: usize) -> usize {
     capacity_at(list_max, DEPTH_MAX)
 }
 
 /// The smallest `--max-txn-ops` with which `ops` operations fit in one transaction.
-#[must_use]
 pub fn enough_txn_ops(ops: usize) -> usize {
     let mut limits = 1..;
     let enough = limits.find(|limit| capacity(list_max(*limit)) >= ops);

@@ -40,7 +40,6 @@ pub enum UpdateOrigin {
 }
 
 impl Update {
-    #[must_use]
     pub fn new(origin: UpdateOrigin, position: Position, change: Change) -> Self {
         Self { origin, position, change, is_merged: false, members: None, frozen: None }
     }

@@ -24,7 +24,6 @@ pub struct Put {
 
 impl Write {
     /// The key of a put, or the first key of a deleted range.
-    #[must_use]
     pub fn first_key(&self) -> &Bytes {
         match self {
             Self::Put(put) => &put.key,
@@ -33,7 +32,6 @@ impl Write {
     }
 
     /// A put without a lease.
-    #[must_use]
     pub fn put(key: Bytes, value: Bytes) -> Self {
         let value = Value::Given(value);
         let lease = LeaseId(0);
@@ -41,7 +39,6 @@ impl Write {
     }
 
     /// Attaches a key to `lease`, or detaches it for lease 0, and keeps its value.
-    #[must_use]
     pub fn attach(key: Bytes, lease: LeaseId) -> Self {
         let value = Value::Kept;
         Self::Put(Put { key, value, lease })
@@ -109,17 +106,14 @@ impl Change {
         deletes.map(Write::Delete).chain(puts)
     }
 
-    #[must_use]
     pub fn has_writes(&self, scope: &Scope) -> bool {
         self.writes(scope).next().is_some()
     }
 
-    #[must_use]
     pub fn has_puts(&self, scope: &Scope) -> bool {
         self.puts.keys().any(|key| scope.contains(key))
     }
 
-    #[must_use]
     pub fn size(&self, scope: &Scope) -> Size {
         let puts = self.puts.iter();
         let deletes = self.deletes.iter();

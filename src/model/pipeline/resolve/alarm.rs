@@ -80,14 +80,12 @@ impl Alarms {
     }
 
     /// The member id of a switchover's freeze, if both of its alarms are active.
-    #[must_use]
     pub fn frozen_by(&self) -> Option<MemberId> {
         let mut members = self.raised.iter().map(|(member, _)| *member);
         members.find(|member| self.is_frozen_by(*member))
     }
 
     /// True if `member` is the id of an active freeze. Concurrent switchovers can cause several.
-    #[must_use]
     pub fn is_frozen_by(&self, member: MemberId) -> bool {
         let is_raised = |kind| self.raised.contains(&(member, kind));
         freeze::is_member(member) && is_raised(NO_SPACE) && is_raised(CORRUPT)

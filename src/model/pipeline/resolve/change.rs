@@ -66,13 +66,11 @@ impl From<KeyMeta> for Row {
 }
 
 impl Change {
-    #[must_use]
     pub fn deleting(ranges: impl IntoIterator<Item = KeyRange>) -> Self {
         Self { deletes: ranges.into_iter().collect(), ..Self::default() }
     }
 
     /// The net effect of a watch's events on the keys. A deletion has version 0.
-    #[must_use]
     pub fn of_events<'a>(
         events: impl IntoIterator<Item = &'a KeyValue>,
         digests: &DigestKey,
@@ -97,24 +95,20 @@ impl Change {
     }
 
     /// A change that creates or updates these leases, with TTLs in seconds.
-    #[must_use]
     pub fn granting(leases: impl IntoIterator<Item = (LeaseId, i64)>) -> Self {
         let leases = leases.into_iter().map(|(id, ttl)| (id, Some(ttl)));
         Self { leases: leases.collect(), ..Self::default() }
     }
 
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.item_count() == 0
     }
 
-    #[must_use]
     pub fn has_keys(&self) -> bool {
         !self.puts.is_empty() || !self.deletes.is_empty()
     }
 
     /// True if the standby's auth store must be updated.
-    #[must_use]
     pub fn has_auth_changes(&self) -> bool {
         self.auth.as_ref().is_some_and(|auth| auth.count() > 0)
     }
@@ -187,7 +181,6 @@ impl Change {
     }
 
     /// Splits the change until each part fits or is a single item.
-    #[must_use]
     pub fn split_until(mut self, fits: &impl Fn(&Self) -> bool) -> Vec<Self> {
         if !fits(&self)
             && let Some(second) = self.split_off()
@@ -233,7 +226,6 @@ impl PrimaryState {
     }
 
     /// A key whose put in the next revision shows that an earlier event was lost.
-    #[must_use]
     pub fn first_discontinuous_put<'a>(&self, change: &'a Change) -> Option<&'a Bytes> {
         let found = change.puts.iter().find(|(key, row)| {
             // Nested transactions can put a key twice in one revision, so its version may skip.
@@ -252,7 +244,6 @@ impl PrimaryState {
     }
 
     /// The state's users, roles, alarms and re-put records, as a change.
-    #[must_use]
     pub fn without_keys_and_leases(&self) -> Change {
         let reputs = self.reputs().flat_map(|(revision, keys)| {
             keys.map(move |key| (revision, Bytes::copy_from_slice(key)))

@@ -10,12 +10,10 @@ pub struct Digest([u8; 16]);
 
 impl Digest {
     /// The form that is stored in the ledger.
-    #[must_use]
     pub fn to_bytes(self) -> [u8; 16] {
         self.0
     }
 
-    #[must_use]
     pub fn from_bytes(bytes: [u8; 16]) -> Self {
         Self(bytes)
     }
@@ -37,7 +35,6 @@ pub struct DigestKey {
 impl DigestKey {
     /// Derives a key from random bytes. Digests are only comparable under the same bytes, so the
     /// ledger stores the bytes along with the digests.
-    #[must_use]
     pub fn new(random: &[u8; 32]) -> Self {
         let mut secret = [0; SECRET_BYTES];
         for (seed, part) in (0_u64..).zip(secret.chunks_mut(16)) {
@@ -47,12 +44,10 @@ impl DigestKey {
     }
 
     /// The bytes from which the key was derived.
-    #[must_use]
     pub fn random(&self) -> &[u8; 32] {
         &self.random
     }
 
-    #[must_use]
     pub fn digest(&self, value: &[u8]) -> Digest {
         Digest(xxh3_128_with_secret(value, &self.secret).to_be_bytes())
     }

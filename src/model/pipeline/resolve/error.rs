@@ -25,13 +25,11 @@ pub struct ResolveError {
 
 impl ResolveError {
     /// True if the cause is that the etcd version that applied the entry is unknown.
-    #[must_use]
     pub fn is_version_ambiguity(&self) -> bool {
         matches!(self.problem, ResolveProblem::VersionsDiffer { .. })
     }
 
     /// True if the possible outcomes are known, so that the primary may show the right one.
-    #[must_use]
     pub fn has_several_outcomes(&self) -> bool {
         matches!(
             self.problem,

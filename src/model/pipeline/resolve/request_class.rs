@@ -71,7 +71,6 @@ impl<'a> RequestClass<'a> {
 }
 
 /// False if the request cannot change a key, a lease, a user or a role.
-#[must_use]
 pub fn may_change_data(op: &Op) -> bool {
     match RequestClass::of(op) {
         RequestClass::Put(_)

@@ -46,7 +46,6 @@ pub struct KeyMeta {
 impl KeyMeta {
     /// Metadata for a key of which only the value is known. No real key has these revisions, so it
     /// can only be compared by value.
-    #[must_use]
     pub fn of_value(digest: Digest) -> Self {
         Self { created: Revision(0), modified: Revision(0), version: 0, lease: LeaseId(0), digest }
     }
@@ -61,18 +60,15 @@ pub struct Lease {
 
 impl Lease {
     /// The TTL in seconds, as stored by the primary.
-    #[must_use]
     pub fn ttl(&self) -> i64 {
         self.ttl
     }
 
     /// The remaining TTL in seconds at the last LeaseCheckpoint entry, or 0 if there was none.
-    #[must_use]
     pub fn remaining(&self) -> i64 {
         self.remaining
     }
 
-    #[must_use]
     pub fn has_key(&self, key: &[u8]) -> bool {
         self.keys.contains(key)
     }
@@ -148,7 +144,6 @@ pub(super) struct SideState {
 
 impl PrimaryState {
     /// An empty state at `position`, to be filled with the `restore_` functions.
-    #[must_use]
     pub fn new(settings: ResolverSettings, position: Position) -> Self {
         Self {
             settings,
@@ -268,32 +263,26 @@ impl PrimaryState {
         self.settings.voters = voters;
     }
 
-    #[must_use]
     pub fn position(&self) -> Position {
         self.position
     }
 
-    #[must_use]
     pub fn settings(&self) -> &ResolverSettings {
         &self.settings
     }
 
-    #[must_use]
     pub fn digest_key(&self) -> &DigestKey {
         &self.settings.digest_key
     }
 
-    #[must_use]
     pub fn auth(&self) -> &AuthState {
         &self.auth
     }
 
-    #[must_use]
     pub fn alarms(&self) -> &Alarms {
         &self.alarms
     }
 
-    #[must_use]
     pub fn key(&self, key: &[u8]) -> Option<&KeyMeta> {
         self.keys.get(key)
     }
@@ -314,18 +303,15 @@ impl PrimaryState {
         self.counted = Some(KeyCount { ranges, count });
     }
 
-    #[must_use]
     pub fn counted_keys(&self) -> Option<usize> {
         self.counted.as_ref().map(|counted| counted.count)
     }
 
     /// The number of keys with a lease id.
-    #[must_use]
     pub fn leased_keys(&self) -> usize {
         self.leased_keys
     }
 
-    #[must_use]
     pub fn lease(&self, id: LeaseId) -> Option<&Lease> {
         self.leases.get(&id)
     }

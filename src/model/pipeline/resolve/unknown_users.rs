@@ -41,7 +41,6 @@ impl UnknownUsers {
 
     /// True if the omitted entries may decide whether the primary accepted this one. `auth` is the
     /// state before them.
-    #[must_use]
     pub fn may_affect(&self, entry: &Entry, auth: &AuthState) -> bool {
         match RequestClass::of(&entry.op) {
             RequestClass::Admin(_) => true,

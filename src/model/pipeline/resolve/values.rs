@@ -24,7 +24,6 @@ impl Values {
     }
 
     /// True if the value or the absence of `key` has been recorded.
-    #[must_use]
     pub fn knows(&self, key: &[u8]) -> bool {
         self.values.contains_key(key)
     }

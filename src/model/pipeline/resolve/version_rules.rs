@@ -105,7 +105,6 @@ impl Rules {
     }
 
     /// The rules of the newest known version, for a state to which no further entries are applied.
-    #[must_use]
     pub fn newest() -> Self {
         Self::table(LAST_KNOWN[LAST_KNOWN.len() - 1])
     }

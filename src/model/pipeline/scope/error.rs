@@ -12,7 +12,6 @@ use super::prefixes::Rewrite;
 pub struct ScopeError(Box<ScopeProblem>);
 
 impl ScopeError {
-    #[must_use]
     pub fn problem(&self) -> &ScopeProblem {
         &self.0
     }
@@ -72,7 +71,6 @@ pub enum ScopeProblem {
 
 impl ScopeProblem {
     /// The option to correct first.
-    #[must_use]
     pub fn option(&self) -> &'static str {
         match self {
             Self::Empty { option } => option,

@@ -42,7 +42,6 @@ impl Scope {
     }
 
     /// All keys, without rewrites.
-    #[must_use]
     pub fn all() -> Self {
         let parts = everything().into_iter().map(Part::kept).collect();
         Self::of(Prefixes::default(), parts)
@@ -65,37 +64,31 @@ impl Scope {
     }
 
     /// The scope's prefixes, in canonical form.
-    #[must_use]
     pub fn prefixes(&self) -> &Prefixes {
         &self.prefixes
     }
 
     /// True if the stream owns every key of the standby, which no other client can then use.
-    #[must_use]
     pub fn is_whole(&self) -> bool {
         self.prefixes == Prefixes::default()
     }
 
-    #[must_use]
     pub fn is_shared(&self) -> bool {
         self.prefixes.mode.is_shared()
     }
 
     /// The standby name of the primary's `key`, or `None` if it is not replicated.
-    #[must_use]
     pub fn to_standby(&self, key: &Bytes) -> Option<Bytes> {
         let Rewrite { from, to } = &self.part_of(key)?.rewrite;
         Some(renamed(key, from, to))
     }
 
     /// True if the primary's `key` is replicated.
-    #[must_use]
     pub fn contains(&self, key: &[u8]) -> bool {
         self.part_of(key).is_some()
     }
 
     /// The primary name of the standby's `key`, or `None` if it is not in scope.
-    #[must_use]
     pub fn to_primary(&self, key: &Bytes) -> Option<Bytes> {
         let parts = &self.by_standby;
         let after = parts.partition_point(|part| part.standby.start() <= key);
@@ -106,7 +99,6 @@ impl Scope {
 
     /// Maps a range of the primary to standby ranges that cover exactly its replicated keys. The
     /// ranges are ascending and do not overlap.
-    #[must_use]
     pub fn ranges_to_standby(&self, range: &KeyRange) -> Vec<KeyRange> {
         let first = self.parts_up_to(range.start()).saturating_sub(1);
         let parts = self.parts.iter().skip(first);
@@ -126,7 +118,6 @@ impl Scope {
 
     /// Maps a standby range back to the primary. The range must lie within one of the
     /// [`Scope::parts`].
-    #[must_use]
     pub fn range_to_primary(&self, range: &KeyRange) -> Option<KeyRange> {
         let part = self.parts.iter().find(|part| part.standby.contains(range.start()))?;
         let Rewrite { from, to } = part.rewrite.clone();
@@ -136,13 +127,11 @@ impl Scope {
 
     /// The standby ranges that can contain replicated keys. They are ascending, and neither overlap
     /// nor touch.
-    #[must_use]
     pub fn standby_ranges(&self) -> &[KeyRange] {
         &self.standby
     }
 
     /// A range of standby keys that both scopes have.
-    #[must_use]
     pub fn overlap(&self, other: &Self) -> Option<KeyRange> {
         self.standby.iter().find_map(|ours| {
             let mut theirs = other.standby.iter();
@@ -151,7 +140,6 @@ impl Scope {
     }
 
     /// True if this scope has all standby keys of `other`.
-    #[must_use]
     pub fn covers(&self, other: &Self) -> bool {
         let mut outside = RangeSet::from_iter(other.standby.iter().cloned());
         self.standby.iter().for_each(|ours| outside.remove(ours));

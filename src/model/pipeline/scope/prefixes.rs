@@ -59,7 +59,6 @@ pub struct ForeignPrimary {
 }
 
 impl Mode {
-    #[must_use]
     pub fn traits(self) -> ModeTraits {
         let exclusive = ModeTraits {
             is_shared: false,
@@ -90,7 +89,6 @@ impl Mode {
         }
     }
 
-    #[must_use]
     pub fn is_shared(self) -> bool {
         self.traits().is_shared
     }

@@ -9,7 +9,6 @@ use super::prefixes::{EXCLUDE, INCLUDE, Prefixes, REWRITE};
 impl Prefixes {
     /// One warning for each prefix that ends with `*` or a quote. Shells and other tools interpret
     /// those characters, but here they are part of the key.
-    #[must_use]
     pub fn warnings(&self) -> Vec<Message> {
         if self.mode.traits().has_node_paths {
             // The status already reports a prefix that matches no node.

@@ -17,7 +17,6 @@ pub struct Meta {
 
 impl Meta {
     /// The size of the database. The file may be longer.
-    #[must_use]
     pub fn database_bytes(&self) -> u64 {
         // Never saturates: `choose` checked this product against the file size.
         self.page_bytes.saturating_mul(self.high_water)

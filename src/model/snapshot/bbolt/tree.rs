@@ -53,7 +53,6 @@ impl<S: PageSource> Database<S> {
         Ok(Self { source, meta })
     }
 
-    #[must_use]
     pub fn meta(&self) -> &Meta {
         &self.meta
     }

@@ -49,7 +49,6 @@ struct KeyEvent {
 pub type Reputs = Vec<(Revision, Box<[u8]>)>;
 
 impl Collector {
-    #[must_use]
     pub(in crate::snapshot) fn new(compact_revision: Revision) -> Self {
         Self { compact_revision, ..Self::default() }
     }
@@ -121,7 +120,6 @@ impl Collector {
 
     /// Returns the live keys, and the keys that were deleted and put again within one revision
     /// above the compact revision.
-    #[must_use]
     pub(in crate::snapshot) fn finish(mut self) -> (LiveKeys, Reputs) {
         drop(self.table);
         let mut reputs = Reputs::new();

@@ -50,23 +50,19 @@ pub struct ValueAt {
 }
 
 impl LiveKeys {
-    #[must_use]
     pub fn len(&self) -> usize {
         self.order.len()
     }
 
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.order.is_empty()
     }
 
     /// Returns the key at this index in ascending order.
-    #[must_use]
     pub fn get(&self, place: usize) -> Option<LiveKey<'_>> {
         Some(self.rows.live(*self.order.get(place)?))
     }
 
-    #[must_use]
     pub fn find(&self, key: &[u8]) -> Option<LiveKey<'_>> {
         let place = self.order.binary_search_by(|row| self.rows.name(*row).cmp(key));
         self.get(place.ok()?)

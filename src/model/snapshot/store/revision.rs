@@ -36,7 +36,6 @@ impl RecordKey {
     }
 
     /// Encodes the key of a put. Bucket `meta` stores compact revisions in the same format.
-    #[must_use]
     pub(in crate::snapshot) fn encode(main: Revision, sub: i64) -> Vec<u8> {
         [&main.0.to_be_bytes()[..], b"_", &sub.to_be_bytes()].concat()
     }

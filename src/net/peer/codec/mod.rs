@@ -61,7 +61,6 @@ pub enum CodecError {
 }
 
 /// Encodes one frame of the message stream.
-#[must_use]
 pub fn encode_message(message: &Message) -> Bytes {
     let mut frame = (message.encoded_len() as u64).to_be_bytes().to_vec();
     frame.extend(message.encode_to_vec());

@@ -72,7 +72,6 @@ impl Expect {
 }
 
 impl StreamDecoder {
-    #[must_use]
     pub fn message(limit_bytes: usize) -> Self {
         Self {
             buffer: BytesMut::new(),
@@ -84,7 +83,6 @@ impl StreamDecoder {
         }
     }
 
-    #[must_use]
     pub fn msgapp(from: MemberId, to: MemberId, limit_bytes: usize) -> Self {
         Self {
             limit_bytes,

@@ -28,19 +28,16 @@ impl ReceivedSnapshot {
         Self { message: Box::new(message), database: Arc::new(file), transfer }
     }
 
-    #[must_use]
     pub fn offer(&self) -> SnapshotOffer {
         self.transfer.offer
     }
 
     /// Why the leader stopped waiting, if it did. The database is still a valid state of the
     /// primary.
-    #[must_use]
     pub fn cancelled(&self) -> Option<Cancelled> {
         self.transfer.cancelled()
     }
 
-    #[must_use]
     pub fn began(&self) -> Instant {
         self.transfer.progress().began
     }

@@ -49,7 +49,6 @@ pub struct EtcdStandby {
 const TXN_OPS_PROBED_MAX: usize = 4096;
 
 impl EtcdStandby {
-    #[must_use]
     pub fn new(cluster: Cluster) -> Self {
         Self {
             background: Arc::new(cluster.another_connection()),
@@ -76,12 +75,10 @@ impl EtcdStandby {
     }
 
     /// The endpoint in use.
-    #[must_use]
     pub fn endpoint(&self) -> &str {
         self.cluster.endpoint()
     }
 
-    #[must_use]
     pub fn cluster(&self) -> &Cluster {
         &self.cluster
     }

@@ -51,7 +51,6 @@ pub struct OrderedStatus {
 }
 
 impl PeerPort {
-    #[must_use]
     pub fn new(urls: PeerUrls, tls: Option<Tls>) -> Self {
         let state = Mutex::new(State {
             status: OrderedStatus::default(),
@@ -62,17 +61,14 @@ impl PeerPort {
         Self(Arc::new(Shared { urls, tls, state }))
     }
 
-    #[must_use]
     pub fn urls(&self) -> &PeerUrls {
         &self.0.urls
     }
 
-    #[must_use]
     pub fn tls(&self) -> Option<&Tls> {
         self.0.tls.as_ref()
     }
 
-    #[must_use]
     pub fn status(&self) -> OrderedStatus {
         self.state().status.clone()
     }

@@ -15,7 +15,6 @@ use crate::standby::request::Conditional;
 pub struct Copies(Bytes);
 
 impl Copies {
-    #[must_use]
     pub fn of(stream: &str) -> Self {
         Self(reserved::copies(stream).start().clone())
     }
@@ -25,7 +24,6 @@ impl Copies {
     }
 
     /// The range that contains the copies of `range`. A reserved range maps to itself.
-    #[must_use]
     pub fn range(&self, range: &KeyRange) -> KeyRange {
         if is_reserved(range.start()) {
             return range.clone();
@@ -39,7 +37,6 @@ impl Copies {
     }
 
     /// The public name of a key that was read from [`Self::range`] of `range`.
-    #[must_use]
     pub fn original(&self, range: &KeyRange, key: Bytes) -> Bytes {
         match key.strip_prefix(self.0.as_ref()) {
             Some(rest) if !is_reserved(range.start()) => key.slice_ref(rest),
@@ -100,7 +97,6 @@ pub enum Owner {
 }
 
 impl Owner {
-    #[must_use]
     pub fn is_stream(&self) -> bool {
         matches!(self, Self::RunningStream | Self::StoppedStream(_))
     }
@@ -147,7 +143,6 @@ impl Adoption {
 }
 
 impl KeyAndCopy {
-    #[must_use]
     pub fn ownership(&self) -> Ownership {
         match (&self.public, &self.copy) {
             (None, None) => Ownership::Absent,

@@ -47,7 +47,6 @@ pub struct Election {
 
 /// Decides which log is authoritative, and up to which index. All entries up to `known` are
 /// committed, and `voters` is the membership at that index.
-#[must_use]
 pub fn decide(known: RaftIndex, voters: &BTreeSet<MemberId>, candidates: &[Candidate]) -> Election {
     let present: BTreeSet<MemberId> = candidates.iter().map(|log| log.member).collect();
     let is_majority =

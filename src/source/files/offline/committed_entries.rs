@@ -112,35 +112,29 @@ impl Recovery {
         Ok(())
     }
 
-    #[must_use]
     pub fn cluster(&self) -> ClusterId {
         self.source().cluster()
     }
 
-    #[must_use]
     pub fn dirs(&self) -> &[MemberDir] {
         &self.dirs
     }
 
     /// The last entry that some member knew to be committed.
-    #[must_use]
     pub fn known(&self) -> RaftIndex {
         self.known
     }
 
     /// The last entry that is treated as committed.
-    #[must_use]
     pub fn bound(&self) -> RaftIndex {
         self.bound
     }
 
-    #[must_use]
     pub fn basis(&self) -> &CommitEvidence {
         &self.basis
     }
 
     /// Entries beyond the bound that may have been committed.
-    #[must_use]
     pub fn undetermined(&self) -> Vec<Undetermined> {
         let is_elected = matches!(self.basis, CommitEvidence::Elected { .. });
         let dirs = self.dirs.iter().enumerate();
@@ -181,7 +175,6 @@ impl Recovery {
     }
 
     /// Returns the newest database whose index is at most `until`, with its directory.
-    #[must_use]
     pub fn database(&self, until: RaftIndex) -> Option<LocatedDatabase<'_>> {
         let until = until.min(self.bound);
         let databases = self
@@ -218,13 +211,11 @@ impl Recovery {
     }
 
     /// The member with the authoritative log.
-    #[must_use]
     pub fn source_member(&self) -> MemberId {
         self.source().member()
     }
 
     /// The etcd version that applied an entry, if a captured log records it.
-    #[must_use]
     pub fn version_at(&self, index: RaftIndex) -> Option<Version> {
         let last = |dir: &&MemberDir| dir.last().index;
         let captured = self.dirs.iter().filter(|dir| dir.wal().is_captured());

@@ -66,7 +66,6 @@ impl ComparedKeys {
         }
     }
 
-    #[must_use]
     pub fn contains(&self, key: &[u8]) -> bool {
         self.0.contains(key)
     }
@@ -74,13 +73,11 @@ impl ComparedKeys {
 
 impl OfflineResolver {
     /// `compared` must have seen all entries that will be applied.
-    #[must_use]
     pub fn new(state: PrimaryState, compared: ComparedKeys) -> Self {
         Self { state, compared, values: BTreeMap::new() }
     }
 
     /// Starts before the first entry of a new cluster.
-    #[must_use]
     pub fn empty(settings: ResolverSettings, compared: ComparedKeys) -> Self {
         let settings = ResolverSettings { voters: 1, ..settings };
         Self::new(PrimaryState::new(settings, Position::START), compared)
@@ -104,7 +101,6 @@ impl OfflineResolver {
         Ok(Self { state, compared, values })
     }
 
-    #[must_use]
     pub fn state(&self) -> &PrimaryState {
         &self.state
     }

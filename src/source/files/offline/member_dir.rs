@@ -77,40 +77,33 @@ impl MemberDir {
     }
 
     /// The directory's path, for messages.
-    #[must_use]
     pub fn name(&self) -> String {
         self.path.display().to_string()
     }
 
-    #[must_use]
     pub fn member(&self) -> MemberId {
         self.wal.metadata().member
     }
 
-    #[must_use]
     pub fn cluster(&self) -> ClusterId {
         self.wal.metadata().cluster
     }
 
-    #[must_use]
     pub fn wal(&self) -> &Wal<Directory> {
         &self.wal
     }
 
-    #[must_use]
     pub fn database(&self) -> Option<&MemberDatabase> {
         self.database.as_ref()
     }
 
     /// The highest index that this directory alone proves to be committed.
-    #[must_use]
     pub fn commit(&self) -> RaftIndex {
         let database = self.database.as_ref();
         let applied = database.map_or(RaftIndex(0), |database| database.position.index);
         self.wal.commit().max(applied)
     }
 
-    #[must_use]
     pub fn last(&self) -> EntryId {
         let (index, term) = self.wal.last().unwrap_or_default();
         EntryId { term, index }

@@ -52,7 +52,6 @@ pub enum SnapError {
 impl SnapName {
     /// Parses a file name. Returns `None` for any other file, such as a snapshot that etcd has
     /// renamed (`.broken`) or a database (`.snap.db`).
-    #[must_use]
     pub fn parse(name: &str) -> Option<Self> {
         let (term, index) = number_pair(name.strip_suffix(".snap")?)?;
         Some(Self { term: Term(term), index: RaftIndex(index) })
@@ -97,7 +96,6 @@ impl SnapFile {
     }
 
     /// The ids come from raft's configuration, the URLs from the v2 store.
-    #[must_use]
     pub fn membership(&self) -> Membership {
         let state = &self.conf_state;
         let is_member =

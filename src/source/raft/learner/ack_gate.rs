@@ -44,18 +44,15 @@ struct Matched {
 }
 
 impl AckGate {
-    #[must_use]
     pub fn new(durable: RaftIndex) -> Self {
         Self { is_open: false, durable, acknowledged: RaftIndex(0), matched: None }
     }
 
-    #[must_use]
     pub fn durable(&self) -> RaftIndex {
         self.durable
     }
 
     /// The highest index that this instance has acknowledged to any leader.
-    #[must_use]
     pub fn acknowledged(&self) -> RaftIndex {
         self.acknowledged
     }
@@ -66,7 +63,6 @@ impl AckGate {
         self.due()
     }
 
-    #[must_use]
     pub fn is_open(&self) -> bool {
         self.is_open
     }

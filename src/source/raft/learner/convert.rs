@@ -63,7 +63,6 @@ fn snapshot_to_raft(metadata: raftpb::SnapshotMetadata) -> eraftpb::Snapshot {
     snapshot
 }
 
-#[must_use]
 pub fn conf_state_to_raft(conf_state: &raftpb::ConfState) -> eraftpb::ConfState {
     eraftpb::ConfState {
         voters: conf_state.voters.clone(),

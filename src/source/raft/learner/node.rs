@@ -117,29 +117,24 @@ impl RaftNode {
         })
     }
 
-    #[must_use]
     pub fn last_index(&self) -> RaftIndex {
         self.log().last()
     }
 
     /// The last index that is both received and known to be committed.
-    #[must_use]
     pub fn committed(&self) -> RaftIndex {
         RaftIndex(self.raw.raft.raft_log.committed)
     }
 
     /// The highest commit index received from any leader; may be beyond the local log.
-    #[must_use]
     pub fn leader_commit(&self) -> RaftIndex {
         self.leader_commit
     }
 
-    #[must_use]
     pub fn durable(&self) -> RaftIndex {
         self.gate.durable()
     }
 
-    #[must_use]
     pub fn acknowledged(&self) -> RaftIndex {
         self.gate.acknowledged()
     }
@@ -162,12 +157,10 @@ impl RaftNode {
     }
 
     /// The leader of the current term, if it has sent a message.
-    #[must_use]
     pub fn leader(&self) -> Option<MemberId> {
         self.leader.filter(|leader| leader.term == self.term()).map(|leader| leader.id)
     }
 
-    #[must_use]
     pub fn term(&self) -> Term {
         Term(self.raw.raft.term)
     }

@@ -42,7 +42,6 @@ pub struct ReceiveBuffer {
 
 impl ReceiveBuffer {
     /// `limit_bytes` applies to all data that is received and not yet durable.
-    #[must_use]
     pub fn new(node: RaftNode, limit_bytes: usize) -> Self {
         let undurable = Undurable { first: node.durable().next(), ..Undurable::default() };
         Self {
@@ -57,18 +56,15 @@ impl ReceiveBuffer {
     }
 
     /// Bytes received and not yet durable, including the reorder buffer.
-    #[must_use]
     pub fn held_bytes(&self) -> usize {
         self.undurable.bytes + self.reorder.held_bytes()
     }
 
     /// Whether the most recent leader may have a different history.
-    #[must_use]
     pub fn suspects_new_history(&self) -> bool {
         self.restore_detector.is_suspicious()
     }
 
-    #[must_use]
     pub fn counts(&self) -> DiscardCounts {
         DiscardCounts { dropped: self.counts.dropped + self.reorder.dropped_count(), ..self.counts }
     }
@@ -114,13 +110,11 @@ impl ReceiveBuffer {
     }
 
     /// When to call [`ReceiveBuffer::handle_timeout`] if nothing else happens.
-    #[must_use]
     pub fn poll_timeout(&self) -> Option<Instant> {
         self.reorder.poll_timeout()
     }
 
     /// Whether a rejection is deferred until all committed entries are durable.
-    #[must_use]
     pub fn waits_for_standby(&self) -> bool {
         self.probe.is_some()
     }

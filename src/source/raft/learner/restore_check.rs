@@ -72,7 +72,6 @@ impl NewHistory {
 
 /// Checks the history by member id. `former` is the learner's id in the checkpoint at `index`, and
 /// `known` is the primary's record of that id.
-#[must_use]
 pub fn check_member_history(
     us: MemberId,
     former: MemberId,

@@ -122,7 +122,6 @@ impl ToMessage for LearnerEnd {
 
 impl LearnerEnd {
     /// `None` if the learner stopped as part of a shutdown.
-    #[must_use]
     pub fn halt(&self) -> Option<Halt> {
         let cause = match self {
             Self::Stopped | Self::ChannelsClosed => return None,
@@ -139,7 +138,6 @@ const MESSAGES_PER_TURN: usize = 256;
 impl Learner {
     /// Creates a learner that waits for a snapshot until `follow` is called. `receive_bytes_max`
     /// limits all data that is received and not yet durable.
-    #[must_use]
     pub fn new(
         us: MemberId,
         receive_bytes_max: usize,

@@ -34,7 +34,6 @@ impl KnownPasswords {
     /// Reconstructs the passwords that earlier instances set, assuming that they brought the
     /// standby to `state`, which contains only digests. The users in `unreplicated` have a random
     /// password there.
-    #[must_use]
     pub fn restored(state: &AuthState, unreplicated: &BTreeSet<String>) -> Self {
         let users = state.users().iter();
         Self(
@@ -48,7 +47,6 @@ impl KnownPasswords {
     }
 
     /// True if this stream created or adopted the user.
-    #[must_use]
     pub fn knows(&self, name: &str) -> bool {
         self.0.contains_key(name)
     }

@@ -116,7 +116,6 @@ pub enum NewPassword {
 impl AuthCall {
     /// True if this call and `next` are of the same kind and for different users, so that they can
     /// run concurrently.
-    #[must_use]
     pub fn can_run_with(&self, next: &Self) -> bool {
         match (self, next) {
             (Self::AddUser { name, .. }, Self::AddUser { name: other, .. })
@@ -126,7 +125,6 @@ impl AuthCall {
         }
     }
 
-    #[must_use]
     pub fn kind(&self) -> &'static str {
         match self {
             Self::Enable => "auth enable",

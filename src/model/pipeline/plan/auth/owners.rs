@@ -53,7 +53,6 @@ pub struct Version {
 }
 
 impl Version {
-    #[must_use]
     pub fn of(auth: &AuthState) -> Self {
         let mut parts: Vec<&[u8]> = Vec::new();
         for (name, user) in auth.users() {
@@ -104,7 +103,6 @@ impl Owners {
         self.primaries.values().flat_map(|owner| owner.streams.keys())
     }
 
-    #[must_use]
     pub fn has_residents(&self, primary: ClusterId) -> bool {
         let owner = self.primaries.get(&primary.to_string());
         owner.is_some_and(|owner| owner.has_residents)

@@ -62,7 +62,6 @@ pub struct AuthNotReplicated {
 
 /// Plans the calls that bring `store` to `wanted`. If they are interrupted at any point, a new plan
 /// reaches the same state.
-#[must_use]
 pub fn reconcile(
     wanted: &AuthState,
     given: &KnownPasswords,

@@ -44,7 +44,6 @@ impl fmt::Display for Name {
     }
 }
 
-#[must_use]
 pub fn names_of(auth: &AuthState) -> Names {
     let users = auth.users().keys().cloned().map(Name::User);
     let roles = auth.roles().keys().cloned().map(Name::Role);
@@ -52,7 +51,6 @@ pub fn names_of(auth: &AuthState) -> Names {
 }
 
 /// Formats names for a message.
-#[must_use]
 pub fn list_of_names(names: &Names) -> String {
     let listed = names.iter().take(LISTED_MAX).join(", ");
     match names.len().saturating_sub(LISTED_MAX) {

@@ -69,7 +69,6 @@ impl Store {
         }
     }
 
-    #[must_use]
     pub fn has(&self, name: &Name) -> bool {
         match name {
             Name::User(name) => self.users.contains_key(name),
@@ -78,7 +77,6 @@ impl Store {
     }
 
     /// These users and roles as a state without passwords, which is newer than any other.
-    #[must_use]
     pub fn to_state(&self) -> AuthState {
         let mut auth = AuthState::new(self.enabled, u64::MAX);
         for (name, roles) in &self.users {
@@ -96,7 +94,6 @@ impl Store {
     }
 
     /// True if `user` has the root role.
-    #[must_use]
     pub fn is_root(&self, user: &str) -> bool {
         self.users.get(user).is_some_and(|roles| roles.contains(ROOT))
     }
@@ -122,7 +119,6 @@ fn grant(permissions: &mut Vec<Permission>, new: &Permission) {
 pub struct Permissions(BTreeMap<(Bytes, Bytes), i32>);
 
 impl Permissions {
-    #[must_use]
     pub fn of(stored: &[Permission]) -> Self {
         let mut union = BTreeMap::new();
         for permission in stored {
@@ -139,7 +135,6 @@ impl Permissions {
     }
 
     /// The permission type for exactly this range.
-    #[must_use]
     pub fn kind(&self, key: &Bytes, range_end: &Bytes) -> Option<i32> {
         self.0.get(&(key.clone(), range_end.clone())).copied()
     }

@@ -38,7 +38,6 @@ pub struct Neighbours {
 }
 
 impl Neighbours {
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.streams.is_empty() && !self.has_residents
     }
@@ -86,7 +85,6 @@ pub struct Share {
 
 impl Tenant<'_> {
     /// Divides the names, given the primary's users and roles.
-    #[must_use]
     pub fn share(&self, auth: &AuthState) -> Share {
         let key = self.primary.to_string();
         let version = Version::of(auth);
@@ -348,14 +346,12 @@ impl Share {
         }
     }
 
-    #[must_use]
     pub fn manages(&self, name: &Name) -> bool {
         self.managed.as_ref().is_none_or(|managed| managed.contains(name))
     }
 
     /// The record to store once the standby has the wanted state. `stored` is the current record.
     /// `None` if it needs no change, apart from a version that no other stream depends on.
-    #[must_use]
     pub fn settled(&self, stored: &Owners, has_passwords: bool) -> Option<Owners> {
         let Self { primary, stream, .. } = self;
         let mut settled = self.claimed.clone();
@@ -392,7 +388,6 @@ impl Share {
     }
 
     /// What an operator must know about the names that are not replicated.
-    #[must_use]
     pub fn warnings(&self) -> Vec<Message> {
         let kept = (!self.kept.is_empty()).then(|| {
             message![

@@ -19,7 +19,6 @@ pub struct AuthChange {
 }
 
 impl AuthChange {
-    #[must_use]
     pub fn between(previous: &AuthState, new: &AuthState) -> Self {
         Self {
             toggles: previous.enabled != new.enabled,
@@ -30,7 +29,6 @@ impl AuthChange {
     }
 
     /// The number of changed users and roles, plus one if auth was enabled or disabled.
-    #[must_use]
     pub fn count(&self) -> usize {
         self.users.len() + self.roles.len() + usize::from(self.toggles)
     }

@@ -25,7 +25,6 @@ impl Default for AuthState {
 }
 
 impl AuthState {
-    #[must_use]
     pub fn new(enabled: bool, revision: u64) -> Self {
         Self { enabled, revision, users: BTreeMap::new(), roles: BTreeMap::new() }
     }
@@ -39,29 +38,24 @@ impl AuthState {
     }
 
     /// True if the store differs from that of a new cluster.
-    #[must_use]
     pub fn is_used(&self) -> bool {
         *self != Self::default()
     }
 
-    #[must_use]
     pub fn is_enabled(&self) -> bool {
         self.enabled
     }
 
     /// Starts at 1. Every successful auth change except AuthEnable increments it.
-    #[must_use]
     pub fn revision(&self) -> u64 {
         self.revision
     }
 
-    #[must_use]
     pub fn users(&self) -> &BTreeMap<String, User> {
         &self.users
     }
 
     /// The roles by name. The root role grants all permissions even if it is not in this map.
-    #[must_use]
     pub fn roles(&self) -> &BTreeMap<String, Role> {
         &self.roles
     }
@@ -106,7 +100,6 @@ impl Password {
     /// A digest that is safe to store where other clients can read it, or `None` without a
     /// password. A plaintext password could be brute-forced from its digest, so `mark` is digested
     /// in its place.
-    #[must_use]
     pub fn to_digest(&self, mark: &str, key: &DigestKey) -> Option<[u8; 16]> {
         match self {
             Self::None => None,
@@ -122,7 +115,6 @@ impl Password {
     }
 
     /// True for a digest that only records that a plaintext password was set.
-    #[must_use]
     pub fn was_plaintext(&self) -> bool {
         match self {
             Self::Digest(digest) => digest[..MARKED_BYTES].iter().all(|byte| *byte == 0),
@@ -131,7 +123,6 @@ impl Password {
     }
 
     /// True if the user is known to be able to log in with an empty password.
-    #[must_use]
     pub fn is_empty_plaintext(&self) -> bool {
         match self {
             Self::Clear(clear) => clear.expose().is_empty(),
@@ -158,26 +149,22 @@ pub struct Role {
 
 impl Role {
     /// `permissions` must be in the order in which the primary stores them.
-    #[must_use]
     pub fn new(permissions: Vec<Permission>) -> Self {
         Self::restored(permissions, BTreeSet::new())
     }
 
     /// Restores a stored role. The order of the permissions for the keys in `unordered` is unknown.
-    #[must_use]
     pub fn restored(permissions: Vec<Permission>, unordered: BTreeSet<Bytes>) -> Self {
         Self { permissions, unordered }
     }
 
     /// The permissions, sorted by key.
-    #[must_use]
     pub fn permissions(&self) -> &[Permission] {
         &self.permissions
     }
 
     /// Keys that have several permissions whose relative order depends on the Go version of the
     /// primary's build. A later grant for such a key may need a lookup.
-    #[must_use]
     pub fn unordered(&self) -> &BTreeSet<Bytes> {
         &self.unordered
     }
@@ -201,7 +188,6 @@ impl Permission {
 
     /// False for an empty key or an inverted range. Older etcd versions store such permissions, and
     /// newer ones refuse to grant them.
-    #[must_use]
     pub fn has_valid_range(&self) -> bool {
         let Self { key, range_end, .. } = self;
         !key.is_empty() && (range_end.is_empty() || range_end.as_ref() == [0] || key < range_end)
