@@ -1,6 +1,6 @@
 //! Why a state could not be read from the archive, in a form on which an instance can act. Pure.
 
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::{ToMessage, message};
 
 use super::object::{Content, Object, ObjectId, Segment};
@@ -56,12 +56,13 @@ impl ReadError {
     pub(super) fn damaged<C: Content>(object: &Object<C>, why: &dyn ToMessage) -> Self {
         // The error's own hints are for a file that the operator has downloaded.
         let why = why.to_message().without_hints();
-        let text = message![
+        let error = fatal![
+            Cause::Failed,
             "the archive's object {object} is damaged or foreign: {why}",
             hint = "replace it with an intact copy, or move it out of the archive to use the \
                     states that do not need it"
-        ];
-        let error = Fatal::new(Cause::Failed, text).with_id("archive-object-damaged");
+        ]
+        .with_id("archive-object-damaged");
         Self::new(Obstacle::Damaged(object.id()), error)
     }
 }

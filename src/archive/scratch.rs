@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io::{self, BufWriter, ErrorKind, Write};
 use std::path::PathBuf;
 
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::message;
 
 const RESERVE_BYTES_MAX: u64 = 64 << 20;
@@ -40,11 +40,12 @@ impl Scratch {
     }
 
     pub(super) fn failed(&self, error: &io::Error) -> Fatal {
-        let text = message![
+        fatal![
+            Cause::Failed,
             format!("cannot use a temporary file in {}: {error}", self.directory.display()),
             hint = self.remedy
-        ];
-        Fatal::new(Cause::Failed, text).with_id("archive-scratch-unusable")
+        ]
+        .with_id("archive-scratch-unusable")
     }
 }
 

@@ -2,7 +2,7 @@
 //! connect to it.
 
 use etcd_syncer_base::etcd::ids::{MemberId, as_text};
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::Escape as _;
 use etcd_syncer_net::client::Cluster;
 use etcd_syncer_net::peer::member_lookup::Lookup;
@@ -32,10 +32,10 @@ impl AttachOptions {
     /// If the primary rejects the request, or its outcome cannot be determined.
     pub async fn add(&self, preflight: &Preflight) -> Result<Added, Fatal> {
         let (Some(primary), Some(connection)) = (&preflight.primary, &preflight.connection) else {
-            return Err(Fatal::new(
+            return Err(fatal![
                 Cause::Failed,
-                "cannot add a learner: no client connection to the primary",
-            ));
+                "cannot add a learner: no client connection to the primary"
+            ]);
         };
         let urls = self.learner_urls();
         let since = Instant::now();
@@ -68,7 +68,7 @@ impl AttachOptions {
             // The response may have been lost although the learner was added.
             Err(fatal) => Some(self.find_learner().await.ok_or(fatal)?),
         };
-        member.ok_or_else(|| Fatal::new(Cause::Failed, "the primary does not list the new learner"))
+        member.ok_or_else(|| fatal![Cause::Failed, "the primary does not list the new learner"])
     }
 
     /// The id of the learner that has this instance's advertised URL, if the primary lists one.

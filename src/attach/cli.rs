@@ -4,7 +4,7 @@ use std::io::{self, Write};
 
 use etcd_syncer_base::command_hints::{ConfigFile, Connections};
 use etcd_syncer_base::etcd::ids::MemberId;
-use etcd_syncer_base::exit::{Cause, Exit, Fatal};
+use etcd_syncer_base::exit::{Cause, Exit, Fatal, fatal};
 use etcd_syncer_base::text::message;
 use etcd_syncer_command::confirm::{confirm, is_confirmed};
 use etcd_syncer_command::output::{print_json, print_wrapped};
@@ -97,10 +97,11 @@ pub fn attach(
         if let Some(client) = &config.primary {
             return check_watch(&config, client, &args.flags);
         }
-        return Err(Fatal::new(
+        return Err(fatal![
             Cause::Usage,
-            message!["this source needs no learner", hint = "start `etcd-syncer run`"],
-        ));
+            "this source needs no learner",
+            hint = "start `etcd-syncer run`"
+        ]);
     };
     let options = AttachOptions { config, peers, checks_archive: true };
     let flags = args.flags;
@@ -194,7 +195,7 @@ fn check_watch(
         print_json(&Attached { checks, added: None })?;
     }
     if checks.iter().any(Check::is_error) {
-        return Err(Fatal::new(Cause::Failed, "not ready: see the errors above"));
+        return Err(fatal![Cause::Failed, "not ready: see the errors above"]);
     }
     if !flags.dry_run {
         runtime.block_on(mark(config))?;
@@ -369,11 +370,11 @@ fn describe_learner(found: &FoundLearner) -> String {
 
 fn confirm_removal(found: &FoundLearner, flags: &ChangeFlags) -> Result<(), Fatal> {
     if flags.yes && !found.is_certain {
-        let message = message![
+        return Err(fatal![
+            Cause::Failed,
             "not removed: no option identifies this learner, so it may belong to another tool",
             hint = format!("add --member={}", found.member)
-        ];
-        return Err(Fatal::new(Cause::Failed, message));
+        ]);
     }
     if !flags.yes {
         confirm("Remove it from the primary?", "not removed: nothing was changed")?;

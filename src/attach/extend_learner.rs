@@ -4,7 +4,7 @@
 use etcd_syncer_base::command_hints::update_keeps_learner;
 use etcd_syncer_base::etcd::ids::{MemberId, RaftIndex};
 use etcd_syncer_base::etcd::member::Member;
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_config::Config;
 
 use super::learner_use::{self, StandbyStream};
@@ -113,7 +113,7 @@ impl AttachOptions {
         preflight: &Preflight,
         extension: &Extension,
     ) -> Result<Added, Fatal> {
-        let no_client = || Fatal::new(Cause::Failed, "no client connection to the primary");
+        let no_client = || fatal![Cause::Failed, "no client connection to the primary"];
         let cluster = &preflight.connection.as_ref().ok_or_else(no_client)?.cluster;
         let mut member = extension.member;
         let urls = extension.urls.clone();

@@ -1,6 +1,6 @@
 //! What `attach` and `rejoin` do in addition where the clusters' records decide the roles.
 
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::message;
 use etcd_syncer_command::sites::Surveyor;
 use etcd_syncer_config::{ClusterConfig, Config};
@@ -18,11 +18,12 @@ pub fn check_logins(config: &Config) -> Result<(), Fatal> {
     let Some(site) = site.filter(|_| config.replica.has_users()) else {
         return Ok(());
     };
-    let message = message![
+    Err(fatal![
+        Cause::Failed,
         "the login for {site} is root, so root's password would not be replicated there",
         hint = "configure a separate user with role root for that site"
-    ];
-    Err(Fatal::new(Cause::Failed, message).with_id("site-login-is-root"))
+    ]
+    .with_id("site-login-is-root"))
 }
 
 /// `None` if the configuration fixes the direction.

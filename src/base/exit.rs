@@ -5,7 +5,17 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use crate::command_hints::Connections;
-use crate::text::{Message, ToMessage, message};
+use crate::text::{Message, ToMessage};
+
+/// Builds a [`Fatal`] from its [`Cause`] and the arguments of [`message!`](crate::text::message):
+/// `fatal![Cause::Usage, "{path} does not exist", hint = "create it"]`.
+#[macro_export]
+macro_rules! build_fatal {
+    ($cause:expr, $($parts:tt)+) => {
+        $crate::exit::Fatal::new($cause, $crate::text::message![$($parts)+])
+    };
+}
+pub use build_fatal as fatal;
 
 /// The kind of an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -186,11 +196,12 @@ impl Fatal {
     }
 
     pub fn cannot_listen(option: &str, address: SocketAddr, error: &std::io::Error) -> Self {
-        let message = message![
+        fatal![
+            Cause::Listen,
             "{option} {address}: {error}",
             hint = "free the address (is another etcd-syncer running?), or specify a different one"
-        ];
-        Self::new(Cause::Listen, message).with_id("cannot-listen")
+        ]
+        .with_id("cannot-listen")
     }
 
     /// Adds connection options to the commands that the message suggests.

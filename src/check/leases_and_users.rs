@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use etcd_syncer_base::etcd::ids::{LeaseId, RaftIndex, Revision};
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::message;
 use etcd_syncer_base::text::plural::pluralize;
 use etcd_syncer_command::stray_users::ReplicatedUsers;
@@ -220,8 +220,7 @@ impl CheckOptions {
 
 fn users_unreadable(side: &'static str) -> impl Fn(Failure) -> Fatal {
     move |failure| {
-        let message = message!["cannot read the users of the {side}: ", failure.detail()];
-        Fatal::new(Cause::CannotTell, message)
+        fatal![Cause::CannotTell, "cannot read the users of the {side}: ", failure.detail()]
     }
 }
 

@@ -31,7 +31,7 @@ pub use self::difference::{DifferenceGroup, Differences, Kind};
 use etcd_syncer_base::etcd::ids::LeaseId;
 use etcd_syncer_base::etcd::pager::{Landmarks, Pager};
 use etcd_syncer_base::etcd::range::KeyRange;
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::{Message, message};
 use etcd_syncer_command::diverged_history::diverged_history_message;
 use etcd_syncer_command::primary_status::require_one_cluster;
@@ -256,11 +256,11 @@ impl<'a> Comparison<'a> {
         let read = standby.page_with(&mut pager, &key).await?;
         let checkpoint = decode(read.and_then(|read| read.record), &options.standby)?;
         if let Some(foreign) = checkpoint.scope.mode.traits().foreign_primary {
-            let message = message![
+            return Err(fatal![
+                Cause::Usage,
                 format!("this stream replicates {}", foreign.name),
                 hint = format!("pass --{} instead of --primary-endpoints", foreign.servers_option)
-            ];
-            return Err(Fatal::new(Cause::Usage, message));
+            ]);
         }
         require_one_cluster(&options.primary, Some(checkpoint.primary)).await?;
         if checkpoint.is_marked_diverged() {
@@ -375,9 +375,14 @@ fn lease_of(scope: &Scope, state: &PrimaryState, name: &Bytes) -> LeaseId {
 
 fn decode(record: Option<Bytes>, standby: &ClusterConfig) -> Result<Checkpoint, Fatal> {
     let Some(record) = record else {
-        let message =
-            message!["the standby has no such stream", hint = "specify the stream with --stream"];
-        return Err(with_direction_hint(Fatal::new(Cause::CannotTell, message), standby));
+        return Err(with_direction_hint(
+            fatal![
+                Cause::CannotTell,
+                "the standby has no such stream",
+                hint = "specify the stream with --stream"
+            ],
+            standby,
+        ));
     };
     decode_active_checkpoint(&record, Cause::CannotTell)
 }
@@ -386,11 +391,11 @@ fn require_streaming(checkpoint: &Checkpoint) -> Result<(), Fatal> {
     if checkpoint.phase == Phase::Streaming {
         return Ok(());
     }
-    let message = message![
+    Err(fatal![
+        Cause::CannotTell,
         "a snapshot is being installed, so the standby is not consistent yet",
         hint = "run the check again when the installation has finished"
-    ];
-    Err(Fatal::new(Cause::CannotTell, message))
+    ])
 }
 
 impl From<PageError> for Fatal {

@@ -15,7 +15,7 @@ use etcd_syncer_base::etcd::ids::MemberId;
 use etcd_syncer_base::etcd::pager::BoundedRange;
 use etcd_syncer_base::etcd::pb::etcdpb;
 use etcd_syncer_base::etcd::range::KeyRange;
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::{Escape as _, Message, message};
 use etcd_syncer_config::ClusterConfig;
 use etcd_syncer_net::client::{Cluster, Role, over};
@@ -192,15 +192,17 @@ async fn read_digests(
         let digest = cluster.hash_kv(revision).await?;
         let headers = [keys.header(), digest.header()];
         if headers.iter().flatten().any(|header| header.member_id() != peer.id()) {
-            let message = message![
+            return Err(fatal![
+                Cause::CannotTell,
                 format!("several members respond at {}", cluster.endpoint()),
                 hint = "list the members' own URLs in --primary-endpoints"
-            ];
-            return Err(Fatal::new(Cause::CannotTell, message));
+            ]);
         }
         if *compacted.get_or_insert(digest.compact_version()) != digest.compact_version() {
-            let message = "the primary is compacted faster than its members can be compared";
-            return Err(Fatal::new(Cause::CannotTell, message));
+            return Err(fatal![
+                Cause::CannotTell,
+                "the primary is compacted faster than its members can be compared"
+            ]);
         }
         let mut member = Member {
             id: MemberId(peer.id()).to_string(),
@@ -238,8 +240,7 @@ async fn auth_revision(cluster: &Cluster) -> Result<u64, Fatal> {
 async fn users_digest(member: &ClusterConfig) -> Result<u64, Fatal> {
     let mut member = EtcdStandby::new(member.cluster(Role::PRIMARY, Duration::ZERO));
     let users = read_users(&mut member).await.map_err(|failure| {
-        let message = message!["cannot read the users of the primary: ", failure.detail()];
-        Fatal::new(Cause::CannotTell, message)
+        fatal![Cause::CannotTell, "cannot read the users of the primary: ", failure.detail()]
     })?;
     Ok(xxh3_64(format!("{users:?}").as_bytes()))
 }

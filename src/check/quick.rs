@@ -5,7 +5,7 @@
 //! compacted, the ledger is reloaded and the remaining keys are compared with the new ledger.
 
 use etcd_syncer_base::etcd::pager::Pager;
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_model::pipeline::reserved;
 use etcd_syncer_replica::key_diff;
 
@@ -44,10 +44,7 @@ impl Comparison<'_> {
     ) -> Result<(), PageError> {
         let mut page = self.current_page(pager).await?;
         let Some(known) = &self.ledger else {
-            return Err(PageError::Failed(Fatal::new(
-                Cause::CannotTell,
-                "the ledger was not read",
-            )));
+            return Err(PageError::Failed(fatal![Cause::CannotTell, "the ledger was not read"]));
         };
         if page.is_none() {
             page = self.standby.page_at(pager, known.written_at).await?;

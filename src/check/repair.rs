@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use etcd_client::{Txn, TxnOp};
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::message;
 use etcd_syncer_command::wait_for_stream;
 use etcd_syncer_model::ledger::checkpoint::Holder;
@@ -64,13 +64,13 @@ impl CheckOptions {
         }
         let cancellation = Txn::new().and_then([TxnOp::delete(key.as_ref(), None)]);
         cluster.txn(&cancellation).await?;
-        let message = message![
+        Err(fatal![
+            Cause::Failed,
             "the running instance did not repair the standby within {within:?}",
             hint = "see `etcd-syncer status`",
             hint = "an instance with --check-every=0s never repairs, so stop it and run this \
                     command again"
-        ];
-        Err(Fatal::new(Cause::Failed, message))
+        ])
     }
 
     /// Takes the stream's lock like an instance of `run`, and holds it during the repair.
@@ -86,21 +86,20 @@ impl CheckOptions {
         };
         let taking = Lock::acquire(open_standby(&self.standby).await?, &wanted, &stop, |_| {});
         let taken = tokio::time::timeout(2 * LOCK_TTL, taking).await.map_err(|_| {
-            let message = message![
+            fatal![
+                Cause::Failed,
                 "an instance has started in the meantime",
                 hint = "run this command again"
-            ];
-            Fatal::new(Cause::Failed, message)
+            ]
         })?;
         let Some(mut lock) = taken? else {
-            return Err(Fatal::new(Cause::Failed, "stopped"));
+            return Err(fatal![Cause::Failed, "stopped"]);
         };
         let holder = lock.holder().clone();
         let repaired = tokio::select! {
             repaired = self.repair_as(holder, &stop) => repaired,
             lost = lock.keep_alive() => {
-                let message = format!("lost the stream's lock: {lost}");
-                Err(Fatal::new(Cause::Failed, message))
+                Err(fatal![Cause::Failed, "lost the stream's lock: {lost}"])
             }
         };
         lock.release().await;
@@ -124,18 +123,18 @@ impl CheckOptions {
         }
         let strays = status.strays.subscribe();
         let primary = ClaimedPrimary { cluster: checkpoint.primary, rules: Rules::newest() };
-        let stopped = || Fatal::new(Cause::Failed, "stopped");
+        let stopped = || fatal![Cause::Failed, "stopped"];
         let found = Claimable::inspect(standby, options, primary, stop, |_| {})
             .await?
             .ok_or_else(stopped)?;
         if !found.checkpoint().is_consistent() {
-            let message = message![
+            return Err(fatal![
+                Cause::CannotResume,
                 "the replication metadata (ledger) is corrupt, so the expected contents of the \
                  standby are unknown",
                 hint =
                     "start etcd-syncer, which compares a snapshot of the primary with the standby"
-            ];
-            return Err(Fatal::new(Cause::CannotResume, message));
+            ]);
         }
         let mut replica = found.held_by(holder).take(status, stop).await?.ok_or_else(stopped)?;
         let primary = self.primary.members();
@@ -145,11 +144,11 @@ impl CheckOptions {
             .map_err(|error| Fatal::new(error.cause(), error))?;
         let strays = strays.borrow().clone();
         if let Some(error) = strays.save_error {
-            let message = message![
+            return Err(fatal![
+                Cause::Failed,
                 "stray writes cannot be saved, so they are not repaired: {error}",
                 hint = "check TMPDIR"
-            ];
-            return Err(Fatal::new(Cause::Failed, message));
+            ]);
         }
         if strays.total > 0 {
             tracing::warn!(file = %file.display(), "saved the stray writes before repairing them");

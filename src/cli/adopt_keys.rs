@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use std::time::Duration;
 
 use etcd_syncer_base::command_hints::Connections;
-use etcd_syncer_base::exit::{Cause, Exit, Fatal};
+use etcd_syncer_base::exit::{Cause, Exit, Fatal, fatal};
 use etcd_syncer_base::text::plural::pluralize;
 use etcd_syncer_base::text::{Escape as _, message};
 use etcd_syncer_command::{confirm, output};
@@ -65,11 +65,11 @@ pub(super) fn main(args: Args, connections: &mut Connections) -> Result<Exit, Fa
     // An instance that has seen the decision releases its lock for a moment.
     let lock = runtime.block_on(cluster.describe_leases(&[lock_lease_id(stream)]))?;
     if !runtime.block_on(decide_ownership(&cluster, stream, undecided.stored, decision))? {
-        let message = message![
+        return Err(fatal![
+            Cause::Failed,
             "the stream's ownership record has changed since the keys were listed",
             hint = "run this command again"
-        ];
-        return Err(Fatal::new(Cause::Failed, message));
+        ]);
     }
     let result = if args.none {
         message!["left {keys} to applications"]
@@ -85,11 +85,11 @@ pub(super) fn main(args: Args, connections: &mut Connections) -> Result<Exit, Fa
 
 async fn read_undecided(cluster: &Cluster, stream: &str) -> Result<Option<Undecided>, Fatal> {
     let Some(checkpoint) = find_checkpoint(cluster, stream).await? else {
-        let message = message![
+        return Err(fatal![
+            Cause::Failed,
             "the cluster has no stream {stream:?}",
             hint = "start the stream there first, or specify it with --stream"
-        ];
-        return Err(Fatal::new(Cause::Failed, message));
+        ]);
     };
     let Some(stored) = StoredOwnership::read(cluster, stream).await? else {
         return Ok(None);
@@ -98,11 +98,11 @@ async fn read_undecided(cluster: &Cluster, stream: &str) -> Result<Option<Undeci
         OwnershipRecord::Undecided { until } => until,
         OwnershipRecord::Adopting { .. } | OwnershipRecord::Settled => return Ok(None),
         OwnershipRecord::Inheriting { .. } => {
-            let message = message![
+            return Err(fatal![
+                Cause::Failed,
                 "stream {stream:?} has not finished taking over the keys that it owned before",
                 hint = "start it, and see whether its status asks for this command"
-            ];
-            return Err(Fatal::new(Cause::Failed, message));
+            ]);
         }
     };
     let keys = unclaimed_keys(cluster, stream, &checkpoint.checked_scope()?, until).await?;
@@ -146,11 +146,11 @@ async fn wait_for_adoption(cluster: &Cluster, stream: &str) -> Result<(), Fatal>
         }
         let why = "it has not adopted the keys yet";
         if !wait.wait_for_retry("the active instance", &why).await {
-            let message = message![
+            return Err(fatal![
+                Cause::Failed,
                 "the decision is stored, but the active instance has not adopted the keys yet",
                 hint = "check `etcd-syncer status`"
-            ];
-            return Err(Fatal::new(Cause::Failed, message));
+            ]);
         }
     }
 }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Command;
 use clap_mangen::Man;
-use etcd_syncer_base::exit::{Cause, Exit, Fatal};
+use etcd_syncer_base::exit::{Cause, Exit, Fatal, fatal};
 
 use super::help::{self, EXIT_CODES};
 
@@ -62,8 +62,7 @@ pub(super) fn main(args: &Args) -> Result<Exit, Fatal> {
         std::fs::create_dir_all(&args.folder).and_then(|()| write_pages(&program, &args.folder));
     written.map_err(|error| {
         let directory = args.folder.display();
-        let message = format!("cannot write manual pages to {directory}: {error}");
-        Fatal::new(Cause::Failed, message)
+        fatal![Cause::Failed, "cannot write manual pages to {directory}: {error}"]
     })?;
     Ok(Exit::Ok)
 }

@@ -26,7 +26,7 @@ use std::path::{Path, PathBuf};
 use clap::{Command as Definition, CommandFactory as _, Parser, Subcommand};
 use etcd_syncer_attach::cli as attach;
 use etcd_syncer_base::command_hints::Connections;
-use etcd_syncer_base::exit::{Cause, Exit, Fatal};
+use etcd_syncer_base::exit::{Cause, Exit, Fatal, fatal};
 use etcd_syncer_base::text::message;
 use etcd_syncer_check::cli as check;
 use etcd_syncer_command::logging;
@@ -209,11 +209,11 @@ impl Command {
         if matches!(self.direction(), Wanted::Any) {
             return Ok(Wanted::Any);
         }
-        let message = message![
+        Err(fatal![
+            Cause::Usage,
             "this command does not apply to the ZooKeeper stream that the file describes",
             hint = "pass the file of the replication between the sites with --config"
-        ];
-        Err(Fatal::new(Cause::Usage, message))
+        ])
     }
 }
 

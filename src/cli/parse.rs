@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command, Parser};
 use etcd_syncer_base::command_hints::ConfigFile;
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::message;
 use etcd_syncer_command::option_sources::{
     Sources, file_error, usage_error, with_file, without_empty_variables,
@@ -61,11 +61,11 @@ pub(super) fn parse<P: Parser>(
         }
     }
     if is_reversed {
-        let message = message![
+        return Err(fatal![
+            Cause::Usage,
             "--reverse needs --config",
             hint = "without a file, exchange the values of the --primary-* and --standby-* options"
-        ];
-        return Err(Fatal::new(Cause::Usage, message));
+        ]);
     }
     let sources =
         Sources { data_dir: data_dir_variable().map(PathBuf::from), ..Sources::default() };
@@ -89,7 +89,7 @@ fn with_options_of<P: Parser>(
     read: impl Fn(Command) -> Result<ArgMatches, clap::Error>,
 ) -> Result<Vec<Parsed<P>>, Fatal> {
     let Some((verb, given)) = matches.subcommand() else {
-        return Err(Fatal::new(Cause::Usage, "a command is missing"));
+        return Err(fatal![Cause::Usage, "a command is missing"]);
     };
     let is_reversed = matches.get_flag("reverse");
     let find = |name| command.find_subcommand(name).cloned().unwrap_or_default();
@@ -156,9 +156,11 @@ fn given_options(command: &Command, given: &ArgMatches) -> Vec<String> {
 pub(super) fn from_file<A: clap::Args>(path: &Path, program: &Command) -> Result<A, Fatal> {
     let file = File::read(path, &file_options(program))?;
     let Ok([whole_file]) = <[File; 1]>::try_from(file.directions(&[])?) else {
-        let text =
-            message![format!("{} names sites", path.display()), hint = "pass it with --config"];
-        return Err(Fatal::new(Cause::Usage, text));
+        return Err(fatal![
+            Cause::Usage,
+            format!("{} names sites", path.display()),
+            hint = "pass it with --config"
+        ]);
     };
     Sources { whole_file, ..Sources::default() }.read()
 }

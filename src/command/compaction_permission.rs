@@ -1,6 +1,6 @@
 //! Checks that the stream's login may compact the standby.
 
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::message;
 use etcd_syncer_replica::standby::{EtcdStandby, Standby as _};
 
@@ -9,13 +9,11 @@ use etcd_syncer_replica::standby::{EtcdStandby, Standby as _};
 pub async fn check_may_compact(standby: &mut EtcdStandby) -> Result<(), Fatal> {
     // This compacts nothing: etcd rejects a future revision even for a user with permission.
     match standby.compact(i64::MAX).await {
-        Err(failure) if failure.is_permission_denied() => {
-            let message = message![
-                "a promotion compacts the standby, and the standby denies that: ",
-                failure
-            ];
-            Err(Fatal::new(Cause::StandbyRefuses, message))
-        }
+        Err(failure) if failure.is_permission_denied() => Err(fatal![
+            Cause::StandbyRefuses,
+            "a promotion compacts the standby, and the standby denies that: ",
+            failure
+        ]),
         Ok(()) | Err(_) => Ok(()),
     }
 }

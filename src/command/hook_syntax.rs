@@ -2,7 +2,7 @@
 
 use std::process::Stdio;
 
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::Escape as _;
 use etcd_syncer_config::Hook;
 use tokio::process::Command;
@@ -18,7 +18,7 @@ pub async fn check_hook(hook: &Hook) -> Result<(), Fatal> {
         Ok(checked) => String::from_utf8_lossy(&checked.stderr).trim().to_owned(),
         Err(error) => format!("cannot run {SHELL}: {error}"),
     };
-    Err(Fatal::new(Cause::Usage, format!("--on-open: {why}")).about_option("on-open"))
+    Err(fatal![Cause::Usage, "--on-open: {why}"].about_option("on-open"))
 }
 
 /// Fails if this user cannot run the program with which the command starts.
@@ -36,7 +36,7 @@ pub async fn check_program(hook: &Hook) -> Result<(), Fatal> {
         }
         Err(error) => format!("cannot run {SHELL}: {error}"),
     };
-    Err(Fatal::new(Cause::Usage, format!("--on-open: {why}")).about_option("on-open"))
+    Err(fatal![Cause::Usage, "--on-open: {why}"].about_option("on-open"))
 }
 
 /// `None` unless the first word is a plain name or path, which the shell would not interpret.

@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::{Command, message};
 use etcd_syncer_net::tls::Target;
 use itertools::Itertools as _;
@@ -28,8 +28,7 @@ pub fn check(members: &[InitialMember]) -> Result<(), Fatal> {
     for member in members {
         // The error omits the URL, which may be invalid because it contains a password.
         Target::parse(&member.peer_url).map_err(|why| {
-            let message = message!["--initial-cluster contains an invalid URL: ", why];
-            Fatal::new(Cause::Usage, message)
+            fatal![Cause::Usage, "--initial-cluster contains an invalid URL: ", why]
         })?;
     }
     Ok(())

@@ -10,7 +10,7 @@ use clap::error::{ContextKind, ContextValue};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command};
 use etcd_syncer_base::command_hints::ConfigFile;
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::{Message, message};
 use etcd_syncer_config::{Direction, File, is_unset, lenient};
 
@@ -115,18 +115,18 @@ pub fn usage_error(error: &clap::Error) -> Fatal {
 /// the error's source, or for a URL from its context.
 fn with_parser_hints(text: &str, error: &clap::Error) -> Fatal {
     if text.contains("-----BEGIN") {
-        let message = message![
+        return fatal![
+            Cause::Usage,
             "an argument contains the text of a key or a certificate",
             hint = "pass the path of its file instead"
         ];
-        return Fatal::new(Cause::Usage, message);
     }
     let text = text.trim_start_matches("error: ").trim_end();
     let source = error.source().and_then(|source| source.downcast_ref::<Message>());
     if let Some(why) = source
         && let Some((before, after)) = text.rsplit_once(&**why)
     {
-        return Fatal::new(Cause::Usage, message![before, why, after]);
+        return fatal![Cause::Usage, before, why, after];
     }
     let fatal = Fatal::new(Cause::Usage, text);
     if let Some(ContextValue::Strings(hints)) = error.get(ContextKind::Custom) {

@@ -2,7 +2,7 @@
 
 use std::io::{self, Write as _};
 
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use serde::Serialize;
 
 use super::terminal::Screen;
@@ -44,5 +44,5 @@ pub fn print_json(report: &impl Serialize) -> Result<(), Fatal> {
 
 /// The error for output that cannot be written.
 pub fn output_error(error: io::Error) -> Fatal {
-    Fatal::new(Cause::Failed, format!("cannot write the output: {error}"))
+    fatal![Cause::Failed, "cannot write the output: {error}"]
 }

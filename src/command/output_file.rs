@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{self, BufWriter, Write};
 use std::path::Path;
 
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::{ToMessage, message};
 use etcd_syncer_model::snapshot::bbolt::PageSource;
 use etcd_syncer_model::snapshot::{self, DbFile};
@@ -15,11 +15,11 @@ const BUFFER_BYTES: usize = 1 << 20;
 /// Fails if `output` exists, unless `overwrite` is set.
 pub fn check(output: &Path, overwrite: bool) -> Result<(), Fatal> {
     if !overwrite && output.symlink_metadata().is_ok() {
-        let message = message![
+        return Err(fatal![
+            Cause::Usage,
             format!("{} already exists", output.display()),
             hint = "specify another file, or overwrite it with --force"
-        ];
-        return Err(Fatal::new(Cause::Usage, message));
+        ]);
     }
     Ok(())
 }
@@ -33,11 +33,12 @@ pub fn check_is_not_input(output: &Path, input: &Path) -> Result<(), Fatal> {
     if !resolved.starts_with(input) {
         return Ok(());
     }
-    let message = message![
+    Err(fatal![
+        Cause::Usage,
         format!("{} is an input of this command", output.display()),
         hint = "specify another file for the output"
-    ];
-    Err(Fatal::new(Cause::Usage, message).with_id("output-is-input"))
+    ]
+    .with_id("output-is-input"))
 }
 
 /// Creates an anonymous temporary file in the directory of `output`.
@@ -73,8 +74,7 @@ pub fn write<E: ToMessage + From<io::Error>>(
 }
 
 pub fn failed(output: &Path, error: &impl ToMessage) -> Fatal {
-    let message = message![format!("cannot write {}: ", output.display()), error];
-    Fatal::new(Cause::Failed, message)
+    fatal![Cause::Failed, format!("cannot write {}: ", output.display()), error]
 }
 
 pub fn directory(output: &Path) -> &Path {

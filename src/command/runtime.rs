@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use futures_util::FutureExt as _;
 
 use crate::logging;
@@ -12,9 +12,11 @@ pub struct Runtime(tokio::runtime::Runtime);
 /// Creates the async runtime for a subcommand, and sets up minimal logging if there is none yet.
 pub fn runtime() -> Result<Runtime, Fatal> {
     logging::start_minimal_log();
-    tokio::runtime::Builder::new_multi_thread().enable_all().build().map(Runtime).map_err(|error| {
-        Fatal::new(Cause::Failed, format!("cannot start the async runtime: {error}"))
-    })
+    tokio::runtime::Builder::new_multi_thread()
+        .enable_all()
+        .build()
+        .map(Runtime)
+        .map_err(|error| fatal![Cause::Failed, "cannot start the async runtime: {error}"])
 }
 
 impl Runtime {

@@ -1,6 +1,6 @@
 //! Handles the Unix signals of a subcommand.
 
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
@@ -43,7 +43,5 @@ pub fn survive_hangups(explanation: &'static str) -> Result<(), Fatal> {
 }
 
 fn listen_for(kind: SignalKind) -> Result<Signal, Fatal> {
-    signal(kind).map_err(|error| {
-        Fatal::new(Cause::Failed, format!("cannot install signal handlers: {error}"))
-    })
+    signal(kind).map_err(|error| fatal![Cause::Failed, "cannot install signal handlers: {error}"])
 }

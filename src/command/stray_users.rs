@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use etcd_syncer_base::etcd::secret::Secret;
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::{Escape as _, message};
 use etcd_syncer_config::ClusterConfig;
 use etcd_syncer_model::pipeline::plan::auth::{AuthCall, Name, NewPassword, ROOT, Store};
@@ -205,11 +205,11 @@ impl StrayPasswords {
         // These calls have no guard, and may have overwritten a password that was just replicated.
         let status = primary.connect(Role::PRIMARY).await?.auth_status().await?;
         if status.is_some_and(|(_, revision)| revision != self.revision) {
-            let message = message![
+            return Err(fatal![
+                Cause::Failed,
                 "the primary's users changed during the repair, so a password may still differ",
                 hint = "run this command again"
-            ];
-            return Err(Fatal::new(Cause::Failed, message));
+            ]);
         }
         Ok(())
     }

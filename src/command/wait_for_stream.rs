@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_syncer_base::etcd::ids::{MemberId, RaftIndex, Revision};
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::{Message, message};
 use etcd_syncer_config::ClusterConfig;
 use etcd_syncer_model::ledger::checkpoint::{Checkpoint, Phase, SourceTraits};
@@ -41,10 +41,7 @@ pub async fn stored_checkpoint(
     stream: &str,
 ) -> Result<StoredCheckpoint, Fatal> {
     let stored = standby.read(&reserved::checkpoint_key(stream)).await;
-    let gone = || {
-        let message = "another command has just promoted this standby";
-        Fatal::new(Cause::Promoted, message)
-    };
+    let gone = || fatal![Cause::Promoted, "another command has just promoted this standby"];
     let stored = stored?.ok_or_else(gone)?;
     let checkpoint = etcd_syncer_replica::decode_active_checkpoint(&stored.value, Cause::Promoted)?;
     Ok(StoredCheckpoint { checkpoint, written_at: stored.mod_revision })

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use etcd_syncer_base::etcd::ids::ClusterId;
-use etcd_syncer_base::exit::{Cause, Fatal, Halt};
+use etcd_syncer_base::exit::{Cause, Fatal, Halt, fatal};
 use etcd_syncer_base::text::message;
 use etcd_syncer_command::sites::Surveyor;
 use etcd_syncer_config::OnNewHistory;
@@ -193,13 +193,13 @@ impl ActiveInstance {
         let members = self.standby.members();
         for (endpoint, cluster) in members.clusters(timeout).await {
             if cluster != standby {
-                let message = message![
+                return Err(fatal![
+                    Cause::ClusterMismatch,
                     "--standby-endpoints belong to different clusters: {endpoint} to {cluster}, \
                      another endpoint to {standby}",
                     hint = "specify endpoints of one cluster only"
-                ];
-                return Err(Fatal::new(Cause::ClusterMismatch, message)
-                    .with_id("standby-endpoints-of-two-clusters"));
+                ]
+                .with_id("standby-endpoints-of-two-clusters"));
             }
         }
         Ok(())
@@ -227,13 +227,13 @@ impl ActiveInstance {
         }
         for (endpoint, cluster) in clusters {
             if cluster != primary {
-                let message = message![
+                return Err(fatal![
+                    Cause::ClusterMismatch,
                     "--primary-endpoints belong to cluster {cluster} ({endpoint}), but {others} to \
                      {primary}",
                     hint = "specify URLs of one cluster only"
-                ];
-                return Err(Fatal::new(Cause::ClusterMismatch, message)
-                    .with_id("primary-endpoints-of-another-cluster"));
+                ]
+                .with_id("primary-endpoints-of-another-cluster"));
             }
         }
         Ok(())

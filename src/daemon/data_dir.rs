@@ -5,7 +5,7 @@ use std::io::{ErrorKind, Read as _, Write as _};
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::message;
 use etcd_syncer_net::service_files;
 
@@ -42,16 +42,14 @@ impl DataDir {
                     .map_err(|error| failed("cannot use the lock file", &error))?;
                 Ok(Self { lock: file, instance_id })
             }
-            Err(TryLockError::WouldBlock) => Err(Fatal::new(
+            Err(TryLockError::WouldBlock) => Err(fatal![
                 Cause::DataDir,
-                message![
-                    format!(
-                        "--data-dir {}: another etcd-syncer instance uses this directory",
-                        path.display()
-                    ),
-                    hint = "stop that instance, or specify another directory"
-                ],
-            )
+                format!(
+                    "--data-dir {}: another etcd-syncer instance uses this directory",
+                    path.display()
+                ),
+                hint = "stop that instance, or specify another directory"
+            ]
             .with_id("data-dir-in-use")),
             Err(TryLockError::Error(error)) => Err(failed("lock", &error)),
         }

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use etcd_syncer_base::exit::{Cause, Exit, Fatal};
+use etcd_syncer_base::exit::{Cause, Exit, Fatal, fatal};
 use etcd_syncer_base::text::message;
 use etcd_syncer_command::sites::Surveyor;
 use etcd_syncer_config::Config;
@@ -45,17 +45,17 @@ impl Instance {
         let config = &self.context.config;
         let stream = &config.replica.stream;
         let Some(target) = &config.standby else {
-            return Fatal::new(Cause::Usage, "a site has no endpoints");
+            return fatal![Cause::Usage, "a site has no endpoints"];
         };
         let mut surveyor = Surveyor::of_any_stream(other.standby.as_ref(), target);
         loop {
             let survey = surveyor.discover().await;
             if survey.stream == *stream {
-                let message = message![
+                return fatal![
+                    Cause::Usage,
                     "the replication between the sites uses the stream name {stream:?}",
                     hint = "give the ZooKeeper stream another name with --stream"
                 ];
-                return Fatal::new(Cause::Usage, message);
             }
             let before = *primary.borrow();
             let found = survey.archived(before);

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use etcd_syncer_base::exit::{Cause, Fatal, Halt};
+use etcd_syncer_base::exit::{Cause, Fatal, Halt, fatal};
 use etcd_syncer_base::text::{Command, message};
 use etcd_syncer_config::OnNewHistory;
 use etcd_syncer_model::ledger::checkpoint;
@@ -76,11 +76,11 @@ impl ActiveInstance {
                 if !new.needs_restart {
                     return Ok(None);
                 }
-                let message = message![
+                return Err(fatal![
+                    Cause::Halted,
                     "a restart is required to resync the standby with the primary's new history",
                     hint = "start etcd-syncer again"
-                ];
-                return Err(Fatal::new(Cause::Halted, message));
+                ]);
             }
             if !replica.as_deref().is_some_and(|replica| replica.checkpoint().is_marked_diverged())
             {

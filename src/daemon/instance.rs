@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use etcd_syncer_archive::write::{self, Archiver, Setup};
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_config::{ClusterConfig, Config};
 use etcd_syncer_model::ledger::checkpoint::Holder;
 use etcd_syncer_replica::Metrics;
@@ -55,7 +55,7 @@ impl Instance {
             write::start(&archiver)?;
             context.control.archiver.get_or_init(|| archiver);
         }
-        let failed = |error| Fatal::new(Cause::Failed, format!("cannot register metrics: {error}"));
+        let failed = |error| fatal![Cause::Failed, "cannot register metrics: {error}"];
         Ok(Self {
             context,
             source: source.into(),

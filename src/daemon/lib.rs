@@ -56,7 +56,7 @@ pub use self::follow_roles::Current;
 pub use self::instance::{Instance, board_for};
 pub use self::sigterm::until_safe_to_stop;
 use etcd_syncer_base::etcd::url::first_shared;
-use etcd_syncer_base::exit::{Cause, Exit, Fatal};
+use etcd_syncer_base::exit::{Cause, Exit, Fatal, fatal};
 use etcd_syncer_base::text::message;
 use etcd_syncer_config::Config;
 use etcd_syncer_replica::dump_state;
@@ -78,12 +78,13 @@ pub async fn run(
     if let (Some(primary), Some(standby)) = (&config.primary, &config.standby)
         && let Some(url) = first_shared(&standby.endpoints, primary.endpoints.iter())
     {
-        let message = message![
+        return Err(fatal![
+            Cause::SameCluster,
             "primary and standby are the same cluster: --primary-endpoints and --standby-endpoints \
              both contain {url}",
             hint = "specify a separate cluster as the standby"
-        ];
-        return Err(Fatal::new(Cause::SameCluster, message).with_id("same-endpoint"));
+        ]
+        .with_id("same-endpoint"));
     }
     if let Some(path) = &config.dump_state {
         dump_state::check(path)?;
@@ -93,9 +94,8 @@ pub async fn run(
     let status_tls = config.status_tls.clone();
     let controls = current.subscribe();
     let board = move || Arc::clone(controls.borrow().board());
-    etcd_syncer_status::serve(status, status_tls, board, registry).map_err(|error| {
-        Fatal::new(Cause::Failed, format!("cannot serve the status page: {error}"))
-    })?;
+    etcd_syncer_status::serve(status, status_tls, board, registry)
+        .map_err(|error| fatal![Cause::Failed, "cannot serve the status page: {error}"])?;
     tracing::info!(
         version = env!("CARGO_PKG_VERSION"),
         status = %config.listen_status,

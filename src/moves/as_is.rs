@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use etcd_syncer_base::etcd::ids::Revision;
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::plural::pluralize;
 use etcd_syncer_base::text::{Message, message};
 use etcd_syncer_base::time::Timestamp;
@@ -177,11 +177,11 @@ impl AsIs {
             End::BOTH.map(|end| survey.state(end).and_then(|state| state.chosen_at))
         };
         if choices(&current.survey) != choices(&self.survey) {
-            let text = message![
+            return Err(fatal![
+                Cause::ConcurrentMove,
                 "the records have changed since the summary",
                 hint = "run this command again"
-            ];
-            return Err(Fatal::new(Cause::ConcurrentMove, text));
+            ]);
         }
         Ok(current)
     }
@@ -290,8 +290,10 @@ impl AsIs {
     async fn replace_other(&self, steps: &mut StepLog<'_>) -> Result<(), Fatal> {
         let Self { clusters, survey, .. } = self;
         if survey.source.reading.is_err() {
-            let text = "it cannot be read, and only a running instance can freeze it later";
-            return Err(Fatal::new(Cause::Failed, text));
+            return Err(fatal![
+                Cause::Failed,
+                "it cannot be read, and only a running instance can freeze it later"
+            ]);
         }
         if !survey.state(End::Source).is_some_and(SiteState::is_writable_candidate) {
             return Ok(());
@@ -301,7 +303,7 @@ impl AsIs {
             release_guard(&other, &clusters.stream, time).await?;
         }
         if !clusters.handover.fences_primary {
-            return Err(Fatal::new(Cause::Failed, "--fence-primary is not set"));
+            return Err(fatal![Cause::Failed, "--fence-primary is not set"]);
         }
         let current = clusters.surveyor().read().await;
         current.require(current.roles() == Roles::Replaced(End::Target), "freeze it")?;

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::message;
 use etcd_syncer_config::ClusterConfig;
 use etcd_syncer_model::ledger::checkpoint::StreamRecord;
@@ -134,11 +134,12 @@ fn require_standby(record: StreamRecord) -> Result<(), Fatal> {
     if !record.promotion().is_some_and(|promotion| promotion.is_open()) {
         return Ok(());
     }
-    let text = message![
+    Err(fatal![
+        Cause::Failed,
         "the standby was promoted, so there is none to fail over to",
         hint = "set up a standby for that cluster"
-    ];
-    Err(Fatal::new(Cause::Failed, text).with_id("no-standby"))
+    ]
+    .with_id("no-standby"))
 }
 
 /// Demotes the progress of the copy's promotion, which would read as if it changed the standby.
@@ -172,12 +173,12 @@ fn certificate(directory: &Path, user: &str) -> Result<LoginCertificate, Fatal> 
         pair: Some(pair.clone()),
         ..TlsSettings::new(Link::Standby)
     })
-    .map_err(|error| Fatal::new(Cause::Failed, message!["cannot use a certificate: ", error]))?;
+    .map_err(|error| fatal![Cause::Failed, "cannot use a certificate: ", error])?;
     Ok(LoginCertificate { pair, tls })
 }
 
 fn failed(what: &str, error: &dyn std::error::Error) -> Fatal {
-    Fatal::new(Cause::Failed, format!("cannot {what}: {error}"))
+    fatal![Cause::Failed, "cannot {what}: {error}"]
 }
 
 /// A local single-member etcd, which is killed on drop.
@@ -229,8 +230,7 @@ impl LocalEtcd {
         let cause = error.message.cause();
         let lines: Vec<&str> = log.lines().collect();
         let last = lines[lines.len().saturating_sub(5)..].join("\n");
-        let message = format!("{cause}; the last lines of the copy's log:\n{last}");
-        Fatal::new(error.cause, message)
+        fatal![error.cause, "{cause}; the last lines of the copy's log:\n{last}"]
     }
 }
 
@@ -260,11 +260,11 @@ fn restore(options: &DrillOptions, snapshot: &Path, data: &Path, peer: &str) -> 
     let restored = restore
         .find(|output| !output.as_ref().is_err_and(missing))
         .ok_or_else(|| {
-            let message = message![
+            fatal![
+                Cause::Usage,
                 "found neither etcdutl nor etcdctl",
                 hint = "specify their directory with --etcd-dir"
-            ];
-            Fatal::new(Cause::Usage, message)
+            ]
         })?
         .map_err(|error| failed("restore the snapshot", &error))?;
     if !restored.status.success() {

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::message;
 use etcd_syncer_model::pipeline::freeze;
 use etcd_syncer_net::client::{Failure, log_if_slow};
@@ -73,11 +73,12 @@ fn until_stuck<'a>(
         };
         let stuck = timeout(deadline, watching).await;
         stuck.unwrap_or_else(|_| {
-            let message = message![
+            fatal![
+                Cause::Deadline,
                 "{doing} took longer than {deadline:?}",
                 hint = "check that both clusters have a quorum"
-            ];
-            Fatal::new(Cause::Deadline, message).with_id("deadline-exceeded")
+            ]
+            .with_id("deadline-exceeded")
         })
     })
 }
@@ -113,11 +114,12 @@ async fn until_unwritable(clusters: &Clusters) -> Fatal {
                 last_contact = padded
             }
             Err(_) => {
-                let message = message![
+                return fatal![
+                    Cause::Deadline,
                     "the standby did not respond within {SILENCE_MAX:?}",
                     hint = "check that it has a quorum, and is not frozen"
-                ];
-                return Fatal::new(Cause::Deadline, message).with_id("standby-silent");
+                ]
+                .with_id("standby-silent");
             }
         }
     }
@@ -125,5 +127,5 @@ async fn until_unwritable(clusters: &Clusters) -> Fatal {
 
 /// The result of an earlier step. It is missing only if the table of steps is wrong.
 pub(super) fn from_earlier_step<T>(result: Option<T>) -> Result<T, Fatal> {
-    result.ok_or_else(|| Fatal::new(Cause::Failed, "internal error: the steps are out of order"))
+    result.ok_or_else(|| fatal![Cause::Failed, "internal error: the steps are out of order"])
 }

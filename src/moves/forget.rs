@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use etcd_client::{Compare, CompareOp, DeleteOptions, Txn, TxnOp, TxnOpResponse};
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::plural::pluralize;
 use etcd_syncer_base::text::{Command, Escape as _, Side, message};
 use etcd_syncer_command::primary_status::PrimaryStatus;
@@ -103,19 +103,21 @@ async fn finished_promotion(
     if promotion.record.is_open() {
         return Ok(Some(promotion));
     }
-    let message = message![
-        "the promotion is not finished",
-        hint = "run ",
-        Command::syncer("promote"),
-        " again, or roll back with --abort"
-    ];
-    Err(with_stream_name(clusters, Fatal::new(Cause::Failed, message)))
+    Err(with_stream_name(
+        clusters,
+        fatal![
+            Cause::Failed,
+            "the promotion is not finished",
+            hint = "run ",
+            Command::syncer("promote"),
+            " again, or roll back with --abort"
+        ],
+    ))
 }
 
 fn not_promoted(clusters: &Clusters) -> Fatal {
     let stream = &clusters.stream;
-    let message = format!("stream {stream:?} is not promoted: this cluster is still a standby");
-    Fatal::new(Cause::Failed, message)
+    fatal![Cause::Failed, "stream {stream:?} is not promoted: this cluster is still a standby"]
 }
 
 /// Fails if one of the streams must not be forgotten.
@@ -160,12 +162,13 @@ async fn check_no_clients_remain(clusters: &Clusters) -> Result<(), Fatal> {
     let Some(renewals) = find_renewals(&old, &leases).await? else {
         return Ok(());
     };
-    let message = message![
+    Err(fatal![
+        Cause::Failed,
         "{renewals}",
         hint = "move those clients, or stop the old primary's members",
         hint = "with --force, their locks can get two owners"
-    ];
-    Err(Fatal::new(Cause::Failed, message).with_id("clients-left-behind"))
+    ]
+    .with_id("clients-left-behind"))
 }
 
 /// Fails if etcd-syncer's user may be the only one with role root that can log in.
@@ -191,14 +194,14 @@ async fn check_root_login(clusters: &Clusters) -> Result<(), Fatal> {
     }
     let login = &clusters.standby.user;
     let change = Command::etcdctl(Side::Standby, "user passwd root");
-    let message = message![
+    Err(fatal![
+        Cause::Failed,
         "the password of user root was not replicated, and --forget removes the only other user \
          with role root",
         hint = "first run ",
         clusters.standby.connection_flags.connect_as(Some(login), change),
         ", then run this command again with --force"
-    ];
-    Err(Fatal::new(Cause::Failed, message))
+    ])
 }
 
 /// A site keeps its name and the time of its choice, so that no older backup can pass for later.

@@ -14,7 +14,7 @@ use std::io::{self, BufWriter, Read as _, Write};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::message;
 use etcd_syncer_model::pipeline::resolve::PrimaryState;
 use itertools::Itertools as _;
@@ -37,11 +37,12 @@ pub fn check(path: &Path) -> Result<(), Fatal> {
         return Ok(());
     }
     let path = path.display();
-    let message = message![
+    Err(fatal![
+        Cause::Usage,
         "--dump-state would overwrite {path}, which is not an earlier dump",
         hint = "--dump-state is an output, so specify a new file"
-    ];
-    Err(Fatal::new(Cause::Usage, message).with_id("dump-state-overwrites"))
+    ]
+    .with_id("dump-state-overwrites"))
 }
 
 fn is_dump(path: &Path) -> io::Result<bool> {

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use etcd_syncer_base::etcd::ids::{ClusterId, MemberId};
-use etcd_syncer_base::exit::{Cause, Fatal, Halt};
+use etcd_syncer_base::exit::{Cause, Fatal, Halt, fatal};
 use etcd_syncer_model::ledger::checkpoint::Checkpoint;
 use etcd_syncer_model::pipeline::resolve::Rules;
 use etcd_syncer_replica::Replica;
@@ -70,7 +70,7 @@ pub trait Session: Send + Sync {
 
     /// Replaces `replicate` for an instance that has an archive and no standby.
     async fn archive(&mut self) -> Stop {
-        Fatal::new(Cause::Usage, "this source needs --standby-endpoints").into()
+        fatal![Cause::Usage, "this source needs --standby-endpoints"].into()
     }
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use etcd_syncer_base::etcd::ids::{MemberId, RaftIndex, Revision};
 use etcd_syncer_base::etcd::membership::{CONF_CHANGE, conf_change};
 use etcd_syncer_base::etcd::pb::archivepb::Record;
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::time::Timestamp;
 use etcd_syncer_model::ledger::checkpoint::{Checkpoint, RecordedLearner};
 use etcd_syncer_model::pipeline::resolve::PrimaryState;
@@ -399,7 +399,7 @@ impl LaterWrites {
             let in_order = segments.iter().rev().copied().collect_vec();
             let records = self.read(&in_order).await?;
             if let Some(users) = records.into_iter().rev().find_map(|record| record.users) {
-                let invalid = |error| Fatal::new(Cause::Failed, format!("invalid users: {error}"));
+                let invalid = |error| fatal![Cause::Failed, "invalid users: {error}"];
                 return ArchivedUsers::decode(&users).map(Some).map_err(invalid);
             }
         }

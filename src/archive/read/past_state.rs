@@ -8,7 +8,7 @@ use etcd_syncer_base::etcd::ids::{RaftIndex, Revision};
 use etcd_syncer_base::etcd::membership::Membership;
 use etcd_syncer_base::etcd::pb::storagepb;
 use etcd_syncer_base::etcd::secret::Secret;
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_kubernetes::{Category, DeletionMark, may_be_object};
 use etcd_syncer_model::pipeline::entry::{Entry, Op};
 use etcd_syncer_model::pipeline::resolve::{
@@ -63,7 +63,7 @@ impl PastState {
                 Ok(Resolution::NeedsValues(_)) if self.values.is_none() => {
                     return Err(ReadError::new(
                         Obstacle::NeedsValues,
-                        Fatal::new(Cause::Failed, "an entry compares values by order"),
+                        fatal![Cause::Failed, "an entry compares values by order"],
                     ));
                 }
                 Ok(Resolution::NeedsValues(keys)) => {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_syncer_base::etcd::ids::RaftIndex;
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::message;
 use etcd_syncer_model::pipeline::VersionRange;
 use futures_util::StreamExt as _;
@@ -95,10 +95,11 @@ impl Wanted {
 
 fn missing(run: &Object<Run>, entry: RaftIndex) -> ReadError {
     let timeline = run.timeline;
-    let text = message![
+    let error = fatal![
+        Cause::Failed,
         "the archive no longer has the segment with entry {entry} of timeline {timeline}",
         hint = "`etcd-syncer archive --verify` lists the states that can still be restored"
-    ];
-    let error = Fatal::new(Cause::Failed, text).with_id("archive-object-missing");
+    ]
+    .with_id("archive-object-missing");
     ReadError::new(Obstacle::Missing, error).in_run(run)
 }

@@ -1,6 +1,6 @@
 //! Verifies an archive: rolls each base forward, and compares the result with the next base. IO.
 
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::{Escape as _, Message, message};
 use etcd_syncer_model::pipeline::plan::auth::Permissions;
 use etcd_syncer_model::pipeline::resolve::AuthState;
@@ -104,8 +104,7 @@ async fn explain_doubted_bases(reader: &Reader, range: &Range<'_>) -> Vec<Fatal>
 fn report_hole(hole: Hole, base: &Object<Base>) -> Option<Fatal> {
     match hole.missing {
         Missing::Segment { entry } => {
-            let text = format!("the segment with entry {entry} is missing before {base}");
-            Some(Fatal::new(Cause::Failed, text))
+            Some(fatal![Cause::Failed, "the segment with entry {entry} is missing before {base}"])
         }
         Missing::Base => {
             let since = hole.from;
@@ -154,11 +153,12 @@ fn difference(rolled: &PastState, stored: &PastState, base: &Object<Base>) -> Op
 
 pub(crate) fn differs(base: &Object<Base>, what: Option<&str>) -> Fatal {
     let what = what.map(|what| format!(" in {what}")).unwrap_or_default();
-    let text = message![
+    fatal![
+        Cause::Failed,
         "{base} differs{what} from the previous base with its log",
         hint = "check whether the primary's members differ from each other"
-    ];
-    Fatal::new(Cause::Failed, text).with_id("archive-base-differs")
+    ]
+    .with_id("archive-base-differs")
 }
 
 /// Omits what may differ between members: the salts of passwords, and how permissions are stored.

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::plural::pluralize;
 use etcd_syncer_base::text::{Escape as _, Message, message};
 
@@ -124,12 +124,13 @@ impl Store {
 
     pub(crate) fn not_encrypted(&self) -> Fatal {
         let location = &self.location;
-        let text = message![
+        fatal![
+            Cause::Failed,
             "--archive-key-file is set, but the archive in {location} is not encrypted",
             hint = "an encrypted archive needs a new URL in --archive",
             hint = "to use this archive as it is, pass --archive-key-file=none"
-        ];
-        Fatal::new(Cause::Failed, text).with_id(NOT_ENCRYPTED)
+        ]
+        .with_id(NOT_ENCRYPTED)
     }
 
     /// Fails if any object needs a key that the store does not have.

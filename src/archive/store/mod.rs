@@ -30,7 +30,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::{Message, message};
 use etcd_syncer_base::time::Timestamp;
 use etcd_syncer_net::service_files::READ_ONLY_HINT;
@@ -336,8 +336,7 @@ impl Store {
         } else {
             format!("check the {parts} of {}", self.location)
         };
-        let text = message!["cannot {what}: {why}", hint = remedy];
-        Fatal::new(Cause::Failed, text).with_id("archive-unavailable")
+        fatal![Cause::Failed, "cannot {what}: {why}", hint = remedy].with_id("archive-unavailable")
     }
 }
 

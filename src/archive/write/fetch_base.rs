@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Seek as _};
 
 use etcd_syncer_base::etcd::ids::{MemberId, RaftIndex, Revision};
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::{ToMessage, message};
 use etcd_syncer_base::time::{Clock, Timestamp};
 use etcd_syncer_model::pipeline::resolve::AuthState;
@@ -129,7 +129,7 @@ impl Snapshot {
 }
 
 fn unreadable(error: impl ToMessage) -> Fatal {
-    Fatal::new(Cause::Failed, message!["cannot read the snapshot: ", error])
+    fatal![Cause::Failed, "cannot read the snapshot: ", error]
 }
 
 impl Description {

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_syncer_base::etcd::pb::archivepb::Record;
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::{ToMessage, message};
 use etcd_syncer_base::time::Timestamp;
 use etcd_syncer_net::service_files;
@@ -79,8 +79,8 @@ struct OpenFile {
 }
 
 fn unusable(error: &io::Error) -> Fatal {
-    let text = format!("cannot use the archive's spool in --data-dir: {error}");
-    Fatal::new(Cause::DataDir, text).with_id("archive-spool-unusable")
+    fatal![Cause::DataDir, "cannot use the archive's spool in --data-dir: {error}"]
+        .with_id("archive-spool-unusable")
 }
 
 fn dropped(why: impl ToMessage) -> Result<(), Fatal> {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use tokio::runtime::Builder;
 use tokio::time::sleep;
 
@@ -16,7 +16,7 @@ use crate::segment_timing::UPLOAD_EVERY;
 
 /// Runs the tasks, which compress and hash, on a thread that replication does not use.
 pub fn start(archiver: &Arc<Archiver>) -> Result<(), Fatal> {
-    let failed = |error| Fatal::new(Cause::Failed, format!("cannot start archiving: {error}"));
+    let failed = |error| fatal![Cause::Failed, "cannot start archiving: {error}"];
     let runtime = Builder::new_current_thread().enable_all().build().map_err(failed)?;
     let running = run(Arc::clone(archiver));
     let thread = std::thread::Builder::new().name("archive".to_owned());

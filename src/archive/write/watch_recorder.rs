@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use etcd_syncer_base::etcd::pb::archivepb::{LeaseTtl, Record};
 use etcd_syncer_base::etcd::pb::storagepb::KeyValue;
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::message;
 use etcd_syncer_net::backoff::Backoff;
 use tokio::sync::watch;
@@ -84,12 +84,13 @@ impl WatchRecorder {
         let had_data = position.is_some_and(|position| position.revision.0 > 1);
         if opened.start.0 <= 1 && (had_data || has_data()) {
             // A cluster that has lost its data would only add a second history to the archive.
-            let text = message![
+            return Err(fatal![
+                Cause::Failed,
                 "the primary is empty, although the archive has data",
                 hint = "if the primary has lost its data, restore it from the archive (runbook \
                         restore.md)"
-            ];
-            return Err(Fatal::new(Cause::Failed, text).with_id("archive-primary-empty"));
+            ]
+            .with_id("archive-primary-empty"));
         }
         Ok(opened)
     }

@@ -10,7 +10,7 @@ mod wal_entries;
 
 use std::io::{BufWriter, Write};
 
-use etcd_syncer_base::exit::{Cause, Exit, Fatal};
+use etcd_syncer_base::exit::{Cause, Exit, Fatal, fatal};
 use etcd_syncer_base::text::{Message, ToMessage};
 
 /// What to dump.
@@ -37,9 +37,7 @@ pub(super) fn main(command: &Command) -> Result<Exit, Fatal> {
         Ok(()) => Ok(Exit::Ok),
         // The reader closed the pipe, as `head` does.
         Err(Stop::Output(error)) if error.kind() == std::io::ErrorKind::BrokenPipe => Ok(Exit::Ok),
-        Err(Stop::Output(error)) => {
-            Err(Fatal::new(Cause::Failed, format!("cannot write the output: {error}")))
-        }
+        Err(Stop::Output(error)) => Err(fatal![Cause::Failed, "cannot write the output: {error}"]),
         Err(Stop::Input(why)) => Err(Fatal::new(Cause::Failed, why)),
         Err(Stop::Differs) => Ok(Exit::Negative),
         Err(Stop::CannotTell(why)) => Err(Fatal::new(Cause::CannotTell, why)),

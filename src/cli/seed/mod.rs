@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use etcd_syncer_base::command_hints::{ConnectionFlags, Connections};
 use etcd_syncer_base::etcd::ids::ClusterId;
 use etcd_syncer_base::etcd::url::with_port_offset;
-use etcd_syncer_base::exit::{Cause, Exit, Fatal};
+use etcd_syncer_base::exit::{Cause, Exit, Fatal, fatal};
 use etcd_syncer_base::text::{Command, Message, message};
 use etcd_syncer_command::initial_cluster::{self, Destination, InitialMember, member};
 use etcd_syncer_command::option_sources::Sources;
@@ -142,12 +142,12 @@ fn scope(sources: &Sources) -> Result<Scope, Fatal> {
     } else {
         return Ok(Scope::clone(&options.scope));
     };
-    let message = message![
+    Err(fatal![
+        Cause::Usage,
         "a seed cannot serve a stream with --{option}, because it has the primary's own names and \
          users",
         hint = "skip the seed: `etcd-syncer attach` and `etcd-syncer run` fill an empty standby"
-    ];
-    Err(Fatal::new(Cause::Usage, message))
+    ])
 }
 
 pub(super) fn main(

@@ -14,7 +14,7 @@ use std::path::PathBuf;
 
 use bytes::Bytes;
 use etcd_syncer_base::etcd::ids::{ClusterId, RaftIndex, Revision, Term, as_text};
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::message;
 use etcd_syncer_command::output_file;
 use etcd_syncer_command::primary_status::require_one_cluster;
@@ -142,8 +142,7 @@ impl SeedOptions {
         primary_quota: Option<u64>,
     ) -> Result<SeedReport, Fatal> {
         let unreadable = |error: snapshot::DatabaseError| {
-            let message = message!["cannot read the primary's database: ", error];
-            Fatal::new(Cause::Failed, message)
+            fatal![Cause::Failed, "cannot read the primary's database: ", error]
         };
         snapshot::check_hash(source).map_err(unreadable)?;
         let mut contents = snapshot::read(source).map_err(unreadable)?;

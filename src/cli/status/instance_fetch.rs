@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::{Message, message};
 use etcd_syncer_net::error_chain::with_causes;
 use etcd_syncer_net::tls::http_client::{HttpCall, HttpError};
@@ -64,13 +64,13 @@ impl StatusClient {
 
     pub(super) async fn fetch(&self, address: &str, within: Duration) -> Result<Response, Fatal> {
         let failed = |why: Message| {
-            let message = message![
+            fatal![
+                Cause::CannotTell,
                 "no status from {address}: ",
                 why,
                 hint = "check that etcd-syncer is running with --listen-status {address}; if it \
                         has exited, read its last log line"
-            ];
-            Fatal::new(Cause::CannotTell, message)
+            ]
         };
         let body = self.get(address, within).await.map_err(failed)?;
         let page = serde_json::from_slice(&body).map_err(|error| {

@@ -4,7 +4,7 @@
 //! delayed request therefore does no harm.
 
 use etcd_client::{Compare, CompareOp, DeleteOptions, Txn, TxnOp};
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::message;
 use etcd_syncer_model::ledger::checkpoint::Promotion;
 use etcd_syncer_model::pipeline::freeze::GuardPolicy;
@@ -29,11 +29,11 @@ impl Choice<'_> {
         if written.map_err(|failure| cluster.fatal("record the roles in", &failure))? {
             return Ok(());
         }
-        let text = message![
+        Err(fatal![
+            Cause::ConcurrentMove,
             "another command has changed the records of {name}",
             hint = "check the status"
-        ];
-        Err(Fatal::new(Cause::ConcurrentMove, text))
+        ])
     }
 
     async fn try_write(&self, cluster: &Cluster) -> Result<bool, Failure> {

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::message;
 use etcd_syncer_net::client::{Cluster, Failure};
 use etcd_syncer_replica::LeaseSignal;
@@ -18,11 +18,11 @@ const WAIT_MAX: Duration = Duration::from_secs(10);
 /// Fails with [`Cause::ConcurrentMove`] if another command keeps the lock.
 pub async fn lock_choice(cluster: &Cluster, stream: &str) -> Result<HeldLeaseSignals, Fatal> {
     match HeldLeaseSignals::acquire(cluster, stream, LeaseSignal::Choosing, &[], WAIT_MAX).await {
-        Err(Failure::AlreadyDone(_)) => {
-            let text =
-                message!["another command is changing the roles", hint = "wait for it, or stop it"];
-            Err(Fatal::new(Cause::ConcurrentMove, text))
-        }
+        Err(Failure::AlreadyDone(_)) => Err(fatal![
+            Cause::ConcurrentMove,
+            "another command is changing the roles",
+            hint = "wait for it, or stop it"
+        ]),
         held => held.map_err(|failure| cluster.fatal("lock the roles in", &failure)),
     }
 }

@@ -1,7 +1,7 @@
 //! Gives a command its direction between two named sites: from its arguments, or from the roles.
 
 use etcd_syncer_base::command_hints::Connections;
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::{Escape as _, Message, message};
 use etcd_syncer_config::{Direction, PrimaryArgs, StandbyArgs, StreamName};
 use etcd_syncer_net::client::log_if_slow;
@@ -166,7 +166,7 @@ pub fn choose(wanted: &Wanted<'_>, sources: &Sources) -> Result<End, Fatal> {
         let is_readable = |end| survey.state(end).is_some();
         let finding =
             if End::BOTH.into_iter().all(is_readable) { "found no" } else { "cannot identify the" };
-        Fatal::new(Cause::Failed, message!["{finding} {role}: ", pair.advice(&survey)])
+        fatal![Cause::Failed, "{finding} {role}: ", pair.advice(&survey)]
             .completed(&pair.connections)
     })
 }

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use etcd_syncer_archive::write::confirm_retention;
-use etcd_syncer_base::exit::{Cause, Exit, Fatal};
+use etcd_syncer_base::exit::{Cause, Exit, Fatal, fatal};
 use etcd_syncer_base::text::message;
 use etcd_syncer_command::output;
 
@@ -20,19 +20,19 @@ pub fn main(args: &Args) -> Result<Exit, Fatal> {
     let runtime = etcd_syncer_command::runtime()?;
     let confirmed = runtime.block_on(confirm_retention(&args.data_dir));
     let is_accepted = confirmed.map_err(|error| {
-        let text = message![
+        fatal![
+            Cause::Failed,
             "cannot reach an instance with an archive through {directory}: {error}",
             hint = "run the command from the status as root, on the instance's host"
-        ];
-        Fatal::new(Cause::Failed, text)
+        ]
     })?;
     if !is_accepted {
-        let text = message![
+        return Err(fatal![
+            Cause::Failed,
             "no instance in {directory} waits to apply a shorter retention",
             hint = "restart the instance with the new retention, and wait until its status \
                     announces the deletion"
-        ];
-        return Err(Fatal::new(Cause::Failed, text));
+        ]);
     }
     output::print_wrapped(
         "The shorter retention is in force, and the instance will delete the older states.",

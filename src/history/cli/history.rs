@@ -6,7 +6,7 @@ use std::time::Duration;
 use etcd_syncer_archive::Target;
 use etcd_syncer_archive::read::{LOOK_BACK, Reader, history};
 use etcd_syncer_base::command_hints::{ConfigFile, Connections};
-use etcd_syncer_base::exit::{Cause, Exit, Fatal};
+use etcd_syncer_base::exit::{Cause, Exit, Fatal, fatal};
 use etcd_syncer_base::text::{Message, message};
 use etcd_syncer_base::time::Timestamp;
 use etcd_syncer_command::output::print_wrapped;
@@ -45,11 +45,11 @@ pub struct Args {
 pub fn main(args: &Args, file: Option<ConfigFile>) -> Result<Exit, Fatal> {
     let selection = args.keys.selection()?;
     if args.until.is_some_and(|until| until < args.since) {
-        let text = message![
+        return Err(fatal![
+            Cause::Usage,
             format!("--until is before the start of the listing, {}", args.since),
             hint = "pass an earlier --since"
-        ];
-        return Err(Fatal::new(Cause::Usage, text));
+        ]);
     }
     let primary = args.primary.clone().check(args.tls.min_version)?;
     let runtime = etcd_syncer_command::runtime()?;

@@ -7,7 +7,7 @@ use etcd_syncer_archive::Target;
 use etcd_syncer_archive::read::{ArchivedState, PastState, Selection, parse_key, read_snapshot};
 use etcd_syncer_base::etcd::base64;
 use etcd_syncer_base::etcd::ids::Revision;
-use etcd_syncer_base::exit::{Cause, Exit, Fatal};
+use etcd_syncer_base::exit::{Cause, Exit, Fatal, fatal};
 use etcd_syncer_base::text::{Escape as _, message};
 use etcd_syncer_command::output::{ignore_broken_pipe, output_error, print_json};
 use itertools::Itertools as _;
@@ -54,11 +54,11 @@ struct Source {
 
 pub fn main(args: &Args) -> Result<Exit, Fatal> {
     if args.raw && io::stdout().is_terminal() {
-        let text = message![
+        return Err(fatal![
+            Cause::Usage,
             "--raw would write control characters to the terminal",
             hint = "redirect the output to a file or a pipe"
-        ];
-        return Err(Fatal::new(Cause::Usage, text));
+        ]);
     }
     let source = etcd_syncer_command::runtime()?.block_on(read(args))?;
     let Some(meta) = source.past.state.key(&args.key) else {

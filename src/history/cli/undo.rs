@@ -5,7 +5,7 @@ use etcd_syncer_archive::read::{Reader, Selection};
 use etcd_syncer_base::command_hints::Connections;
 use etcd_syncer_base::etcd::ids::ClusterId;
 use etcd_syncer_base::etcd::revision_range::RevisionRange;
-use etcd_syncer_base::exit::{Cause, Exit, Fatal};
+use etcd_syncer_base::exit::{Cause, Exit, Fatal, fatal};
 use etcd_syncer_base::text::plural::pluralize;
 use etcd_syncer_base::text::{Escape as _, Message, message};
 use etcd_syncer_command::confirm::confirm;
@@ -242,12 +242,13 @@ async fn check_standby(args: &Args, cluster: &ClusterConfig, id: ClusterId) -> R
     let Some(successor) = args.reader.open_for(Target::Latest).await?.replacement_of(id) else {
         return Ok(());
     };
-    let text = message![
+    Err(fatal![
+        Cause::Failed,
         "the archive shows that the cluster was replaced by cluster {successor}",
         hint = "run the command where that cluster can be reached",
         hint = "if the clients do use this cluster, pass --force"
-    ];
-    Err(Fatal::new(Cause::Failed, text).with_id("not-the-primary"))
+    ]
+    .with_id("not-the-primary"))
 }
 
 /// Several Kubernetes clusters can share one etcd, each under its own prefix.
@@ -258,11 +259,12 @@ fn check_is_unique(namespace: &Namespace, undo: &Undo) -> Result<(), Fatal> {
     let Some([one, other]) = found.next_array() else {
         return Ok(());
     };
-    let text = message![
+    Err(fatal![
+        Cause::Failed,
         format!("--namespace matches both {} and {}", one.in_quotes(), other.in_quotes()),
         hint = "select the keys of one Kubernetes cluster with --pattern"
-    ];
-    Err(Fatal::new(Cause::Failed, text).with_id("namespace-ambiguous"))
+    ]
+    .with_id("namespace-ambiguous"))
 }
 
 /// For a user who cannot read whether the cluster is a standby, which would revert the writes.
@@ -276,12 +278,13 @@ fn check_is_archived(
     if latest == Some(id) || is_forced {
         return Ok(());
     }
-    let text = message![
+    Err(fatal![
+        Cause::Failed,
         "{name} is not the archived cluster, and this user cannot read whether it is a standby",
         hint = "check --primary-endpoints",
         hint = "if the clients do use this cluster, pass --force"
-    ];
-    Err(Fatal::new(Cause::Failed, text).with_id("not-the-primary"))
+    ]
+    .with_id("not-the-primary"))
 }
 
 /// A key may have been restored, and then deleted on purpose, where the archive does not show it.
@@ -295,8 +298,12 @@ fn check_later_changes(undo: &Undo, args: &Args, is_reviewed: bool) -> Result<()
         tracing::warn!("WARNING: {finding}");
         return Ok(());
     }
-    let text = message![finding, hint = "check the preview, and pass --force to restore them"];
-    Err(Fatal::new(Cause::Failed, text).with_id("later-changes-unknown"))
+    Err(fatal![
+        Cause::Failed,
+        finding,
+        hint = "check the preview, and pass --force to restore them"
+    ]
+    .with_id("later-changes-unknown"))
 }
 
 fn warn_of_later_deletions(undo: &Undo) {
@@ -330,7 +337,8 @@ fn check_start(undo: &Undo) -> Result<(), Fatal> {
     let Some(key) = undo.starts_too_late_for() else {
         return Ok(());
     };
-    let text = message![
+    Err(fatal![
+        Cause::Failed,
         format!(
             "{} was already marked for deletion at revision {}, so Kubernetes would delete it \
              again",
@@ -343,8 +351,8 @@ fn check_start(undo: &Undo) -> Result<(), Fatal> {
             }
             PastPosition::Snapshot { .. } => "use an earlier snapshot",
         }
-    ];
-    Err(Fatal::new(Cause::Failed, text).with_id("marked-for-deletion"))
+    ]
+    .with_id("marked-for-deletion"))
 }
 
 fn check_unrelated(undo: &Undo, name: &str, is_forced: bool) -> Result<(), Fatal> {
@@ -362,10 +370,11 @@ fn check_unrelated(undo: &Undo, name: &str, is_forced: bool) -> Result<(), Fatal
         tracing::warn!("WARNING: {finding}");
         return Ok(());
     }
-    let text = message![
+    Err(fatal![
+        Cause::Failed,
         format!("{finding}, and {} would be overwritten", pluralize(overwritten, "key")),
         hint = "check --primary-endpoints, and --archive or --snapshot",
         hint = "if both are right, pass --missing-only or --force"
-    ];
-    Err(Fatal::new(Cause::Failed, text).with_id("unrelated-cluster"))
+    ]
+    .with_id("unrelated-cluster"))
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, HashSet};
 use std::time::Duration;
 
 use etcd_syncer_base::etcd::ids::ClusterId;
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::plural::pluralize;
 use etcd_syncer_base::text::{Command, Escape as _, Side, message};
 use etcd_syncer_base::time::Timestamp;
@@ -69,8 +69,12 @@ pub async fn check_is_primary(
     } else {
         "set --primary-endpoints to the current primary, or with --config add or remove --reverse"
     };
-    let text = message![format!("the cluster at {} {what}", cluster.endpoint()), hint = "{remedy}"];
-    Err(Fatal::new(Cause::Failed, text).with_id("not-the-primary"))
+    Err(fatal![
+        Cause::Failed,
+        format!("the cluster at {} {what}", cluster.endpoint()),
+        hint = "{remedy}"
+    ]
+    .with_id("not-the-primary"))
 }
 
 /// An old primary that returns after a failover does not know of it. Only the standby does.
@@ -95,12 +99,13 @@ pub async fn check_is_not_replaced(
     {
         return Ok(true);
     }
-    let text = message![
+    Err(fatal![
+        Cause::Failed,
         "the cluster was replaced by the promotion of its standby: ",
         survey.advice(),
         hint = "if the clients do use this cluster, pass --force"
-    ];
-    Err(Fatal::new(Cause::Failed, text).with_id("not-the-primary"))
+    ]
+    .with_id("not-the-primary"))
 }
 
 /// Kubernetes keeps deleting the objects of a terminating namespace or CustomResourceDefinition.
@@ -120,13 +125,14 @@ pub async fn check_containers(
                         "{key} is marked for deletion, so Kubernetes would delete its objects again"
                     );
                     if !is_forced {
-                        let text = message![
+                        return Err(fatal![
+                            Cause::Failed,
                             finding,
                             hint = "select that key too, from before its deletion, or wait until \
                                     Kubernetes has deleted it",
                             hint = "if that deletion is intended, pass --force"
-                        ];
-                        return Err(Fatal::new(Cause::Failed, text).with_id("marked-for-deletion"));
+                        ]
+                        .with_id("marked-for-deletion"));
                     }
                     tracing::warn!("WARNING: {finding}");
                 }
@@ -200,13 +206,14 @@ pub async fn check_owners(undo: &Undo, cluster: &Cluster, is_forced: bool) -> Re
         return Ok(());
     }
     let objects = pluralize(doomed, "object");
-    let text = message![
+    Err(fatal![
+        Cause::Failed,
         "Kubernetes would delete {objects} again, whose owner was recreated",
         hint = "pass --force, and remove the ownerReferences of the objects that you need before \
                 you start the controller managers",
         hint = "or first restore the old owner: select only its key, and pass --overwrite"
-    ];
-    Err(Fatal::new(Cause::Failed, text).with_id("owner-recreated"))
+    ]
+    .with_id("owner-recreated"))
 }
 
 /// A reference does not determine the owner's key, so this reads each archived key of that name
@@ -270,7 +277,8 @@ pub async fn check_space(undo: &Undo, cluster: &Cluster) -> Result<bool, Fatal> 
     }
     let needed = HumanBytes(needed + for_other_clients);
     let free = HumanBytes(space.free());
-    let text = message![
+    Err(fatal![
+        Cause::Failed,
         "the keys need {needed}, including a reserve, but only {free} of the primary's quota is \
          free",
         hint = "deleted values take space until a compaction, which does not affect the archive: ",
@@ -278,6 +286,6 @@ pub async fn check_space(undo: &Undo, cluster: &Cluster) -> Result<bool, Fatal> 
         hint = "an idle cluster may report the freed space only after ",
         Command::etcdctl(Side::Primary, "defrag"),
         hint = "or select fewer keys, or raise --quota-backend-bytes"
-    ];
-    Err(Fatal::new(Cause::Failed, text).with_id("primary-too-small"))
+    ]
+    .with_id("primary-too-small"))
 }

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::plural::pluralize;
 use etcd_syncer_base::text::{Escape as _, message};
 use etcd_syncer_kubernetes::{Object, defined_versions, definitions_of, encryption_key_of};
@@ -74,9 +74,10 @@ async fn check_versions(
         tracing::warn!("WARNING: {finding}");
         return Ok(());
     }
-    let text = message![
+    Err(fatal![
+        Cause::Failed,
         finding,
         hint = "first add that version to the CustomResourceDefinition again, with served: false"
-    ];
-    Err(Fatal::new(Cause::Failed, text).with_id("api-version-removed"))
+    ]
+    .with_id("api-version-removed"))
 }

@@ -11,7 +11,7 @@ use etcd_syncer_archive::read::{
 use etcd_syncer_archive::{Target, Timeline};
 use etcd_syncer_base::etcd::ids::Revision;
 use etcd_syncer_base::etcd::revision_range::RevisionRange;
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::{Message, message};
 use etcd_syncer_kubernetes::containers_of;
 
@@ -138,9 +138,12 @@ impl Undo {
                 format!("was deleted at revision {range}, other than with its lease")
             }
         };
-        let text =
-            message!["no selected key {what}", hint = "check the selection and the revision"];
-        Err(Fatal::new(Cause::Failed, text).with_id("nothing-selected"))
+        Err(fatal![
+            Cause::Failed,
+            "no selected key {what}",
+            hint = "check the selection and the revision"
+        ]
+        .with_id("nothing-selected"))
     }
 
     fn new(past: PastState, at: PastPosition, mut items: Vec<UndoItem>) -> Self {

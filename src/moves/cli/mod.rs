@@ -18,7 +18,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use etcd_syncer_base::command_hints::{ConfigFile, Connections};
-use etcd_syncer_base::exit::{Cause, Exit, Fatal};
+use etcd_syncer_base::exit::{Cause, Exit, Fatal, fatal};
 use etcd_syncer_base::text::message;
 use etcd_syncer_command::confirm::confirm;
 use etcd_syncer_command::option_sources::Sources;
@@ -186,8 +186,9 @@ pub fn drill(args: Drill, connections: &mut Connections) -> Result<Exit, Fatal> 
     let report = etcd_syncer_command::runtime()?.block_on(async {
         let stop = etcd_syncer_command::signals::stop_on_signals(std::future::ready(()))?;
         let result = stop.run_until_cancelled(drill).await;
-        let interrupted = "interrupted: the copy was deleted, and nothing was changed";
-        result.unwrap_or_else(|| Err(Fatal::new(Cause::Failed, interrupted)))
+        result.unwrap_or_else(|| {
+            Err(fatal![Cause::Failed, "interrupted: the copy was deleted, and nothing was changed"])
+        })
     })?;
     output::print(&report, args.json, report_text::print_drill)?;
     Ok(Exit::Ok)
@@ -205,12 +206,12 @@ pub fn promote(
         return forget(&args.common, &options);
     }
     if args.common.standby.endpoints().is_empty() && args.archive.is_given() {
-        let text = message![
+        return Err(fatal![
+            Cause::Usage,
             "there is no standby to promote, because --standby-endpoints is missing",
             hint = "if you have only a backup, restore the cluster from the archive (runbook \
                     restore.md)"
-        ];
-        return Err(Fatal::new(Cause::Usage, text));
+        ]);
     }
     let mut options = Clusters {
         recovery: RecoveryOptions {

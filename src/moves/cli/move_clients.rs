@@ -6,7 +6,7 @@ use std::io::{self, Write};
 use std::time::Duration;
 
 use etcd_syncer_base::command_hints::Connections;
-use etcd_syncer_base::exit::{Cause, Exit, Fatal};
+use etcd_syncer_base::exit::{Cause, Exit, Fatal, fatal};
 use etcd_syncer_base::text::plural::pluralize;
 use etcd_syncer_base::text::{Command, message};
 use etcd_syncer_command::confirm::confirm;
@@ -222,14 +222,15 @@ pub(super) fn require_route<'a>(
 ) -> Result<(), Fatal> {
     for RouteReport { url, error, .. } in routes {
         if let Some(error) = error {
-            let message = message![
+            return Err(fatal![
+                Cause::Failed,
                 "the standby accepts writes, but APPLICATIONS DO NOT REACH IT: {url} {error}",
                 hint = "repair the load balancer, DNS name or Service; with HAProxy, read the log \
                         of etcd-route.sh",
                 hint = "the move itself is complete; check the route with ",
                 Command::syncer("status")
-            ];
-            return Err(Fatal::new(Cause::Failed, message).with_id("applications-not-moved"));
+            ]
+            .with_id("applications-not-moved"));
         }
     }
     Ok(())
@@ -245,13 +246,13 @@ pub(super) fn exit_after_hook(error: Option<String>, site: Option<&str>) -> Resu
         Some(site) => message![Command::syncer("promote").option("to", site)],
         None => "this command again".into(),
     };
-    let message = message![
+    Err(fatal![
+        Cause::Failed,
         "the standby accepts writes, but --on-open {error}",
         hint = "move the clients manually, or run ",
         repetition,
         " to repeat --on-open"
-    ];
-    Err(Fatal::new(Cause::Failed, message))
+    ])
 }
 
 fn print_result(
@@ -287,8 +288,10 @@ async fn hold(streams: &Streams, time: Duration) -> Result<(), Fatal> {
     let _gone = writeln!(err, "\nRenewing leases for {text}: move the clients now.");
     let renewal = streams.check(async |clusters| crate::hold_leases(clusters, time).await);
     let Some(counts) = stop.run_until_cancelled(renewal).await else {
-        let message = "interrupted: the standby accepts writes, and --hold has ended early";
-        return Err(Fatal::new(Cause::Failed, message));
+        return Err(fatal![
+            Cause::Failed,
+            "interrupted: the standby accepts writes, and --hold has ended early"
+        ]);
     };
     let left = counts?.into_iter().max().unwrap_or_default();
     let _gone = writeln!(err, "Stopped renewing {}.", pluralize(left, "lease"));

@@ -4,7 +4,7 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 
 use etcd_syncer_base::command_hints::Connections;
-use etcd_syncer_base::exit::{Cause, Exit, Fatal};
+use etcd_syncer_base::exit::{Cause, Exit, Fatal, fatal};
 use etcd_syncer_base::text::Command;
 use etcd_syncer_command::confirm::confirm;
 use etcd_syncer_command::output;
@@ -40,7 +40,7 @@ pub struct Args {
 pub fn main(args: Args, connections: &mut Connections) -> Result<Exit, Fatal> {
     let config = args.run.check()?;
     let Some((standby, primary)) = config.standby.clone().zip(config.primary.clone()) else {
-        return Err(Fatal::new(Cause::Usage, "a site has no endpoints"));
+        return Err(fatal![Cause::Usage, "a site has no endpoints"]);
     };
     let mut options = RejoinOptions::new(standby, primary, config.replica.stream.clone(), args.dir);
     options.force = args.force;

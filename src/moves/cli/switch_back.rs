@@ -3,7 +3,7 @@
 use std::io::{self, Write};
 
 use etcd_syncer_base::command_hints::Connections;
-use etcd_syncer_base::exit::{Cause, Exit, Fatal};
+use etcd_syncer_base::exit::{Cause, Exit, Fatal, fatal};
 use etcd_syncer_base::text::plural::pluralize;
 use etcd_syncer_base::text::{Command, Escape as _, ToMessage as _, message, printable};
 use etcd_syncer_command::confirm::confirm;
@@ -29,11 +29,11 @@ pub(super) fn main(
     let min_version = args.standby.min_version();
     let primary = args.primary.clone().check(min_version)?;
     let missing = || {
-        let message = message![
+        fatal![
+            Cause::Usage,
             "--primary-endpoints is missing",
             hint = "pass the client URLs of the cluster that clients use now"
-        ];
-        Fatal::new(Cause::Usage, message)
+        ]
     };
     let mut options = RejoinOptions::new(
         args.standby.clone().check()?,

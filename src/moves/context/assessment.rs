@@ -3,7 +3,7 @@
 
 use etcd_client::AlarmType;
 use etcd_syncer_base::etcd::ids::{ClusterId, MemberId};
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::{Command, Escape as _, Message, Side, message};
 use etcd_syncer_command::primary_status::PrimaryStatus;
 use etcd_syncer_model::ledger::checkpoint::{Checkpoint, Phase, Promotion};
@@ -123,13 +123,13 @@ pub(crate) async fn require_free_space<S: Leases>(standby: &mut S) -> Result<(),
 
 pub(crate) fn out_of_space(alarms: &[(MemberId, AlarmType)]) -> Option<Fatal> {
     let (member, _) = alarms.iter().find(|(_, kind)| *kind == AlarmType::Nospace)?;
-    let message = message![
+    Some(fatal![
+        Cause::StandbyRefuses,
         "member {member} of the standby is out of space",
         hint =
             "compact and defragment it or raise --quota-backend-bytes, then clear the alarm with ",
         Command::etcdctl(Side::Standby, "alarm disarm")
-    ];
-    Some(Fatal::new(Cause::StandbyRefuses, message))
+    ])
 }
 
 /// The error for a checkpoint that is not [promotable](Checkpoint::is_promotable).
@@ -137,20 +137,22 @@ pub(crate) fn not_promotable(checkpoint: &Checkpoint, clusters: &Clusters) -> Fa
     if !checkpoint.is_rejoining() {
         return half_installed(checkpoint, clusters);
     }
-    let message = message![
+    fatal![
+        Cause::CannotResume,
         "the standby has not finished its rejoin, and may lack EVERY WRITE since it was last the \
          primary",
         hint = "if the primary can be started again, do that, and finish the rejoin",
         hint = "if there is an archive, restore it instead (runbook restore.md)",
         hint = "to continue with the standby's outdated data, pass --accept-loss"
-    ];
-    Fatal::new(Cause::CannotResume, message).with_id("rejoin-unfinished")
+    ]
+    .with_id("rejoin-unfinished")
 }
 
 fn half_installed(checkpoint: &Checkpoint, clusters: &Clusters) -> Fatal {
     let index = checkpoint.index;
     let stream = clusters.stream.in_quotes();
-    let message = message![
+    fatal![
+        Cause::CannotResume,
         "the standby is between two states of the primary: a snapshot is half installed (stream \
          {stream}, index {index})",
         hint = "let a running etcd-syncer finish it, or pass reachable members of the primary with \
@@ -161,6 +163,5 @@ fn half_installed(checkpoint: &Checkpoint, clusters: &Clusters) -> Fatal {
         " (etcd 3.5 or later)",
         hint =
             "if nothing is left of the primary, pass --accept-loss to promote the standby as it is"
-    ];
-    Fatal::new(Cause::CannotResume, message)
+    ]
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use etcd_syncer_base::command_hints::Connections;
 use etcd_syncer_base::etcd::ids::ClusterId;
 use etcd_syncer_base::etcd::pager::Landmarks;
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::{Command, message};
 use etcd_syncer_base::time::Clock;
 use etcd_syncer_command::primary_status::sort_endpoints;
@@ -121,12 +121,13 @@ impl Clusters {
     }
 
     pub(crate) fn no_stream_error(&self, cluster: ClusterId) -> Fatal {
-        let message = message![
+        let error = fatal![
+            Cause::Failed,
             format!("cluster {cluster} has no stream {:?}", self.stream),
             hint = "pass the stream's name with --stream, and the standby's client URLs with \
                     --standby-endpoints"
-        ];
-        let error = Fatal::new(Cause::Failed, message).with_id("no-such-stream");
+        ]
+        .with_id("no-such-stream");
         wait_for_stream::with_direction_hint(error, &self.standby)
     }
 
@@ -186,27 +187,27 @@ impl Clusters {
         let primary = ClaimedPrimary { cluster: checkpoint.primary, rules: Rules::newest() };
         let cache = self.ledger();
         let searching = Claimable::inspect_cached(standby, options, primary, &cache, &stop, |_| {});
-        let stopped = || Fatal::new(Cause::Failed, "stopped");
+        let stopped = || fatal![Cause::Failed, "stopped"];
         let found = configure(searching.await?.ok_or_else(stopped)?);
         let taking = timeout(TAKEOVER_TIMEOUT, found.take(status.clone(), &stop));
         let replica = taking.await.map_err(|_| {
             let failure = status.write_error.borrow().clone();
-            let message = message![
+            fatal![
+                Cause::StandbyRefuses,
                 "cannot write to the standby within {TAKEOVER_TIMEOUT:?}: ",
                 failure.map(|failure| failure.message).unwrap_or_default()
-            ];
-            Fatal::new(Cause::StandbyRefuses, message)
+            ]
         })?;
         replica?.ok_or_else(stopped)
     }
 
     pub(crate) async fn connect_primary(&self) -> Result<Cluster, Fatal> {
         let Some(primary) = &self.primary else {
-            let message = message![
+            return Err(fatal![
+                Cause::Usage,
                 "--primary-endpoints is missing",
                 hint = "pass the primary's client URLs, which are needed to freeze or unfreeze it"
-            ];
-            return Err(Fatal::new(Cause::Usage, message));
+            ]);
         };
         primary.connect(Role::PRIMARY).await
     }
@@ -252,15 +253,15 @@ impl Clusters {
         if let StreamRecord::Following(checkpoint) = &stored.record
             && let Some(primary) = checkpoint.scope.mode.traits().foreign_primary
         {
-            let message = message![
+            return Err(fatal![
+                Cause::Usage,
                 format!(
                     "stream {:?} replicates {}, which has no leases, users or revisions to move, \
                      and clients already use this cluster",
                     self.stream, primary.name
                 ),
                 hint = "stop etcd-syncer when the migration is complete"
-            ];
-            return Err(Fatal::new(Cause::Usage, message));
+            ]);
         }
         Ok(Some(stored))
     }

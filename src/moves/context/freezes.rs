@@ -3,7 +3,7 @@
 
 use etcd_client::AlarmType;
 use etcd_syncer_base::etcd::ids::{ClusterId, MemberId};
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::{Command, Message, Side, message};
 use etcd_syncer_command::freeze_alarms::{frozen_by, half_frozen_by, is_out_of_space};
 use etcd_syncer_model::pipeline::freeze;
@@ -64,15 +64,15 @@ impl Clusters {
     /// The error for a primary that is frozen for another standby. Continuing could let clients
     /// write to two clusters.
     pub(crate) fn frozen_for_another() -> Fatal {
-        let message = message![
+        fatal![
+            Cause::Failed,
             "the primary is frozen for another standby or stream, which clients may already be \
              using",
             hint = "continue with the --standby-endpoints and the --stream or --all-streams of \
                     that switchover",
             hint = "ONLY IF NO STANDBY WAS EVER OPEN for writes, ",
             disarm_hint()
-        ];
-        Fatal::new(Cause::Failed, message)
+        ]
     }
 }
 

@@ -1,7 +1,7 @@
 //! Recognises a stream that `switch --all-streams` has selected only because its primary has the
 //! same cluster id as another.
 
-use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_base::exit::{Fatal, fatal};
 use etcd_syncer_base::text::message;
 use etcd_syncer_command::old_primary::is_old_primary;
 use etcd_syncer_model::ledger::HistorySample;
@@ -18,15 +18,16 @@ pub(super) async fn explain(clusters: &Clusters, error: Fatal) -> Fatal {
             return error;
         }
     }
-    let message = message![
+    fatal![
+        error.cause,
         "its keys are not in the cluster at --primary-endpoints, so it probably replicates another \
          cluster with the same cluster ID: ",
         error,
         hint = "in that case, ignore the other hints, and switch each stream with --stream and its \
                 own primary",
         hint = "clusters from one template need different values of --initial-cluster-token"
-    ];
-    Fatal::new(error.cause, message).with_id("shared-cluster-id")
+    ]
+    .with_id("shared-cluster-id")
 }
 
 async fn lacks_replicated_keys(clusters: &Clusters) -> Result<bool, Fatal> {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use etcd_syncer_base::etcd::ids::ClusterId;
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::plural::pluralize;
 use etcd_syncer_base::text::{Escape as _, Message, message};
 use etcd_syncer_command::primary_status::PrimaryStatus;
@@ -67,11 +67,14 @@ impl Streams {
             Wanted::All | Wanted::AllOfPrimary => group(base, &stored, wanted).await?,
         };
         if selected.is_empty() {
-            let message = message![
-                "cluster {cluster} has no stream from etcd",
-                hint = "pass the standby's client URLs with --standby-endpoints"
-            ];
-            return Err(with_direction_hint(Fatal::new(Cause::Failed, message), &base.standby));
+            return Err(with_direction_hint(
+                fatal![
+                    Cause::Failed,
+                    "cluster {cluster} has no stream from etcd",
+                    hint = "pass the standby's client URLs with --standby-endpoints"
+                ],
+                &base.standby,
+            ));
         }
         let primaries = BTreeMap::from_iter(stored.iter().filter_map(|stream| {
             let primary = &stream.checkpoint.as_ref()?.primary_cluster_id;
@@ -164,7 +167,8 @@ impl Streams {
         if healthy.is_empty() || lost.is_empty() {
             return None;
         }
-        let message = message![
+        Some(fatal![
+            Cause::Failed,
             format!(
                 "the primary of {} accepts writes, so clients would write to both clusters (split \
                  brain): {}",
@@ -175,8 +179,7 @@ impl Streams {
                 "fail over only the other streams, each with --stream instead of --all-streams: {}",
                 list_of_streams(&lost)
             )
-        ];
-        Some(Fatal::new(Cause::Failed, message).with_id(PRIMARY_WRITABLE))
+        ].with_id(PRIMARY_WRITABLE))
     }
 
     /// Fails if a stream was moved from the standby to the primary, and does not replicate back. A
@@ -200,7 +203,8 @@ impl Streams {
             return Ok(());
         }
         let names: Vec<_> = left.iter().map(|stream| &stream.name).collect();
-        let message = message![
+        Err(fatal![
+            Cause::Failed,
             format!(
                 "the standby would open without the later writes of {}, which moved to the primary \
                  and do not replicate back: {}",
@@ -208,8 +212,7 @@ impl Streams {
                 list_of_streams(&names)
             ),
             hint = "run `etcd-syncer switch --back` for each, and start its instance"
-        ];
-        Err(Fatal::new(Cause::Failed, message))
+        ])
     }
 
     /// The warning about the streams that still write to the standby, if there are any.
@@ -256,7 +259,7 @@ pub(crate) fn with_stream_name(clusters: &Clusters, error: Fatal) -> Fatal {
     let message = error.message.map_commands(|command| {
         if command.is_promotion() { command } else { connections.connect(command) }
     });
-    Fatal::new(error.cause, message!["stream {stream}: ", message])
+    fatal![error.cause, "stream {stream}: ", message]
 }
 
 /// The options for each stream of `--all-streams`.
@@ -284,12 +287,12 @@ async fn group(
     if wanted == Wanted::AllOfPrimary {
         streams.retain(|stream| !is_of_another(stream));
     } else if primaries.len() > 1 && !base.recovery.data_dirs.is_empty() {
-        let message = message![
+        return Err(fatal![
+            Cause::Usage,
             "--data-dir cannot be combined with --all-streams, because the streams have different \
              primaries",
             hint = "run `etcd-syncer replay` for the streams of that primary first"
-        ];
-        return Err(Fatal::new(Cause::Usage, message));
+        ]);
     }
     let is_promoted = |stream: &&&StoredStream| stream.state == StoredState::Promoted;
     let promoted = streams.iter().filter(is_promoted).map(|stream| stream.name.clone());

@@ -2,7 +2,7 @@
 //! standby may be promoted. Neither cluster is changed.
 
 use etcd_syncer_base::etcd::ids::ClusterId;
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::{Command, message};
 use etcd_syncer_command::compaction_permission::check_may_compact;
 use etcd_syncer_command::old_primary::{self, Identity, Replaced, UNKNOWN_CLUSTER};
@@ -204,14 +204,14 @@ fn require_cluster(
     let found = primary.statuses().map(|status| status.cluster);
     for other in Vec::from_iter(found.filter(|cluster| *cluster != expected)) {
         if !may_ignore {
-            let message = message![
+            return Err(fatal![
+                Cause::ClusterMismatch,
                 "--primary-endpoints belong to cluster {other}, but the stream's primary is \
                  {expected}",
                 hint = "correct the URLs",
                 hint = "if the primary was lost and rebuilt there, stop those members before a \
                         failover, or fail over with --force"
-            ];
-            return Err(Fatal::new(Cause::ClusterMismatch, message));
+            ]);
         }
         primary.disregard(other, &QueryError::Rejected(message!["belongs to cluster {other}"]));
     }
@@ -230,12 +230,12 @@ async fn check_still_frozen(
     if read_guard_policy(standby, &clusters.stream).await? != Some(GuardPolicy::Freeze) {
         return Ok(());
     }
-    let message = message![
+    Err(fatal![
+        Cause::Failed,
         "SPLIT BRAIN: the promoted standby and the old primary both accept writes",
         hint = "stop the old primary's members, or freeze it with ",
         Command::syncer("promote --fence-primary")
-    ];
-    Err(Fatal::new(Cause::Failed, message))
+    ])
 }
 
 /// Fails if the standby was emptied and has not caught up with its earlier index, and neither a
@@ -245,14 +245,14 @@ fn check_emptied(clusters: &Clusters, assessment: &Assessment) -> Result<(), Fat
     let before = assessment.checkpoint.index_before_reset;
     let is_missing = index < before && assessment.primary.index().is_none_or(|last| last < before);
     if is_missing && clusters.recovery.data_dirs.is_empty() && !clusters.recovery.accepts_loss {
-        let message = message![
+        return Err(fatal![
+            Cause::CannotResume,
             "the standby was emptied and is being refilled from the primary's first entry: it has \
              reached index {index}, but was at {before} before",
             hint = "pass reachable members of the primary with --primary-endpoints, or data \
                     directories of stopped members with --data-dir",
             hint = "to promote without the remaining entries, pass --accept-loss"
-        ];
-        return Err(Fatal::new(Cause::CannotResume, message));
+        ]);
     }
     Ok(())
 }

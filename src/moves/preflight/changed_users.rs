@@ -1,7 +1,7 @@
 //! Keeps `switch` and `promote` from silently opening a standby whose users differ from the
 //! primary's. A switchover refuses while clients are still being served, and a failover warns.
 
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::{Command, Message, message};
 use etcd_syncer_command::stray_users::ReplicatedUsers;
 use etcd_syncer_config::ClusterConfig;
@@ -39,13 +39,14 @@ pub(super) async fn check(
         warnings: vec![message!["could not check the standby's users: ", error]],
     });
     if !found.changes.is_empty() {
-        let message = message![
+        return Err(fatal![
+            Cause::Failed,
             "another client has changed the standby's users: ",
             found.changes.join("; "),
             hint = "first run ",
             Command::syncer("check --repair")
-        ];
-        return Err(Fatal::new(Cause::Failed, message).with_id("standby-users-changed"));
+        ]
+        .with_id("standby-users-changed"));
     }
     let warnings = found.warnings.into_iter();
     Ok(warnings.map(|text| Caveat::new("users", text)).collect())

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use etcd_client::KeyValue;
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::plural::pluralize;
 use etcd_syncer_base::text::{Message, message};
 use etcd_syncer_model::pipeline::resolve::PrimaryState;
@@ -106,7 +106,8 @@ impl RewrittenSize {
         let needed = Space::taken_by(bytes);
         // The advised quota leaves room for growth, and for an abort, which stores the keys again.
         let advised = (space.used + 2 * needed).next_multiple_of(1 << 20);
-        let message = message![
+        Err(fatal![
+            Cause::StandbyRefuses,
             format!(
                 "the standby may exceed its quota: one more put for {} may take {}, but only {} \
                  of {} is free",
@@ -116,8 +117,8 @@ impl RewrittenSize {
                 HumanBytes(space.quota)
             ),
             hint = "restart the standby's members with --quota-backend-bytes={advised}"
-        ];
-        Err(Fatal::new(Cause::StandbyRefuses, message).with_id("standby-too-small"))
+        ]
+        .with_id("standby-too-small"))
     }
 }
 

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::message;
 use etcd_syncer_base::text::plural::pluralize;
 use etcd_syncer_command::client_activity::ClientActivity;
@@ -93,22 +93,24 @@ impl ObservedWriters {
     /// Fails unless writers were ruled out.
     pub(crate) fn require_none(&self) -> Result<(), Fatal> {
         if let Some(found) = &self.found {
-            let message = message![
+            return Err(fatal![
+                Cause::Failed,
                 "{found}",
                 hint = "move those clients to the new primary or stop them, and run this command \
                         again",
                 hint = "or pass --force, and they lose their locks and writes"
-            ];
-            return Err(Fatal::new(Cause::Failed, message).with_id("clients-left-behind"));
+            ]
+            .with_id("clients-left-behind"));
         }
         let Some(unknown) = &self.unknown else {
             return Ok(());
         };
-        let message = message![
+        Err(fatal![
+            Cause::Failed,
             "{unknown}",
             hint = "check yourself that no application is connected to its members, and then pass \
                     --force. A client that remains loses its locks and writes"
-        ];
-        Err(Fatal::new(Cause::Failed, message).with_id("clients-unknown"))
+        ]
+        .with_id("clients-unknown"))
     }
 }

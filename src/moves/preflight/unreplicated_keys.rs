@@ -7,7 +7,7 @@ use bytes::Bytes;
 use etcd_client::GetOptions;
 use etcd_syncer_base::etcd::range::KeyRange;
 use etcd_syncer_base::etcd::range_set::RangeSet;
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::{Message, message};
 use etcd_syncer_command::primary_status::ReportedStatus;
 use etcd_syncer_command::v2_keys;
@@ -89,7 +89,7 @@ async fn find(clusters: &Clusters, assessment: &Assessment) -> Result<KeySample,
     if outside.is_empty() {
         return Ok(KeySample::default());
     }
-    let lost = || Fatal::new(Cause::Failed, "no member of the old primary reports its status");
+    let lost = || fatal![Cause::Failed, "no member of the old primary reports its status"];
     let (primary, ReportedStatus { endpoint, status }) = member.ok_or_else(lost)?;
     // A member without a quorum serves serializable reads.
     let member = primary.cluster(Role::PRIMARY, Duration::ZERO).member(endpoint);

@@ -6,7 +6,7 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use etcd_syncer_base::etcd::ids::ClusterId;
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::{ToMessage, message};
 use etcd_syncer_command::temporary_database::TemporaryDatabase;
 use etcd_syncer_model::pipeline::resolve::{Digest, PrimaryState, ResolverSettings};
@@ -33,10 +33,8 @@ pub(super) async fn read<T: Send + 'static>(
     database: &TemporaryDatabase,
     reader: impl FnOnce(&DbFile) -> Result<T, DatabaseError> + Send + 'static,
 ) -> Result<T, Fatal> {
-    let unreadable = |error: &dyn ToMessage| {
-        let message = message!["cannot read a downloaded database: ", error];
-        Fatal::new(Cause::Failed, message)
-    };
+    let unreadable =
+        |error: &dyn ToMessage| fatal![Cause::Failed, "cannot read a downloaded database: ", error];
     let source =
         database.as_file().try_clone().and_then(DbFile::of).map_err(|error| unreadable(&error))?;
     let result = tokio::task::spawn_blocking(move || reader(&source)).await;
@@ -89,9 +87,9 @@ fn copy(mut source: File, path: &Path) -> io::Result<()> {
 
 fn unwritable(directory: &Path, error: &io::Error) -> Fatal {
     let directory = directory.display();
-    let message = message![
+    fatal![
+        Cause::Failed,
         "cannot write to {directory}: {error}",
         hint = "specify another directory with --dir"
-    ];
-    Fatal::new(Cause::Failed, message)
+    ]
 }

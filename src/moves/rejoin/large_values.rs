@@ -1,7 +1,7 @@
 //! Finds a value of the new primary that does not fit into a request to the old primary. Pure.
 
 use bytes::Bytes;
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::message;
 use etcd_syncer_model::pipeline::resolve::{DisplayKey, PrimaryState};
 use etcd_syncer_model::pipeline::scope::Scope;
@@ -69,11 +69,12 @@ impl OversizedPut {
         let key = DisplayKey(self.key);
         let needed = HumanBytes(self.request_bytes);
         let limit = HumanBytes(old_limit);
-        let message = message![
+        fatal![
+            Cause::StandbyRefuses,
             "a value of key {key} is too large for the old primary: it needs a request of \
              {needed}, and the limit is {limit}",
             hint = "restart the old primary's members with --max-request-bytes={advised}"
-        ];
-        Fatal::new(Cause::StandbyRefuses, message).with_id("standby-too-small")
+        ]
+        .with_id("standby-too-small")
     }
 }

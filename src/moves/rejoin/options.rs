@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::message;
 use etcd_syncer_base::time::Clock;
 use etcd_syncer_command::sites::Surveyor;
@@ -79,12 +79,12 @@ impl RejoinOptions {
             is_moved && primary == Some(&old.to_string())
         });
         if stored.is_empty() {
-            let message = message![
+            return Err(fatal![
+                Cause::Failed,
                 "cluster {new_id} has no record of replacing {old}",
                 hint = "pass the old primary as --standby-endpoints, and the cluster that clients \
                         use now as --primary-endpoints"
-            ];
-            return Err(Fatal::new(Cause::Failed, message));
+            ]);
         }
         let options = stored.into_iter().map(|stream| Self { stream: stream.name, ..self.clone() });
         Ok(options.collect())

@@ -3,7 +3,7 @@
 
 use etcd_client::AlarmType;
 use etcd_syncer_base::etcd::ids::{ClusterId, MemberId, RaftIndex};
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::{Message, message};
 use etcd_syncer_command::freeze_alarms::Freezing as _;
 use etcd_syncer_model::ledger::checkpoint::{
@@ -94,9 +94,15 @@ impl Records {
             && self.stage() == later.stage()
             && self.replaced_streams == later.replaced_streams
             && (!self.needs_ledger() || self.existing == later.existing);
-        let message = "another command or instance has changed the stream since the clusters were \
-                       compared";
-        if is_same { Ok(()) } else { Err(Fatal::new(Cause::ConcurrentMove, message)) }
+        if is_same {
+            Ok(())
+        } else {
+            Err(fatal![
+                Cause::ConcurrentMove,
+                "another command or instance has changed the stream since the clusters were \
+                       compared"
+            ])
+        }
     }
 }
 
@@ -147,13 +153,13 @@ impl RejoinOptions {
         let old_id = old_login.cluster;
         let old = old_login.config.connect(OLD_PRIMARY).await?;
         if old_id == new_id {
-            let message = message![
+            return Err(fatal![
+                Cause::SameCluster,
                 "--standby-endpoints and --primary-endpoints are both cluster {old_id}",
                 hint = ROLES_HINT,
                 hint = "separate clusters from one template share their id, and need different \
                         values of --initial-cluster-token"
-            ];
-            return Err(Fatal::new(Cause::SameCluster, message));
+            ]);
         }
         let full_members = clearable_alarms(&old).await?;
         Ok(ClusterPair {
@@ -224,11 +230,11 @@ impl RejoinOptions {
             ]));
         }
         if !record.is_open() {
-            let message = message![
+            return Err(fatal![
+                Cause::Failed,
                 "the promotion of the new primary is not finished",
                 hint = "finish it first by repeating the command that started it"
-            ];
-            return Err(Fatal::new(Cause::Failed, message));
+            ]);
         }
         // The clusters may have exchanged their roles several times.
         let rival = self
@@ -275,8 +281,10 @@ impl RejoinOptions {
         if checkpoint.primary != both.new_id {
             let old = both.old_id;
             let primary = checkpoint.primary;
-            let message = format!("the old primary {old} is already the standby of {primary}");
-            return Err(Fatal::new(Cause::ForeignCheckpoint, message));
+            return Err(fatal![
+                Cause::ForeignCheckpoint,
+                "the old primary {old} is already the standby of {primary}"
+            ]);
         }
         Ok(Some(checkpoint))
     }
@@ -284,17 +292,18 @@ impl RejoinOptions {
 
 fn scope(promoted_at: &Checkpoint) -> Result<Scope, Fatal> {
     if !promoted_at.scope.rewrite.is_empty() {
-        let message =
-            "failback is not possible, because the stream renamed keys (--rewrite-prefix)";
-        return Err(Fatal::new(Cause::ForeignCheckpoint, message));
+        return Err(fatal![
+            Cause::ForeignCheckpoint,
+            "failback is not possible, because the stream renamed keys (--rewrite-prefix)"
+        ]);
     }
     if promoted_at.scope.mode.is_shared() {
-        let message = message![
+        return Err(fatal![
+            Cause::ForeignCheckpoint,
             "failback is not possible for a shared stream (--shared), because it would also \
              replicate the keys of other clients",
             hint = "start a new stream into an empty cluster"
-        ];
-        return Err(Fatal::new(Cause::ForeignCheckpoint, message));
+        ]);
     }
     promoted_at.checked_scope()
 }
@@ -305,11 +314,11 @@ async fn clearable_alarms(old: &Cluster) -> Result<Vec<MemberId>, Fatal> {
     let mut alarms = old.alarms().await?;
     alarms.retain(|(member, _)| !freeze::is_member(*member));
     if let Some((member, alarm)) = alarms.iter().find(|(_, alarm)| *alarm != AlarmType::Nospace) {
-        let message = message![
+        return Err(fatal![
+            Cause::Failed,
             "the old primary has an alarm ({alarm:?} on member {member})",
             hint = "replace that member, then clear the alarm"
-        ];
-        return Err(Fatal::new(Cause::Failed, message));
+        ]);
     }
     if !alarms.is_empty() {
         let status = old.status().await?;

@@ -2,7 +2,7 @@
 //! Neither cluster is changed.
 
 use etcd_syncer_base::etcd::ids::ClusterId;
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::{Escape as _, message};
 use etcd_syncer_model::ledger::checkpoint::StreamRecord;
 use etcd_syncer_model::pipeline::scope::Scope;
@@ -30,14 +30,14 @@ pub(super) async fn find(
         if theirs.is_shared() && scope.covers(&theirs) {
             replaced.push(name);
         } else if scope.overlap(&theirs).is_some() {
-            let message = message![
+            return Err(fatal![
+                Cause::StandbyNotEmpty,
                 format!(
                     "stream {name:?} writes to the same keys of the old primary {old_id}, so that \
                      cluster cannot become the standby"
                 ),
                 hint = "start a new stream into an empty cluster"
-            ];
-            return Err(Fatal::new(Cause::StandbyNotEmpty, message));
+            ]);
         }
     }
     Ok(replaced)

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use etcd_syncer_base::etcd::ids::{ClusterId, Revision};
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::{Command, Escape as _, Message, message};
 use etcd_syncer_command::freeze_alarms::Freezing as _;
 use etcd_syncer_command::held_lease_signals::HeldLeaseSignals;
@@ -286,8 +286,11 @@ impl Run<'_> {
         if self.is_frozen() {
             let now = OldCluster::read(&self.plan.both.old).await?;
             if !self.plan.old.has_stayed_frozen(&now) {
-                let message = "another client unfroze the old primary after it was compared";
-                return Err(Fatal::new(Cause::Failed, message).with_id("primary-unfrozen"));
+                return Err(fatal![
+                    Cause::Failed,
+                    "another client unfroze the old primary after it was compared"
+                ]
+                .with_id("primary-unfrozen"));
             }
         }
         Ok(())
@@ -389,7 +392,7 @@ impl Run<'_> {
             suspension.release().await;
         }
         self.unlock().await;
-        let error = Fatal::new(error.cause, message![state, error]);
+        let error = fatal![error.cause, state, error];
         let survey = &self.stream().records.survey;
         let has_become_primary =
             survey.topology.follows_roles && survey.roles().primary() == Some(End::Target);

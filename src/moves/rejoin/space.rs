@@ -1,7 +1,7 @@
 //! Estimates what `switch --back` adds to the old primary's database, and decides how much of the
 //! new primary's history fits. Pure.
 
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::message;
 use etcd_syncer_model::pipeline::resolve::{Lease, PrimaryState};
 use etcd_syncer_model::pipeline::scope::Scope;
@@ -136,11 +136,12 @@ fn too_small(space: Space, why: &str, needed: u64) -> Fatal {
     let quota = HumanBytes(space.quota);
     // The advised quota leaves room for growth.
     let advised = (space.used + 2 * needed).next_multiple_of(1 << 20);
-    let message = message![
+    fatal![
+        Cause::StandbyRefuses,
         "the old primary may exceed its quota of {quota}: {why}",
         hint = "restart the old primary's members with --quota-backend-bytes={advised}"
-    ];
-    Fatal::new(Cause::StandbyRefuses, message).with_id("standby-too-small")
+    ]
+    .with_id("standby-too-small")
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use etcd_client::AlarmType;
 use etcd_syncer_base::etcd::ids::{ClusterId, MemberId};
-use etcd_syncer_base::exit::{Aftermath, Cause, Fatal};
+use etcd_syncer_base::exit::{Aftermath, Cause, Fatal, fatal};
 use etcd_syncer_base::text::{Command, ToMessage as _, message};
 use etcd_syncer_command::freeze_alarms::{Freezing as _, half_frozen_by, is_out_of_space};
 use etcd_syncer_command::primary_status::PrimaryStatus;
@@ -47,18 +47,21 @@ pub(crate) async fn abort_promotion(
     loop {
         let undone = undo_all(clusters, &mut steps).await;
         let Some(Undone { cluster, was_frozen }) = undone.map_err(in_standby)? else {
-            let message = "cannot abort: the standby already accepts writes, and clients may have \
-                           written to it";
-            return Err(Fatal::new(Cause::Failed, message).with_aftermath(Aftermath::StandbyOpen));
+            return Err(fatal![
+                Cause::Failed,
+                "cannot abort: the standby already accepts writes, and clients may have \
+                           written to it"
+            ]
+            .with_aftermath(Aftermath::StandbyOpen));
         };
         if clusters.primary.is_none() {
             if was_frozen {
-                let message = message![
+                return Err(fatal![
+                    Cause::Failed,
                     "THE PRIMARY MAY STILL BE FROZEN",
                     hint = "run this command again with --primary-endpoints"
-                ];
-                return Err(Fatal::new(Cause::Failed, message)
-                    .with_aftermath(Aftermath::PrimaryMayBeFrozen));
+                ]
+                .with_aftermath(Aftermath::PrimaryMayBeFrozen));
             }
             return Ok(());
         }
@@ -84,14 +87,15 @@ pub(crate) async fn abort_promotion(
 
 /// Extends an error from the primary.
 fn still_frozen(error: Fatal) -> Fatal {
-    let message = message![
+    fatal![
+        error.cause,
         "the standby is not promoted, but THE PRIMARY MAY STILL BE FROZEN: ",
         error,
         hint = "run this command again",
         hint = "if the primary is lost, fail over with ",
         Command::syncer("promote")
-    ];
-    Fatal::new(error.cause, message).with_aftermath(Aftermath::PrimaryMayBeFrozen)
+    ]
+    .with_aftermath(Aftermath::PrimaryMayBeFrozen)
 }
 
 /// Like `undo_in_standby`, for all streams of the command. Changes none if one is already open.
@@ -158,11 +162,11 @@ async fn require_own_primary(clusters: &Clusters) -> Result<(), Fatal> {
     if found == expected {
         return Ok(());
     }
-    let message = format!(
+    Err(fatal![
+        Cause::ClusterMismatch,
         "--primary-endpoints belong to cluster {found}, but the stream's primary is {expected}, so \
          no cluster was unfrozen"
-    );
-    Err(Fatal::new(Cause::ClusterMismatch, message))
+    ])
 }
 
 /// Undoes a promotion that has not opened the standby, so that replication can resume.

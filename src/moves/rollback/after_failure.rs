@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use etcd_syncer_base::exit::{Aftermath, Cause, Fatal};
+use etcd_syncer_base::exit::{Aftermath, Cause, Fatal, fatal};
 use etcd_syncer_base::text::{Command, Message, message};
 use etcd_syncer_command::freeze_alarms::{Freezing as _, frozen_by, half_frozen_by};
 use etcd_syncer_model::ledger::checkpoint::Promotion;
@@ -66,7 +66,7 @@ struct FailedMove<'a> {
 impl FailedMove<'_> {
     fn explain(&self, aftermath: Aftermath, state: Message, hints: Message) -> Fatal {
         let error = self.error.message.clone();
-        Fatal::new(self.error.cause, message![state, ": ", error, hints]).with_aftermath(aftermath)
+        fatal![self.error.cause, state, ": ", error, hints].with_aftermath(aftermath)
     }
 
     /// The error to report instead, if another command has begun or resumed the promotion.
@@ -92,9 +92,14 @@ impl FailedMove<'_> {
         } else {
             "is promoting this standby, and any frozen primary remains so"
         };
-        let message =
-            message!["another command {what}", hint = "run this command again to see the result"];
-        Some(Fatal::new(Cause::ConcurrentMove, message).with_id("concurrent-promotion"))
+        Some(
+            fatal![
+                Cause::ConcurrentMove,
+                "another command {what}",
+                hint = "run this command again to see the result"
+            ]
+            .with_id("concurrent-promotion"),
+        )
     }
 
     /// Leaves both clusters as they are, and adds to the error whether the primary is frozen.
@@ -207,7 +212,7 @@ impl FailedMove<'_> {
             return Ok(Primary::Unfrozen { description });
         }
         // Whether one alarm rejects writes depends on the version.
-        let half = || Fatal::new(Cause::Failed, "it has one of the two alarms of a freeze");
+        let half = || fatal![Cause::Failed, "it has one of the two alarms of a freeze"];
         let is_whole = !frozen_by(&alarms).is_empty();
         is_whole.then_some(Primary::Frozen).ok_or_else(half)
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_syncer_base::etcd::ids::ClusterId;
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::{Command, Message, message};
 use etcd_syncer_command::primary_status::{Patience, PrimaryMembers};
 use etcd_syncer_model::ledger::checkpoint::Checkpoint;
@@ -68,12 +68,13 @@ impl LostPrimary {
         if last.frozen.is_none_or(has_lasted) {
             return Ok(());
         }
-        let message = message![
+        Err(fatal![
+            Cause::Failed,
             "the standby was not opened, because the primary is no longer proven to be frozen at \
              the last replicated write",
             hint = "run this command again"
-        ];
-        Err(Fatal::new(Cause::Failed, message).with_id("primary-unfrozen"))
+        ]
+        .with_id("primary-unfrozen"))
     }
 }
 
@@ -106,20 +107,22 @@ pub(crate) fn returned_warning() -> Message {
 }
 
 pub(crate) fn returned_while_opening() -> Fatal {
-    let message = message![
+    fatal![
+        Cause::Failed,
         "the primary has begun to accept writes, and THE STANDBY MAY ALREADY BE OPEN (split brain)",
         hint = "stop the primary's members and run this command again"
-    ];
-    Fatal::new(Cause::Failed, message).with_id("primary-unfrozen")
+    ]
+    .with_id("primary-unfrozen")
 }
 
 pub(crate) fn returned() -> Fatal {
-    let message = message![
+    fatal![
+        Cause::Failed,
         "the standby was not opened, because the primary has begun to accept writes: clients would \
          write to both clusters (split brain)",
         hint = "roll back with ",
         Command::syncer("promote --abort"),
         ", or stop the primary's members and run this command again"
-    ];
-    Fatal::new(Cause::Failed, message).with_id("primary-unfrozen")
+    ]
+    .with_id("primary-unfrozen")
 }

@@ -4,7 +4,7 @@
 use etcd_syncer_command::freeze_alarms::frozen_by;
 use std::time::Duration;
 
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::message;
 use etcd_syncer_net::client::{Cluster, Failure, parse_alarm};
 use etcd_syncer_replica::standby::EtcdStandby;
@@ -93,7 +93,7 @@ pub async fn hold_leases(clusters: &Clusters, time: Duration) -> Result<usize, F
     let until = Instant::now() + time;
     let mut standby = clusters.standby().await?;
     let Some(record) = clusters.promotion(&mut standby).await? else {
-        return Err(Fatal::new(Cause::Failed, "the promotion record no longer exists"));
+        return Err(fatal![Cause::Failed, "the promotion record no longer exists"]);
     };
     let stream = &clusters.stream;
     let checkpoint = &record.checkpoint;

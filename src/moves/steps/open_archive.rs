@@ -6,7 +6,7 @@ use etcd_syncer_archive::read::{LaterWrites, ResponseLimits, Successor, timeline
 use etcd_syncer_archive::write::{Counted, SpooledWrites, last_spooled};
 use etcd_syncer_archive::{Store, Timeline};
 use etcd_syncer_base::etcd::ids::Revision;
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::plural::pluralize;
 use etcd_syncer_base::text::{Command, Message, message};
 use etcd_syncer_base::time::Timestamp;
@@ -113,14 +113,15 @@ pub(crate) async fn check_archive(
     let is_ahead = end.is_some() || not_uploaded.is_some();
     let cause = "an earlier command has ended replication without the archive's later entries";
     if is_fenced && is_ahead && !clusters.recovery.accepts_loss && clusters.group.can_abort() {
-        let text = message![
+        return Err(fatal![
+            Cause::Failed,
             "{cause}",
             hint = "to recover them, run ",
             Command::syncer("promote --abort"),
             ", and then this command again",
             hint = "to continue without them, pass --accept-loss"
-        ];
-        return Err(Fatal::new(Cause::Failed, text).with_id("archive-ahead"));
+        ]
+        .with_id("archive-ahead"));
     }
     if let Some(lost) = end.take_if(|_| is_fenced) {
         warnings.push(message!["{cause}", restore_hint(clusters, Some(lost.timeline), None)]);

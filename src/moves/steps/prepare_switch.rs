@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use etcd_client::AlarmType;
 use etcd_syncer_base::etcd::ids::{LeaseId, MemberId, RaftIndex, Revision};
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::plural::pluralize;
 use etcd_syncer_base::text::{Command, Side, message};
 use etcd_syncer_command::diverged_history::diverged_history_message;
@@ -75,32 +75,33 @@ pub(crate) async fn ready_to_switch(
     if !assessment.is_open() && !assessment.primary.has_quorum() {
         // A lasting failure has a more precise message.
         require_root(clusters).await?;
-        let message = message![
+        return Err(fatal![
+            Cause::Failed,
             "the primary did not report its status in time",
             hint = "run this command again"
-        ];
-        return Err(Fatal::new(Cause::Failed, message));
+        ]);
     }
     if assessment.promotion.is_some() {
         let is_stale = assessment.is_open() && assessment.primary.accepts_writes();
         if is_stale && clusters.group.is_all_streams() {
-            let message = message![
+            return Err(fatal![
+                Cause::Failed,
                 "this stream was promoted earlier and no longer replicates, so the standby would \
                  open without the primary's later writes",
                 hint = "make it replicate again with ",
                 Command::syncer("switch --back")
-            ];
-            return Err(Fatal::new(Cause::Failed, message));
+            ]);
         }
         if is_stale {
-            let message = message![
+            return Err(fatal![
+                Cause::Failed,
                 "the standby was promoted earlier, so nothing can be switched, and the cluster at \
                  --primary-endpoints accepts writes",
                 hint = "if that cluster is a standby by now, move clients to it with --reverse",
                 hint = "otherwise this is a split brain: freeze it with ",
                 Command::syncer("promote --fence-primary")
-            ];
-            return Err(Fatal::new(Cause::Failed, message).with_id("already-promoted"));
+            ]
+            .with_id("already-promoted"));
         }
         return Ok(CatchUpMode::Exact);
     }
@@ -242,14 +243,14 @@ async fn wait_for_low_lag(clusters: &Clusters, primary: &Cluster) -> Result<(), 
         if is_late {
             let missing = (padding > 0)
                 .then(|| format!(" and is missing {}", pluralize(padding, "revision")));
-            let message = message![
+            return Err(fatal![
+                Cause::Failed,
                 format!(
                     "the standby is {lag:.0?} behind{}, and is not catching up",
                     missing.unwrap_or_default()
                 ),
                 hint = "switch over when the primary is less busy"
-            ];
-            return Err(Fatal::new(Cause::Failed, message));
+            ]);
         }
         previous_padding = padding;
         tokio::time::sleep(PROBE_EVERY).await;
@@ -456,13 +457,13 @@ fn check_alarms(alarms: &[(MemberId, AlarmType)]) -> Result<(), Fatal> {
         return Ok(());
     };
     if alarms.iter().any(|(member, _)| freeze::is_member(*member)) {
-        let message = message![
+        return Err(fatal![
+            Cause::ConcurrentMove,
             "another command is freezing the primary, or was interrupted while doing so: DO NOT \
              CLEAR ITS ALARMS",
             hint = "run this command again to see the result, or abort with ",
             Command::syncer("switch --abort")
-        ];
-        return Err(Fatal::new(Cause::ConcurrentMove, message));
+        ]);
     }
     let disarm = Command::etcdctl(Side::Primary, "alarm disarm");
     let message = if alarms.iter().all(is_out_of_space) {

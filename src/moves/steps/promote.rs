@@ -2,7 +2,7 @@
 //! that is not lost from accepting writes.
 
 use etcd_syncer_base::etcd::ids::Revision;
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::{Message, message};
 use etcd_syncer_command::freeze_alarms::Freezing as _;
 use etcd_syncer_command::sites::record_divergence;
@@ -95,11 +95,12 @@ pub(crate) async fn take_stream(
     // A failure in the previous step would cancel the recovery of other streams, which a second
     // attempt with --accept-loss would then skip.
     if let Some(shortfall) = &recovered.shortfall {
-        let text = message![
+        return Err(fatal![
+            Cause::Failed,
             shortfall,
             hint = "to open the standby with what has been recovered, pass --accept-loss"
-        ];
-        return Err(Fatal::new(Cause::Failed, text).with_id("recovery-incomplete"));
+        ]
+        .with_id("recovery-incomplete"));
     }
     let mut replica = take_over::take_stream(clusters, steps).await?;
     // Record how far the primary was: its members may be gone at a second attempt.
@@ -177,14 +178,14 @@ async fn freeze_primary(clusters: &Clusters, assessment: &Assessment) -> Result<
     let freezing = clusters.group.freeze_once(async || {
         // Other endpoints may lead to any cluster by now; preflight has verified this one.
         let endpoint = assessment.primary.furthest().map(|member| member.endpoint);
-        let denied = || Fatal::new(Cause::Failed, "no member accepts --primary-user");
+        let denied = || fatal![Cause::Failed, "no member accepts --primary-user"];
         let endpoint = endpoint.ok_or_else(denied)?;
         let primary = clusters.connect_primary().await?.member(endpoint);
         if assessment.primary.accepts_writes() {
             return primary.freeze_again(member).await;
         }
         if primary.frozen_by().await?.is_empty() {
-            Err(Fatal::new(Cause::Failed, "no switchover freezes it"))
+            Err(fatal![Cause::Failed, "no switchover freezes it"])
         } else {
             primary.freeze(member).await
         }

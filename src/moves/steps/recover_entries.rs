@@ -13,7 +13,7 @@
 
 use std::time::Duration;
 
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::plural::pluralize;
 use etcd_syncer_base::text::{Command, Message, message};
 use etcd_syncer_command::primary_status::ReportedStatus;
@@ -77,8 +77,7 @@ pub(crate) async fn recover_entries(
     let fetched = fetched.map_err(|error| {
         let missing = pluralize(missing, "entry");
         let cause = error.message.cause();
-        let message = message!["cannot recover {missing} from {endpoint} ({cause})", hint = REMEDY];
-        Fatal::new(error.cause, message)
+        fatal![error.cause, "cannot recover {missing} from {endpoint} ({cause})", hint = REMEDY]
     })?;
     // Without a raft index, there is no position from which to replay.
     if !checkpoint.source.traits().has_raft_index {
@@ -137,12 +136,12 @@ pub(crate) fn check_survivor(clusters: &Clusters, assessment: &Assessment) -> Re
         {
             let missing = status.index.0.saturating_sub(assessment.checkpoint.index.0);
             let missing = pluralize(missing, "entry");
-            let message = message![
+            Err(fatal![
+                Cause::Failed,
                 "cannot recover {missing} from {endpoint}, because a snapshot of etcd 3.4 cannot \
                  be replayed",
                 hint = REMEDY
-            ];
-            Err(Fatal::new(Cause::Failed, message))
+            ])
         }
         Some(_) | None => Ok(()),
     }

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use etcd_syncer_base::etcd::pb::archivepb::Record;
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_model::pipeline::entry::Committed;
 use etcd_syncer_model::pipeline::scope::Scope;
 use etcd_syncer_replica::standby::{EtcdStandby, Space, Standby as _, compact_within_quota};
@@ -70,8 +70,7 @@ impl Room {
         }
         let count = fitting(sizes, space, self.reserve);
         if count == 0 {
-            let text = "they do not fit into the standby's quota";
-            return Err(Fatal::new(Cause::Failed, text));
+            return Err(fatal![Cause::Failed, "they do not fit into the standby's quota"]);
         }
         space.used += Space::taken_by(sizes[..count].iter().sum());
         self.space = Some(space);

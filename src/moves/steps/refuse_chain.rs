@@ -1,6 +1,6 @@
 //! Refuses a switchover from a cluster that is itself a standby. Neither cluster is changed.
 
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::message;
 use etcd_syncer_net::client::Cluster;
 use etcd_syncer_status::Upstream;
@@ -23,11 +23,12 @@ pub(super) async fn refuse_chain(
     let Some(upstream) = found else {
         return Ok(());
     };
-    let message = message![
+    Err(fatal![
+        Cause::Failed,
         upstream.describe(),
         ", which would stay writable after this switchover (split brain)",
         hint = "switch that stream over first, and then this one",
         hint = upstream.removal_hint()
-    ];
-    Err(Fatal::new(Cause::Failed, message).with_id("primary-is-standby"))
+    ]
+    .with_id("primary-is-standby"))
 }

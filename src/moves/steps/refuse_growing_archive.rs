@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::{Message, message};
 use etcd_syncer_base::time::Timestamp;
 use tokio::time::{Instant, sleep};
@@ -44,17 +44,16 @@ pub(crate) async fn check(
     match is_growing(now, last, read).await {
         Ok(false) => Ok(Some(doubt)),
         Err(error) => Ok(Some(message![doubt, "; cannot look for later writes: ", error])),
-        Ok(true) => {
-            let text = message![
-                "the primary accepts writes: they are still arriving in the archive. Clients would \
+        Ok(true) => Err(fatal![
+            Cause::Failed,
+            "the primary accepts writes: they are still arriving in the archive. Clients would \
                  write to both clusters (split brain)",
-                hint = "if only the link between the sites has failed, repair it (runbook \
+            hint = "if only the link between the sites has failed, repair it (runbook \
                         link-down.md)",
-                hint = "for a failover, stop the primary's members, or pass --force and lose all \
+            hint = "for a failover, stop the primary's members, or pass --force and lose all \
                         later writes to the primary"
-            ];
-            Err(Fatal::new(Cause::Failed, text).with_id("archive-growing"))
-        }
+        ]
+        .with_id("archive-growing")),
     }
 }
 

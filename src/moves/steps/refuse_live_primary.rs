@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::{Command, Message, message};
 use etcd_syncer_command::primary_status::PrimaryStatus;
 use etcd_syncer_replica::LeaseSignal;
@@ -73,25 +73,27 @@ fn writable() -> Fatal {
 
 /// The error for a writable primary that the standby cannot follow, which rules out a switchover.
 fn other_history() -> Fatal {
-    let message = message![
+    fatal![
+        Cause::Failed,
         "the primary accepts writes, so clients would write to both clusters (split brain). It has \
          a different history than the standby, as if it was emptied or restored from a backup",
         hint = "to continue with the standby's data, stop the primary's members, or pass --force. \
                 The writes of the primary's new history are then lost"
-    ];
-    Fatal::new(Cause::Failed, message).with_id("history-diverged")
+    ]
+    .with_id("history-diverged")
 }
 
 /// The error for a primary that is healthy, with what the operator can do instead.
 fn with_alternatives(evidence: Message) -> Fatal {
-    let message = message![
+    fatal![
+        Cause::Failed,
         evidence,
         hint = "for a planned switchover, use ",
         Command::syncer("switch"),
         hint = "for a failover, stop the primary's members, or pass --force and lose all later \
                 writes to the primary"
-    ];
-    Fatal::new(Cause::Failed, message).with_id(PRIMARY_WRITABLE)
+    ]
+    .with_id(PRIMARY_WRITABLE)
 }
 
 /// The error for a primary that is running, and whose state cannot be determined.

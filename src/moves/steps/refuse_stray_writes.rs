@@ -9,7 +9,7 @@
 
 use std::time::Duration;
 
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::{Message, message};
 use etcd_syncer_replica::standby::shared::KeySample;
 use etcd_syncer_replica::standby::{EtcdStandby, Standby};
@@ -53,13 +53,13 @@ pub(crate) async fn wait_for_repair(clusters: &Clusters) -> Result<Option<Waterm
             return Ok(until);
         }
         if began.elapsed() > REPAIRED_WITHIN {
-            let message = message![
+            return Err(fatal![
+                Cause::Failed,
                 "another client wrote to {keys} in the standby, and the repair did not finish \
                  within {REPAIRED_WITHIN:?}, so the primary was not frozen",
                 hint = "stop that client, check `etcd-syncer status` for what blocks the repair, \
                         and run this command again"
-            ];
-            return Err(Fatal::new(Cause::Failed, message));
+            ]);
         }
         tokio::time::sleep(POLL_EVERY).await;
     }

@@ -9,7 +9,7 @@
 use std::time::Duration;
 
 use etcd_syncer_base::etcd::ids::{MemberId, Revision};
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::{Command, Message, Side, message};
 use etcd_syncer_command::freeze_alarms::Freezing as _;
 use etcd_syncer_command::sites::note_other_choice;
@@ -59,11 +59,11 @@ impl Switchover {
         let promotion = clusters.promotion(&mut standby).await?;
         let is_open = promotion.as_ref().is_some_and(Promotion::is_open);
         if is_open || promotion.is_some() != assessment.promotion.is_some() {
-            let message = message![
+            return Err(fatal![
+                Cause::ConcurrentMove,
                 "another command has just begun, finished or aborted a promotion of this standby",
                 hint = "run this command again"
-            ];
-            return Err(Fatal::new(Cause::ConcurrentMove, message));
+            ]);
         }
         let primary = clusters.connect_primary().await?;
         if promotion.is_some() {
@@ -75,14 +75,14 @@ impl Switchover {
         match promotion {
             Some(record) if ends_with_freeze(&record.checkpoint, &earlier.whole) => {}
             Some(_) => {
-                let message = message![
+                return Err(fatal![
+                    Cause::Failed,
                     "the standby is fenced, but the primary has accepted writes that will never be \
                      replicated",
                     hint = "roll back with ",
                     Command::syncer("switch --abort"),
                     ", then repeat the switchover"
-                ];
-                return Err(Fatal::new(Cause::Failed, message));
+                ]);
             }
             None => last_poll = prepare_last_poll(clusters, &mut standby).await?,
         }
@@ -160,12 +160,12 @@ impl Switchover {
             if began.elapsed() > FROZEN_MAX {
                 let why = why_late(&self.primary, &mut standby, self.own).await;
                 let index = checkpoint.index;
-                let message = message![
+                return Err(fatal![
+                    Cause::Failed,
                     "the standby is at index {index} and did not receive all entries within \
                      {FROZEN_MAX:?}",
                     why
-                ];
-                return Err(Fatal::new(Cause::Failed, message));
+                ]);
             }
             request.repeat(&mut standby, &checkpoint).await;
             tokio::time::sleep(POLL_EVERY).await;
@@ -208,8 +208,11 @@ impl Switchover {
         if is_own && ends_with_freeze(last, &frozen_by) && revision == last.revision {
             return Ok(());
         }
-        let message = "another client unfroze the primary, so the standby was not promoted";
-        Err(Fatal::new(Cause::Failed, message).with_id("primary-unfrozen"))
+        Err(fatal![
+            Cause::Failed,
+            "another client unfroze the primary, so the standby was not promoted"
+        ]
+        .with_id("primary-unfrozen"))
     }
 
     async fn revision(&self) -> Result<Revision, Fatal> {

@@ -12,7 +12,7 @@
 use std::time::Duration;
 
 use etcd_syncer_base::etcd::ids::LeaseId;
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::message;
 use etcd_syncer_replica::standby::{
     EtcdStandby, Failure, Leases as _, Standby as _, thaw_lease_id,
@@ -90,11 +90,11 @@ impl ThawLock {
                                                expire");
         }
         done.unwrap_or_else(|_| {
-            let message = message![
+            Err(fatal![
+                Cause::Failed,
                 "unfreezing the primary took longer than {TTL} s",
                 hint = "run this command again"
-            ];
-            Err(Fatal::new(Cause::Failed, message))
+            ])
         })
     }
 }

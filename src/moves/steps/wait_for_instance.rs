@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use etcd_syncer_base::etcd::ids::RaftIndex;
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::message;
 use etcd_syncer_command::primary_status::PrimaryStatus;
 use etcd_syncer_command::wait_for_stream::{StoredCheckpoint, checkpoint, stored_checkpoint};
@@ -91,24 +91,24 @@ pub(crate) async fn wait_until_idle(
         }
         auth.poll_if_due(standby).await;
         if last_change.max(auth.changed_at).elapsed() >= BUSY_MAX {
-            let message = message![
+            return Err(fatal![
+                Cause::Failed,
                 "an instance has buffered entries of the primary, but has written none for \
                  {BUSY_MAX:?}",
                 hint = "see `etcd-syncer status` and run this command again, or pass --force and \
                         lose those entries"
-            ];
-            return Err(Fatal::new(Cause::Failed, message));
+            ]);
         }
         if started.elapsed() >= BACKLOG_TIMEOUT
             || (!is_lost && last_change > last_busy + PROGRESS_MAX)
         {
-            let message = message![
+            return Err(fatal![
+                Cause::Failed,
                 "replication has not stopped: the primary accepts writes, or etcd-syncer is still \
                  writing buffered entries",
                 hint = "pass the members of a lost primary with --primary-endpoints to wait for \
                         those entries, or pass --force and lose all later writes"
-            ];
-            return Err(Fatal::new(Cause::Failed, message));
+            ]);
         }
         tokio::time::sleep(POLL_EVERY).await;
     }

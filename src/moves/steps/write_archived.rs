@@ -3,7 +3,7 @@
 use etcd_syncer_archive::read::{LaterWrites, Remainder};
 use etcd_syncer_archive::{Object, Segment};
 use etcd_syncer_base::etcd::membership::Membership;
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_model::pipeline::entry::Committed;
 use etcd_syncer_model::pipeline::resolve::Rules;
 use etcd_syncer_model::pipeline::{ApplyRules, Feed};
@@ -118,7 +118,7 @@ fn rules_of(segment: &Object<Segment>) -> Result<Rules, Fatal> {
     let first = rules.next().flatten();
     first
         .filter(|_| rules.all(|other| other == first))
-        .ok_or_else(|| Fatal::new(Cause::Failed, "the etcd version that applied them is unknown"))
+        .ok_or_else(|| fatal![Cause::Failed, "the etcd version that applied them is unknown"])
 }
 
 async fn write(

@@ -67,7 +67,7 @@ pub use retry::{RetryTimer, log_if_slow};
 pub use snapshot_download::{SnapshotError, Stalled};
 pub use watch::{Watch, WatchMessage, to_stored_key_value};
 
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::{Message, Side, ToMessage, message};
 
 use crate::client::auth_session::{AuthSession, Connection, LoginOutcome};
@@ -457,7 +457,7 @@ impl Cluster {
     pub fn fatal(&self, what: &str, failure: &Failure) -> Fatal {
         let name = self.options.role.name;
         let why = failure.detail();
-        Fatal::new(Cause::Failed, message!["cannot {what} the {name}: ", why])
+        fatal![Cause::Failed, "cannot {what} the {name}: ", why]
     }
 }
 

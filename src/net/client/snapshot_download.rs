@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use etcd_client::{GetOptions, SnapshotStreaming};
 use etcd_syncer_base::etcd::ids::MemberId;
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::{Message, ToMessage, message};
 use futures_util::future::BoxFuture;
 use tokio::time::{sleep, timeout};
@@ -86,8 +86,7 @@ impl Cluster {
     /// The error for a caller that gives up after a failed `download`.
     pub fn not_saved(&self, error: &SnapshotError) -> Fatal {
         let name = self.role().name;
-        let message = message!["cannot save a snapshot of the {name}: ", error];
-        Fatal::new(Cause::Failed, message)
+        fatal![Cause::Failed, "cannot save a snapshot of the {name}: ", error]
     }
 
     /// Like `save`, with a size limit and an error that the caller can match on.

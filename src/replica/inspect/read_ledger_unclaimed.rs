@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use etcd_syncer_base::etcd::pager::Landmarks;
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::message;
 use etcd_syncer_model::ledger::checkpoint::Checkpoint;
 use etcd_syncer_model::ledger::{Ledger, Loaded};
@@ -79,11 +79,11 @@ pub(super) async fn read_since<S: Standby>(
         attempts += 1;
         let stored = standby.read(&reserved::checkpoint_key(stream)).await;
         let stored = stored?.ok_or_else(|| {
-            let message = message![
+            fatal![
+                Cause::CannotTell,
                 "the standby has no stream {stream:?}",
                 hint = "specify the stream with --stream"
-            ];
-            Fatal::new(Cause::CannotTell, message)
+            ]
         })?;
         let mut checkpoint = decode_active_checkpoint(&stored.value, Cause::CannotTell)?;
         checkpoint.note_committed_at(stored.mod_revision);

@@ -8,7 +8,7 @@ use std::path::Path;
 
 use etcd_syncer_base::etcd::ids::RaftIndex;
 use etcd_syncer_base::etcd::log_position::MemberIds;
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::{Command, Message, message};
 use etcd_syncer_model::ledger::checkpoint::{Checkpoint, Phase};
 use etcd_syncer_model::pipeline::resolve::{PrimaryState, ResolverSettings};
@@ -228,11 +228,12 @@ impl Pair {
         };
         let cause =
             if conflict == Conflict::Voters { Cause::ClusterMismatch } else { Cause::CannotResume };
-        let message = message![
+        Err(fatal![
+            cause,
             "{names} belong to different histories, as after a restore from a backup: {conflict}",
             hint = self.remedy
-        ];
-        Err(Fatal::new(cause, message).with_id("inputs-of-two-histories"))
+        ]
+        .with_id("inputs-of-two-histories"))
     }
 }
 

@@ -1,7 +1,7 @@
 //! Chooses the etcd version under whose rules a replay applies the entries. IO.
 
 use etcd_syncer_base::etcd::version::Version;
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::message;
 use etcd_syncer_model::pipeline::resolve::Rules;
 
@@ -28,15 +28,16 @@ pub(super) fn rules(source: &ReplayFiles) -> Result<Rules, Fatal> {
 fn guess_version(cluster: Option<&str>) -> Result<Version, Fatal> {
     let known = cluster.and_then(Version::parse).and_then(Version::last_known);
     let Some(version) = known else {
-        let message = message![
+        return Err(fatal![
+            Cause::Usage,
             format!(
                 "cannot determine the primary's etcd version from its files (recorded cluster \
                  version: {})",
                 cluster.unwrap_or("none")
             ),
             hint = "set --primary-version, for example to 3.5.33"
-        ];
-        return Err(Fatal::new(Cause::Usage, message).with_id("etcd-version-unknown"));
+        ]
+        .with_id("etcd-version-unknown"));
     };
     let major = version.major;
     let minor = version.minor;

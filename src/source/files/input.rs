@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use etcd_syncer_base::etcd::ids::{ClusterId, MemberId, RaftIndex};
 use etcd_syncer_base::etcd::version::Version;
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::message;
 use etcd_syncer_model::ledger::checkpoint::Checkpoint;
 use etcd_syncer_model::pipeline::CommittedEntry;
@@ -67,10 +67,10 @@ impl ReplayFiles {
     /// The primary's cluster id; `given` is from the command line. A saved snapshot records none.
     pub(super) fn cluster(&self, given: Option<ClusterId>) -> Result<ClusterId, Fatal> {
         match (self.recovery.as_ref().map(Recovery::cluster), given) {
-            (Some(found), Some(given)) if found != given => Err(Fatal::new(
+            (Some(found), Some(given)) if found != given => Err(fatal![
                 Cause::ClusterMismatch,
-                format!("the files belong to cluster {found}, but --primary-cluster-id is {given}"),
-            )),
+                "the files belong to cluster {found}, but --primary-cluster-id is {given}"
+            ]),
             (Some(cluster), _) | (None, Some(cluster)) => Ok(cluster),
             (None, None) => Ok(ClusterId::UNKNOWN),
         }
@@ -198,8 +198,7 @@ pub fn have_entries_after(dirs: &[PathBuf], checkpoint: &Checkpoint) -> Result<b
 }
 
 pub(super) fn unreadable(path: &Path, error: &snapshot::DatabaseError) -> Fatal {
-    let text = message![format!("{}: ", path.display()), error];
-    Fatal::new(Cause::Failed, text)
+    fatal![Cause::Failed, format!("{}: ", path.display()), error]
 }
 
 impl From<RecoveryError> for Fatal {

@@ -26,7 +26,7 @@ use std::path::PathBuf;
 
 use etcd_syncer_base::etcd::ids::{ClusterId, RaftIndex, Revision};
 use etcd_syncer_base::etcd::version::Version;
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::{Message, ToMessage, message};
 use etcd_syncer_model::pipeline;
 use etcd_syncer_model::pipeline::ApplyRules;
@@ -173,11 +173,12 @@ async fn inspect(
             if primary.cluster == ClusterId::UNKNOWN
                 && fatal.message.id() == Some("checkpoint-of-another-primary") =>
         {
-            let message = message![
+            Err(fatal![
+                Cause::Usage,
                 "{NO_CLUSTER_ID}, and the standby already follows a primary",
                 hint = CLUSTER_ID_HINT
-            ];
-            Err(Fatal::new(Cause::Usage, message).with_id("cluster-id-unknown"))
+            ]
+            .with_id("cluster-id-unknown"))
         }
         found => found?.ok_or_else(stopped),
     }
@@ -185,8 +186,7 @@ async fn inspect(
 
 /// The error of a replay that a signal has stopped.
 pub fn stopped() -> Fatal {
-    let message = message!["replay was interrupted", hint = "run the same command again to resume"];
-    Fatal::new(Cause::Failed, message)
+    fatal![Cause::Failed, "replay was interrupted", hint = "run the same command again to resume"]
 }
 
 /// Applies the entries after the replica's checkpoint. Returns a description of the first entry
@@ -215,7 +215,7 @@ async fn apply_entries(
     let end = replica.follow(input, stop).await;
     let feed_result = feed_task
         .await
-        .map_err(|_| Fatal::new(Cause::Failed, "the task that reads the files panicked"))?;
+        .map_err(|_| fatal![Cause::Failed, "the task that reads the files panicked"])?;
     let checkpoint = replica.checkpoint();
     let failed = |cause, reason: &dyn ToMessage| {
         let index = checkpoint.index;

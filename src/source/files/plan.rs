@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use etcd_syncer_base::etcd::ids::{ClusterId, RaftIndex, Term};
 use etcd_syncer_base::etcd::log_position::MemberIds;
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::{Command, message};
 use etcd_syncer_model::ledger::checkpoint::{Checkpoint, Phase};
 use etcd_syncer_model::snapshot::{self, Contents, DbFile};
@@ -114,18 +114,19 @@ fn check_history(database: &Installable<'_>, stored: &Checkpoint) -> Result<(), 
         return Ok(());
     }
     let path = database.path.display();
-    let message = message![
+    Err(fatal![
+        Cause::CannotResume,
         "the primary was restored from a backup, and {path} may come from the restored history; \
          the standby may have the only copy of later writes",
         hint = "continue without these files, or discard those writes with ",
         Command::syncer("resync")
-    ];
-    Err(Fatal::new(Cause::CannotResume, message))
+    ])
 }
 
 fn watch_checkpoint_error(stored: &Checkpoint) -> Fatal {
     let revision = stored.revision;
-    let message = message![
+    fatal![
+        Cause::CannotResume,
         "the standby was written by --source watch, so it has no raft log position, and no \
          database in these files is as new as its revision {revision}",
         hint = "continue without these files",
@@ -133,33 +134,33 @@ fn watch_checkpoint_error(stored: &Checkpoint) -> Fatal {
         Command::syncer("resync"),
         " and ",
         Command::syncer("replay --data-dir DIR")
-    ];
-    Fatal::new(Cause::CannotResume, message)
+    ]
 }
 
 fn interrupted_install_error(stored: &Checkpoint) -> Fatal {
     let index = stored.index;
-    let message = message![
+    fatal![
+        Cause::CannotResume,
         RecoveryError::Installing,
         hint = "the database must be at entry {index} or later, and not beyond --until-index or \
                 --until-revision, if set"
-    ];
-    Fatal::new(Cause::CannotResume, message).with_id("installation-unfinished")
+    ]
+    .with_id("installation-unfinished")
 }
 
 fn older_database_error(path: &Path, installed: &Checkpoint, stored: &Checkpoint) -> Fatal {
     let path = path.display();
     let found = installed.revision;
     let stored = stored.revision;
-    let message = message![
+    fatal![
+        Cause::CannotResume,
         "{path}: the database is at revision {found}, but the standby has already replicated \
          revision {stored} of this primary: the primary was restored from a backup, or lost \
          entries",
         hint = "run ",
         Command::syncer("resync"),
         " to allow the standby to be overwritten with this database"
-    ];
-    Fatal::new(Cause::CannotResume, message)
+    ]
 }
 
 /// A replay cannot roll the standby back.
@@ -174,15 +175,16 @@ fn check_until(stored: &Checkpoint, options: &ReplayOptions) -> Result<(), Fatal
         (None, Some(revision)) => format!("--until-revision {revision}"),
         (None, None) => return Ok(()),
     };
-    let message = message![
+    Err(fatal![
+        Cause::CannotResume,
         format!(
             "{option}: the standby is already at index {}, revision {}, and replay cannot roll it \
              back",
             stored.index, stored.revision
         ),
         hint = "replay into an empty standby"
-    ];
-    Err(Fatal::new(Cause::CannotResume, message).with_id("cannot-roll-back"))
+    ]
+    .with_id("cannot-roll-back"))
 }
 
 impl ReplayFiles {
@@ -195,7 +197,8 @@ impl ReplayFiles {
         };
         if let Some(saved) = &self.saved {
             if is_beyond(&saved.contents) {
-                let message = message![
+                return Err(fatal![
+                    Cause::CannotResume,
                     format!(
                         "{}: the snapshot is already at index {}, revision {}, beyond the \
                          requested stopping point",
@@ -204,8 +207,7 @@ impl ReplayFiles {
                         saved.contents.revision
                     ),
                     hint = "use an earlier snapshot"
-                ];
-                return Err(Fatal::new(Cause::CannotResume, message));
+                ]);
             }
             return Ok(Some(Installable {
                 path: saved.path.clone(),
@@ -263,14 +265,14 @@ impl ReplayFiles {
             // Only a log needs the term, and no log continues a stream without a cluster id.
             .or((primary == ClusterId::UNKNOWN).then_some(Term(0)));
         let term = term.ok_or_else(|| {
-            let message = message![
+            fatal![
+                Cause::CannotResume,
                 format!(
                     "{}: an etcd 3.4 database does not record the term of entry {index}",
                     path.display()
                 ),
                 hint = "use --wal to pass the WAL of a member that has this entry"
-            ];
-            Fatal::new(Cause::CannotResume, message)
+            ]
         })?;
         Ok(SnapshotFile { path: path.clone(), index, term, voters, learners })
     }

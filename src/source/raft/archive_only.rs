@@ -7,7 +7,7 @@ use etcd_syncer_archive::Timeline;
 use etcd_syncer_archive::write::Archiver;
 use etcd_syncer_base::etcd::ids::{ClusterId, MemberId};
 use etcd_syncer_base::etcd::version::Version;
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_model::pipeline::VersionRange;
 use etcd_syncer_net::client::Role;
 use etcd_syncer_net::peer::Inbound;
@@ -26,7 +26,7 @@ const SYNC_EVERY: Duration = Duration::from_millis(50);
 const RETRY_AFTER: Duration = Duration::from_secs(3);
 
 fn not_configured() -> Fatal {
-    Fatal::new(Cause::Usage, "without a standby, --archive and --primary-endpoints are required")
+    fatal![Cause::Usage, "without a standby, --archive and --primary-endpoints are required"]
 }
 
 impl ActiveLearner<'_> {
@@ -121,7 +121,7 @@ impl ActiveLearner<'_> {
                         snapshot = Some(installed);
                     }
                     Delivery::LogFromStart(_) => {
-                        return Err(Fatal::new(Cause::Failed, "the learner has lost its position"));
+                        return Err(fatal![Cause::Failed, "the learner has lost its position"]);
                     }
                 }
                 next = channels.deliveries.try_recv().ok();

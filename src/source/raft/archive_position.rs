@@ -10,7 +10,7 @@ use std::path::Path;
 use etcd_syncer_archive::write::SPOOL_DIRECTORY;
 use etcd_syncer_base::etcd::ids::{MemberId, RaftIndex, Term};
 use etcd_syncer_base::etcd::log_position::{LogPosition, MemberIds};
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::message;
 use etcd_syncer_net::client::Cluster;
 use etcd_syncer_net::service_files;
@@ -35,9 +35,11 @@ fn unusable(directory: &Path, error: &io::Error) -> Fatal {
     } else {
         "check the permissions and free space of --data-dir"
     };
-    let text =
-        message![format!("cannot use {}: {error}", directory.join(FILE).display()), hint = remedy];
-    Fatal::new(Cause::DataDir, text)
+    fatal![
+        Cause::DataDir,
+        format!("cannot use {}: {error}", directory.join(FILE).display()),
+        hint = remedy
+    ]
 }
 
 /// The learner that has run with this data directory and without a standby, unless a standby has
@@ -90,15 +92,16 @@ impl Position {
     }
 
     pub(super) fn outdated(directory: &Path) -> Fatal {
-        let text = message![
+        fatal![
+            Cause::DataDir,
             "this learner has acknowledged later entries than this instance",
             hint = "without a standby, run only one instance",
             hint = format!(
                 "if no other runs, delete {} to start a new timeline",
                 directory.join(FILE).display()
             )
-        ];
-        Fatal::new(Cause::DataDir, text).with_id("archive-position-outdated")
+        ]
+        .with_id("archive-position-outdated")
     }
 
     pub(super) fn delete(directory: &Path) -> Result<(), Fatal> {
@@ -115,14 +118,14 @@ impl Position {
         let index = RaftIndex(member.status().await?.raft_applied_index());
         let term = member.status().await?.raft_term();
         if term != before.raft_term() || members != member.member_list().await? {
-            return Err(Fatal::new(Cause::Failed, "the primary's leader or members are changing"));
+            return Err(fatal![Cause::Failed, "the primary's leader or members are changing"]);
         }
         if !members.iter().any(|member| member.id == learner) {
-            let text = message![
+            return Err(fatal![
+                Cause::ClusterMismatch,
                 "the cluster at --primary-endpoints does not have this learner",
                 hint = "specify URLs of one cluster only"
-            ];
-            return Err(Fatal::new(Cause::ClusterMismatch, text));
+            ]);
         }
         Ok(Self {
             learner,

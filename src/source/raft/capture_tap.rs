@@ -4,7 +4,7 @@
 use etcd_syncer_base::etcd::ids::{MemberId, RaftIndex};
 use etcd_syncer_base::etcd::pb::raftpb::ConfState;
 use etcd_syncer_base::etcd::wal::{Metadata, Snapshot};
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_model::ledger::checkpoint::Checkpoint;
 use etcd_syncer_model::pipeline::CommittedEntry;
 
@@ -31,7 +31,7 @@ impl ActiveLearner<'_> {
             };
             tracing::info!(directory = %directory.display(), "capturing the log");
             let capture = Capture::start(directory, us).map_err(|error| {
-                Fatal::new(Cause::Failed, format!("cannot start the capture thread: {error}"))
+                fatal![Cause::Failed, "cannot start the capture thread: {error}"]
             })?;
             state.capture = Some(capture);
         }

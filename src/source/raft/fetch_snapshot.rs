@@ -21,7 +21,7 @@ use std::time::Duration;
 use etcd_syncer_base::etcd::ids::{ClusterId, MemberId, RaftIndex, Term};
 use etcd_syncer_base::etcd::log_position::MemberIds;
 use etcd_syncer_base::etcd::member::Member;
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::{ToMessage, join_failures, message};
 use etcd_syncer_config::ClusterConfig;
 use etcd_syncer_model::snapshot::{self, Contents, DbFile, RaftPosition};
@@ -147,8 +147,7 @@ pub(super) async fn fetch_target_avoiding(
 ) -> Result<SnapshotFile, Fatal> {
     let origin = fetch(primary, file, Freshness::Committed(diverged), bytes_max).await?;
     let unreadable = |error: &dyn ToMessage| {
-        let message = message!["cannot read the primary's database: ", error];
-        Fatal::new(Cause::Failed, message)
+        fatal![Cause::Failed, "cannot read the primary's database: ", error]
     };
     let source = DbFile::open(path).map_err(|error| unreadable(&error))?;
     let raft = snapshot::position(source).map_err(|error| unreadable(&error))?;
@@ -169,19 +168,18 @@ async fn fetch_from(
         return Err(Fatal::new(Cause::Failed, refusal));
     }
     let copy = truncated(file).map_err(|error| {
-        let message = format!("cannot write the primary's snapshot to a file: {error}");
-        Fatal::new(Cause::Failed, message)
+        fatal![Cause::Failed, "cannot write the primary's snapshot to a file: {error}"]
     })?;
     let saved = cluster.download(copy, bytes_max).await;
     saved.map_err(|error| cluster.not_saved(&error))?;
     // Through a load balancer, only the same connection leads to the same member.
     let after = MemberStatus::of(&cluster, Freshness::Applied).await?;
     if before.cluster != after.cluster || before.members != after.members {
-        let message = message![
+        return Err(fatal![
+            Cause::Failed,
             "the primary's membership changed during the snapshot",
             hint = "run the command again"
-        ];
-        return Err(Fatal::new(Cause::Failed, message));
+        ]);
     }
     let term = before.terms.union(&after.terms).copied().exactly_one().ok();
     let term = term.filter(|_| after.responders.is_subset(&before.responders));
@@ -259,11 +257,12 @@ impl DatabaseOrigin {
                  snapshot itself"
             }
         };
-        let message = message![
+        Err(fatal![
+            Cause::Failed,
             "an etcd 3.4 database does not record the term of its last entry (index {index})",
             hint = remedy
-        ];
-        Err(Fatal::new(Cause::Failed, message).with_id("term-unknown"))
+        ]
+        .with_id("term-unknown"))
     }
 
     pub fn member_ids(&self, contents: &Contents) -> MemberIds {

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use etcd_syncer_base::etcd::ids::MemberId;
-use etcd_syncer_base::exit::{Cause, Fatal, Halt};
+use etcd_syncer_base::exit::{Cause, Fatal, Halt, fatal};
 use etcd_syncer_base::text::{Command, Message, message};
 use etcd_syncer_config::ClusterConfig;
 use etcd_syncer_model::pipeline::resolve::Rules;
@@ -42,13 +42,13 @@ impl ActiveLearner<'_> {
     ) -> Result<(), Fatal> {
         let config = &self.context.config;
         let Some(primary) = &config.primary else {
-            let message = message![
+            return Err(fatal![
+                Cause::CannotResume,
                 "the standby was written by --source watch, so its checkpoint has no raft log \
                  position",
                 hint = "continue with --source watch, or set --primary-endpoints so that \
                         etcd-syncer can get the position from a snapshot"
-            ];
-            return Err(Fatal::new(Cause::CannotResume, message));
+            ]);
         };
         let step = "fetching a snapshot to resume from a checkpoint of --source watch";
         tracing::info!("{step}");
@@ -130,10 +130,8 @@ impl ActiveLearner<'_> {
         diverged: &DivergedMembers,
     ) -> Result<Fetched, Fatal> {
         let config = &self.context.config;
-        let file = snapshot_file::create(&config.data_dir).map_err(|error| {
-            let message = format!("cannot write to --data-dir: {error}");
-            Fatal::new(Cause::DataDir, message)
-        })?;
+        let file = snapshot_file::create(&config.data_dir)
+            .map_err(|error| fatal![Cause::DataDir, "cannot write to --data-dir: {error}"])?;
         let bytes_max = config.snapshot_bytes_max;
         let fetched = Box::pin(fetch_target_avoiding(
             primary,

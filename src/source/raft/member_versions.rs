@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use etcd_syncer_base::etcd::ids::MemberId;
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_model::pipeline::resolve::{Rules, UnknownVersion, Version};
 use etcd_syncer_model::pipeline::{
     ApplyRules, MemberVersions, PendingVersion, VersionRange, VersionResponse,
@@ -48,8 +48,7 @@ impl PrimaryVersion {
     /// Without a standby, no entry is evaluated, so any version will do.
     pub(super) fn of(found: &Enrollment, has_standby: bool) -> Result<Self, Fatal> {
         let Some(versions) = found.versions else {
-            let message = "no member of the primary reports its etcd version";
-            return Err(Fatal::new(Cause::Failed, message));
+            return Err(fatal![Cause::Failed, "no member of the primary reports its etcd version"]);
         };
         let version = versions.server;
         let rules = match Rules::of(version) {

@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use etcd_syncer_archive::Head;
 use etcd_syncer_archive::write::{PolledUsers, UserPolls};
 use etcd_syncer_base::etcd::ids::{ClusterId, RaftIndex};
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_model::pipeline::resolve::AuthState;
 use tokio::time::{Instant, sleep};
 
@@ -79,7 +79,7 @@ impl Polls {
         } else if let Some(why) = &self.poller.snapshot_error {
             return Err(Fatal::new(Cause::Failed, why.clone()));
         }
-        let lagging = || Fatal::new(Cause::Failed, "the snapshot is from a member that is behind");
+        let lagging = || fatal![Cause::Failed, "the snapshot is from a member that is behind"];
         let complete_at = self.complete_at.ok_or_else(lagging)?;
         self.primary = Some(primary);
         Ok(PolledUsers { auth: self.auth.clone(), polled_at, complete_at })

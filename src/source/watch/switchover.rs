@@ -6,7 +6,7 @@
 use std::path::Path;
 
 use etcd_syncer_base::etcd::ids::{MemberId, Revision};
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::plural::pluralize;
 use etcd_syncer_base::text::{Message, message};
 use etcd_syncer_config::ClusterConfig;
@@ -92,10 +92,10 @@ impl LastPoll {
         let head = self.primary.head().await?;
         if head != checkpoint.revision {
             let revision = checkpoint.revision;
-            let message = format!(
+            return Err(fatal![
+                Cause::Failed,
                 "the primary is at revision {head}, but the standby is at revision {revision}"
-            );
-            return Err(Fatal::new(Cause::Failed, message));
+            ]);
         }
         // A frozen primary stays at this revision, so it cannot be compacted.
         if !self.counted_at.is_some_and(is_verified) {
@@ -158,9 +158,8 @@ pub async fn install_saved(
     mut replica: Replica<EtcdStandby>,
     snapshot: &Path,
 ) -> Result<(), Fatal> {
-    let target = target(snapshot, replica.checkpoint().index).map_err(|error| {
-        Fatal::new(Cause::Failed, message!["cannot read the snapshot: ", error])
-    })?;
+    let target = target(snapshot, replica.checkpoint().index)
+        .map_err(|error| fatal![Cause::Failed, "cannot read the snapshot: ", error])?;
     replica
         .install(target, Rules::newest())
         .await

@@ -1,6 +1,6 @@
 //! Detects a ZooKeeper stream and an etcd stream that have the same name in one standby. IO.
 
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::message;
 use etcd_syncer_config::Config;
 use etcd_syncer_model::pipeline::scope::Mode;
@@ -20,9 +20,9 @@ pub async fn name_clash(config: &Config) -> Option<Fatal> {
         [false, true] => "an etcd primary",
         _ => return None,
     };
-    let message = message![
+    Some(fatal![
+        Cause::ForeignCheckpoint,
         "stream {stream:?} already replicates from {source}",
         hint = "choose another name with --stream"
-    ];
-    Some(Fatal::new(Cause::ForeignCheckpoint, message))
+    ])
 }

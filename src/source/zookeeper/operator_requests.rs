@@ -11,7 +11,7 @@ use etcd_client::{Compare, CompareOp, GetOptions, PutOptions, Txn, TxnOp};
 use etcd_syncer_base::etcd::ids::LeaseId;
 use etcd_syncer_base::etcd::pager::BoundedRange;
 use etcd_syncer_base::etcd::range::KeyRange;
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::{Message, message};
 use etcd_syncer_model::ledger::checkpoint::Checkpoint;
 use etcd_syncer_model::pipeline::reserved;
@@ -64,11 +64,11 @@ pub async fn scope_of(standby: &Cluster, stream: &str) -> Result<Option<Scope>, 
     if others.is_empty() {
         return Ok(None);
     }
-    let message = message![
+    Err(fatal![
+        Cause::Failed,
         "the standby has no ZooKeeper stream {stream:?}",
         hint = format!("pass --stream {}", others.join(" or "))
-    ];
-    Err(Fatal::new(Cause::Failed, message))
+    ])
 }
 
 fn prefix(stream: &str) -> String {
@@ -96,11 +96,11 @@ impl Request {
     ) -> Result<Message, Fatal> {
         let lock = standby.describe_leases(&[lock_lease_id(stream)]).await?;
         if lock.iter().all(Option::is_none) {
-            let message = message![
+            return Err(fatal![
+                Cause::Failed,
                 "no instance is running for stream {stream:?}",
                 hint = "start etcd-syncer for this stream first"
-            ];
-            return Err(Fatal::new(Cause::Failed, message));
+            ]);
         }
         let key = self.key(stream);
         let lease = LeaseId(fastrand::i64(1..));
@@ -120,11 +120,13 @@ impl Request {
             response = standby.read(&key).await?.filter(|stored| !stored.value.is_empty());
         }
         standby.revoke(&[lease]).await?;
-        let no_response = message![
-            "the active instance did not respond, so the request was withdrawn",
-            hint = "check `etcd-syncer status`"
-        ];
-        let response = response.ok_or_else(|| Fatal::new(Cause::Failed, no_response))?;
+        let response = response.ok_or_else(|| {
+            fatal![
+                Cause::Failed,
+                "the active instance did not respond, so the request was withdrawn",
+                hint = "check `etcd-syncer status`"
+            ]
+        })?;
         Ok(Message::decode(&String::from_utf8_lossy(&response.value)))
     }
 
@@ -162,10 +164,7 @@ impl Request {
 
 /// The error for a standby that has no stream from ZooKeeper.
 pub fn no_stream() -> Fatal {
-    Fatal::new(
-        Cause::Failed,
-        message!["the standby has no stream from ZooKeeper", hint = "start one first"],
-    )
+    fatal![Cause::Failed, "the standby has no stream from ZooKeeper", hint = "start one first"]
 }
 
 /// Asks the running instance for the stream's state.
