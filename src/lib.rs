@@ -3,7 +3,7 @@
 //!
 //! This crate has the command line. The rest of the program is in the other crates under `src`,
 //! which `docs/development/architecture.md` describes. Their modules are exported here under the
-//! paths that they had while there was one crate.
+//! paths that they had while there was one crate, and a renamed item also under its former name.
 //!
 //! These libraries serve the program and its tests, and change with every release. Only the
 //! program's inputs, outputs and stored formats are stable: see `docs/guides/upgrading.md`.
@@ -15,9 +15,7 @@ pub use etcd_syncer_config as config;
 pub use etcd_syncer_daemon as daemon;
 pub use etcd_syncer_model::{ledger, pipeline, snapshot};
 pub use etcd_syncer_net::{client, peer, tls, zookeeper};
-pub use etcd_syncer_replica::standby;
 pub use etcd_syncer_roles as roles;
-pub use etcd_syncer_source as source;
 pub use etcd_syncer_status as status;
 
 pub mod archive {
@@ -25,7 +23,7 @@ pub mod archive {
     pub use etcd_syncer_base::time::{Clock, Timestamp};
 
     pub mod read {
-        pub use etcd_syncer_archive::read::*;
+        pub use etcd_syncer_archive::read::{ReadProgress as Progress, *};
         pub use etcd_syncer_kubernetes::{
             DeletionMark, as_json, as_protobuf, containers_of, definitions_of, encryption_key_of,
             may_be_object,
@@ -72,4 +70,22 @@ pub mod exit {
 
 pub mod replica {
     pub use etcd_syncer_replica::{LeaseSignal as Signal, *};
+
+    pub use crate::standby;
+
+    pub mod install {
+        pub use etcd_syncer_replica::install::{InstallProgress as Progress, *};
+    }
+}
+
+pub mod source {
+    pub use etcd_syncer_source::*;
+
+    pub mod watch {
+        pub use etcd_syncer_source::watch::{WatchProgress as Progress, *};
+    }
+}
+
+pub mod standby {
+    pub use etcd_syncer_replica::standby::{unfreeze_lease_id as thaw_lease_id, *};
 }

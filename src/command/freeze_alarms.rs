@@ -21,7 +21,7 @@ const FREEZE: [AlarmType; 2] = [AlarmType::Nospace, AlarmType::Corrupt];
 
 /// Freezes a cluster, and reads its freezes.
 #[async_trait]
-pub trait Freezing {
+pub trait Freezing: Sync {
     /// Raises both alarms for `member`. Once this returns, no key or lease changes in the cluster.
     async fn freeze(&self, member: MemberId) -> Result<(), Fatal>;
 
@@ -30,7 +30,13 @@ pub trait Freezing {
 
     /// Clears the alarms of these member ids. If no other alarm remains, the cluster accepts
     /// writes.
-    async fn thaw(&self, members: &[MemberId]) -> Result<(), Fatal>;
+    async fn unfreeze(&self, members: &[MemberId]) -> Result<(), Fatal>;
+
+    /// The name that `unfreeze` had up to version 0.6.
+    #[deprecated = "use `unfreeze`"]
+    async fn thaw(&self, members: &[MemberId]) -> Result<(), Fatal> {
+        self.unfreeze(members).await
+    }
 
     /// The member ids of the freezes that have both alarms active.
     async fn frozen_by(&self) -> Result<Vec<MemberId>, Fatal>;
@@ -53,12 +59,12 @@ impl Freezing for Cluster {
     async fn freeze_again(&self, member: MemberId) -> Result<(), Fatal> {
         // On etcd up to 3.5, a new alarm has no effect while an older one of its type is active.
         if nospace_lifts_corrupt(self.status().await?.version()) {
-            self.thaw(&self.half_frozen_by().await?).await?;
+            self.unfreeze(&self.half_frozen_by().await?).await?;
         }
         self.freeze(member).await
     }
 
-    async fn thaw(&self, members: &[MemberId]) -> Result<(), Fatal> {
+    async fn unfreeze(&self, members: &[MemberId]) -> Result<(), Fatal> {
         for member in members {
             let both = [AlarmType::Corrupt, AlarmType::Nospace];
             self.set_alarms(AlarmAction::Deactivate, *member, both).await?;
@@ -91,10 +97,13 @@ pub fn is_out_of_space((member, kind): &(MemberId, AlarmType)) -> bool {
 }
 
 /// The member ids whose alarms prevent all changes to keys. See also [`nospace_lifts_corrupt`].
-pub fn write_blocking_members(alarms: &[(MemberId, AlarmType)], can_thaw: bool) -> Vec<MemberId> {
+pub fn write_blocking_members(
+    alarms: &[(MemberId, AlarmType)],
+    can_unfreeze: bool,
+) -> Vec<MemberId> {
     // A CORRUPT alarm that etcd raised itself is effective alone on every version.
     let is_effective = |member: &MemberId| {
-        !can_thaw || !freeze::is_member(*member) || frozen_by(alarms).contains(member)
+        !can_unfreeze || !freeze::is_member(*member) || frozen_by(alarms).contains(member)
     };
     let corrupt = alarms.iter().filter(|(_, kind)| *kind == AlarmType::Corrupt);
     corrupt.map(|(member, _)| *member).filter(is_effective).collect()
@@ -141,8 +150,8 @@ mod tests {
             (vec![(first, no_space)], false, false),
             (vec![(MemberId(7), corrupt)], true, true),
         ] {
-            let found =
-                [true, false].map(|can_thaw| !write_blocking_members(&alarms, can_thaw).is_empty());
+            let found = [true, false]
+                .map(|can_unfreeze| !write_blocking_members(&alarms, can_unfreeze).is_empty());
             assert_eq!(found, [up_to_3_5, from_3_6], "{alarms:?}");
         }
     }

@@ -235,7 +235,7 @@ impl AsIs {
         }
         let standby = clusters.standby().await?;
         let chosen = standby.cluster();
-        chosen.thaw(&chosen.half_frozen_by().await?).await?;
+        chosen.unfreeze(&chosen.half_frozen_by().await?).await?;
         let survey = &self.restore_leases(steps).await?;
         let choice = Choice {
             survey,

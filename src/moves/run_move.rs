@@ -30,7 +30,7 @@ use super::steps::prepare_switch::CatchUpMode;
 use super::steps::raise_index::{IndexGoal, RaisedIndex};
 use super::steps::switch::Switchover;
 use super::steps::target_revision::outgoing_primary;
-use super::steps::thaw_lock::wait_for_thaw;
+use super::steps::unfreeze_lock::wait_for_unfreeze;
 use super::steps::{build_report, promote, refuse_stray_writes, take_over, wait_for_route};
 
 /// One stream's part in a move: its input, and what each step leaves for the later ones.
@@ -68,7 +68,7 @@ pub(super) async fn run_move<'a>(
         log_if_slow("checking the roles", confirm_repetition(clusters, assessment, kind)).await?;
     }
     if assessment.has_leftover_freeze {
-        log_if_slow("unfreezing the standby", thaw_standby(clusters, assessment)).await?;
+        log_if_slow("unfreezing the standby", unfreeze_standby(clusters, assessment)).await?;
         steps.progress("standby-unfrozen", "cleared the standby's alarms from an earlier move");
     }
     let mut run = Run::new(clusters, assessment, kind, mode, archive_end, steps);
@@ -106,14 +106,14 @@ async fn confirm_repetition(
 
 /// Clears the alarms that an earlier move has left in the standby. The records are read again
 /// first: since the prompt, the site may have been promoted and then replaced.
-async fn thaw_standby(clusters: &Clusters, assessment: &Assessment) -> Result<(), Fatal> {
+async fn unfreeze_standby(clusters: &Clusters, assessment: &Assessment) -> Result<(), Fatal> {
     let survey = check_direction(clusters, &assessment.primary, MoveKind::Failover).await?;
     if !survey.has_leftover_freeze() {
         return Ok(());
     }
     let standby = clusters.standby().await?;
     let cluster = standby.cluster();
-    cluster.thaw(&cluster.half_frozen_by().await?).await
+    cluster.unfreeze(&cluster.half_frozen_by().await?).await
 }
 
 impl<'a> Run<'a> {
@@ -236,7 +236,7 @@ impl<'a> Run<'a> {
     }
 
     async fn secure(&mut self) -> Result<(), Fatal> {
-        wait_for_thaw(self.clusters).await?;
+        wait_for_unfreeze(self.clusters).await?;
         if self.switchover.is_some() {
             return Ok(());
         }

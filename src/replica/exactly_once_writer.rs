@@ -50,7 +50,7 @@ impl Written {
 
 /// The first `count` transactions of a chain were applied, the last of them at `revision`.
 #[derive(Clone, Copy, Debug)]
-struct Progress {
+struct ChainProgress {
     count: usize,
     revision: i64,
 }
@@ -188,7 +188,7 @@ impl<S: Standby> StreamWriter<S> {
                 }
                 progress => progress?,
             };
-            let Some(Progress { count, revision }) = progress else {
+            let Some(ChainProgress { count, revision }) = progress else {
                 written.attempts += 1;
                 continue;
             };
@@ -212,13 +212,15 @@ impl<S: Standby> StreamWriter<S> {
     }
 
     /// Sends a chain once, and resolves an unknown outcome. `None` if nothing was applied.
-    async fn attempt(&mut self, chain: &Transaction) -> Result<Option<Progress>, WriteError> {
+    async fn attempt(&mut self, chain: &Transaction) -> Result<Option<ChainProgress>, WriteError> {
         match self.standby.write(chain).await {
             Ok(TxnOutcome::Applied(revision)) => {
                 let count = chain.links.len() + 1;
-                Ok(Some(Progress { count, revision }))
+                Ok(Some(ChainProgress { count, revision }))
             }
-            Ok(TxnOutcome::Partial { count, revision }) => Ok(Some(Progress { count, revision })),
+            Ok(TxnOutcome::Partial { count, revision }) => {
+                Ok(Some(ChainProgress { count, revision }))
+            }
             Ok(TxnOutcome::Unconfirmed) => self.resolve_outcome(Some(chain)).await,
             Ok(TxnOutcome::GuardFailed) => {
                 let progress = self.resolve_outcome(Some(chain)).await?;
@@ -257,7 +259,7 @@ impl<S: Standby> StreamWriter<S> {
         &mut self,
         transaction: &Transaction,
         refusal: Message,
-    ) -> Result<Option<Progress>, WriteError> {
+    ) -> Result<Option<ChainProgress>, WriteError> {
         let mut failure = Failure::TooLarge(refusal.clone());
         for _ in 0..PROPOSALS_MAX {
             let why = match self.standby.propose_oversized(transaction).await {
@@ -382,7 +384,7 @@ impl<S: Standby> StreamWriter<S> {
     async fn resolve_outcome(
         &mut self,
         chain: Option<&Transaction>,
-    ) -> Result<Option<Progress>, WriteError> {
+    ) -> Result<Option<ChainProgress>, WriteError> {
         let key = self.key.clone();
         let stored = self.read(&key).await?;
         if let Some((chain, stored)) = chain.zip(stored.as_ref())
@@ -390,7 +392,7 @@ impl<S: Standby> StreamWriter<S> {
         {
             let count = position + 1;
             let revision = stored.mod_revision;
-            return Ok(Some(Progress { count, revision }));
+            return Ok(Some(ChainProgress { count, revision }));
         }
         match (stored, self.guard) {
             (Some(stored), Guard::WrittenAt(revision))

@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use super::Metrics;
 use super::audit::AuditResult;
 use super::auth_reconciler::AuthSyncStatus;
-use super::install::Progress;
+use super::install::InstallProgress;
 use super::revision_verifier::RevisionHistory;
 use super::stray::StrayStatus;
 use super::write_error::WriteFailure;
@@ -31,7 +31,7 @@ pub struct ReplicaStatus {
     /// Members of the primary whose etcd version must be queried.
     pub unknown_versions: watch::Sender<BTreeMap<MemberId, PendingVersion>>,
     /// Progress of the latest snapshot installation.
-    pub install: watch::Sender<Option<Progress>>,
+    pub install: watch::Sender<Option<InstallProgress>>,
     /// True while the replica writes entries, false while it waits for more.
     pub is_busy: watch::Sender<bool>,
     /// The error that currently blocks writes to the standby, if any.

@@ -1,5 +1,5 @@
-//! Checks that the library still has the paths of version 0.4, in particular those of the modules
-//! and items that have moved since. A missing path fails the compilation.
+//! Checks that the library still has the paths of earlier versions, in particular those of the
+//! modules and items that have moved or were renamed. A missing path fails the compilation.
 
 #![expect(unused_imports, reason = "the imports are the check")]
 
@@ -19,3 +19,10 @@ use etcd_syncer::{
     cli, client, config, daemon, ledger, peer, pipeline, roles, snapshot, source, standby, status,
     text, tls, zookeeper,
 };
+
+mod renamed_in_0_7 {
+    use etcd_syncer::archive::read::Progress as _;
+    use etcd_syncer::replica::install::Progress as _;
+    use etcd_syncer::source::watch::Progress as _;
+    use etcd_syncer::standby::thaw_lease_id;
+}

@@ -30,7 +30,7 @@ use crate::store::Store;
 
 /// In stored bytes.
 #[derive(Debug, Default)]
-pub struct Progress {
+pub struct ReadProgress {
     pub done: AtomicU64,
     /// 0 if unknown.
     pub total: AtomicU64,
@@ -44,7 +44,7 @@ pub(crate) struct Loader {
     pub(crate) disk: Arc<Mutex<()>>,
     /// Decides the entries that the recorded versions apply differently.
     pub(super) version: Option<Version>,
-    pub(super) progress: Arc<Progress>,
+    pub(super) progress: Arc<ReadProgress>,
     /// An instance keeps values only once an entry has needed them, since they take disk space.
     pub(super) keeps_values: Arc<AtomicBool>,
     digest_key: DigestKey,

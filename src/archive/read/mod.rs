@@ -29,7 +29,7 @@ pub use key_changes::{
 pub use later_writes::IntactState;
 pub use later_writes::{LastState, LaterWrites, Remainder, ResponseLimits, Successor, timeline_of};
 pub(super) use loader::Loader;
-pub use loader::Progress;
+pub use loader::ReadProgress;
 pub use past_state::PastState;
 pub use predecessor::promoted_timeline;
 pub(super) use predecessor::{find_origin, is_same_history};

@@ -10,7 +10,7 @@ use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_base::text::message;
 use etcd_syncer_base::time::Timestamp;
 
-use super::loader::{Loader, Progress};
+use super::loader::{Loader, ReadProgress};
 use super::past_state::PastState;
 use super::replay::{ArchivedState, Reached, Replay, Until};
 use crate::catalog::Catalog;
@@ -123,7 +123,7 @@ impl Reader {
         Ok(())
     }
 
-    pub fn progress(&self) -> Arc<Progress> {
+    pub fn progress(&self) -> Arc<ReadProgress> {
         Arc::clone(&self.loader.progress)
     }
 

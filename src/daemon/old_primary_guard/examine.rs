@@ -116,9 +116,9 @@ impl Examination {
     fn of_frozen(status: &Status) -> Self {
         // An operator clears an alarm that etcd has raised itself.
         let is_own = status.frozen_by.iter().any(|by| freeze::is_member(*by));
-        let can_thaw = nospace_lifts_corrupt(&status.version) || !is_own;
+        let can_unfreeze = nospace_lifts_corrupt(&status.version) || !is_own;
         Self {
-            finding: OldPrimaryFinding::Frozen { can_thaw },
+            finding: OldPrimaryFinding::Frozen { can_unfreeze },
             writability: Writability::FROZEN,
             detail: None,
         }

@@ -17,9 +17,9 @@ pub(super) enum OldPrimaryFinding {
     Unreachable {
         since: Instant,
     },
-    /// `can_thaw`: routine work can end the freeze, as clearing NOSPACE does up to etcd 3.5.
+    /// `can_unfreeze`: routine work can end the freeze, as clearing NOSPACE does up to etcd 3.5.
     Frozen {
-        can_thaw: bool,
+        can_unfreeze: bool,
     },
     Writable,
     /// A server is running, and its state cannot be determined.
@@ -89,7 +89,9 @@ impl GuardDuties {
             }
             // After a failover, the old primary may come back at any time and accept writes.
             OldPrimaryFinding::Unreachable { .. } => !(self.has_leases || freezes),
-            OldPrimaryFinding::Frozen { can_thaw } => !(self.has_leases || freezes && can_thaw),
+            OldPrimaryFinding::Frozen { can_unfreeze } => {
+                !(self.has_leases || freezes && can_unfreeze)
+            }
             OldPrimaryFinding::Writable => !(self.has_leases || freezes),
         }
     }
@@ -105,7 +107,7 @@ mod tests {
         let now = Instant::now();
         let lost = OldPrimaryFinding::Unreachable { since: now };
         let later = now + STOPPED_AFTER;
-        let frozen = |can_thaw| OldPrimaryFinding::Frozen { can_thaw };
+        let frozen = |can_unfreeze| OldPrimaryFinding::Frozen { can_unfreeze };
         let alert = Some(GuardPolicy::Alert);
         let freeze = Some(GuardPolicy::Freeze);
         for (is_planned, policy, findings, has_leases, at, is_over) in [

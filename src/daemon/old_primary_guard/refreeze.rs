@@ -145,12 +145,12 @@ async fn freeze_again(
     // A load balancer in front of the old primary may have redirected the connection to the new
     // primary meanwhile.
     if new.cluster().half_frozen_by().await?.contains(&member) {
-        new.cluster().thaw(&[member]).await?;
+        new.cluster().unfreeze(&[member]).await?;
         let message = format!("{} now points to the new primary", old.endpoint());
         return Err(Fatal::new(Cause::ClusterMismatch, message));
     }
     if was_chosen_since(&survey, &surveyor.read().await) {
-        old.thaw(&[member]).await?;
+        old.unfreeze(&[member]).await?;
     } else if frozen.is_ok() {
         context.page.send_modify(|page| page.freezes += 1);
         tracing::warn!(

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use etcd_syncer_archive::read::{Progress, Reader};
+use etcd_syncer_archive::read::{ReadProgress, Reader};
 use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_net::client::log_if_slow;
 use indicatif::{HumanBytes, ProgressBar, ProgressFinish, ProgressStyle};
@@ -34,7 +34,7 @@ pub(super) async fn while_reading_snapshot<T: Send + 'static>(
     reading.await.map_err(|_| Fatal::panicked())?
 }
 
-async fn report(progress: Arc<Progress>) {
+async fn report(progress: Arc<ReadProgress>) {
     sleep(SHOWN_AFTER).await;
     let total = progress.total.load(Ordering::Relaxed);
     let done = || progress.done.load(Ordering::Relaxed);

@@ -38,7 +38,7 @@ pub(super) struct Resolver {
     pub(super) lookup: PrimaryLookup,
     /// `None` if the apply rules are fixed instead of derived from the members' versions.
     pub(super) versions: Option<VersionTracker>,
-    pub(super) thaw_search: ThawSearch,
+    pub(super) unfreeze_search: UnfreezeSearch,
     /// The total size of the entries resolved since the last batch.
     pub(super) open_bytes: usize,
     /// The liveness probes of a switchover that must be acknowledged on an aligned standby.
@@ -90,7 +90,7 @@ impl Resolver {
         // only if the freeze is lifted, so that clients stay on the primary.
         if let Some(member) = frozen_by(state, frozen)
             && state.is_unchecked_auth_change(&entry)
-            && !self.has_queued_thaw(member)
+            && !self.has_queued_unfreeze(member)
         {
             return Ok(None);
         }
@@ -199,21 +199,21 @@ impl Resolver {
     }
 
     /// True if a queued entry clears an alarm of `member`.
-    fn has_queued_thaw(&mut self, member: MemberId) -> bool {
-        if self.thaw_search.member != member {
-            self.thaw_search = ThawSearch { member, reached: RaftIndex(0) };
+    fn has_queued_unfreeze(&mut self, member: MemberId) -> bool {
+        if self.unfreeze_search.member != member {
+            self.unfreeze_search = UnfreezeSearch { member, reached: RaftIndex(0) };
         }
-        let next = self.thaw_search.reached;
+        let next = self.unfreeze_search.reached;
         let searched = self.queue.partition_point(|waiting| waiting.entry.index < next);
-        let thaw = self.queue.range(searched..).find(|waiting| {
+        let unfreeze = self.queue.range(searched..).find(|waiting| {
             let entry = entry::decode(&waiting.entry);
             matches!(entry.map(|entry| entry.op), Ok(Op::Alarm(alarm))
                 if alarm.member_id == member.0 && alarm.action == resolve::CLEAR_ALARM)
         });
-        if let Some(reached) = thaw.or(self.queue.back()) {
-            self.thaw_search.reached = reached.entry.index;
+        if let Some(reached) = unfreeze.or(self.queue.back()) {
+            self.unfreeze_search.reached = reached.entry.index;
         }
-        thaw.is_some()
+        unfreeze.is_some()
     }
 }
 
@@ -226,7 +226,7 @@ fn frozen_by(state: &PrimaryState, named: Option<MemberId>) -> Option<MemberId> 
 
 /// How far the queue has been searched for the end of a member's freeze.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct ThawSearch {
+pub(super) struct UnfreezeSearch {
     pub(super) member: MemberId,
     pub(super) reached: RaftIndex,
 }

@@ -608,8 +608,8 @@ fn auth_changes_on_a_frozen_primary_wait_for_the_freeze_to_end() {
     assert_eq!(next(&mut pipeline), Some((7, Some(ours))));
     assert!(is_idle(&mut pipeline));
     assert_eq!(
-        pipeline.resolver.thaw_search,
-        resolver::ThawSearch { member: ours, reached: RaftIndex(9) },
+        pipeline.resolver.unfreeze_search,
+        resolver::UnfreezeSearch { member: ours, reached: RaftIndex(9) },
         "not looked at again"
     );
     pipeline.push([committed(10, alarm(CLEAR, ours, 2))]);

@@ -13,14 +13,14 @@ use crate::step_timings::{FinishedStep, StepKind};
 /// after 3 s, so a series of steps is never silent for more than 5 s.
 const SILENT_SECONDS_MAX: f64 = 2.0;
 
-pub(super) struct Progress {
+pub(super) struct StepPrinter {
     connections: Box<Connections>,
     is_verbose: bool,
     /// The duration of the steps since the last printed line.
     seconds: f64,
 }
 
-impl Progress {
+impl StepPrinter {
     pub(super) fn new(is_verbose: bool, connections: &Connections) -> Self {
         Self { connections: Box::new(connections.clone()), is_verbose, seconds: 0.0 }
     }
@@ -44,7 +44,7 @@ impl Progress {
 
 /// The progress of all streams of a command.
 pub(super) struct SharedProgress {
-    progress: Progress,
+    progress: StepPrinter,
     /// Set with `--all-streams`.
     several: Option<ShownSteps>,
 }
@@ -57,7 +57,7 @@ struct ShownSteps {
 impl SharedProgress {
     pub(super) fn new(is_verbose: bool, has_several: bool, connections: &Connections) -> Self {
         Self {
-            progress: Progress::new(is_verbose, connections),
+            progress: StepPrinter::new(is_verbose, connections),
             several: has_several
                 .then(|| ShownSteps { last_at: Instant::now(), texts: BTreeSet::new() }),
         }
@@ -88,7 +88,7 @@ pub(super) fn printer(
     is_verbose: bool,
     connections: &Connections,
 ) -> impl FnMut(&FinishedStep) + use<> {
-    let mut progress = Progress::new(is_verbose, connections);
+    let mut progress = StepPrinter::new(is_verbose, connections);
     move |step| {
         let _ignored = progress.print(step, &mut io::stderr());
     }

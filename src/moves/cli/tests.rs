@@ -18,7 +18,7 @@ use etcd_syncer_model::pipeline::scope::Scope;
 use etcd_syncer_replica::standby::Guard;
 use etcd_syncer_replica::{StoredRecord, unix_now};
 
-use super::progress::Progress;
+use super::progress::StepPrinter;
 use super::several;
 use super::summary::Summary;
 use crate::step_timings::{FinishedStep, StepKind};
@@ -269,7 +269,7 @@ fn internal_steps_are_printed_only_if_verbose_or_slow() {
         kind,
     });
     let print = |is_verbose| {
-        let mut progress = Progress::new(is_verbose, &Connections::default());
+        let mut progress = StepPrinter::new(is_verbose, &Connections::default());
         printed(|out| steps.iter().try_for_each(|step| progress.print(step, out)))
     };
     assert_eq!(print(false), "   1.00 s  b\n   3.00 s  d\n   0.00 s  WARNING: e\n");
@@ -290,6 +290,6 @@ fn with_sites_a_step_names_the_options_of_the_file() {
         seconds: 0.0,
         kind: StepKind::Warning,
     };
-    let line = printed(|out| Progress::new(false, &connections).print(&step, out));
+    let line = printed(|out| StepPrinter::new(false, &connections).print(&step, out));
     assert_eq!(line, "   0.00 s  WARNING: check sites.paris.user\n");
 }

@@ -26,7 +26,7 @@ impl RejoinOptions {
         if records.stage() == Stage::Standby && !records.survey.topology.is_exclusive {
             freezes.retain(|by| freeze::is_for(*by, both.new_id, &self.stream));
         }
-        both.old.thaw(&freezes).await?;
+        both.old.unfreeze(&freezes).await?;
         if !both.old.frozen_by().await?.is_empty() {
             return Ok(());
         }

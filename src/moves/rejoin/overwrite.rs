@@ -106,7 +106,7 @@ impl RejoinOptions {
             .await?
             .for_site(self.standby.site(), claimed_at)
             .replacing(replaced_streams);
-        old.thaw(&old.half_frozen_by().await?).await?;
+        old.unfreeze(&old.half_frozen_by().await?).await?;
         steps.progress("old-primary-unfrozen", "unfroze the old primary");
         // Once their keys are detached, a repeated command could not find these leases.
         let (moved, unreplicated): (Vec<_>, Vec<_>) =

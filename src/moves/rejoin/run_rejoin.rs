@@ -299,7 +299,7 @@ impl Run<'_> {
     async fn unfreeze(&mut self) -> Result<(), Fatal> {
         let is_frozen = self.is_frozen();
         let plan = &mut self.plan;
-        plan.both.old.thaw(&plan.both.full_members).await?;
+        plan.both.old.unfreeze(&plan.both.full_members).await?;
         let StreamPlan { options, records, comparison } = &mut plan.streams[self.current];
         let Some(comparison) = comparison.take().filter(|_| records.needs_ledger()) else {
             return options.clear_leftovers(records, &mut plan.both, self.claimed_at).await;

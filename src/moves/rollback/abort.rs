@@ -20,7 +20,7 @@ use crate::end_stuck_step::limit;
 use crate::report::step_timings::{FinishedStep, StepLog};
 use crate::step_order_and_deadlines::MoveKind;
 use crate::steps::take_over;
-use crate::steps::thaw_lock::acquire_thaw_lock;
+use crate::steps::unfreeze_lock::acquire_unfreeze_lock;
 
 /// Detaching the keys takes as long as attaching them.
 const RESTORE_DEADLINE: Duration = Duration::from_secs(600);
@@ -76,10 +76,10 @@ pub(crate) async fn abort_promotion(
             steps.warning("primary-not-checked", what);
             return Ok(());
         }
-        let thaw =
-            acquire_thaw_lock(clusters).await.map_err(|failure| in_standby(failure.into()))?;
-        let thawing = thaw.finish(thaw_unless_fenced(clusters, cluster, &mut steps));
-        if thawing.await? {
+        let lock =
+            acquire_unfreeze_lock(clusters).await.map_err(|failure| in_standby(failure.into()))?;
+        let unfreezing = lock.finish(unfreeze_unless_fenced(clusters, cluster, &mut steps));
+        if unfreezing.await? {
             return Ok(());
         }
     }
@@ -138,7 +138,7 @@ async fn undo_in_standby(
 
 /// Unfreezes the primary. Returns false instead if another command has fenced the standby since the
 /// caller read its record.
-async fn thaw_unless_fenced(
+async fn unfreeze_unless_fenced(
     clusters: &Clusters,
     cluster: ClusterId,
     steps: &mut StepLog<'_>,
@@ -148,7 +148,7 @@ async fn thaw_unless_fenced(
         return Ok(false);
     }
     require_own_primary(clusters).await?;
-    thaw(clusters, cluster, steps).await?;
+    unfreeze(clusters, cluster, steps).await?;
     Ok(true)
 }
 
@@ -198,7 +198,7 @@ pub(crate) async fn restore_checkpoint(
 
 /// Clears the alarms of all switchovers to this standby, including freezes of which only one of the
 /// two alarms remains.
-async fn thaw(
+async fn unfreeze(
     clusters: &Clusters,
     standby: ClusterId,
     steps: &mut StepLog<'_>,
@@ -207,7 +207,7 @@ async fn thaw(
     let primary = clusters.connect_primary().await.map_err(still_frozen)?;
     let alarms = primary.alarms().await.map_err(still_frozen)?;
     let (own, others): (Vec<_>, Vec<_>) = half_frozen_by(&alarms).into_iter().partition(is_own);
-    primary.thaw(&own).await.map_err(still_frozen)?;
+    primary.unfreeze(&own).await.map_err(still_frozen)?;
     if !others.is_empty() {
         return Err(Clusters::frozen_for_another());
     }

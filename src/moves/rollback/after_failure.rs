@@ -21,7 +21,7 @@ use crate::context::assessment::Assessment;
 use crate::context::clusters::Clusters;
 use crate::report::step_timings::StepLog;
 use crate::step_order_and_deadlines::{MoveKind, Rollback};
-use crate::steps::thaw_lock::acquire_thaw_lock;
+use crate::steps::unfreeze_lock::acquire_unfreeze_lock;
 
 /// How long a standby that may be lost can keep the primary frozen.
 const STANDBY_TIMEOUT: Duration = Duration::from_secs(3);
@@ -134,10 +134,10 @@ impl FailedMove<'_> {
             }
             let own = self.clusters.own_freeze(self.assessments[0].cluster);
             let primary = self.clusters.connect_primary().await?;
-            primary.thaw(&[own]).await.map(|()| None)
+            primary.unfreeze(&[own]).await.map(|()| None)
         };
         // The lock protects a command that may not raise alarms, or is of an earlier version.
-        let lock = timeout(STANDBY_TIMEOUT, acquire_thaw_lock(self.clusters)).await;
+        let lock = timeout(STANDBY_TIMEOUT, acquire_unfreeze_lock(self.clusters)).await;
         let unfrozen = match lock {
             Ok(Ok(lock)) => lock.finish(unfreezing).await,
             Ok(Err(_)) | Err(_) => unfreezing.await,

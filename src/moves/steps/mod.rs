@@ -25,7 +25,7 @@ mod revoke_ended_leases;
 pub(super) mod switch;
 pub(super) mod take_over;
 pub(super) mod target_revision;
-pub(super) mod thaw_lock;
+pub(super) mod unfreeze_lock;
 pub(super) mod wait_for_instance;
 pub(super) mod wait_for_route;
 mod write_archived;

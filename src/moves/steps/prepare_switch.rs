@@ -164,7 +164,7 @@ async fn wait_for_standby(
 }
 
 /// The revision that the standby has replicated, and its distance from the primary's.
-struct Progress {
+struct CatchUpProgress {
     replicated: i64,
     gap: i64,
 }
@@ -176,7 +176,7 @@ async fn falls_behind(
     standby: &mut EtcdStandby,
 ) -> Result<(), Fatal> {
     let began = Instant::now();
-    let mut previous: Option<Progress> = None;
+    let mut previous: Option<CatchUpProgress> = None;
     loop {
         let replicated = clusters.checkpoint(standby).await?.revision.0;
         let gap = primary.revision().await? - replicated;
@@ -186,7 +186,7 @@ async fn falls_behind(
         }) {
             return Ok(());
         }
-        previous = Some(Progress { replicated, gap });
+        previous = Some(CatchUpProgress { replicated, gap });
         tokio::time::sleep(COMPARE_EVERY).await;
     }
 }

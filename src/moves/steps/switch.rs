@@ -24,7 +24,7 @@ use tokio::time::Instant;
 
 use super::prepare_switch::{CatchUpMode, prepare};
 use super::take_over::take_stream;
-use super::thaw_lock::wait_for_thaw;
+use super::unfreeze_lock::wait_for_unfreeze;
 use crate::context::assessment::Assessment;
 use crate::context::clusters::Clusters;
 use crate::context::freezes::EarlierFreezes;
@@ -67,7 +67,7 @@ impl Switchover {
         }
         let primary = clusters.connect_primary().await?;
         if promotion.is_some() {
-            wait_for_thaw(clusters).await?;
+            wait_for_unfreeze(clusters).await?;
         }
         let earlier = clusters.frozen_for(&primary, assessment.cluster).await?;
         let mut last_poll = None;
@@ -130,7 +130,7 @@ impl Switchover {
         self.frozen_at = (!self.earlier.has_any).then(Instant::now);
         let freezing = async || {
             // On etcd up to 3.5, a late alarm would keep this command's from taking effect.
-            self.primary.thaw(&self.earlier.late).await?;
+            self.primary.unfreeze(&self.earlier.late).await?;
             self.primary.freeze(self.own).await
         };
         clusters.group.freeze_once(freezing).await?;

@@ -30,6 +30,6 @@ mod standby_keys;
 pub use diff::InstallCounts;
 pub use error::InstallError;
 pub use history_check::{DivergentWrite, contradiction};
-pub use progress::{Progress, Stage};
+pub use progress::{InstallProgress, Stage};
 pub use reader::SnapshotFile;
 pub(super) use standby_keys::state_from_keys;

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use super::diff::InstallCounts;
 
 #[derive(Clone, Debug, PartialEq)]
-pub struct Progress {
+pub struct InstallProgress {
     pub index: RaftIndex,
     /// The size of the snapshot's database file.
     pub bytes: u64,
@@ -45,7 +45,7 @@ impl Stage {
     }
 }
 
-impl Progress {
+impl InstallProgress {
     /// The estimated time remaining, or `None` until a rate is known.
     pub fn left(&self, now: Instant) -> Option<Duration> {
         let since = self.read.filter(|_| self.stage == Stage::Writing)?;

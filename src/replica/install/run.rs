@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use super::diff::{ANY_REVISION, InstallCounts, revision_of_locks};
 use super::error::InstallError;
-use super::progress::{Progress, Stage};
+use super::progress::{InstallProgress, Stage};
 use super::reader::{Baseline, FinalUpdate, ReaderEvent, SnapshotFile, start};
 use super::standby_keys::state_from_keys;
 use crate::align::chain::Chain;
@@ -301,7 +301,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         }
     }
 
-    fn publish_install(&self, change: impl FnOnce(&mut Progress)) {
+    fn publish_install(&self, change: impl FnOnce(&mut InstallProgress)) {
         self.status.install.send_modify(|progress| {
             if let Some(progress) = progress {
                 change(progress);
@@ -310,8 +310,8 @@ impl<S: Standby + Auth + Leases> Replica<S> {
     }
 }
 
-fn initial_progress(target: &SnapshotFile) -> Progress {
-    Progress {
+fn initial_progress(target: &SnapshotFile) -> InstallProgress {
+    InstallProgress {
         index: target.index,
         bytes: std::fs::metadata(&target.path).map_or(0, |metadata| metadata.len()),
         stage: Stage::Reading,
@@ -323,8 +323,8 @@ fn initial_progress(target: &SnapshotFile) -> Progress {
     }
 }
 
-fn report(progress: &Progress) {
-    let Progress { tally, .. } = progress;
+fn report(progress: &InstallProgress) {
+    let InstallProgress { tally, .. } = progress;
     let read = progress.read.unwrap_or(progress.began);
     tracing::info!(
         event = "snapshot-installed",

@@ -13,7 +13,7 @@ use etcd_syncer_net::client::RetryTimer;
 use super::{Attached, Promoting, RETRY_FOR};
 use crate::lease_attach::LeaseAttacher;
 use crate::promotion::lease_keeper::{LeaseKeeper, revoke_without_keys};
-use crate::standby::{Failure, KeyValue, Leases, Standby, lock_lease_id, thaw_lease_id};
+use crate::standby::{Failure, KeyValue, Leases, Standby, lock_lease_id, unfreeze_lease_id};
 use crate::{LeaseSignal, WriteError, key_diff};
 
 /// The TTL of each lease that a move grants in the new primary. The lock of a stream that writes
@@ -142,7 +142,7 @@ impl<S: Standby + Leases> Promoting<S> {
             return Ok(());
         }
         let command = LeaseSignal::Promoting.lease(&self.stream);
-        let own_leases = [lock_lease_id(&self.stream), thaw_lease_id(&self.stream), command];
+        let own_leases = [lock_lease_id(&self.stream), unfreeze_lease_id(&self.stream), command];
         let others: Vec<LeaseId> =
             others.into_iter().filter(|lease| !own_leases.contains(lease)).collect();
         revoke_without_keys(self.standby(), others).await

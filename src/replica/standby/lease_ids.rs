@@ -11,8 +11,9 @@ pub fn lock_lease_id(stream: &str) -> LeaseId {
 
 /// The id of a lease that prevents the standby from being opened for clients while the primary is
 /// being unfrozen.
-pub fn thaw_lease_id(stream: &str) -> LeaseId {
-    // Stream names contain no NUL, so this id does not collide with a stream's lock.
+pub fn unfreeze_lease_id(stream: &str) -> LeaseId {
+    // Stream names contain no NUL, so this id does not collide with a stream's lock. The suffix
+    // must stay as it is, so that commands of different versions exclude each other.
     lock_lease_id(&format!("{stream}\0thaw"))
 }
 

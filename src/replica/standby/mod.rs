@@ -25,7 +25,7 @@ use bytes::Bytes;
 pub use compaction::compact_within_quota;
 pub use etcd::EtcdStandby;
 use futures_util::future::BoxFuture;
-pub use lease_ids::{lock_lease_id, thaw_lease_id};
+pub use lease_ids::{lock_lease_id, unfreeze_lease_id};
 pub use leases::Leases;
 pub use member_metric::member_metrics;
 pub use ordered::{

@@ -12,7 +12,7 @@ use etcd_syncer_model::pipeline::plan::Update;
 use etcd_syncer_model::pipeline::scope::Scope;
 use tokio::time::Instant;
 
-use super::Progress;
+use super::WatchProgress;
 use super::shared_state::DeferredRevisions;
 
 /// Keeps the checkpoint ahead of the primary's compaction, which would force a full copy.
@@ -78,7 +78,7 @@ impl IdleScope {
     }
 
     /// True if the deferred updates must be written now.
-    pub(super) fn is_due(&self, progress: &Progress, now: Instant) -> bool {
+    pub(super) fn is_due(&self, progress: &WatchProgress, now: Instant) -> bool {
         let is_older = |time: Option<Instant>, limit| time.is_some_and(|time| now > time + limit);
         let is_needed = progress.frozen_by.is_some()
             || progress.error.is_some()
@@ -155,8 +155,8 @@ mod tests {
         let mut idle = idle_scope(50_000);
         let start = Instant::now();
         idle.push(delete("/b/1", 11), 1, start);
-        let is_due = |seconds, change: &dyn Fn(&mut Progress)| {
-            let mut progress = Progress::default();
+        let is_due = |seconds, change: &dyn Fn(&mut WatchProgress)| {
+            let mut progress = WatchProgress::default();
             let now = start + Duration::from_secs(seconds);
             progress.last_contact = Some(now);
             change(&mut progress);

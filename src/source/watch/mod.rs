@@ -55,7 +55,7 @@ pub use mirror::{Mirror, next_update, split_change};
 pub use namespace_check::verify_saved;
 pub use primary::WatchedPrimary;
 pub use replicate::adopt_checkpoint;
-pub use shared_state::{Poll, Progress};
+pub use shared_state::{Poll, WatchProgress};
 pub(super) use source::WatchSource;
 pub use stream_reader::Reader;
 pub use switchover::{LastPoll, install_saved, unknown_ttls};

@@ -14,7 +14,7 @@ use etcd_syncer_net::client::Failure;
 use tokio::time::{Instant, sleep};
 
 use super::{
-    Follower, Interruption, Mirror, Poll, Progress, UserPoller, WatchedPrimary, leases,
+    Follower, Interruption, Mirror, Poll, UserPoller, WatchProgress, WatchedPrimary, leases,
     not_root_warning, split_change, users_change,
 };
 
@@ -103,7 +103,7 @@ impl Follower<'_> {
         &self,
         primary: &WatchedPrimary,
         polled: PollResult,
-        field: fn(&mut Progress) -> &mut Poll,
+        field: fn(&mut WatchProgress) -> &mut Poll,
     ) -> Result<Duration, Interruption> {
         let (poll, pause) = match polled {
             Ok(warning) => (Poll::Done(warning), self.options.poll_every),

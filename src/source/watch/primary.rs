@@ -18,7 +18,7 @@ use etcd_syncer_net::client::{Cluster, Failure, KnownError, Role, Watch, over, p
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::{Interruption, Progress};
+use super::{Interruption, WatchProgress};
 
 const CONTACT_EVERY: Duration = Duration::from_millis(1_500);
 /// Such a database has about 10,000 keys at most.
@@ -29,7 +29,7 @@ const SMALL_DATABASE_BYTES: i64 = 1 << 20;
 pub struct WatchedPrimary {
     pub id: ClusterId,
     pub cluster: Arc<Cluster>,
-    pub progress: watch::Sender<Progress>,
+    pub progress: watch::Sender<WatchProgress>,
     /// The watch is closed when more than this many bytes are received but not yet written.
     pub held_bytes_max: usize,
     /// Size limit for a snapshot, or for all pages of a copy, written to a file.

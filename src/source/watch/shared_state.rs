@@ -18,7 +18,7 @@ pub enum Poll {
 }
 
 #[derive(Debug, Default)]
-pub struct Progress {
+pub struct WatchProgress {
     /// The primary's latest known revision.
     pub head: Revision,
     pub last_contact: Option<Instant>,
@@ -76,7 +76,7 @@ struct ReportedHead {
     queried_at: Instant,
 }
 
-impl Progress {
+impl WatchProgress {
     pub(super) fn note_head(&mut self, head: Revision, queried_at: Instant) {
         if head > self.head {
             self.head = head;

@@ -9,7 +9,7 @@ use etcd_syncer_status::{SourceRow, SourceView};
 use tokio::time::Instant;
 
 use super::session::WatchSession;
-use crate::watch::{Interruption, NOT_SHARED, Poll, Progress};
+use crate::watch::{Interruption, NOT_SHARED, Poll, WatchProgress};
 
 const CONTACT_EVERY: Duration = Duration::from_secs(1);
 const PUBLISH_EVERY: Duration = Duration::from_millis(50);
@@ -78,7 +78,7 @@ impl WatchSession<'_> {
 
     fn view(
         &self,
-        progress: &Progress,
+        progress: &WatchProgress,
         durable: Revision,
         behind_since: Option<Instant>,
     ) -> SourceView {
@@ -112,12 +112,12 @@ impl WatchSession<'_> {
         }
     }
 
-    pub(super) fn lacks_users(&self, progress: &Progress) -> bool {
+    pub(super) fn lacks_users(&self, progress: &WatchProgress) -> bool {
         self.context.facts().replica.follow.borrow().durable < progress.users_changed
     }
 
     /// The guarantees that differ from a learner's.
-    fn rows(&self, progress: &Progress) -> Vec<SourceRow> {
+    fn rows(&self, progress: &WatchProgress) -> Vec<SourceRow> {
         let every = humantime::format_duration(self.settings.poll_every);
         let row = |label: &str, text: String, warning: Option<Message>| SourceRow {
             label: label.to_owned(),
@@ -159,7 +159,7 @@ fn warning(poll: &Poll) -> Option<Message> {
     }
 }
 
-fn why_not_in_sync(progress: &Progress, durable: Revision) -> Option<Message> {
+fn why_not_in_sync(progress: &WatchProgress, durable: Revision) -> Option<Message> {
     if progress.verified.is_none_or(|verified| durable < verified) {
         let head = progress.head;
         return Some(

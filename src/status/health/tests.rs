@@ -5,7 +5,7 @@ use std::time::Duration;
 use etcd_syncer_base::etcd::ids::{MemberId, RaftIndex, Revision};
 use etcd_syncer_base::exit::{Cause, Halt};
 use etcd_syncer_net::client::{Failure, StatusReading, StatusSample};
-use etcd_syncer_replica::install::{InstallCounts, Progress, Stage};
+use etcd_syncer_replica::install::{InstallCounts, InstallProgress, Stage};
 use etcd_syncer_replica::{RevisionHistory, RevisionVerifier, StrayStatus};
 use tokio::time::Instant;
 
@@ -97,7 +97,7 @@ fn no_snapshot_is_needed_for_entries_that_change_no_key() {
     let now = Instant::now();
     let board = board(now);
     board.facts.learner.send_modify(|view| view.leader_commit.0 = 14);
-    board.facts.replica.install.send_replace(Some(Progress {
+    board.facts.replica.install.send_replace(Some(InstallProgress {
         index: RaftIndex(14),
         bytes: 0,
         stage: Stage::Reading,

@@ -133,8 +133,8 @@ pub(crate) fn exit(world: &World, name: Name) {
     }
     if history.must_stay_frozen(name.stream) && !is_recent {
         require!(world, primary.is_frozen(), "the guard exited before the old primary was frozen");
-        let can_thaw = primary.is_running && primary.version.starts_with("3.5.");
-        let is_early = can_thaw && !history.were_instances_hindered();
+        let can_unfreeze = primary.is_running && primary.version.starts_with("3.5.");
+        let is_early = can_unfreeze && !history.were_instances_hindered();
         require!(world, !is_early, "the guard exited while a frozen etcd 3.5 runs");
     }
 }

@@ -124,7 +124,7 @@ async fn lock_renewed_on_the_frozen_primary_stays_held_on_the_new_one() -> Resul
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_thawed_primary_is_frozen_again_until_it_is_made_a_standby() -> Result<()> {
+async fn an_unfrozen_primary_is_frozen_again_until_it_is_made_a_standby() -> Result<()> {
     on(&[Version::V3_5], async |version| {
         let mut pair = secured_pair(version, Source::Watch, &[STAY]).await?;
         pair.run_move("switch", &[]).await?;

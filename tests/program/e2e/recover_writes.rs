@@ -43,9 +43,9 @@ async fn frozen(version: Version) -> Result<(Cluster, Cluster)> {
 async fn lost(version: Version) -> Result<(Cluster, Cluster, i64)> {
     let (mut primary, standby) = frozen(version).await?;
     let urls = primary.endpoints();
-    let thaw = ["--abort", "--primary-endpoints", &urls];
-    let thawed = command("switch", &standby, &thaw).await?;
-    ensure!(thawed.status.success(), "{thawed:?}");
+    let unfreeze = ["--abort", "--primary-endpoints", &urls];
+    let unfrozen = command("switch", &standby, &unfreeze).await?;
+    ensure!(unfrozen.status.success(), "{unfrozen:?}");
     let mut client = primary.client().await?;
     client.delete("before", None).await?;
     let lease = client.lease_grant(1_000, None).await?.id();

@@ -9,7 +9,7 @@ use etcd_syncer_harness::{
 };
 use etcd_syncer_model::ledger::checkpoint::{Promotion, StreamRecord};
 use etcd_syncer_model::pipeline::reserved;
-use etcd_syncer_replica::standby::thaw_lease_id;
+use etcd_syncer_replica::standby::unfreeze_lease_id;
 
 use super::old_primary::clear_alarms;
 
@@ -84,9 +84,9 @@ async fn switchover_waits_for_a_concurrent_abort_and_then_fails() -> Result<()> 
     let args = pair.move_args(&[])?;
     let args = as_strs(&args);
     let mut standby = pair.standby.client().await?;
-    let thawing = LeaseGrantOptions::new().with_id(thaw_lease_id(STREAM).0);
-    standby.lease_grant(600, Some(thawing)).await?;
-    let thawing = async {
+    let unfreezing = LeaseGrantOptions::new().with_id(unfreeze_lease_id(STREAM).0);
+    standby.lease_grant(600, Some(unfreezing)).await?;
+    let unfreezing = async {
         eventually("the standby is fenced", PATIENCE, async || {
             ensure!(promotion(&pair.standby).await?.is_some());
             Ok(())
@@ -95,11 +95,11 @@ async fn switchover_waits_for_a_concurrent_abort_and_then_fails() -> Result<()> 
         let client = pair.primary.client().await?;
         clear_alarms(&client, &[AlarmType::Nospace, AlarmType::Corrupt]).await?;
         client.kv_client().put("acknowledged", "", None).await?;
-        standby.clone().lease_revoke(thaw_lease_id(STREAM).0).await?;
+        standby.clone().lease_revoke(unfreeze_lease_id(STREAM).0).await?;
         anyhow::Ok(())
     };
-    let (switched, thawed) = tokio::join!(command("switch", &pair.standby, &args), thawing);
-    thawed?;
+    let (switched, unfrozen) = tokio::join!(command("switch", &pair.standby, &args), unfreezing);
+    unfrozen?;
     let switched = switched?;
     ensure!(!switched.status.success(), "{switched:?}");
     ensure!(accept_writes(&pair).await? == [true, false], "{switched:?}");

@@ -215,18 +215,18 @@ async fn abort_clears_only_the_freeze_of_its_own_standby() -> Result<()> {
     let standby = ClusterId(pair.standby.cluster_id().await?);
     let own = freeze::member(standby, STREAM, 1);
     raise(&client, own, &both[..1]).await?;
-    let thawed = command("switch", &pair.standby, &abort).await?;
-    ensure!(thawed.status.success(), "{thawed:?}");
-    client.kv_client().put("thawed", "", None).await?;
+    let unfrozen = command("switch", &pair.standby, &abort).await?;
+    ensure!(unfrozen.status.success(), "{unfrozen:?}");
+    client.kv_client().put("unfrozen", "", None).await?;
 
     raise(&client, own, &both).await?;
     eventually("the standby has the freeze", PATIENCE, async || {
         refused(&pair, &["--abort"], "--primary-endpoints").await
     })
     .await?;
-    let thawed = command("switch", &pair.standby, &abort).await?;
-    ensure!(thawed.status.success(), "{thawed:?}");
-    client.kv_client().put("thawed", "again", None).await?;
+    let unfrozen = command("switch", &pair.standby, &abort).await?;
+    ensure!(unfrozen.status.success(), "{unfrozen:?}");
+    client.kv_client().put("unfrozen", "again", None).await?;
     wait_same_keys_and_values(&pair.primary, &pair.standby, PATIENCE).await
 }
 

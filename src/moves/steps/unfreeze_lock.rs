@@ -1,9 +1,9 @@
-//! Mutual exclusion between a command that thaws (unfreezes) the primary and a command that opens
+//! Mutual exclusion between a command that unfreezes the primary and a command that opens
 //! the standby, so that clients can never write to both clusters.
 //!
 //! ```text
-//! thaw:  grant a lease in the standby --> not fenced? --> clear the alarms --> revoke the lease
-//! open:  fence the standby --> no such lease? --> primary accepts no writes? --> open
+//! unfreeze: grant a lease in the standby --> not fenced? --> clear the alarms --> revoke it
+//! open:     fence the standby --> no such lease? --> primary accepts no writes? --> open
 //! ```
 //!
 //! Each command writes its own marker before it checks for the other's, so at least one of two
@@ -15,7 +15,7 @@ use etcd_syncer_base::etcd::ids::LeaseId;
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::message;
 use etcd_syncer_replica::standby::{
-    EtcdStandby, Failure, Leases as _, Standby as _, thaw_lease_id,
+    EtcdStandby, Failure, Leases as _, Standby as _, unfreeze_lease_id,
 };
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -30,7 +30,7 @@ const POLL_EVERY: Duration = Duration::from_millis(50);
 const RETRY_FOR: Duration = Duration::from_secs(30);
 
 /// The lock for unfreezing the primary. While it is held, no command opens the standby.
-pub(crate) struct ThawLock {
+pub(crate) struct UnfreezeLock {
     standby: EtcdStandby,
     /// `None` if the standby is out of space, in which case it cannot be fenced either.
     lease: Option<LeaseId>,
@@ -39,9 +39,9 @@ pub(crate) struct ThawLock {
 
 /// Acquires the lock that keeps other commands from opening the standby. The caller must then check
 /// whether the standby is already fenced.
-pub(crate) async fn acquire_thaw_lock(clusters: &Clusters) -> Result<ThawLock, Failure> {
+pub(crate) async fn acquire_unfreeze_lock(clusters: &Clusters) -> Result<UnfreezeLock, Failure> {
     let mut standby = clusters.standby().await?;
-    let lease = thaw_lease_id(clusters.freeze_owner());
+    let lease = unfreeze_lease_id(clusters.freeze_owner());
     let deadline = Instant::now() + Duration::from_secs(2 * u64::from(TTL));
     loop {
         let until = Instant::now() + Duration::from_secs(u64::from(TTL)) - MARGIN;
@@ -54,17 +54,17 @@ pub(crate) async fn acquire_thaw_lock(clusters: &Clusters) -> Result<ThawLock, F
             Some(Err(failure)) => return Err(failure),
             Some(Ok(())) | None => Some(lease),
         };
-        return Ok(ThawLock { standby, lease, until });
+        return Ok(UnfreezeLock { standby, lease, until });
     }
 }
 
 /// Waits until no command holds the lock. A holder may have missed that the standby is fenced, and
 /// may be unfreezing the primary.
-pub(crate) async fn wait_for_thaw(clusters: &Clusters) -> Result<(), Failure> {
+pub(crate) async fn wait_for_unfreeze(clusters: &Clusters) -> Result<(), Failure> {
     let mut standby = clusters.standby().await?;
     let deadline = Instant::now() + RETRY_FOR;
     loop {
-        match standby.is_granted(thaw_lease_id(clusters.freeze_owner())).await {
+        match standby.is_granted(unfreeze_lease_id(clusters.freeze_owner())).await {
             Ok(false) => return Ok(()),
             Ok(true) => {}
             Err(failure) if failure.is_retryable() && Instant::now() < deadline => {
@@ -76,13 +76,13 @@ pub(crate) async fn wait_for_thaw(clusters: &Clusters) -> Result<(), Failure> {
     }
 }
 
-impl ThawLock {
-    /// Runs `thawing` with a deadline shortly before the lease expires, then releases the lock.
+impl UnfreezeLock {
+    /// Runs `unfreezing` with a deadline shortly before the lease expires, then releases the lock.
     pub(crate) async fn finish<T>(
         mut self,
-        thawing: impl Future<Output = Result<T, Fatal>>,
+        unfreezing: impl Future<Output = Result<T, Fatal>>,
     ) -> Result<T, Fatal> {
-        let done = timeout_at(self.until, thawing).await;
+        let done = timeout_at(self.until, unfreezing).await;
         if let Some(lease) = self.lease
             && let Err(failure) = self.standby.revoke(&[lease]).await
         {
