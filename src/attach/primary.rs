@@ -238,7 +238,7 @@ pub(super) struct PrimaryConnection {
     /// The used size of the primary's database.
     pub(super) used_bytes: u64,
     at: Instant,
-    index: u64,
+    index: RaftIndex,
 }
 
 impl PrimaryConnection {
@@ -281,9 +281,9 @@ impl PrimaryConnection {
         let status = cluster.status().await.map_err(|fatal| refused(fatal, None))?;
         let connection = Self {
             cluster,
-            used_bytes: u64::try_from(status.raft_used_db_size()).unwrap_or(0),
+            used_bytes: status.used_bytes,
             at: Instant::now(),
-            index: status.raft_index(),
+            index: status.committed,
         };
         connection.check_alarms(report).await;
         Ok(connection)
@@ -319,7 +319,7 @@ impl PrimaryConnection {
         let Ok(index) = self.cluster.index().await else {
             return report.warning("log", "the primary stopped responding", None);
         };
-        let written = index.0.saturating_sub(self.index);
+        let written = self.index.distance_to(index);
         let within = self.at.elapsed();
         let Some(version) = primary.lowest_version() else {
             return;

@@ -48,7 +48,7 @@ async fn check(
     if let Some(fatal) = status.as_ref().err().or(members.as_ref().err()) {
         report.warning("limits", fatal, None);
     }
-    let used_bytes = status.ok().map(|status| status.db_size().unsigned_abs());
+    let used_bytes = status.ok().map(|status| status.database_bytes);
     let members = members.unwrap_or_default();
     chain::check(cluster, report).await;
     super::v2_api::check(cluster, report).await;

@@ -10,7 +10,7 @@
 
 use std::time::Duration;
 
-use etcd_client::{GetOptions, ResponseHeader, StatusResponse};
+use etcd_client::GetOptions;
 use etcd_syncer_base::etcd::ids::MemberId;
 use etcd_syncer_base::etcd::pager::BoundedRange;
 use etcd_syncer_base::etcd::pb::etcdpb;
@@ -18,7 +18,7 @@ use etcd_syncer_base::etcd::range::KeyRange;
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::{Escape as _, Message, message};
 use etcd_syncer_config::ClusterConfig;
-use etcd_syncer_net::client::{Cluster, Role, over};
+use etcd_syncer_net::client::{Cluster, MemberStatus, Role, over};
 use etcd_syncer_replica::standby::{EtcdStandby, read_users};
 use itertools::Itertools as _;
 use xxhash_rust::xxh3::xxh3_64;
@@ -68,7 +68,7 @@ const AUTH_STATUS: &str = "/etcdserverpb.Auth/AuthStatus";
 struct MemberConnection {
     cluster: Cluster,
     client: ClusterConfig,
-    status: StatusResponse,
+    status: MemberStatus,
     name: String,
 }
 
@@ -78,14 +78,6 @@ impl MemberConnection {
         let cluster = client.connect(Role::PRIMARY).await?;
         let status = cluster.status().await?;
         Ok(Self { cluster, client, status, name: String::new() })
-    }
-
-    fn id(&self) -> u64 {
-        self.status.header().map_or(0, ResponseHeader::member_id)
-    }
-
-    fn is_leader(&self) -> bool {
-        self.status.leader() == self.id()
     }
 }
 
@@ -128,7 +120,7 @@ async fn connect_voters(primary: &ClusterConfig) -> Result<Voters, Fatal> {
     for endpoint in &primary.endpoints {
         // An unreachable voter is reported in the next loop.
         if let Ok(peer) = MemberConnection::connect(primary, endpoint).await
-            && found.iter().all(|known| known.id() != peer.id())
+            && found.iter().all(|known| known.status.member != peer.status.member)
         {
             found.push(peer);
         }
@@ -136,7 +128,7 @@ async fn connect_voters(primary: &ClusterConfig) -> Result<Voters, Fatal> {
     let mut peers = Vec::new();
     let mut unreachable = Vec::new();
     for member in listed.into_iter().filter(|member| !member.is_learner) {
-        let at = found.iter().position(|peer| peer.id() == member.id.0);
+        let at = found.iter().position(|peer| peer.status.member == member.id);
         let mut peer = at.map(|at| found.swap_remove(at));
         let mut why = Message::plain("no client URL");
         for url in &member.client_urls {
@@ -144,7 +136,7 @@ async fn connect_voters(primary: &ClusterConfig) -> Result<Voters, Fatal> {
                 break;
             }
             match MemberConnection::connect(primary, url).await {
-                Ok(found) if found.id() == member.id.0 => peer = Some(found),
+                Ok(found) if found.status.member == member.id => peer = Some(found),
                 Ok(_) => why = message!["another member responds at ", url.escaped()],
                 Err(error) => why = error.message,
             }
@@ -155,7 +147,7 @@ async fn connect_voters(primary: &ClusterConfig) -> Result<Voters, Fatal> {
                 .push(message![format!("member {} ({}): ", member.id, member.name.escaped()), why]),
         }
     }
-    peers.sort_by_key(MemberConnection::is_leader);
+    peers.sort_by_key(|peer| peer.status.is_leader());
     Ok(Voters { peers, unreachable })
 }
 
@@ -172,9 +164,9 @@ async fn read_digests(
     let mut revision = i64::MAX;
     for peer in peers {
         let status = peer.cluster.status().await?;
-        revision = revision.min(status.header().map_or(0, ResponseHeader::revision));
+        revision = revision.min(status.revision.0);
     }
-    let is_older = |peer: &MemberConnection| peer.status.version().starts_with("3.4.");
+    let is_older = |peer: &MemberConnection| peer.status.version.starts_with("3.4.");
     let has_auth_status = are_all_reachable && !peers.iter().any(is_older);
     let mut members = Vec::new();
     let mut compacted = None;
@@ -191,7 +183,7 @@ async fn read_digests(
             .map_err(|failure| cluster.fatal("count the keys of", &failure))?;
         let digest = cluster.hash_kv(revision).await?;
         let headers = [keys.header(), digest.header()];
-        if headers.iter().flatten().any(|header| header.member_id() != peer.id()) {
+        if headers.iter().flatten().any(|header| header.member_id() != peer.status.member.0) {
             return Err(fatal![
                 Cause::CannotTell,
                 format!("several members respond at {}", cluster.endpoint()),
@@ -205,11 +197,11 @@ async fn read_digests(
             ]);
         }
         let mut member = Member {
-            id: MemberId(peer.id()).to_string(),
+            id: peer.status.member.to_string(),
             name: peer.name.clone(),
             endpoint: peer.client.endpoints.concat(),
-            version: peer.status.version().to_owned(),
-            is_leader: peer.is_leader(),
+            version: peer.status.version.clone(),
+            is_leader: peer.status.is_leader(),
             keys: keys.count(),
             digest: digest.hash(),
             auth_revision: None,

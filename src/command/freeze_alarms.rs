@@ -58,7 +58,7 @@ impl Freezing for Cluster {
 
     async fn freeze_again(&self, member: MemberId) -> Result<(), Fatal> {
         // On etcd up to 3.5, a new alarm has no effect while an older one of its type is active.
-        if nospace_lifts_corrupt(self.status().await?.version()) {
+        if nospace_lifts_corrupt(&self.status().await?.version) {
             self.unfreeze(&self.half_frozen_by().await?).await?;
         }
         self.freeze(member).await
@@ -81,7 +81,7 @@ impl Freezing for Cluster {
     }
 
     async fn alarms_disable_auth_checks(&self) -> Result<bool, Fatal> {
-        Ok(nospace_lifts_corrupt(self.status().await?.version()))
+        Ok(nospace_lifts_corrupt(&self.status().await?.version))
     }
 }
 

@@ -28,7 +28,7 @@ const FIRST_TO_ALLOW_NEW_LOGIN: Version = Version::new(3, 4, 28);
 pub fn version_warning(standby: &MemberClients) -> BoxFuture<'_, Option<Message>> {
     Box::pin(async {
         let survey = standby.survey_statuses().await;
-        let versions = survey.values().filter_map(|status| Version::parse(status.version()));
+        let versions = survey.values().filter_map(|status| status.parsed_version());
         let lowest = versions.min()?;
         (lowest < FIRST_TO_ALLOW_NEW_LOGIN).then(|| {
             message![

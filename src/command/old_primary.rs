@@ -128,8 +128,7 @@ pub async fn is_old_primary(
     last: &Checkpoint,
 ) -> Result<bool, Failure> {
     if sample.0.is_empty() {
-        let header = cluster.try_status().await?.take_header();
-        return Ok(header.is_some_and(|header| header.revision() > 1));
+        return Ok(cluster.try_status().await?.revision.0 > 1);
     }
     let digests = DigestKey::new(&last.ledger.digest_key);
     // From a revision that wrote another value, equal create revisions are a coincidence. The

@@ -4,13 +4,13 @@
 use etcd_syncer_base::etcd::version::Version;
 use etcd_syncer_base::text::{Message, message};
 use etcd_syncer_model::pipeline::resolve::Rules;
-use etcd_syncer_net::client::MemberClients;
+use etcd_syncer_net::client::{MemberClients, MemberStatus};
 
 /// Describes the problem, if there is one. Other checks report the members that do not respond.
 pub async fn find_unsupported_version(members: &MemberClients) -> Option<Message> {
     let survey = members.survey_statuses().await;
     let statuses = survey.values();
-    let mut versions = statuses.filter_map(|status| Version::parse(status.version()));
+    let mut versions = statuses.filter_map(MemberStatus::parsed_version);
     let unsupported = versions.find(|version| Rules::of(*version).is_err())?;
     let kind = if unsupported.is_prerelease() { "a pre-release of " } else { "" };
     let text = message![

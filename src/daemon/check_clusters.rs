@@ -4,7 +4,6 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use etcd_client::StatusResponse;
 use etcd_syncer_base::text::{Escape as _, Message, Side, ToMessage as _, join_by_cause, message};
 use etcd_syncer_command::compaction_permission::check_may_compact;
 use etcd_syncer_command::freeze_alarms::is_out_of_space;
@@ -13,7 +12,7 @@ use etcd_syncer_model::pipeline::plan::CompactionPolicy;
 use etcd_syncer_model::pipeline::plan::auth::StandbyLogin;
 use etcd_syncer_model::pipeline::reserved;
 use etcd_syncer_net::client::auth_session::AuthSession;
-use etcd_syncer_net::client::{Cluster, Failure, MemberClients, Role, parse_alarm};
+use etcd_syncer_net::client::{Cluster, Failure, MemberClients, MemberStatus, Role};
 use etcd_syncer_replica::standby::Auth as _;
 use etcd_syncer_replica::{check_scope, find_checkpoint};
 use etcd_syncer_source::Control;
@@ -124,11 +123,9 @@ async fn primary_reach(primary: &ClusterConfig, control: &Control) -> Infallible
 
 /// A leader has all committed entries. A restored cluster has a short log too, but more revisions
 /// than entries.
-fn leads_emptied_cluster(status: &StatusResponse, committed: u64) -> bool {
-    status.header().is_some_and(|header| {
-        header.member_id() == status.leader()
-            && (header.revision().unsigned_abs()..committed).contains(&status.raft_index())
-    })
+fn leads_emptied_cluster(status: &MemberStatus, committed: u64) -> bool {
+    status.is_leader()
+        && (status.revision.0.unsigned_abs()..committed).contains(&status.committed.0)
 }
 
 async fn standby_reach(standby: &ClusterConfig, facts: &InstanceFacts) -> Infallible {
@@ -170,16 +167,15 @@ async fn passive_scope(standby: &ClusterConfig, config: &Config, control: &Contr
     }
 }
 
-fn reach_of(responses: &[(String, Result<StatusResponse, Failure>)]) -> Reach {
+fn reach_of(responses: &[(String, Result<MemberStatus, Failure>)]) -> Reach {
     let statuses = || responses.iter().filter_map(|(_, response)| response.as_ref().ok());
     let failures =
         || responses.iter().filter_map(|(url, response)| Some((url, response.as_ref().err()?)));
-    let mut alarms =
-        statuses().flat_map(|status| status.errors()).filter_map(|error| parse_alarm(error));
+    let mut alarms = statuses().flat_map(|status| &status.alarms);
     // A freeze raises the same alarm, which must not be cleared.
-    if alarms.any(|alarm| is_out_of_space(&alarm)) {
+    if alarms.any(is_out_of_space) {
         Reach::Full
-    } else if statuses().any(|status| status.leader() != 0) {
+    } else if statuses().any(|status| status.leader.is_some()) {
         Reach::Serving
     } else if statuses().next().is_some() {
         Reach::NoLeader

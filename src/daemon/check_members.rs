@@ -126,5 +126,5 @@ async fn find_hanging_tokens(
 
 async fn index_of(members: &MemberClients) -> Result<RaftIndex, Failure> {
     let status = members.first_response(|member| member.try_status()).await;
-    status.map(|status| RaftIndex(status.raft_index()))
+    status.map(|status| status.committed)
 }

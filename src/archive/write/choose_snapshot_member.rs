@@ -42,14 +42,9 @@ impl Head {
     /// After the linearizable read, the member's index covers every acknowledged write.
     pub async fn read(cluster: &Cluster) -> Result<Self, Fatal> {
         let failed = |failure| cluster.fatal("read", &failure);
-        let header = cluster.find_reachable_endpoint().await.map_err(failed)?;
+        cluster.find_reachable_endpoint().await.map_err(failed)?;
         let status = cluster.try_status().await.map_err(failed)?;
-        let revision = status.header().map_or(header.revision, |header| header.revision());
-        Ok(Self {
-            cluster: header.cluster,
-            index: RaftIndex(status.raft_index()),
-            revision: Revision(revision),
-        })
+        Ok(Self { cluster: status.cluster, index: status.committed, revision: status.revision })
     }
 }
 
@@ -63,8 +58,7 @@ struct Candidate {
 pub async fn choose_member(primary: &Cluster, attempt: usize) -> Result<Cluster, Fatal> {
     let members = primary.endpoints().iter().map(|url| async {
         let member = primary.member(url).require_reachable().await?;
-        let status = member.status().await?;
-        let is_leader = status.header().is_some_and(|header| header.member_id() == status.leader());
+        let is_leader = member.status().await?.is_leader();
         Ok::<_, Fatal>(Candidate { member, is_leader })
     });
     let mut members = join_all(members).await;
@@ -87,12 +81,11 @@ impl SnapshotMember for LiveMember {
         // The read is linearizable, so the member has applied everything that the archive has.
         self.client.revision().await?;
         let status = self.client.status().await?;
-        let member = status.header().map(|header| header.member_id());
         Ok(Applied {
-            member: MemberId(member.unwrap_or_default()),
-            index: RaftIndex(status.raft_applied_index()),
+            member: status.member,
+            index: status.applied,
             revision: Revision(self.client.revision().await?),
-            database_bytes: status.db_size().unsigned_abs(),
+            database_bytes: status.database_bytes,
         })
     }
 
@@ -105,9 +98,8 @@ impl SnapshotMember for LiveMember {
                 is_missing.then_some("does not have this learner")
             }
             Identity::Cluster(cluster) => {
-                let status = self.client.status().await?;
-                let found = status.header().map(|header| ClusterId(header.cluster_id()));
-                (found != Some(cluster)).then_some("is not the one that is watched")
+                let found = self.client.status().await?.cluster;
+                (found != cluster).then_some("is not the one that is watched")
             }
         };
         if let Some(mismatch) = mismatch {

@@ -97,11 +97,7 @@ async fn connect_member(url: &str, session: &AuthSession) -> Option<ReachableMem
     let member = Cluster::new(options, session.clone());
     let status = member.try_status().await.ok()?;
     let space = Space::of(&member, &status).await;
-    Some(ReachableMember {
-        id: MemberId(status.header()?.member_id()),
-        member,
-        quota_bytes: space.map(|space| space.quota),
-    })
+    Some(ReachableMember { id: status.member, member, quota_bytes: space.map(|space| space.quota) })
 }
 
 async fn query_limits(reachable: &ReachableMember, name: &str) -> Option<RequestLimits> {

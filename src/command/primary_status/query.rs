@@ -10,12 +10,12 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use etcd_client::{GetOptions, StatusResponse};
+use etcd_client::{AlarmType, GetOptions};
 use etcd_syncer_base::etcd::ids::{ClusterId, MemberId, RaftIndex};
 use etcd_syncer_base::exit::{Cause, Fatal};
 use etcd_syncer_base::text::message;
 use etcd_syncer_config::ClusterConfig;
-use etcd_syncer_net::client::{Cluster, Failure, Responder, Role, parse_alarm};
+use etcd_syncer_net::client::{Cluster, Failure, MemberStatus, Role};
 use futures_util::future;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 
@@ -155,17 +155,24 @@ impl Member {
         {
             response = client.attempt(maintenance.status()).await;
         }
+        let mut status = match response {
+            Ok(response) => match MemberStatus::of(&response) {
+                // Even such a response shows that a server is running.
+                Err(_) => return Err(QueryError::Rejected("its response has no header".into())),
+                status => status,
+            },
+            Err(failure) => Err(failure),
+        };
         // Behind a proxy or a balancer, another member may have responded, and that one may lag.
-        if let Ok(status) = &response
-            && let Some(member) = quorum.and_then(|quorum| quorum.confirmed_by)
-            && Responder::of(status.header())?.member != member
+        if let Some(member) = quorum.and_then(|quorum| quorum.confirmed_by)
+            && status.as_ref().is_ok_and(|status| status.member != member)
         {
             let member = client.catch_up(PROBED_KEY).await?.member;
-            response = client.status_of(member).await;
+            status = client.status_of(member).await;
         }
-        match response {
+        match status {
             Err(failure) if failure.is_access_denied() => Ok(None),
-            response => parse_status(&response?).map(Some),
+            status => Ok(Some(status?.into())),
         }
     }
 
@@ -193,25 +200,24 @@ fn no_response() -> QueryError {
     QueryError::Silent("no response".into())
 }
 
-fn parse_status(response: &StatusResponse) -> Result<Status, QueryError> {
-    let missing = || QueryError::Rejected("its response has no header".into());
-    let header = response.header().ok_or_else(missing)?;
-    Ok(Status {
-        cluster: ClusterId(header.cluster_id()),
-        member: MemberId(header.member_id()),
-        has_leader: response.leader() != 0 && !response.is_learner(),
-        index: RaftIndex(response.raft_index()),
-        revision: header.revision(),
-        version: response.version().to_owned(),
-        database_bytes: response.db_size(),
-        frozen_by: stopped_by_errors(response.errors(), response.version()),
-    })
+impl From<MemberStatus> for Status {
+    fn from(status: MemberStatus) -> Self {
+        Self {
+            cluster: status.cluster,
+            member: status.member,
+            has_leader: status.leader.is_some() && !status.is_learner,
+            index: status.committed,
+            revision: status.revision.0,
+            database_bytes: status.database_bytes.cast_signed(),
+            frozen_by: stopped_by(&status.alarms, &status.version),
+            version: status.version,
+        }
+    }
 }
 
-/// etcd lists the active alarms in the `errors` field of a status response.
-fn stopped_by_errors(errors: &[String], version: &str) -> Vec<MemberId> {
-    let alarms: Vec<_> = errors.iter().filter_map(|error| parse_alarm(error)).collect();
-    write_blocking_members(&alarms, nospace_lifts_corrupt(version))
+/// The member ids whose alarms make a member of this version reject writes.
+fn stopped_by(alarms: &[(MemberId, AlarmType)], version: &str) -> Vec<MemberId> {
+    write_blocking_members(alarms, nospace_lifts_corrupt(version))
 }
 
 /// A linearizable read has succeeded.
@@ -283,6 +289,7 @@ pub async fn sort_endpoints(cluster: &mut ClusterConfig) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use etcd_syncer_model::pipeline::freeze;
+    use etcd_syncer_net::client::parse_alarm;
 
     use super::*;
 
@@ -301,8 +308,9 @@ mod tests {
             (vec![damage], [true, true]),
             (vec![], [false, false]),
         ] {
+            let alarms = Vec::from_iter(errors.iter().filter_map(|error| parse_alarm(error)));
             let found =
-                ["3.5.36", "3.6.17"].map(|version| !stopped_by_errors(&errors, version).is_empty());
+                ["3.5.36", "3.6.17"].map(|version| !stopped_by(&alarms, version).is_empty());
             assert_eq!(found, is_stopped, "{errors:?}");
         }
     }

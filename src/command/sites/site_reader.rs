@@ -221,8 +221,8 @@ impl SiteReader {
             member.status_of(header.member),
         )
         .await?;
-        let alarms = Vec::from_iter(status.errors().iter().filter_map(|error| parse_alarm(error)));
-        let blocking = write_blocking_members(&alarms, nospace_lifts_corrupt(status.version()));
+        let alarms = status.alarms;
+        let blocking = write_blocking_members(&alarms, nospace_lifts_corrupt(&status.version));
         let last = keys.record.as_ref().map(StreamRecord::checkpoint);
         // After a resync, the operator has accepted whatever history the primary has.
         let binding = last.filter(|last| !last.resync && !last.is_by_content());
@@ -232,7 +232,7 @@ impl SiteReader {
                 index: if last.source.traits().has_raft_index { last.index.0 } else { 0 },
             });
         let state = SiteState {
-            index: status.raft_index(),
+            index: status.committed.0,
             replicated: replicated.unwrap_or_default(),
             has_diverged: binding.is_some_and(|last| last.is_marked_diverged()),
             is_rejoining: matches!(

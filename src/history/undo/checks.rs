@@ -48,10 +48,10 @@ pub async fn check_is_primary(
     let unless_denied = |failure: Failure| {
         if failure.is_access_denied() { Ok(false) } else { Err(cluster.fatal("read", &failure)) }
     };
-    let is_frozen = cluster.try_status().await.map(|status| {
-        let mut alarms = status.errors().iter().filter_map(|error| parse_alarm(error));
-        alarms.any(|(member, _)| freeze::is_member(member))
-    });
+    let is_frozen = cluster
+        .try_status()
+        .await
+        .map(|status| status.alarms.iter().any(|(member, _)| freeze::is_member(*member)));
     let is_standby = find_checkpoint(cluster, stream).await.map(|checkpoint| {
         let scope = checkpoint.and_then(|checkpoint| checkpoint.checked_scope().ok());
         scope.is_some_and(|scope| items.iter().any(|item| scope.to_primary(&item.key).is_some()))
@@ -256,10 +256,7 @@ pub async fn check_space(undo: &Undo, cluster: &Cluster) -> Result<bool, Fatal> 
     let members = cluster.endpoints().iter().map(|url| async {
         let member = cluster.member(url);
         let status = timeout(STATUS_WITHIN, member.try_status()).await.ok()?.ok()?;
-        Some(MemberSpace {
-            space: Space::of(&member, &status).await?,
-            revision: status.header()?.revision(),
-        })
+        Some(MemberSpace { space: Space::of(&member, &status).await?, revision: status.revision.0 })
     });
     let members = join_all(members).await.into_iter().flatten();
     let Some(MemberSpace { space, revision }) = members.min_by_key(|member| member.space.free())

@@ -60,10 +60,10 @@ pub async fn descends(
         return Ok(true);
     }
     // Only a cluster that began with a snapshot has more revisions than entries.
-    let is_restored = cluster.try_status().await.is_ok_and(|status| {
-        let revision = status.header().map_or(0, |header| header.revision());
-        revision.unsigned_abs() > status.raft_index() + 1
-    });
+    let is_restored = cluster
+        .try_status()
+        .await
+        .is_ok_and(|status| status.revision.0.unsigned_abs() > status.committed.0 + 1);
     // Without a learner, only the keys are evidence.
     let is_watched = archived.is_watch() && archived.cluster == id;
     if is_restored || is_watched {

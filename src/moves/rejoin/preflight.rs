@@ -171,7 +171,7 @@ impl Rejoin {
     ) -> Result<Copying, Fatal> {
         let ClusterPair { old, new, .. } = &self.both;
         let space = Space::of(old, &old.status().await?).await;
-        let bytes = new.status().await?.raft_used_db_size().unsigned_abs();
+        let bytes = new.status().await?.used_bytes;
         let revisions = self.new_revision.abs_diff(self.old.revision);
         let growth_max =
             Growth::at_most(bytes, revisions).saturating_mul(self.streams.len() as u64);
@@ -210,7 +210,7 @@ impl Rejoin {
         fetched: Option<&TemporaryDatabase>,
     ) -> Result<(), Fatal> {
         let ClusterPair { old, new, .. } = &self.both;
-        if !self.has_work() || new.status().await?.db_size().unsigned_abs() < TINY_DATABASE_BYTES {
+        if !self.has_work() || new.status().await?.database_bytes < TINY_DATABASE_BYTES {
             return Ok(());
         }
         let (old_limits, new_limits) =

@@ -323,7 +323,7 @@ async fn clearable_alarms(old: &Cluster) -> Result<Vec<MemberId>, Fatal> {
     if !alarms.is_empty() {
         let status = old.status().await?;
         if let Some(space) = Space::of(old, &status).await {
-            require_space_again(space, status.db_size().unsigned_abs())?;
+            require_space_again(space, status.database_bytes)?;
         }
     }
     Ok(alarms.into_iter().map(|(member, _)| member).collect())

@@ -157,8 +157,7 @@ async fn require_own_primary(clusters: &Clusters) -> Result<(), Fatal> {
     let mut standby = clusters.standby().await?;
     let expected = clusters.checkpoint(&mut standby).await?.primary;
     let status = async { clusters.connect_primary().await?.status().await };
-    let status = status.await.map_err(still_frozen)?;
-    let found = ClusterId(status.header().map_or(0, |header| header.cluster_id()));
+    let found = status.await.map_err(still_frozen)?.cluster;
     if found == expected {
         return Ok(());
     }

@@ -117,12 +117,8 @@ async fn until_frozen(cluster: &Cluster) {
     loop {
         tokio::time::sleep(FREEZE_POLL_EVERY).await;
         match cluster.try_status().await {
-            Ok(status) => {
-                let alarms = status.errors().iter().filter_map(|text| parse_alarm(text));
-                if !frozen_by(&Vec::from_iter(alarms)).is_empty() {
-                    return;
-                }
-            }
+            Ok(status) if frozen_by(&status.alarms).is_empty() => {}
+            Ok(_) => return,
             Err(failure) => {
                 tracing::debug!(%failure, "cannot read the cluster's alarms, retrying");
                 cluster.switch_endpoint();

@@ -448,7 +448,7 @@ async fn can_freeze_when_full(primary: &Cluster) -> bool {
     let members = MemberClients::new(primary.endpoints().to_vec(), primary.session());
     let survey = members.survey_statuses().await;
     let mut statuses = survey.values();
-    survey.is_complete() && statuses.all(|status| !nospace_lifts_corrupt(status.version()))
+    survey.is_complete() && statuses.all(|status| !nospace_lifts_corrupt(&status.version))
 }
 
 /// Fails if the primary has an alarm, because it cannot be frozen then.

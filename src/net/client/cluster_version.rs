@@ -37,7 +37,7 @@ impl Cluster {
     /// As [`Cluster::call`], and while the members have not agreed on a cluster version.
     pub fn accepts_password_hashes(&self) -> BoxFuture<'_, Result<bool, Failure>> {
         Box::pin(async move {
-            let version = self.try_status().await?.version().to_owned();
+            let version = self.try_status().await?.version;
             let mut numbers = version.split('.').map(|part| part.parse::<u32>().unwrap_or(0));
             match (numbers.next(), numbers.next()) {
                 (Some(3), Some(minor)) => self.is_at_least_3_5(minor).await,

@@ -41,7 +41,7 @@ impl Cluster {
         self.read_header_via_key(b"-").await
     }
 
-    /// Like `about`, but reads `key`, for a user who has no permission to read all keys.
+    /// Like `read_header`, but reads `key`, for a user who has no permission to read all keys.
     pub async fn read_header_via_key(&self, key: &[u8]) -> Result<ClusterHeader, Failure> {
         let answer = self.get(key, GetOptions::new().with_count_only()).await?;
         about(answer.header())
@@ -69,7 +69,8 @@ impl Cluster {
                         if failure.is_permission_denied() && self.role() == Role::PRIMARY =>
                     {
                         let status = self.status().await.map_err(|_| failure)?;
-                        return about(status.header());
+                        let revision = status.revision.0;
+                        return Ok(ClusterHeader { cluster: status.cluster, revision });
                     }
                     Err(failure @ Failure::Refused(_)) => return Err(failure),
                     Err(failure) => {

@@ -16,7 +16,7 @@ use futures_util::future::{self, BoxFuture};
 use futures_util::stream::{self, StreamExt};
 
 use super::KnownError;
-use super::{Cluster, Failure, RetryTimer};
+use super::{Cluster, Failure, MemberStatus, RetryTimer};
 use crate::client::auth_session::Connection;
 
 /// Maximum number of requests in flight.
@@ -29,19 +29,20 @@ const HEALTHY_WITHIN: Duration = Duration::from_secs(10);
 
 impl Cluster {
     /// Returns the status of the member at the current endpoint.
-    pub async fn status(&self) -> Result<StatusResponse, Fatal> {
+    pub async fn status(&self) -> Result<MemberStatus, Fatal> {
         let response = self.call_with_retry(request_status).await;
-        response.map_err(|failure| self.fatal("query the status of", &failure))
+        let status = response.and_then(|response| MemberStatus::of(&response));
+        status.map_err(|failure| self.fatal("query the status of", &failure))
     }
 
     /// Like `status`, but makes one attempt and returns the `Failure`.
-    pub async fn try_status(&self) -> Result<StatusResponse, Failure> {
-        self.call(request_status).await
+    pub async fn try_status(&self) -> Result<MemberStatus, Failure> {
+        MemberStatus::of(&self.call(request_status).await?)
     }
 
     /// Returns the commit index of the member at the current endpoint.
     pub async fn index(&self) -> Result<RaftIndex, Fatal> {
-        Ok(RaftIndex(self.status().await?.raft_index()))
+        Ok(self.status().await?.committed)
     }
 
     /// Switches to the leader's endpoint, if it is among the configured ones. The leader serves
@@ -53,8 +54,7 @@ impl Cluster {
             }
             let asked = self.endpoints().iter().map(|endpoint| async move {
                 let status = self.member(endpoint).try_status().await.ok()?;
-                let id = status.header()?.member_id();
-                (status.leader() == id).then_some(endpoint)
+                status.is_leader().then_some(endpoint)
             });
             let answers = future::join_all(asked).await;
             if let Some(leader) = answers.into_iter().flatten().next() {
@@ -257,15 +257,4 @@ async fn request_members(to: Connection) -> Result<MemberListResponse, etcd_clie
 
 async fn request_status(to: Connection) -> Result<StatusResponse, etcd_client::Error> {
     to.client.maintenance_client().status().await
-}
-
-/// Parses an alarm such as `memberID:7 alarm:CORRUPT` from the errors in a member's status.
-pub fn parse_alarm(error: &str) -> Option<(MemberId, AlarmType)> {
-    let field = |name| {
-        let mut fields = error.split_whitespace();
-        fields.find_map(|field| field.strip_prefix(name))
-    };
-    let member = field("memberID:").and_then(|id| id.parse().ok());
-    let kind = AlarmType::from_str_name(field("alarm:")?)?;
-    Some((MemberId(member.unwrap_or_default()), kind))
 }

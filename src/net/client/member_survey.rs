@@ -7,7 +7,6 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use etcd_client::StatusResponse;
 use etcd_syncer_base::etcd::ids::MemberId;
 use etcd_syncer_base::etcd::member::Member;
 use etcd_syncer_base::etcd::url::canonical;
@@ -16,7 +15,7 @@ use futures_util::future::{BoxFuture, join_all};
 use itertools::Itertools as _;
 use tokio::time::Instant;
 
-use super::{Cluster, Failure, MemberClients, Responder};
+use super::{Cluster, Failure, MemberClients, MemberStatus, Responder};
 
 /// Simultaneous connections also spread over the members of a balancer that counts connections.
 const CONNECTIONS_PER_ROUND: usize = 5;
@@ -153,12 +152,11 @@ impl MemberClients {
         })
     }
 
-    pub fn survey_statuses(&self) -> BoxFuture<'_, MemberSurvey<StatusResponse>> {
+    pub fn survey_statuses(&self) -> BoxFuture<'_, MemberSurvey<MemberStatus>> {
         self.survey(|client| {
             Box::pin(async {
                 let value = client.try_status().await?;
-                let member = Responder::of(value.header())?.member;
-                Ok(FromMember { member, value })
+                Ok(FromMember { member: value.member, value })
             })
         })
     }

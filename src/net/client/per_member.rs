@@ -7,13 +7,12 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use etcd_client::StatusResponse;
 use etcd_syncer_base::etcd::ids::{ClusterId, LeaseId, MemberId, RaftIndex, Revision};
 use etcd_syncer_base::text::Message;
 use futures_util::future::{BoxFuture, join_all};
 use itertools::Itertools as _;
 
-use super::{Cluster, ClusterOptions, Failure, Role};
+use super::{Cluster, ClusterOptions, Failure, MemberStatus, Role};
 use crate::client::auth_session::AuthSession;
 
 /// A member's status, read twice in a row because etcd does not sample its indexes and its revision
@@ -81,7 +80,7 @@ impl MemberClients {
     }
 
     /// Each endpoint with its status.
-    pub fn statuses(&self) -> BoxFuture<'_, Vec<(String, Result<StatusResponse, Failure>)>> {
+    pub fn statuses(&self) -> BoxFuture<'_, Vec<(String, Result<MemberStatus, Failure>)>> {
         let asked = self.0.iter().map(|member| async move {
             let status = member.try_status().await;
             let status = status.inspect_err(|_| member.switch_endpoint());
@@ -171,7 +170,7 @@ impl MemberClients {
                 Err(failure) if failure.is_permission_denied() => member.try_status().await?,
                 caught_up => member.status_of(caught_up?.member).await?,
             };
-            Ok(RaftIndex(status.raft_index()))
+            Ok(status.committed)
         })
         .await
     }
@@ -217,22 +216,19 @@ impl MemberClients {
 
 impl Cluster {
     async fn read_status_twice(&self) -> Result<(ClusterId, StatusReading), Failure> {
-        let (cluster, member, first) = parse_status(&self.try_status().await?)?;
-        let (_, _, second) = parse_status(&self.status_of(member).await?)?;
-        let reading = StatusReading { member, first, second };
-        Ok((cluster, reading))
+        let first = self.try_status().await?;
+        let second = self.status_of(first.member).await?;
+        let reading = StatusReading {
+            member: first.member,
+            first: StatusSample::of(&first),
+            second: StatusSample::of(&second),
+        };
+        Ok((first.cluster, reading))
     }
 }
 
-fn parse_status(status: &StatusResponse) -> Result<(ClusterId, MemberId, StatusSample), Failure> {
-    let header = status.header();
-    let header = header.ok_or_else(|| Failure::Unknown("a response without a header".into()))?;
-    let figures = StatusSample {
-        committed: RaftIndex(status.raft_index()),
-        applied: RaftIndex(status.raft_applied_index()),
-        revision: Revision(header.revision()),
-    };
-    let cluster = header.cluster_id();
-    let member = header.member_id();
-    Ok((ClusterId(cluster), MemberId(member), figures))
+impl StatusSample {
+    fn of(status: &MemberStatus) -> Self {
+        Self { committed: status.committed, applied: status.applied, revision: status.revision }
+    }
 }

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use etcd_client::proto::PbTxnResponse;
-use etcd_client::{GetOptions, ResponseHeader, StatusResponse};
+use etcd_client::{GetOptions, ResponseHeader};
 use etcd_syncer_base::etcd::ids::{ClusterId, MemberId};
 use etcd_syncer_base::etcd::pb::etcdpb::TxnRequest;
 use etcd_syncer_base::text::message;
@@ -14,7 +14,7 @@ use tokio::time::sleep;
 use super::auth_responses::requires_login;
 use super::auth_token::Token;
 use super::connection::Connection;
-use super::{Cluster, Failure};
+use super::{Cluster, Failure, MemberStatus};
 
 const TXN: &str = "/etcdserverpb.KV/Txn";
 /// A simple token with a raft index that no cluster reaches.
@@ -91,11 +91,11 @@ impl Cluster {
     }
 
     /// Repeats the request for a status until `member` responds to it.
-    pub fn status_of(&self, member: MemberId) -> BoxFuture<'_, Result<StatusResponse, Failure>> {
+    pub fn status_of(&self, member: MemberId) -> BoxFuture<'_, Result<MemberStatus, Failure>> {
         Box::pin(async move {
             for _ in 0..REQUESTS_PER_MEMBER_MAX {
                 let status = self.try_status().await?;
-                if Responder::of(status.header())?.member == member {
+                if status.member == member {
                     return Ok(status);
                 }
             }

@@ -88,14 +88,14 @@ async fn read_role(
         let mut client = EtcdStandby::new(member.another_connection());
         let found = client.permissions_of(&[name.to_owned()]).await?;
         let status = member.try_status().await?;
-        if status.header().map(|header| ClusterId(header.cluster_id())) != Some(primary) {
+        if status.cluster != primary {
             let why = format!("{} belongs to another cluster", member.endpoint());
             return Err(Failure::Refused(why.into()));
         }
         Ok(RoleReading {
             // The entry that has deleted a role makes the reading inconclusive.
             permissions: found.into_iter().flatten().flatten().collect(),
-            committed: RaftIndex(status.raft_index()),
+            committed: status.committed,
         })
     });
     Ok(Ok(Response::Role(read.await?)))

@@ -140,7 +140,7 @@ async fn catch_up(member: &Cluster, origin: Origin) -> Result<Responder, Failure
 }
 
 async fn commit_index(cluster: &Cluster, member: MemberId) -> Result<RaftIndex, Failure> {
-    Ok(RaftIndex(cluster.status_of(member).await?.raft_index()))
+    Ok(cluster.status_of(member).await?.committed)
 }
 
 async fn find_write(
@@ -180,7 +180,7 @@ async fn read_current(
     subjects: &[Subject],
 ) -> Result<FromMember<Reading>, Failure> {
     // Every later linearizable read includes the entries that are committed now.
-    let first = RaftIndex(cluster.try_status().await?.raft_index());
+    let first = cluster.try_status().await?.committed;
     let responder = catch_up(cluster, origin).await?;
     let mut facts = vec![Fact::Revision(Revision(responder.revision))];
     for subject in subjects {

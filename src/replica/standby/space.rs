@@ -4,8 +4,7 @@
 //! etcd `server/storage/quota.go`. The status has the quota since 3.6, and all versions export it
 //! as a metric. Unlike the member's flags, both include its environment and configuration file.
 
-use etcd_client::StatusResponse;
-use etcd_syncer_net::client::Cluster;
+use etcd_syncer_net::client::{Cluster, MemberStatus};
 
 use super::member_metric::member_metric;
 
@@ -40,12 +39,11 @@ impl Space {
 
     /// The space of the current member of `cluster`, which has sent `status`. `None` if its quota
     /// is disabled or cannot be read.
-    pub async fn of(cluster: &Cluster, status: &StatusResponse) -> Option<Self> {
-        let quota = match status.db_size_quota() {
-            0 => member_metric(cluster, QUOTA_METRIC).await?,
-            quota => quota.try_into().ok()?,
+    pub async fn of(cluster: &Cluster, status: &MemberStatus) -> Option<Self> {
+        let quota = match status.quota_bytes {
+            Some(quota) => quota.try_into().ok()?,
+            None => member_metric(cluster, QUOTA_METRIC).await?,
         };
-        let used = status.raft_used_db_size().try_into().ok()?;
-        Some(Self { used, quota })
+        Some(Self { used: status.used_bytes, quota })
     }
 }

@@ -205,9 +205,7 @@ impl<'a> History<'a> {
 
     async fn orders_progress(self) -> bool {
         match self.cluster.try_status().await {
-            Ok(status) => {
-                Version::parse(status.version()).is_some_and(Version::sends_progress_after_events)
-            }
+            Ok(status) => status.parsed_version().is_some_and(Version::sends_progress_after_events),
             Err(failure) => {
                 tracing::debug!(%failure, "the standby's version is unknown, assuming an old one");
                 false

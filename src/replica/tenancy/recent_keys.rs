@@ -13,7 +13,7 @@ use tokio::time::{sleep, timeout};
 
 const REVISIONS: i64 = 200;
 /// etcd walks the keys of a smaller database in less time than it takes to start a watch.
-const LARGE_BYTES: i64 = 2 << 20;
+const LARGE_BYTES: u64 = 2 << 20;
 /// A compaction of the latest revision may have removed its events, so the watch may stay silent.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
 /// Without such a compaction the events will arrive. The timeout is long, because a slow cluster
@@ -23,10 +23,10 @@ const EVENTS_WITHIN: Duration = Duration::from_secs(15);
 /// True if the latest revisions of a large database have left a key in `ranges`.
 pub(super) async fn has_recent_key(cluster: &Cluster, ranges: &RangeSet) -> Result<bool, Failure> {
     let status = cluster.try_status().await?;
-    if status.db_size() < LARGE_BYTES {
+    if status.database_bytes < LARGE_BYTES {
         return Ok(false);
     }
-    let last = status.header().map_or(0, |header| header.revision());
+    let last = status.revision.0;
     let keys = match timeout(EVENTS_WITHIN, keys_left(cluster, last)).await {
         Ok(Ok(keys)) => keys,
         Ok(Err(failure)) if !failure.is_permission_denied() => return Err(failure),

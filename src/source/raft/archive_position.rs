@@ -115,9 +115,9 @@ impl Position {
         let members = member.member_list().await?;
         // A linearizable read, after which the member has applied an entry of the current term.
         member.revision().await?;
-        let index = RaftIndex(member.status().await?.raft_applied_index());
-        let term = member.status().await?.raft_term();
-        if term != before.raft_term() || members != member.member_list().await? {
+        let index = member.status().await?.applied;
+        let term = member.status().await?.term;
+        if term != before.term || members != member.member_list().await? {
             return Err(fatal![Cause::Failed, "the primary's leader or members are changing"]);
         }
         if !members.iter().any(|member| member.id == learner) {
@@ -130,12 +130,7 @@ impl Position {
         Ok(Self {
             learner,
             history: fastrand::u64(..),
-            end: LogPosition {
-                index,
-                term: Term(term),
-                fingerprint: None,
-                members: MemberIds::of(&members),
-            },
+            end: LogPosition { index, term, fingerprint: None, members: MemberIds::of(&members) },
             versions: Vec::new(),
         })
     }

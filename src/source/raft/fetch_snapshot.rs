@@ -217,18 +217,17 @@ impl MemberStatus {
         }
         let first = cluster.status().await?;
         let mut found = Self {
-            cluster: Responder::of(first.header()).map_err(failed)?.cluster,
+            cluster: first.cluster,
             responders: BTreeSet::new(),
             members,
-            terms: BTreeSet::from([Term(first.raft_term())]),
+            terms: BTreeSet::from([first.term]),
             applied: RaftIndex(u64::MAX),
         };
         for _ in 0..samples {
             let status = cluster.status().await?;
-            let responder = Responder::of(status.header()).map_err(failed)?;
-            found.responders.insert(responder.member);
-            found.terms.insert(Term(status.raft_term()));
-            found.applied = found.applied.min(RaftIndex(status.raft_applied_index()));
+            found.responders.insert(status.member);
+            found.terms.insert(status.term);
+            found.applied = found.applied.min(status.applied);
         }
         Ok(found)
     }

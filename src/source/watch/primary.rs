@@ -22,7 +22,7 @@ use super::{Interruption, WatchProgress};
 
 const CONTACT_EVERY: Duration = Duration::from_millis(1_500);
 /// Such a database has about 10,000 keys at most.
-const SMALL_DATABASE_BYTES: i64 = 1 << 20;
+const SMALL_DATABASE_BYTES: u64 = 1 << 20;
 
 /// Clones share one connection.
 #[derive(Clone)]
@@ -148,7 +148,10 @@ impl WatchedPrimary {
         if found != expected {
             return Err(Interruption::OtherCluster { found, expected });
         }
-        Ok(MemberHead { member: member_of(Some(header)), revision: Revision(header.revision()) })
+        Ok(MemberHead {
+            member: MemberId(header.member_id()),
+            revision: Revision(header.revision()),
+        })
     }
 
     /// Polls for a freeze, which produces no event. Also keeps the lag up to date while no watch is
@@ -163,12 +166,8 @@ impl WatchedPrimary {
                 primary.cluster.switch_endpoint();
                 continue;
             };
-            let mut alarms = status
-                .iter()
-                .flat_map(|status| status.errors())
-                .filter_map(|error| parse_alarm(error));
-            let frozen_by =
-                alarms.find_map(|(member, _)| freeze::is_member(member).then_some(member));
+            let alarms = status.iter().flat_map(|status| &status.alarms);
+            let frozen_by = alarms.map(|(member, _)| *member).find(|id| freeze::is_member(*id));
             self.progress.send_modify(|progress| {
                 progress.note_head(head, queried_at);
                 progress.frozen_by = frozen_by;
@@ -179,7 +178,7 @@ impl WatchedPrimary {
     /// True if the primary may have too many keys for one request, and a snapshot can list them.
     pub(super) async fn is_large(&self) -> Result<bool, Failure> {
         let status = self.status().await?.filter(|_| self.sees_all_keys());
-        Ok(status.is_some_and(|status| status.raft_used_db_size() > SMALL_DATABASE_BYTES))
+        Ok(status.is_some_and(|status| status.used_bytes > SMALL_DATABASE_BYTES))
     }
 
     /// Checks that a watch can be opened, and returns the revision at which it opened.
@@ -303,10 +302,6 @@ fn no_readable_range(user: &str, scope: &Scope) -> Message {
         hint = "or skip the seed and run one stream per readable prefix, each with its own \
                 --include-prefix"
     ]
-}
-
-pub(super) fn member_of(header: Option<&ResponseHeader>) -> MemberId {
-    MemberId(header.map_or(0, ResponseHeader::member_id))
 }
 
 /// etcd checks the permission first, and then rejects a future revision without walking the range.

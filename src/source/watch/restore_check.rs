@@ -11,14 +11,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use etcd_client::StatusResponse;
 use etcd_syncer_base::etcd::ids::Revision;
 use etcd_syncer_base::text::message;
 use etcd_syncer_model::ledger::checkpoint::Checkpoint;
-use etcd_syncer_net::client::Failure;
+use etcd_syncer_net::client::{Failure, MemberStatus};
 
 use super::mirror::index_lead;
-use super::primary::{MemberHead, member_of};
+use super::primary::MemberHead;
 use super::{Interruption, WatchedPrimary};
 
 /// etcd 3.3 updates its index after its revision, so a single low index proves nothing.
@@ -50,11 +49,11 @@ impl WatchedPrimary {
             // lead.
             let status = self.status().await?;
             let after = self.head().await?;
-            let Some(status) = status.filter(|status| status.raft_index() > 0) else {
+            let Some(status) = status.filter(|status| status.committed.0 > 0) else {
                 return Ok(());
             };
-            let index = status.raft_index().cast_signed();
-            let before = read_from.get(&member_of(status.header()));
+            let index = status.committed.0.cast_signed();
+            let before = read_from.get(&status.member);
             if Some(index - before.unwrap_or(&latest).0) >= known {
                 self.progress.send_modify(|progress| {
                     progress.index_lead = progress.index_lead.max(Some(index - after.0))
@@ -82,7 +81,7 @@ impl WatchedPrimary {
     }
 
     /// Returns `None` if the request is denied, as a managed service may do.
-    pub(super) async fn status(&self) -> Result<Option<StatusResponse>, Failure> {
+    pub(super) async fn status(&self) -> Result<Option<MemberStatus>, Failure> {
         match self.cluster.try_status().await {
             Err(Failure::Refused(_)) => Ok(None),
             status => status.map(Some),

@@ -86,7 +86,7 @@ impl Reader {
 
 async fn orders_progress(primary: &WatchedPrimary) -> bool {
     let status = primary.status().await.ok().flatten();
-    let version = status.and_then(|status| Version::parse(status.version()));
+    let version = status.and_then(|status| status.parsed_version());
     version.is_some_and(Version::sends_progress_after_events)
 }
 

@@ -166,7 +166,7 @@ impl UserPoller {
             message![format!("cannot write to {}: ", self.temp_dir.display()), error]
         };
         let file = tempfile::tempfile_in(&self.temp_dir).map_err(unwritable)?;
-        check_space(&file, status.db_size().unsigned_abs()).map_err(unwritable)?;
+        check_space(&file, status.database_bytes).map_err(unwritable)?;
         let bytes = member
             .download(file.try_clone().map_err(unwritable)?, bytes_max)
             .await

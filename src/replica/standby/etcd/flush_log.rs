@@ -24,14 +24,13 @@ impl EtcdStandby {
         let status = self.cluster.status().await?;
         let flags = Flags::fetch(cluster.session().tls(), cluster.endpoint(), FLAGS_TIMEOUT).await;
         let flags = flags.unwrap_or_default();
-        let is_old =
-            Version::parse(status.version()).is_some_and(|version| version.major_minor() < (3, 6));
+        let is_old = status.parsed_version().is_some_and(|version| version.major_minor() < (3, 6));
         let default = if is_old { 100_000 } else { 10_000 };
         let kept = flags
             .number("snapshot-count")
             .unwrap_or(default)
             .saturating_add(flags.catch_up_entries());
-        let mut now = status.raft_index();
+        let mut now = status.committed.0;
         let end = now + kept.min(ENTRIES_MAX);
         while now < end {
             let next = RaftIndex(now + ENTRIES_AT_ONCE);

@@ -195,13 +195,10 @@ pub(super) struct LeaderStatus {
 impl LeaderStatus {
     pub(super) async fn of(cluster: &Cluster) -> Result<Self, Failure> {
         let status = cluster.try_status().await?;
-        match (status.header(), Version::parse(status.version())) {
-            (Some(header), Some(version)) if status.leader() != 0 => Ok(Self {
-                cluster: ClusterId(header.cluster_id()),
-                id: MemberId(status.leader()),
-                term: status.raft_term(),
-                version,
-            }),
+        match (status.leader, status.parsed_version()) {
+            (Some(id), Some(version)) => {
+                Ok(Self { cluster: status.cluster, id, term: status.term.0, version })
+            }
             _ => Err(Failure::NotApplied("no leader is reported".into())),
         }
     }
