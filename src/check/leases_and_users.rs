@@ -23,7 +23,7 @@ use etcd_syncer_model::pipeline::liveness_probe;
 use etcd_syncer_model::pipeline::plan::auth::{Name, Store, UserSelection};
 use etcd_syncer_model::pipeline::resolve::PrimaryState;
 use etcd_syncer_net::client::{Cluster, Role};
-use etcd_syncer_replica::standby::{Auth, EtcdStandby, Failure, read_users};
+use etcd_syncer_replica::standby::{Auth, EtcdStandby, Failure, read_users, read_users_of};
 use etcd_syncer_replica::{LedgerParts, RecordedState, Tenancy, read_recorded_state};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -108,14 +108,10 @@ impl CheckOptions {
             .lease_table(read)
             .await
             .map_err(|fatal| Fatal::new(Cause::CannotTell, fatal))?;
-        let mut auth_client = EtcdStandby::new(self.primary.cluster(Role::PRIMARY, RETRY_FOR));
-        auth_client
-            .cluster()
-            .find_reachable_endpoint()
-            .await
-            .map_err(users_unreadable("primary"))?;
+        let auth_client = self.primary.cluster(Role::PRIMARY, RETRY_FOR);
+        auth_client.find_reachable_endpoint().await.map_err(users_unreadable("primary"))?;
         let before = primary.index().await?;
-        let users = read_users(&mut auth_client).await.map_err(users_unreadable("primary"))?;
+        let users = read_users_of(&auth_client).await.map_err(users_unreadable("primary"))?;
         let last = primary.index().await?;
         // etcd sends each query about users and roles through raft, so each adds a log entry.
         let queries = u64::try_from(2 + users.users.len() + users.roles.len());

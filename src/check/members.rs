@@ -19,7 +19,7 @@ use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::{Escape as _, Message, message};
 use etcd_syncer_config::ClusterConfig;
 use etcd_syncer_net::client::{Cluster, MemberStatus, Role, over};
-use etcd_syncer_replica::standby::{EtcdStandby, read_users};
+use etcd_syncer_replica::standby::read_users_of;
 use itertools::Itertools as _;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -230,8 +230,8 @@ async fn auth_revision(cluster: &Cluster) -> Result<u64, Fatal> {
 }
 
 async fn users_digest(member: &ClusterConfig) -> Result<u64, Fatal> {
-    let mut member = EtcdStandby::new(member.cluster(Role::PRIMARY, Duration::ZERO));
-    let users = read_users(&mut member).await.map_err(|failure| {
+    let member = member.cluster(Role::PRIMARY, Duration::ZERO);
+    let users = read_users_of(&member).await.map_err(|failure| {
         fatal![Cause::CannotTell, "cannot read the users of the primary: ", failure.detail()]
     })?;
     Ok(xxh3_64(format!("{users:?}").as_bytes()))

@@ -14,7 +14,7 @@ use etcd_syncer_config::ClusterConfig;
 use etcd_syncer_model::pipeline::plan::auth::{AuthCall, Name, NewPassword, ROOT, Store};
 use etcd_syncer_model::pipeline::resolve::{AuthState, DigestKey, Login, Password, Permission};
 use etcd_syncer_net::client::{Cluster, Role};
-use etcd_syncer_replica::standby::{Auth as _, EtcdStandby, read_users};
+use etcd_syncer_replica::standby::{Auth as _, EtcdStandby, read_users, read_users_of};
 use etcd_syncer_replica::{RecordedState, promoted_user};
 use etcd_syncer_source::watch::UserPoller;
 
@@ -95,15 +95,15 @@ impl ReplicatedUsers {
         standby: &mut EtcdStandby,
         primary: &ClusterConfig,
     ) -> Result<BTreeSet<Finding>, Fatal> {
-        let mut primary = EtcdStandby::new(primary.connect(Role::PRIMARY).await?);
-        let expected = read_users(&mut primary).await?;
+        let primary = primary.connect(Role::PRIMARY).await?;
+        let expected = read_users_of(&primary).await?;
         let mut found = self.differences(expected, &read_users(standby).await?);
         for _ in 1..ROUNDS {
             if found.is_empty() {
                 break;
             }
             tokio::time::sleep(ROUND_INTERVAL).await;
-            let expected = read_users(&mut primary).await?;
+            let expected = read_users_of(&primary).await?;
             let again = self.differences(expected, &read_users(standby).await?);
             found.retain(|finding| again.contains(finding));
         }

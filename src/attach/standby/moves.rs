@@ -91,7 +91,7 @@ async fn find_hanging_tokens(
     let Some(warning) = outdated.clone().or(gap) else {
         return Ok(None);
     };
-    if !EtcdStandby::new(primary).is_auth_enabled().await? {
+    if !primary.is_auth_enabled().await? {
         return Ok(None);
     }
     if outdated.is_some() {

@@ -7,9 +7,9 @@ use etcd_syncer_model::pipeline::plan::CompactionPolicy;
 use etcd_syncer_model::pipeline::plan::auth::{
     Name, Store, UserSelection, list_of_names, names_of,
 };
-use etcd_syncer_net::client::{Failure, Role};
+use etcd_syncer_net::client::{Cluster, Failure, Role};
 use etcd_syncer_replica::Tenancy;
-use etcd_syncer_replica::standby::{Auth as _, EtcdStandby, read_users};
+use etcd_syncer_replica::standby::read_users_of;
 
 use crate::checklist::Checklist;
 
@@ -28,7 +28,7 @@ pub(super) async fn check(
     is_new: bool,
     report: &mut Checklist<'_>,
 ) -> Result<(), Failure> {
-    let mut standby = client.open_without_retries();
+    let standby = client.open_without_retries();
     let options = &config.replica;
     standby.cluster().find_reachable_endpoint().await?;
     let mut tenancy = Tenancy::new(standby.cluster(), options, primary);
@@ -48,7 +48,7 @@ pub(super) async fn check(
         return Ok(());
     }
     let (primary_auth, standby_auth) =
-        match (primary_users(config).await, read_auth(&mut standby).await) {
+        match (primary_users(config).await, read_auth(standby.cluster()).await) {
             (Ok(Some(primary_auth)), _)
                 if primary_auth.users.is_empty() && primary_auth.roles.is_empty() =>
             {
@@ -89,8 +89,8 @@ pub(super) async fn check(
     Ok(())
 }
 
-async fn read_auth(cluster: &mut EtcdStandby) -> Result<Store, Failure> {
-    Ok(Store { enabled: cluster.is_auth_enabled().await?, ..read_users(cluster).await? })
+async fn read_auth(cluster: &Cluster) -> Result<Store, Failure> {
+    Ok(Store { enabled: cluster.is_auth_enabled().await?, ..read_users_of(cluster).await? })
 }
 
 /// `None` without `--primary-endpoints`.
@@ -98,9 +98,9 @@ async fn primary_users(config: &Config) -> Result<Option<Store>, Failure> {
     let Some(primary) = &config.primary else {
         return Ok(None);
     };
-    let mut primary = EtcdStandby::new(primary.cluster(Role::PRIMARY, std::time::Duration::ZERO));
-    primary.cluster().find_reachable_endpoint().await?;
-    read_auth(&mut primary).await.map(Some)
+    let primary = primary.cluster(Role::PRIMARY, std::time::Duration::ZERO);
+    primary.find_reachable_endpoint().await?;
+    read_auth(&primary).await.map(Some)
 }
 
 /// Warns if a stream that has the standby to itself will replace existing users.

@@ -167,7 +167,7 @@ async fn removed_users_caveat(
     clusters: &Clusters,
     standby: &mut EtcdStandby,
 ) -> Result<Option<String>, Fatal> {
-    let primary_users = EtcdStandby::new(clusters.connect_primary().await?).users().await?;
+    let primary_users = clusters.connect_primary().await?.users().await?;
     if primary_users.is_empty() {
         return Ok(None);
     }

@@ -1,7 +1,7 @@
 //! The etcd v3 client that replication and all commands use, for the primary and the standby. This
 //! file handles endpoints, login, timeouts and retries. The other files add requests to `Cluster`
-//! by topic (keys, leases, maintenance, snapshots, watches, versions), classify errors and query
-//! single members.
+//! by topic (keys, leases, users, maintenance, snapshots, watches, versions), classify errors and
+//! query single members.
 //!
 //! ```text
 //! call              one attempt at the current endpoint, with a timeout and a login if required
@@ -21,6 +21,7 @@
 //! [`Cluster::auth_status`] therefore sends it only if all members run 3.5 or later.
 
 mod auth_errors;
+mod auth_reads;
 pub mod auth_responses;
 pub mod auth_session;
 mod auth_token;

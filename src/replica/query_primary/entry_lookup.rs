@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use etcd_syncer_base::etcd::ids::{ClusterId, RaftIndex};
 use etcd_syncer_base::text::{Message, message};
-use etcd_syncer_model::pipeline::resolve::PrimaryState;
+use etcd_syncer_model::pipeline::resolve::{Permission, PrimaryState};
 use etcd_syncer_model::pipeline::{Query, Response, RoleReading};
 use etcd_syncer_net::client::{Cluster, Failure, MemberClients, RetryTimer};
 
@@ -85,8 +85,7 @@ async fn read_role(
     name: &str,
 ) -> Result<Result<Response, Message>, Failure> {
     let read = members.first_response(|member| async move {
-        let mut client = EtcdStandby::new(member.another_connection());
-        let found = client.permissions_of(&[name.to_owned()]).await?;
+        let found = member.permissions_of::<Permission>(&[name.to_owned()]).await?;
         let status = member.try_status().await?;
         if status.cluster != primary {
             let why = format!("{} belongs to another cluster", member.endpoint());

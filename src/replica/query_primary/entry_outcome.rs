@@ -196,7 +196,6 @@ async fn read_fact(
     caught_up: Responder,
     subject: &Subject,
 ) -> Result<Option<Fact>, Failure> {
-    let auth = || EtcdStandby::new(cluster.another_connection());
     Ok(Some(match subject.clone() {
         Subject::Lease(id) => {
             let exists = cluster.leases_of(caught_up.member).await?.contains(&id);
@@ -215,12 +214,12 @@ async fn read_fact(
             None => return Ok(None),
         },
         Subject::User(name) => {
-            let mut found = auth().roles_of(std::slice::from_ref(&name)).await?;
+            let mut found = cluster.roles_of(std::slice::from_ref(&name)).await?;
             let roles = found.pop().flatten();
             Fact::User { name, roles }
         }
         Subject::Role(name) => {
-            let mut found = auth().permissions_of(std::slice::from_ref(&name)).await?;
+            let mut found = cluster.permissions_of(std::slice::from_ref(&name)).await?;
             let permissions = found.pop().flatten();
             Fact::Role { name, permissions }
         }

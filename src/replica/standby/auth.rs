@@ -1,9 +1,11 @@
 //! The trait for the standby's users and roles, and functions that read its whole auth store.
 
+use std::collections::BTreeMap;
 use std::future::Future;
 
 use etcd_syncer_model::pipeline::plan::auth::{AuthCall, Store};
 use etcd_syncer_model::pipeline::resolve::Permission;
+use etcd_syncer_net::client::Cluster;
 
 use super::Failure;
 
@@ -60,20 +62,27 @@ pub async fn read_store<S: Auth>(standby: &mut S) -> Result<Store, Failure> {
 
 /// Reads users and roles, using only requests that every etcd version supports.
 pub async fn read_users<S: Auth>(standby: &mut S) -> Result<Store, Failure> {
-    let mut store = Store::default();
     let users = standby.users().await?;
-    let roles = standby.roles_of(&users).await?;
-    for (user, roles) in users.into_iter().zip(roles) {
-        if let Some(roles) = roles {
-            store.users.insert(user, roles.into_iter().collect());
-        }
-    }
+    let users = by_name(standby.roles_of(&users).await?, users);
     let roles = standby.roles().await?;
-    let permissions = standby.permissions_of(&roles).await?;
-    for (role, permissions) in roles.into_iter().zip(permissions) {
-        if let Some(permissions) = permissions {
-            store.roles.insert(role, permissions);
-        }
-    }
-    Ok(store)
+    let roles = by_name(standby.permissions_of(&roles).await?, roles);
+    Ok(Store { users, roles, ..Store::default() })
+}
+
+/// Like [`read_users`], for a cluster that is only read, such as the primary.
+pub async fn read_users_of(cluster: &Cluster) -> Result<Store, Failure> {
+    let users = cluster.users().await?;
+    let users = by_name(cluster.roles_of(&users).await?, users);
+    let roles = cluster.roles().await?;
+    let roles = by_name(cluster.permissions_of::<Permission>(&roles).await?, roles);
+    Ok(Store { users, roles, ..Store::default() })
+}
+
+/// Pairs each name with its list, and omits the names that were deleted since they were listed.
+fn by_name<T, List: FromIterator<T>>(
+    lists: Vec<Option<Vec<T>>>,
+    names: Vec<String>,
+) -> BTreeMap<String, List> {
+    let pairs = names.into_iter().zip(lists);
+    pairs.filter_map(|(name, list)| Some((name, List::from_iter(list?)))).collect()
 }

@@ -20,7 +20,7 @@ mod space;
 
 use std::future::Future;
 
-pub use auth::{Auth, read_store, read_users};
+pub use auth::{Auth, read_store, read_users, read_users_of};
 use bytes::Bytes;
 pub use compaction::compact_within_quota;
 pub use etcd::EtcdStandby;

@@ -14,7 +14,7 @@ use etcd_syncer_model::pipeline::resolve::{
     AuthChange, AuthState, Change, Login, Password, PrimaryState, Role, User,
 };
 use etcd_syncer_net::client::{Cluster, Failure};
-use etcd_syncer_replica::standby::{Auth as _, EtcdStandby, read_users};
+use etcd_syncer_replica::standby::read_users_of;
 use tokio::time::Instant;
 
 use super::WatchedPrimary;
@@ -101,8 +101,8 @@ impl UserPoller {
         }
         // Use one connection, so that the snapshot is no older than the lists (unless a load
         // balancer spreads the requests).
-        let mut member = EtcdStandby::new(primary.connect());
-        let mut store = read_users(&mut member).await?;
+        let member = primary.connect();
+        let mut store = read_users_of(&member).await?;
         store.enabled = match status {
             Some((enabled, _)) => enabled,
             None => member.is_auth_enabled().await?,
@@ -126,7 +126,7 @@ impl UserPoller {
         let has_unread = listed.users().values().any(|user| user.password == UNKNOWN_PASSWORD);
         let has_changed = status.is_some() || has_unread || listed != *known;
         if self.is_due(has_changed || self.snapshot_error.is_some()) {
-            match self.snapshot(member.cluster(), primary.snapshot_bytes_max).await {
+            match self.snapshot(&member, primary.snapshot_bytes_max).await {
                 // The snapshot is from a lagging member; the next poll retries.
                 Ok(auth) if status.is_some_and(|(_, revision)| auth.revision() < revision) => {}
                 Ok(auth) => return Ok(auth),

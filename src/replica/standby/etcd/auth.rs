@@ -23,46 +23,13 @@ use crate::standby::{Auth, Failure, Standby as _};
 /// A response whose content is not needed.
 type Done = etcdpb::AuthDone;
 
-/// Concurrent auth reads. Up to etcd 3.6, each one costs the standby a commit.
-const CONCURRENT_READS: usize = 32;
-
-impl EtcdStandby {
-    /// A login that is expected to fail. Only etcd's error text matters.
-    async fn log_in_without_password(&self, name: &str) -> Result<(), Failure> {
-        let request = etcdpb::AuthenticateRequest {
-            name: name.to_owned(),
-            ..etcdpb::AuthenticateRequest::default()
-        };
-        let response: Result<etcdpb::AuthenticateResponse, _> =
-            self.cluster.send(AUTHENTICATE, &request).await;
-        response.map(drop)
-    }
-}
-
 impl Auth for EtcdStandby {
-    /// Probes with a login, because an `AuthStatus` request crashes 3.4 members during a rolling
-    /// upgrade.
     async fn is_auth_enabled(&mut self) -> Result<bool, Failure> {
-        if self.cluster.session().credentials().is_some() {
-            let connection = self.cluster.connection().await?;
-            return Ok(self.cluster.log_in(&connection).await? == LoginOutcome::Done);
-        }
-        match self.log_in_without_password("-").await {
-            Err(Failure::Refused(what)) if KnownError::AuthNotEnabled.is_in(&what) => Ok(false),
-            Err(Failure::Refused(what)) if KnownError::AuthenticationFailed.is_in(&what) => {
-                Ok(true)
-            }
-            response => response.map(|()| true),
-        }
+        self.cluster.is_auth_enabled().await
     }
 
     async fn root_has_password(&mut self) -> Result<bool, Failure> {
-        match self.log_in_without_password(ROOT).await {
-            Err(Failure::Refused(what)) if KnownError::AuthenticationFailed.is_in(&what) => {
-                Ok(!KnownError::NoPasswordUser.is_in(&what))
-            }
-            response => response.map(|()| true),
-        }
+        self.cluster.has_password(ROOT).await
     }
 
     async fn supports_password_hashes(&mut self) -> Result<bool, Failure> {
@@ -70,42 +37,22 @@ impl Auth for EtcdStandby {
     }
 
     async fn users(&mut self) -> Result<Vec<String>, Failure> {
-        let request = etcdpb::AuthUserListRequest {};
-        let list: etcdpb::AuthUserListResponse = self.cluster.send(USER_LIST, &request).await?;
-        Ok(list.users)
+        self.cluster.users().await
     }
 
     async fn roles_of(&mut self, users: &[String]) -> Result<Vec<Option<Vec<String>>>, Failure> {
-        let request = |name: &String| etcdpb::AuthUserGetRequest { name: name.clone() };
-        let requests = users.iter().map(request).collect();
-        let found: Vec<Option<etcdpb::AuthUserGetResponse>> =
-            self.send_all(USER_GET, requests).await?;
-        let roles = |user: etcdpb::AuthUserGetResponse| user.roles;
-        Ok(found.into_iter().map(|user| user.map(roles)).collect())
+        self.cluster.roles_of(users).await
     }
 
     async fn roles(&mut self) -> Result<Vec<String>, Failure> {
-        let request = etcdpb::AuthRoleListRequest {};
-        let list: etcdpb::AuthRoleListResponse = self.cluster.send(ROLE_LIST, &request).await?;
-        Ok(list.roles)
+        self.cluster.roles().await
     }
 
     async fn permissions_of(
         &mut self,
         roles: &[String],
     ) -> Result<Vec<Option<Vec<Permission>>>, Failure> {
-        let request = |role: &String| etcdpb::AuthRoleGetRequest { role: role.clone() };
-        let requests = roles.iter().map(request).collect();
-        let found: Vec<Option<etcdpb::AuthRoleGetResponse>> =
-            self.send_all(ROLE_GET, requests).await?;
-        let read = |permission: etcdpb::Permission| Permission {
-            kind: permission.perm_type,
-            key: permission.key,
-            range_end: permission.range_end,
-        };
-        let list =
-            |role: etcdpb::AuthRoleGetResponse| role.perm.into_iter().map(read).collect::<Vec<_>>();
-        Ok(found.into_iter().map(|role| role.map(list)).collect())
+        self.cluster.permissions_of(roles).await
     }
 
     async fn change_auth(&mut self, calls: &[AuthCall]) -> Vec<Result<(), Failure>> {
@@ -164,10 +111,6 @@ const ALREADY_APPLIED_ERRORS: [KnownError; 6] = [
 const STALE_STORE_ERRORS: [KnownError; 3] =
     [KnownError::RootUserMissing, KnownError::RootRoleMissing, KnownError::InvalidAuthManagement];
 
-fn is_name_unknown(failure: &Failure) -> bool {
-    failure.is(KnownError::UserNotFound) || failure.is(KnownError::RoleNotFound)
-}
-
 /// Interprets etcd's response to a change.
 fn interpret_response(call: &AuthCall, response: Result<(), Failure>) -> Result<(), Failure> {
     let Err(
@@ -184,7 +127,7 @@ fn interpret_response(call: &AuthCall, response: Result<(), Failure>) -> Result<
     let is_prerequisite_missing = match call {
         AuthCall::GrantRole { .. }
         | AuthCall::GrantPermission { .. }
-        | AuthCall::SetPassword { .. } => is_name_unknown(failure),
+        | AuthCall::SetPassword { .. } => failure.is_name_unknown(),
         AuthCall::Enable
         | AuthCall::Disable
         | AuthCall::AddUser { .. }
@@ -204,51 +147,6 @@ fn interpret_response(call: &AuthCall, response: Result<(), Failure>) -> Result<
 }
 
 impl EtcdStandby {
-    /// Sends reads concurrently. `None` for a user or role that does not exist.
-    async fn send_all<Q, A>(
-        &mut self,
-        path: &'static str,
-        requests: Vec<Q>,
-    ) -> Result<Vec<Option<A>>, Failure>
-    where
-        Q: Message + Clone + Send + Sync + 'static,
-        A: Message + Default + Send + Sync + 'static,
-    {
-        let connection = self.cluster.connection().await?;
-        let reads =
-            requests.clone().into_iter().map(|request| self.send_on(&connection, path, request));
-        let responses: Vec<Result<A, Failure>> =
-            stream::iter(reads).buffered(CONCURRENT_READS).collect().await;
-        let mut found = Vec::with_capacity(responses.len());
-        for (request, response) in requests.into_iter().zip(responses) {
-            let response = match response {
-                Err(Failure::NotApplied(_)) if self.cluster.session().has_user() => {
-                    self.cluster.send(path, &request).await
-                }
-                response => response,
-            };
-            found.push(match response {
-                Err(failure @ Failure::Refused(_)) if is_name_unknown(&failure) => None,
-                response => Some(response?),
-            });
-        }
-        Ok(found)
-    }
-
-    async fn send_on<Q, A>(
-        &self,
-        connection: &Connection,
-        path: &'static str,
-        request: Q,
-    ) -> Result<A, Failure>
-    where
-        Q: Message + Send + Sync + 'static,
-        A: Message + Default + Send + Sync + 'static,
-    {
-        let response = connection.call(path, request).map_err(etcd_client::Error::GRpcStatus);
-        self.cluster.attempt(response.boxed()).await
-    }
-
     /// Makes one attempt at one change.
     fn attempt<'a>(
         &'a self,
@@ -257,49 +155,51 @@ impl EtcdStandby {
     ) -> BoxFuture<'a, Result<(), Failure>> {
         Box::pin(async move {
             let response: Result<Done, Failure> = match call {
-                AuthCall::Enable => self.send_on(to, ENABLE, etcdpb::AuthEnableRequest {}).await,
+                AuthCall::Enable => {
+                    self.cluster.send_on(to, ENABLE, etcdpb::AuthEnableRequest {}).await
+                }
                 AuthCall::Disable => {
                     let request = etcdpb::AuthDisableRequest {};
-                    self.send_on(to, DISABLE, request).await
+                    self.cluster.send_on(to, DISABLE, request).await
                 }
                 AuthCall::AddUser { name, first } => {
                     let request = self.add_user(name, *first)?;
-                    self.send_on(to, USER_ADD, request).await
+                    self.cluster.send_on(to, USER_ADD, request).await
                 }
                 AuthCall::DeleteUser { name } => {
                     let name = name.clone();
                     let request = etcdpb::AuthUserDeleteRequest { name };
-                    self.send_on(to, USER_DELETE, request).await
+                    self.cluster.send_on(to, USER_DELETE, request).await
                 }
                 AuthCall::SetPassword { name, password } => {
                     let request = self.set_password(name, password)?;
-                    self.send_on(to, USER_CHANGE_PASSWORD, request).await
+                    self.cluster.send_on(to, USER_CHANGE_PASSWORD, request).await
                 }
                 AuthCall::GrantRole { user, role } => {
                     let user = user.clone();
                     let role = role.clone();
                     let request = etcdpb::AuthUserGrantRoleRequest { user, role };
-                    self.send_on(to, USER_GRANT_ROLE, request).await
+                    self.cluster.send_on(to, USER_GRANT_ROLE, request).await
                 }
                 AuthCall::RevokeRole { user, role } => {
                     let name = user.clone();
                     let role = role.clone();
                     let request = etcdpb::AuthUserRevokeRoleRequest { name, role };
-                    self.send_on(to, USER_REVOKE_ROLE, request).await
+                    self.cluster.send_on(to, USER_REVOKE_ROLE, request).await
                 }
                 AuthCall::AddRole { name } => {
                     let name = name.clone();
                     let request = etcdpb::AuthRoleAddRequest { name };
-                    self.send_on(to, ROLE_ADD, request).await
+                    self.cluster.send_on(to, ROLE_ADD, request).await
                 }
                 AuthCall::DeleteRole { name } => {
                     let role = name.clone();
                     let request = etcdpb::AuthRoleDeleteRequest { role };
-                    self.send_on(to, ROLE_DELETE, request).await
+                    self.cluster.send_on(to, ROLE_DELETE, request).await
                 }
                 AuthCall::GrantPermission { role, permission } => {
                     let request = grant(role, permission);
-                    self.send_on(to, ROLE_GRANT_PERMISSION, request).await
+                    self.cluster.send_on(to, ROLE_GRANT_PERMISSION, request).await
                 }
                 AuthCall::RevokePermission { role, key, range_end } => {
                     let request = etcdpb::AuthRoleRevokePermissionRequest {
@@ -307,7 +207,7 @@ impl EtcdStandby {
                         key: key.clone(),
                         range_end: range_end.clone(),
                     };
-                    self.send_on(to, ROLE_REVOKE_PERMISSION, request).await
+                    self.cluster.send_on(to, ROLE_REVOKE_PERMISSION, request).await
                 }
             };
             response?;
@@ -414,18 +314,13 @@ fn random_password() -> Result<String, Failure> {
     Ok(base64::encode(&random))
 }
 
-const AUTHENTICATE: &str = "/etcdserverpb.Auth/Authenticate";
 const ENABLE: &str = "/etcdserverpb.Auth/AuthEnable";
 const DISABLE: &str = "/etcdserverpb.Auth/AuthDisable";
-const USER_LIST: &str = "/etcdserverpb.Auth/UserList";
-const USER_GET: &str = "/etcdserverpb.Auth/UserGet";
 const USER_ADD: &str = "/etcdserverpb.Auth/UserAdd";
 const USER_DELETE: &str = "/etcdserverpb.Auth/UserDelete";
 const USER_CHANGE_PASSWORD: &str = "/etcdserverpb.Auth/UserChangePassword";
 const USER_GRANT_ROLE: &str = "/etcdserverpb.Auth/UserGrantRole";
 const USER_REVOKE_ROLE: &str = "/etcdserverpb.Auth/UserRevokeRole";
-const ROLE_LIST: &str = "/etcdserverpb.Auth/RoleList";
-const ROLE_GET: &str = "/etcdserverpb.Auth/RoleGet";
 const ROLE_ADD: &str = "/etcdserverpb.Auth/RoleAdd";
 const ROLE_DELETE: &str = "/etcdserverpb.Auth/RoleDelete";
 const ROLE_GRANT_PERMISSION: &str = "/etcdserverpb.Auth/RoleGrantPermission";

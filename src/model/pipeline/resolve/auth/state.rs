@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::pb::etcdpb;
 use etcd_syncer_base::etcd::secret::Secret;
 
 use super::ROOT;
@@ -179,6 +180,12 @@ pub struct Permission {
     pub key: Bytes,
     /// As in requests: empty for a single key, and one zero byte for an unbounded range.
     pub range_end: Bytes,
+}
+
+impl From<etcdpb::Permission> for Permission {
+    fn from(permission: etcdpb::Permission) -> Self {
+        Self { kind: permission.perm_type, key: permission.key, range_end: permission.range_end }
+    }
 }
 
 impl Permission {
