@@ -5,9 +5,11 @@ use etcd_client::GetOptions;
 use etcd_syncer_base::etcd::ids::{ClusterId, LeaseId};
 use etcd_syncer_model::ledger::HistorySample;
 use etcd_syncer_model::ledger::checkpoint::Checkpoint;
+use etcd_syncer_model::pipeline::history::SharedPast;
 use etcd_syncer_model::pipeline::reserved;
 use etcd_syncer_model::pipeline::resolve::DigestKey;
 use etcd_syncer_net::client::{Cluster, Failure};
+use etcd_syncer_replica::key_meta;
 use etcd_syncer_replica::standby::Standby;
 use etcd_syncer_replica::standby::shared::stream_names;
 use etcd_syncer_roles::{Contents, End, Roles, Survey};
@@ -131,13 +133,11 @@ pub async fn is_old_primary(
         return Ok(cluster.try_status().await?.revision.0 > 1);
     }
     let digests = DigestKey::new(&last.ledger.digest_key);
-    // From a revision that wrote another value, equal create revisions are a coincidence. The
-    // sample is in the order of creation.
-    let mut diverged_at = i64::MAX;
+    let mut search = SharedPast::default();
     for revision in [0, last.revision.0] {
-        for known in &sample.0 {
+        for (key, sampled) in sample.keys() {
             let options = GetOptions::new().with_revision(revision);
-            let found = match cluster.get_large(&known.key, options).await {
+            let found = match cluster.get_large(key, options).await {
                 Ok(found) => found,
                 // An emptied cluster has no users that could be denied.
                 Err(failure) if failure.is_permission_denied() => return Ok(true),
@@ -145,19 +145,9 @@ pub async fn is_old_primary(
                 Err(Failure::AlreadyDone(_) | Failure::Refused(_)) if revision > 0 => break,
                 Err(failure) => return Err(failure),
             };
-            let found = found.kvs().first();
-            let Some(key) = found.filter(|key| key.create_revision() == known.create_revision)
-            else {
-                continue;
-            };
-            if key.mod_revision() != known.mod_revision {
-                if known.create_revision < diverged_at {
-                    return Ok(true);
-                }
-            } else if known.value[..] == digests.digest(key.value()).to_bytes() {
+            let found = found.kvs().first().map(|found| key_meta(found, &digests));
+            if found.is_some_and(|found| search.is_shown_by(&sampled, &found)) {
                 return Ok(true);
-            } else {
-                diverged_at = diverged_at.min(known.mod_revision);
             }
         }
     }

@@ -48,6 +48,7 @@ mod inherit;
 mod inspect;
 pub mod install;
 pub mod key_diff;
+mod key_meta;
 mod lease_attach;
 mod lease_signals;
 mod legacy;
@@ -95,6 +96,7 @@ pub use inspect::{
     Claim, Contact, ContactError, LedgerParts, check_no_overlap, check_not_promoted, check_scope,
     first_contact, unreadable_checkpoint_hint,
 };
+pub use key_meta::key_meta;
 pub use lease_signals::LeaseSignal;
 pub use metrics::Metrics;
 pub use promoted_login::{locked_out_users, promoted_user};

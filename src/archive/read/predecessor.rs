@@ -8,6 +8,7 @@ use etcd_syncer_base::etcd::ids::{RaftIndex, Revision};
 use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_base::time::Timestamp;
 use etcd_syncer_model::ledger::checkpoint::{Checkpoint, RecordedLearner, StreamRecord};
+use etcd_syncer_model::pipeline::history::{Comparison, History};
 use etcd_syncer_model::pipeline::reserved;
 use etcd_syncer_model::pipeline::resolve::{KeyMeta, PrimaryState};
 use itertools::Itertools as _;
@@ -146,10 +147,11 @@ async fn replay_to(
 /// The evidence for a cluster without a learner: the keys from the time of `old` were created as
 /// they were there, and there are such keys unless `old` had none.
 fn shares_keys(old: &PrimaryState, new: &PrimaryState) -> bool {
-    let revision = old.position().revision;
-    let mut shared = new.keys().filter(|(_, meta)| meta.created <= revision).peekable();
-    (shared.peek().is_some() || old.keys().len() == 0)
-        && shared.all(|(key, meta)| old.key(key).is_some_and(|old| old.created == meta.created))
+    match Comparison::Creation.of_keys(new.keys().map(|(key, meta)| (key, *meta)), old) {
+        History::Same => true,
+        History::Unknown => old.keys().len() == 0,
+        History::Different => false,
+    }
 }
 
 fn earlier_ranges(catalog: &Catalog, first: Object<Base>) -> Vec<Range<'_>> {
@@ -324,8 +326,14 @@ fn keys_until(state: &PrimaryState, revision: Revision) -> impl Iterator<Item = 
 /// True if nothing in `new` contradicts that it has passed through the state `old`.
 fn continues(new: &PrimaryState, old: &PrimaryState) -> bool {
     let revision = old.position().revision;
-    new.position().revision >= revision
-        && keys_until(new, revision).all(|(key, meta)| old.key(key) == Some(meta))
+    new.position().revision >= revision && has_keys_until(old, new, revision)
+}
+
+/// True if `old` has each key that `new` has unchanged since `revision`.
+fn has_keys_until(old: &PrimaryState, new: &PrimaryState, revision: Revision) -> bool {
+    keys_until(new, revision).all(|(key, meta)| {
+        Comparison::UnchangedKeys.of_key(meta, old.key(key), revision) != History::Different
+    })
 }
 
 /// The highest revision among the keys that `new` has from the time of `predecessor`, if all of
@@ -338,12 +346,11 @@ async fn restored_revision(
     end: &PrimaryState,
     new: &PrimaryState,
 ) -> Result<Option<Revision>, ReadError> {
-    let old_keys = || keys_until(new, end.position().revision);
-    let Some(revision) = old_keys().map(|(_, meta)| meta.modified).max() else {
+    let old_keys = keys_until(new, end.position().revision);
+    let Some(revision) = old_keys.map(|(_, meta)| meta.modified).max() else {
         return Ok(None);
     };
-    let has_old_keys =
-        |old: &PrimaryState| old_keys().all(|(key, meta)| old.key(key) == Some(meta));
+    let has_old_keys = |old: &PrimaryState| has_keys_until(old, new, revision);
     if has_old_keys(end) {
         return Ok(Some(revision));
     }

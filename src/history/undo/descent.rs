@@ -7,8 +7,10 @@ use etcd_syncer_archive::Timeline;
 use etcd_syncer_archive::read::{PastState, Reader, promoted_timeline};
 use etcd_syncer_base::etcd::ids::ClusterId;
 use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_model::pipeline::history::{Comparison, History};
 use etcd_syncer_model::pipeline::reserved;
 use etcd_syncer_net::client::{Cluster, Failure};
+use etcd_syncer_replica::key_meta;
 use itertools::Itertools as _;
 
 use super::live_keys::look_up;
@@ -28,9 +30,10 @@ pub async fn descends(
     stream: &str,
 ) -> Result<bool, Fatal> {
     let (Some(reader), PastPosition::Archive(reached)) = (reader, &undo.at) else {
-        return match shares_writes(&undo.past, cluster).await? {
-            Some(is_shared) => Ok(is_shared),
-            None => had_wanted_values(undo, cluster).await,
+        return match compare_sample(&undo.past, cluster).await? {
+            History::Same => Ok(true),
+            History::Different => Ok(false),
+            History::Unknown => had_wanted_values(undo, cluster).await,
         };
     };
     let archived = reached.timeline;
@@ -67,9 +70,10 @@ pub async fn descends(
     // Without a learner, only the keys are evidence.
     let is_watched = archived.is_watch() && archived.cluster == id;
     if is_restored || is_watched {
-        let is_shared = match shares_writes(&undo.past, cluster).await? {
-            Some(is_shared) => is_shared,
-            None => is_watched && had_wanted_values(undo, cluster).await?,
+        let is_shared = match compare_sample(&undo.past, cluster).await? {
+            History::Same => true,
+            History::Different => false,
+            History::Unknown => is_watched && had_wanted_values(undo, cluster).await?,
         };
         if is_shared {
             return Ok(true);
@@ -86,11 +90,14 @@ pub async fn descends(
     let has_no_learner = !members.iter().any(|member| member.is_learner);
     // A restore may have dropped writes that `undo.past` has.
     let is_later_cluster = !catalog.are_joined(successor.timeline(), archived);
-    if has_no_learner && is_later_cluster && shares_writes(&newest, cluster).await? == Some(true) {
+    if has_no_learner
+        && is_later_cluster
+        && compare_sample(&newest, cluster).await? == History::Same
+    {
         return Ok(true);
     }
     Ok(has_learner_of(&newest)
-        || has_no_learner && shares_writes(&undo.past, cluster).await? == Some(true))
+        || has_no_learner && compare_sample(&undo.past, cluster).await? == History::Same)
 }
 
 /// After the deletion of all keys, only the cluster's earlier revisions are left as evidence.
@@ -116,21 +123,16 @@ async fn had_wanted_values(undo: &Undo, cluster: &Cluster) -> Result<bool, Fatal
     Ok(past.count() > 0)
 }
 
-/// Whether the sampled keys that have not changed since are as they were archived. `None` if there
-/// is no such key.
-async fn shares_writes(past: &PastState, cluster: &Cluster) -> Result<Option<bool>, Fatal> {
-    let step = past.state.keys().len() / SAMPLE_KEYS + 1;
-    let keys = past.state.keys().step_by(step).map(|(key, _)| key).collect_vec();
+/// Compares a sample of the keys that have not changed since `past`.
+async fn compare_sample(past: &PastState, cluster: &Cluster) -> Result<History, Fatal> {
+    let state = &past.state;
+    let step = state.keys().len() / SAMPLE_KEYS + 1;
+    let keys = state.keys().step_by(step).map(|(key, _)| key).collect_vec();
     if keys.is_empty() {
-        return Ok(None);
+        return Ok(History::Unknown);
     }
-    let found = look_up(cluster, &keys).await?.into_iter().flatten().flatten();
-    let old = found.filter(|live| live.mod_revision() <= past.state.position().revision.0);
-    let verdicts = old.map(|live| {
-        past.state.key(live.key()).is_some_and(|archived| {
-            archived.modified.0 == live.mod_revision()
-                && archived.digest == past.state.digest_key().digest(live.value())
-        })
-    });
-    Ok(verdicts.reduce(|all, verdict| all && verdict))
+    let found = look_up(cluster, &keys).await?;
+    let found = found.iter().flatten().flatten();
+    let found = found.map(|live| (live.key(), key_meta(live, state.digest_key())));
+    Ok(Comparison::LastWrite.of_keys(found, state))
 }

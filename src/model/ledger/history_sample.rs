@@ -2,11 +2,12 @@
 //! them, so that the old primary can be told from another cluster with the same cluster id.
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::ids::Revision;
 use etcd_syncer_base::etcd::pb::storagepb::KeyValue;
 use prost::Message as _;
 
 use crate::pipeline::reserved;
-use crate::pipeline::resolve::{KeyMeta, PrimaryState};
+use crate::pipeline::resolve::{Digest, KeyMeta, PrimaryState};
 
 const KEYS: usize = 16;
 /// Clients wait while the sample is taken, so it looks at no more keys than this.
@@ -41,6 +42,20 @@ impl HistorySample {
             ..KeyValue::default()
         });
         Self(records.collect())
+    }
+
+    /// The keys in the order of their creation, without versions and leases. Omits a record whose
+    /// digest is damaged.
+    pub fn keys(&self) -> impl Iterator<Item = (&Bytes, KeyMeta)> {
+        self.0.iter().filter_map(|record| {
+            let digest = Digest::from_bytes(record.value[..].try_into().ok()?);
+            let meta = KeyMeta {
+                created: Revision(record.create_revision),
+                modified: Revision(record.mod_revision),
+                ..KeyMeta::of_value(digest)
+            };
+            Some((&record.key, meta))
+        })
     }
 
     /// Each key is an `mvccpb.KeyValue` after its length.

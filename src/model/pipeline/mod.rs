@@ -12,6 +12,7 @@ mod deferred_batches;
 pub mod entry;
 mod error;
 pub mod freeze;
+pub mod history;
 mod input;
 pub mod liveness_probe;
 pub mod plan;

@@ -3,17 +3,12 @@
 
 use etcd_syncer_archive::read::{IntactState, LaterWrites, PastState};
 use etcd_syncer_base::exit::Fatal;
-use etcd_syncer_model::pipeline::resolve::PrimaryState;
+use etcd_syncer_model::pipeline::history::{Comparison, History};
+use etcd_syncer_model::pipeline::resolve::{KeyMeta, PrimaryState};
 use etcd_syncer_model::pipeline::scope::Scope;
+use itertools::Itertools as _;
 
 use crate::context::clusters::Clusters;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum History {
-    Same,
-    Different,
-    Unknown,
-}
 
 #[derive(Clone, Copy)]
 struct Evidence {
@@ -60,32 +55,20 @@ pub(super) async fn compare_history(
     Ok(evidence.verdict())
 }
 
-/// The standby must have each key that was created by its revision. Only a key that is unchanged
-/// since then is evidence of the same history.
 fn compare_keys(
     later: &PastState,
     replicated: &PrimaryState,
     scope: &Scope,
 ) -> Result<History, Fatal> {
     let revision = replicated.position().revision;
-    let mut history = History::Unknown;
-    for (key, archived) in later.state.keys() {
-        if archived.created > revision || !scope.contains(key) {
-            continue;
-        }
-        let known = replicated.key(key);
-        let Some(known) = known.filter(|known| known.created == archived.created) else {
-            return Ok(History::Different);
-        };
-        if archived.modified <= revision {
-            let digest = replicated.digest_key().digest(&later.value(archived)?);
-            if known.modified != archived.modified || known.digest != digest {
-                return Ok(History::Different);
-            }
-            history = History::Same;
-        }
-    }
-    Ok(history)
+    let keys = later.state.keys();
+    let keys = keys.filter(|(key, meta)| meta.created <= revision && scope.contains(key));
+    // The ledger's digests have another key than the archive's.
+    let keys = keys.map(|(key, meta)| {
+        let digest = replicated.digest_key().digest(&later.value(meta)?);
+        Ok((key, KeyMeta { digest, ..*meta }))
+    });
+    keys.process_results(|keys| Comparison::Recovery.of_keys(keys, replicated))
 }
 
 #[cfg(test)]

@@ -15,8 +15,9 @@ use etcd_syncer_base::exit::{Cause, Fatal};
 use etcd_syncer_base::text::{Message, message};
 use etcd_syncer_base::time::Timestamp;
 use etcd_syncer_model::ledger::checkpoint::{Checkpoint, Phase};
+use etcd_syncer_model::pipeline::history::History;
 
-use super::compare_history::{History, compare_history};
+use super::compare_history::compare_history;
 use super::open_archive::{
     OpenArchive, Purpose, await_upload, open, spool_warning, successor_warning, unchecked_warning,
 };

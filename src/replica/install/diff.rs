@@ -195,8 +195,7 @@ impl<S: PageSource> Diff<'_, S> {
         // After a restore from a backup, a key may refer to a lease that no longer exists.
         let leases = &self.contents.leases;
         let has_lease = leases.binary_search_by_key(&live.lease, |lease| lease.id);
-        *old == meta(live, old.digest)
-            && self.before.lease(old.lease).is_some() == has_lease.is_ok()
+        *old == live.meta(old.digest) && self.before.lease(old.lease).is_some() == has_lease.is_ok()
     }
 
     /// Reads the `wanted` values from the snapshot, and adds their rows to `change`.
@@ -215,7 +214,7 @@ impl<S: PageSource> Diff<'_, S> {
                 continue;
             };
             *digest = self.before.digest_key().digest(value);
-            let mut row = Row::from(meta(&live, *digest));
+            let mut row = Row::from(live.meta(*digest));
             let in_scope = self.scope.contains(live.key);
             let has_value = self.before.key(live.key).map(|old| old.digest) == Some(*digest);
             if has_value && !self.is_new_lock(&live) {
@@ -238,16 +237,6 @@ pub(super) fn revision_of_locks(part: &Change) -> Option<Revision> {
         .iter()
         .map(|(key, row)| is_lock_key(key, row.meta.lease).then_some(row.meta.created));
     revisions.all_equal_value().ok()?
-}
-
-fn meta(live: &LiveKey<'_>, digest: Digest) -> KeyMeta {
-    KeyMeta {
-        created: live.created,
-        modified: live.modified,
-        version: live.version,
-        lease: live.lease,
-        digest,
-    }
 }
 
 /// The leases that are new or have a different TTL. They must be applied before their keys.

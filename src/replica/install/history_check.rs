@@ -1,14 +1,14 @@
 //! Checks, before an installation, that a snapshot belongs to the history that the standby has
 //! replicated. Pure.
 //!
-//! Within one history, a key and a revision determine the write and its value. So the standby must
-//! have every write that the snapshot has at an already replicated revision. etcd-syncer's reserved
-//! keys are excluded: a primary that used to be a standby has some, and they are never replicated.
+//! etcd-syncer's reserved keys are excluded: a primary that used to be a standby has some, and they
+//! are never replicated.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use etcd_syncer_base::etcd::ids::Revision;
+use etcd_syncer_model::pipeline::history::{Comparison, History};
 use etcd_syncer_model::pipeline::resolve::{KeyMeta, PrimaryState};
 use etcd_syncer_model::pipeline::scope::Scope;
 use etcd_syncer_model::snapshot::bbolt::PageSource;
@@ -25,22 +25,17 @@ pub struct DivergentWrite {
 /// The first of the `later` keys that existed at revision `replicated`, but is missing or different
 /// in `before`, the state at that revision. Only keys in `known` are checked.
 pub fn contradiction<'a>(
-    later: impl Iterator<Item = (&'a [u8], KeyMeta)>,
+    mut later: impl Iterator<Item = (&'a [u8], KeyMeta)>,
     before: &PrimaryState,
     replicated: Revision,
     known: &Scope,
 ) -> Option<DivergentWrite> {
-    let mut old = later.filter(|(key, meta)| meta.created <= replicated && known.contains(key));
-    old.find_map(|(key, meta)| {
-        let earlier = before.key(key);
-        let revision = if meta.modified <= replicated {
-            let is_same = earlier.is_some_and(|earlier| is_same_write(earlier, &meta));
-            (!is_same).then_some(meta.modified)
-        } else {
-            earlier.is_none().then_some(meta.created)
-        };
-        Some(DivergentWrite { revision: revision?, key: Bytes::copy_from_slice(key) })
-    })
+    let is_different = |key: &[u8], meta: &KeyMeta| {
+        Comparison::Installation.of_key(meta, before.key(key), replicated) == History::Different
+    };
+    let (key, meta) = later.find(|(key, meta)| known.contains(key) && is_different(key, meta))?;
+    let revision = if meta.modified <= replicated { meta.modified } else { meta.created };
+    Some(DivergentWrite { key: Bytes::copy_from_slice(key), revision })
 }
 
 /// The first key of `before` that never existed in the snapshot's history: the revision that wrote
@@ -70,10 +65,4 @@ pub(super) fn never_written(
         })?;
     }
     Ok(gone.pop_first().map(|(key, revision)| DivergentWrite { key, revision }))
-}
-
-/// Ignores the leases: a database may name a lease that no longer exists.
-fn is_same_write(first: &KeyMeta, second: &KeyMeta) -> bool {
-    let lease = second.lease;
-    KeyMeta { lease, ..*first } == *second
 }

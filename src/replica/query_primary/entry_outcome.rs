@@ -16,6 +16,7 @@ use etcd_syncer_net::client::{
 };
 use itertools::Itertools as _;
 
+use crate::key_meta::key_meta;
 use crate::standby::{Auth as _, EtcdStandby};
 
 pub(super) struct MemberQuery<'a> {
@@ -159,13 +160,7 @@ async fn find_write(
             Err(failure) if failure.is_compacted() => return respond(Presence::Compacted),
             response => response?,
         };
-        let found = response.kvs().first().map(|kv| KeyMeta {
-            created: Revision(kv.create_revision()),
-            modified: Revision(kv.mod_revision()),
-            version: kv.version(),
-            lease: LeaseId(kv.lease()),
-            digest: check.digest_key.digest(kv.value()),
-        });
+        let found = response.kvs().first().map(|found| key_meta(found, &check.digest_key));
         if found != *key {
             return respond(Presence::Absent);
         }
