@@ -22,10 +22,9 @@ pub enum History {
 /// What must be equal. The choice depends on what can differ within one history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Comparison {
-    /// For a snapshot and a ledger.
-    Installation,
-    /// For an archived state and a ledger.
-    Recovery,
+    /// For two states of one cluster. Compares everything but the lease, because a database may
+    /// name a lease that no longer exists.
+    SameCluster,
     /// For two archived states, of which the later may be a promoted standby's. A key that was
     /// written since is no evidence: a promotion writes the leased keys again, and some of them have
     /// another create revision in the standby. Leases are compared, because a script that refills a
@@ -68,20 +67,14 @@ impl Comparison {
         let has_same_creation = earlier.is_some_and(|earlier| earlier.created == later.created);
         match self {
             Self::Creation => verdict(has_same_creation),
-            Self::Installation if earlier.is_none() => History::Different,
-            Self::Recovery if !has_same_creation => History::Different,
-            Self::Installation | Self::Recovery | Self::UnchangedKeys | Self::LastWrite => {
-                History::Unknown
-            }
+            Self::SameCluster if !has_same_creation => History::Different,
+            Self::SameCluster | Self::UnchangedKeys | Self::LastWrite => History::Unknown,
         }
     }
 
     fn are_equal(self, later: &KeyMeta, earlier: &KeyMeta) -> bool {
         match self {
-            Self::Installation => KeyMeta { lease: earlier.lease, ..*later } == *earlier,
-            Self::Recovery => {
-                later.created == earlier.created && Self::LastWrite.are_equal(later, earlier)
-            }
+            Self::SameCluster => KeyMeta { lease: earlier.lease, ..*later } == *earlier,
             Self::UnchangedKeys => later == earlier,
             Self::LastWrite => later.modified == earlier.modified && later.digest == earlier.digest,
             Self::Creation => later.created == earlier.created,
@@ -130,9 +123,8 @@ mod tests {
 
     /// The revision of the earlier state.
     const REVISION: Revision = Revision(10);
-    const COLUMNS: [Comparison; 5] = [
-        Comparison::Installation,
-        Comparison::Recovery,
+    const COLUMNS: [Comparison; 4] = [
+        Comparison::SameCluster,
         Comparison::UnchangedKeys,
         Comparison::LastWrite,
         Comparison::Creation,
@@ -157,16 +149,16 @@ mod tests {
         let earlier = key(5, 8);
         // The last column is the verdict of `SharedPast`.
         let cases = [
-            ("equal", earlier, [S, S, S, S, S], true),
-            ("other lease", KeyMeta { lease: LeaseId(2), ..earlier }, [S, S, D, S, S], true),
-            ("other version", KeyMeta { version: 3, ..earlier }, [D, S, D, S, S], true),
-            ("other create revision", key(6, 8), [D, D, D, S, D], false),
-            ("other mod revision", key(5, 9), [D, D, D, D, S], true),
-            ("written at the revision itself", key(5, 10), [D, D, D, D, S], true),
-            ("other value", with_other_value(earlier), [D, D, D, D, S], false),
-            ("written since", key(5, 11), [U, U, U, U, S], true),
-            ("written since, other create revision", key(6, 11), [U, D, U, U, D], false),
-            ("deleted and created again since", key(11, 11), [U, U, U, U, U], false),
+            ("equal", earlier, [S, S, S, S], true),
+            ("other lease", KeyMeta { lease: LeaseId(2), ..earlier }, [S, D, S, S], true),
+            ("other version", KeyMeta { version: 3, ..earlier }, [D, D, S, S], true),
+            ("other create revision", key(6, 8), [D, D, S, D], false),
+            ("other mod revision", key(5, 9), [D, D, D, S], true),
+            ("written at the revision itself", key(5, 10), [D, D, D, S], true),
+            ("other value", with_other_value(earlier), [D, D, D, S], false),
+            ("written since", key(5, 11), [U, U, U, S], true),
+            ("written since, other create revision", key(6, 11), [D, U, U, D], false),
+            ("deleted and created again since", key(11, 11), [U, U, U, U], false),
         ];
         for (case, later, expected, is_shared) in cases {
             let found = COLUMNS.map(|column| column.of_key(&later, Some(&earlier), REVISION));
@@ -178,10 +170,10 @@ mod tests {
     #[test]
     fn each_comparison_has_its_verdict_on_a_key_that_the_earlier_state_lacks() {
         let cases = [
-            ("unchanged since", key(5, 8), [D, D, D, D, D]),
-            ("created at the revision itself", key(10, 10), [D, D, D, D, D]),
-            ("written since", key(5, 11), [D, D, U, U, D]),
-            ("created since", key(11, 11), [U, U, U, U, U]),
+            ("unchanged since", key(5, 8), [D, D, D, D]),
+            ("created at the revision itself", key(10, 10), [D, D, D, D]),
+            ("written since", key(5, 11), [D, U, U, D]),
+            ("created since", key(11, 11), [U, U, U, U]),
         ];
         for (case, later, expected) in cases {
             let found = COLUMNS.map(|column| column.of_key(&later, None, REVISION));

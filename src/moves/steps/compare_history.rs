@@ -68,7 +68,7 @@ fn compare_keys(
         let digest = replicated.digest_key().digest(&later.value(meta)?);
         Ok((key, KeyMeta { digest, ..*meta }))
     });
-    keys.process_results(|keys| Comparison::Recovery.of_keys(keys, replicated))
+    keys.process_results(|keys| Comparison::SameCluster.of_keys(keys, replicated))
 }
 
 #[cfg(test)]

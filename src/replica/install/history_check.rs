@@ -31,7 +31,7 @@ pub fn contradiction<'a>(
     known: &Scope,
 ) -> Option<DivergentWrite> {
     let is_different = |key: &[u8], meta: &KeyMeta| {
-        Comparison::Installation.of_key(meta, before.key(key), replicated) == History::Different
+        Comparison::SameCluster.of_key(meta, before.key(key), replicated) == History::Different
     };
     let (key, meta) = later.find(|(key, meta)| known.contains(key) && is_different(key, meta))?;
     let revision = if meta.modified <= replicated { meta.modified } else { meta.created };
