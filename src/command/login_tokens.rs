@@ -8,7 +8,7 @@
 use etcd_syncer_base::etcd::ids::RaftIndex;
 use etcd_syncer_base::etcd::version::Version;
 use etcd_syncer_base::text::{Message, message};
-use etcd_syncer_net::client::{ForeignToken, FromMember, MemberClients};
+use etcd_syncer_net::client::{ForeignToken, FromMember, MemberClients, MemberStatus};
 use futures_util::future::BoxFuture;
 
 /// The most entries that are written to raise the raft index in a failover: about five seconds.
@@ -24,25 +24,60 @@ pub const CURE: &str = "restart the standby's members, one at a time, with --aut
 /// Earlier members also check the token of a request to log in, which the Go client of 3.6 sends.
 const FIRST_TO_ALLOW_NEW_LOGIN: Version = Version::new(3, 4, 28);
 
-/// The warning for a standby with auth whose version lets clients hang with any kind of token.
-pub fn version_warning(standby: &MemberClients) -> BoxFuture<'_, Option<Message>> {
-    Box::pin(async {
-        let survey = standby.survey_statuses().await;
-        let versions = survey.values().filter_map(|status| status.parsed_version());
-        let lowest = versions.min()?;
-        (lowest < FIRST_TO_ALLOW_NEW_LOGIN).then(|| {
-            message![
-                "current Go clients that log in with a password would hang after a failover or a \
-                 switchover, until they are restarted: etcd {lowest} refuses a new login while a \
-                 client has an old token",
-                hint = "upgrade the standby to etcd {FIRST_TO_ALLOW_NEW_LOGIN} or later"
-            ]
+/// Why clients with passwords would hang after a move to a standby that has auth enabled.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TokenRisk {
+    /// A member has this version, which lets clients hang with any kind of token.
+    OutdatedVersion(Version),
+    /// The raft index is too low, and a member waits for the index in a token.
+    LowIndex,
+    /// The raft index is too low, and no member has shown its kind of token, as with auth disabled.
+    LowIndexUnlessJwt,
+}
+
+impl TokenRisk {
+    /// Queries the standby's members. `is_index_too_low` says that the move would not close the gap.
+    pub fn find(standby: &MemberClients, is_index_too_low: bool) -> BoxFuture<'_, Option<Self>> {
+        Box::pin(async move {
+            let statuses = standby.survey_statuses().await;
+            let lowest = statuses.values().filter_map(MemberStatus::parsed_version).min();
+            match Self::of_version(lowest) {
+                None if is_index_too_low => Self::of_low_index(try_foreign_token(standby).await),
+                found => found,
+            }
         })
-    })
+    }
+
+    fn of_version(lowest: Option<Version>) -> Option<Self> {
+        lowest.filter(|lowest| *lowest < FIRST_TO_ALLOW_NEW_LOGIN).map(Self::OutdatedVersion)
+    }
+
+    fn of_low_index(foreign_token: Option<ForeignToken>) -> Option<Self> {
+        match foreign_token {
+            Some(ForeignToken::Rejected) => None,
+            Some(ForeignToken::Awaited) => Some(Self::LowIndex),
+            Some(ForeignToken::Ignored) | None => Some(Self::LowIndexUnlessJwt),
+        }
+    }
+}
+
+/// True unless every member that responds rejects a token of the primary at once.
+pub async fn may_await_tokens(standby: &MemberClients) -> bool {
+    TokenRisk::of_low_index(try_foreign_token(standby).await).is_some()
+}
+
+/// The warning for [`TokenRisk::OutdatedVersion`].
+pub fn version_warning(lowest: Version) -> Message {
+    message![
+        "current Go clients that log in with a password would hang after a failover or a \
+         switchover, until they are restarted: etcd {lowest} refuses a new login while a client \
+         has an old token",
+        hint = "upgrade the standby to etcd {FIRST_TO_ALLOW_NEW_LOGIN} or later"
+    ]
 }
 
 /// The worst that any member does with a token of the primary. `None` if no member responds.
-pub fn try_foreign_token(standby: &MemberClients) -> BoxFuture<'_, Option<ForeignToken>> {
+fn try_foreign_token(standby: &MemberClients) -> BoxFuture<'_, Option<ForeignToken>> {
     let survey = standby.survey(|client| {
         Box::pin(async {
             Ok(FromMember {
@@ -71,6 +106,26 @@ pub fn gap_warning(standby: RaftIndex, primary: RaftIndex) -> Option<Message> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_risk_follows_from_the_version_and_the_kind_of_token() {
+        let outdated = Version::new(3, 4, 27);
+        for (lowest, expected) in [
+            (Some(outdated), Some(TokenRisk::OutdatedVersion(outdated))),
+            (Some(Version::new(3, 4, 28)), None),
+            (None, None),
+        ] {
+            assert_eq!(TokenRisk::of_version(lowest), expected, "{lowest:?}");
+        }
+        for (foreign_token, expected) in [
+            (Some(ForeignToken::Rejected), None),
+            (Some(ForeignToken::Awaited), Some(TokenRisk::LowIndex)),
+            (Some(ForeignToken::Ignored), Some(TokenRisk::LowIndexUnlessJwt)),
+            (None, Some(TokenRisk::LowIndexUnlessJwt)),
+        ] {
+            assert_eq!(TokenRisk::of_low_index(foreign_token), expected, "{foreign_token:?}");
+        }
+    }
 
     #[test]
     fn the_warning_names_the_moves_that_would_leave_the_gap_open() {

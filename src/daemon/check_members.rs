@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use etcd_syncer_base::etcd::ids::RaftIndex;
 use etcd_syncer_base::text::Message;
-use etcd_syncer_command::login_tokens::{gap_warning, try_foreign_token, version_warning};
+use etcd_syncer_command::login_tokens::{TokenRisk, gap_warning, version_warning};
 use etcd_syncer_command::proxy_leases::find_blocked_renewals;
 use etcd_syncer_command::standby_members::{find_divergence, find_missing};
 use etcd_syncer_command::standby_version::find_unsupported_version;
@@ -111,11 +111,12 @@ async fn find_hanging_tokens(
     };
     let members = standby.members();
     let gap = gap_warning(index_of(&members).await?, primary_index);
-    let mut warning = version_warning(&members).await;
-    if warning.is_none() && gap.is_some() {
-        let found = try_foreign_token(&members).await;
-        warning = gap.filter(|_| found == Some(ForeignToken::Awaited));
-    }
+    let warning = match TokenRisk::find(&members, gap.is_some()).await {
+        Some(TokenRisk::OutdatedVersion(lowest)) => Some(version_warning(lowest)),
+        Some(TokenRisk::LowIndex) => gap,
+        // This warning raises an alert, so it needs certainty. The check is repeated.
+        Some(TokenRisk::LowIndexUnlessJwt) | None => None,
+    };
     let Some(warning) = warning else {
         return Ok(None);
     };

@@ -6,7 +6,7 @@ use std::time::Duration;
 use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_base::text::{Message, message};
 use etcd_syncer_command::client_activity::ClientActivity;
-use etcd_syncer_command::login_tokens::{CURE, gap_warning, try_foreign_token, version_warning};
+use etcd_syncer_command::login_tokens::{CURE, TokenRisk, gap_warning, version_warning};
 use etcd_syncer_command::proxy_leases::find_blocked_renewals;
 use etcd_syncer_config::{ClusterConfig, Config};
 use etcd_syncer_net::client::{ForeignToken, Role};
@@ -87,24 +87,20 @@ async fn find_hanging_tokens(
     let primary = primary.connect(Role::PRIMARY).await?;
     let standby_index = standby.connect(Role::STANDBY).await?.index().await?;
     let gap = gap_warning(standby_index, primary.index().await?);
-    let outdated = version_warning(&standby.members()).await;
-    let Some(warning) = outdated.clone().or(gap) else {
+    let Some(risk) = TokenRisk::find(&standby.members(), gap.is_some()).await else {
         return Ok(None);
     };
+    // A seed has auth disabled until replication starts, so the primary's setting counts.
     if !primary.is_auth_enabled().await? {
         return Ok(None);
     }
-    if outdated.is_some() {
-        return Ok(outdated);
-    }
-    Ok(match try_foreign_token(&standby.members()).await {
-        Some(ForeignToken::Rejected) => None,
-        Some(ForeignToken::Awaited) => Some(warning),
-        // A seed has auth disabled until replication starts.
-        Some(ForeignToken::Ignored) | None if shows_jwt_flag(standby).await => None,
-        Some(ForeignToken::Ignored) | None => {
-            Some(message!["unless the standby's members use JWT, ", warning.cause(), hint = CURE])
-        }
+    Ok(match risk {
+        TokenRisk::OutdatedVersion(lowest) => Some(version_warning(lowest)),
+        TokenRisk::LowIndex => gap,
+        TokenRisk::LowIndexUnlessJwt if shows_jwt_flag(standby).await => None,
+        TokenRisk::LowIndexUnlessJwt => gap.map(|gap| {
+            message!["unless the standby's members use JWT, ", gap.cause(), hint = CURE]
+        }),
     })
 }
 

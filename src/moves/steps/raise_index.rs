@@ -5,7 +5,8 @@ use etcd_syncer_base::etcd::ids::RaftIndex;
 use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_base::text::{Message, message};
 use etcd_syncer_command::login_tokens::{
-    CURE, FAILOVER_ENTRIES_MAX, SWITCHOVER_ENTRIES_MAX, try_foreign_token, version_warning,
+    CURE, FAILOVER_ENTRIES_MAX, SWITCHOVER_ENTRIES_MAX, TokenRisk, may_await_tokens,
+    version_warning,
 };
 use etcd_syncer_model::ledger::checkpoint::Checkpoint;
 use etcd_syncer_net::client::ForeignToken;
@@ -46,19 +47,20 @@ impl IndexGoal {
     /// Why clients with passwords would hang after the move, if they would. Changes nothing.
     pub(crate) async fn forecast(self, clusters: &Clusters) -> Result<Option<Message>, Fatal> {
         let mut standby = clusters.standby().await?;
-        if let Some(warning) = version_warning(&clusters.serving_standby_members()).await {
-            return Ok(self.has_auth(&mut standby).await?.then_some(warning));
-        }
         let index = standby.cluster().index().await?;
-        let stays_too_low = index.distance_to(self.target(clusters)) > self.entries_max()
-            && self.is_needed(clusters, &mut standby).await?;
-        Ok(stays_too_low.then(|| {
-            message![
+        let stays_too_low = index.distance_to(self.target(clusters)) > self.entries_max();
+        let risk = TokenRisk::find(&clusters.serving_standby_members(), stays_too_low).await;
+        let warning = match risk {
+            None => return Ok(None),
+            Some(TokenRisk::OutdatedVersion(lowest)) => version_warning(lowest),
+            // There is no later check, so a possible hang is announced too.
+            Some(TokenRisk::LowIndex | TokenRisk::LowIndexUnlessJwt) => message![
                 "clients with a password would hang, because the standby's raft index is far below \
                  that in their tokens",
                 hint = "to avoid that, first {CURE}"
-            ]
-        }))
+            ],
+        };
+        Ok(self.has_auth(&mut standby).await?.then_some(warning))
     }
 
     /// A failure does not stop the move. The caller holds the group's turn.
@@ -119,11 +121,8 @@ impl IndexGoal {
         clusters: &Clusters,
         standby: &mut EtcdStandby,
     ) -> Result<bool, Fatal> {
-        if !self.has_auth(standby).await? {
-            return Ok(false);
-        }
-        let found = try_foreign_token(&clusters.serving_standby_members()).await;
-        Ok(found != Some(ForeignToken::Rejected))
+        Ok(self.has_auth(standby).await?
+            && may_await_tokens(&clusters.serving_standby_members()).await)
     }
 
     async fn has_auth(self, standby: &mut EtcdStandby) -> Result<bool, Fatal> {
