@@ -92,7 +92,7 @@ impl AttachOptions {
             connection = report.passed(connected);
             if let Some(connection) = &connection {
                 platform::check(&connection.cluster, &primary.members, &mut report).await;
-                chain::check(&connection.cluster, &mut report).await;
+                chain::check(config, &connection.cluster, &mut report).await;
                 v2_api::check(&connection.cluster, &mut report).await;
             }
             // Reachability is tested only if the learner has not been added yet.

@@ -50,7 +50,7 @@ async fn check(
     }
     let used_bytes = status.ok().map(|status| status.database_bytes);
     let members = members.unwrap_or_default();
-    chain::check(cluster, report).await;
+    chain::check(config, cluster, report).await;
     super::v2_api::check(cluster, report).await;
     data_dir::check(config, used_bytes, report);
     if config.archive.is_some() {

@@ -86,6 +86,6 @@ pub use source::{SourcePage, SourceRow, SourceView};
 pub use source_kinds::StatusTraits;
 pub use state::{Severity, State, Verdict};
 pub use stored_streams::{StoredState, StoredStream, stored_streams, waiting_lease};
-pub use upstream::Upstream;
+pub use upstream::{FirstHop, Upstream};
 pub use verdict::LEARNER_NOT_ADDED;
 pub use writability::{Doubt, Proof, Writability};
