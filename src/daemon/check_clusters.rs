@@ -33,28 +33,6 @@ const ROLE_EVERY: Duration = Duration::from_secs(60);
 /// An operator who has granted the role waits for the warning to disappear.
 const MISSING_ROLE_EVERY: Duration = Duration::from_secs(6);
 
-pub(super) async fn run(config: &Config, control: &Control) -> Infallible {
-    let facts = control.facts();
-    let of_primary = async {
-        let Some(primary) = &config.primary else {
-            return std::future::pending().await;
-        };
-        tokio::select! {
-            never = primary_reach(primary, control) => never,
-            never = primary_access(primary, config, control) => never,
-        }
-    };
-    let Some(standby) = &config.standby else {
-        return of_primary.await;
-    };
-    tokio::select! {
-        never = of_primary => never,
-        never = standby_reach(standby, facts) => never,
-        never = standby_access(standby, config, facts) => never,
-        never = passive_scope(standby, config, control) => never,
-    }
-}
-
 /// Waits for `period`, and then for as long as the standby is promoted.
 pub(super) async fn pause(facts: &InstanceFacts, period: Duration) {
     sleep(period).await;
@@ -83,7 +61,7 @@ fn publish_reach(facts: &InstanceFacts, side: Side, reach: Reach, was_down: &mut
     }
 }
 
-async fn primary_reach(primary: &ClusterConfig, control: &Control) -> Infallible {
+pub(super) async fn primary_reach(primary: &ClusterConfig, control: &Control) -> Infallible {
     let facts = control.facts();
     let mut was_down = false;
     let mut endpoints = Vec::new();
@@ -128,7 +106,7 @@ fn leads_emptied_cluster(status: &MemberStatus, committed: u64) -> bool {
         && (status.revision.0.unsigned_abs()..committed).contains(&status.committed.0)
 }
 
-async fn standby_reach(standby: &ClusterConfig, facts: &InstanceFacts) -> Infallible {
+pub(super) async fn standby_reach(standby: &ClusterConfig, facts: &InstanceFacts) -> Infallible {
     let members = standby.members();
     let written = || facts.replica.follow.borrow().batches;
     let mut batches = written();
@@ -143,7 +121,11 @@ async fn standby_reach(standby: &ClusterConfig, facts: &InstanceFacts) -> Infall
 }
 
 /// The claim compares the scopes too, but only after the active instance has stopped.
-async fn passive_scope(standby: &ClusterConfig, config: &Config, control: &Control) -> Infallible {
+pub(super) async fn passive_scope(
+    standby: &ClusterConfig,
+    config: &Config,
+    control: &Control,
+) -> Infallible {
     let cluster = standby.cluster(Role::STANDBY, Duration::ZERO);
     let options = &config.replica;
     let mut phase = control.phase();
@@ -315,7 +297,11 @@ impl<'a> Access<'a> {
     }
 }
 
-async fn primary_access(primary: &ClusterConfig, config: &Config, control: &Control) -> Infallible {
+pub(super) async fn primary_access(
+    primary: &ClusterConfig,
+    config: &Config,
+    control: &Control,
+) -> Infallible {
     // A separate token, so that a rejected password does not stop requests that need no login.
     let primary =
         ClusterConfig { session: primary.session.as_user(&primary.user), ..primary.clone() };
@@ -352,7 +338,7 @@ fn renamed_user(standby: &ClusterConfig) -> Option<Message> {
     })
 }
 
-async fn standby_access(
+pub(super) async fn standby_access(
     standby: &ClusterConfig,
     config: &Config,
     facts: &InstanceFacts,

@@ -26,19 +26,8 @@ const CONFIRMED_AFTER: Duration = Duration::from_secs(3);
 const TOKENS_EVERY_MAX: Duration = Duration::from_secs(240);
 const HANDSHAKE_EVERY: Duration = Duration::from_secs(60);
 
-pub(super) async fn run(config: &Config, facts: &InstanceFacts) -> Infallible {
-    let Some(standby) = &config.standby else {
-        return refresh_certificates(config, facts).await;
-    };
-    tokio::select! {
-        never = refresh_certificates(config, facts) => never,
-        never = standby_members(standby, config, facts) => never,
-        never = login_tokens(standby, config, facts) => never,
-    }
-}
-
 /// Each new connection records its server's certificate, which an old connection cannot renew.
-async fn refresh_certificates(config: &Config, facts: &InstanceFacts) -> Infallible {
+pub(super) async fn refresh_certificates(config: &Config, facts: &InstanceFacts) -> Infallible {
     pause(facts, FIRST_CHECK_AFTER).await;
     loop {
         for cluster in config.primary.iter().chain(&config.standby) {
@@ -50,7 +39,7 @@ async fn refresh_certificates(config: &Config, facts: &InstanceFacts) -> Infalli
     }
 }
 
-async fn standby_members(
+pub(super) async fn standby_members(
     standby: &ClusterConfig,
     config: &Config,
     facts: &InstanceFacts,
@@ -78,7 +67,7 @@ async fn standby_members(
     }
 }
 
-async fn login_tokens(
+pub(super) async fn login_tokens(
     standby: &ClusterConfig,
     config: &Config,
     facts: &InstanceFacts,

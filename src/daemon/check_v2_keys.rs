@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use etcd_syncer_command::v2_keys;
-use etcd_syncer_config::Config;
+use etcd_syncer_config::{ClusterConfig, Config};
 use etcd_syncer_net::peer::v2_listing::V2Listing;
 use etcd_syncer_replica::LeaseSignal;
 use etcd_syncer_status::InstanceFacts;
@@ -16,14 +16,7 @@ const LIST_EVERY: Duration = Duration::from_secs(10);
 /// Well within the signal's TTL.
 const SIGNAL_EVERY: Duration = Duration::from_secs(1);
 
-pub(super) async fn run(config: &Config, facts: &InstanceFacts) -> Infallible {
-    tokio::select! {
-        never = check(config, facts) => never,
-        never = signal(config, facts) => never,
-    }
-}
-
-async fn check(config: &Config, facts: &InstanceFacts) -> Infallible {
+pub(super) async fn check(config: &Config, facts: &InstanceFacts) -> Infallible {
     // The last listing stays valid while the primary is down.
     let mut listing: Option<V2Listing> = None;
     loop {
@@ -39,10 +32,11 @@ async fn check(config: &Config, facts: &InstanceFacts) -> Infallible {
     }
 }
 
-async fn signal(config: &Config, facts: &InstanceFacts) -> Infallible {
-    let Some(standby) = &config.standby else {
-        return std::future::pending().await;
-    };
+pub(super) async fn signal(
+    standby: &ClusterConfig,
+    config: &Config,
+    facts: &InstanceFacts,
+) -> Infallible {
     let mut standby = standby.open_without_retries();
     loop {
         pause(facts, SIGNAL_EVERY).await;

@@ -12,7 +12,7 @@
 //! `old_primary_guard` keeps the old primary from misleading clients. An instance that only
 //! archives has no lock, claim or guard. For two named sites, `follow_roles` runs this life cycle
 //! in the direction that their records show, and `follow_primary` runs it for a stream that writes
-//! into their primary.
+//! into their primary. `tasks` lists the checks and the maintenance that run beside the life cycle.
 
 mod acquire_and_yield_lock;
 mod archived_primary;
@@ -43,6 +43,7 @@ mod old_primary_guard;
 mod return_memory;
 mod sigterm;
 mod snapshot_progress;
+mod tasks;
 mod wait_for_access;
 mod watch_config_file;
 
@@ -142,30 +143,11 @@ fn report_start_to_systemd() {
     }
 }
 
-/// The life cycle in one direction, with the checks that accompany it.
+/// The life cycle in one direction, with the tasks that accompany it.
 async fn serve(instance: &Instance) -> Result<Exit, Fatal> {
-    let config = &instance.context.config;
-    let facts = instance.context.facts();
     tokio::select! {
         result = instance.run() => result,
-        never = check_clusters::run(config, &instance.context.control) => match never {},
-        never = Box::pin(check_members::run(config, facts)) => match never {},
-        never = Box::pin(check_v2_keys::run(config, facts)) => match never {},
-        never = Box::pin(check_application_endpoint::run(config, facts)) => match never {},
-        never = known_members::record(&instance.context) => match never {},
-        never = return_memory::while_idle(facts) => match never {},
-        never = maintain_standby(config, instance.context.board()) => match never {},
-        Some(fatal) = zookeeper::name_clash(config) => Err(fatal),
-    }
-}
-
-async fn maintain_standby(config: &Config, board: &etcd_syncer_status::Board) -> Infallible {
-    let Some(standby) = &config.standby else {
-        return std::future::pending().await;
-    };
-    let client = standby.open_without_retries();
-    tokio::select! {
-        never = etcd_syncer_status::poll_standby_space(board, client.cluster()) => never,
-        never = flush_standby_log::after_each_installation(standby, &board.facts) => never,
+        never = tasks::run(&instance.context) => match never {},
+        Some(fatal) = zookeeper::name_clash(&instance.context.config) => Err(fatal),
     }
 }
