@@ -6,6 +6,7 @@
 //! entries from a lost primary, freezes a running one, decides whether it is safe to continue, and
 //! reports the impact on clients.
 
+mod archive_recovery;
 mod as_is;
 pub mod cli;
 mod context;

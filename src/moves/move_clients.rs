@@ -12,6 +12,7 @@ use etcd_syncer_replica::standby::Space;
 use futures_util::future::try_join_all;
 use tokio_util::task::AbortOnDropHandle;
 
+use super::archive_recovery::open_archive::ArchiveFindings;
 use super::context::assessment::Assessment;
 use super::context::clusters::Clusters;
 use super::context::promotion_signal::PromotionSignal;
@@ -34,7 +35,6 @@ use super::rollback::abort::abort_promotion;
 use super::rollback::after_failure::roll_back;
 use super::run_move::run_move;
 use super::step_order_and_deadlines::MoveKind;
-use super::steps::open_archive::ArchiveFindings;
 use super::steps::prepare_switch::{CatchUpMode, ready_to_switch, switchover_impact};
 use super::steps::raise_index::IndexGoal;
 use super::steps::take_over::preload_ledger;

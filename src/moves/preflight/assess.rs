@@ -19,14 +19,15 @@ use futures_util::future::{FutureExt as _, try_join};
 
 use super::direction::check_direction;
 use super::last_contact::find_lost_contact;
+use crate::archive_recovery::open_archive::{ArchiveFindings, archive_can_complete, check_archive};
+use crate::archive_recovery::refuse_growing_archive;
 use crate::context::assessment::{Assessment, not_promotable, require_free_space};
 use crate::context::clusters::Clusters;
 use crate::context::lost_contact::LostContact;
 use crate::step_order_and_deadlines::MoveKind;
-use crate::steps::open_archive::{ArchiveFindings, archive_can_complete, check_archive};
 use crate::steps::recover_entries::{can_complete, check_data_dirs_are_usable, check_survivor};
 use crate::steps::refuse_live_primary::check_primary_is_lost;
-use crate::steps::{refuse_growing_archive, wait_for_instance};
+use crate::steps::wait_for_instance;
 
 /// What the checks found about a standby that may be promoted.
 pub(crate) struct Promotable {

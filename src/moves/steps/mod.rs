@@ -2,23 +2,17 @@
 
 pub(super) mod borrowed_login;
 pub(super) mod build_report;
-mod compare_history;
 pub(super) mod detect_primary_return;
 pub(super) mod hold_leases;
 pub(super) mod hook;
 mod lag_allowance;
-pub(super) mod open_archive;
 pub mod open_standby;
 pub(super) mod pacer;
 pub(super) mod prepare_switch;
 pub(super) mod promote;
 pub(super) mod raise_index;
 pub(super) mod recover_entries;
-pub(super) mod recover_from_archive;
-mod recover_state;
-mod recovery_room;
 mod refuse_chain;
-pub(super) mod refuse_growing_archive;
 pub(super) mod refuse_live_primary;
 pub(super) mod refuse_stray_writes;
 mod revoke_ended_leases;
@@ -28,4 +22,3 @@ pub(super) mod target_revision;
 pub(super) mod unfreeze_lock;
 pub(super) mod wait_for_instance;
 pub(super) mod wait_for_route;
-mod write_archived;

@@ -15,9 +15,9 @@ use etcd_syncer_status::Writability;
 
 use super::detect_primary_return::{LostPrimary, returned, unless_returned};
 use super::recover_entries::recover_entries;
-use super::recover_from_archive::recover_from_archive;
 use super::refuse_live_primary::check_primary_is_lost;
 use super::{take_over, wait_for_instance};
+use crate::archive_recovery::recover_from_archive::recover_from_archive;
 use crate::context::assessment::{Assessment, require_free_space, unguarded_warning};
 use crate::context::clusters::Clusters;
 use crate::report::promotion::ArchiveEnd;

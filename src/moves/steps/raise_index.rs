@@ -13,7 +13,7 @@ use etcd_syncer_net::client::ForeignToken;
 use etcd_syncer_replica::standby::{Auth as _, EtcdStandby};
 
 use super::pacer::Pacer;
-use super::recover_state::index_in_primary;
+use crate::archive_recovery::recover_state::index_in_primary;
 use crate::context::assessment::Assessment;
 use crate::context::clusters::Clusters;
 use crate::report::step_timings::Outcome;

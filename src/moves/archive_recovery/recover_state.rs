@@ -54,7 +54,7 @@ pub(super) fn index_in(timeline: Timeline, checkpoint: &Checkpoint) -> RaftIndex
 }
 
 /// The primary's raft index at the checkpoint, or a lower bound of it.
-pub(super) fn index_in_primary(checkpoint: &Checkpoint) -> RaftIndex {
+pub(crate) fn index_in_primary(checkpoint: &Checkpoint) -> RaftIndex {
     if checkpoint.source.traits().has_raft_index {
         return checkpoint.index;
     }

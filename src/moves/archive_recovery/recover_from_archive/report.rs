@@ -5,8 +5,8 @@ use etcd_syncer_base::text::message;
 use etcd_syncer_base::text::plural::pluralize;
 
 use super::{GAP, Recovery, shortfall};
+use crate::archive_recovery::open_archive::{amount_of, restore_hint};
 use crate::report::step_timings::StepLog;
-use crate::steps::open_archive::{amount_of, restore_hint};
 
 impl Recovery<'_> {
     pub(super) fn report(&self, steps: &mut StepLog<'_>) {
