@@ -1,7 +1,7 @@
 //! Why a state could not be read from the archive, in a form on which an instance can act. Pure.
 
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
-use etcd_syncer_base::text::{ToMessage, message};
+use etcd_syncer_base::text::ToMessage;
 
 use super::object::{Content, Object, ObjectId, Segment};
 use super::run::Run;

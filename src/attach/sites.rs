@@ -1,7 +1,6 @@
 //! What `attach` and `rejoin` do in addition where the clusters' records decide the roles.
 
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
-use etcd_syncer_base::text::message;
 use etcd_syncer_command::sites::Surveyor;
 use etcd_syncer_config::{ClusterConfig, Config};
 use etcd_syncer_model::pipeline::plan::auth::ROOT;

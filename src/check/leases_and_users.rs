@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use etcd_syncer_base::etcd::ids::{LeaseId, RaftIndex, Revision};
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
-use etcd_syncer_base::text::message;
 use etcd_syncer_base::text::plural::pluralize;
 use etcd_syncer_command::stray_users::ReplicatedUsers;
 use etcd_syncer_command::user_differences::{

@@ -11,7 +11,6 @@
 use std::time::Duration;
 
 use etcd_client::GetOptions;
-use etcd_syncer_base::etcd::ids::MemberId;
 use etcd_syncer_base::etcd::pager::BoundedRange;
 use etcd_syncer_base::etcd::pb::etcdpb;
 use etcd_syncer_base::etcd::range::KeyRange;

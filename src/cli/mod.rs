@@ -27,7 +27,6 @@ use clap::{Command as Definition, CommandFactory as _, Parser, Subcommand};
 use etcd_syncer_attach::cli as attach;
 use etcd_syncer_base::command_hints::Connections;
 use etcd_syncer_base::exit::{Cause, Exit, Fatal, fatal};
-use etcd_syncer_base::text::message;
 use etcd_syncer_check::cli as check;
 use etcd_syncer_command::logging;
 use etcd_syncer_command::option_sources::Sources;

@@ -9,7 +9,6 @@ use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command, Parser};
 use etcd_syncer_base::command_hints::ConfigFile;
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
-use etcd_syncer_base::text::message;
 use etcd_syncer_command::option_sources::{
     Sources, file_error, usage_error, with_file, without_empty_variables,
 };

@@ -1,7 +1,6 @@
 //! Checks that the stream's login may compact the standby.
 
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
-use etcd_syncer_base::text::message;
 use etcd_syncer_replica::standby::{EtcdStandby, Standby as _};
 
 /// Newer etcd versions allow only role root to compact. A promotion compacts after it has fenced

@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
-use etcd_syncer_base::text::{Command, message};
+use etcd_syncer_base::text::Command;
 use etcd_syncer_net::tls::Target;
 use itertools::Itertools as _;
 

@@ -5,7 +5,7 @@ use std::io::{self, BufWriter, Write};
 use std::path::Path;
 
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
-use etcd_syncer_base::text::{ToMessage, message};
+use etcd_syncer_base::text::ToMessage;
 use etcd_syncer_model::snapshot::bbolt::PageSource;
 use etcd_syncer_model::snapshot::{self, DbFile};
 use tempfile::NamedTempFile;

@@ -1,7 +1,6 @@
 //! Detects a standby whose etcd version etcd-syncer can write to, but cannot replicate from. After
 //! a move, the clients' cluster would have no standby.
 
-use etcd_syncer_base::etcd::version::Version;
 use etcd_syncer_base::text::{Message, message};
 use etcd_syncer_model::pipeline::resolve::Rules;
 use etcd_syncer_net::client::{MemberClients, MemberStatus};

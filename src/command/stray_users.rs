@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use etcd_syncer_base::etcd::secret::Secret;
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
-use etcd_syncer_base::text::{Escape as _, message};
+use etcd_syncer_base::text::Escape as _;
 use etcd_syncer_config::ClusterConfig;
 use etcd_syncer_model::pipeline::plan::auth::{AuthCall, Name, NewPassword, ROOT, Store};
 use etcd_syncer_model::pipeline::resolve::{AuthState, DigestKey, Login, Password, Permission};

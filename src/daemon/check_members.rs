@@ -11,7 +11,7 @@ use etcd_syncer_command::proxy_leases::find_blocked_renewals;
 use etcd_syncer_command::standby_members::{find_divergence, find_missing};
 use etcd_syncer_command::standby_version::find_unsupported_version;
 use etcd_syncer_config::{ClusterConfig, Config};
-use etcd_syncer_net::client::{Failure, ForeignToken, MemberClients};
+use etcd_syncer_net::client::{Failure, MemberClients};
 use etcd_syncer_replica::standby::Auth as _;
 use etcd_syncer_status::InstanceFacts;
 

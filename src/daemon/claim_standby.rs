@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use etcd_syncer_base::etcd::ids::ClusterId;
 use etcd_syncer_base::exit::{Cause, Fatal, Halt, fatal};
-use etcd_syncer_base::text::message;
 use etcd_syncer_command::sites::Surveyor;
 use etcd_syncer_config::OnNewHistory;
 use etcd_syncer_model::ledger::checkpoint::Holder;

@@ -47,7 +47,6 @@ mod tasks;
 mod wait_for_access;
 mod watch_config_file;
 
-use std::convert::Infallible;
 use std::sync::Arc;
 
 use prometheus::Registry;
@@ -58,7 +57,6 @@ pub use self::instance::{Instance, board_for};
 pub use self::sigterm::until_safe_to_stop;
 use etcd_syncer_base::etcd::url::first_shared;
 use etcd_syncer_base::exit::{Cause, Exit, Fatal, fatal};
-use etcd_syncer_base::text::message;
 use etcd_syncer_config::Config;
 use etcd_syncer_replica::dump_state;
 use etcd_syncer_source::{Configured, Context, zookeeper};

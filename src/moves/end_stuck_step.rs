@@ -4,7 +4,6 @@
 use std::time::Duration;
 
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
-use etcd_syncer_base::text::message;
 use etcd_syncer_model::pipeline::freeze;
 use etcd_syncer_net::client::{Failure, log_if_slow};
 use etcd_syncer_replica::standby::Leases as _;

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use etcd_client::{Compare, CompareOp, DeleteOptions, Txn, TxnOp, TxnOpResponse};
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::plural::pluralize;
-use etcd_syncer_base::text::{Command, Escape as _, Side, message};
+use etcd_syncer_base::text::{Command, Escape as _, Side};
 use etcd_syncer_command::primary_status::PrimaryStatus;
 use etcd_syncer_command::standby_login::StandbyConnection;
 use etcd_syncer_model::ledger::checkpoint::Promotion;

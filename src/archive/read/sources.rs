@@ -4,8 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_syncer_base::etcd::ids::RaftIndex;
-use etcd_syncer_base::exit::{Cause, Fatal, fatal};
-use etcd_syncer_base::text::message;
+use etcd_syncer_base::exit::{Cause, fatal};
 use etcd_syncer_model::pipeline::VersionRange;
 use futures_util::StreamExt as _;
 use futures_util::stream::{self, BoxStream};

@@ -31,7 +31,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
-use etcd_syncer_base::text::{Message, message};
+use etcd_syncer_base::text::Message;
 use etcd_syncer_base::time::Timestamp;
 use etcd_syncer_net::service_files::READ_ONLY_HINT;
 use futures_util::{StreamExt as _, stream};

@@ -2,7 +2,7 @@
 
 use std::fs::File;
 
-use etcd_syncer_base::etcd::ids::{ClusterId, MemberId, RaftIndex, Revision};
+use etcd_syncer_base::etcd::ids::{ClusterId, MemberId, Revision};
 use etcd_syncer_base::exit::{Cause, Fatal};
 use etcd_syncer_net::client::Cluster;
 use futures_util::future::join_all;

@@ -5,7 +5,7 @@ use std::io::{self, BufReader, BufWriter, Seek as _};
 
 use etcd_syncer_base::etcd::ids::{MemberId, RaftIndex, Revision};
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
-use etcd_syncer_base::text::{ToMessage, message};
+use etcd_syncer_base::text::ToMessage;
 use etcd_syncer_base::time::{Clock, Timestamp};
 use etcd_syncer_model::pipeline::resolve::AuthState;
 use etcd_syncer_model::snapshot::{self, DatabaseError, DbFile, FileForm};

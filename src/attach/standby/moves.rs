@@ -9,10 +9,9 @@ use etcd_syncer_command::client_activity::ClientActivity;
 use etcd_syncer_command::login_tokens::{CURE, TokenRisk, gap_warning, version_warning};
 use etcd_syncer_command::proxy_leases::find_blocked_renewals;
 use etcd_syncer_config::{ClusterConfig, Config};
-use etcd_syncer_net::client::{ForeignToken, Role};
+use etcd_syncer_net::client::Role;
 use etcd_syncer_net::peer::member_flags::Flags;
 use etcd_syncer_replica::is_beyond_padding;
-use etcd_syncer_replica::standby::{Auth as _, EtcdStandby};
 use futures_util::future::join_all;
 
 use crate::checklist::Checklist;

@@ -15,7 +15,6 @@ use std::path::PathBuf;
 use bytes::Bytes;
 use etcd_syncer_base::etcd::ids::{ClusterId, RaftIndex, Revision, Term, as_text};
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
-use etcd_syncer_base::text::message;
 use etcd_syncer_command::output_file;
 use etcd_syncer_command::primary_status::require_one_cluster;
 use etcd_syncer_config::{ClusterConfig, SourceKind};

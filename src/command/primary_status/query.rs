@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use etcd_client::{AlarmType, GetOptions};
-use etcd_syncer_base::etcd::ids::{ClusterId, MemberId, RaftIndex};
+use etcd_syncer_base::etcd::ids::{ClusterId, MemberId};
 use etcd_syncer_base::exit::{Cause, Fatal};
 use etcd_syncer_base::text::message;
 use etcd_syncer_config::ClusterConfig;

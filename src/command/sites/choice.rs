@@ -5,7 +5,6 @@
 
 use etcd_client::{Compare, CompareOp, DeleteOptions, Txn, TxnOp};
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
-use etcd_syncer_base::text::message;
 use etcd_syncer_model::ledger::checkpoint::Promotion;
 use etcd_syncer_model::pipeline::freeze::GuardPolicy;
 use etcd_syncer_model::pipeline::reserved;

@@ -6,7 +6,6 @@
 use std::time::Duration;
 
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
-use etcd_syncer_base::text::message;
 use etcd_syncer_net::client::{Cluster, Failure};
 use etcd_syncer_replica::LeaseSignal;
 

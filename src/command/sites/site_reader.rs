@@ -10,7 +10,7 @@ use etcd_syncer_config::ClusterConfig;
 use etcd_syncer_model::ledger::checkpoint::{Phase, Promotion, StreamRecord};
 use etcd_syncer_model::pipeline::freeze::{self, GuardPolicy};
 use etcd_syncer_model::pipeline::reserved;
-use etcd_syncer_net::client::{Cluster, Failure, Role, parse_alarm};
+use etcd_syncer_net::client::{Cluster, Failure, Role};
 use etcd_syncer_replica::promoted_user;
 use etcd_syncer_replica::standby::shared::stream_names;
 use etcd_syncer_roles::{Contents, Position, SiteState, Unreadable};

@@ -4,7 +4,6 @@ use std::path::PathBuf;
 
 use etcd_syncer_archive::write::confirm_retention;
 use etcd_syncer_base::exit::{Cause, Exit, Fatal, fatal};
-use etcd_syncer_base::text::message;
 use etcd_syncer_command::output;
 
 /// Options of `confirm-retention`.

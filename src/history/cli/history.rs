@@ -7,7 +7,7 @@ use etcd_syncer_archive::Target;
 use etcd_syncer_archive::read::{LOOK_BACK, Reader, history};
 use etcd_syncer_base::command_hints::{ConfigFile, Connections};
 use etcd_syncer_base::exit::{Cause, Exit, Fatal, fatal};
-use etcd_syncer_base::text::{Message, message};
+use etcd_syncer_base::text::Message;
 use etcd_syncer_base::time::Timestamp;
 use etcd_syncer_command::output::print_wrapped;
 use etcd_syncer_config::{PrimaryArgs, TlsArgs};

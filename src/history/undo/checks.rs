@@ -14,7 +14,7 @@ use etcd_syncer_kubernetes::{
     DeletionMark, Object, is_controller_manager_lease, is_namespace, renewal_time, without_owner,
 };
 use etcd_syncer_model::pipeline::freeze;
-use etcd_syncer_net::client::{Cluster, Failure, parse_alarm};
+use etcd_syncer_net::client::{Cluster, Failure};
 use etcd_syncer_replica::find_checkpoint;
 use etcd_syncer_replica::standby::Space;
 use etcd_syncer_roles::{Contents, End};

@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
+use etcd_syncer_base::text::Escape as _;
 use etcd_syncer_base::text::plural::pluralize;
-use etcd_syncer_base::text::{Escape as _, message};
 use etcd_syncer_kubernetes::{Object, defined_versions, definitions_of, encryption_key_of};
 use etcd_syncer_net::client::Cluster;
 use itertools::Itertools as _;

@@ -12,7 +12,7 @@ use etcd_syncer_archive::{Target, Timeline};
 use etcd_syncer_base::etcd::ids::Revision;
 use etcd_syncer_base::etcd::revision_range::RevisionRange;
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
-use etcd_syncer_base::text::{Message, message};
+use etcd_syncer_base::text::Message;
 use etcd_syncer_kubernetes::containers_of;
 
 use super::last_good_value::{Revert, Reverted};

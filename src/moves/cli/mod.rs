@@ -19,7 +19,6 @@ use std::time::Duration;
 
 use etcd_syncer_base::command_hints::{ConfigFile, Connections};
 use etcd_syncer_base::exit::{Cause, Exit, Fatal, fatal};
-use etcd_syncer_base::text::message;
 use etcd_syncer_command::confirm::confirm;
 use etcd_syncer_command::option_sources::Sources;
 use etcd_syncer_command::output::{self, output_error};

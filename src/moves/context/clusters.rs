@@ -9,7 +9,7 @@ use etcd_syncer_base::command_hints::Connections;
 use etcd_syncer_base::etcd::ids::ClusterId;
 use etcd_syncer_base::etcd::pager::Landmarks;
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
-use etcd_syncer_base::text::{Command, message};
+use etcd_syncer_base::text::Command;
 use etcd_syncer_base::time::Clock;
 use etcd_syncer_command::primary_status::sort_endpoints;
 use etcd_syncer_command::sites::Surveyor;

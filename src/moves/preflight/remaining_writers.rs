@@ -4,7 +4,6 @@
 use std::time::Duration;
 
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
-use etcd_syncer_base::text::message;
 use etcd_syncer_base::text::plural::pluralize;
 use etcd_syncer_command::client_activity::ClientActivity;
 use etcd_syncer_net::client::{Cluster, MemberClients};

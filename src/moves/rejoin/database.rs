@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use etcd_syncer_base::etcd::ids::ClusterId;
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
-use etcd_syncer_base::text::{ToMessage, message};
+use etcd_syncer_base::text::ToMessage;
 use etcd_syncer_command::temporary_database::TemporaryDatabase;
 use etcd_syncer_model::pipeline::resolve::{Digest, PrimaryState, ResolverSettings};
 use etcd_syncer_model::snapshot::{self, DatabaseError, DbFile};

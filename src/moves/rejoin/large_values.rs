@@ -2,7 +2,6 @@
 
 use bytes::Bytes;
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
-use etcd_syncer_base::text::message;
 use etcd_syncer_model::pipeline::resolve::{DisplayKey, PrimaryState};
 use etcd_syncer_model::pipeline::scope::Scope;
 use etcd_syncer_model::snapshot::bbolt::PageSource;

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
-use etcd_syncer_base::text::message;
 use etcd_syncer_base::time::Clock;
 use etcd_syncer_command::sites::Surveyor;
 use etcd_syncer_config::ClusterConfig;

@@ -3,7 +3,7 @@
 
 use etcd_syncer_base::etcd::ids::ClusterId;
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
-use etcd_syncer_base::text::{Escape as _, message};
+use etcd_syncer_base::text::Escape as _;
 use etcd_syncer_model::ledger::checkpoint::StreamRecord;
 use etcd_syncer_model::pipeline::scope::Scope;
 use etcd_syncer_replica::read_valid_record;

@@ -2,7 +2,6 @@
 //! new primary's history fits. Pure.
 
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
-use etcd_syncer_base::text::message;
 use etcd_syncer_model::pipeline::resolve::{Lease, PrimaryState};
 use etcd_syncer_model::pipeline::scope::Scope;
 use etcd_syncer_model::snapshot::bbolt::PageSource;

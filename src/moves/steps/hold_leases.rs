@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::message;
-use etcd_syncer_net::client::{Cluster, Failure, parse_alarm};
+use etcd_syncer_net::client::{Cluster, Failure};
 use etcd_syncer_replica::standby::EtcdStandby;
 use etcd_syncer_replica::standby::shared::KeySample;
 use etcd_syncer_replica::{LeaseKeeper, LeaseSignal, LedgerParts, Promoting, state_at};

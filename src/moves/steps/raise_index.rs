@@ -9,7 +9,6 @@ use etcd_syncer_command::login_tokens::{
     version_warning,
 };
 use etcd_syncer_model::ledger::checkpoint::Checkpoint;
-use etcd_syncer_net::client::ForeignToken;
 use etcd_syncer_replica::standby::{Auth as _, EtcdStandby};
 
 use super::pacer::Pacer;

@@ -1,7 +1,6 @@
 //! Refuses a switchover from a cluster that is itself a standby. Neither cluster is changed.
 
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
-use etcd_syncer_base::text::message;
 use etcd_syncer_net::client::Cluster;
 use etcd_syncer_status::Upstream;
 

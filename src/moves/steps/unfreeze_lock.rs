@@ -13,7 +13,6 @@ use std::time::Duration;
 
 use etcd_syncer_base::etcd::ids::LeaseId;
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
-use etcd_syncer_base::text::message;
 use etcd_syncer_replica::standby::{
     EtcdStandby, Failure, Leases as _, Standby as _, unfreeze_lease_id,
 };

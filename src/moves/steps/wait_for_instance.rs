@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use etcd_syncer_base::etcd::ids::RaftIndex;
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
-use etcd_syncer_base::text::message;
 use etcd_syncer_command::primary_status::PrimaryStatus;
 use etcd_syncer_command::wait_for_stream::{StoredCheckpoint, checkpoint, stored_checkpoint};
 use etcd_syncer_replica::LeaseSignal;

@@ -70,7 +70,7 @@ pub use snapshot_download::{SnapshotError, Stalled};
 pub use watch::{Watch, WatchMessage, to_stored_key_value};
 
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
-use etcd_syncer_base::text::{Message, Side, ToMessage, message};
+use etcd_syncer_base::text::{Message, Side, ToMessage};
 
 use crate::client::auth_session::{AuthSession, Connection, LoginOutcome};
 use crate::client::grpc_channel::ChannelTimeouts;

@@ -6,7 +6,6 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use etcd_syncer_base::etcd::pager::Landmarks;
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
-use etcd_syncer_base::text::message;
 use etcd_syncer_model::ledger::checkpoint::Checkpoint;
 use etcd_syncer_model::ledger::{Ledger, Loaded};
 use etcd_syncer_model::pipeline::reserved;

@@ -5,14 +5,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use etcd_syncer_base::etcd::ids::{ClusterId, RaftIndex};
+use etcd_syncer_base::etcd::ids::ClusterId;
 use etcd_syncer_base::text::{Message, message};
 use etcd_syncer_model::pipeline::resolve::{Permission, PrimaryState};
 use etcd_syncer_model::pipeline::{Query, Response, RoleReading};
 use etcd_syncer_net::client::{Cluster, Failure, MemberClients, RetryTimer};
 
 use super::entry_outcome::MemberQuery;
-use crate::standby::{Auth as _, EtcdStandby};
 
 /// Long enough for a leader election.
 const RETRY_FOR: Duration = Duration::from_secs(10);

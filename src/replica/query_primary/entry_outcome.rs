@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use etcd_client::GetOptions;
-use etcd_syncer_base::etcd::ids::{ClusterId, LeaseId, MemberId, RaftIndex, Revision};
+use etcd_syncer_base::etcd::ids::{ClusterId, MemberId, RaftIndex, Revision};
 use etcd_syncer_base::etcd::pager::{BoundedRange, Landmarks};
 use etcd_syncer_base::text::{Message, message};
 use etcd_syncer_model::pipeline::resolve::{
@@ -17,7 +17,6 @@ use etcd_syncer_net::client::{
 use itertools::Itertools as _;
 
 use crate::key_meta::key_meta;
-use crate::standby::{Auth as _, EtcdStandby};
 
 pub(super) struct MemberQuery<'a> {
     pub(super) members: &'a MemberClients,

@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 use etcd_syncer_base::etcd::ids::{ClusterId, MemberId, RaftIndex};
 use etcd_syncer_base::etcd::version::Version;
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
-use etcd_syncer_base::text::message;
 use etcd_syncer_model::ledger::checkpoint::Checkpoint;
 use etcd_syncer_model::pipeline::CommittedEntry;
 use etcd_syncer_model::snapshot::{self, Contents, DbFile};

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use etcd_syncer_base::etcd::ids::{ClusterId, RaftIndex, Term};
 use etcd_syncer_base::etcd::log_position::MemberIds;
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
-use etcd_syncer_base::text::{Command, message};
+use etcd_syncer_base::text::Command;
 use etcd_syncer_model::ledger::checkpoint::{Checkpoint, Phase};
 use etcd_syncer_model::snapshot::{self, Contents, DbFile};
 use etcd_syncer_replica::install::SnapshotFile;

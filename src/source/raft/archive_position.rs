@@ -8,10 +8,9 @@ use std::io::{self, ErrorKind, Write as _};
 use std::path::Path;
 
 use etcd_syncer_archive::write::SPOOL_DIRECTORY;
-use etcd_syncer_base::etcd::ids::{MemberId, RaftIndex, Term};
+use etcd_syncer_base::etcd::ids::{MemberId, RaftIndex};
 use etcd_syncer_base::etcd::log_position::{LogPosition, MemberIds};
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
-use etcd_syncer_base::text::message;
 use etcd_syncer_net::client::Cluster;
 use etcd_syncer_net::service_files;
 use serde::{Deserialize, Serialize};

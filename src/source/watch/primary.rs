@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use etcd_client::{GetOptions, GetResponse, ResponseHeader};
+use etcd_client::{GetOptions, GetResponse};
 use etcd_syncer_base::etcd::ids::{ClusterId, MemberId, Revision};
 use etcd_syncer_base::etcd::pager::{BoundedRange, Landmarks};
 use etcd_syncer_base::etcd::range::KeyRange;
@@ -14,7 +14,7 @@ use etcd_syncer_base::text::{Message, message};
 use etcd_syncer_config::ClusterConfig;
 use etcd_syncer_model::pipeline::freeze;
 use etcd_syncer_model::pipeline::scope::Scope;
-use etcd_syncer_net::client::{Cluster, Failure, KnownError, Role, Watch, over, parse_alarm};
+use etcd_syncer_net::client::{Cluster, Failure, KnownError, Role, Watch, over};
 use tokio::sync::watch;
 use tokio::time::Instant;
 

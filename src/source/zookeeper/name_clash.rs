@@ -1,7 +1,6 @@
 //! Detects a ZooKeeper stream and an etcd stream that have the same name in one standby. IO.
 
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
-use etcd_syncer_base::text::message;
 use etcd_syncer_config::Config;
 use etcd_syncer_model::pipeline::scope::Mode;
 use etcd_syncer_replica::find_checkpoint;

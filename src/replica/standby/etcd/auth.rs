@@ -11,10 +11,8 @@ use etcd_syncer_base::text::{Command, Side, message};
 use etcd_syncer_model::pipeline::plan::auth::{AuthCall, FirstPassword, NewPassword, ROOT};
 use etcd_syncer_model::pipeline::resolve::Permission;
 use etcd_syncer_net::client::KnownError;
-use etcd_syncer_net::client::auth_session::{Connection, LoginOutcome};
-use futures_util::future::{BoxFuture, FutureExt as _, TryFutureExt as _};
-use futures_util::stream::{self, StreamExt as _};
-use prost::Message;
+use etcd_syncer_net::client::auth_session::Connection;
+use futures_util::future::BoxFuture;
 
 use super::EtcdStandby;
 use super::auth_waves::send_in_waves;

@@ -6,7 +6,6 @@
 use std::time::Duration;
 
 use etcd_syncer_base::etcd::ids::RaftIndex;
-use etcd_syncer_base::etcd::version::Version;
 use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_net::peer::member_flags::Flags;
 
