@@ -1,10 +1,8 @@
 //! The task that stores the bases of the timeline that the instance archives. IO.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd_syncer_base::etcd::ids::MemberId;
 use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_base::text::message;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
@@ -13,23 +11,21 @@ use tokio_util::task::AbortOnDropHandle;
 use super::archiver::Archiver;
 use super::close_gap;
 use super::current_primary::PolledUsers;
-use super::fetch_base::{Description, Snapshot, SnapshotMember};
+use super::fetch_base::Description;
 use super::kept_base::KeptBase;
 use super::listing_budget::Extent;
 use super::recording::Recording;
 use super::snapshot_rate_limit::Pace;
 use super::status::Task;
+use super::take_snapshot::Snapshot;
 use super::upkeep::Upkeep;
 use super::upload_base::{RETRY_AFTER, upload_base};
 use crate::base_schedule::BaseReason;
-use crate::dispute::Dispute;
 use crate::note::{Note, Verdict};
 use crate::retention::Retention;
 
 /// A store that has not accepted the first segment of a watch by then is unavailable.
 const FIRST_UPLOAD_WITHIN: Duration = Duration::from_secs(5);
-/// etcd recommends no larger cluster.
-const MEMBERS_MAX: usize = 7;
 const SEARCH_MEMBERS_EVERY: Duration = Duration::from_secs(60);
 
 pub(super) struct BaseKeeper {
@@ -163,57 +159,6 @@ impl BaseKeeper {
             complete_at: started,
         }));
         Ok(snapshot)
-    }
-
-    /// Prefers another member than the previous base's. A damaged member agrees with its own
-    /// earlier bases, so only that reveals it. Retries ask each member in turn.
-    async fn choose_member(&self, failures: u32) -> Result<Box<dyn SnapshotMember>, Fatal> {
-        if let Some(member) = self.unheard_member(failures).await? {
-            return Ok(member);
-        }
-        if failures == 0
-            && let Some(previous) = self.previous_member()
-            && let Some(member) = self.member_except(&[previous].into(), failures).await?
-        {
-            return Ok(member);
-        }
-        let snapshots = &self.recording.snapshots;
-        snapshots.choose_member(failures as usize).await
-    }
-
-    fn previous_member(&self) -> Option<MemberId> {
-        let catalog = self.archiver.inventory.catalog.borrow();
-        let newest = catalog.bases_of(self.recording.timeline).next_back()?;
-        catalog.member_of(newest)
-    }
-
-    fn dispute(&self) -> Option<Dispute> {
-        self.archiver.inventory.catalog.borrow().dispute(self.recording.timeline)
-    }
-
-    /// A member whose base could settle the open dispute, if there is a dispute and such a member.
-    async fn unheard_member(
-        &self,
-        failures: u32,
-    ) -> Result<Option<Box<dyn SnapshotMember>>, Fatal> {
-        match self.dispute() {
-            Some(dispute) => self.member_except(&dispute.heard, failures).await,
-            None => Ok(None),
-        }
-    }
-
-    async fn member_except(
-        &self,
-        excluded: &BTreeSet<MemberId>,
-        failures: u32,
-    ) -> Result<Option<Box<dyn SnapshotMember>>, Fatal> {
-        for attempt in (failures as usize..).take(MEMBERS_MAX) {
-            let member = self.recording.snapshots.choose_member(attempt).await?;
-            if !excluded.contains(&member.applied().await?.member) {
-                return Ok(Some(member));
-            }
-        }
-        Ok(None)
     }
 
     fn why_due(&self, pace: &Pace) -> Option<BaseReason> {

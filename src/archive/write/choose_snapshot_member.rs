@@ -7,7 +7,7 @@ use etcd_syncer_base::exit::{Cause, Fatal};
 use etcd_syncer_net::client::Cluster;
 use futures_util::future::join_all;
 
-use super::fetch_base::{Applied, SnapshotMember, Snapshots};
+use super::take_snapshot::{Applied, SnapshotMember, Snapshots};
 use crate::range::Head;
 
 pub struct LivePrimary {

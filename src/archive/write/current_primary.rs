@@ -11,7 +11,7 @@ use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_model::pipeline::resolve::AuthState;
 use tokio::time::Instant;
 
-use super::fetch_base::Snapshots;
+use super::take_snapshot::Snapshots;
 use super::watch_position::WatchPosition;
 use crate::range::Head;
 

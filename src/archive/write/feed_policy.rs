@@ -9,8 +9,6 @@ use tokio::time::Instant;
 
 use crate::object::Feed;
 
-/// A feed that has not been complete for this long has stopped. Longer than a takeover.
-pub(super) const STOPPED_AFTER: Duration = Duration::from_secs(8);
 /// How long an arriving log waits for an interrupted watch to open again.
 const RESUMED_WITHIN: Duration = Duration::from_secs(15);
 const STEADY_AFTER_MIN: Duration = Duration::from_secs(180);

@@ -7,8 +7,7 @@ use etcd_syncer_base::exit::Fatal;
 use tokio::time::timeout;
 
 use super::archiver::Archiver;
-use super::feed_policy::STOPPED_AFTER;
-use super::recording::Recording;
+use super::recording::{Recording, STOPPED_AFTER};
 use crate::catalog::Catalog;
 use crate::note::{Course, Link, Relation};
 use crate::object::Timeline;

@@ -12,7 +12,7 @@ use etcd_syncer_base::time::Timestamp;
 use etcd_syncer_net::service_files::{self, remove_if_present};
 use itertools::Itertools as _;
 
-use super::fetch_base::Snapshot;
+use super::take_snapshot::Snapshot;
 use crate::object::Timeline;
 use crate::scratch::check_space;
 

@@ -29,11 +29,10 @@ pub(super) struct KnownLongTerm<'a> {
 
 impl<'a> KnownLongTerm<'a> {
     pub(super) fn new(archiver: &'a Archiver) -> Self {
-        Self {
-            archiver,
-            file: LocalNote::new(archiver, FILE, "a lost long-term base may go unnoticed"),
-            saved: None,
-        }
+        let consequence = "a lost long-term base may go unnoticed";
+        let file =
+            LocalNote::new(archiver.directory.join(FILE), &archiver.inventory.store, consequence);
+        Self { archiver, file, saved: None }
     }
 
     /// `own` must be linked, or the bases of its predecessors would not count.

@@ -9,7 +9,7 @@ use etcd_syncer_net::service_files;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::archiver::Archiver;
+use crate::store::Store;
 
 #[derive(Serialize, Deserialize)]
 struct Stored<T> {
@@ -26,13 +26,8 @@ pub(super) struct LocalNote {
 }
 
 impl LocalNote {
-    pub(super) fn new(archiver: &Archiver, file: &str, consequence: &'static str) -> Self {
-        let store = &archiver.inventory.store;
-        Self {
-            path: archiver.directory.join(file),
-            location: format!("{} {}", store.location, store.stream),
-            consequence,
-        }
+    pub(super) fn new(path: PathBuf, store: &Store, consequence: &'static str) -> Self {
+        Self { path, location: format!("{} {}", store.location, store.stream), consequence }
     }
 
     /// Returns the default unless the file is readable, and describes the same archive.

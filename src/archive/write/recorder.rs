@@ -14,11 +14,11 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::archiver::Archiver;
-use super::fetch_base::Snapshots;
 use super::login_token::without_token;
 use super::recording::{Progress, Recording};
 use super::spool_file::Origin;
 use super::status::Concern;
+use super::take_snapshot::Snapshots;
 use crate::object::{Timeline, are_known};
 use crate::read::CONFIRMED_WITHIN;
 

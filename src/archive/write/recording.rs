@@ -1,14 +1,18 @@
 //! What a feed tells the archiver's other tasks about the timeline that it records.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use etcd_syncer_base::etcd::ids::MemberId;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::current_primary::PolledUsers;
-use super::fetch_base::Snapshots;
+use super::take_snapshot::Snapshots;
 use crate::object::Timeline;
+
+/// A feed that has not been complete for this long has stopped. Longer than a takeover.
+pub(super) const STOPPED_AFTER: Duration = Duration::from_secs(8);
 
 #[derive(Clone)]
 pub(super) struct Recording {

@@ -2,23 +2,22 @@
 //! bucket's lifecycle rule. IO.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 
 use etcd_syncer_base::exit::Fatal;
 use tokio::time::Instant;
 
-use super::archiver::Archiver;
 use super::inventory::Inventory;
 use super::listing_budget::ListingBudget;
+use super::probe_cold_bases::probe_bases;
 use super::relist_runs::RunRelister;
 use super::save_summaries::save_summaries;
 use super::status::Task;
 use crate::note::Note;
 use crate::object::{Base, Object, Timeline};
-use crate::read_error::Obstacle;
 
-pub(super) async fn run(archiver: &Archiver) {
-    let inventory = &*archiver.inventory;
-    let mut runs = RunRelister::new(archiver);
+pub(super) async fn run(inventory: &Inventory, spool_directory: &Path) {
+    let mut runs = RunRelister::new(inventory, spool_directory);
     // The last base of the range that the last listing of all timelines has accompanied.
     let mut known_base = None;
     for round in 0_usize.. {
@@ -76,27 +75,4 @@ fn bases_of_own_range(inventory: &Inventory) -> Vec<Object<Base>> {
         .filter(|own| catalog.bases.iter().any(|base| base.timeline != *own))
         .and_then(|own| catalog.last_usable_range(own));
     range.into_iter().flat_map(|range| range.bases).copied().collect()
-}
-
-/// Probes the newest base, and one further base in each round. Long-term bases may be cold.
-async fn probe_bases(inventory: &Inventory, timeline: Timeline, round: usize) {
-    let probed = {
-        let catalog = inventory.catalog.borrow();
-        let ancestry = catalog.ancestry(timeline);
-        let own = catalog.bases.iter().filter(|base| ancestry.contains(&base.timeline));
-        let bases = Vec::from_iter(own);
-        let in_turn = bases.get(round % bases.len().max(1)).copied();
-        let newest = catalog.bases_of(timeline).next_back();
-        BTreeSet::from_iter(newest.into_iter().chain(in_turn).copied())
-    };
-    for base in probed {
-        match inventory.store.probe(base).await {
-            Ok(()) => inventory.mark_readable(&base),
-            Err(failure) if matches!(failure.obstacle(), Obstacle::Cold(_)) => {
-                inventory.mark_unusable(&failure)
-            }
-            // The listing and the verification report a missing object and a failing store.
-            Err(failure) => tracing::debug!(error = %failure.error, "cannot probe a base"),
-        }
-    }
 }

@@ -1,10 +1,11 @@
 //! Lists the runs that all other listings omit, one after another and without an end. IO.
 
+use std::path::Path;
+
 use etcd_syncer_base::exit::Fatal;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::archiver::Archiver;
 use super::inventory::Inventory;
 use super::listing_budget::ListingBudget;
 use super::local_note::LocalNote;
@@ -74,14 +75,10 @@ pub(super) struct RunRelister<'a> {
 }
 
 impl<'a> RunRelister<'a> {
-    pub(super) fn new(archiver: &'a Archiver) -> Self {
-        let file = LocalNote::new(archiver, FILE, "the archive's listing starts over");
-        Self {
-            inventory: &archiver.inventory,
-            progress: file.load(),
-            file,
-            idle_since: Instant::now(),
-        }
+    pub(super) fn new(inventory: &'a Inventory, spool_directory: &Path) -> Self {
+        let consequence = "the archive's listing starts over";
+        let file = LocalNote::new(spool_directory.join(FILE), &inventory.store, consequence);
+        Self { inventory, progress: file.load(), file, idle_since: Instant::now() }
     }
 
     pub(super) async fn list_next_if_due(&mut self) -> Result<(), Fatal> {

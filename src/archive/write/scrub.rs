@@ -66,7 +66,8 @@ async fn check_added(inventory: &Inventory) {
 /// Finishes the pass of the previous process, and then makes one pass of its own.
 async fn check_earlier(archiver: &Archiver) {
     let inventory = &archiver.inventory;
-    let file = LocalNote::new(archiver, FILE, "the archive's check starts over");
+    let path = archiver.directory.join(FILE);
+    let file = LocalNote::new(path, &inventory.store, "the archive's check starts over");
     sleep(START_AFTER).await;
     let mut progress: Progress = file.load();
     if let Some(until) = progress.unread_until {

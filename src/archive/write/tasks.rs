@@ -9,7 +9,7 @@ use tokio::time::sleep;
 use super::archiver::Archiver;
 use super::status::Task;
 use super::supervisor::Supervisor;
-use super::upload_base::upload_kept_bases;
+use super::upload_kept_bases::upload_kept_bases;
 use super::verifier::Verifier;
 use super::{check_keys, relist, scrub};
 use crate::segment_timing::UPLOAD_EVERY;
@@ -43,7 +43,7 @@ async fn tend_store(archiver: &Archiver) {
     }
     let verifier = Verifier::new(Arc::clone(inventory), archiver.loader.clone());
     tokio::join!(
-        relist::run(archiver),
+        relist::run(inventory, &archiver.directory),
         upload_kept_bases(archiver),
         verifier.run(),
         scrub::run(archiver),

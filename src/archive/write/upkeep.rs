@@ -6,22 +6,21 @@ use std::time::Duration;
 use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_base::text::message;
 use etcd_syncer_net::backoff::Backoff;
-use itertools::Itertools as _;
 use tokio::time::{Instant, timeout_at};
 
 use super::archiver::Archiver;
 use super::compare_bases::compare_new_bases;
 use super::copy_bases::copy_all;
+use super::detect_forks::fork_notes;
 use super::expiry::Expiry;
 use super::inventory::Inventory;
 use super::known_long_term::KnownLongTerm;
 use super::link_timelines::Linker;
 use super::recording::Recording;
+use super::report_lost_history::{find_earlier_losses, report_lost_history};
 use super::status::{Concern, Task};
-use crate::note::{Course, Link, Note, Origin};
+use crate::note::Origin;
 use crate::object::Timeline;
-use crate::read::CONFIRMED_WITHIN;
-use crate::retention::Retention;
 
 const RETRY_AFTER_MIN: Duration = Duration::from_secs(2);
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(60);
@@ -67,9 +66,10 @@ impl Upkeep<'_> {
             expiry.run_if_due().await;
             if is_linked {
                 known_long_term.update(self.timeline).await;
-                knows_earlier_losses = knows_earlier_losses || self.find_earlier_losses().await;
+                knows_earlier_losses = knows_earlier_losses
+                    || find_earlier_losses(self.inventory(), self.timeline).await;
             }
-            self.report_history();
+            self.report_history_and_policy();
             if has_failed {
                 self.inventory().pause(backoff.next_wait()).await;
             } else {
@@ -101,35 +101,11 @@ impl Upkeep<'_> {
         Concern::SettledDispute.report(status, finding);
     }
 
-    /// Notes the losses from before this recording. The inventory notices later ones as they
-    /// happen. Returns false after a failure.
-    async fn find_earlier_losses(&self) -> bool {
-        let inventory = self.inventory();
-        let find = || inventory.catalog.borrow().evident_losses(self.timeline);
-        if find().is_empty() {
-            return true;
-        }
-        // An instance that was passive knows only a part of the recent objects.
-        if let Err(error) = inventory.refresh().await {
-            // The other tasks report an unavailable store.
-            tracing::debug!(%error, "cannot look for lost states");
-            return false;
-        }
-        let losses = find();
-        inventory.lost.send_modify(|lost| lost.extend(losses));
-        true
-    }
-
-    /// Reports lost states until they are restorable again, or too old to be kept.
-    fn report_history(&self) {
-        let Inventory { catalog, lost, status, .. } = self.inventory();
-        let Retention { policy, now, .. } = self.archiver.retention(self.timeline);
-        if !lost.borrow().is_empty() {
-            let remaining = catalog.borrow().coverage(self.timeline);
-            lost.send_modify(|lost| *lost = std::mem::take(lost).promised(&remaining, policy, now));
-        }
-        let loss = lost.borrow().loss();
-        Concern::LostHistory.report(status, loss);
+    fn report_history_and_policy(&self) {
+        let retention = self.archiver.retention(self.timeline);
+        report_lost_history(self.inventory(), self.timeline, retention);
+        let policy = retention.policy;
+        let status = &self.inventory().status;
         status.send_if_modified(|status| status.policy.replace(policy) != Some(policy));
     }
 
@@ -139,27 +115,9 @@ impl Upkeep<'_> {
 
     async fn link(&self, linker: &mut Linker<'_>) -> Result<(), Fatal> {
         linker.link().await?;
-        for note in self.forks() {
+        for note in fork_notes(self.inventory(), self.recording) {
             self.inventory().store_note(note).await?;
         }
         Ok(())
-    }
-
-    /// Corrects the links by which other clusters claim to replace a primary that is still running.
-    fn forks(&self) -> Vec<Note> {
-        let confirmed_at = self.recording.confirmed_at();
-        if confirmed_at.is_none_or(|at| at.elapsed() > CONFIRMED_WITHIN) {
-            return Vec::new();
-        }
-        let catalog = self.inventory().catalog.borrow();
-        let timelines = catalog.bases.iter().map(|base| base.timeline).dedup();
-        let forks = timelines.filter_map(|timeline| {
-            let link = catalog
-                .link(timeline)
-                .filter(|link| catalog.are_joined(link.predecessor, self.timeline))?;
-            let origin = Origin::Follows(Link { course: Course::Forks, ..link });
-            (link.course != Course::Forks).then_some(Note::Link { timeline, origin })
-        });
-        forks.collect()
     }
 }

@@ -1,23 +1,17 @@
-//! Uploads a base, and runs the task that uploads one which was kept during an outage. IO.
+//! Uploads an encoded base, and retries until the store accepts it. IO.
 
-use std::io::ErrorKind;
 use std::time::Duration;
 
 use etcd_syncer_base::exit::Fatal;
 
 use super::archiver::Archiver;
-use super::close_gap;
-use super::fetch_base::{BaseError, Description, Fetched};
+use super::fetch_base::Fetched;
 use super::inventory::Inventory;
-use super::kept_base::KeptBase;
-use super::link_timelines::Linker;
 use super::status::Task;
 use crate::base_schedule::BaseReason;
 use crate::encoding::StoredSegment;
 
 pub(super) const RETRY_AFTER: Duration = Duration::from_secs(4);
-/// Later bases wait for the link of a kept base, so a lasting error must not block them.
-const LINK_ATTEMPTS: u32 = 5;
 
 pub(super) async fn upload_base(archiver: &Archiver, fetched: Fetched, reason: BaseReason) {
     let Fetched { base, file, backlog } = fetched;
@@ -41,7 +35,7 @@ pub(super) async fn upload_base(archiver: &Archiver, fetched: Fetched, reason: B
 }
 
 /// Retries for as long as it takes, because another snapshot would cost the primary more.
-async fn until_stored<T, F: Future<Output = Result<T, Fatal>>>(
+pub(super) async fn until_stored<T, F: Future<Output = Result<T, Fatal>>>(
     inventory: &Inventory,
     put: impl Fn() -> F,
 ) -> T {
@@ -53,76 +47,4 @@ async fn until_stored<T, F: Future<Output = Result<T, Fatal>>>(
         inventory.pause(wait).await;
         wait = (wait * 2).min(RETRY_AFTER * 8);
     }
-}
-
-/// Needs no primary.
-pub(super) async fn upload_kept_bases(archiver: &Archiver) {
-    let mut waiting = archiver.kept_bases.subscribe();
-    while let Ok(Some(kept)) =
-        waiting.wait_for(|all| !all.is_empty()).await.map(|all| all.first().cloned())
-    {
-        until_stored(&archiver.inventory, || upload_kept(archiver, &kept)).await;
-        // The file stays until then, so that a restarted instance repeats this step.
-        link_kept(archiver, &kept).await;
-        if let Err(error) = kept.remove() {
-            tracing::warn!(%error, "cannot remove the base in --data-dir");
-        }
-        archiver.kept_bases.send_modify(|all| all.retain(|other| *other != kept));
-    }
-}
-
-/// If the primary is lost, no recording will link the timeline.
-async fn link_kept(archiver: &Archiver, kept: &KeptBase) {
-    let mut linker = Linker::new(archiver, kept.timeline, None);
-    for attempt in 1..=LINK_ATTEMPTS {
-        let Err(error) = linker.link().await else {
-            return;
-        };
-        let timeline = kept.timeline;
-        tracing::warn!(%error, %timeline, attempt, "cannot link the timeline of a kept base");
-        archiver.inventory.pause(RETRY_AFTER * attempt).await;
-    }
-}
-
-/// The file may be the only copy of the primary, so it is given up only if a retry cannot help.
-async fn upload_kept(archiver: &Archiver, kept: &KeptBase) -> Result<(), Fatal> {
-    let Archiver { inventory, loader, .. } = archiver;
-    let timeline = kept.timeline;
-    archiver.uploader.upload_all().await?;
-    inventory.refresh().await?;
-    inventory.announce(timeline).await?;
-    let is_replaced = !archiver.kept_bases.borrow().contains(kept);
-    if is_replaced || is_obsolete(inventory, kept) {
-        return Ok(());
-    }
-    let description = Description {
-        timeline,
-        is_first: true,
-        seam: close_gap::find(inventory, loader, timeline).await,
-        encoder: inventory.encoder().await?,
-    };
-    let disk = loader.disk.lock().await;
-    let prepared = match kept.open() {
-        Ok(snapshot) => snapshot.into_base(description, &loader.scratch).await,
-        Err(error) if error.kind() == ErrorKind::NotFound => {
-            Err(BaseError::Unusable(loader.scratch.failed(&error)))
-        }
-        Err(error) => Err(BaseError::Disk(loader.scratch.failed(&error))),
-    };
-    drop(disk);
-    match prepared {
-        Ok(fetched) => upload_base(archiver, fetched, BaseReason::Gap).await,
-        Err(BaseError::Disk(error)) => return Err(error),
-        Err(BaseError::Unusable(error)) => {
-            tracing::error!(%error, "discarding the base in --data-dir, which may leave a gap");
-        }
-    }
-    Ok(())
-}
-
-fn is_obsolete(inventory: &Inventory, kept: &KeptBase) -> bool {
-    let has_ended = inventory.own_watch() != Some(kept.timeline);
-    let catalog = inventory.catalog.borrow();
-    let is_stored = catalog.bases_of(kept.timeline).next().is_some();
-    is_stored || has_ended && catalog.has_superseded(kept.timeline, kept.time)
 }
