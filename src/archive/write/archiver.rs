@@ -9,15 +9,12 @@ use etcd_syncer_base::time::{Clock, Timestamp};
 use tokio::sync::{Mutex, watch};
 use tokio::time::Instant;
 
-use super::current_primary::CurrentPrimary;
+use super::delay_shorter_retention::Shortening;
 use super::inventory::Inventory;
-use super::kept_base::KeptBase;
+use super::primary::{CurrentPrimary, Pace};
 use super::recording::Recording;
-use super::shortening::Shortening;
-use super::snapshot_rate_limit::Pace;
-use super::spool::{SPOOL_DIRECTORY, Spool};
+use super::spool::{KeptBase, SPOOL_DIRECTORY, Spool, Uploader};
 use super::status::ArchiveStatus;
-use super::uploader::Uploader;
 use crate::object::Timeline;
 use crate::policy::Policy;
 use crate::read::Loader;

@@ -9,66 +9,29 @@
 
 mod archiver;
 mod bases;
-mod check_keys;
-mod choose_snapshot_member;
-mod close_gap;
-mod compare_bases;
-mod copy_bases;
-mod current_primary;
-mod detect_forks;
-mod expiry;
-mod feed_policy;
-mod fetch_base;
+mod delay_shorter_retention;
+mod feed;
 mod inventory;
-mod join_timelines;
-mod kept_base;
-mod known_long_term;
-mod link_timelines;
-mod listing_budget;
-mod local_note;
-mod login_token;
-mod other_instances;
-mod poll_while_idle;
-mod probe_cold_bases;
+mod maintenance;
+mod primary;
 mod queries;
-mod recorder;
 mod recording;
-mod refresh;
-mod relist;
-mod relist_runs;
-mod report_lost_history;
-mod rotate_members;
-mod save_summaries;
-mod scrub;
-mod shortening;
-mod snapshot_rate_limit;
+mod reload_encryption_keys;
+mod retention;
 mod spool;
-mod spool_file;
-mod spooled_writes;
+mod state_file;
 mod status;
-mod supervisor;
-mod take_snapshot;
 mod tasks;
-mod upkeep;
-mod upload_base;
-mod upload_kept_bases;
-mod uploader;
-mod user_recorder;
-mod verifier;
-mod watch_position;
-mod watch_recorder;
+mod timelines;
+mod verify;
 
 pub use archiver::{Archiver, Settings, Setup};
-pub use choose_snapshot_member::{Identity, LivePrimary, choose_member};
-pub use current_primary::{
-    CurrentPrimary, Delivery, EventStream, OpenWatch, PolledUsers, UserPolls, WatchEnd,
+pub use delay_shorter_retention::confirm_retention;
+pub use feed::{LogSource, Recorder};
+pub use primary::{
+    Applied, CurrentPrimary, Delivery, EventStream, Identity, LivePrimary, OpenWatch, PolledUsers,
+    SnapshotMember, Snapshots, UserPolls, WatchEnd, WatchPosition, choose_member,
 };
-pub use recorder::{LogSource, Recorder};
-pub use shortening::confirm_retention;
-pub use spool::SPOOL_DIRECTORY;
-pub use spool_file::{Counted, SpooledWrites};
-pub use spooled_writes::last_spooled;
+pub use spool::{Counted, SPOOL_DIRECTORY, SpooledWrites, last_spooled};
 pub use status::{ArchiveStatus, Concern, Restorable, Rival};
-pub use take_snapshot::{Applied, SnapshotMember, Snapshots};
 pub use tasks::{run, start};
-pub use watch_position::WatchPosition;

@@ -7,8 +7,7 @@ use etcd_syncer_base::etcd::ids::MemberId;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::current_primary::PolledUsers;
-use super::take_snapshot::Snapshots;
+use super::primary::{PolledUsers, Snapshots};
 use crate::object::Timeline;
 
 /// A feed that has not been complete for this long has stopped. Longer than a takeover.

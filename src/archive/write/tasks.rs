@@ -7,11 +7,12 @@ use tokio::runtime::Builder;
 use tokio::time::sleep;
 
 use super::archiver::Archiver;
+use super::bases::upload_kept_bases;
+use super::feed::Supervisor;
+use super::inventory::list_periodically;
+use super::reload_encryption_keys;
 use super::status::Task;
-use super::supervisor::Supervisor;
-use super::upload_kept_bases::upload_kept_bases;
-use super::verifier::Verifier;
-use super::{check_keys, relist, scrub};
+use super::verify::{Verifier, find_damaged_objects};
 use crate::segment_timing::UPLOAD_EVERY;
 
 /// Runs the tasks, which compress and hash, on a thread that replication does not use.
@@ -28,7 +29,7 @@ pub async fn run(archiver: Arc<Archiver>) {
     let supervisor = Supervisor::new(Arc::clone(&archiver));
     tokio::join!(
         supervisor.run(),
-        check_keys::run(&archiver.inventory),
+        reload_encryption_keys::run(&archiver.inventory),
         archiver.shortening.accept_confirmation(&archiver.inventory.status),
         archiver.uploader.keep_uploading(),
         tend_store(&archiver)
@@ -43,9 +44,9 @@ async fn tend_store(archiver: &Archiver) {
     }
     let verifier = Verifier::new(Arc::clone(inventory), archiver.loader.clone());
     tokio::join!(
-        relist::run(inventory, &archiver.directory),
+        list_periodically(inventory, &archiver.directory),
         upload_kept_bases(archiver),
         verifier.run(),
-        scrub::run(archiver),
+        find_damaged_objects(archiver),
     );
 }

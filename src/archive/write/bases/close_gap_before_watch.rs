@@ -1,0 +1,254 @@
+//! Closes the gap between the end of the archive and a new watch. IO.
+//!
+//! A watch that catches up would delay the primary's writes. The watch's first base has the missed
+//! revisions in its history instead: it is named for the revision at which the archive ends, and
+//! the later revisions are stored as segments.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+
+use bytes::Bytes;
+use etcd_syncer_base::etcd::ids::{ClusterId, RaftIndex, Revision};
+use etcd_syncer_base::etcd::pb::archivepb::{LeaseTtl, Record};
+use etcd_syncer_base::etcd::pb::storagepb::KeyValue;
+use etcd_syncer_base::time::Timestamp;
+use etcd_syncer_model::ledger::checkpoint::{Checkpoint, StreamRecord};
+use etcd_syncer_model::pipeline::reserved;
+use etcd_syncer_model::snapshot::{self, Contents, DbFile, RevisionChanges};
+
+use crate::encoding::{Encoder, StoredSegment};
+use crate::object::{Base, Object, Segment, Timeline};
+use crate::read::{Loader, Replay, Until, events_of};
+use crate::read_error::ReadError;
+use crate::segment;
+use crate::write::inventory::Inventory;
+
+const SEGMENT_BYTES: usize = 4 << 20;
+/// The segments are kept in memory. More of them leave the gap open.
+const BACKLOG_BYTES_MAX: usize = 256 << 20;
+
+#[derive(Clone, Debug)]
+pub(super) struct Seam {
+    /// The cluster with which the archive ends, and its last state there.
+    cluster: ClusterId,
+    revision: Revision,
+    time: Timestamp,
+    /// The watch's first segment.
+    watched: Object<Segment>,
+    stream: String,
+}
+
+/// The last promotion of a cluster.
+struct Opening {
+    revision: Revision,
+    replicated: Checkpoint,
+}
+
+/// `None` unless the timeline is a watch without a base, and the archive has an earlier one.
+pub(super) async fn find_gap(
+    inventory: &Inventory,
+    loader: &Loader,
+    timeline: Timeline,
+) -> Option<Seam> {
+    loop {
+        let failure = match try_find_gap(inventory, loader, timeline).await {
+            Ok(seam) => return seam,
+            Err(failure) => failure,
+        };
+        // Each explained failure shortens the usable part of the archive.
+        if let Err(error) = inventory.learn_from(failure).await {
+            tracing::warn!(%error, "cannot read the end of the archive, so a gap may precede the \
+                                    watch");
+            return None;
+        }
+    }
+}
+
+async fn try_find_gap(
+    inventory: &Inventory,
+    loader: &Loader,
+    timeline: Timeline,
+) -> Result<Option<Seam>, ReadError> {
+    if !timeline.is_watch() || inventory.catalog.borrow().bases_of(timeline).next().is_some() {
+        return Ok(None);
+    }
+    let catalog = inventory.catalog.borrow().clone();
+    let usable = catalog.usable_ranges();
+    let ends = catalog.ends(&usable).into_iter();
+    let end = ends.max_by_key(|end| (end.timeline().cluster == timeline.cluster, end.until));
+    let watched = catalog.segments_of(timeline).next().and_then(Object::segment);
+    let Some((end, watched)) = end.zip(watched) else {
+        return Ok(None);
+    };
+    let mut revision = end.certain_revision();
+    if revision < end.revision_bound() {
+        // As for a restore, a later segment's etcd version may apply to earlier entries.
+        let ranges = catalog.ranges();
+        let whole = ranges.iter().find(|range| range.bases.contains(&end.last_base()));
+        let mut replay = Replay::start(loader, *end.last_base()).await?;
+        let log = &whole.unwrap_or(end).segments;
+        revision = replay.roll(log, Until::Index(end.last)).await?.revision;
+    }
+    Ok(Some(Seam {
+        cluster: end.timeline().cluster,
+        revision,
+        time: end.until,
+        watched,
+        stream: inventory.store.stream.clone(),
+    }))
+}
+
+impl Seam {
+    /// Moves `base` back as far as the archive needs and the history allows. Returns the segments
+    /// between the base and the watch.
+    pub(super) fn close(
+        &self,
+        base: &mut Base,
+        database: &DbFile,
+        contents: &Contents,
+        encoder: &Encoder,
+    ) -> io::Result<Vec<StoredSegment>> {
+        let opening = self.find_opening(database, contents)?;
+        let (wanted, is_seamless) = match opening {
+            // The watched cluster was promoted. Its revisions from before the promotion are a
+            // standby's, and must not be archived as the primary's.
+            Some(opening) if self.cluster != self.watched.timeline.cluster => {
+                let Opening { revision, replicated } = opening;
+                // Only a freeze shows that the primary accepted no write after the archive's end.
+                let is_same_state =
+                    replicated.frozen.is_some() && replicated.revision <= self.revision;
+                (revision, replicated.primary == self.cluster && is_same_state)
+            }
+            Some(opening) if opening.revision > self.revision => (opening.revision, false),
+            _ if self.cluster == self.watched.timeline.cluster => (self.revision, true),
+            _ => return Ok(Vec::new()),
+        };
+        let revision = wanted.max(contents.compaction.revision());
+        if revision > contents.revision {
+            return Ok(Vec::new());
+        }
+        let Some(segments) = self.backlog_after(revision, database, contents, encoder)? else {
+            return Ok(Vec::new());
+        };
+        base.revision = revision;
+        base.index = RaftIndex(revision.0.unsigned_abs());
+        if is_seamless && revision == wanted {
+            base.time = base.time.min(self.time);
+        }
+        Ok(segments)
+    }
+
+    fn find_opening(&self, database: &DbFile, contents: &Contents) -> io::Result<Option<Opening>> {
+        let open = contents.keys.find(&reserved::open_key(&self.stream));
+        let record = contents.keys.find(&reserved::checkpoint_key(&self.stream));
+        let Some((open, record)) = open.zip(record) else {
+            return Ok(None);
+        };
+        let record = snapshot::value(database, record.value)
+            .map_err(|error| snapshot::DatabaseError::from(error).into_io())?;
+        let promotion = StreamRecord::decode(&record).ok().and_then(StreamRecord::promotion);
+        Ok(promotion
+            .map(|promotion| Opening { revision: open.created, replicated: promotion.checkpoint }))
+    }
+
+    /// `None` if the revisions are too large.
+    fn backlog_after(
+        &self,
+        after: Revision,
+        database: &DbFile,
+        contents: &Contents,
+        encoder: &Encoder,
+    ) -> io::Result<Option<Vec<StoredSegment>>> {
+        let mut backlog = Backlog {
+            watched: self.watched,
+            encoder: encoder.clone(),
+            ttls: contents.leases.iter().map(|lease| (lease.id.0, lease.ttl)).collect(),
+            leased_keys: BTreeMap::new(),
+            first: after,
+            last: after,
+            frames: Vec::new(),
+            segments: Vec::new(),
+            bytes: 0,
+        };
+        let mut result = Ok(());
+        let read = snapshot::revisions(database, Revision(0), |changes| {
+            let is_missed = changes.revision.0.unsigned_abs() <= self.watched.content.after.0;
+            if is_missed && result.is_ok() && backlog.bytes <= BACKLOG_BYTES_MAX {
+                result = backlog.add(changes);
+            }
+        });
+        read.map_err(snapshot::DatabaseError::into_io)?;
+        result.and_then(|()| backlog.end_segment())?;
+        let is_complete = backlog.last.0.unsigned_abs() >= self.watched.content.after.0;
+        Ok(is_complete.then_some(backlog.segments))
+    }
+}
+
+struct Backlog {
+    watched: Object<Segment>,
+    encoder: Encoder,
+    ttls: BTreeMap<i64, i64>,
+    /// The keys that are attached to a lease in `ttls`, as of the last revision that was read.
+    leased_keys: BTreeMap<Bytes, i64>,
+    /// `frames` has the revisions after `first`, up to `last`.
+    first: Revision,
+    last: Revision,
+    frames: Vec<u8>,
+    segments: Vec<StoredSegment>,
+    bytes: usize,
+}
+
+impl Backlog {
+    /// The leases that the events' keys have or had, and that still exist.
+    fn track_leases(&mut self, events: &[KeyValue]) -> Vec<LeaseTtl> {
+        let mut ids = BTreeSet::new();
+        for event in events {
+            ids.extend(self.leased_keys.remove(&event.key));
+            if self.ttls.contains_key(&event.lease) {
+                self.leased_keys.insert(event.key.clone(), event.lease);
+                ids.insert(event.lease);
+            }
+        }
+        let with_ttl = |id| Some(LeaseTtl { id, seconds: *self.ttls.get(&id)? });
+        ids.into_iter().filter_map(with_ttl).collect()
+    }
+
+    /// Stores nothing before `last`, or after a missing revision.
+    fn add(&mut self, changes: RevisionChanges) -> io::Result<()> {
+        let revision = changes.revision;
+        let events = events_of(changes);
+        let leases = self.track_leases(&events);
+        if revision.0 != self.last.0 + 1 {
+            return Ok(());
+        }
+        let record = Record {
+            time: self.watched.content.time.0,
+            after: self.last.0.unsigned_abs(),
+            leases,
+            events,
+            is_backlog: true,
+            ..Record::default()
+        };
+        self.frames.extend(segment::framed(&record));
+        self.last = revision;
+        if self.frames.len() >= SEGMENT_BYTES { self.end_segment() } else { Ok(()) }
+    }
+
+    fn end_segment(&mut self) -> io::Result<()> {
+        if self.frames.is_empty() {
+            return Ok(());
+        }
+        let frames = std::mem::take(&mut self.frames);
+        let content = Segment {
+            after: RaftIndex(self.first.0.unsigned_abs()),
+            last: RaftIndex(self.last.0.unsigned_abs()),
+            ..self.watched.content
+        };
+        let timeline = self.watched.timeline;
+        let stored = self.encoder.encode_segment(timeline, content, &frames)?;
+        self.first = self.last;
+        self.bytes += stored.content.len();
+        self.segments.push(stored);
+        Ok(())
+    }
+}

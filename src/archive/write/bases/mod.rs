@@ -1,0 +1,15 @@
+//! Takes snapshots of the primary and stores them as bases. The directory contains the task that
+//! takes a base when one is due, the rotation of the members, the encoding and the upload. The
+//! first base of a watch also supplies the revisions that the archive has missed before that watch.
+//!
+//! The rules for when a base is due are in `crate::base_schedule`.
+
+mod close_gap_before_watch;
+mod rotate_members;
+mod take_bases;
+mod upload_base;
+mod upload_spooled_bases;
+mod validate_and_encode;
+
+pub(super) use take_bases::BaseKeeper;
+pub(super) use upload_spooled_bases::upload_kept_bases;

@@ -1,0 +1,222 @@
+//! The task that stores the bases of the timeline that the instance archives. IO.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_base::text::message;
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
+use tokio_util::task::AbortOnDropHandle;
+
+use super::close_gap_before_watch::find_gap;
+use super::upload_base::{RETRY_AFTER, upload_base};
+use super::validate_and_encode::Description;
+use crate::base_schedule::BaseReason;
+use crate::note::{Note, Verdict};
+use crate::retention::Retention;
+use crate::write::archiver::Archiver;
+use crate::write::inventory::Extent;
+use crate::write::maintenance::Upkeep;
+use crate::write::primary::{Pace, PolledUsers, Snapshot};
+use crate::write::recording::Recording;
+use crate::write::spool::KeptBase;
+use crate::write::status::Task;
+
+/// A store that has not accepted the first segment of a watch by then is unavailable.
+const FIRST_UPLOAD_WITHIN: Duration = Duration::from_secs(5);
+const SEARCH_MEMBERS_EVERY: Duration = Duration::from_secs(60);
+
+pub(crate) struct BaseKeeper {
+    pub(crate) archiver: Arc<Archiver>,
+    pub(crate) recording: Recording,
+}
+
+impl BaseKeeper {
+    pub(crate) fn spawn(self) -> AbortOnDropHandle<()> {
+        let inventory = &self.archiver.inventory;
+        inventory.timeline.send_replace(Some(self.recording.timeline));
+        AbortOnDropHandle::new(tokio::spawn(async move {
+            let upkeep = Upkeep {
+                archiver: &self.archiver,
+                recording: &self.recording,
+                timeline: self.recording.timeline,
+            };
+            tokio::join!(self.run(), upkeep.run());
+        }))
+    }
+
+    /// Acts only after an upload, so it takes at most one snapshot while the store is unavailable.
+    async fn run(&self) {
+        let status = &self.archiver.inventory.status;
+        let mut changes = self.archiver.inventory.catalog.subscribe();
+        let mut pace = self.archiver.pace.lock().await;
+        self.snapshot_if_store_is_down(&mut pace).await;
+        // Bases are stored in their order, so that each can be linked to the one before it.
+        let mut kept = self.archiver.kept_bases.subscribe();
+        if kept.wait_for(Vec::is_empty).await.is_err() {
+            return;
+        }
+        let mut failures = 0;
+        loop {
+            changes.mark_unchanged();
+            if self.archiver.inventory.is_listed()
+                && self.archiver.uploader.has_uploaded_since(self.recording.started)
+                && self.why_due(&pace).is_some()
+            {
+                sleep_until(pace.next).await;
+                let stored = self.store_base(&mut pace, failures).await;
+                if let Err(error) = stored {
+                    self.report_failure(error);
+                    failures += 1;
+                    sleep(RETRY_AFTER * failures.min(8)).await;
+                } else {
+                    Task::Base.report(status, Ok::<_, Fatal>(()));
+                }
+                continue;
+            }
+            failures = 0;
+            Task::Base.report(status, Ok::<_, Fatal>(()));
+            if changes.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Only the first base of a watch has the revisions before that watch. By the time the store
+    /// returns, the primary may have compacted them, or may be lost.
+    async fn snapshot_if_store_is_down(&self, pace: &mut Pace) {
+        let is_waiting = || {
+            !self.has_base() && !self.archiver.uploader.has_uploaded_since(self.recording.started)
+        };
+        let is_own = |kept: &KeptBase| kept.timeline == self.recording.timeline;
+        let is_kept = self.archiver.kept_bases.borrow().iter().any(is_own);
+        if !self.recording.timeline.is_watch() || is_kept {
+            return;
+        }
+        let mut changes = self.archiver.inventory.catalog.subscribe();
+        let mut due = pace.next.max(self.recording.started + FIRST_UPLOAD_WITHIN);
+        let mut failures = 0;
+        while is_waiting() {
+            if timeout_at(due, changes.changed()).await.is_ok() {
+                continue;
+            }
+            match self.keep_snapshot(pace, failures).await {
+                Ok(()) => return,
+                Err(error) => self.report_failure(error),
+            }
+            failures += 1;
+            due = pace.next.max(Instant::now() + RETRY_AFTER * failures.min(8));
+        }
+    }
+
+    async fn keep_snapshot(&self, pace: &mut Pace, failures: u32) -> Result<(), Fatal> {
+        let disk = self.archiver.loader.disk.lock().await;
+        let snapshot = self.take_snapshot(pace, failures).await?;
+        drop(disk);
+        self.recording.catch_up().await;
+        let archiver = Arc::clone(&self.archiver);
+        let timeline = self.recording.timeline;
+        let disk = Arc::clone(&archiver.loader.disk).lock_owned().await;
+        let saving = tokio::task::spawn_blocking(move || {
+            let _disk = disk;
+            let failed = |error| archiver.loader.scratch.failed(&error);
+            KeptBase::save(&archiver.directory, timeline, &snapshot).map_err(failed)?;
+            let kept = KeptBase::list(&archiver.directory).map_err(failed)?;
+            archiver.kept_bases.send_replace(kept);
+            Ok::<_, Fatal>(())
+        });
+        saving.await.map_err(|_| Fatal::panicked())??;
+        pace.note_gap_closed(Instant::now());
+        tracing::info!(
+            event = "base-kept",
+            "keeping a base in --data-dir until the store accepts it"
+        );
+        Ok(())
+    }
+
+    fn report_failure(&self, error: Fatal) {
+        let error = message!["cannot store a base: ", self.archiver.complete(error)];
+        Task::Base.report::<()>(&self.archiver.inventory.status, Err(error));
+    }
+
+    fn has_base(&self) -> bool {
+        let catalog = self.archiver.inventory.catalog.borrow();
+        catalog.bases_of(self.recording.timeline).next().is_some()
+    }
+
+    async fn take_snapshot(&self, pace: &mut Pace, failures: u32) -> Result<Snapshot, Fatal> {
+        let member = self.choose_member(failures).await?;
+        let started = Instant::now();
+        let clock = &self.archiver.settings.clock;
+        let taken = Snapshot::take(&*member, &self.archiver.loader.scratch, clock).await;
+        pace.note_snapshot(started, Instant::now());
+        let snapshot = taken?;
+        self.recording.users_of_base.send_replace(Some(PolledUsers {
+            auth: snapshot.users()?,
+            polled_at: started,
+            complete_at: started,
+        }));
+        Ok(snapshot)
+    }
+
+    fn why_due(&self, pace: &Pace) -> Option<BaseReason> {
+        let timeline = self.recording.timeline;
+        let Retention { policy, now, .. } = self.archiver.retention(timeline);
+        let needs_member = pace.next_member_search <= Instant::now()
+            && self.dispute().is_some_and(|dispute| !dispute.is_pending);
+        let catalog = self.archiver.inventory.catalog.borrow();
+        let reason = catalog.why_base_is_due(timeline, policy.period, now);
+        let store = &self.archiver.inventory.store;
+        let has_new_key = store.key_ids().first().is_some_and(|key| {
+            catalog.needs_base_for_key(timeline, *key) && store.check_has_any_key(&catalog).is_ok()
+        });
+        reason
+            .or(has_new_key.then_some(BaseReason::NewKey))
+            .or(needs_member.then_some(BaseReason::Dispute))
+    }
+
+    async fn store_base(&self, pace: &mut Pace, failures: u32) -> Result<(), Fatal> {
+        let Archiver { inventory, loader, .. } = &*self.archiver;
+        let timeline = self.recording.timeline;
+        let reason = self.why_due(pace);
+        if reason == Some(BaseReason::Dispute) && self.unheard_member(failures).await?.is_none() {
+            pace.next_member_search = Instant::now() + SEARCH_MEMBERS_EVERY;
+            return Ok(());
+        }
+        // The previously active instance may have closed the gap, or taken the base.
+        if failures == 0 {
+            let is_new_range = matches!(reason, Some(BaseReason::Gap | BaseReason::Handover));
+            let extent = if is_new_range { Extent::Outline } else { Extent::Newest };
+            inventory.refresh_extent(timeline, extent).await?;
+        }
+        let Some(reason) = self.why_due(pace) else {
+            return Ok(());
+        };
+        inventory.announce(timeline).await?;
+        let description = Description {
+            timeline,
+            is_first: reason == BaseReason::Gap,
+            seam: find_gap(inventory, loader, timeline).await,
+            encoder: inventory.encoder().await?,
+        };
+        let disk = loader.disk.lock().await;
+        let snapshot = self.take_snapshot(pace, failures).await?;
+        let member = snapshot.applied.map(|applied| applied.member);
+        let fetched = snapshot.into_base(description, &loader.scratch).await?;
+        drop(disk);
+        // Verify that the snapshot belongs to this timeline: if the primary was restored before the
+        // snapshot, the feed cannot catch up.
+        self.recording.catch_up().await;
+        if let Some(member) = member {
+            inventory.add_verdict(Note::Verdict {
+                object: fetched.base.id(),
+                verdict: Verdict::TakenFrom(member),
+            });
+        }
+        upload_base(&self.archiver, fetched, reason).await;
+        if matches!(reason, BaseReason::Gap | BaseReason::Handover) {
+            pace.note_gap_closed(Instant::now());
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,119 @@
+//! Validates a snapshot, and compresses and encrypts it as a base. IO.
+
+use std::fs::File;
+use std::io::{self, BufReader, BufWriter, Seek as _};
+
+use etcd_syncer_base::etcd::ids::RaftIndex;
+use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_model::snapshot::{self, DatabaseError, DbFile, FileForm};
+
+use super::close_gap_before_watch::Seam;
+use crate::encoding::{Encoder, StoredSegment};
+use crate::object::{Base, Object, Timeline};
+use crate::scratch::{Scratch, ScratchFile};
+use crate::write::primary::{Snapshot, unreadable};
+
+/// The place in the archive, and the form, that a snapshot gets as a base.
+pub(super) struct Description {
+    pub(super) timeline: Timeline,
+    pub(super) is_first: bool,
+    pub(super) seam: Option<Seam>,
+    pub(super) encoder: Encoder,
+}
+
+/// A base before it is encoded.
+struct DescribedBase {
+    base: Base,
+    backlog: Vec<StoredSegment>,
+}
+
+pub(super) struct Fetched {
+    pub(super) base: Object<Base>,
+    pub(super) file: File,
+    /// The revisions between the base and the start of a watch.
+    pub(super) backlog: Vec<StoredSegment>,
+}
+
+/// Why a snapshot did not become a base.
+pub(super) enum BaseError {
+    /// The same snapshot would fail again.
+    Unusable(Fatal),
+    /// A local file could not be read or written, for example because the disk is full.
+    Disk(Fatal),
+}
+
+impl From<BaseError> for Fatal {
+    fn from(error: BaseError) -> Self {
+        match error {
+            BaseError::Unusable(fatal) | BaseError::Disk(fatal) => fatal,
+        }
+    }
+}
+
+impl Snapshot {
+    pub(super) async fn into_base(
+        self,
+        description: Description,
+        scratch: &Scratch,
+    ) -> Result<Fetched, BaseError> {
+        let output = scratch.create().map_err(|error| BaseError::Disk(scratch.failed(&error)))?;
+        let scratch = scratch.clone();
+        let task = tokio::task::spawn_blocking(move || {
+            let described = description.apply_to(&self).map_err(|error| {
+                if error.raw_os_error().is_some() {
+                    BaseError::Disk(unreadable(error))
+                } else {
+                    BaseError::Unusable(unreadable(error))
+                }
+            })?;
+            let stored = description.encode(described, &self.file, output);
+            stored.map_err(|error| BaseError::Disk(scratch.failed(&error)))
+        });
+        task.await.map_err(|_| BaseError::Unusable(Fatal::panicked()))?
+    }
+}
+
+impl Description {
+    fn apply_to(&self, snapshot: &Snapshot) -> io::Result<DescribedBase> {
+        let database = DbFile::of(snapshot.file.try_clone()?)?;
+        if snapshot::check_hash(&database).map_err(DatabaseError::into_io)? != FileForm::Saved {
+            return Err(io::Error::other("the snapshot is incomplete"));
+        }
+        let contents = snapshot::read(&database).map_err(DatabaseError::into_io)?;
+        let index = if self.timeline.is_watch() {
+            RaftIndex(contents.revision.0.unsigned_abs())
+        } else if let Some(applied) = snapshot.applied
+            && contents.revision >= applied.revision
+        {
+            // The database's own index may omit the entries after the last write. Its revision
+            // shows whether it has those writes, even if a load balancer has chosen another member.
+            contents.raft.index.max(applied.index)
+        } else {
+            contents.raft.index
+        };
+        let mut base = Base {
+            index,
+            time: snapshot.time,
+            revision: contents.revision,
+            is_first: self.is_first,
+        };
+        let backlog = match &self.seam {
+            Some(seam) => seam.close(&mut base, &database, &contents, &self.encoder)?,
+            None => Vec::new(),
+        };
+        Ok(DescribedBase { base, backlog })
+    }
+
+    fn encode(
+        &self,
+        DescribedBase { base, backlog }: DescribedBase,
+        mut saved: &File,
+        mut output: BufWriter<ScratchFile>,
+    ) -> io::Result<Fetched> {
+        saved.rewind()?;
+        let input = BufReader::with_capacity(1 << 20, saved);
+        let base = self.encoder.encode(self.timeline, base, input, &mut output)?;
+        let ScratchFile(file) = output.into_inner()?;
+        Ok(Fetched { base, file, backlog })
+    }
+}

@@ -1,0 +1,280 @@
+//! Applies the choice of a feed: opens and closes the watch, and keeps the bases of the chosen
+//! feed's timeline. IO.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use etcd_syncer_base::etcd::ids::ClusterId;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+use tokio_util::task::AbortOnDropHandle;
+
+use super::choose_log_or_watch::{Choice, FeedPolicy, Health, Situation};
+use super::detect_other_instances::OtherInstances;
+use super::poll_while_idle::Lookout;
+use super::record_watch::WatchRecorder;
+use crate::object::{Base, Feed, Object};
+use crate::write::archiver::Archiver;
+use crate::write::bases::BaseKeeper;
+use crate::write::primary::{CurrentPrimary, WatchPosition};
+use crate::write::recording::{Recording, STOPPED_AFTER};
+use crate::write::status::Task;
+
+const CHOOSE_EVERY: Duration = Duration::from_millis(500);
+/// A log that is silent for this long starts the lookout, whose findings are then ready in time.
+const DOUBTFUL_AFTER: Duration = Duration::from_secs(2);
+
+pub(crate) struct Supervisor {
+    archiver: Arc<Archiver>,
+    policy: FeedPolicy,
+    choice: Choice,
+    primary: Option<Arc<dyn CurrentPrimary>>,
+    lookout: Option<RunningLookout>,
+    watch: Option<RunningWatch>,
+    keeper: Option<RunningKeeper>,
+    /// The cluster of the last chosen recording.
+    recorded: Option<ClusterId>,
+    /// When the log was last complete, or began.
+    log_seen_at: Instant,
+    /// The timeline of the last watch can be resumed.
+    has_position: bool,
+    /// The cluster that the previous process was watching, until that watch is closed.
+    interrupted: Option<ClusterId>,
+}
+
+struct RunningLookout {
+    others: watch::Receiver<Option<OtherInstances>>,
+    _task: AbortOnDropHandle<()>,
+}
+
+struct RunningWatch {
+    recording: watch::Receiver<Option<Recording>>,
+    /// Any further base of a log shows that the log has taken over again.
+    earlier_bases: BTreeSet<Object<Base>>,
+    _task: AbortOnDropHandle<()>,
+}
+
+struct RunningKeeper {
+    recording: Recording,
+    _task: AbortOnDropHandle<()>,
+}
+
+fn last_complete(recording: &Recording) -> Instant {
+    recording.confirmed_at().unwrap_or(recording.started)
+}
+
+impl Supervisor {
+    pub(crate) fn new(archiver: Arc<Archiver>) -> Self {
+        let position = WatchPosition::load(&archiver.directory);
+        let has_position = position.is_some();
+        Self {
+            policy: FeedPolicy::new(has_position || !archiver.setup.has_standby),
+            archiver,
+            choice: Choice::Nothing,
+            primary: None,
+            lookout: None,
+            watch: None,
+            keeper: None,
+            recorded: None,
+            log_seen_at: Instant::now(),
+            has_position,
+            interrupted: position.map(|position| position.timeline.cluster),
+        }
+    }
+
+    pub(crate) async fn run(mut self) {
+        let mut logs = self.archiver.log.subscribe();
+        loop {
+            let log = logs.borrow_and_update().clone();
+            self.step(log.filter(|log| !log.has_ended()));
+            tokio::select! {
+                () = sleep(CHOOSE_EVERY) => {}
+                _ = logs.changed() => {}
+            }
+        }
+    }
+
+    fn step(&mut self, log: Option<Recording>) {
+        self.follow_primary();
+        let log_health = self.health_of_log(log.as_ref());
+        let is_in_doubt =
+            log_health != Health::Arriving || self.log_seen_at.elapsed() > DOUBTFUL_AFTER;
+        self.keep_lookout(is_in_doubt || self.choice != Choice::Own(Feed::Log));
+        let others = self.lookout.as_ref().and_then(|lookout| *lookout.others.borrow());
+        if self.is_watch_superseded(others) {
+            self.close_watch();
+        }
+        let situation = Situation {
+            log: log_health,
+            watch: self.health_of_watch(),
+            is_watch_interrupted: log
+                .as_ref()
+                .is_some_and(|log| self.interrupted == Some(log.timeline.cluster)),
+            other: others.and_then(|others| others.recorded()).map(|timeline| timeline.feed),
+            can_watch: others.is_some_and(|others| self.has_waited_for_log(&others)),
+            is_neglected: others.is_some_and(|others| others.is_neglected),
+        };
+        let choice = self.policy.choose(situation, Instant::now());
+        let recording = match choice {
+            Choice::Own(Feed::Events) => self.keep_watch(),
+            Choice::Own(Feed::Log) if situation.watch == Health::Arriving => log,
+            Choice::Own(Feed::Log) | Choice::OtherInstance => {
+                self.close_watch();
+                log.filter(|_| choice != Choice::OtherInstance)
+            }
+            Choice::Nothing => None,
+        };
+        self.keep_bases(recording);
+        if std::mem::replace(&mut self.choice, choice) != choice {
+            self.publish();
+        }
+    }
+
+    /// Ends the tasks of an earlier primary. The watch's position is checked when it is used.
+    fn follow_primary(&mut self) {
+        let primary = self.archiver.primary.borrow().clone();
+        let is_same = match (&primary, &self.primary) {
+            (Some(named), Some(known)) => Arc::ptr_eq(named, known),
+            (named, known) => named.is_none() && known.is_none(),
+        };
+        if !is_same {
+            self.primary = primary;
+            self.lookout = None;
+            self.watch = None;
+            Task::Watch.clear(&self.archiver.inventory.status);
+        }
+    }
+
+    fn health_of_log(&mut self, log: Option<&Recording>) -> Health {
+        let Some(log) = log else {
+            return Health::Absent;
+        };
+        self.log_seen_at = last_complete(log);
+        let is_undecidable = log.progress.borrow().has_unknown_version
+            || self.archiver.inventory.is_often_undecidable();
+        if is_undecidable || self.log_seen_at.elapsed() > STOPPED_AFTER {
+            Health::Failing
+        } else {
+            Health::Arriving
+        }
+    }
+
+    fn health_of_watch(&self) -> Health {
+        let Some(watch) = &self.watch else {
+            return Health::Absent;
+        };
+        let recording = watch.recording.borrow();
+        match recording.as_ref().is_some_and(|open| last_complete(open).elapsed() <= STOPPED_AFTER)
+        {
+            true => Health::Arriving,
+            false => Health::Failing,
+        }
+    }
+
+    /// After an outage of the primary, the log needs some seconds to return. After a move, the new
+    /// primary has no learner.
+    fn has_waited_for_log(&self, others: &OtherInstances) -> bool {
+        let has_moved = self.recorded.is_some_and(|cluster| cluster != others.head.cluster);
+        !self.archiver.setup.has_learner
+            || has_moved
+            || others.responds_since.elapsed() + DOUBTFUL_AFTER >= STOPPED_AFTER
+    }
+
+    /// True once the log has a new base, or if another instance records the same watch.
+    fn is_watch_superseded(&self, others: Option<OtherInstances>) -> bool {
+        let Some(watch) = &self.watch else {
+            return false;
+        };
+        let Some(own) = watch.recording.borrow().as_ref().map(|recording| recording.timeline)
+        else {
+            return false;
+        };
+        let catalog = self.archiver.inventory.catalog.borrow();
+        let rival = others.and_then(|others| others.recorded());
+        let rival = rival.filter(|rival| rival.is_watch() && *rival < own);
+        let bases = catalog.bases.difference(&watch.earlier_bases);
+        let logs = bases.map(|base| base.timeline).filter(|timeline| !timeline.is_watch());
+        // A base may also be new because the store was unavailable when the watch began.
+        let is_replaced = self.choice == Choice::Own(Feed::Log)
+            || others.is_some_and(|others| others.recorded().is_some());
+        is_replaced && logs.chain(rival).any(|timeline| catalog.are_joined(timeline, own))
+    }
+
+    fn keep_lookout(&mut self, is_needed: bool) {
+        let Some(primary) = self.primary.as_ref().filter(|_| is_needed) else {
+            self.lookout = None;
+            return;
+        };
+        self.lookout.get_or_insert_with(|| {
+            let (sender, others) = watch::channel(None);
+            let lookout = Lookout {
+                archiver: Arc::clone(&self.archiver),
+                primary: Arc::clone(primary),
+                others: sender,
+            };
+            let _task = AbortOnDropHandle::new(tokio::spawn(lookout.run()));
+            RunningLookout { others, _task }
+        });
+    }
+
+    fn keep_watch(&mut self) -> Option<Recording> {
+        let primary = self.primary.as_ref()?;
+        self.has_position = true;
+        let running = self.watch.get_or_insert_with(|| {
+            let (sender, recording) = watch::channel(None);
+            let recorder =
+                WatchRecorder::new(Arc::clone(&self.archiver), Arc::clone(primary), sender);
+            RunningWatch {
+                recording,
+                earlier_bases: self.archiver.inventory.catalog.borrow().bases.clone(),
+                _task: AbortOnDropHandle::new(tokio::spawn(recorder.run())),
+            }
+        });
+        running.recording.borrow().clone()
+    }
+
+    fn close_watch(&mut self) {
+        if self.watch.take().is_some() {
+            tracing::info!(event = "archive-watch-closed", "closed the archive's watch");
+            Task::Watch.clear(&self.archiver.inventory.status);
+            self.archiver.uploader.request_upload();
+        }
+        self.interrupted = None;
+        if std::mem::take(&mut self.has_position) {
+            self.archiver.spool.in_directory(WatchPosition::delete);
+        }
+    }
+
+    fn keep_bases(&mut self, recording: Option<Recording>) {
+        self.keeper.take_if(|keeper| {
+            recording.as_ref().is_none_or(|chosen| !chosen.is_same(&keeper.recording))
+        });
+        let Some(recording) = recording.filter(|_| self.keeper.is_none()) else {
+            return;
+        };
+        self.recorded = Some(recording.timeline.cluster);
+        let keeper =
+            BaseKeeper { archiver: Arc::clone(&self.archiver), recording: recording.clone() };
+        self.keeper = Some(RunningKeeper { recording, _task: keeper.spawn() });
+    }
+
+    fn publish(&self) {
+        let inventory = &self.archiver.inventory;
+        let is_elsewhere = self.choice == Choice::OtherInstance;
+        if is_elsewhere {
+            inventory.timeline.send_replace(None);
+            for task in Task::OF_TIMELINE {
+                task.clear(&inventory.status);
+            }
+        }
+        inventory.status.send_modify(|status| {
+            status.is_written_elsewhere = is_elsewhere;
+            status.warnings.retain(|_, _| !is_elsewhere);
+            status.feed = match self.choice {
+                Choice::Own(feed) => Some(feed),
+                Choice::OtherInstance | Choice::Nothing => None,
+            };
+        });
+    }
+}

@@ -1,0 +1,78 @@
+//! Notices objects that were deleted, overwritten or moved to cold storage, as by an operator or a
+//! bucket's lifecycle rule. IO.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use etcd_syncer_base::exit::Fatal;
+use tokio::time::Instant;
+
+use super::known_objects::Inventory;
+use super::list_old_segments::RunRelister;
+use super::listing_budget::ListingBudget;
+use super::probe_cold_bases::probe_bases;
+use super::save_summaries::save_summaries;
+use crate::note::Note;
+use crate::object::{Base, Object, Timeline};
+use crate::write::status::Task;
+
+pub(crate) async fn list_periodically(inventory: &Inventory, spool_directory: &Path) {
+    let mut runs = RunRelister::new(inventory, spool_directory);
+    // The last base of the range that the last listing of all timelines has accompanied.
+    let mut known_base = None;
+    for round in 0_usize.. {
+        inventory.fold();
+        // Another instance's watch ends just after a new range begins, outside of the tail.
+        let range = bases_of_own_range(inventory);
+        let is_new_range =
+            !range.is_empty() && known_base.is_none_or(|base| !range.contains(&base));
+        let objects = inventory.catalog.borrow().count_objects();
+        // The first round comes soon, so that a short-lived process also leaves its summaries.
+        let pause = ListingBudget::pause(if round == 0 { 0 } else { objects });
+        inventory.pause(pause).await;
+        let Some(timeline) = *inventory.timeline.borrow() else {
+            continue;
+        };
+        let listed = list(inventory, &mut runs, timeline, is_new_range).await;
+        if Task::Listing.report(&inventory.status, listed).is_some() {
+            known_base = range.last().copied();
+            probe_bases(inventory, timeline, round).await;
+        }
+    }
+}
+
+async fn list(
+    inventory: &Inventory,
+    runs: &mut RunRelister<'_>,
+    timeline: Timeline,
+    is_new_range: bool,
+) -> Result<(), Fatal> {
+    let known_links = links(inventory);
+    let due = inventory.budget.borrow().widest_due(Instant::now());
+    if let Some(extent) = due {
+        inventory.refresh_extent(timeline, extent).await?;
+    }
+    // Another instance's link announces objects outside of the tail.
+    if is_new_range || links(inventory) != known_links {
+        inventory.refresh().await?;
+    }
+    runs.list_next_if_due().await?;
+    inventory.save_verdicts().await?;
+    save_summaries(inventory, timeline).await
+}
+
+fn links(inventory: &Inventory) -> BTreeSet<Note> {
+    let catalog = inventory.catalog.borrow();
+    let is_link = |note: &Note| matches!(note, Note::Link { .. } | Note::Join { .. });
+    catalog.notes.iter().copied().filter(is_link).collect()
+}
+
+/// Empty in an archive that has only one timeline.
+fn bases_of_own_range(inventory: &Inventory) -> Vec<Object<Base>> {
+    let timeline = *inventory.timeline.borrow();
+    let catalog = inventory.catalog.borrow();
+    let range = timeline
+        .filter(|own| catalog.bases.iter().any(|base| base.timeline != *own))
+        .and_then(|own| catalog.last_usable_range(own));
+    range.into_iter().flat_map(|range| range.bases).copied().collect()
+}

@@ -1,0 +1,318 @@
+//! Brings the inventory up to date with a listing of the store, or of a part of it. IO.
+
+use std::sync::atomic::Ordering;
+
+use etcd_syncer_base::exit::Fatal;
+use tokio::time::Instant;
+
+use super::known_objects::Inventory;
+use super::listing_budget::Extent;
+use crate::catalog::Catalog;
+use crate::fold::{FoldedRuns, UNFOLDED_SEGMENTS};
+use crate::object::{Base, Content, Object, Timeline};
+use crate::read_error::{Obstacle, ReadError};
+use crate::run::Run;
+use crate::span::Span;
+use crate::write::status::Concern;
+
+/// How many segments `Extent::Newest` has.
+const NEWEST_SEGMENTS: usize = 50;
+const _: () = assert!(NEWEST_SEGMENTS < UNFOLDED_SEGMENTS);
+
+/// Each part has all notes, and the bases of the timelines whose segments it has.
+#[derive(Clone, Copy, Debug)]
+enum Part {
+    /// Everything but the long chains of runs that are already known.
+    Outline,
+    Span(Span),
+}
+
+impl Part {
+    fn includes_base(self, base: &Object<Base>) -> bool {
+        match self {
+            Self::Outline => true,
+            Self::Span(span) => base.timeline == span.timeline && !base.is_long_term,
+        }
+    }
+
+    fn includes_run(self, run: &Object<Run>) -> bool {
+        match self {
+            Self::Outline => true,
+            Self::Span(span) => match run.segment() {
+                Some(segment) => span.contains(&segment),
+                None => span.encloses(&run.span()),
+            },
+        }
+    }
+}
+
+/// The span from the start of this run to the end of its timeline.
+fn span_from(run: &Object<Run>) -> Span {
+    Span { until: None, ..run.span() }
+}
+
+impl Inventory {
+    /// Looks for new segments with one request. `with_bases` adds requests if there are any.
+    pub(crate) async fn list_news(
+        &self,
+        known: Object<Run>,
+        with_bases: bool,
+    ) -> Result<(), Fatal> {
+        let span = span_from(&known);
+        let listed = self.store.list_span(span).await?;
+        // The known tags stay, so that a later listing still notices an overwritten object.
+        let new = self.unknown_segments(&listed);
+        let is_new = self.note_sightings(&new);
+        if is_new {
+            self.catalog.send_modify(|catalog| catalog.extend(new));
+        }
+        if is_new && with_bases {
+            self.refresh_span(span).await?;
+        }
+        Ok(())
+    }
+
+    /// The single segments that are neither in the catalog nor in one of its runs.
+    fn unknown_segments(&self, listed: &Catalog) -> Catalog {
+        let known = self.catalog.borrow();
+        let folded = FoldedRuns::of(&known);
+        let mut unknown = Catalog::default();
+        for run in &listed.segments {
+            if !run.is_folded() && !known.segments.contains(run) && folded.containing(run).is_none()
+            {
+                unknown.segments.insert(*run);
+                unknown.tags.insert(run.id(), listed.tag_of(run.id()));
+            }
+        }
+        unknown
+    }
+
+    /// Returns true if another process has stored one of the new segments.
+    fn note_sightings(&self, new: &Catalog) -> bool {
+        if !self.is_listed() {
+            return false;
+        }
+        let own = *self.uploading.borrow();
+        let sightings: Vec<_> = new
+            .unfolded_segments()
+            .filter(|segment| own != Some(*segment))
+            .map(|segment| (segment.timeline, Instant::now()))
+            .collect();
+        let is_new = !sightings.is_empty();
+        self.sightings.send_modify(|all| all.extend(sightings));
+        is_new
+    }
+
+    fn span_since_base(&self, timeline: Timeline) -> Span {
+        let catalog = self.catalog.borrow();
+        let range = catalog.last_usable_range(timeline);
+        let index = range.map(|range| range.last_base().content.index).unwrap_or_default();
+        let first = catalog.segments_of(timeline).find(|run| run.content.last >= index);
+        let after = first.map_or(index, |run| run.content.after.min(index));
+        Span::after_index(timeline, after)
+    }
+
+    fn newest_span(&self, timeline: Timeline) -> Span {
+        let catalog = self.catalog.borrow();
+        let first = catalog.segments_of(timeline).nth_back(NEWEST_SEGMENTS);
+        first.map_or(Span::whole(timeline), span_from)
+    }
+
+    pub(crate) async fn refresh(&self) -> Result<(), Fatal> {
+        self.refresh_and_count(Part::Outline, Extent::Outline).await
+    }
+
+    pub(crate) async fn refresh_extent(
+        &self,
+        timeline: Timeline,
+        extent: Extent,
+    ) -> Result<(), Fatal> {
+        let part = match extent {
+            Extent::Newest => Part::Span(self.newest_span(timeline)),
+            Extent::SinceBase => Part::Span(self.span_since_base(timeline)),
+            Extent::Outline => Part::Outline,
+        };
+        self.refresh_and_count(part, extent).await
+    }
+
+    /// Replaces the runs in the span with their segments.
+    pub(super) async fn refresh_span(&self, span: Span) -> Result<(), Fatal> {
+        self.refresh_part(Part::Span(span)).await.map(drop)
+    }
+
+    /// Returns `Ok` if the failure was explained, so that another attempt can avoid it.
+    pub(crate) async fn learn_from(&self, failure: ReadError) -> Result<(), Fatal> {
+        match failure.obstacle() {
+            Obstacle::Damaged(_) | Obstacle::Undecidable(_) | Obstacle::Cold(_) => {
+                self.record_failure(&failure).await?;
+                self.save_verdicts().await
+            }
+            Obstacle::NeedsValues => Ok(()),
+            Obstacle::Missing => {
+                self.record_failure(&failure).await?;
+                self.refresh().await.and(Err(failure.error))
+            }
+            Obstacle::NoKey | Obstacle::Unavailable | Obstacle::Local => Err(failure.error),
+        }
+    }
+
+    /// A failed segment must leave its run first, so that the other segments stay usable.
+    pub(crate) async fn record_failure(&self, failure: &ReadError) -> Result<(), Fatal> {
+        let _listing = self.listings.read().await;
+        if let Some(span) = &failure.span {
+            self.unfold(**span).await?;
+        }
+        self.mark_unusable(failure);
+        Ok(())
+    }
+
+    async fn unfold(&self, span: Span) -> Result<(), Fatal> {
+        let folded = || {
+            let catalog = self.catalog.borrow();
+            let mut runs = catalog.segments_of(span.timeline);
+            runs.find(|run| run.is_folded() && run.span().overlaps(&span)).map(Object::span)
+        };
+        while let Some(of_run) = folded() {
+            self.refresh_span(of_run).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns false during a listing, which compares its result with the runs that it began with.
+    pub(super) fn fold(&self) -> bool {
+        let Ok(_exclusive) = self.listings.try_write() else {
+            return false;
+        };
+        // The catalog describes the same objects afterwards, so no task needs to wake.
+        self.catalog.send_if_modified(|catalog| {
+            catalog.fold();
+            false
+        });
+        true
+    }
+
+    async fn refresh_and_count(&self, part: Part, extent: Extent) -> Result<(), Fatal> {
+        let objects = self.refresh_part(part).await?;
+        self.budget.send_modify(|budget| budget.note(extent, objects, Instant::now()));
+        Ok(())
+    }
+
+    async fn list_part(&self, part: Part, known: &Catalog) -> Result<Catalog, Fatal> {
+        let Part::Span(span) = part else {
+            return self.store.list_summarised(known).await;
+        };
+        let mut listed = self.store.list_span(span).await?;
+        listed.extend(self.store.list_bases(span.timeline).await?);
+        listed.extend(self.store.list_notes().await?);
+        Ok(listed)
+    }
+
+    /// Returns the number of objects in the part.
+    async fn refresh_part(&self, part: Part) -> Result<usize, Fatal> {
+        let _listing = self.listings.read().await;
+        let before = self.known_part(part);
+        let mut listed = self.list_part(part, &before).await?;
+        let damage = self.read_overwritten(&before, &listed).await?;
+        // The comparison with `before` keeps the uploads and deletions that the listing has missed.
+        let gone = before.without(&listed);
+        let mut added = listed.without(&before);
+        let count = listed.count_objects();
+        let new = Catalog {
+            bases: added.bases.clone(),
+            long_term: added.long_term.clone(),
+            ..self.unknown_segments(&added)
+        };
+        self.note_sightings(&new);
+        self.note_foreign_objects(part, &listed, &new);
+        let changed = before.segments_of_changed_runs(&listed);
+        if !changed.is_empty() {
+            self.unchecked.send_modify(|all| all.segments.extend(changed));
+        }
+        self.is_listed.store(true, Ordering::Relaxed);
+        added.tags = std::mem::take(&mut listed.tags);
+        added.read_summaries = std::mem::take(&mut listed.read_summaries);
+        let update = |known: &mut Catalog| {
+            let own = *self.timeline.borrow();
+            for base in
+                gone.bases.intersection(&known.bases).filter(|base| Some(base.timeline) == own)
+            {
+                tracing::warn!(event = "base-missing", %base, "a base has disappeared");
+            }
+            known.remove(&gone);
+            known.extend_around_runs(added);
+        };
+        if gone.has_objects() {
+            self.shrink(update);
+        } else {
+            self.catalog.send_modify(update);
+        }
+        damage.iter().for_each(|failure| self.mark_unusable(failure));
+        Ok(count)
+    }
+
+    /// Anyone who can write to the store can give a forged object a name with a valid checksum.
+    fn note_foreign_objects(&self, part: Part, listed: &Catalog, new: &Catalog) {
+        let warning = listed.plain_warning();
+        if warning.is_some() || matches!(part, Part::Outline) {
+            Concern::PlainObjects.report(&self.status, warning);
+        }
+        if self.store.is_encrypted() && self.is_listed() && self.timeline.borrow().is_some() {
+            let foreign = new.without(&self.catalog.borrow());
+            self.unchecked.send_modify(|all| all.extend(foreign));
+        }
+    }
+
+    fn known_part(&self, part: Part) -> Catalog {
+        let known = self.catalog.borrow();
+        let bases = known.bases.iter().filter(|base| part.includes_base(base));
+        let long_term = known.long_term.iter().filter(|base| part.includes_base(base));
+        let segments = known.segments.iter().filter(|run| part.includes_run(run));
+        Catalog {
+            bases: bases.copied().collect(),
+            segments: segments.copied().collect(),
+            long_term: long_term.copied().collect(),
+            notes: &known.notes - &self.unsaved.borrow(),
+            tags: known.tags.clone(),
+            read_summaries: known.read_summaries.clone(),
+            ..Catalog::default()
+        }
+    }
+
+    /// Returns the damage among the known objects whose tags have changed.
+    async fn read_overwritten(
+        &self,
+        before: &Catalog,
+        listed: &Catalog,
+    ) -> Result<Vec<ReadError>, Fatal> {
+        let mut damage = Vec::new();
+        for base in listed.bases.iter().chain(&listed.long_term) {
+            damage.extend(self.read_if_overwritten(*base, listed).await?);
+        }
+        let known = listed.segments.intersection(&before.segments);
+        for segment in Vec::from_iter(known.filter_map(Object::segment)) {
+            damage.extend(self.read_if_overwritten(segment, listed).await?);
+        }
+        Ok(damage)
+    }
+
+    async fn read_if_overwritten<C: Content>(
+        &self,
+        object: Object<C>,
+        listed: &Catalog,
+    ) -> Result<Option<ReadError>, Fatal> {
+        let known = self.catalog.borrow().tags.get(&object.id()).copied();
+        if known.is_none() || known.as_ref() == listed.tags.get(&object.id()) {
+            return Ok(None);
+        }
+        match self.store.check(object).await {
+            Ok(()) => Ok(None),
+            Err(failure) if failure.obstacle() == Obstacle::NoKey => Ok(None),
+            Err(failure)
+                if matches!(failure.obstacle(), Obstacle::Damaged(_) | Obstacle::Cold(_)) =>
+            {
+                Ok(Some(failure))
+            }
+            Err(failure) => Err(failure.error),
+        }
+    }
+}

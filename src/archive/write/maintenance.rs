@@ -1,0 +1,119 @@
+//! The work on stored objects: joins and links the timeline that the instance archives, compares
+//! each base with the log before it, copies long-term bases, and deletes expired objects. IO.
+
+use std::time::Duration;
+
+use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_base::text::message;
+use etcd_syncer_net::backoff::Backoff;
+use tokio::time::{Instant, timeout_at};
+
+use super::archiver::Archiver;
+use super::inventory::Inventory;
+use super::recording::Recording;
+use super::retention::{Expiry, KnownLongTerm, copy_all};
+use super::status::{Concern, Task};
+use super::timelines::{Linker, fork_notes};
+use super::verify::{compare_new_bases, find_earlier_losses, report_lost_history};
+use crate::note::Origin;
+use crate::object::Timeline;
+
+const RETRY_AFTER_MIN: Duration = Duration::from_secs(2);
+const RETRY_AFTER_MAX: Duration = Duration::from_secs(60);
+/// Each attempt downloads a base.
+const COPY_RETRY_AFTER: Duration = Duration::from_secs(300);
+
+pub(super) struct Upkeep<'a> {
+    pub(super) archiver: &'a Archiver,
+    pub(super) timeline: Timeline,
+    pub(super) recording: &'a Recording,
+}
+
+impl Upkeep<'_> {
+    /// One job runs at a time, so that no object expires while it is being read.
+    pub(super) async fn run(&self) {
+        let status = &self.inventory().status;
+        let mut changes = self.inventory().catalog.subscribe();
+        let mut backoff = Backoff::new(RETRY_AFTER_MIN, RETRY_AFTER_MAX);
+        let mut linker = Linker::new(self.archiver, self.timeline, Some(self.recording));
+        let mut expiry = Expiry::new(self.archiver, self.recording);
+        let mut known_long_term = KnownLongTerm::new(self.archiver);
+        let mut next_copy = Instant::now();
+        let mut was_linked = false;
+        let mut knows_earlier_losses = false;
+        loop {
+            changes.mark_unchanged();
+            let linked = self.link(&mut linker).await;
+            let linked = linked.map_err(|error| message!["cannot link the timeline: ", error]);
+            let mut has_failed = Task::Link.report(status, linked).is_none();
+            let compared = compare_new_bases(self.archiver, self.timeline).await;
+            if compared.is_ok() && next_copy <= Instant::now() && !self.copy_bases().await {
+                next_copy = Instant::now() + COPY_RETRY_AFTER;
+            }
+            has_failed |= compared.is_err();
+            self.report_dispute(compared);
+            // Only the link shows which objects and which earlier policy a new timeline has.
+            let is_linked =
+                self.inventory().catalog.borrow().origin(self.timeline) > Some(Origin::Pending);
+            if is_linked && !was_linked {
+                expiry.due = Instant::now();
+            }
+            was_linked = is_linked;
+            expiry.run_if_due().await;
+            if is_linked {
+                known_long_term.update(self.timeline).await;
+                knows_earlier_losses = knows_earlier_losses
+                    || find_earlier_losses(self.inventory(), self.timeline).await;
+            }
+            self.report_history_and_policy();
+            if has_failed {
+                self.inventory().pause(backoff.next_wait()).await;
+            } else {
+                backoff.reset();
+                let _is_expiry_due = timeout_at(expiry.due, changes.changed()).await;
+            }
+        }
+    }
+
+    /// Returns false after a failure.
+    async fn copy_bases(&self) -> bool {
+        let retention = self.archiver.retention(self.timeline);
+        let bases = self.inventory().catalog.borrow().bases_to_copy(self.timeline, retention);
+        let warning = copy_all(self.archiver, bases).await.err().map(|error| {
+            message!["cannot store a long-term base: ", error].with_id("long-term-base-failed")
+        });
+        let is_done = warning.is_none();
+        Concern::LongTermCopy.report(&self.inventory().status, warning);
+        is_done
+    }
+
+    /// The verdicts are stored, so a difference is also reported after a restart.
+    fn report_dispute(&self, compared: Result<(), Fatal>) {
+        let Inventory { catalog, status, .. } = self.inventory();
+        let unsettled = catalog.borrow().unsettled(self.timeline);
+        let problem = unsettled.or(compared.err().map(|error| error.message));
+        Task::Comparison.report(status, problem.map_or(Ok(()), Err));
+        let finding = catalog.borrow().finding(self.timeline);
+        Concern::SettledDispute.report(status, finding);
+    }
+
+    fn report_history_and_policy(&self) {
+        let retention = self.archiver.retention(self.timeline);
+        report_lost_history(self.inventory(), self.timeline, retention);
+        let policy = retention.policy;
+        let status = &self.inventory().status;
+        status.send_if_modified(|status| status.policy.replace(policy) != Some(policy));
+    }
+
+    fn inventory(&self) -> &Inventory {
+        &self.archiver.inventory
+    }
+
+    async fn link(&self, linker: &mut Linker<'_>) -> Result<(), Fatal> {
+        linker.link().await?;
+        for note in fork_notes(self.inventory(), self.recording) {
+            self.inventory().store_note(note).await?;
+        }
+        Ok(())
+    }
+}

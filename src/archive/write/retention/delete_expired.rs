@@ -1,0 +1,262 @@
+//! Deletes expired objects, and announces a much shorter retention before it takes effect. Deleting
+//! needs no upload, so that it can free a full store. IO.
+
+use std::time::Duration;
+
+use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_base::text::plural::pluralize;
+use etcd_syncer_base::text::{Message, message};
+use etcd_syncer_base::time::Timestamp;
+use itertools::Itertools as _;
+use tokio::time::Instant;
+
+use crate::catalog::Catalog;
+use crate::note::Note;
+use crate::object::{Base, Object, Timeline};
+use crate::policy::Policy;
+use crate::read_error::{Obstacle, ReadError};
+use crate::retention::Retention;
+use crate::run::count_segments;
+use crate::write::archiver::Archiver;
+use crate::write::inventory::{Extent, Inventory};
+use crate::write::recording::Recording;
+use crate::write::reload_encryption_keys::CHECK_KEYS_EVERY;
+use crate::write::status::{Concern, Task};
+
+const EXPIRE_EVERY: Duration = Duration::from_secs(3600);
+const RETRY_AFTER: Duration = Duration::from_secs(300);
+/// While a shorter policy waits, a full store loses one base with its log in this time.
+const FREE_SPACE_EVERY: Duration = Duration::from_secs(30);
+
+pub(crate) struct Expiry<'a> {
+    archiver: &'a Archiver,
+    recording: &'a Recording,
+    pub(crate) due: Instant,
+    /// A much shorter policy is configured, but not in force yet.
+    is_waiting: bool,
+    /// Has been read for a deletion that then failed. A retry need not download it again.
+    intact: Option<Object<Base>>,
+}
+
+impl<'a> Expiry<'a> {
+    pub(crate) fn new(archiver: &'a Archiver, recording: &'a Recording) -> Self {
+        Self { archiver, recording, due: Instant::now(), is_waiting: false, intact: None }
+    }
+
+    /// A failure is only a warning: the bucket may be locked, and the backup is complete anyway.
+    pub(crate) async fn run_if_due(&mut self) {
+        if Instant::now() < self.due {
+            return;
+        }
+        // The status reports a missing key. Without it, what would remain cannot be verified.
+        let Inventory { store, catalog, .. } = &*self.archiver.inventory;
+        if store.check_has_all_keys(&catalog.borrow()).is_err() {
+            self.due = Instant::now() + CHECK_KEYS_EVERY;
+            return;
+        }
+        let result = self.expire().await;
+        let in_force = self.archiver.retention(self.recording.timeline).policy;
+        let mut pause = EXPIRE_EVERY.min(in_force.period / 2);
+        if result.is_err() {
+            pause = pause.min(RETRY_AFTER);
+        } else if self.is_waiting {
+            pause = pause.min(FREE_SPACE_EVERY);
+        }
+        self.due = Instant::now() + pause;
+        let warning = result.err().map(|error| {
+            let text = message![
+                "cannot apply the retention: ",
+                error,
+                hint = "if the store deletes old objects itself, set --archive-retention=off"
+            ];
+            text.with_id("archive-expiry-failed")
+        });
+        Concern::Expiry.report(&self.archiver.inventory.status, warning);
+    }
+
+    async fn expire(&mut self) -> Result<(), Fatal> {
+        while let Err(failure) = self.apply_policy().await {
+            self.archiver.inventory.learn_from(failure).await?;
+        }
+        self.archiver.inventory.store.remove_partial_files().await
+    }
+
+    async fn apply_policy(&mut self) -> Result<(), ReadError> {
+        let Some(own) = self.find_own_timeline().await? else {
+            return Ok(());
+        };
+        let archiver = self.archiver;
+        let in_force = archiver.retention(own);
+        let configured = Retention { policy: archiver.settings.policy, ..in_force };
+        self.is_waiting = in_force.policy != configured.policy;
+        let notice = self.is_waiting.then(|| self.announce(own, in_force.policy, configured));
+        Concern::ShortenedRetention.report(&archiver.inventory.status, notice);
+        let mut expired = self.find_expired(own, in_force).await?;
+        if expired.has_objects() {
+            self.check_remainder(own, &expired).await?;
+        }
+        // A locked bucket refuses a deletion in every round, which must not block the other steps.
+        let long_term = Catalog {
+            long_term: std::mem::take(&mut expired.long_term),
+            notes: expired.notes.clone(),
+            ..Catalog::default()
+        };
+        let log_result = self.delete_oldest_first(expired).await;
+        let long_term_result = self.delete_oldest_first(long_term).await;
+        if log_result.is_ok() {
+            self.intact = None;
+        }
+        if self.is_waiting {
+            self.free_space(own, configured).await?;
+        } else {
+            self.note_policy(own, configured).await?;
+        }
+        Ok(log_result.and(long_term_result)?)
+    }
+
+    /// A locked bucket thus loses as much as its lock permits.
+    async fn delete_oldest_first(&self, mut expired: Catalog) -> Result<(), Fatal> {
+        while expired.has_objects() {
+            let part = expired.oldest_part();
+            self.delete(&part).await?;
+            expired.remove(&part);
+        }
+        Ok(())
+    }
+
+    fn announce(&self, own: Timeline, earlier: Policy, configured: Retention) -> Message {
+        let expired = self.archiver.inventory.catalog.borrow().expired(own, configured);
+        let times = expired.bases.iter().map(|base| base.content.time);
+        let times = times.chain(expired.segments.iter().map(|segment| segment.content.time));
+        let mut parts = Vec::new();
+        if let Some((from, until)) = times.minmax().into_option() {
+            parts.push(format!("the states from {from} to {until}"));
+        }
+        if !expired.long_term.is_empty() {
+            parts.push(pluralize(expired.long_term.len(), "long-term base"));
+        }
+        if parts.is_empty() {
+            parts.push("the states that are too old by then".to_owned());
+        }
+        let what = parts.join(" and ");
+        let wait = self.archiver.shortening.waits_for().as_secs();
+        let time = Timestamp((configured.now.0 / 1000 + wait) * 1000);
+        let policy = configured.policy;
+        let is_keep_removed = policy.keep.is_none() && !earlier.keep.is_none();
+        let removed = if is_keep_removed { " without --archive-keep" } else { "" };
+        let text = message![
+            "{policy}{removed} is much shorter than before, and will delete {what} at {time}, or \
+             sooner if the store reports that it is full",
+            hint = "if that is a mistake, restart the instance with {earlier}",
+            hint = message![
+                "to apply it at once, run ",
+                self.archiver.shortening.confirming_command(),
+                " on the instance's host"
+            ]
+        ];
+        text.with_id("archive-retention-shortened")
+    }
+
+    /// Lists only what could show that another cluster still needs the objects.
+    async fn find_expired(&self, own: Timeline, retention: Retention) -> Result<Catalog, Fatal> {
+        let inventory = &self.archiver.inventory;
+        let expired = inventory.catalog.borrow().expired(own, retention);
+        if !expired.has_objects() {
+            return Ok(expired);
+        }
+        inventory.refresh_extent(own, Extent::Newest).await?;
+        for timeline in expired.timelines().into_iter().filter(|timeline| *timeline != own) {
+            inventory.refresh_extent(timeline, Extent::Newest).await?;
+        }
+        Ok(inventory.catalog.borrow().expired(own, retention))
+    }
+
+    /// No base is deleted unless the oldest remaining one is still intact, or in cold storage.
+    async fn check_remainder(&mut self, own: Timeline, expired: &Catalog) -> Result<(), ReadError> {
+        let Inventory { store, catalog, .. } = &*self.archiver.inventory;
+        let remaining = {
+            let catalog = catalog.borrow();
+            let ancestry = catalog.ancestry(own);
+            let ranges = catalog.ranges_without(&catalog.defective());
+            let mut bases = ranges.into_iter().flat_map(|range| range.bases);
+            bases
+                .find(|base| ancestry.contains(&base.timeline) && !expired.bases.contains(base))
+                .copied()
+        };
+        let Some(base) =
+            remaining.filter(|_| !expired.bases.is_empty() && remaining != self.intact)
+        else {
+            return Ok(());
+        };
+        match store.patient().check(base).await {
+            Err(failure) if !matches!(failure.obstacle(), Obstacle::Cold(_)) => {
+                return Err(failure);
+            }
+            Ok(()) | Err(_) => self.intact = Some(base),
+        }
+        Ok(())
+    }
+
+    async fn delete(&self, part: &Catalog) -> Result<(), Fatal> {
+        self.archiver.inventory.delete(part).await?;
+        let base = part.bases.iter().chain(&part.long_term).join(" ");
+        let segments = count_segments(&part.segments);
+        tracing::info!(event = "archive-expired", base, segments, "deleted expired objects");
+        Ok(())
+    }
+
+    /// Deletes no more than the uploads need, because the shorter policy may still be a typo.
+    async fn free_space(&mut self, own: Timeline, configured: Retention) -> Result<(), ReadError> {
+        let Inventory { store, status, .. } = &*self.archiver.inventory;
+        let is_failing =
+            [Task::Upload, Task::Base].iter().any(|task| status.borrow().errors.contains_key(task));
+        if !(store.take_was_full() && is_failing) {
+            return Ok(());
+        }
+        let part = self.find_expired(own, configured).await?.oldest_part();
+        if part.has_objects() {
+            self.check_remainder(own, &part).await?;
+            self.delete(&part).await?;
+            // Only a refusal after this deletion calls for another one.
+            store.take_was_full();
+        }
+        Ok(())
+    }
+
+    /// Replaces the notes of longer policies with one of the configured policy.
+    async fn note_policy(&self, timeline: Timeline, configured: Retention) -> Result<(), Fatal> {
+        let inventory = &self.archiver.inventory;
+        let policy = configured.policy;
+        let noted = inventory.catalog.borrow().noted_policies(timeline, configured.now);
+        if !noted.values().contains(&policy) {
+            inventory.store_note(Note::Retention { timeline, policy }).await?;
+        }
+        let longer = noted.iter().filter(|(_, other)| policy.union(**other) != policy);
+        let outdated = longer.map(|(note, _)| *note);
+        inventory.delete_notes(outdated.collect()).await
+    }
+
+    /// A full store may not accept the first base of a new timeline. A timeline with the same
+    /// learner then stands in for it.
+    async fn find_own_timeline(&self) -> Result<Option<Timeline>, ReadError> {
+        let last_bases = {
+            let catalog = self.archiver.inventory.catalog.borrow();
+            if catalog.bases_of(self.recording.timeline).next().is_some() {
+                return Ok(Some(self.recording.timeline));
+            }
+            let ranges = catalog.usable_ranges();
+            catalog.ends(&ranges).iter().map(|end| *end.last_base()).collect_vec()
+        };
+        let Some(learner) = self.recording.learner else {
+            return Ok(None);
+        };
+        for base in last_bases {
+            if base.timeline.cluster == self.recording.timeline.cluster
+                && self.archiver.loader.load(base).await?.membership.has_ever_had(learner)
+            {
+                return Ok(Some(base.timeline));
+            }
+        }
+        Ok(None)
+    }
+}

@@ -1,0 +1,292 @@
+//! The local files in which records wait for their upload. One thread owns them, so that a slow
+//! disk delays nothing else. A record that does not fit is dropped, which leaves a gap. IO.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use etcd_syncer_base::etcd::pb::archivepb::Record;
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
+use etcd_syncer_base::text::{ToMessage, message};
+use etcd_syncer_base::time::Timestamp;
+use etcd_syncer_net::service_files;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
+use tokio::time::Instant;
+
+use super::spool_file::{Origin, SpoolFile};
+use crate::object::Feed;
+use crate::segment;
+use crate::write::status::{ArchiveStatus, Task};
+
+pub const SPOOL_DIRECTORY: &str = "archive-spool";
+const FILE_BYTES_MAX: u64 = 4 << 20;
+/// The limit for records that wait for the thread.
+const QUEUE_BYTES_MAX: u32 = 256 << 20;
+/// While the primary is idle, a segment without entries advances the restorable time this often.
+const IDLE_SEGMENT_EVERY: Duration = Duration::from_secs(30);
+/// Retention and the search for a time rely on segments that are short, also during an outage.
+const FILE_SPAN_MAX: Duration = Duration::from_secs(60);
+
+const SLOW: &str = "the disk of --data-dir is too slow, so entries are dropped and leave a gap";
+
+type Job = Box<dyn FnOnce(&mut Files) + Send>;
+
+#[derive(Clone, Debug)]
+pub(crate) struct Spool {
+    jobs: mpsc::UnboundedSender<Job>,
+    queue: Arc<Semaphore>,
+    status: watch::Sender<ArchiveStatus>,
+}
+
+pub(crate) struct Files {
+    directory: PathBuf,
+    bytes_max: u64,
+    closed: VecDeque<SpoolFile>,
+    closed_bytes: u64,
+    /// Both feeds record while one takes over from the other.
+    lanes: BTreeMap<Feed, Lane>,
+    next_number: u64,
+    /// Set when a record did not fit, until the spool is empty, so that an outage causes one gap.
+    is_full: bool,
+    status: watch::Sender<ArchiveStatus>,
+}
+
+#[derive(Default)]
+struct Lane {
+    open: Option<OpenFile>,
+    /// The origin and the last index of the previous record.
+    end: Option<LaneEnd>,
+    /// The time of the previous record.
+    time: Timestamp,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+struct LaneEnd {
+    origin: Origin,
+    index: u64,
+}
+
+struct OpenFile {
+    name: SpoolFile,
+    file: File,
+    due: Instant,
+    /// The time of the first record.
+    since: Timestamp,
+}
+
+fn unusable(error: &io::Error) -> Fatal {
+    fatal![Cause::DataDir, "cannot use the archive's spool in --data-dir: {error}"]
+        .with_id("archive-spool-unusable")
+}
+
+fn dropped(why: impl ToMessage) -> Result<(), Fatal> {
+    Err(Fatal::new(Cause::Failed, why).with_id("archive-spool-full"))
+}
+
+impl Spool {
+    pub(crate) fn start(
+        directory: PathBuf,
+        bytes_max: u64,
+        status: watch::Sender<ArchiveStatus>,
+    ) -> Result<Self, Fatal> {
+        let closed = service_files::create_private_directory(&directory)
+            .and_then(|()| SpoolFile::find_all(&directory));
+        let closed = closed.map_err(|error| unusable(&error))?;
+        let mut files = Files {
+            directory,
+            bytes_max,
+            next_number: closed.last().map_or(0, |file| file.number + 1),
+            closed_bytes: closed.iter().map(|file| file.bytes).sum(),
+            closed: closed.into(),
+            lanes: BTreeMap::new(),
+            is_full: false,
+            status: status.clone(),
+        };
+        status.send_modify(|status| status.spool_bytes = files.closed_bytes);
+        let (jobs, mut waiting) = mpsc::unbounded_channel::<Job>();
+        let thread = std::thread::Builder::new().name("archive-spool".to_owned());
+        let started = thread.spawn(move || {
+            while let Some(job) = waiting.blocking_recv() {
+                job(&mut files);
+            }
+        });
+        started.map_err(|error| unusable(&error))?;
+        let queue = Arc::new(Semaphore::new(QUEUE_BYTES_MAX as usize));
+        Ok(Self { jobs, queue, status })
+    }
+
+    pub(crate) fn append(&self, origin: Origin, record: Record) {
+        let now = Instant::now();
+        let queued = self.reserve(&record).is_some_and(|permit| {
+            let job = move |files: &mut Files| {
+                let appended = files.append(origin, &record, now);
+                Task::Spool.report(&files.status, appended);
+                drop(permit);
+            };
+            self.jobs.send(Box::new(job)).is_ok()
+        });
+        if !queued {
+            Task::Spool.report(&self.status, dropped(SLOW));
+        }
+    }
+
+    fn reserve(&self, record: &Record) -> Option<OwnedSemaphorePermit> {
+        let entries = record.entries.iter().map(|entry| size_of_val(entry) + entry.data.len());
+        let events = record.events.iter();
+        let events = events.map(|event| size_of_val(event) + event.key.len() + event.value.len());
+        let bytes = size_of_val(record) + entries.chain(events).sum::<usize>();
+        let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
+        Arc::clone(&self.queue).try_acquire_many_owned(bytes.min(QUEUE_BYTES_MAX)).ok()
+    }
+
+    /// Changes a file beside the spool after all earlier records are appended, without waiting.
+    pub(crate) fn in_directory(
+        &self,
+        change: impl FnOnce(&Path) -> io::Result<()> + Send + 'static,
+    ) {
+        let job = move |files: &mut Files| {
+            if let Err(error) = change(&files.directory) {
+                Task::Spool.report::<()>(&files.status, Err(unusable(&error)));
+            }
+        };
+        if self.jobs.send(Box::new(job)).is_err() {
+            Task::Spool.report::<()>(&self.status, Err(Fatal::panicked()));
+        }
+    }
+
+    /// Runs `job` after all earlier records are appended.
+    pub(crate) async fn run<T: Send + 'static>(
+        &self,
+        job: impl FnOnce(&mut Files) -> io::Result<T> + Send + 'static,
+    ) -> Result<T, Fatal> {
+        let (result, received) = oneshot::channel();
+        let sent = self.jobs.send(Box::new(|files| drop(result.send(job(files)))));
+        sent.map_err(|_| Fatal::panicked())?;
+        // Unlike a plain await, a blocking task keeps a paused clock from running ahead.
+        let received = tokio::task::spawn_blocking(|| received.blocking_recv().ok()).await;
+        let result = received.ok().flatten().ok_or_else(Fatal::panicked)?;
+        result.map_err(|error| unusable(&error))
+    }
+}
+
+impl Files {
+    fn append(&mut self, origin: Origin, record: &Record, now: Instant) -> Result<(), Fatal> {
+        let bytes = self.closed_bytes + self.open_files().map(|open| open.name.bytes).sum::<u64>();
+        self.is_full = bytes >= self.bytes_max || self.is_full && bytes > 0;
+        if self.is_full {
+            return dropped(message![
+                "the archive's spool is full, so new entries are dropped and leave a gap",
+                hint = "repair the connection to the archive, or raise --archive-spool-bytes-max"
+            ]);
+        }
+        let feed = origin.timeline.feed;
+        let mut lane = self.lanes.remove(&feed).unwrap_or_default();
+        let written = self.write(&mut lane, origin, record, now);
+        self.lanes.insert(feed, lane);
+        written.map_err(|error| unusable(&error))
+    }
+
+    fn open_files(&self) -> impl Iterator<Item = &OpenFile> {
+        self.lanes.values().flat_map(|lane| &lane.open)
+    }
+
+    fn write(
+        &mut self,
+        lane: &mut Lane,
+        origin: Origin,
+        record: &Record,
+        now: Instant,
+    ) -> io::Result<()> {
+        // After an error `end` stays unset, so no record follows a torn one.
+        let continues = lane.end.take() == Some(LaneEnd { origin, index: record.after });
+        let time = Timestamp(record.time);
+        let previous = std::mem::replace(&mut lane.time, time);
+        // The record after a step of the clock gets its own segment, whose name shows the step.
+        let is_step = time.is_step_back_from(previous) || time.since(previous) > FILE_SPAN_MAX;
+        let is_complete = lane.open.as_ref().is_some_and(|open| {
+            open.name.bytes >= FILE_BYTES_MAX || time.since(open.since) > FILE_SPAN_MAX
+        });
+        if !continues || is_step || is_complete {
+            self.close(lane.open.take())?;
+        }
+        let open = lane.open.take().map_or_else(|| self.create(origin, time, now), Ok)?;
+        let open = lane.open.insert(open);
+        if !continues
+            || segment::last_index(record) != record.after
+            || record.listed_leases.is_some()
+        {
+            open.due = now;
+        }
+        let frame = segment::framed(record);
+        open.file.write_all(&frame)?;
+        open.name.bytes += frame.len() as u64;
+        lane.end = Some(LaneEnd { origin, index: segment::last_index(record) });
+        if is_step {
+            self.close(lane.open.take())?;
+        }
+        Ok(())
+    }
+
+    fn create(&mut self, origin: Origin, since: Timestamp, now: Instant) -> io::Result<OpenFile> {
+        service_files::create_private_directory(&self.directory)?;
+        let name = SpoolFile::new(&self.directory, self.next_number, origin);
+        self.next_number += 1;
+        let file = OpenOptions::new().append(true).create_new(true).mode(0o600).open(&name.path)?;
+        service_files::hand_over(&name.path)?;
+        Ok(OpenFile { name, file, due: now + IDLE_SEGMENT_EVERY, since })
+    }
+
+    fn close(&mut self, open: Option<OpenFile>) -> io::Result<()> {
+        match open {
+            Some(open) if open.name.bytes == 0 => return fs::remove_file(open.name.path),
+            Some(open) => {
+                self.closed_bytes += open.name.bytes;
+                self.closed.push_back(open.name);
+                self.status.send_modify(|status| status.spool_bytes = self.closed_bytes);
+            }
+            None => {}
+        }
+        Ok(())
+    }
+
+    /// Syncs the log's files from number `first` on. Returns the number to pass next time.
+    pub(crate) fn sync(&mut self, first: u64) -> io::Result<u64> {
+        let open = self.lanes.get(&Feed::Log).and_then(|lane| lane.open.as_ref());
+        let open = open.map(|open| &open.name);
+        for file in self.closed.iter().chain(open).filter(|file| file.number >= first) {
+            File::open(&file.path)?.sync_data()?;
+        }
+        Ok(open.map_or(self.next_number, |file| file.number))
+    }
+
+    /// The files to upload. During an outage of the store, the open files keep growing instead.
+    pub(super) fn pending(&mut self, closes: Closing, now: Instant) -> io::Result<Vec<SpoolFile>> {
+        let is_full = self.is_full;
+        let is_due = |open: &mut OpenFile| {
+            closes == Closing::Always || closes == Closing::IfDue && (open.due <= now || is_full)
+        };
+        let lanes = self.lanes.values_mut();
+        let due: Vec<_> = lanes.map(|lane| lane.open.take_if(is_due)).collect();
+        due.into_iter().try_for_each(|open| self.close(open))?;
+        Ok(self.closed.iter().cloned().collect())
+    }
+
+    pub(super) fn remove(&mut self, file: &SpoolFile) -> io::Result<()> {
+        self.closed.retain(|closed| closed.number != file.number);
+        self.closed_bytes = self.closed.iter().map(|closed| closed.bytes).sum();
+        self.status.send_modify(|status| status.spool_bytes = self.closed_bytes);
+        fs::remove_file(&file.path)
+    }
+}
+
+/// Whether the open file is closed for an upload.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Closing {
+    Never,
+    IfDue,
+    Always,
+}

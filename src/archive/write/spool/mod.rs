@@ -1,0 +1,19 @@
+//! The spool: the files in the data directory in which records wait for their upload. The
+//! directory contains the thread that writes the files, their format, the task that uploads each
+//! file as a segment, and the search for spooled writes that commands use.
+//!
+//! While the store is unavailable, the first snapshot of a watch waits in the spool too.
+
+mod append_and_rotate;
+mod find_spooled_writes;
+mod spool_file;
+mod spooled_base;
+mod upload_segments;
+
+pub use append_and_rotate::SPOOL_DIRECTORY;
+pub(super) use append_and_rotate::Spool;
+pub use find_spooled_writes::last_spooled;
+pub(super) use spool_file::Origin;
+pub use spool_file::{Counted, SpooledWrites};
+pub(super) use spooled_base::KeptBase;
+pub(super) use upload_segments::Uploader;

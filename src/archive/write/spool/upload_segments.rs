@@ -1,0 +1,161 @@
+//! Uploads the spool's files as segments. IO.
+//!
+//! A file is removed only after the store has accepted its segment, and files are uploaded in log
+//! order. After a crash, the next process therefore uploads at most one segment again. Readers
+//! tolerate that, because they apply each entry once.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_base::text::message;
+use tokio::sync::{Mutex, Notify, watch};
+use tokio::time::{Instant, timeout, timeout_at};
+
+use super::append_and_rotate::{Closing, Spool};
+use crate::encoding::StoredSegment;
+use crate::segment_timing::UPLOAD_EVERY;
+use crate::write::inventory::Inventory;
+use crate::write::status::Task;
+
+const SLOW_AFTER: Duration = Duration::from_secs(10);
+const LAST_UPLOAD_WITHIN: Duration = Duration::from_secs(5);
+
+pub(crate) struct Uploader {
+    spool: Spool,
+    inventory: Arc<Inventory>,
+    requested: Notify,
+    /// Held during an upload.
+    uploading: Mutex<Option<Attempt>>,
+    uploads: watch::Sender<Uploads>,
+}
+
+/// Encrypting a file again would give it another name. A retry therefore sends the same bytes, so
+/// that an upload whose response was lost leaves no second object.
+struct Attempt {
+    file: u64,
+    stored: StoredSegment,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Uploads {
+    None,
+    SucceededAt(Instant),
+    FailingSince(Instant),
+}
+
+impl Uploader {
+    pub(crate) fn new(spool: Spool, inventory: Arc<Inventory>) -> Self {
+        Self {
+            spool,
+            inventory,
+            requested: Notify::new(),
+            uploading: Mutex::default(),
+            uploads: watch::Sender::new(Uploads::None),
+        }
+    }
+
+    /// Starts the next upload before it is due.
+    pub(crate) fn request_upload(&self) {
+        self.requested.notify_one();
+    }
+
+    pub(crate) async fn keep_uploading(&self) {
+        let mut closing = Closing::IfDue;
+        loop {
+            let next = Instant::now() + UPLOAD_EVERY;
+            let uploaded = Task::Upload.report(&self.inventory.status, self.upload(closing).await);
+            if uploaded.is_none() && !matches!(*self.uploads.borrow(), Uploads::FailingSince(_)) {
+                self.uploads.send_replace(Uploads::FailingSince(Instant::now()));
+            }
+            let requested = timeout_at(next, self.requested.notified()).await;
+            closing = requested.map_or(Closing::IfDue, |()| Closing::Always);
+        }
+    }
+
+    pub(crate) fn has_uploaded_since(&self, since: Instant) -> bool {
+        matches!(*self.uploads.borrow(), Uploads::SucceededAt(at) if at >= since)
+    }
+
+    pub(crate) fn stalled_for(&self) -> Duration {
+        match *self.uploads.borrow() {
+            Uploads::FailingSince(since) => since.elapsed(),
+            Uploads::None | Uploads::SucceededAt(_) => Duration::ZERO,
+        }
+    }
+
+    /// Stores every record that has been appended so far.
+    pub(crate) async fn upload_all(&self) -> Result<(), Fatal> {
+        self.upload(Closing::Always).await
+    }
+
+    /// Uploads in log order, so that the store never shows a gap that is about to close.
+    async fn upload(&self, closing: Closing) -> Result<(), Fatal> {
+        let mut unfinished = self.uploading.lock().await;
+        for closing in [Closing::Never, closing] {
+            let now = Instant::now();
+            let pending = self.spool.run(move |files| files.pending(closing, now)).await?;
+            for file in pending {
+                let encoder = self.inventory.encoder().await?;
+                let earlier = unfinished.take().filter(|attempt| {
+                    attempt.file == file.number && attempt.stored.segment.key == encoder.key_id()
+                });
+                match earlier.map_or_else(|| file.seal(&encoder), |same| Ok(Some(same.stored))) {
+                    Ok(Some(stored)) => {
+                        let file = file.number;
+                        let attempt = unfinished.insert(Attempt { file, stored });
+                        self.upload_segment(&attempt.stored).await?;
+                        *unfinished = None;
+                    }
+                    Ok(None) => {}
+                    // A retry would keep all later entries from the archive.
+                    Err(error) => {
+                        let file = file.path.display();
+                        tracing::error!(%file, %error, "an unreadable spool file leaves a gap");
+                    }
+                }
+                self.spool.run(move |files| files.remove(&file)).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn upload_segment(&self, stored: &StoredSegment) -> Result<(), Fatal> {
+        let StoredSegment { segment, content } = stored;
+        self.inventory.uploading.send_replace(Some(*segment));
+        let putting = self.inventory.store.put_segment(segment, content);
+        let tag = self.report_if_slow(putting).await?;
+        if segment.timeline.is_watch() {
+            self.inventory.announce(segment.timeline).await?;
+        }
+        let before = self.uploads.send_replace(Uploads::SucceededAt(Instant::now()));
+        if !matches!(before, Uploads::SucceededAt(_)) {
+            self.inventory.recovered.notify_waiters();
+        }
+        self.inventory.add(&segment.to_string(), segment.bytes, tag);
+        Ok(())
+    }
+
+    /// The request's own timeout allows for a slow link, which is too late for the status.
+    async fn report_if_slow<T>(&self, request: impl Future<Output = T>) -> T {
+        let mut request = Box::pin(request);
+        if let Ok(result) = timeout(SLOW_AFTER, &mut request).await {
+            return result;
+        }
+        let url = &self.inventory.store.location;
+        let text =
+            message!["cannot write to the archive within {SLOW_AFTER:?}", hint = "check {url}"];
+        Task::Upload.report::<()>(&self.inventory.status, Err(text.with_id("archive-slow")));
+        request.await
+    }
+
+    /// Uploads the rest of the spool before the process exits.
+    pub(crate) async fn finish(&self) {
+        let error = match timeout(LAST_UPLOAD_WITHIN, self.upload_all()).await {
+            Ok(Ok(())) => return,
+            Ok(Err(error)) => error.to_string(),
+            Err(_) => format!("not finished within {LAST_UPLOAD_WITHIN:?}"),
+        };
+        tracing::warn!(error, "entries remain in the archive's spool until the next start");
+    }
+}

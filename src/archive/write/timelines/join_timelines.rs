@@ -1,0 +1,128 @@
+//! Joins a timeline with those that the other feed, or another instance, has recorded of the same
+//! history. IO.
+
+use std::collections::BTreeSet;
+
+use etcd_syncer_base::exit::Fatal;
+use tokio::time::timeout;
+
+use crate::catalog::Catalog;
+use crate::note::{Course, Link, Relation};
+use crate::object::Timeline;
+use crate::range::Range;
+use crate::read::is_same_history;
+use crate::read_error::ReadError;
+use crate::write::archiver::Archiver;
+use crate::write::recording::{Recording, STOPPED_AFTER};
+
+pub(super) struct Joiner<'a> {
+    archiver: &'a Archiver,
+    timeline: Timeline,
+    /// `None` to use only what the store has of the timeline.
+    recording: Option<&'a Recording>,
+    /// The groups that have turned out to be other histories.
+    others: BTreeSet<Timeline>,
+}
+
+impl<'a> Joiner<'a> {
+    pub(super) fn new(
+        archiver: &'a Archiver,
+        timeline: Timeline,
+        recording: Option<&'a Recording>,
+    ) -> Self {
+        Self { archiver, timeline, recording, others: BTreeSet::new() }
+    }
+
+    pub(super) async fn join_all(&mut self) -> Result<(), Fatal> {
+        let inventory = &self.archiver.inventory;
+        while self.has_work() {
+            let earlier = inventory.catalog.borrow().clone();
+            // The primary may be lost. Only a mismatch needs its latest writes to be certain.
+            let has_caught_up = timeout(STOPPED_AFTER, self.catch_up()).await.is_ok();
+            self.archiver.uploader.upload_all().await?;
+            let later = inventory.catalog.borrow().clone();
+            let other =
+                self.next_candidate(&earlier).and_then(|other| earlier.last_usable_range(other));
+            let own = later
+                .last_usable_range(self.timeline)
+                .filter(|range| self.recording.is_none() || later.reaches_end_of_log(range));
+            let Some((own, other)) = own.zip(other) else {
+                break;
+            };
+            if later.are_joined(self.timeline, other.timeline()) {
+                continue;
+            }
+            match self.matches(&own, &other).await {
+                Ok(true) => {
+                    // The latest state, restored under the old cluster ID, is the same history.
+                    let link = Link {
+                        relation: Relation::Restored,
+                        predecessor: other.timeline(),
+                        time: own.first.content.time,
+                        course: Course::Continues,
+                    };
+                    for note in later.links_of_returned_primary(self.timeline, link) {
+                        inventory.store_note(note).await?;
+                    }
+                    let join = later.join_of(self.timeline, other.timeline());
+                    inventory.store_note(join).await?;
+                }
+                Ok(false) if has_caught_up => {
+                    self.others.extend([later.group_of(other.timeline())])
+                }
+                Ok(false) => self.catch_up().await,
+                Err(failure) => inventory.learn_from(failure).await?,
+            }
+        }
+        Ok(())
+    }
+
+    async fn catch_up(&self) {
+        if let Some(recording) = self.recording {
+            recording.catch_up().await;
+        }
+    }
+
+    async fn matches(&self, own: &Range<'_>, other: &Range<'_>) -> Result<bool, ReadError> {
+        let loader = &self.archiver.loader;
+        if self.recording.is_some() {
+            return is_same_history(loader, own, other).await;
+        }
+        // Either of two stored timelines may be ahead. However, a timeline that is behind although
+        // it began after the other's end belongs to a cluster that has gone back to old data.
+        for [ahead, behind] in [[own, other], [other, own]] {
+            if behind.start_time() <= ahead.until && is_same_history(loader, ahead, behind).await? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// True while a timeline remains to be compared.
+    pub(super) fn has_work(&self) -> bool {
+        self.next_candidate(&self.archiver.inventory.catalog.borrow()).is_some()
+    }
+
+    /// Two logs never overlap, so only a link connects them.
+    fn next_candidate(&self, catalog: &Catalog) -> Option<Timeline> {
+        let own = self.timeline;
+        let has_watch =
+            |member| catalog.members_of(member).iter().any(|timeline| timeline.is_watch());
+        let is_candidate = |other: &Timeline| {
+            other.cluster == own.cluster
+                && !catalog.are_joined(*other, own)
+                && !self.others.contains(&catalog.group_of(*other))
+                && (has_watch(own) || has_watch(*other))
+        };
+        let first = catalog.bases_of(own).next()?;
+        catalog.bases.iter().map(|base| base.timeline).find(is_candidate)?;
+        let ranges = catalog.usable_ranges();
+        let ends = catalog.ends(&ranges).into_iter();
+        let mut ends: Vec<_> = ends.map(Range::timeline).collect();
+        // A kept base may reach the store only after its cluster has been replaced.
+        if self.recording.is_none() {
+            ends.extend(catalog.ends_at(first.content.time));
+        }
+        ends.into_iter().find(is_candidate)
+    }
+}

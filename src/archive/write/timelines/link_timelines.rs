@@ -1,0 +1,91 @@
+//! Gives a timeline its place in a history: joins it with the other recordings of its cluster, and
+//! links their group to its predecessor. Needs no primary. IO.
+
+use etcd_syncer_base::exit::Fatal;
+
+use super::join_timelines::Joiner;
+use crate::note::{Note, Origin};
+use crate::object::{Base, Object, Timeline};
+use crate::range::Range;
+use crate::read::find_origin;
+use crate::write::archiver::Archiver;
+use crate::write::recording::Recording;
+
+pub(crate) struct Linker<'a> {
+    archiver: &'a Archiver,
+    timeline: Timeline,
+    joiner: Joiner<'a>,
+}
+
+impl<'a> Linker<'a> {
+    /// Without a `recording`, only what the store has of the timeline is used.
+    pub(crate) fn new(
+        archiver: &'a Archiver,
+        timeline: Timeline,
+        recording: Option<&'a Recording>,
+    ) -> Self {
+        Self { archiver, timeline, joiner: Joiner::new(archiver, timeline, recording) }
+    }
+
+    /// Also links the predecessors that an earlier recording has left without a link.
+    pub(crate) async fn link(&mut self) -> Result<(), Fatal> {
+        let inventory = &self.archiver.inventory;
+        self.joiner.join_all().await?;
+        while self.first_unlinked_base().is_some() {
+            inventory.refresh().await?;
+            // A link leads to one group, so it would omit a timeline that is not joined yet.
+            for pending in self.other_pending_ends() {
+                Joiner::new(self.archiver, pending, None).join_all().await?;
+            }
+            self.joiner.join_all().await?;
+            let Some(first) = self.first_unlinked_base().filter(|_| !self.joiner.has_work()) else {
+                break;
+            };
+            self.store_origin(first).await?;
+        }
+        Ok(())
+    }
+
+    async fn store_origin(&self, first: Object<Base>) -> Result<(), Fatal> {
+        let inventory = &self.archiver.inventory;
+        let catalog = inventory.catalog.borrow().clone();
+        let origin = match find_origin(&self.archiver.loader, &catalog, first).await {
+            Ok(origin) => origin,
+            Err(failure) => return inventory.learn_from(failure).await,
+        };
+        // These come first, because a timeline that has its link is not examined again.
+        if let Origin::Follows(link) = origin {
+            for note in catalog.links_of_returned_primary(first.timeline, link) {
+                inventory.store_note(note).await?;
+            }
+        }
+        let timeline = first.timeline;
+        inventory.store_note(Note::Link { timeline, origin }).await?;
+        tracing::debug!(%timeline, %origin, "linked a timeline");
+        Ok(())
+    }
+
+    fn other_pending_ends(&self) -> Vec<Timeline> {
+        let catalog = self.archiver.inventory.catalog.borrow();
+        let ranges = catalog.usable_ranges();
+        let ends = catalog.ends(&ranges).into_iter().map(Range::timeline);
+        ends.filter(|end| {
+            catalog.origin(*end) == Some(Origin::Pending)
+                && !catalog.are_joined(*end, self.timeline)
+        })
+        .collect()
+    }
+
+    fn first_unlinked_base(&self) -> Option<Object<Base>> {
+        let catalog = self.archiver.inventory.catalog.borrow();
+        let oldest = catalog.lineage(self.timeline).pop()?;
+        if catalog.origin(oldest) > Some(Origin::Pending) {
+            return None;
+        }
+        let unusable = catalog.unusable();
+        let members = catalog.members_of(oldest).into_iter();
+        let bases = members.flat_map(|member| catalog.bases_of(member));
+        let usable = bases.filter(|base| !unusable.contains(&base.id()));
+        usable.min_by_key(|base| base.content.revision).copied()
+    }
+}

@@ -1,0 +1,82 @@
+//! Compares each new base with the last agreed base and the log between them. IO.
+
+use etcd_syncer_base::exit::Fatal;
+use itertools::Itertools as _;
+
+use crate::catalog::Catalog;
+use crate::note::{Note, Verdict};
+use crate::object::{Base, Object, Timeline};
+use crate::read::{Loader, compare_with_log, differs};
+use crate::read_error::ReadError;
+use crate::run::Run;
+use crate::write::archiver::Archiver;
+
+struct Comparison {
+    agreed: Object<Base>,
+    /// The differing base of another member, which `base` may confirm.
+    rival: Option<Object<Base>>,
+    log: Vec<Object<Run>>,
+    base: Object<Base>,
+}
+
+/// When this succeeds, every base of the timeline's last range has been compared.
+pub(crate) async fn compare_new_bases(
+    archiver: &Archiver,
+    timeline: Timeline,
+) -> Result<(), Fatal> {
+    let inventory = &archiver.inventory;
+    let next = || Comparison::next(&inventory.catalog.borrow(), timeline);
+    while let Some(comparison) = next() {
+        match comparison.verdicts(&archiver.loader).await {
+            Ok(verdicts) => {
+                verdicts.into_iter().for_each(|note| inventory.add_verdict(note));
+                inventory.save_verdicts().await?;
+            }
+            Err(failure) => inventory.learn_from(failure).await?,
+        }
+    }
+    let contradictions = inventory.catalog.borrow().missing_contradictions();
+    if contradictions.is_empty() {
+        return Ok(());
+    }
+    contradictions.into_iter().for_each(|note| inventory.add_verdict(note));
+    inventory.save_verdicts().await
+}
+
+impl Comparison {
+    /// The oldest base that has a log before it and no verdict. A range has no doubted base, so no
+    /// such base becomes the reference.
+    fn next(catalog: &Catalog, timeline: Timeline) -> Option<Self> {
+        let is_open = |base: &Object<Base>| {
+            let mut verdicts = [Verdict::Matches, Verdict::Differs].into_iter();
+            !verdicts.any(|verdict| catalog.has_verdict(base.id(), verdict))
+        };
+        catalog.bases_of(timeline).skip(1).find(|base| is_open(base))?;
+        let range = catalog.last_usable_range(timeline)?;
+        let mut pairs = range.bases.iter().copied().tuple_windows();
+        let (agreed, base) = pairs.find(|(_, base)| is_open(base))?;
+        Some(Self {
+            agreed: *agreed,
+            rival: catalog.rival_of(base).filter(|rival| rival > range.first),
+            log: range.segments.iter().map(|segment| **segment).collect(),
+            base: *base,
+        })
+    }
+
+    async fn verdicts(&self, loader: &Loader) -> Result<Vec<Note>, ReadError> {
+        let note = |base: Object<Base>, verdict| Note::Verdict { object: base.id(), verdict };
+        let log = self.log.iter().collect_vec();
+        let Some(what) = compare_with_log(loader, self.agreed, &log, self.base).await? else {
+            return Ok(vec![note(self.base, Verdict::Matches)]);
+        };
+        let difference = differs(&self.base, Some(&what));
+        tracing::error!(event = "archive-base-differs", "{difference}");
+        let mut notes = vec![note(self.base, Verdict::Differs)];
+        if let Some(rival) = self.rival
+            && compare_with_log(loader, rival, &log, self.base).await?.is_none()
+        {
+            notes.extend([rival, self.base].map(|base| note(base, Verdict::Confirmed)));
+        }
+        Ok(notes)
+    }
+}

@@ -1,0 +1,170 @@
+//! Reads the objects of other processes once, to find those that are damaged or forged. A listing
+//! cannot show all that happened to them while no instance was running. IO.
+
+use std::cmp::Reverse;
+use std::time::Duration;
+
+use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_base::time::Timestamp;
+use itertools::Itertools as _;
+use serde::{Deserialize, Serialize};
+use tokio::time::sleep;
+
+use crate::catalog::Catalog;
+use crate::object::{Base, Content, Object, Timeline};
+use crate::read_error::{Obstacle, ReadError};
+use crate::run::{Run, count_segments};
+use crate::segment_timing::UPLOAD_EVERY;
+use crate::write::archiver::Archiver;
+use crate::write::inventory::Inventory;
+use crate::write::state_file::LocalNote;
+
+/// An instance that keeps crashing does not download the archive each time.
+const START_AFTER: Duration = Duration::from_secs(300);
+const RETRY_AFTER: Duration = Duration::from_secs(60);
+const FILE: &str = "reading-progress.json";
+
+/// In milliseconds of the instance's clock.
+#[derive(Default, Serialize, Deserialize)]
+struct Progress {
+    /// An unfinished pass has read the objects that are dated after this time.
+    unread_until: Option<u64>,
+    finished_at: Option<u64>,
+}
+
+enum Item {
+    Base(Object<Base>),
+    Run(Object<Run>),
+}
+
+impl Item {
+    fn time(&self) -> Timestamp {
+        match self {
+            Self::Base(base) => base.content.time,
+            Self::Run(run) => run.content.time,
+        }
+    }
+}
+
+pub(crate) async fn find_damaged_objects(archiver: &Archiver) {
+    tokio::join!(check_earlier(archiver), check_added(&archiver.inventory));
+}
+
+async fn check_added(inventory: &Inventory) {
+    let mut waiting = inventory.unchecked.subscribe();
+    while waiting.wait_for(Catalog::has_objects).await.is_ok() {
+        let added = inventory.unchecked.send_replace(Catalog::default());
+        for run in added.segments {
+            check_run(inventory, run).await;
+        }
+        for base in added.bases.into_iter().chain(added.long_term) {
+            check(inventory, base, |failure| failure).await;
+        }
+    }
+}
+
+/// Finishes the pass of the previous process, and then makes one pass of its own.
+async fn check_earlier(archiver: &Archiver) {
+    let inventory = &archiver.inventory;
+    let path = archiver.directory.join(FILE);
+    let file = LocalNote::new(path, &inventory.store, "the archive's check starts over");
+    sleep(START_AFTER).await;
+    let mut progress: Progress = file.load();
+    if let Some(until) = progress.unread_until {
+        progress = pass(archiver, &file, Timestamp(until)).await;
+    }
+    if let Some(finished_at) = progress.finished_at {
+        let pause = pause_between_passes(&inventory.catalog.borrow());
+        let elapsed = archiver.settings.clock.now().since(Timestamp(finished_at));
+        sleep(pause.saturating_sub(elapsed)).await;
+    }
+    pass(archiver, &file, Timestamp(u64::MAX)).await;
+}
+
+/// However often an instance restarts, its passes read no more segments than it uploads. A summary
+/// has the tags of its segments, so a listing finds an overwritten one meanwhile.
+fn pause_between_passes(catalog: &Catalog) -> Duration {
+    let chains = catalog.all_chains();
+    let segments = count_segments(chains.iter().flat_map(|chain| &chain.runs));
+    UPLOAD_EVERY.saturating_mul(u32::try_from(segments).unwrap_or(u32::MAX))
+}
+
+/// Reads the objects that are dated up to `until`, the newest first.
+async fn pass(archiver: &Archiver, file: &LocalNote, until: Timestamp) -> Progress {
+    let inventory = &archiver.inventory;
+    let own = wait_until_active(inventory).await;
+    let items = items_of_history(&inventory.catalog.borrow(), own);
+    for item in items.iter().filter(|item| item.time() <= until) {
+        wait_until_active(inventory).await;
+        file.save(&Progress { unread_until: Some(item.time().0), finished_at: None });
+        match item {
+            Item::Base(base) => check(inventory, *base, |failure| failure).await,
+            Item::Run(run) => check_run(inventory, *run).await,
+        }
+    }
+    let finished =
+        Progress { unread_until: None, finished_at: Some(archiver.settings.clock.now().0) };
+    file.save(&finished);
+    finished
+}
+
+async fn wait_until_active(inventory: &Inventory) -> Timeline {
+    loop {
+        if let Some(own) = *inventory.timeline.borrow() {
+            return own;
+        }
+        sleep(START_AFTER).await;
+    }
+}
+
+fn items_of_history(catalog: &Catalog, own: Timeline) -> Vec<Item> {
+    let ancestry = catalog.ancestry(own);
+    let bases = catalog.bases.iter().chain(&catalog.long_term);
+    let bases = bases.filter(|base| ancestry.contains(&base.timeline));
+    let runs = catalog.segments.iter();
+    let runs = runs.filter(|run| ancestry.contains(&run.timeline));
+    let items = bases.copied().map(Item::Base).chain(runs.copied().map(Item::Run));
+    items.sorted_by_key(|item| Reverse(item.time())).collect()
+}
+
+async fn check_run(inventory: &Inventory, run: Object<Run>) {
+    let segments = loop {
+        match inventory.store.list_run(&run).await {
+            Ok(segments) => break segments,
+            Err(error) => wait_for_retry(inventory, &error).await,
+        }
+    };
+    for segment in segments {
+        check(inventory, segment, |failure| failure.in_segment(segment)).await;
+    }
+}
+
+/// The listing reports an object that is missing.
+async fn check<C: Content>(
+    inventory: &Inventory,
+    object: Object<C>,
+    locate: impl Fn(ReadError) -> ReadError,
+) {
+    while let Err(failure) = inventory.store.check(object).await {
+        let error = match failure.obstacle() {
+            Obstacle::Unavailable => failure.error,
+            Obstacle::Damaged(_) => match inventory.record_failure(&locate(failure)).await {
+                Ok(()) => return,
+                Err(error) => error,
+            },
+            // Long-term bases may be cold. The probes find any other cold base, and so its log.
+            Obstacle::Cold(_)
+            | Obstacle::Missing
+            | Obstacle::NoKey
+            | Obstacle::Undecidable(_)
+            | Obstacle::NeedsValues
+            | Obstacle::Local => return,
+        };
+        wait_for_retry(inventory, &error).await;
+    }
+}
+
+async fn wait_for_retry(inventory: &Inventory, error: &Fatal) {
+    tracing::warn!(%error, "cannot check an archived object, retrying");
+    inventory.pause(RETRY_AFTER).await;
+}
