@@ -9,11 +9,11 @@ use etcd_syncer_base::time::{Clock, Timestamp};
 use tokio::sync::{Mutex, watch};
 use tokio::time::Instant;
 
-use super::delay_shorter_retention::Shortening;
+use super::delay_shorter_retention::RetentionDelay;
 use super::inventory::Inventory;
-use super::primary::{CurrentPrimary, Pace};
+use super::primary::{CurrentPrimary, SnapshotRateLimit};
 use super::recording::Recording;
-use super::spool::{KeptBase, SPOOL_DIRECTORY, Spool, Uploader};
+use super::spool::{SPOOL_DIRECTORY, Spool, SpooledBase, Uploader};
 use super::status::ArchiveStatus;
 use crate::object::Timeline;
 use crate::policy::Policy;
@@ -48,16 +48,16 @@ pub struct Archiver {
     /// Completes the commands that an error suggests.
     connections: watch::Sender<Connections>,
     /// Outlasts a timeline, so that many short ones do not cause as many snapshots.
-    pub(super) pace: Mutex<Pace>,
+    pub(super) rate_limit: Mutex<SnapshotRateLimit>,
     /// The spool's directory.
     pub directory: PathBuf,
     pub(super) spool: Spool,
     /// The oldest first.
-    pub(super) kept_bases: watch::Sender<Vec<KeptBase>>,
+    pub(super) spooled_bases: watch::Sender<Vec<SpooledBase>>,
     pub(super) inventory: Arc<Inventory>,
     pub(super) loader: Loader,
     pub(super) uploader: Uploader,
-    pub(super) shortening: Shortening,
+    pub(super) retention_delay: RetentionDelay,
 }
 
 impl std::fmt::Debug for Archiver {
@@ -77,14 +77,16 @@ impl Archiver {
         let directory = data_dir.join(SPOOL_DIRECTORY);
         let scratch = Scratch::of_instance(data_dir.to_owned());
         let spool = Spool::start(directory.clone(), settings.spool_bytes_max, status.clone())?;
-        let kept_bases = KeptBase::find(&directory).map_err(|error| scratch.failed(&error))?;
-        let shortening = Shortening::new(data_dir).map_err(|error| scratch.failed(&error))?;
+        let spooled_bases =
+            SpooledBase::clean_up_and_list(&directory).map_err(|error| scratch.failed(&error))?;
+        let retention_delay =
+            RetentionDelay::new(data_dir).map_err(|error| scratch.failed(&error))?;
         status.send_modify(|status| status.keys = settings.store.key_ids());
         let inventory = Arc::new(Inventory::new(settings.store.clone(), status));
         Ok(Arc::new(Self {
             uploader: Uploader::new(spool.clone(), Arc::clone(&inventory)),
             spool,
-            kept_bases: watch::Sender::new(kept_bases),
+            spooled_bases: watch::Sender::new(spooled_bases),
             inventory,
             loader: Loader::for_instance(settings.store.clone(), scratch),
             settings,
@@ -93,8 +95,8 @@ impl Archiver {
             log: watch::Sender::default(),
             primary: watch::Sender::default(),
             connections: watch::Sender::default(),
-            pace: Mutex::new(Pace::new(Instant::now())),
-            shortening,
+            rate_limit: Mutex::new(SnapshotRateLimit::new(Instant::now())),
+            retention_delay,
         }))
     }
 
@@ -104,7 +106,7 @@ impl Archiver {
         self.primary.send_replace(primary);
     }
 
-    pub(super) fn complete(&self, error: Fatal) -> Fatal {
+    pub(super) fn complete_hints(&self, error: Fatal) -> Fatal {
         error.completed(&self.connections.borrow())
     }
 
@@ -123,7 +125,7 @@ impl Archiver {
         let now = self.settings.clock.now();
         let earlier = self.inventory.catalog.borrow().earlier_policy(own, now);
         let earlier = earlier.filter(|earlier| {
-            configured.is_much_shorter_than(*earlier) && !self.shortening.waits_for().is_zero()
+            configured.is_much_shorter_than(*earlier) && !self.retention_delay.remaining().is_zero()
         });
         Retention {
             policy: earlier.map_or(configured, |earlier| earlier.union(configured)),
@@ -134,7 +136,7 @@ impl Archiver {
 
     /// Syncs the spool to disk. `first` is 0, or the result of the previous call.
     pub async fn sync(&self, first: u64) -> Result<u64, Fatal> {
-        self.spool.run(move |files| files.sync(first)).await
+        self.spool.run(move |state| state.sync(first)).await
     }
 
     /// Uploads the rest of the spool before the process exits.

@@ -19,22 +19,22 @@ use super::spool::SPOOL_DIRECTORY;
 use super::status::{ArchiveStatus, Concern};
 use crate::policy::Policy;
 
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const POLL_EVERY: Duration = Duration::from_millis(500);
 const ACCEPTED_WITHIN: Duration = Duration::from_secs(4);
 
-pub(super) struct Shortening {
+pub(super) struct RetentionDelay {
     data_dir: PathBuf,
     /// When this process first found its policy much shorter than the earlier one.
     noticed_at: OnceLock<Instant>,
     is_confirmed: AtomicBool,
 }
 
-fn confirmation_in(data_dir: &Path) -> PathBuf {
+fn confirmation_path(data_dir: &Path) -> PathBuf {
     data_dir.join(SPOOL_DIRECTORY).join("retention-confirmed")
 }
 
 /// Returns false if the file is missing.
-fn take(confirmation: &Path) -> io::Result<bool> {
+fn remove_confirmation(confirmation: &Path) -> io::Result<bool> {
     match fs::remove_file(confirmation) {
         Ok(()) => Ok(true),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
@@ -42,10 +42,10 @@ fn take(confirmation: &Path) -> io::Result<bool> {
     }
 }
 
-impl Shortening {
+impl RetentionDelay {
     /// Discards the file of an interrupted command, which was meant for an earlier configuration.
     pub(super) fn new(data_dir: &Path) -> io::Result<Self> {
-        remove_if_present(&confirmation_in(data_dir))?;
+        remove_if_present(&confirmation_path(data_dir))?;
         Ok(Self {
             data_dir: std::path::absolute(data_dir)?,
             noticed_at: OnceLock::new(),
@@ -54,7 +54,7 @@ impl Shortening {
     }
 
     /// Starts the delay. It uses the monotonic clock, so that no step of the clock ends it.
-    pub(super) fn waits_for(&self) -> Duration {
+    pub(super) fn remaining(&self) -> Duration {
         if self.is_confirmed.load(Ordering::Relaxed) {
             return Duration::ZERO;
         }
@@ -72,7 +72,7 @@ impl Shortening {
         let is_announced =
             |status: &ArchiveStatus| status.warnings.contains_key(&Concern::ShortenedRetention);
         while changes.wait_for(is_announced).await.is_ok() {
-            match take(&confirmation_in(&self.data_dir)) {
+            match remove_confirmation(&confirmation_path(&self.data_dir)) {
                 Ok(true) => {
                     self.is_confirmed.store(true, Ordering::Relaxed);
                     Concern::ShortenedRetention.report(status, None);
@@ -85,19 +85,19 @@ impl Shortening {
                 // The spool reports an unusable directory, and the command reports its own failure.
                 Err(error) => tracing::debug!(%error, "cannot look for a confirmation"),
             }
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_EVERY).await;
         }
     }
 }
 
 /// Returns false if no instance in `data_dir` waits for a confirmation.
 pub async fn confirm_retention(data_dir: &Path) -> io::Result<bool> {
-    let confirmation = confirmation_in(data_dir);
+    let confirmation = confirmation_path(data_dir);
     File::create(&confirmation)?;
     let deadline = Instant::now() + ACCEPTED_WITHIN;
     while confirmation.try_exists()? && Instant::now() < deadline {
-        sleep(LOOK_EVERY).await;
+        sleep(POLL_EVERY).await;
     }
-    let is_withdrawn = take(&confirmation)?;
+    let is_withdrawn = remove_confirmation(&confirmation)?;
     Ok(!is_withdrawn)
 }

@@ -11,7 +11,7 @@ use tokio::time::{Instant, timeout_at};
 use super::archiver::Archiver;
 use super::inventory::Inventory;
 use super::recording::Recording;
-use super::retention::{Expiry, KnownLongTerm, copy_all};
+use super::retention::{Expiry, LongTermBaseTracker, copy_long_term_bases};
 use super::status::{Concern, Task};
 use super::timelines::{Linker, fork_notes};
 use super::verify::{compare_new_bases, find_earlier_losses, report_lost_history};
@@ -23,13 +23,13 @@ const RETRY_AFTER_MAX: Duration = Duration::from_secs(60);
 /// Each attempt downloads a base.
 const COPY_RETRY_AFTER: Duration = Duration::from_secs(300);
 
-pub(super) struct Upkeep<'a> {
+pub(super) struct Maintenance<'a> {
     pub(super) archiver: &'a Archiver,
     pub(super) timeline: Timeline,
     pub(super) recording: &'a Recording,
 }
 
-impl Upkeep<'_> {
+impl Maintenance<'_> {
     /// One job runs at a time, so that no object expires while it is being read.
     pub(super) async fn run(&self) {
         let status = &self.inventory().status;
@@ -37,7 +37,7 @@ impl Upkeep<'_> {
         let mut backoff = Backoff::new(RETRY_AFTER_MIN, RETRY_AFTER_MAX);
         let mut linker = Linker::new(self.archiver, self.timeline, Some(self.recording));
         let mut expiry = Expiry::new(self.archiver, self.recording);
-        let mut known_long_term = KnownLongTerm::new(self.archiver);
+        let mut long_term_tracker = LongTermBaseTracker::new(self.archiver);
         let mut next_copy = Instant::now();
         let mut was_linked = false;
         let mut knows_earlier_losses = false;
@@ -61,13 +61,13 @@ impl Upkeep<'_> {
             was_linked = is_linked;
             expiry.run_if_due().await;
             if is_linked {
-                known_long_term.update(self.timeline).await;
+                long_term_tracker.update(self.timeline).await;
                 knows_earlier_losses = knows_earlier_losses
                     || find_earlier_losses(self.inventory(), self.timeline).await;
             }
             self.report_history_and_policy();
             if has_failed {
-                self.inventory().pause(backoff.next_wait()).await;
+                self.inventory().sleep_unless_recovered(backoff.next_wait()).await;
             } else {
                 backoff.reset();
                 let _is_expiry_due = timeout_at(expiry.due, changes.changed()).await;
@@ -79,7 +79,7 @@ impl Upkeep<'_> {
     async fn copy_bases(&self) -> bool {
         let retention = self.archiver.retention(self.timeline);
         let bases = self.inventory().catalog.borrow().bases_to_copy(self.timeline, retention);
-        let warning = copy_all(self.archiver, bases).await.err().map(|error| {
+        let warning = copy_long_term_bases(self.archiver, bases).await.err().map(|error| {
             message!["cannot store a long-term base: ", error].with_id("long-term-base-failed")
         });
         let is_done = warning.is_none();

@@ -23,11 +23,11 @@ pub(super) struct Recording {
     pub(super) users_of_base: watch::Sender<Option<PolledUsers>>,
     pub(super) started: Instant,
     /// Closed once the recording has ended.
-    pub(super) progress: watch::Receiver<Progress>,
+    pub(super) progress: watch::Receiver<RecordingProgress>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Progress {
+pub(super) struct RecordingProgress {
     /// When the recording last had every committed write.
     pub(super) confirmed_at: Option<Instant>,
     pub(super) has_unknown_version: bool,

@@ -18,14 +18,14 @@ struct Stored<T> {
     content: T,
 }
 
-pub(super) struct LocalNote {
+pub(super) struct StateFile {
     path: PathBuf,
     location: String,
     /// The effect of losing the file, for a warning.
     consequence: &'static str,
 }
 
-impl LocalNote {
+impl StateFile {
     pub(super) fn new(path: PathBuf, store: &Store, consequence: &'static str) -> Self {
         Self { path, location: format!("{} {}", store.location, store.stream), consequence }
     }

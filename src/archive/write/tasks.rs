@@ -7,8 +7,8 @@ use tokio::runtime::Builder;
 use tokio::time::sleep;
 
 use super::archiver::Archiver;
-use super::bases::upload_kept_bases;
-use super::feed::Supervisor;
+use super::bases::upload_spooled_bases;
+use super::feed::FeedSupervisor;
 use super::inventory::list_periodically;
 use super::reload_encryption_keys;
 use super::status::Task;
@@ -26,18 +26,18 @@ pub fn start(archiver: &Arc<Archiver>) -> Result<(), Fatal> {
 
 /// A feed is recorded even while the store is unavailable.
 pub async fn run(archiver: Arc<Archiver>) {
-    let supervisor = Supervisor::new(Arc::clone(&archiver));
+    let supervisor = FeedSupervisor::new(Arc::clone(&archiver));
     tokio::join!(
         supervisor.run(),
         reload_encryption_keys::run(&archiver.inventory),
-        archiver.shortening.accept_confirmation(&archiver.inventory.status),
-        archiver.uploader.keep_uploading(),
-        tend_store(&archiver)
+        archiver.retention_delay.accept_confirmation(&archiver.inventory.status),
+        archiver.uploader.run(),
+        maintain_store(&archiver)
     );
 }
 
 /// The work that needs a listing. That takes minutes for an old archive without summaries.
-async fn tend_store(archiver: &Archiver) {
+async fn maintain_store(archiver: &Archiver) {
     let inventory = &archiver.inventory;
     while Task::Listing.report(&inventory.status, inventory.refresh().await).is_none() {
         sleep(UPLOAD_EVERY).await;
@@ -45,7 +45,7 @@ async fn tend_store(archiver: &Archiver) {
     let verifier = Verifier::new(Arc::clone(inventory), archiver.loader.clone());
     tokio::join!(
         list_periodically(inventory, &archiver.directory),
-        upload_kept_bases(archiver),
+        upload_spooled_bases(archiver),
         verifier.run(),
         find_damaged_objects(archiver),
     );

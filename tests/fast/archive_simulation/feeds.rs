@@ -343,7 +343,7 @@ async fn a_standby_that_fails_every_minute_causes_at_most_three_bases() {
 }
 
 /// The store is still down afterwards.
-async fn lose_primary_with_kept_base() -> Pair {
+async fn lose_primary_with_spooled_base() -> Pair {
     let mut pair = Pair::start(0, 1, true, HOUR).await;
     pair.settled_at = Instant::now() + HOUR;
     pair.set_health(Health::Down);
@@ -357,8 +357,8 @@ async fn lose_primary_with_kept_base() -> Pair {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_kept_base_is_uploaded_although_another_cluster_has_replaced_the_primary() {
-    let pair = lose_primary_with_kept_base().await;
+async fn a_spooled_base_is_uploaded_although_another_cluster_has_replaced_the_primary() {
+    let pair = lose_primary_with_spooled_base().await;
     let (archived, _) = restore(&pair.bucket, None, Target::Latest).await.unwrap();
     let store = pair.bucket.view();
     let mut successor = Site::stopped(Primary::restored(archived, 8), store, HOUR, Instant::now());
@@ -382,7 +382,7 @@ async fn a_kept_base_is_uploaded_although_another_cluster_has_replaced_the_prima
 
 #[tokio::test(start_paused = true)]
 async fn a_base_that_is_uploaded_after_the_loss_of_the_primary_continues_the_history() {
-    let pair = lose_primary_with_kept_base().await;
+    let pair = lose_primary_with_spooled_base().await;
     pair.set_health(Health::Up);
     sleep(MINUTE).await;
     let (latest, _) = restore(&pair.bucket, None, Target::Latest).await.unwrap();

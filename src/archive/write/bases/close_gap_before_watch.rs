@@ -28,7 +28,7 @@ const SEGMENT_BYTES: usize = 4 << 20;
 const BACKLOG_BYTES_MAX: usize = 256 << 20;
 
 #[derive(Clone, Debug)]
-pub(super) struct Seam {
+pub(super) struct ArchiveGap {
     /// The cluster with which the archive ends, and its last state there.
     cluster: ClusterId,
     revision: Revision,
@@ -39,9 +39,16 @@ pub(super) struct Seam {
 }
 
 /// The last promotion of a cluster.
-struct Opening {
+struct LastPromotion {
     revision: Revision,
     replicated: Checkpoint,
+}
+
+/// The revision for which the base should be named, if its history reaches back that far.
+struct WantedStart {
+    revision: Revision,
+    /// True if the state at `revision` is the state with which the archive ends.
+    is_contiguous: bool,
 }
 
 /// `None` unless the timeline is a watch without a base, and the archive has an earlier one.
@@ -49,14 +56,14 @@ pub(super) async fn find_gap(
     inventory: &Inventory,
     loader: &Loader,
     timeline: Timeline,
-) -> Option<Seam> {
+) -> Option<ArchiveGap> {
     loop {
         let failure = match try_find_gap(inventory, loader, timeline).await {
-            Ok(seam) => return seam,
+            Ok(gap) => return gap,
             Err(failure) => failure,
         };
         // Each explained failure shortens the usable part of the archive.
-        if let Err(error) = inventory.learn_from(failure).await {
+        if let Err(error) = inventory.handle_read_failure(failure).await {
             tracing::warn!(%error, "cannot read the end of the archive, so a gap may precede the \
                                     watch");
             return None;
@@ -68,7 +75,7 @@ async fn try_find_gap(
     inventory: &Inventory,
     loader: &Loader,
     timeline: Timeline,
-) -> Result<Option<Seam>, ReadError> {
+) -> Result<Option<ArchiveGap>, ReadError> {
     if !timeline.is_watch() || inventory.catalog.borrow().bases_of(timeline).next().is_some() {
         return Ok(None);
     }
@@ -89,7 +96,7 @@ async fn try_find_gap(
         let log = &whole.unwrap_or(end).segments;
         revision = replay.roll(log, Until::Index(end.last)).await?.revision;
     }
-    Ok(Some(Seam {
+    Ok(Some(ArchiveGap {
         cluster: end.timeline().cluster,
         revision,
         time: end.until,
@@ -98,7 +105,7 @@ async fn try_find_gap(
     }))
 }
 
-impl Seam {
+impl ArchiveGap {
     /// Moves `base` back as far as the archive needs and the history allows. Returns the segments
     /// between the base and the watch.
     pub(super) fn close(
@@ -108,22 +115,11 @@ impl Seam {
         contents: &Contents,
         encoder: &Encoder,
     ) -> io::Result<Vec<StoredSegment>> {
-        let opening = self.find_opening(database, contents)?;
-        let (wanted, is_seamless) = match opening {
-            // The watched cluster was promoted. Its revisions from before the promotion are a
-            // standby's, and must not be archived as the primary's.
-            Some(opening) if self.cluster != self.watched.timeline.cluster => {
-                let Opening { revision, replicated } = opening;
-                // Only a freeze shows that the primary accepted no write after the archive's end.
-                let is_same_state =
-                    replicated.frozen.is_some() && replicated.revision <= self.revision;
-                (revision, replicated.primary == self.cluster && is_same_state)
-            }
-            Some(opening) if opening.revision > self.revision => (opening.revision, false),
-            _ if self.cluster == self.watched.timeline.cluster => (self.revision, true),
-            _ => return Ok(Vec::new()),
+        let promotion = self.find_last_promotion(database, contents)?;
+        let Some(wanted) = self.wanted_start(promotion) else {
+            return Ok(Vec::new());
         };
-        let revision = wanted.max(contents.compaction.revision());
+        let revision = wanted.revision.max(contents.compaction.revision());
         if revision > contents.revision {
             return Ok(Vec::new());
         }
@@ -132,13 +128,40 @@ impl Seam {
         };
         base.revision = revision;
         base.index = RaftIndex(revision.0.unsigned_abs());
-        if is_seamless && revision == wanted {
+        if wanted.is_contiguous && revision == wanted.revision {
             base.time = base.time.min(self.time);
         }
         Ok(segments)
     }
 
-    fn find_opening(&self, database: &DbFile, contents: &Contents) -> io::Result<Option<Opening>> {
+    /// Returns `None` if the watched cluster is neither the archived one nor a promoted standby.
+    fn wanted_start(&self, promotion: Option<LastPromotion>) -> Option<WantedStart> {
+        let is_same_cluster = self.cluster == self.watched.timeline.cluster;
+        match promotion {
+            // The watched cluster was promoted. Its revisions from before the promotion are a
+            // standby's, and must not be archived as the primary's.
+            Some(LastPromotion { revision, replicated }) if !is_same_cluster => {
+                // Only a freeze shows that the primary accepted no write after the archive's end.
+                let is_same_state =
+                    replicated.frozen.is_some() && replicated.revision <= self.revision;
+                let is_contiguous = replicated.primary == self.cluster && is_same_state;
+                Some(WantedStart { revision, is_contiguous })
+            }
+            Some(LastPromotion { revision, .. }) if revision > self.revision => {
+                Some(WantedStart { revision, is_contiguous: false })
+            }
+            _ if is_same_cluster => {
+                Some(WantedStart { revision: self.revision, is_contiguous: true })
+            }
+            _ => None,
+        }
+    }
+
+    fn find_last_promotion(
+        &self,
+        database: &DbFile,
+        contents: &Contents,
+    ) -> io::Result<Option<LastPromotion>> {
         let open = contents.keys.find(&reserved::open_key(&self.stream));
         let record = contents.keys.find(&reserved::checkpoint_key(&self.stream));
         let Some((open, record)) = open.zip(record) else {
@@ -147,8 +170,10 @@ impl Seam {
         let record = snapshot::value(database, record.value)
             .map_err(|error| snapshot::DatabaseError::from(error).into_io())?;
         let promotion = StreamRecord::decode(&record).ok().and_then(StreamRecord::promotion);
-        Ok(promotion
-            .map(|promotion| Opening { revision: open.created, replicated: promotion.checkpoint }))
+        Ok(promotion.map(|promotion| LastPromotion {
+            revision: open.created,
+            replicated: promotion.checkpoint,
+        }))
     }
 
     /// `None` if the revisions are too large.

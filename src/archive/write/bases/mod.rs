@@ -11,5 +11,5 @@ mod upload_base;
 mod upload_spooled_bases;
 mod validate_and_encode;
 
-pub(super) use take_bases::BaseKeeper;
-pub(super) use upload_spooled_bases::upload_kept_bases;
+pub(super) use take_bases::BaseWriter;
+pub(super) use upload_spooled_bases::upload_spooled_bases;

@@ -6,21 +6,21 @@ use std::collections::BTreeSet;
 use etcd_syncer_base::etcd::ids::MemberId;
 use etcd_syncer_base::exit::Fatal;
 
-use super::take_bases::BaseKeeper;
+use super::take_bases::BaseWriter;
 use crate::dispute::Dispute;
 use crate::write::primary::SnapshotMember;
 
 /// etcd recommends no larger cluster.
 const MEMBERS_MAX: usize = 7;
 
-impl BaseKeeper {
+impl BaseWriter {
     /// Prefers another member than the previous base's. A damaged member agrees with its own
     /// earlier bases, so only that reveals it. Retries ask each member in turn.
     pub(super) async fn choose_member(
         &self,
         failures: u32,
     ) -> Result<Box<dyn SnapshotMember>, Fatal> {
-        if let Some(member) = self.unheard_member(failures).await? {
+        if let Some(member) = self.member_to_settle_dispute(failures).await? {
             return Ok(member);
         }
         if failures == 0
@@ -44,7 +44,7 @@ impl BaseKeeper {
     }
 
     /// A member whose base could settle the open dispute, if there is a dispute and such a member.
-    pub(super) async fn unheard_member(
+    pub(super) async fn member_to_settle_dispute(
         &self,
         failures: u32,
     ) -> Result<Option<Box<dyn SnapshotMember>>, Fatal> {

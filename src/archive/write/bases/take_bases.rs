@@ -10,38 +10,38 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::close_gap_before_watch::find_gap;
 use super::upload_base::{RETRY_AFTER, upload_base};
-use super::validate_and_encode::Description;
+use super::validate_and_encode::BaseSettings;
 use crate::base_schedule::BaseReason;
 use crate::note::{Note, Verdict};
 use crate::retention::Retention;
 use crate::write::archiver::Archiver;
-use crate::write::inventory::Extent;
-use crate::write::maintenance::Upkeep;
-use crate::write::primary::{Pace, PolledUsers, Snapshot};
+use crate::write::inventory::ListingScope;
+use crate::write::maintenance::Maintenance;
+use crate::write::primary::{PolledUsers, Snapshot, SnapshotRateLimit};
 use crate::write::recording::Recording;
-use crate::write::spool::KeptBase;
+use crate::write::spool::SpooledBase;
 use crate::write::status::Task;
 
 /// A store that has not accepted the first segment of a watch by then is unavailable.
 const FIRST_UPLOAD_WITHIN: Duration = Duration::from_secs(5);
 const SEARCH_MEMBERS_EVERY: Duration = Duration::from_secs(60);
 
-pub(crate) struct BaseKeeper {
+pub(crate) struct BaseWriter {
     pub(crate) archiver: Arc<Archiver>,
     pub(crate) recording: Recording,
 }
 
-impl BaseKeeper {
+impl BaseWriter {
     pub(crate) fn spawn(self) -> AbortOnDropHandle<()> {
         let inventory = &self.archiver.inventory;
         inventory.timeline.send_replace(Some(self.recording.timeline));
         AbortOnDropHandle::new(tokio::spawn(async move {
-            let upkeep = Upkeep {
+            let maintenance = Maintenance {
                 archiver: &self.archiver,
                 recording: &self.recording,
                 timeline: self.recording.timeline,
             };
-            tokio::join!(self.run(), upkeep.run());
+            tokio::join!(self.run(), maintenance.run());
         }))
     }
 
@@ -49,11 +49,11 @@ impl BaseKeeper {
     async fn run(&self) {
         let status = &self.archiver.inventory.status;
         let mut changes = self.archiver.inventory.catalog.subscribe();
-        let mut pace = self.archiver.pace.lock().await;
-        self.snapshot_if_store_is_down(&mut pace).await;
+        let mut rate_limit = self.archiver.rate_limit.lock().await;
+        self.snapshot_if_store_is_down(&mut rate_limit).await;
         // Bases are stored in their order, so that each can be linked to the one before it.
-        let mut kept = self.archiver.kept_bases.subscribe();
-        if kept.wait_for(Vec::is_empty).await.is_err() {
+        let mut spooled = self.archiver.spooled_bases.subscribe();
+        if spooled.wait_for(Vec::is_empty).await.is_err() {
             return;
         }
         let mut failures = 0;
@@ -61,10 +61,10 @@ impl BaseKeeper {
             changes.mark_unchanged();
             if self.archiver.inventory.is_listed()
                 && self.archiver.uploader.has_uploaded_since(self.recording.started)
-                && self.why_due(&pace).is_some()
+                && self.why_due(&rate_limit).is_some()
             {
-                sleep_until(pace.next).await;
-                let stored = self.store_base(&mut pace, failures).await;
+                sleep_until(rate_limit.next).await;
+                let stored = self.store_base(&mut rate_limit, failures).await;
                 if let Err(error) = stored {
                     self.report_failure(error);
                     failures += 1;
@@ -84,34 +84,38 @@ impl BaseKeeper {
 
     /// Only the first base of a watch has the revisions before that watch. By the time the store
     /// returns, the primary may have compacted them, or may be lost.
-    async fn snapshot_if_store_is_down(&self, pace: &mut Pace) {
+    async fn snapshot_if_store_is_down(&self, rate_limit: &mut SnapshotRateLimit) {
         let is_waiting = || {
             !self.has_base() && !self.archiver.uploader.has_uploaded_since(self.recording.started)
         };
-        let is_own = |kept: &KeptBase| kept.timeline == self.recording.timeline;
-        let is_kept = self.archiver.kept_bases.borrow().iter().any(is_own);
-        if !self.recording.timeline.is_watch() || is_kept {
+        let is_own = |spooled: &SpooledBase| spooled.timeline == self.recording.timeline;
+        let is_spooled = self.archiver.spooled_bases.borrow().iter().any(is_own);
+        if !self.recording.timeline.is_watch() || is_spooled {
             return;
         }
         let mut changes = self.archiver.inventory.catalog.subscribe();
-        let mut due = pace.next.max(self.recording.started + FIRST_UPLOAD_WITHIN);
+        let mut due = rate_limit.next.max(self.recording.started + FIRST_UPLOAD_WITHIN);
         let mut failures = 0;
         while is_waiting() {
             if timeout_at(due, changes.changed()).await.is_ok() {
                 continue;
             }
-            match self.keep_snapshot(pace, failures).await {
+            match self.spool_snapshot(rate_limit, failures).await {
                 Ok(()) => return,
                 Err(error) => self.report_failure(error),
             }
             failures += 1;
-            due = pace.next.max(Instant::now() + RETRY_AFTER * failures.min(8));
+            due = rate_limit.next.max(Instant::now() + RETRY_AFTER * failures.min(8));
         }
     }
 
-    async fn keep_snapshot(&self, pace: &mut Pace, failures: u32) -> Result<(), Fatal> {
+    async fn spool_snapshot(
+        &self,
+        rate_limit: &mut SnapshotRateLimit,
+        failures: u32,
+    ) -> Result<(), Fatal> {
         let disk = self.archiver.loader.disk.lock().await;
-        let snapshot = self.take_snapshot(pace, failures).await?;
+        let snapshot = self.take_snapshot(rate_limit, failures).await?;
         drop(disk);
         self.recording.catch_up().await;
         let archiver = Arc::clone(&self.archiver);
@@ -120,13 +124,13 @@ impl BaseKeeper {
         let saving = tokio::task::spawn_blocking(move || {
             let _disk = disk;
             let failed = |error| archiver.loader.scratch.failed(&error);
-            KeptBase::save(&archiver.directory, timeline, &snapshot).map_err(failed)?;
-            let kept = KeptBase::list(&archiver.directory).map_err(failed)?;
-            archiver.kept_bases.send_replace(kept);
+            SpooledBase::save(&archiver.directory, timeline, &snapshot).map_err(failed)?;
+            let spooled = SpooledBase::list(&archiver.directory).map_err(failed)?;
+            archiver.spooled_bases.send_replace(spooled);
             Ok::<_, Fatal>(())
         });
         saving.await.map_err(|_| Fatal::panicked())??;
-        pace.note_gap_closed(Instant::now());
+        rate_limit.record_gap_closed(Instant::now());
         tracing::info!(
             event = "base-kept",
             "keeping a base in --data-dir until the store accepts it"
@@ -135,7 +139,7 @@ impl BaseKeeper {
     }
 
     fn report_failure(&self, error: Fatal) {
-        let error = message!["cannot store a base: ", self.archiver.complete(error)];
+        let error = message!["cannot store a base: ", self.archiver.complete_hints(error)];
         Task::Base.report::<()>(&self.archiver.inventory.status, Err(error));
     }
 
@@ -144,12 +148,16 @@ impl BaseKeeper {
         catalog.bases_of(self.recording.timeline).next().is_some()
     }
 
-    async fn take_snapshot(&self, pace: &mut Pace, failures: u32) -> Result<Snapshot, Fatal> {
+    async fn take_snapshot(
+        &self,
+        rate_limit: &mut SnapshotRateLimit,
+        failures: u32,
+    ) -> Result<Snapshot, Fatal> {
         let member = self.choose_member(failures).await?;
         let started = Instant::now();
         let clock = &self.archiver.settings.clock;
         let taken = Snapshot::take(&*member, &self.archiver.loader.scratch, clock).await;
-        pace.note_snapshot(started, Instant::now());
+        rate_limit.record_snapshot(started, Instant::now());
         let snapshot = taken?;
         self.recording.users_of_base.send_replace(Some(PolledUsers {
             auth: snapshot.users()?,
@@ -159,10 +167,10 @@ impl BaseKeeper {
         Ok(snapshot)
     }
 
-    fn why_due(&self, pace: &Pace) -> Option<BaseReason> {
+    fn why_due(&self, rate_limit: &SnapshotRateLimit) -> Option<BaseReason> {
         let timeline = self.recording.timeline;
         let Retention { policy, now, .. } = self.archiver.retention(timeline);
-        let needs_member = pace.next_member_search <= Instant::now()
+        let needs_member = rate_limit.next_member_search <= Instant::now()
             && self.dispute().is_some_and(|dispute| !dispute.is_pending);
         let catalog = self.archiver.inventory.catalog.borrow();
         let reason = catalog.why_base_is_due(timeline, policy.period, now);
@@ -175,47 +183,54 @@ impl BaseKeeper {
             .or(needs_member.then_some(BaseReason::Dispute))
     }
 
-    async fn store_base(&self, pace: &mut Pace, failures: u32) -> Result<(), Fatal> {
+    async fn store_base(
+        &self,
+        rate_limit: &mut SnapshotRateLimit,
+        failures: u32,
+    ) -> Result<(), Fatal> {
         let Archiver { inventory, loader, .. } = &*self.archiver;
         let timeline = self.recording.timeline;
-        let reason = self.why_due(pace);
-        if reason == Some(BaseReason::Dispute) && self.unheard_member(failures).await?.is_none() {
-            pace.next_member_search = Instant::now() + SEARCH_MEMBERS_EVERY;
+        let reason = self.why_due(rate_limit);
+        if reason == Some(BaseReason::Dispute)
+            && self.member_to_settle_dispute(failures).await?.is_none()
+        {
+            rate_limit.next_member_search = Instant::now() + SEARCH_MEMBERS_EVERY;
             return Ok(());
         }
         // The previously active instance may have closed the gap, or taken the base.
         if failures == 0 {
             let is_new_range = matches!(reason, Some(BaseReason::Gap | BaseReason::Handover));
-            let extent = if is_new_range { Extent::Outline } else { Extent::Newest };
-            inventory.refresh_extent(timeline, extent).await?;
+            let scope =
+                if is_new_range { ListingScope::AllTimelines } else { ListingScope::Newest };
+            inventory.refresh_scope(timeline, scope).await?;
         }
-        let Some(reason) = self.why_due(pace) else {
+        let Some(reason) = self.why_due(rate_limit) else {
             return Ok(());
         };
-        inventory.announce(timeline).await?;
-        let description = Description {
+        inventory.store_pending_link(timeline).await?;
+        let settings = BaseSettings {
             timeline,
             is_first: reason == BaseReason::Gap,
-            seam: find_gap(inventory, loader, timeline).await,
+            gap: find_gap(inventory, loader, timeline).await,
             encoder: inventory.encoder().await?,
         };
         let disk = loader.disk.lock().await;
-        let snapshot = self.take_snapshot(pace, failures).await?;
+        let snapshot = self.take_snapshot(rate_limit, failures).await?;
         let member = snapshot.applied.map(|applied| applied.member);
-        let fetched = snapshot.into_base(description, &loader.scratch).await?;
+        let encoded = snapshot.into_base(settings, &loader.scratch).await?;
         drop(disk);
         // Verify that the snapshot belongs to this timeline: if the primary was restored before the
         // snapshot, the feed cannot catch up.
         self.recording.catch_up().await;
         if let Some(member) = member {
             inventory.add_verdict(Note::Verdict {
-                object: fetched.base.id(),
+                object: encoded.base.id(),
                 verdict: Verdict::TakenFrom(member),
             });
         }
-        upload_base(&self.archiver, fetched, reason).await;
+        upload_base(&self.archiver, encoded, reason).await;
         if matches!(reason, BaseReason::Gap | BaseReason::Handover) {
-            pace.note_gap_closed(Instant::now());
+            rate_limit.record_gap_closed(Instant::now());
         }
         Ok(())
     }

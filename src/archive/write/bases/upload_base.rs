@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use etcd_syncer_base::exit::Fatal;
 
-use super::validate_and_encode::Fetched;
+use super::validate_and_encode::EncodedBase;
 use crate::base_schedule::BaseReason;
 use crate::encoding::StoredSegment;
 use crate::write::archiver::Archiver;
@@ -13,8 +13,8 @@ use crate::write::status::Task;
 
 pub(super) const RETRY_AFTER: Duration = Duration::from_secs(4);
 
-pub(super) async fn upload_base(archiver: &Archiver, fetched: Fetched, reason: BaseReason) {
-    let Fetched { base, file, backlog } = fetched;
+pub(super) async fn upload_base(archiver: &Archiver, encoded: EncodedBase, reason: BaseReason) {
+    let EncodedBase { base, file, backlog } = encoded;
     let inventory = &archiver.inventory;
     let store = inventory.store.patient();
     for StoredSegment { segment, content } in &backlog {
@@ -44,7 +44,7 @@ pub(super) async fn until_stored<T, F: Future<Output = Result<T, Fatal>>>(
         if let Some(stored) = Task::Base.report(&inventory.status, put().await) {
             return stored;
         }
-        inventory.pause(wait).await;
+        inventory.sleep_unless_recovered(wait).await;
         wait = (wait * 2).min(RETRY_AFTER * 8);
     }
 }

@@ -7,17 +7,17 @@ use etcd_syncer_base::etcd::ids::RaftIndex;
 use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_model::snapshot::{self, DatabaseError, DbFile, FileForm};
 
-use super::close_gap_before_watch::Seam;
+use super::close_gap_before_watch::ArchiveGap;
 use crate::encoding::{Encoder, StoredSegment};
 use crate::object::{Base, Object, Timeline};
 use crate::scratch::{Scratch, ScratchFile};
-use crate::write::primary::{Snapshot, unreadable};
+use crate::write::primary::{Snapshot, unreadable_snapshot};
 
 /// The place in the archive, and the form, that a snapshot gets as a base.
-pub(super) struct Description {
+pub(super) struct BaseSettings {
     pub(super) timeline: Timeline,
     pub(super) is_first: bool,
-    pub(super) seam: Option<Seam>,
+    pub(super) gap: Option<ArchiveGap>,
     pub(super) encoder: Encoder,
 }
 
@@ -27,7 +27,7 @@ struct DescribedBase {
     backlog: Vec<StoredSegment>,
 }
 
-pub(super) struct Fetched {
+pub(super) struct EncodedBase {
     pub(super) base: Object<Base>,
     pub(super) file: File,
     /// The revisions between the base and the start of a watch.
@@ -53,28 +53,28 @@ impl From<BaseError> for Fatal {
 impl Snapshot {
     pub(super) async fn into_base(
         self,
-        description: Description,
+        settings: BaseSettings,
         scratch: &Scratch,
-    ) -> Result<Fetched, BaseError> {
+    ) -> Result<EncodedBase, BaseError> {
         let output = scratch.create().map_err(|error| BaseError::Disk(scratch.failed(&error)))?;
         let scratch = scratch.clone();
         let task = tokio::task::spawn_blocking(move || {
-            let described = description.apply_to(&self).map_err(|error| {
+            let described = settings.describe(&self).map_err(|error| {
                 if error.raw_os_error().is_some() {
-                    BaseError::Disk(unreadable(error))
+                    BaseError::Disk(unreadable_snapshot(error))
                 } else {
-                    BaseError::Unusable(unreadable(error))
+                    BaseError::Unusable(unreadable_snapshot(error))
                 }
             })?;
-            let stored = description.encode(described, &self.file, output);
+            let stored = settings.encode(described, &self.file, output);
             stored.map_err(|error| BaseError::Disk(scratch.failed(&error)))
         });
         task.await.map_err(|_| BaseError::Unusable(Fatal::panicked()))?
     }
 }
 
-impl Description {
-    fn apply_to(&self, snapshot: &Snapshot) -> io::Result<DescribedBase> {
+impl BaseSettings {
+    fn describe(&self, snapshot: &Snapshot) -> io::Result<DescribedBase> {
         let database = DbFile::of(snapshot.file.try_clone()?)?;
         if snapshot::check_hash(&database).map_err(DatabaseError::into_io)? != FileForm::Saved {
             return Err(io::Error::other("the snapshot is incomplete"));
@@ -97,8 +97,8 @@ impl Description {
             revision: contents.revision,
             is_first: self.is_first,
         };
-        let backlog = match &self.seam {
-            Some(seam) => seam.close(&mut base, &database, &contents, &self.encoder)?,
+        let backlog = match &self.gap {
+            Some(gap) => gap.close(&mut base, &database, &contents, &self.encoder)?,
             None => Vec::new(),
         };
         Ok(DescribedBase { base, backlog })
@@ -109,11 +109,11 @@ impl Description {
         DescribedBase { base, backlog }: DescribedBase,
         mut saved: &File,
         mut output: BufWriter<ScratchFile>,
-    ) -> io::Result<Fetched> {
+    ) -> io::Result<EncodedBase> {
         saved.rewind()?;
         let input = BufReader::with_capacity(1 << 20, saved);
         let base = self.encoder.encode(self.timeline, base, input, &mut output)?;
         let ScratchFile(file) = output.into_inner()?;
-        Ok(Fetched { base, file, backlog })
+        Ok(EncodedBase { base, file, backlog })
     }
 }

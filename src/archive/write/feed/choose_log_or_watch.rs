@@ -14,17 +14,17 @@ const RESUMED_WITHIN: Duration = Duration::from_secs(15);
 const STEADY_AFTER_MIN: Duration = Duration::from_secs(180);
 const STEADY_AFTER_MAX: Duration = Duration::from_secs(3600);
 /// If the log stops again within this time, it must be steady for twice as long.
-const RELAPSE_WITHIN: Duration = Duration::from_secs(900);
+const FLAPPING_WITHIN: Duration = Duration::from_secs(900);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Choice {
+pub(super) enum FeedChoice {
     Own(Feed),
     OtherInstance,
     Nothing,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Health {
+pub(super) enum FeedHealth {
     Absent,
     /// It has stopped, or cannot be evaluated.
     Failing,
@@ -32,9 +32,9 @@ pub(super) enum Health {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Situation {
-    pub(super) log: Health,
-    pub(super) watch: Health,
+pub(super) struct FeedInputs {
+    pub(super) log: FeedHealth,
+    pub(super) watch: FeedHealth,
     /// The previous process left a watch of the log's cluster, from which the log has not taken
     /// over. Only that watch may lead from a base to the writes since.
     pub(super) is_watch_interrupted: bool,
@@ -43,14 +43,14 @@ pub(super) struct Situation {
     /// The primary responds, and has had the time to send its log.
     pub(super) can_watch: bool,
     /// No other instance has stored what it should have stored by now.
-    pub(super) is_neglected: bool,
+    pub(super) is_recorder_missing: bool,
 }
 
 #[derive(Debug)]
 pub(super) struct FeedPolicy {
     /// True if this instance has recorded last, so that the others wait for it.
     is_recorder: bool,
-    last: Choice,
+    last: FeedChoice,
     steady_since: Option<Instant>,
     steady_after: Duration,
     returned_at: Option<Instant>,
@@ -60,24 +60,26 @@ impl FeedPolicy {
     pub(super) fn new(is_recorder: bool) -> Self {
         Self {
             is_recorder,
-            last: Choice::Nothing,
+            last: FeedChoice::Nothing,
             steady_since: None,
             steady_after: STEADY_AFTER_MIN,
             returned_at: None,
         }
     }
 
-    pub(super) fn choose(&mut self, situation: Situation, now: Instant) -> Choice {
-        let is_arriving = situation.log == Health::Arriving;
+    pub(super) fn choose(&mut self, inputs: FeedInputs, now: Instant) -> FeedChoice {
+        let is_arriving = inputs.log == FeedHealth::Arriving;
         self.steady_since = is_arriving.then(|| self.steady_since.unwrap_or(now));
         let steady_for = self.steady_since.map(|since| now - since);
-        let choice = self.choice_in(situation, steady_for);
+        let choice = self.choice_in(inputs, steady_for);
         match (self.last, choice) {
-            (Choice::Own(Feed::Events), Choice::Own(Feed::Log)) => self.returned_at = Some(now),
-            (Choice::Own(Feed::Log) | Choice::Nothing, Choice::Own(Feed::Events)) => {
-                let is_relapse =
-                    self.returned_at.take().is_some_and(|at| now - at < RELAPSE_WITHIN);
-                self.steady_after = if is_relapse {
+            (FeedChoice::Own(Feed::Events), FeedChoice::Own(Feed::Log)) => {
+                self.returned_at = Some(now)
+            }
+            (FeedChoice::Own(Feed::Log) | FeedChoice::Nothing, FeedChoice::Own(Feed::Events)) => {
+                let is_flapping =
+                    self.returned_at.take().is_some_and(|at| now - at < FLAPPING_WITHIN);
+                self.steady_after = if is_flapping {
                     STEADY_AFTER_MAX.min(self.steady_after * 2)
                 } else {
                     STEADY_AFTER_MIN
@@ -85,33 +87,33 @@ impl FeedPolicy {
             }
             _ => {}
         }
-        if choice != Choice::Nothing {
-            self.is_recorder = choice != Choice::OtherInstance;
+        if choice != FeedChoice::Nothing {
+            self.is_recorder = choice != FeedChoice::OtherInstance;
         }
         self.last = choice;
         choice
     }
 
-    fn choice_in(&self, situation: Situation, steady_for: Option<Duration>) -> Choice {
-        let Situation { log, watch, other, .. } = situation;
-        let is_own_turn = self.is_recorder || situation.is_neglected;
-        let is_resuming = situation.is_watch_interrupted
+    fn choice_in(&self, inputs: FeedInputs, steady_for: Option<Duration>) -> FeedChoice {
+        let FeedInputs { log, watch, other, .. } = inputs;
+        let is_own_turn = self.is_recorder || inputs.is_recorder_missing;
+        let is_resuming = inputs.is_watch_interrupted
             && other.is_none()
             && steady_for.is_some_and(|time| time < RESUMED_WITHIN);
         if steady_for.is_some_and(|time| time >= self.steady_after) {
-            Choice::Own(Feed::Log)
-        } else if watch == Health::Arriving || is_resuming {
-            Choice::Own(Feed::Events)
-        } else if log == Health::Arriving && other != Some(Feed::Events) {
-            Choice::Own(Feed::Log)
+            FeedChoice::Own(Feed::Log)
+        } else if watch == FeedHealth::Arriving || is_resuming {
+            FeedChoice::Own(Feed::Events)
+        } else if log == FeedHealth::Arriving && other != Some(Feed::Events) {
+            FeedChoice::Own(Feed::Log)
         } else if other.is_some() {
-            Choice::OtherInstance
-        } else if watch == Health::Failing || situation.can_watch && is_own_turn {
-            Choice::Own(Feed::Events)
-        } else if log == Health::Failing && self.is_recorder {
-            Choice::Own(Feed::Log)
+            FeedChoice::OtherInstance
+        } else if watch == FeedHealth::Failing || inputs.can_watch && is_own_turn {
+            FeedChoice::Own(Feed::Events)
+        } else if log == FeedHealth::Failing && self.is_recorder {
+            FeedChoice::Own(Feed::Log)
         } else {
-            Choice::Nothing
+            FeedChoice::Nothing
         }
     }
 }
@@ -122,50 +124,51 @@ mod tests {
 
     use super::*;
 
-    const HEALTHS: [Health; 3] = [Health::Absent, Health::Failing, Health::Arriving];
-    const LOG: Choice = Choice::Own(Feed::Log);
-    const WATCH: Choice = Choice::Own(Feed::Events);
+    const HEALTHS: [FeedHealth; 3] =
+        [FeedHealth::Absent, FeedHealth::Failing, FeedHealth::Arriving];
+    const LOG: FeedChoice = FeedChoice::Own(Feed::Log);
+    const WATCH: FeedChoice = FeedChoice::Own(Feed::Events);
 
-    fn situations() -> impl Iterator<Item = Situation> {
+    fn all_inputs() -> impl Iterator<Item = FeedInputs> {
         let others = [None, Some(Feed::Log), Some(Feed::Events)];
         iproduct!(HEALTHS, HEALTHS, others, [false, true], [false, true]).map(
-            |(log, watch, other, can_watch, is_neglected)| Situation {
+            |(log, watch, other, can_watch, is_recorder_missing)| FeedInputs {
                 log,
                 watch,
                 is_watch_interrupted: false,
                 other,
                 can_watch,
-                is_neglected,
+                is_recorder_missing,
             },
         )
     }
 
     #[test]
     fn a_watch_starts_exactly_if_nothing_else_records_and_it_is_this_instances_turn() {
-        for (situation, is_recorder) in iproduct!(situations(), [false, true]) {
-            if situation.watch == Health::Absent {
-                let choice = FeedPolicy::new(is_recorder).choose(situation, Instant::now());
-                let is_unrecorded = situation.log != Health::Arriving && situation.other.is_none();
-                let is_turn = situation.can_watch && (is_recorder || situation.is_neglected);
-                assert_eq!(choice == WATCH, is_unrecorded && is_turn, "{situation:?}");
+        for (inputs, is_recorder) in iproduct!(all_inputs(), [false, true]) {
+            if inputs.watch == FeedHealth::Absent {
+                let choice = FeedPolicy::new(is_recorder).choose(inputs, Instant::now());
+                let is_unrecorded = inputs.log != FeedHealth::Arriving && inputs.other.is_none();
+                let is_turn = inputs.can_watch && (is_recorder || inputs.is_recorder_missing);
+                assert_eq!(choice == WATCH, is_unrecorded && is_turn, "{inputs:?}");
             }
         }
     }
 
     #[test]
     fn the_log_takes_over_if_an_interrupted_watch_does_not_open() {
-        let situation = Situation {
-            log: Health::Arriving,
-            watch: Health::Failing,
+        let inputs = FeedInputs {
+            log: FeedHealth::Arriving,
+            watch: FeedHealth::Failing,
             is_watch_interrupted: true,
             other: None,
             can_watch: false,
-            is_neglected: false,
+            is_recorder_missing: false,
         };
         let start = Instant::now();
         let mut policy = FeedPolicy::new(true);
-        assert_eq!(policy.choose(situation, start), WATCH);
-        assert_eq!(policy.choose(situation, start + RESUMED_WITHIN), LOG);
+        assert_eq!(policy.choose(inputs, start), WATCH);
+        assert_eq!(policy.choose(inputs, start + RESUMED_WITHIN), LOG);
     }
 
     /// The changes of feed in two hours, if the log stops for 20 s once in each period.
@@ -174,15 +177,15 @@ mod tests {
         let mut policy = FeedPolicy::new(true);
         let mut choice = LOG;
         let choices = (20..7200).map(|second| {
-            let situation = Situation {
-                log: if second % seconds < 20 { Health::Failing } else { Health::Arriving },
-                watch: if choice == WATCH { Health::Arriving } else { Health::Absent },
+            let inputs = FeedInputs {
+                log: if second % seconds < 20 { FeedHealth::Failing } else { FeedHealth::Arriving },
+                watch: if choice == WATCH { FeedHealth::Arriving } else { FeedHealth::Absent },
                 is_watch_interrupted: false,
                 other: None,
                 can_watch: true,
-                is_neglected: false,
+                is_recorder_missing: false,
             };
-            choice = policy.choose(situation, start + Duration::from_secs(second));
+            choice = policy.choose(inputs, start + Duration::from_secs(second));
             choice
         });
         choices.dedup().count() - 1

@@ -15,7 +15,7 @@ const WRITE_STORED_WITHIN: Duration = Duration::from_secs(12);
 
 /// A new segment of another process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Sighting {
+pub(super) struct SeenSegment {
     pub(super) timeline: Timeline,
     pub(super) at: Instant,
 }
@@ -25,23 +25,23 @@ pub(super) struct Sighting {
 pub(super) struct OtherInstances {
     pub(super) head: Head,
     pub(super) responds_since: Instant,
-    sighting: Option<Sighting>,
+    seen: Option<SeenSegment>,
     /// By when another instance must store its next segment.
     due: Instant,
     /// Set once a listing of all timelines has shown that the segment is missing, or if the store
     /// has been unavailable since the process started.
-    pub(super) is_neglected: bool,
+    pub(super) is_recorder_missing: bool,
 }
 
 impl OtherInstances {
     /// `is_current` is true if the archive has a recent segment of this cluster.
-    pub(super) fn new(head: Head, is_current: bool, now: Instant) -> Self {
+    pub(super) fn new(head: Head, has_recent_segment: bool, now: Instant) -> Self {
         Self {
             head,
             responds_since: now,
-            sighting: None,
-            due: now + if is_current { SEGMENT_STEP_MAX } else { WRITE_STORED_WITHIN },
-            is_neglected: false,
+            seen: None,
+            due: now + if has_recent_segment { SEGMENT_STEP_MAX } else { WRITE_STORED_WITHIN },
+            is_recorder_missing: false,
         }
     }
 
@@ -49,16 +49,16 @@ impl OtherInstances {
     /// `is_stored` is true if a listed segment reaches `head`.
     pub(super) fn observe(
         &mut self,
-        sighting: Option<Sighting>,
+        seen: Option<SeenSegment>,
         head: Head,
         is_stored: bool,
         now: Instant,
     ) {
         let mut has_write = !is_stored;
-        if sighting.is_some() && sighting != self.sighting {
-            self.sighting = sighting;
+        if seen.is_some() && seen != self.seen {
+            self.seen = seen;
             self.due = now + SEGMENT_STEP_MAX;
-            self.is_neglected = false;
+            self.is_recorder_missing = false;
         } else {
             // A segment of an earlier history may reach any revision.
             has_write |= head.revision != self.head.revision;
@@ -75,8 +75,8 @@ impl OtherInstances {
 
     /// The timeline that another instance records.
     pub(super) fn recorded(&self) -> Option<Timeline> {
-        let sighting = self.sighting.filter(|_| !self.is_neglected);
-        sighting.map(|sighting| sighting.timeline)
+        let seen = self.seen.filter(|_| !self.is_recorder_missing);
+        seen.map(|seen| seen.timeline)
     }
 }
 
@@ -94,14 +94,14 @@ mod tests {
     fn a_segment_is_due_soon_after_a_write_and_later_while_the_primary_is_idle() {
         let start = Instant::now();
         let after = |seconds| start + Duration::from_secs(seconds);
-        let sighting = Some(Sighting { timeline: Timeline::of_watch(ClusterId(1), 1), at: start });
+        let seen = Some(SeenSegment { timeline: Timeline::of_watch(ClusterId(1), 1), at: start });
         let mut others = OtherInstances::new(head(1), false, start);
         assert!(others.is_overdue(after(12)));
-        others.observe(sighting, head(2), true, start);
-        others.observe(sighting, head(2), true, after(10));
+        others.observe(seen, head(2), true, start);
+        others.observe(seen, head(2), true, after(10));
         assert!(!others.is_overdue(after(44)) && others.is_overdue(after(45)));
-        others.observe(sighting, head(3), true, after(20));
-        others.observe(sighting, head(4), true, after(25));
+        others.observe(seen, head(3), true, after(20));
+        others.observe(seen, head(4), true, after(25));
         assert!(!others.is_overdue(after(31)) && others.is_overdue(after(32)));
     }
 

@@ -15,4 +15,4 @@ mod redact_login_token;
 mod start_and_stop_feeds;
 
 pub use record_log::{LogSource, Recorder};
-pub(super) use start_and_stop_feeds::Supervisor;
+pub(super) use start_and_stop_feeds::FeedSupervisor;

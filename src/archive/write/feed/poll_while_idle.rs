@@ -10,7 +10,7 @@ use etcd_syncer_base::text::message;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::detect_other_instances::{OtherInstances, Sighting};
+use super::detect_other_instances::{OtherInstances, SeenSegment};
 use crate::catalog::Catalog;
 use crate::object::{Object, Timeline};
 use crate::range::Head;
@@ -24,14 +24,14 @@ const POLL_EVERY: Duration = Duration::from_secs(3);
 /// A store that hangs must not keep the primary from being polled.
 const LISTED_WITHIN: Duration = Duration::from_secs(3);
 
-pub(super) struct Lookout {
+pub(super) struct IdlePoller {
     pub(super) archiver: Arc<Archiver>,
     pub(super) primary: Arc<dyn CurrentPrimary>,
     /// `None` while the primary does not respond.
     pub(super) others: watch::Sender<Option<OtherInstances>>,
 }
 
-impl Lookout {
+impl IdlePoller {
     pub(super) async fn run(self) {
         let started = Instant::now();
         let mut responded_at = started;
@@ -47,7 +47,7 @@ impl Lookout {
                 || !self.archiver.setup.has_learner
                 || responded_at.elapsed() > SEGMENT_STEP_MAX
             {
-                let observed = observed.map_err(|error| self.archiver.complete(error));
+                let observed = observed.map_err(|error| self.archiver.complete_hints(error));
                 Task::Primary.report(&self.archiver.inventory.status, observed);
             }
             sleep(POLL_EVERY).await;
@@ -63,55 +63,57 @@ impl Lookout {
         let mut is_due = false;
         if let Some(known) = known {
             let cluster = known.head.cluster;
-            let is_overdue = known.is_overdue(Instant::now()) && !known.is_neglected;
-            let sighting = self.last_sighting(cluster);
+            let is_overdue = known.is_overdue(Instant::now()) && !known.is_recorder_missing;
+            let seen = self.last_seen_segment(cluster);
             let mut is_listed = true;
             // Each listing is billed, so an instance that relies on another one waits until that
             // one's next segment is due.
             if is_overdue || known.recorded().is_none() || inventory.own_watch().is_some() {
-                is_listed = timeout(LISTED_WITHIN, self.list_news(cluster)).await == Ok(true);
+                is_listed =
+                    timeout(LISTED_WITHIN, self.list_new_segments(cluster)).await == Ok(true);
             }
-            is_due = is_overdue && self.last_sighting(cluster) == sighting;
-            self.report_doubt(is_due && !is_listed && known.recorded().is_some());
+            is_due = is_overdue && self.last_seen_segment(cluster) == seen;
+            self.report_unknown_recorder(is_due && !is_listed && known.recorded().is_some());
         }
         // The instance's other tasks report a store that fails.
         let is_complete = is_due && inventory.refresh().await.is_ok();
         let head = self.primary.head().await?;
         let now = Instant::now();
-        let mut others = known
-            .filter(|known| known.head.cluster == head.cluster)
-            .unwrap_or_else(|| OtherInstances::new(head, self.is_current(head.cluster), now));
-        let sighting = self
-            .last_sighting(head.cluster)
-            .filter(|sighting| sighting.at >= started)
-            .filter(|sighting| !is_ahead(&inventory.catalog.borrow(), sighting.timeline, head));
-        others.observe(sighting, head, self.is_stored(head), now);
+        let mut others =
+            known.filter(|known| known.head.cluster == head.cluster).unwrap_or_else(|| {
+                OtherInstances::new(head, self.has_recent_segment(head.cluster), now)
+            });
+        let seen = self
+            .last_seen_segment(head.cluster)
+            .filter(|seen| seen.at >= started)
+            .filter(|seen| !is_ahead_of_primary(&inventory.catalog.borrow(), seen.timeline, head));
+        others.observe(seen, head, self.is_stored(head), now);
         // An instance that has never reached the store knows of no other that records. It spares an
         // empty primary, which may have lost the data that the archive has.
         let may_be_alone = is_due && !inventory.is_listed() && head.revision.0 > 1;
-        others.is_neglected |= (is_complete || may_be_alone) && others.is_overdue(now);
+        others.is_recorder_missing |= (is_complete || may_be_alone) && others.is_overdue(now);
         Ok(others)
     }
 
-    fn report_doubt(&self, is_in_doubt: bool) {
-        let doubt = message![
+    fn report_unknown_recorder(&self, is_unknown: bool) {
+        let error = message![
             "it is unknown whether another instance still archives: its next segment is overdue, \
              and the store cannot be listed"
         ];
-        let finding =
-            if is_in_doubt { Err(doubt.with_id("archive-recorder-unknown")) } else { Ok(()) };
-        Task::OtherInstance.report(&self.archiver.inventory.status, finding);
+        let result =
+            if is_unknown { Err(error.with_id("archive-recorder-unknown")) } else { Ok(()) };
+        Task::OtherInstance.report(&self.archiver.inventory.status, result);
     }
 
     /// One request, for the timeline that another instance most likely records. False if it fails.
-    async fn list_news(&self, cluster: ClusterId) -> bool {
+    async fn list_new_segments(&self, cluster: ClusterId) -> bool {
         let inventory = &self.archiver.inventory;
         let Some(newest) = self.newest_foreign_segment(cluster) else {
             return true;
         };
         // A watch of this instance ends at the other's next base.
         let is_watching = inventory.own_watch().is_some();
-        let listed = inventory.list_news(newest, is_watching).await;
+        let listed = inventory.list_new_segments(newest, is_watching).await;
         listed
             .inspect_err(|error| tracing::debug!(%error, "cannot look for other instances"))
             .is_ok()
@@ -120,23 +122,23 @@ impl Lookout {
     fn newest_foreign_segment(&self, cluster: ClusterId) -> Option<Object<Run>> {
         let inventory = &self.archiver.inventory;
         let own = inventory.own_watch();
-        let sighted = self.last_sighting(cluster).map(|sighting| sighting.timeline);
+        let seen_timeline = self.last_seen_segment(cluster).map(|seen| seen.timeline);
         let catalog = inventory.catalog.borrow();
         let foreign = catalog
             .segments
             .iter()
             .filter(|segment| segment.timeline.cluster == cluster && Some(segment.timeline) != own);
-        let newest =
-            foreign.max_by_key(|segment| (Some(segment.timeline) == sighted, segment.content.time));
+        let newest = foreign
+            .max_by_key(|segment| (Some(segment.timeline) == seen_timeline, segment.content.time));
         catalog.segments_of(newest?.timeline).next_back().copied()
     }
 
-    fn last_sighting(&self, cluster: ClusterId) -> Option<Sighting> {
-        let sightings = self.archiver.inventory.sightings.borrow();
-        let of_cluster = sightings.iter().filter(|(timeline, _)| timeline.cluster == cluster);
+    fn last_seen_segment(&self, cluster: ClusterId) -> Option<SeenSegment> {
+        let seen_at = self.archiver.inventory.foreign_segment_seen_at.borrow();
+        let of_cluster = seen_at.iter().filter(|(timeline, _)| timeline.cluster == cluster);
         // While a watch stands in for a log that is not steady yet, both are seen.
-        let sightings = of_cluster.map(|(timeline, at)| Sighting { timeline: *timeline, at: *at });
-        sightings.max_by_key(|sighting| (sighting.at, sighting.timeline.feed))
+        let seen = of_cluster.map(|(timeline, at)| SeenSegment { timeline: *timeline, at: *at });
+        seen.max_by_key(|seen| (seen.at, seen.timeline.feed))
     }
 
     fn is_stored(&self, head: Head) -> bool {
@@ -149,11 +151,11 @@ impl Lookout {
             };
             segment.timeline.cluster == head.cluster
                 && segment.content.last.0 >= position
-                && !is_ahead(&catalog, segment.timeline, head)
+                && !is_ahead_of_primary(&catalog, segment.timeline, head)
         })
     }
 
-    fn is_current(&self, cluster: ClusterId) -> bool {
+    fn has_recent_segment(&self, cluster: ClusterId) -> bool {
         let now = self.archiver.settings.clock.now();
         let newest = self.newest_foreign_segment(cluster);
         newest.is_some_and(|segment| now.since(segment.content.time) < SEGMENT_STEP_MAX)
@@ -161,13 +163,13 @@ impl Lookout {
 }
 
 /// A watch that has later revisions than the primary is of the time before a loss of data.
-fn is_ahead(catalog: &Catalog, timeline: Timeline, head: Head) -> bool {
+fn is_ahead_of_primary(catalog: &Catalog, timeline: Timeline, head: Head) -> bool {
     let last = catalog.segments_of(timeline).next_back();
     timeline.is_watch()
         && last.is_some_and(|last| last.content.last.0 > head.revision.0.unsigned_abs())
 }
 
-impl Drop for Lookout {
+impl Drop for IdlePoller {
     fn drop(&mut self) {
         Task::Primary.clear(&self.archiver.inventory.status);
         Task::OtherInstance.clear(&self.archiver.inventory.status);

@@ -18,8 +18,8 @@ use crate::object::{Timeline, are_known};
 use crate::read::CONFIRMED_WITHIN;
 use crate::write::archiver::Archiver;
 use crate::write::primary::Snapshots;
-use crate::write::recording::{Progress, Recording};
-use crate::write::spool::Origin;
+use crate::write::recording::{Recording, RecordingProgress};
+use crate::write::spool::RecordOrigin;
 use crate::write::status::Concern;
 
 fn version_warning(versions: VersionRange) -> Option<Message> {
@@ -46,7 +46,7 @@ pub struct Recorder {
     pub end: LogPosition,
     /// The etcd versions that may have applied the next entry.
     pub versions: VersionRange,
-    progress: watch::Sender<Progress>,
+    progress: watch::Sender<RecordingProgress>,
 }
 
 impl Recorder {
@@ -77,7 +77,7 @@ impl Recorder {
     /// Records that every entry that was committed before `time` has been appended.
     pub fn confirm(&mut self, time: Instant) {
         self.write(&[], self.archiver.time_of(time));
-        let previous = self.progress.send_replace(Progress {
+        let previous = self.progress.send_replace(RecordingProgress {
             confirmed_at: Some(time),
             has_unknown_version: !are_known(self.versions),
         });
@@ -110,7 +110,7 @@ impl Recorder {
             is_backlog: self.progress.borrow().confirmed_at.is_none() && !run.is_empty(),
             ..archivepb::Record::default()
         };
-        let origin = Origin { timeline: self.timeline, versions: Some(self.versions) };
+        let origin = RecordOrigin { timeline: self.timeline, versions: Some(self.versions) };
         self.archiver.spool.append(origin, record);
         let Some(CommittedEntry { entry, members }) = run.last() else {
             return;

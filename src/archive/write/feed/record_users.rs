@@ -53,7 +53,7 @@ impl UserRecorder {
             let mut polls = primary.users(recording.timeline.cluster, known, directory);
             while let Ok(permit) = sender.reserve().await {
                 let polled = polls.next().await.map_err(|error| {
-                    message!["cannot archive the users: ", shared.complete(error)]
+                    message!["cannot archive the users: ", shared.complete_hints(error)]
                         .or_id("archive-users-failed")
                 });
                 let polled = Task::Users.report(&shared.inventory.status, polled);

@@ -20,8 +20,8 @@ use crate::write::archiver::Archiver;
 use crate::write::primary::{
     CurrentPrimary, Delivery, EventStream, OpenWatch, WatchEnd, WatchPosition, digest_of,
 };
-use crate::write::recording::{Progress, Recording};
-use crate::write::spool::Origin;
+use crate::write::recording::{Recording, RecordingProgress};
+use crate::write::spool::RecordOrigin;
 use crate::write::status::Task;
 
 const RETRY_AFTER_MIN: Duration = Duration::from_millis(200);
@@ -31,7 +31,7 @@ pub(super) struct WatchRecorder {
     archiver: Arc<Archiver>,
     primary: Arc<dyn CurrentPrimary>,
     recording: watch::Sender<Option<Recording>>,
-    progress: watch::Sender<Progress>,
+    progress: watch::Sender<RecordingProgress>,
     users: Option<UserRecorder>,
     /// The consecutive watches that have ended without a confirmation.
     failures: usize,
@@ -68,7 +68,7 @@ impl WatchRecorder {
                 Err(error) => WatchEnd { error, can_resume: true },
             };
             position.take_if(|_| !end.can_resume);
-            let error = self.archiver.complete(end.error);
+            let error = self.archiver.complete_hints(end.error);
             let error = message!["cannot watch the primary: ", error].or_id("archive-watch-failed");
             Task::Watch.report::<()>(&self.archiver.inventory.status, Err(error));
             self.failures += 1;
@@ -216,7 +216,7 @@ impl WatchRecorder {
     }
 
     fn append(&self, position: &WatchPosition, content: Record) {
-        let origin = Origin { timeline: position.timeline, versions: None };
+        let origin = RecordOrigin { timeline: position.timeline, versions: None };
         let record = Record {
             time: self.archiver.arrival_time().0,
             after: position.revision.0.unsigned_abs(),

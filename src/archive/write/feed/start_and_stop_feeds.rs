@@ -10,29 +10,29 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::choose_log_or_watch::{Choice, FeedPolicy, Health, Situation};
+use super::choose_log_or_watch::{FeedChoice, FeedHealth, FeedInputs, FeedPolicy};
 use super::detect_other_instances::OtherInstances;
-use super::poll_while_idle::Lookout;
+use super::poll_while_idle::IdlePoller;
 use super::record_watch::WatchRecorder;
 use crate::object::{Base, Feed, Object};
 use crate::write::archiver::Archiver;
-use crate::write::bases::BaseKeeper;
+use crate::write::bases::BaseWriter;
 use crate::write::primary::{CurrentPrimary, WatchPosition};
 use crate::write::recording::{Recording, STOPPED_AFTER};
 use crate::write::status::Task;
 
 const CHOOSE_EVERY: Duration = Duration::from_millis(500);
 /// A log that is silent for this long starts the lookout, whose findings are then ready in time.
-const DOUBTFUL_AFTER: Duration = Duration::from_secs(2);
+const START_POLLER_AFTER: Duration = Duration::from_secs(2);
 
-pub(crate) struct Supervisor {
+pub(crate) struct FeedSupervisor {
     archiver: Arc<Archiver>,
     policy: FeedPolicy,
-    choice: Choice,
+    choice: FeedChoice,
     primary: Option<Arc<dyn CurrentPrimary>>,
-    lookout: Option<RunningLookout>,
+    poller: Option<RunningPoller>,
     watch: Option<RunningWatch>,
-    keeper: Option<RunningKeeper>,
+    base_writer: Option<RunningBaseWriter>,
     /// The cluster of the last chosen recording.
     recorded: Option<ClusterId>,
     /// When the log was last complete, or began.
@@ -43,7 +43,7 @@ pub(crate) struct Supervisor {
     interrupted: Option<ClusterId>,
 }
 
-struct RunningLookout {
+struct RunningPoller {
     others: watch::Receiver<Option<OtherInstances>>,
     _task: AbortOnDropHandle<()>,
 }
@@ -55,7 +55,7 @@ struct RunningWatch {
     _task: AbortOnDropHandle<()>,
 }
 
-struct RunningKeeper {
+struct RunningBaseWriter {
     recording: Recording,
     _task: AbortOnDropHandle<()>,
 }
@@ -64,18 +64,18 @@ fn last_complete(recording: &Recording) -> Instant {
     recording.confirmed_at().unwrap_or(recording.started)
 }
 
-impl Supervisor {
+impl FeedSupervisor {
     pub(crate) fn new(archiver: Arc<Archiver>) -> Self {
         let position = WatchPosition::load(&archiver.directory);
         let has_position = position.is_some();
         Self {
             policy: FeedPolicy::new(has_position || !archiver.setup.has_standby),
             archiver,
-            choice: Choice::Nothing,
+            choice: FeedChoice::Nothing,
             primary: None,
-            lookout: None,
+            poller: None,
             watch: None,
-            keeper: None,
+            base_writer: None,
             recorded: None,
             log_seen_at: Instant::now(),
             has_position,
@@ -98,14 +98,14 @@ impl Supervisor {
     fn step(&mut self, log: Option<Recording>) {
         self.follow_primary();
         let log_health = self.health_of_log(log.as_ref());
-        let is_in_doubt =
-            log_health != Health::Arriving || self.log_seen_at.elapsed() > DOUBTFUL_AFTER;
-        self.keep_lookout(is_in_doubt || self.choice != Choice::Own(Feed::Log));
-        let others = self.lookout.as_ref().and_then(|lookout| *lookout.others.borrow());
+        let may_have_stopped =
+            log_health != FeedHealth::Arriving || self.log_seen_at.elapsed() > START_POLLER_AFTER;
+        self.start_or_stop_poller(may_have_stopped || self.choice != FeedChoice::Own(Feed::Log));
+        let others = self.poller.as_ref().and_then(|poller| *poller.others.borrow());
         if self.is_watch_superseded(others) {
             self.close_watch();
         }
-        let situation = Situation {
+        let inputs = FeedInputs {
             log: log_health,
             watch: self.health_of_watch(),
             is_watch_interrupted: log
@@ -113,19 +113,19 @@ impl Supervisor {
                 .is_some_and(|log| self.interrupted == Some(log.timeline.cluster)),
             other: others.and_then(|others| others.recorded()).map(|timeline| timeline.feed),
             can_watch: others.is_some_and(|others| self.has_waited_for_log(&others)),
-            is_neglected: others.is_some_and(|others| others.is_neglected),
+            is_recorder_missing: others.is_some_and(|others| others.is_recorder_missing),
         };
-        let choice = self.policy.choose(situation, Instant::now());
+        let choice = self.policy.choose(inputs, Instant::now());
         let recording = match choice {
-            Choice::Own(Feed::Events) => self.keep_watch(),
-            Choice::Own(Feed::Log) if situation.watch == Health::Arriving => log,
-            Choice::Own(Feed::Log) | Choice::OtherInstance => {
+            FeedChoice::Own(Feed::Events) => self.ensure_watch(),
+            FeedChoice::Own(Feed::Log) if inputs.watch == FeedHealth::Arriving => log,
+            FeedChoice::Own(Feed::Log) | FeedChoice::OtherInstance => {
                 self.close_watch();
-                log.filter(|_| choice != Choice::OtherInstance)
+                log.filter(|_| choice != FeedChoice::OtherInstance)
             }
-            Choice::Nothing => None,
+            FeedChoice::Nothing => None,
         };
-        self.keep_bases(recording);
+        self.start_or_stop_base_writer(recording);
         if std::mem::replace(&mut self.choice, choice) != choice {
             self.publish();
         }
@@ -140,35 +140,35 @@ impl Supervisor {
         };
         if !is_same {
             self.primary = primary;
-            self.lookout = None;
+            self.poller = None;
             self.watch = None;
             Task::Watch.clear(&self.archiver.inventory.status);
         }
     }
 
-    fn health_of_log(&mut self, log: Option<&Recording>) -> Health {
+    fn health_of_log(&mut self, log: Option<&Recording>) -> FeedHealth {
         let Some(log) = log else {
-            return Health::Absent;
+            return FeedHealth::Absent;
         };
         self.log_seen_at = last_complete(log);
         let is_undecidable = log.progress.borrow().has_unknown_version
             || self.archiver.inventory.is_often_undecidable();
         if is_undecidable || self.log_seen_at.elapsed() > STOPPED_AFTER {
-            Health::Failing
+            FeedHealth::Failing
         } else {
-            Health::Arriving
+            FeedHealth::Arriving
         }
     }
 
-    fn health_of_watch(&self) -> Health {
+    fn health_of_watch(&self) -> FeedHealth {
         let Some(watch) = &self.watch else {
-            return Health::Absent;
+            return FeedHealth::Absent;
         };
         let recording = watch.recording.borrow();
         match recording.as_ref().is_some_and(|open| last_complete(open).elapsed() <= STOPPED_AFTER)
         {
-            true => Health::Arriving,
-            false => Health::Failing,
+            true => FeedHealth::Arriving,
+            false => FeedHealth::Failing,
         }
     }
 
@@ -178,7 +178,7 @@ impl Supervisor {
         let has_moved = self.recorded.is_some_and(|cluster| cluster != others.head.cluster);
         !self.archiver.setup.has_learner
             || has_moved
-            || others.responds_since.elapsed() + DOUBTFUL_AFTER >= STOPPED_AFTER
+            || others.responds_since.elapsed() + START_POLLER_AFTER >= STOPPED_AFTER
     }
 
     /// True once the log has a new base, or if another instance records the same watch.
@@ -191,34 +191,35 @@ impl Supervisor {
             return false;
         };
         let catalog = self.archiver.inventory.catalog.borrow();
-        let rival = others.and_then(|others| others.recorded());
-        let rival = rival.filter(|rival| rival.is_watch() && *rival < own);
+        let other_watch = others.and_then(|others| others.recorded());
+        let other_watch =
+            other_watch.filter(|other_watch| other_watch.is_watch() && *other_watch < own);
         let bases = catalog.bases.difference(&watch.earlier_bases);
         let logs = bases.map(|base| base.timeline).filter(|timeline| !timeline.is_watch());
         // A base may also be new because the store was unavailable when the watch began.
-        let is_replaced = self.choice == Choice::Own(Feed::Log)
+        let is_replaced = self.choice == FeedChoice::Own(Feed::Log)
             || others.is_some_and(|others| others.recorded().is_some());
-        is_replaced && logs.chain(rival).any(|timeline| catalog.are_joined(timeline, own))
+        is_replaced && logs.chain(other_watch).any(|timeline| catalog.are_joined(timeline, own))
     }
 
-    fn keep_lookout(&mut self, is_needed: bool) {
+    fn start_or_stop_poller(&mut self, is_needed: bool) {
         let Some(primary) = self.primary.as_ref().filter(|_| is_needed) else {
-            self.lookout = None;
+            self.poller = None;
             return;
         };
-        self.lookout.get_or_insert_with(|| {
+        self.poller.get_or_insert_with(|| {
             let (sender, others) = watch::channel(None);
-            let lookout = Lookout {
+            let poller = IdlePoller {
                 archiver: Arc::clone(&self.archiver),
                 primary: Arc::clone(primary),
                 others: sender,
             };
-            let _task = AbortOnDropHandle::new(tokio::spawn(lookout.run()));
-            RunningLookout { others, _task }
+            let _task = AbortOnDropHandle::new(tokio::spawn(poller.run()));
+            RunningPoller { others, _task }
         });
     }
 
-    fn keep_watch(&mut self) -> Option<Recording> {
+    fn ensure_watch(&mut self) -> Option<Recording> {
         let primary = self.primary.as_ref()?;
         self.has_position = true;
         let running = self.watch.get_or_insert_with(|| {
@@ -246,22 +247,22 @@ impl Supervisor {
         }
     }
 
-    fn keep_bases(&mut self, recording: Option<Recording>) {
-        self.keeper.take_if(|keeper| {
-            recording.as_ref().is_none_or(|chosen| !chosen.is_same(&keeper.recording))
+    fn start_or_stop_base_writer(&mut self, recording: Option<Recording>) {
+        self.base_writer.take_if(|base_writer| {
+            recording.as_ref().is_none_or(|chosen| !chosen.is_same(&base_writer.recording))
         });
-        let Some(recording) = recording.filter(|_| self.keeper.is_none()) else {
+        let Some(recording) = recording.filter(|_| self.base_writer.is_none()) else {
             return;
         };
         self.recorded = Some(recording.timeline.cluster);
-        let keeper =
-            BaseKeeper { archiver: Arc::clone(&self.archiver), recording: recording.clone() };
-        self.keeper = Some(RunningKeeper { recording, _task: keeper.spawn() });
+        let base_writer =
+            BaseWriter { archiver: Arc::clone(&self.archiver), recording: recording.clone() };
+        self.base_writer = Some(RunningBaseWriter { recording, _task: base_writer.spawn() });
     }
 
     fn publish(&self) {
         let inventory = &self.archiver.inventory;
-        let is_elsewhere = self.choice == Choice::OtherInstance;
+        let is_elsewhere = self.choice == FeedChoice::OtherInstance;
         if is_elsewhere {
             inventory.timeline.send_replace(None);
             for task in Task::OF_TIMELINE {
@@ -272,8 +273,8 @@ impl Supervisor {
             status.is_written_elsewhere = is_elsewhere;
             status.warnings.retain(|_, _| !is_elsewhere);
             status.feed = match self.choice {
-                Choice::Own(feed) => Some(feed),
-                Choice::OtherInstance | Choice::Nothing => None,
+                FeedChoice::Own(feed) => Some(feed),
+                FeedChoice::OtherInstance | FeedChoice::Nothing => None,
             };
         });
     }

@@ -33,7 +33,7 @@ pub(crate) struct Inventory {
     /// The timeline that the instance records, or has recorded last.
     pub(crate) timeline: watch::Sender<Option<Timeline>>,
     /// When a listing last had a new segment of each timeline from another process.
-    pub(crate) sightings: watch::Sender<BTreeMap<Timeline, Instant>>,
+    pub(crate) foreign_segment_seen_at: watch::Sender<BTreeMap<Timeline, Instant>>,
     /// A listing may show this segment before its upload has returned.
     pub(crate) uploading: watch::Sender<Option<Object<Segment>>>,
     pub(super) budget: watch::Sender<ListingBudget>,
@@ -43,14 +43,20 @@ pub(crate) struct Inventory {
     /// segments of runs that have changed.
     pub(crate) unchecked: watch::Sender<Catalog>,
     /// Shared by the listings in progress.
-    pub(super) listings: RwLock<()>,
+    pub(super) listing_lock: RwLock<()>,
     pub(crate) is_listed: AtomicBool,
-    /// When entries were found to be undecidable, the latest time first.
-    undecided_at: watch::Sender<[Option<Instant>; 2]>,
+    undecidable_at: watch::Sender<UndecidableTimes>,
     /// Notified when uploads succeed again.
     pub(crate) recovered: Notify,
     /// Verdicts that count although the store has not accepted them yet.
-    pub(super) unsaved: watch::Sender<BTreeSet<Note>>,
+    pub(super) unsaved_verdicts: watch::Sender<BTreeSet<Note>>,
+}
+
+/// The last two times at which an entry was found whose effect is unknown.
+#[derive(Clone, Copy, Debug, Default)]
+struct UndecidableTimes {
+    last: Option<Instant>,
+    previous: Option<Instant>,
 }
 
 impl Inventory {
@@ -60,16 +66,16 @@ impl Inventory {
             catalog: watch::Sender::default(),
             status,
             timeline: watch::Sender::default(),
-            sightings: watch::Sender::default(),
+            foreign_segment_seen_at: watch::Sender::default(),
             uploading: watch::Sender::default(),
             budget: watch::Sender::default(),
             lost: watch::Sender::default(),
             unchecked: watch::Sender::default(),
-            listings: RwLock::default(),
+            listing_lock: RwLock::default(),
             is_listed: AtomicBool::new(false),
-            undecided_at: watch::Sender::default(),
+            undecidable_at: watch::Sender::default(),
             recovered: Notify::new(),
-            unsaved: watch::Sender::default(),
+            unsaved_verdicts: watch::Sender::default(),
         }
     }
 
@@ -99,19 +105,19 @@ impl Inventory {
     }
 
     pub(crate) fn is_often_undecidable(&self) -> bool {
-        let [last, previous] = *self.undecided_at.borrow();
+        let UndecidableTimes { last, previous } = *self.undecidable_at.borrow();
         last.zip(previous).is_some_and(|(last, previous)| {
             last.elapsed() < UNDECIDABLE_FOR && last - previous < UNDECIDABLE_AGAIN_WITHIN
         })
     }
 
     /// Ends early if the store recovers, so that no task's error outlasts an outage.
-    pub(crate) async fn pause(&self, duration: Duration) {
+    pub(crate) async fn sleep_unless_recovered(&self, duration: Duration) {
         let _has_recovered = timeout(duration, self.recovered.notified()).await;
     }
 
     /// Changes the catalog, and notes the states that this makes unrestorable.
-    pub(super) fn shrink(&self, change: impl FnOnce(&mut Catalog)) {
+    pub(super) fn update_and_track_losses(&self, change: impl FnOnce(&mut Catalog)) {
         let own = *self.timeline.borrow();
         self.catalog.send_modify(|catalog| {
             let Some(own) = own else {
@@ -129,13 +135,16 @@ impl Inventory {
         match failure.obstacle() {
             Obstacle::Damaged(object) => {
                 let note = self.catalog.borrow().damage_of(object);
-                self.unsaved.send_modify(|unsaved| unsaved.extend([note]));
-                self.shrink(|catalog| catalog.notes.extend([note]));
+                self.unsaved_verdicts.send_modify(|unsaved| unsaved.extend([note]));
+                self.update_and_track_losses(|catalog| catalog.notes.extend([note]));
             }
             Obstacle::Cold(object) if self.catalog.borrow().cold.contains(&object) => return,
-            Obstacle::Cold(object) => self.shrink(|catalog| catalog.cold.extend([object])),
+            Obstacle::Cold(object) => {
+                self.update_and_track_losses(|catalog| catalog.cold.extend([object]))
+            }
             Obstacle::Undecidable(object) => {
-                self.undecided_at.send_modify(|times| *times = [Some(Instant::now()), times[0]]);
+                self.undecidable_at
+                    .send_modify(|times| times.previous = times.last.replace(Instant::now()));
                 let verdict = Verdict::Undecidable;
                 self.add_verdict(Note::Verdict { object, verdict });
             }
@@ -166,7 +175,7 @@ impl Inventory {
 
     /// An intact replacement may have the tag of the damaged object, if that is a checksum of the
     /// uploaded bytes.
-    pub(crate) async fn withdraw_damage(&self, object: ObjectId) -> Result<(), Fatal> {
+    pub(crate) async fn delete_damage_verdict(&self, object: ObjectId) -> Result<(), Fatal> {
         if !self.catalog.borrow().is_damaged(object) {
             return Ok(());
         }
@@ -199,22 +208,22 @@ impl Inventory {
     }
 
     pub(crate) fn add_verdict(&self, note: Note) {
-        self.unsaved.send_modify(|unsaved| unsaved.extend([note]));
+        self.unsaved_verdicts.send_modify(|unsaved| unsaved.extend([note]));
         self.catalog.send_modify(|catalog| catalog.notes.extend([note]));
     }
 
     pub(crate) async fn save_verdicts(&self) -> Result<(), Fatal> {
-        let notes = self.unsaved.borrow().clone();
+        let notes = self.unsaved_verdicts.borrow().clone();
         for note in notes {
             self.store.put_note(&note, Bytes::new()).await?;
-            self.unsaved.send_modify(|unsaved| unsaved.retain(|other| *other != note));
+            self.unsaved_verdicts.send_modify(|unsaved| unsaved.retain(|other| *other != note));
         }
         Ok(())
     }
 
     /// Without this note, readers would order a new timeline by the clock until it is linked, and
     /// a failover would not find it.
-    pub(crate) async fn announce(&self, timeline: Timeline) -> Result<(), Fatal> {
+    pub(crate) async fn store_pending_link(&self, timeline: Timeline) -> Result<(), Fatal> {
         let is_known = {
             let catalog = self.catalog.borrow();
             catalog.bases_of(timeline).next().is_some() || catalog.origin(timeline).is_some()

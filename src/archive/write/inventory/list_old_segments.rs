@@ -12,7 +12,7 @@ use crate::object::{Object, Timeline};
 use crate::run::Run;
 use crate::span::Span;
 use crate::summary::{Chain, PAGE_OBJECTS};
-use crate::write::state_file::LocalNote;
+use crate::write::state_file::StateFile;
 
 const FILE: &str = "listing-progress.json";
 
@@ -35,18 +35,18 @@ impl Position {
 }
 
 #[derive(Default, Serialize, Deserialize)]
-struct Progress {
+struct ListingProgress {
     listed_until: Option<Position>,
 }
 
 /// Runs of one chain that fill at least one page of a listing, or reach the chain's end.
-struct Step {
+struct Batch {
     span: Span,
     end: Position,
     segments: usize,
 }
 
-impl Step {
+impl Batch {
     /// Passes over a run that has grown since it was listed, which the last one always has.
     fn first_after(chains: &[Chain], position: Option<Position>) -> Option<Self> {
         chains.iter().find_map(|chain| {
@@ -66,33 +66,34 @@ impl Step {
     }
 }
 
-pub(super) struct RunRelister<'a> {
+pub(super) struct OldSegmentLister<'a> {
     inventory: &'a Inventory,
-    file: LocalNote,
-    progress: Progress,
+    file: StateFile,
+    progress: ListingProgress,
     /// The end of the previous step, or the start. A restart therefore adds no listing.
     idle_since: Instant,
 }
 
-impl<'a> RunRelister<'a> {
+impl<'a> OldSegmentLister<'a> {
     pub(super) fn new(inventory: &'a Inventory, spool_directory: &Path) -> Self {
         let consequence = "the archive's listing starts over";
-        let file = LocalNote::new(spool_directory.join(FILE), &inventory.store, consequence);
+        let file = StateFile::new(spool_directory.join(FILE), &inventory.store, consequence);
         Self { inventory, progress: file.load(), file, idle_since: Instant::now() }
     }
 
     pub(super) async fn list_next_if_due(&mut self) -> Result<(), Fatal> {
         let chains = self.inventory.catalog.borrow().all_chains();
-        let step = Step::first_after(&chains, self.progress.listed_until)
-            .or_else(|| Step::first_after(&chains, None));
-        let is_due =
-            |step: &Step| self.idle_since.elapsed() >= ListingBudget::time_to_list(step.segments);
-        let Some(step) = step.filter(is_due) else {
+        let batch = Batch::first_after(&chains, self.progress.listed_until)
+            .or_else(|| Batch::first_after(&chains, None));
+        let is_due = |batch: &Batch| {
+            self.idle_since.elapsed() >= ListingBudget::time_to_list(batch.segments)
+        };
+        let Some(batch) = batch.filter(is_due) else {
             return Ok(());
         };
-        self.inventory.refresh_span(step.span).await?;
+        self.inventory.refresh_span(batch.span).await?;
         self.idle_since = Instant::now();
-        self.progress.listed_until = Some(step.end);
+        self.progress.listed_until = Some(batch.end);
         self.file.save(&self.progress);
         Ok(())
     }

@@ -8,16 +8,16 @@ use etcd_syncer_base::exit::Fatal;
 use tokio::time::Instant;
 
 use super::known_objects::Inventory;
-use super::list_old_segments::RunRelister;
+use super::list_old_segments::OldSegmentLister;
 use super::listing_budget::ListingBudget;
-use super::probe_cold_bases::probe_bases;
+use super::probe_cold_bases::probe_cold_bases;
 use super::save_summaries::save_summaries;
 use crate::note::Note;
 use crate::object::{Base, Object, Timeline};
 use crate::write::status::Task;
 
 pub(crate) async fn list_periodically(inventory: &Inventory, spool_directory: &Path) {
-    let mut runs = RunRelister::new(inventory, spool_directory);
+    let mut old_segments = OldSegmentLister::new(inventory, spool_directory);
     // The last base of the range that the last listing of all timelines has accompanied.
     let mut known_base = None;
     for round in 0_usize.. {
@@ -28,35 +28,35 @@ pub(crate) async fn list_periodically(inventory: &Inventory, spool_directory: &P
             !range.is_empty() && known_base.is_none_or(|base| !range.contains(&base));
         let objects = inventory.catalog.borrow().count_objects();
         // The first round comes soon, so that a short-lived process also leaves its summaries.
-        let pause = ListingBudget::pause(if round == 0 { 0 } else { objects });
-        inventory.pause(pause).await;
+        let pause = ListingBudget::round_interval(if round == 0 { 0 } else { objects });
+        inventory.sleep_unless_recovered(pause).await;
         let Some(timeline) = *inventory.timeline.borrow() else {
             continue;
         };
-        let listed = list(inventory, &mut runs, timeline, is_new_range).await;
+        let listed = run_round(inventory, &mut old_segments, timeline, is_new_range).await;
         if Task::Listing.report(&inventory.status, listed).is_some() {
             known_base = range.last().copied();
-            probe_bases(inventory, timeline, round).await;
+            probe_cold_bases(inventory, timeline, round).await;
         }
     }
 }
 
-async fn list(
+async fn run_round(
     inventory: &Inventory,
-    runs: &mut RunRelister<'_>,
+    old_segments: &mut OldSegmentLister<'_>,
     timeline: Timeline,
     is_new_range: bool,
 ) -> Result<(), Fatal> {
     let known_links = links(inventory);
     let due = inventory.budget.borrow().widest_due(Instant::now());
-    if let Some(extent) = due {
-        inventory.refresh_extent(timeline, extent).await?;
+    if let Some(scope) = due {
+        inventory.refresh_scope(timeline, scope).await?;
     }
     // Another instance's link announces objects outside of the tail.
     if is_new_range || links(inventory) != known_links {
         inventory.refresh().await?;
     }
-    runs.list_next_if_due().await?;
+    old_segments.list_next_if_due().await?;
     inventory.save_verdicts().await?;
     save_summaries(inventory, timeline).await
 }

@@ -6,61 +6,63 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-const PAUSE_MIN: Duration = Duration::from_secs(10);
-const PAUSE_MAX: Duration = Duration::from_secs(45);
-const PAUSE_PER_OBJECT: Duration = Duration::from_millis(5);
+const ROUND_INTERVAL_MIN: Duration = Duration::from_secs(10);
+const ROUND_INTERVAL_MAX: Duration = Duration::from_secs(45);
+const ROUND_INTERVAL_PER_OBJECT: Duration = Duration::from_millis(5);
 /// The most segments that one base has under a steady trickle of writes.
 const SEGMENTS_PER_DAY: usize = 21_600;
 
 /// Together with the runs that none of them includes, these list about 20 objects a second.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Extent {
+pub(crate) enum ListingScope {
     /// The notes, and the bases and the last segments of the instance's timeline.
     Newest,
     /// Also the segments since the last base.
     SinceBase,
     /// All timelines, without their long chains of runs.
-    Outline,
+    AllTimelines,
 }
 
-impl Extent {
+impl ListingScope {
     fn pause_after(self, objects: usize) -> Duration {
         match self {
             Self::Newest => Duration::from_secs(objects as u64) / 4,
             Self::SinceBase => ListingBudget::time_to_list(objects),
-            Self::Outline => ListingBudget::time_to_list(objects.min(SEGMENTS_PER_DAY)),
+            Self::AllTimelines => ListingBudget::time_to_list(objects.min(SEGMENTS_PER_DAY)),
         }
     }
 }
 
 #[derive(Debug, Default)]
 pub(super) struct ListingBudget {
-    due: BTreeMap<Extent, Instant>,
+    due: BTreeMap<ListingScope, Instant>,
 }
 
 impl ListingBudget {
     /// How often to ask which listing is due. A larger archive needs more requests for each.
-    pub(super) fn pause(objects: usize) -> Duration {
-        let delay = PAUSE_PER_OBJECT.saturating_mul(u32::try_from(objects).unwrap_or(u32::MAX));
-        PAUSE_MAX.min(PAUSE_MIN + delay)
+    pub(super) fn round_interval(objects: usize) -> Duration {
+        let delay =
+            ROUND_INTERVAL_PER_OBJECT.saturating_mul(u32::try_from(objects).unwrap_or(u32::MAX));
+        ROUND_INTERVAL_MAX.min(ROUND_INTERVAL_MIN + delay)
     }
 
     pub(super) fn time_to_list(objects: usize) -> Duration {
         Duration::from_secs(objects as u64) / 8
     }
 
-    pub(super) fn note(&mut self, extent: Extent, objects: usize, now: Instant) {
-        self.due.insert(extent, now + extent.pause_after(objects));
-        if extent == Extent::Outline {
+    pub(super) fn record_listing(&mut self, scope: ListingScope, objects: usize, now: Instant) {
+        self.due.insert(scope, now + scope.pause_after(objects));
+        if scope == ListingScope::AllTimelines {
             // The listing at start-up need not be followed by another long one.
-            let pause = Extent::SinceBase.pause_after(objects.min(SEGMENTS_PER_DAY));
-            self.due.entry(Extent::SinceBase).or_insert(now + pause);
+            let pause = ListingScope::SinceBase.pause_after(objects.min(SEGMENTS_PER_DAY));
+            self.due.entry(ListingScope::SinceBase).or_insert(now + pause);
         }
     }
 
-    pub(super) fn widest_due(&self, now: Instant) -> Option<Extent> {
-        let mut extents = [Extent::Outline, Extent::SinceBase, Extent::Newest].into_iter();
-        extents.find(|extent| self.due.get(extent).is_none_or(|due| *due <= now))
+    pub(super) fn widest_due(&self, now: Instant) -> Option<ListingScope> {
+        let mut scopes =
+            [ListingScope::AllTimelines, ListingScope::SinceBase, ListingScope::Newest].into_iter();
+        scopes.find(|scope| self.due.get(scope).is_none_or(|due| *due <= now))
     }
 }
 
@@ -80,24 +82,24 @@ mod tests {
             let total = days * (SEGMENTS_PER_DAY + 3);
             let start = Instant::now();
             let mut budget = ListingBudget::default();
-            budget.note(Extent::Outline, total, start);
+            budget.record_listing(ListingScope::AllTimelines, total, start);
             let mut daily = [0; 14];
             let mut elapsed = Duration::ZERO;
             let mut runs_due = Duration::ZERO;
             while let Some(listed) =
                 daily.get_mut(usize::try_from(elapsed.as_secs() / DAY.as_secs()).unwrap())
             {
-                if let Some(extent) = budget.widest_due(start + elapsed) {
-                    let described = match extent {
-                        Extent::Newest => 3 * days + 50,
-                        Extent::SinceBase => 3 * days + SEGMENTS_PER_DAY,
-                        Extent::Outline => total,
+                if let Some(scope) = budget.widest_due(start + elapsed) {
+                    let covered = match scope {
+                        ListingScope::Newest => 3 * days + 50,
+                        ListingScope::SinceBase => 3 * days + SEGMENTS_PER_DAY,
+                        ListingScope::AllTimelines => total,
                     };
-                    budget.note(extent, described, start + elapsed);
+                    budget.record_listing(scope, covered, start + elapsed);
                     *listed += LISTED_BYTES
-                        * match extent {
-                            Extent::Newest | Extent::SinceBase => described,
-                            Extent::Outline => 3 * days + 2 * PAGE_OBJECTS,
+                        * match scope {
+                            ListingScope::Newest | ListingScope::SinceBase => covered,
+                            ListingScope::AllTimelines => 3 * days + 2 * PAGE_OBJECTS,
                         };
                 }
                 if elapsed >= runs_due {
@@ -105,7 +107,7 @@ mod tests {
                     runs_due = elapsed + ListingBudget::time_to_list(objects);
                     *listed += (objects + PAGE_OBJECTS) * LISTED_BYTES;
                 }
-                elapsed += ListingBudget::pause(total);
+                elapsed += ListingBudget::round_interval(total);
             }
             assert!(daily.iter().all(|bytes| *bytes < 1_000_000_000), "{days}: {daily:?}");
         }
@@ -114,7 +116,8 @@ mod tests {
     #[test]
     fn a_small_archive_is_listed_completely_within_a_minute() {
         for objects in 0..=350 {
-            let pause = Extent::Outline.pause_after(objects) + ListingBudget::pause(objects);
+            let pause = ListingScope::AllTimelines.pause_after(objects)
+                + ListingBudget::round_interval(objects);
             assert!(pause < Duration::from_secs(60), "{objects}");
         }
     }

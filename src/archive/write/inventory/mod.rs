@@ -28,4 +28,4 @@ mod save_summaries;
 
 pub(super) use known_objects::Inventory;
 pub(super) use list_periodically::list_periodically;
-pub(super) use listing_budget::Extent;
+pub(super) use listing_budget::ListingScope;

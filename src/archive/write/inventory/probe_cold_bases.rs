@@ -8,7 +8,7 @@ use crate::object::Timeline;
 use crate::read_error::Obstacle;
 
 /// Probes the newest base, and one further base in each round. Long-term bases may be cold.
-pub(super) async fn probe_bases(inventory: &Inventory, timeline: Timeline, round: usize) {
+pub(super) async fn probe_cold_bases(inventory: &Inventory, timeline: Timeline, round: usize) {
     let probed = {
         let catalog = inventory.catalog.borrow();
         let ancestry = catalog.ancestry(timeline);

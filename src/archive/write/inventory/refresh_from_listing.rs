@@ -6,7 +6,7 @@ use etcd_syncer_base::exit::Fatal;
 use tokio::time::Instant;
 
 use super::known_objects::Inventory;
-use super::listing_budget::Extent;
+use super::listing_budget::ListingScope;
 use crate::catalog::Catalog;
 use crate::fold::{FoldedRuns, UNFOLDED_SEGMENTS};
 use crate::object::{Base, Content, Object, Timeline};
@@ -21,23 +21,23 @@ const _: () = assert!(NEWEST_SEGMENTS < UNFOLDED_SEGMENTS);
 
 /// Each part has all notes, and the bases of the timelines whose segments it has.
 #[derive(Clone, Copy, Debug)]
-enum Part {
+enum ListedPart {
     /// Everything but the long chains of runs that are already known.
-    Outline,
+    AllTimelines,
     Span(Span),
 }
 
-impl Part {
+impl ListedPart {
     fn includes_base(self, base: &Object<Base>) -> bool {
         match self {
-            Self::Outline => true,
+            Self::AllTimelines => true,
             Self::Span(span) => base.timeline == span.timeline && !base.is_long_term,
         }
     }
 
     fn includes_run(self, run: &Object<Run>) -> bool {
         match self {
-            Self::Outline => true,
+            Self::AllTimelines => true,
             Self::Span(span) => match run.segment() {
                 Some(segment) => span.contains(&segment),
                 None => span.encloses(&run.span()),
@@ -53,7 +53,7 @@ fn span_from(run: &Object<Run>) -> Span {
 
 impl Inventory {
     /// Looks for new segments with one request. `with_bases` adds requests if there are any.
-    pub(crate) async fn list_news(
+    pub(crate) async fn list_new_segments(
         &self,
         known: Object<Run>,
         with_bases: bool,
@@ -62,7 +62,7 @@ impl Inventory {
         let listed = self.store.list_span(span).await?;
         // The known tags stay, so that a later listing still notices an overwritten object.
         let new = self.unknown_segments(&listed);
-        let is_new = self.note_sightings(&new);
+        let is_new = self.record_foreign_segments(&new);
         if is_new {
             self.catalog.send_modify(|catalog| catalog.extend(new));
         }
@@ -88,18 +88,18 @@ impl Inventory {
     }
 
     /// Returns true if another process has stored one of the new segments.
-    fn note_sightings(&self, new: &Catalog) -> bool {
+    fn record_foreign_segments(&self, new: &Catalog) -> bool {
         if !self.is_listed() {
             return false;
         }
         let own = *self.uploading.borrow();
-        let sightings: Vec<_> = new
+        let seen: Vec<_> = new
             .unfolded_segments()
             .filter(|segment| own != Some(*segment))
             .map(|segment| (segment.timeline, Instant::now()))
             .collect();
-        let is_new = !sightings.is_empty();
-        self.sightings.send_modify(|all| all.extend(sightings));
+        let is_new = !seen.is_empty();
+        self.foreign_segment_seen_at.send_modify(|all| all.extend(seen));
         is_new
     }
 
@@ -119,29 +119,29 @@ impl Inventory {
     }
 
     pub(crate) async fn refresh(&self) -> Result<(), Fatal> {
-        self.refresh_and_count(Part::Outline, Extent::Outline).await
+        self.refresh_and_charge_budget(ListedPart::AllTimelines, ListingScope::AllTimelines).await
     }
 
-    pub(crate) async fn refresh_extent(
+    pub(crate) async fn refresh_scope(
         &self,
         timeline: Timeline,
-        extent: Extent,
+        scope: ListingScope,
     ) -> Result<(), Fatal> {
-        let part = match extent {
-            Extent::Newest => Part::Span(self.newest_span(timeline)),
-            Extent::SinceBase => Part::Span(self.span_since_base(timeline)),
-            Extent::Outline => Part::Outline,
+        let part = match scope {
+            ListingScope::Newest => ListedPart::Span(self.newest_span(timeline)),
+            ListingScope::SinceBase => ListedPart::Span(self.span_since_base(timeline)),
+            ListingScope::AllTimelines => ListedPart::AllTimelines,
         };
-        self.refresh_and_count(part, extent).await
+        self.refresh_and_charge_budget(part, scope).await
     }
 
     /// Replaces the runs in the span with their segments.
     pub(super) async fn refresh_span(&self, span: Span) -> Result<(), Fatal> {
-        self.refresh_part(Part::Span(span)).await.map(drop)
+        self.refresh_part(ListedPart::Span(span)).await.map(drop)
     }
 
     /// Returns `Ok` if the failure was explained, so that another attempt can avoid it.
-    pub(crate) async fn learn_from(&self, failure: ReadError) -> Result<(), Fatal> {
+    pub(crate) async fn handle_read_failure(&self, failure: ReadError) -> Result<(), Fatal> {
         match failure.obstacle() {
             Obstacle::Damaged(_) | Obstacle::Undecidable(_) | Obstacle::Cold(_) => {
                 self.record_failure(&failure).await?;
@@ -158,7 +158,7 @@ impl Inventory {
 
     /// A failed segment must leave its run first, so that the other segments stay usable.
     pub(crate) async fn record_failure(&self, failure: &ReadError) -> Result<(), Fatal> {
-        let _listing = self.listings.read().await;
+        let _listing = self.listing_lock.read().await;
         if let Some(span) = &failure.span {
             self.unfold(**span).await?;
         }
@@ -180,7 +180,7 @@ impl Inventory {
 
     /// Returns false during a listing, which compares its result with the runs that it began with.
     pub(super) fn fold(&self) -> bool {
-        let Ok(_exclusive) = self.listings.try_write() else {
+        let Ok(_exclusive) = self.listing_lock.try_write() else {
             return false;
         };
         // The catalog describes the same objects afterwards, so no task needs to wake.
@@ -191,14 +191,18 @@ impl Inventory {
         true
     }
 
-    async fn refresh_and_count(&self, part: Part, extent: Extent) -> Result<(), Fatal> {
+    async fn refresh_and_charge_budget(
+        &self,
+        part: ListedPart,
+        scope: ListingScope,
+    ) -> Result<(), Fatal> {
         let objects = self.refresh_part(part).await?;
-        self.budget.send_modify(|budget| budget.note(extent, objects, Instant::now()));
+        self.budget.send_modify(|budget| budget.record_listing(scope, objects, Instant::now()));
         Ok(())
     }
 
-    async fn list_part(&self, part: Part, known: &Catalog) -> Result<Catalog, Fatal> {
-        let Part::Span(span) = part else {
+    async fn list_part(&self, part: ListedPart, known: &Catalog) -> Result<Catalog, Fatal> {
+        let ListedPart::Span(span) = part else {
             return self.store.list_summarised(known).await;
         };
         let mut listed = self.store.list_span(span).await?;
@@ -208,8 +212,8 @@ impl Inventory {
     }
 
     /// Returns the number of objects in the part.
-    async fn refresh_part(&self, part: Part) -> Result<usize, Fatal> {
-        let _listing = self.listings.read().await;
+    async fn refresh_part(&self, part: ListedPart) -> Result<usize, Fatal> {
+        let _listing = self.listing_lock.read().await;
         let before = self.known_part(part);
         let mut listed = self.list_part(part, &before).await?;
         let damage = self.read_overwritten(&before, &listed).await?;
@@ -222,8 +226,8 @@ impl Inventory {
             long_term: added.long_term.clone(),
             ..self.unknown_segments(&added)
         };
-        self.note_sightings(&new);
-        self.note_foreign_objects(part, &listed, &new);
+        self.record_foreign_segments(&new);
+        self.flag_suspect_objects(part, &listed, &new);
         let changed = before.segments_of_changed_runs(&listed);
         if !changed.is_empty() {
             self.unchecked.send_modify(|all| all.segments.extend(changed));
@@ -242,7 +246,7 @@ impl Inventory {
             known.extend_around_runs(added);
         };
         if gone.has_objects() {
-            self.shrink(update);
+            self.update_and_track_losses(update);
         } else {
             self.catalog.send_modify(update);
         }
@@ -251,9 +255,9 @@ impl Inventory {
     }
 
     /// Anyone who can write to the store can give a forged object a name with a valid checksum.
-    fn note_foreign_objects(&self, part: Part, listed: &Catalog, new: &Catalog) {
+    fn flag_suspect_objects(&self, part: ListedPart, listed: &Catalog, new: &Catalog) {
         let warning = listed.plain_warning();
-        if warning.is_some() || matches!(part, Part::Outline) {
+        if warning.is_some() || matches!(part, ListedPart::AllTimelines) {
             Concern::PlainObjects.report(&self.status, warning);
         }
         if self.store.is_encrypted() && self.is_listed() && self.timeline.borrow().is_some() {
@@ -262,7 +266,7 @@ impl Inventory {
         }
     }
 
-    fn known_part(&self, part: Part) -> Catalog {
+    fn known_part(&self, part: ListedPart) -> Catalog {
         let known = self.catalog.borrow();
         let bases = known.bases.iter().filter(|base| part.includes_base(base));
         let long_term = known.long_term.iter().filter(|base| part.includes_base(base));
@@ -271,7 +275,7 @@ impl Inventory {
             bases: bases.copied().collect(),
             segments: segments.copied().collect(),
             long_term: long_term.copied().collect(),
-            notes: &known.notes - &self.unsaved.borrow(),
+            notes: &known.notes - &self.unsaved_verdicts.borrow(),
             tags: known.tags.clone(),
             read_summaries: known.read_summaries.clone(),
             ..Catalog::default()

@@ -15,8 +15,8 @@ pub use choose_snapshot_member::{Identity, LivePrimary, choose_member};
 pub use current_primary::{
     CurrentPrimary, Delivery, EventStream, OpenWatch, PolledUsers, UserPolls, WatchEnd,
 };
-pub(super) use snapshot_rate_limit::Pace;
+pub(super) use snapshot_rate_limit::SnapshotRateLimit;
 pub use take_snapshot::{Applied, SnapshotMember, Snapshots};
-pub(super) use take_snapshot::{Snapshot, unreadable};
+pub(super) use take_snapshot::{Snapshot, unreadable_snapshot};
 pub use watch_position::WatchPosition;
 pub(super) use watch_position::digest_of;

@@ -63,11 +63,11 @@ impl Snapshot {
     }
 
     pub(crate) fn users(&self) -> Result<AuthState, Fatal> {
-        let database = self.file.try_clone().and_then(DbFile::of).map_err(unreadable)?;
-        snapshot::auth(database).map_err(unreadable)
+        let database = self.file.try_clone().and_then(DbFile::of).map_err(unreadable_snapshot)?;
+        snapshot::auth(database).map_err(unreadable_snapshot)
     }
 }
 
-pub(crate) fn unreadable(error: impl ToMessage) -> Fatal {
+pub(crate) fn unreadable_snapshot(error: impl ToMessage) -> Fatal {
     fatal![Cause::Failed, "cannot read the snapshot: ", error]
 }

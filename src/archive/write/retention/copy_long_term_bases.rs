@@ -12,10 +12,13 @@ use crate::read_error::{Obstacle, ReadError};
 use crate::scratch::ScratchFile;
 use crate::write::archiver::Archiver;
 
-pub(crate) async fn copy_all(archiver: &Archiver, bases: Vec<Object<Base>>) -> Result<(), Fatal> {
+pub(crate) async fn copy_long_term_bases(
+    archiver: &Archiver,
+    bases: Vec<Object<Base>>,
+) -> Result<(), Fatal> {
     for base in bases {
         if let Err(failure) = copy(archiver, base).await {
-            archiver.inventory.learn_from(failure).await?;
+            archiver.inventory.handle_read_failure(failure).await?;
         }
     }
     Ok(())
@@ -40,7 +43,7 @@ async fn copy(archiver: &Archiver, base: Object<Base>) -> Result<(), ReadError> 
     inventory.add(&copy.to_string(), copy.bytes, tag);
     tracing::info!(event = "long-term-base-stored", base = %copy, "stored a long-term base");
     match store.check(copy).await {
-        Ok(()) => Ok(inventory.withdraw_damage(copy.id()).await?),
+        Ok(()) => Ok(inventory.delete_damage_verdict(copy.id()).await?),
         // The store may refuse to replace a damaged copy, so the next attempt must wait.
         Err(failure) if matches!(failure.obstacle(), Obstacle::Damaged(_)) => {
             inventory.mark_unusable(&failure);

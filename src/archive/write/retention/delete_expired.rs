@@ -18,7 +18,7 @@ use crate::read_error::{Obstacle, ReadError};
 use crate::retention::Retention;
 use crate::run::count_segments;
 use crate::write::archiver::Archiver;
-use crate::write::inventory::{Extent, Inventory};
+use crate::write::inventory::{Inventory, ListingScope};
 use crate::write::recording::Recording;
 use crate::write::reload_encryption_keys::CHECK_KEYS_EVERY;
 use crate::write::status::{Concern, Task};
@@ -33,14 +33,20 @@ pub(crate) struct Expiry<'a> {
     recording: &'a Recording,
     pub(crate) due: Instant,
     /// A much shorter policy is configured, but not in force yet.
-    is_waiting: bool,
+    is_shorter_policy_delayed: bool,
     /// Has been read for a deletion that then failed. A retry need not download it again.
-    intact: Option<Object<Base>>,
+    checked_base: Option<Object<Base>>,
 }
 
 impl<'a> Expiry<'a> {
     pub(crate) fn new(archiver: &'a Archiver, recording: &'a Recording) -> Self {
-        Self { archiver, recording, due: Instant::now(), is_waiting: false, intact: None }
+        Self {
+            archiver,
+            recording,
+            due: Instant::now(),
+            is_shorter_policy_delayed: false,
+            checked_base: None,
+        }
     }
 
     /// A failure is only a warning: the bucket may be locked, and the backup is complete anyway.
@@ -59,7 +65,7 @@ impl<'a> Expiry<'a> {
         let mut pause = EXPIRE_EVERY.min(in_force.period / 2);
         if result.is_err() {
             pause = pause.min(RETRY_AFTER);
-        } else if self.is_waiting {
+        } else if self.is_shorter_policy_delayed {
             pause = pause.min(FREE_SPACE_EVERY);
         }
         self.due = Instant::now() + pause;
@@ -76,7 +82,7 @@ impl<'a> Expiry<'a> {
 
     async fn expire(&mut self) -> Result<(), Fatal> {
         while let Err(failure) = self.apply_policy().await {
-            self.archiver.inventory.learn_from(failure).await?;
+            self.archiver.inventory.handle_read_failure(failure).await?;
         }
         self.archiver.inventory.store.remove_partial_files().await
     }
@@ -88,12 +94,14 @@ impl<'a> Expiry<'a> {
         let archiver = self.archiver;
         let in_force = archiver.retention(own);
         let configured = Retention { policy: archiver.settings.policy, ..in_force };
-        self.is_waiting = in_force.policy != configured.policy;
-        let notice = self.is_waiting.then(|| self.announce(own, in_force.policy, configured));
+        self.is_shorter_policy_delayed = in_force.policy != configured.policy;
+        let notice = self
+            .is_shorter_policy_delayed
+            .then(|| self.shorter_policy_warning(own, in_force.policy, configured));
         Concern::ShortenedRetention.report(&archiver.inventory.status, notice);
         let mut expired = self.find_expired(own, in_force).await?;
         if expired.has_objects() {
-            self.check_remainder(own, &expired).await?;
+            self.check_oldest_remaining_base(own, &expired).await?;
         }
         // A locked bucket refuses a deletion in every round, which must not block the other steps.
         let long_term = Catalog {
@@ -104,12 +112,12 @@ impl<'a> Expiry<'a> {
         let log_result = self.delete_oldest_first(expired).await;
         let long_term_result = self.delete_oldest_first(long_term).await;
         if log_result.is_ok() {
-            self.intact = None;
+            self.checked_base = None;
         }
-        if self.is_waiting {
+        if self.is_shorter_policy_delayed {
             self.free_space(own, configured).await?;
         } else {
-            self.note_policy(own, configured).await?;
+            self.store_policy_note(own, configured).await?;
         }
         Ok(log_result.and(long_term_result)?)
     }
@@ -124,7 +132,12 @@ impl<'a> Expiry<'a> {
         Ok(())
     }
 
-    fn announce(&self, own: Timeline, earlier: Policy, configured: Retention) -> Message {
+    fn shorter_policy_warning(
+        &self,
+        own: Timeline,
+        earlier: Policy,
+        configured: Retention,
+    ) -> Message {
         let expired = self.archiver.inventory.catalog.borrow().expired(own, configured);
         let times = expired.bases.iter().map(|base| base.content.time);
         let times = times.chain(expired.segments.iter().map(|segment| segment.content.time));
@@ -139,7 +152,7 @@ impl<'a> Expiry<'a> {
             parts.push("the states that are too old by then".to_owned());
         }
         let what = parts.join(" and ");
-        let wait = self.archiver.shortening.waits_for().as_secs();
+        let wait = self.archiver.retention_delay.remaining().as_secs();
         let time = Timestamp((configured.now.0 / 1000 + wait) * 1000);
         let policy = configured.policy;
         let is_keep_removed = policy.keep.is_none() && !earlier.keep.is_none();
@@ -150,7 +163,7 @@ impl<'a> Expiry<'a> {
             hint = "if that is a mistake, restart the instance with {earlier}",
             hint = message![
                 "to apply it at once, run ",
-                self.archiver.shortening.confirming_command(),
+                self.archiver.retention_delay.confirming_command(),
                 " on the instance's host"
             ]
         ];
@@ -164,15 +177,19 @@ impl<'a> Expiry<'a> {
         if !expired.has_objects() {
             return Ok(expired);
         }
-        inventory.refresh_extent(own, Extent::Newest).await?;
+        inventory.refresh_scope(own, ListingScope::Newest).await?;
         for timeline in expired.timelines().into_iter().filter(|timeline| *timeline != own) {
-            inventory.refresh_extent(timeline, Extent::Newest).await?;
+            inventory.refresh_scope(timeline, ListingScope::Newest).await?;
         }
         Ok(inventory.catalog.borrow().expired(own, retention))
     }
 
     /// No base is deleted unless the oldest remaining one is still intact, or in cold storage.
-    async fn check_remainder(&mut self, own: Timeline, expired: &Catalog) -> Result<(), ReadError> {
+    async fn check_oldest_remaining_base(
+        &mut self,
+        own: Timeline,
+        expired: &Catalog,
+    ) -> Result<(), ReadError> {
         let Inventory { store, catalog, .. } = &*self.archiver.inventory;
         let remaining = {
             let catalog = catalog.borrow();
@@ -184,7 +201,7 @@ impl<'a> Expiry<'a> {
                 .copied()
         };
         let Some(base) =
-            remaining.filter(|_| !expired.bases.is_empty() && remaining != self.intact)
+            remaining.filter(|_| !expired.bases.is_empty() && remaining != self.checked_base)
         else {
             return Ok(());
         };
@@ -192,7 +209,7 @@ impl<'a> Expiry<'a> {
             Err(failure) if !matches!(failure.obstacle(), Obstacle::Cold(_)) => {
                 return Err(failure);
             }
-            Ok(()) | Err(_) => self.intact = Some(base),
+            Ok(()) | Err(_) => self.checked_base = Some(base),
         }
         Ok(())
     }
@@ -215,7 +232,7 @@ impl<'a> Expiry<'a> {
         }
         let part = self.find_expired(own, configured).await?.oldest_part();
         if part.has_objects() {
-            self.check_remainder(own, &part).await?;
+            self.check_oldest_remaining_base(own, &part).await?;
             self.delete(&part).await?;
             // Only a refusal after this deletion calls for another one.
             store.take_was_full();
@@ -224,7 +241,11 @@ impl<'a> Expiry<'a> {
     }
 
     /// Replaces the notes of longer policies with one of the configured policy.
-    async fn note_policy(&self, timeline: Timeline, configured: Retention) -> Result<(), Fatal> {
+    async fn store_policy_note(
+        &self,
+        timeline: Timeline,
+        configured: Retention,
+    ) -> Result<(), Fatal> {
         let inventory = &self.archiver.inventory;
         let policy = configured.policy;
         let noted = inventory.catalog.borrow().noted_policies(timeline, configured.now);

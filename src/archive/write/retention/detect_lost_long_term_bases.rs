@@ -10,28 +10,28 @@ use crate::coverage::Coverage;
 use crate::object::{Base, Object, Timeline};
 use crate::write::archiver::Archiver;
 use crate::write::inventory::Inventory;
-use crate::write::state_file::LocalNote;
+use crate::write::state_file::StateFile;
 
 const FILE: &str = "long-term-bases.json";
 
 #[derive(Default, Serialize, Deserialize)]
-struct Stored {
+struct KnownBases {
     /// The size of each base, by its name.
     bases: BTreeMap<String, u64>,
 }
 
-pub(crate) struct KnownLongTerm<'a> {
+pub(crate) struct LongTermBaseTracker<'a> {
     archiver: &'a Archiver,
-    file: LocalNote,
+    file: StateFile,
     /// The file's content. `None` until the bases of an earlier process have been looked for.
     saved: Option<BTreeSet<Object<Base>>>,
 }
 
-impl<'a> KnownLongTerm<'a> {
+impl<'a> LongTermBaseTracker<'a> {
     pub(crate) fn new(archiver: &'a Archiver) -> Self {
         let consequence = "a lost long-term base may go unnoticed";
         let file =
-            LocalNote::new(archiver.directory.join(FILE), &archiver.inventory.store, consequence);
+            StateFile::new(archiver.directory.join(FILE), &archiver.inventory.store, consequence);
         Self { archiver, file, saved: None }
     }
 
@@ -54,13 +54,13 @@ impl<'a> KnownLongTerm<'a> {
             return;
         }
         let bases = current.iter().map(|base| (base.to_string(), base.bytes));
-        self.file.save(&Stored { bases: bases.collect() });
+        self.file.save(&KnownBases { bases: bases.collect() });
         self.saved = Some(current);
     }
 
     /// Returns the bases in the file.
     async fn report_missing(&self) -> Result<BTreeSet<Object<Base>>, Fatal> {
-        let Stored { bases } = self.file.load();
+        let KnownBases { bases } = self.file.load();
         let known: BTreeSet<Object<Base>> =
             bases.iter().filter_map(|(name, bytes)| Object::parse(name, *bytes)).collect();
         let Inventory { catalog, lost, .. } = &*self.archiver.inventory;

@@ -8,6 +8,6 @@ mod copy_long_term_bases;
 mod delete_expired;
 mod detect_lost_long_term_bases;
 
-pub(super) use copy_long_term_bases::copy_all;
+pub(super) use copy_long_term_bases::copy_long_term_bases;
 pub(super) use delete_expired::Expiry;
-pub(super) use detect_lost_long_term_bases::KnownLongTerm;
+pub(super) use detect_lost_long_term_bases::LongTermBaseTracker;

@@ -17,7 +17,7 @@ use etcd_syncer_net::service_files;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tokio::time::Instant;
 
-use super::spool_file::{Origin, SpoolFile};
+use super::spool_file::{RecordOrigin, SpoolFile};
 use crate::object::Feed;
 use crate::segment;
 use crate::write::status::{ArchiveStatus, Task};
@@ -31,9 +31,10 @@ const IDLE_SEGMENT_EVERY: Duration = Duration::from_secs(30);
 /// Retention and the search for a time rely on segments that are short, also during an outage.
 const FILE_SPAN_MAX: Duration = Duration::from_secs(60);
 
-const SLOW: &str = "the disk of --data-dir is too slow, so entries are dropped and leave a gap";
+const DISK_TOO_SLOW: &str =
+    "the disk of --data-dir is too slow, so entries are dropped and leave a gap";
 
-type Job = Box<dyn FnOnce(&mut Files) + Send>;
+type Job = Box<dyn FnOnce(&mut SpoolState) + Send>;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Spool {
@@ -42,13 +43,13 @@ pub(crate) struct Spool {
     status: watch::Sender<ArchiveStatus>,
 }
 
-pub(crate) struct Files {
+pub(crate) struct SpoolState {
     directory: PathBuf,
     bytes_max: u64,
     closed: VecDeque<SpoolFile>,
     closed_bytes: u64,
     /// Both feeds record while one takes over from the other.
-    lanes: BTreeMap<Feed, Lane>,
+    feed_states: BTreeMap<Feed, FeedState>,
     next_number: u64,
     /// Set when a record did not fit, until the spool is empty, so that an outage causes one gap.
     is_full: bool,
@@ -56,17 +57,17 @@ pub(crate) struct Files {
 }
 
 #[derive(Default)]
-struct Lane {
+struct FeedState {
     open: Option<OpenFile>,
     /// The origin and the last index of the previous record.
-    end: Option<LaneEnd>,
+    end: Option<LastRecord>,
     /// The time of the previous record.
     time: Timestamp,
 }
 
 #[derive(Debug, PartialEq, Eq)]
-struct LaneEnd {
-    origin: Origin,
+struct LastRecord {
+    origin: RecordOrigin,
     index: u64,
 }
 
@@ -96,22 +97,22 @@ impl Spool {
         let closed = service_files::create_private_directory(&directory)
             .and_then(|()| SpoolFile::find_all(&directory));
         let closed = closed.map_err(|error| unusable(&error))?;
-        let mut files = Files {
+        let mut state = SpoolState {
             directory,
             bytes_max,
             next_number: closed.last().map_or(0, |file| file.number + 1),
             closed_bytes: closed.iter().map(|file| file.bytes).sum(),
             closed: closed.into(),
-            lanes: BTreeMap::new(),
+            feed_states: BTreeMap::new(),
             is_full: false,
             status: status.clone(),
         };
-        status.send_modify(|status| status.spool_bytes = files.closed_bytes);
+        status.send_modify(|status| status.spool_bytes = state.closed_bytes);
         let (jobs, mut waiting) = mpsc::unbounded_channel::<Job>();
         let thread = std::thread::Builder::new().name("archive-spool".to_owned());
         let started = thread.spawn(move || {
             while let Some(job) = waiting.blocking_recv() {
-                job(&mut files);
+                job(&mut state);
             }
         });
         started.map_err(|error| unusable(&error))?;
@@ -119,18 +120,18 @@ impl Spool {
         Ok(Self { jobs, queue, status })
     }
 
-    pub(crate) fn append(&self, origin: Origin, record: Record) {
+    pub(crate) fn append(&self, origin: RecordOrigin, record: Record) {
         let now = Instant::now();
         let queued = self.reserve(&record).is_some_and(|permit| {
-            let job = move |files: &mut Files| {
-                let appended = files.append(origin, &record, now);
-                Task::Spool.report(&files.status, appended);
+            let job = move |state: &mut SpoolState| {
+                let appended = state.append(origin, &record, now);
+                Task::Spool.report(&state.status, appended);
                 drop(permit);
             };
             self.jobs.send(Box::new(job)).is_ok()
         });
         if !queued {
-            Task::Spool.report(&self.status, dropped(SLOW));
+            Task::Spool.report(&self.status, dropped(DISK_TOO_SLOW));
         }
     }
 
@@ -148,9 +149,9 @@ impl Spool {
         &self,
         change: impl FnOnce(&Path) -> io::Result<()> + Send + 'static,
     ) {
-        let job = move |files: &mut Files| {
-            if let Err(error) = change(&files.directory) {
-                Task::Spool.report::<()>(&files.status, Err(unusable(&error)));
+        let job = move |state: &mut SpoolState| {
+            if let Err(error) = change(&state.directory) {
+                Task::Spool.report::<()>(&state.status, Err(unusable(&error)));
             }
         };
         if self.jobs.send(Box::new(job)).is_err() {
@@ -161,10 +162,10 @@ impl Spool {
     /// Runs `job` after all earlier records are appended.
     pub(crate) async fn run<T: Send + 'static>(
         &self,
-        job: impl FnOnce(&mut Files) -> io::Result<T> + Send + 'static,
+        job: impl FnOnce(&mut SpoolState) -> io::Result<T> + Send + 'static,
     ) -> Result<T, Fatal> {
         let (result, received) = oneshot::channel();
-        let sent = self.jobs.send(Box::new(|files| drop(result.send(job(files)))));
+        let sent = self.jobs.send(Box::new(|state| drop(result.send(job(state)))));
         sent.map_err(|_| Fatal::panicked())?;
         // Unlike a plain await, a blocking task keeps a paused clock from running ahead.
         let received = tokio::task::spawn_blocking(|| received.blocking_recv().ok()).await;
@@ -173,8 +174,8 @@ impl Spool {
     }
 }
 
-impl Files {
-    fn append(&mut self, origin: Origin, record: &Record, now: Instant) -> Result<(), Fatal> {
+impl SpoolState {
+    fn append(&mut self, origin: RecordOrigin, record: &Record, now: Instant) -> Result<(), Fatal> {
         let bytes = self.closed_bytes + self.open_files().map(|open| open.name.bytes).sum::<u64>();
         self.is_full = bytes >= self.bytes_max || self.is_full && bytes > 0;
         if self.is_full {
@@ -184,37 +185,38 @@ impl Files {
             ]);
         }
         let feed = origin.timeline.feed;
-        let mut lane = self.lanes.remove(&feed).unwrap_or_default();
-        let written = self.write(&mut lane, origin, record, now);
-        self.lanes.insert(feed, lane);
+        let mut feed_state = self.feed_states.remove(&feed).unwrap_or_default();
+        let written = self.write(&mut feed_state, origin, record, now);
+        self.feed_states.insert(feed, feed_state);
         written.map_err(|error| unusable(&error))
     }
 
     fn open_files(&self) -> impl Iterator<Item = &OpenFile> {
-        self.lanes.values().flat_map(|lane| &lane.open)
+        self.feed_states.values().flat_map(|feed_state| &feed_state.open)
     }
 
     fn write(
         &mut self,
-        lane: &mut Lane,
-        origin: Origin,
+        feed_state: &mut FeedState,
+        origin: RecordOrigin,
         record: &Record,
         now: Instant,
     ) -> io::Result<()> {
         // After an error `end` stays unset, so no record follows a torn one.
-        let continues = lane.end.take() == Some(LaneEnd { origin, index: record.after });
+        let continues = feed_state.end.take() == Some(LastRecord { origin, index: record.after });
         let time = Timestamp(record.time);
-        let previous = std::mem::replace(&mut lane.time, time);
+        let previous = std::mem::replace(&mut feed_state.time, time);
         // The record after a step of the clock gets its own segment, whose name shows the step.
-        let is_step = time.is_step_back_from(previous) || time.since(previous) > FILE_SPAN_MAX;
-        let is_complete = lane.open.as_ref().is_some_and(|open| {
+        let is_clock_step =
+            time.is_step_back_from(previous) || time.since(previous) > FILE_SPAN_MAX;
+        let is_complete = feed_state.open.as_ref().is_some_and(|open| {
             open.name.bytes >= FILE_BYTES_MAX || time.since(open.since) > FILE_SPAN_MAX
         });
-        if !continues || is_step || is_complete {
-            self.close(lane.open.take())?;
+        if !continues || is_clock_step || is_complete {
+            self.close(feed_state.open.take())?;
         }
-        let open = lane.open.take().map_or_else(|| self.create(origin, time, now), Ok)?;
-        let open = lane.open.insert(open);
+        let open = feed_state.open.take().map_or_else(|| self.create(origin, time, now), Ok)?;
+        let open = feed_state.open.insert(open);
         if !continues
             || segment::last_index(record) != record.after
             || record.listed_leases.is_some()
@@ -224,14 +226,19 @@ impl Files {
         let frame = segment::framed(record);
         open.file.write_all(&frame)?;
         open.name.bytes += frame.len() as u64;
-        lane.end = Some(LaneEnd { origin, index: segment::last_index(record) });
-        if is_step {
-            self.close(lane.open.take())?;
+        feed_state.end = Some(LastRecord { origin, index: segment::last_index(record) });
+        if is_clock_step {
+            self.close(feed_state.open.take())?;
         }
         Ok(())
     }
 
-    fn create(&mut self, origin: Origin, since: Timestamp, now: Instant) -> io::Result<OpenFile> {
+    fn create(
+        &mut self,
+        origin: RecordOrigin,
+        since: Timestamp,
+        now: Instant,
+    ) -> io::Result<OpenFile> {
         service_files::create_private_directory(&self.directory)?;
         let name = SpoolFile::new(&self.directory, self.next_number, origin);
         self.next_number += 1;
@@ -255,7 +262,7 @@ impl Files {
 
     /// Syncs the log's files from number `first` on. Returns the number to pass next time.
     pub(crate) fn sync(&mut self, first: u64) -> io::Result<u64> {
-        let open = self.lanes.get(&Feed::Log).and_then(|lane| lane.open.as_ref());
+        let open = self.feed_states.get(&Feed::Log).and_then(|feed_state| feed_state.open.as_ref());
         let open = open.map(|open| &open.name);
         for file in self.closed.iter().chain(open).filter(|file| file.number >= first) {
             File::open(&file.path)?.sync_data()?;
@@ -264,13 +271,18 @@ impl Files {
     }
 
     /// The files to upload. During an outage of the store, the open files keep growing instead.
-    pub(super) fn pending(&mut self, closes: Closing, now: Instant) -> io::Result<Vec<SpoolFile>> {
+    pub(super) fn pending(
+        &mut self,
+        policy: ClosePolicy,
+        now: Instant,
+    ) -> io::Result<Vec<SpoolFile>> {
         let is_full = self.is_full;
         let is_due = |open: &mut OpenFile| {
-            closes == Closing::Always || closes == Closing::IfDue && (open.due <= now || is_full)
+            policy == ClosePolicy::Always
+                || policy == ClosePolicy::IfDue && (open.due <= now || is_full)
         };
-        let lanes = self.lanes.values_mut();
-        let due: Vec<_> = lanes.map(|lane| lane.open.take_if(is_due)).collect();
+        let feed_states = self.feed_states.values_mut();
+        let due: Vec<_> = feed_states.map(|feed_state| feed_state.open.take_if(is_due)).collect();
         due.into_iter().try_for_each(|open| self.close(open))?;
         Ok(self.closed.iter().cloned().collect())
     }
@@ -285,7 +297,7 @@ impl Files {
 
 /// Whether the open file is closed for an upload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Closing {
+pub(super) enum ClosePolicy {
     Never,
     IfDue,
     Always,

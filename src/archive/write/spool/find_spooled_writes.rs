@@ -5,7 +5,7 @@ use std::path::Path;
 
 use super::append_and_rotate::SPOOL_DIRECTORY;
 use super::spool_file::{Counted, SpoolFile, SpooledWrites};
-use super::spooled_base::KeptBase;
+use super::spooled_base::SpooledBase;
 
 /// For each timeline, the writes that wait for their upload in `data_dir`. An instance may be
 /// running.
@@ -15,13 +15,13 @@ pub fn last_spooled(data_dir: &Path, counted: Counted) -> io::Result<Vec<Spooled
     if !directory.try_exists()? {
         return Ok(found);
     }
-    let kept = KeptBase::list(&directory)?;
+    let spooled = SpooledBase::list(&directory)?;
     for file in SpoolFile::find_all(&directory)?.iter().rev() {
         let timeline = file.origin.timeline;
         if found.iter().any(|later| later.timeline == timeline) {
             continue;
         }
-        match file.writes(kept.iter().any(|base| base.timeline == timeline), counted) {
+        match file.writes(spooled.iter().any(|base| base.timeline == timeline), counted) {
             Ok(writes) => found.extend(writes),
             // The file has just been uploaded.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}

@@ -19,7 +19,7 @@ use crate::segment;
 
 /// What all records of a file have in common.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Origin {
+pub(crate) struct RecordOrigin {
     pub(crate) timeline: Timeline,
     /// `None` for a watch.
     pub(crate) versions: Option<VersionRange>,
@@ -28,7 +28,7 @@ pub(crate) struct Origin {
 #[derive(Clone, Debug)]
 pub(super) struct SpoolFile {
     pub(super) number: u64,
-    pub(super) origin: Origin,
+    pub(super) origin: RecordOrigin,
     pub(super) path: PathBuf,
     pub(super) bytes: u64,
 }
@@ -79,7 +79,7 @@ fn take_records(rest: &mut Bytes) -> Vec<Bytes> {
 }
 
 impl SpoolFile {
-    pub(super) fn new(directory: &Path, number: u64, origin: Origin) -> Self {
+    pub(super) fn new(directory: &Path, number: u64, origin: RecordOrigin) -> Self {
         let versions = origin.versions.map(|range| format!("_{}_{}", range.lowest, range.highest));
         let name = format!("{number}_{}{}", origin.timeline, versions.unwrap_or_default());
         let path = directory.join(name);
@@ -101,7 +101,7 @@ impl SpoolFile {
         let name = path.file_name()?.to_str()?;
         let fields = name.split('_').collect_vec();
         let ([number, timeline], versions) = fields.split_first_chunk()?;
-        let origin = Origin {
+        let origin = RecordOrigin {
             timeline: Timeline::parse(timeline).ok()?,
             versions: parse_versions(versions)?,
         };
@@ -142,7 +142,7 @@ impl SpoolFile {
     }
 
     /// The segment with the file's intact records, if there are any. A crash can leave a torn one.
-    pub(super) fn seal(&self, encoder: &Encoder) -> io::Result<Option<StoredSegment>> {
+    pub(super) fn to_segment(&self, encoder: &Encoder) -> io::Result<Option<StoredSegment>> {
         let all = Bytes::from(fs::read(&self.path)?);
         let mut rest = all.clone();
         let records = take_records(&mut rest);

@@ -19,15 +19,15 @@ use crate::write::primary::Snapshot;
 const PARTIAL: &str = "base.partial";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct KeptBase {
+pub(crate) struct SpooledBase {
     pub(crate) timeline: Timeline,
     pub(crate) time: Timestamp,
     path: PathBuf,
 }
 
-impl KeptBase {
+impl SpooledBase {
     /// Also removes the file of an interrupted `save`.
-    pub(crate) fn find(directory: &Path) -> io::Result<Vec<Self>> {
+    pub(crate) fn clean_up_and_list(directory: &Path) -> io::Result<Vec<Self>> {
         remove_if_present(&directory.join(PARTIAL))?;
         Self::list(directory)
     }
@@ -56,7 +56,7 @@ impl KeptBase {
         timeline: Timeline,
         snapshot: &Snapshot,
     ) -> io::Result<Self> {
-        let earlier = Self::find(directory)?;
+        let earlier = Self::clean_up_and_list(directory)?;
         let partial = directory.join(PARTIAL);
         if let Err(error) = copy(&snapshot.file, &partial) {
             return remove_if_present(&partial).and(Err(error));
@@ -103,18 +103,18 @@ mod tests {
         for name in ["base_cdf818194e3a8c32-we3cfcb0d3f7d29e1_1798667883147", PARTIAL] {
             fs::copy(stored, directory.join(name)).unwrap();
         }
-        let earlier = KeptBase::find(directory).unwrap().remove(0);
+        let earlier = SpooledBase::clean_up_and_list(directory).unwrap().remove(0);
         assert_eq!(earlier.time, Timestamp(1_798_667_883_147));
 
         let timeline = Timeline::of_watch(earlier.timeline.cluster, 1);
-        let later = KeptBase::save(directory, timeline, &earlier.open().unwrap()).unwrap();
+        let later = SpooledBase::save(directory, timeline, &earlier.open().unwrap()).unwrap();
         assert_eq!(fs::read_dir(directory).unwrap().count(), 1);
         assert_eq!(fs::read(&later.path).unwrap(), fs::read(stored).unwrap());
 
         let mut snapshot = later.open().unwrap();
         snapshot.time.0 += 1;
         let of_other_site = Timeline::of_watch(ClusterId(1), 1);
-        let moved = KeptBase::save(directory, of_other_site, &snapshot).unwrap();
-        assert_eq!(KeptBase::find(directory).unwrap(), [later, moved]);
+        let moved = SpooledBase::save(directory, of_other_site, &snapshot).unwrap();
+        assert_eq!(SpooledBase::clean_up_and_list(directory).unwrap(), [later, moved]);
     }
 }

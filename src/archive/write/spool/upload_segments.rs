@@ -12,7 +12,7 @@ use etcd_syncer_base::text::message;
 use tokio::sync::{Mutex, Notify, watch};
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::append_and_rotate::{Closing, Spool};
+use super::append_and_rotate::{ClosePolicy, Spool};
 use crate::encoding::StoredSegment;
 use crate::segment_timing::UPLOAD_EVERY;
 use crate::write::inventory::Inventory;
@@ -26,19 +26,19 @@ pub(crate) struct Uploader {
     inventory: Arc<Inventory>,
     requested: Notify,
     /// Held during an upload.
-    uploading: Mutex<Option<Attempt>>,
-    uploads: watch::Sender<Uploads>,
+    uploading: Mutex<Option<UploadAttempt>>,
+    health: watch::Sender<UploadHealth>,
 }
 
 /// Encrypting a file again would give it another name. A retry therefore sends the same bytes, so
 /// that an upload whose response was lost leaves no second object.
-struct Attempt {
+struct UploadAttempt {
     file: u64,
     stored: StoredSegment,
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Uploads {
+enum UploadHealth {
     None,
     SucceededAt(Instant),
     FailingSince(Instant),
@@ -51,7 +51,7 @@ impl Uploader {
             inventory,
             requested: Notify::new(),
             uploading: Mutex::default(),
-            uploads: watch::Sender::new(Uploads::None),
+            health: watch::Sender::new(UploadHealth::None),
         }
     }
 
@@ -60,50 +60,53 @@ impl Uploader {
         self.requested.notify_one();
     }
 
-    pub(crate) async fn keep_uploading(&self) {
-        let mut closing = Closing::IfDue;
+    pub(crate) async fn run(&self) {
+        let mut policy = ClosePolicy::IfDue;
         loop {
             let next = Instant::now() + UPLOAD_EVERY;
-            let uploaded = Task::Upload.report(&self.inventory.status, self.upload(closing).await);
-            if uploaded.is_none() && !matches!(*self.uploads.borrow(), Uploads::FailingSince(_)) {
-                self.uploads.send_replace(Uploads::FailingSince(Instant::now()));
+            let uploaded = Task::Upload.report(&self.inventory.status, self.upload(policy).await);
+            if uploaded.is_none() && !matches!(*self.health.borrow(), UploadHealth::FailingSince(_))
+            {
+                self.health.send_replace(UploadHealth::FailingSince(Instant::now()));
             }
             let requested = timeout_at(next, self.requested.notified()).await;
-            closing = requested.map_or(Closing::IfDue, |()| Closing::Always);
+            policy = requested.map_or(ClosePolicy::IfDue, |()| ClosePolicy::Always);
         }
     }
 
     pub(crate) fn has_uploaded_since(&self, since: Instant) -> bool {
-        matches!(*self.uploads.borrow(), Uploads::SucceededAt(at) if at >= since)
+        matches!(*self.health.borrow(), UploadHealth::SucceededAt(at) if at >= since)
     }
 
     pub(crate) fn stalled_for(&self) -> Duration {
-        match *self.uploads.borrow() {
-            Uploads::FailingSince(since) => since.elapsed(),
-            Uploads::None | Uploads::SucceededAt(_) => Duration::ZERO,
+        match *self.health.borrow() {
+            UploadHealth::FailingSince(since) => since.elapsed(),
+            UploadHealth::None | UploadHealth::SucceededAt(_) => Duration::ZERO,
         }
     }
 
     /// Stores every record that has been appended so far.
     pub(crate) async fn upload_all(&self) -> Result<(), Fatal> {
-        self.upload(Closing::Always).await
+        self.upload(ClosePolicy::Always).await
     }
 
     /// Uploads in log order, so that the store never shows a gap that is about to close.
-    async fn upload(&self, closing: Closing) -> Result<(), Fatal> {
+    async fn upload(&self, policy: ClosePolicy) -> Result<(), Fatal> {
         let mut unfinished = self.uploading.lock().await;
-        for closing in [Closing::Never, closing] {
+        for policy in [ClosePolicy::Never, policy] {
             let now = Instant::now();
-            let pending = self.spool.run(move |files| files.pending(closing, now)).await?;
+            let pending = self.spool.run(move |state| state.pending(policy, now)).await?;
             for file in pending {
                 let encoder = self.inventory.encoder().await?;
                 let earlier = unfinished.take().filter(|attempt| {
                     attempt.file == file.number && attempt.stored.segment.key == encoder.key_id()
                 });
-                match earlier.map_or_else(|| file.seal(&encoder), |same| Ok(Some(same.stored))) {
+                match earlier
+                    .map_or_else(|| file.to_segment(&encoder), |same| Ok(Some(same.stored)))
+                {
                     Ok(Some(stored)) => {
                         let file = file.number;
-                        let attempt = unfinished.insert(Attempt { file, stored });
+                        let attempt = unfinished.insert(UploadAttempt { file, stored });
                         self.upload_segment(&attempt.stored).await?;
                         *unfinished = None;
                     }
@@ -114,7 +117,7 @@ impl Uploader {
                         tracing::error!(%file, %error, "an unreadable spool file leaves a gap");
                     }
                 }
-                self.spool.run(move |files| files.remove(&file)).await?;
+                self.spool.run(move |state| state.remove(&file)).await?;
             }
         }
         Ok(())
@@ -126,10 +129,10 @@ impl Uploader {
         let putting = self.inventory.store.put_segment(segment, content);
         let tag = self.report_if_slow(putting).await?;
         if segment.timeline.is_watch() {
-            self.inventory.announce(segment.timeline).await?;
+            self.inventory.store_pending_link(segment.timeline).await?;
         }
-        let before = self.uploads.send_replace(Uploads::SucceededAt(Instant::now()));
-        if !matches!(before, Uploads::SucceededAt(_)) {
+        let before = self.health.send_replace(UploadHealth::SucceededAt(Instant::now()));
+        if !matches!(before, UploadHealth::SucceededAt(_)) {
             self.inventory.recovered.notify_waiters();
         }
         self.inventory.add(&segment.to_string(), segment.bytes, tag);

@@ -21,7 +21,7 @@ pub(super) struct Joiner<'a> {
     /// `None` to use only what the store has of the timeline.
     recording: Option<&'a Recording>,
     /// The groups that have turned out to be other histories.
-    others: BTreeSet<Timeline>,
+    unrelated: BTreeSet<Timeline>,
 }
 
 impl<'a> Joiner<'a> {
@@ -30,7 +30,7 @@ impl<'a> Joiner<'a> {
         timeline: Timeline,
         recording: Option<&'a Recording>,
     ) -> Self {
-        Self { archiver, timeline, recording, others: BTreeSet::new() }
+        Self { archiver, timeline, recording, unrelated: BTreeSet::new() }
     }
 
     pub(super) async fn join_all(&mut self) -> Result<(), Fatal> {
@@ -68,10 +68,10 @@ impl<'a> Joiner<'a> {
                     inventory.store_note(join).await?;
                 }
                 Ok(false) if has_caught_up => {
-                    self.others.extend([later.group_of(other.timeline())])
+                    self.unrelated.extend([later.group_of(other.timeline())])
                 }
                 Ok(false) => self.catch_up().await,
-                Err(failure) => inventory.learn_from(failure).await?,
+                Err(failure) => inventory.handle_read_failure(failure).await?,
             }
         }
         Ok(())
@@ -111,7 +111,7 @@ impl<'a> Joiner<'a> {
         let is_candidate = |other: &Timeline| {
             other.cluster == own.cluster
                 && !catalog.are_joined(*other, own)
-                && !self.others.contains(&catalog.group_of(*other))
+                && !self.unrelated.contains(&catalog.group_of(*other))
                 && (has_watch(own) || has_watch(*other))
         };
         let first = catalog.bases_of(own).next()?;

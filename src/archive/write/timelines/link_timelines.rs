@@ -51,7 +51,7 @@ impl<'a> Linker<'a> {
         let catalog = inventory.catalog.borrow().clone();
         let origin = match find_origin(&self.archiver.loader, &catalog, first).await {
             Ok(origin) => origin,
-            Err(failure) => return inventory.learn_from(failure).await,
+            Err(failure) => return inventory.handle_read_failure(failure).await,
         };
         // These come first, because a timeline that has its link is not examined again.
         if let Origin::Follows(link) = origin {

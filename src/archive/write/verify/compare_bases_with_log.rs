@@ -14,7 +14,7 @@ use crate::write::archiver::Archiver;
 struct Comparison {
     agreed: Object<Base>,
     /// The differing base of another member, which `base` may confirm.
-    rival: Option<Object<Base>>,
+    doubted: Option<Object<Base>>,
     log: Vec<Object<Run>>,
     base: Object<Base>,
 }
@@ -32,7 +32,7 @@ pub(crate) async fn compare_new_bases(
                 verdicts.into_iter().for_each(|note| inventory.add_verdict(note));
                 inventory.save_verdicts().await?;
             }
-            Err(failure) => inventory.learn_from(failure).await?,
+            Err(failure) => inventory.handle_read_failure(failure).await?,
         }
     }
     let contradictions = inventory.catalog.borrow().missing_contradictions();
@@ -47,17 +47,17 @@ impl Comparison {
     /// The oldest base that has a log before it and no verdict. A range has no doubted base, so no
     /// such base becomes the reference.
     fn next(catalog: &Catalog, timeline: Timeline) -> Option<Self> {
-        let is_open = |base: &Object<Base>| {
+        let lacks_verdict = |base: &Object<Base>| {
             let mut verdicts = [Verdict::Matches, Verdict::Differs].into_iter();
             !verdicts.any(|verdict| catalog.has_verdict(base.id(), verdict))
         };
-        catalog.bases_of(timeline).skip(1).find(|base| is_open(base))?;
+        catalog.bases_of(timeline).skip(1).find(|base| lacks_verdict(base))?;
         let range = catalog.last_usable_range(timeline)?;
         let mut pairs = range.bases.iter().copied().tuple_windows();
-        let (agreed, base) = pairs.find(|(_, base)| is_open(base))?;
+        let (agreed, base) = pairs.find(|(_, base)| lacks_verdict(base))?;
         Some(Self {
             agreed: *agreed,
-            rival: catalog.rival_of(base).filter(|rival| rival > range.first),
+            doubted: catalog.rival_of(base).filter(|doubted| doubted > range.first),
             log: range.segments.iter().map(|segment| **segment).collect(),
             base: *base,
         })
@@ -72,10 +72,10 @@ impl Comparison {
         let difference = differs(&self.base, Some(&what));
         tracing::error!(event = "archive-base-differs", "{difference}");
         let mut notes = vec![note(self.base, Verdict::Differs)];
-        if let Some(rival) = self.rival
-            && compare_with_log(loader, rival, &log, self.base).await?.is_none()
+        if let Some(doubted) = self.doubted
+            && compare_with_log(loader, doubted, &log, self.base).await?.is_none()
         {
-            notes.extend([rival, self.base].map(|base| note(base, Verdict::Confirmed)));
+            notes.extend([doubted, self.base].map(|base| note(base, Verdict::Confirmed)));
         }
         Ok(notes)
     }

@@ -17,7 +17,7 @@ use crate::run::{Run, count_segments};
 use crate::segment_timing::UPLOAD_EVERY;
 use crate::write::archiver::Archiver;
 use crate::write::inventory::Inventory;
-use crate::write::state_file::LocalNote;
+use crate::write::state_file::StateFile;
 
 /// An instance that keeps crashing does not download the archive each time.
 const START_AFTER: Duration = Duration::from_secs(300);
@@ -26,18 +26,18 @@ const FILE: &str = "reading-progress.json";
 
 /// In milliseconds of the instance's clock.
 #[derive(Default, Serialize, Deserialize)]
-struct Progress {
+struct CheckProgress {
     /// An unfinished pass has read the objects that are dated after this time.
     unread_until: Option<u64>,
     finished_at: Option<u64>,
 }
 
-enum Item {
+enum StoredObject {
     Base(Object<Base>),
     Run(Object<Run>),
 }
 
-impl Item {
+impl StoredObject {
     fn time(&self) -> Timestamp {
         match self {
             Self::Base(base) => base.content.time,
@@ -47,10 +47,10 @@ impl Item {
 }
 
 pub(crate) async fn find_damaged_objects(archiver: &Archiver) {
-    tokio::join!(check_earlier(archiver), check_added(&archiver.inventory));
+    tokio::join!(check_old_objects(archiver), check_added_objects(&archiver.inventory));
 }
 
-async fn check_added(inventory: &Inventory) {
+async fn check_added_objects(inventory: &Inventory) {
     let mut waiting = inventory.unchecked.subscribe();
     while waiting.wait_for(Catalog::has_objects).await.is_ok() {
         let added = inventory.unchecked.send_replace(Catalog::default());
@@ -64,21 +64,21 @@ async fn check_added(inventory: &Inventory) {
 }
 
 /// Finishes the pass of the previous process, and then makes one pass of its own.
-async fn check_earlier(archiver: &Archiver) {
+async fn check_old_objects(archiver: &Archiver) {
     let inventory = &archiver.inventory;
     let path = archiver.directory.join(FILE);
-    let file = LocalNote::new(path, &inventory.store, "the archive's check starts over");
+    let file = StateFile::new(path, &inventory.store, "the archive's check starts over");
     sleep(START_AFTER).await;
-    let mut progress: Progress = file.load();
+    let mut progress: CheckProgress = file.load();
     if let Some(until) = progress.unread_until {
-        progress = pass(archiver, &file, Timestamp(until)).await;
+        progress = run_pass(archiver, &file, Timestamp(until)).await;
     }
     if let Some(finished_at) = progress.finished_at {
         let pause = pause_between_passes(&inventory.catalog.borrow());
         let elapsed = archiver.settings.clock.now().since(Timestamp(finished_at));
         sleep(pause.saturating_sub(elapsed)).await;
     }
-    pass(archiver, &file, Timestamp(u64::MAX)).await;
+    run_pass(archiver, &file, Timestamp(u64::MAX)).await;
 }
 
 /// However often an instance restarts, its passes read no more segments than it uploads. A summary
@@ -90,20 +90,20 @@ fn pause_between_passes(catalog: &Catalog) -> Duration {
 }
 
 /// Reads the objects that are dated up to `until`, the newest first.
-async fn pass(archiver: &Archiver, file: &LocalNote, until: Timestamp) -> Progress {
+async fn run_pass(archiver: &Archiver, file: &StateFile, until: Timestamp) -> CheckProgress {
     let inventory = &archiver.inventory;
     let own = wait_until_active(inventory).await;
-    let items = items_of_history(&inventory.catalog.borrow(), own);
-    for item in items.iter().filter(|item| item.time() <= until) {
+    let objects = objects_of_history(&inventory.catalog.borrow(), own);
+    for object in objects.iter().filter(|object| object.time() <= until) {
         wait_until_active(inventory).await;
-        file.save(&Progress { unread_until: Some(item.time().0), finished_at: None });
-        match item {
-            Item::Base(base) => check(inventory, *base, |failure| failure).await,
-            Item::Run(run) => check_run(inventory, *run).await,
+        file.save(&CheckProgress { unread_until: Some(object.time().0), finished_at: None });
+        match object {
+            StoredObject::Base(base) => check(inventory, *base, |failure| failure).await,
+            StoredObject::Run(run) => check_run(inventory, *run).await,
         }
     }
     let finished =
-        Progress { unread_until: None, finished_at: Some(archiver.settings.clock.now().0) };
+        CheckProgress { unread_until: None, finished_at: Some(archiver.settings.clock.now().0) };
     file.save(&finished);
     finished
 }
@@ -117,14 +117,15 @@ async fn wait_until_active(inventory: &Inventory) -> Timeline {
     }
 }
 
-fn items_of_history(catalog: &Catalog, own: Timeline) -> Vec<Item> {
+fn objects_of_history(catalog: &Catalog, own: Timeline) -> Vec<StoredObject> {
     let ancestry = catalog.ancestry(own);
     let bases = catalog.bases.iter().chain(&catalog.long_term);
     let bases = bases.filter(|base| ancestry.contains(&base.timeline));
     let runs = catalog.segments.iter();
     let runs = runs.filter(|run| ancestry.contains(&run.timeline));
-    let items = bases.copied().map(Item::Base).chain(runs.copied().map(Item::Run));
-    items.sorted_by_key(|item| Reverse(item.time())).collect()
+    let objects =
+        bases.copied().map(StoredObject::Base).chain(runs.copied().map(StoredObject::Run));
+    objects.sorted_by_key(|object| Reverse(object.time())).collect()
 }
 
 async fn check_run(inventory: &Inventory, run: Object<Run>) {
@@ -166,5 +167,5 @@ async fn check<C: Content>(
 
 async fn wait_for_retry(inventory: &Inventory, error: &Fatal) {
     tracing::warn!(%error, "cannot check an archived object, retrying");
-    inventory.pause(RETRY_AFTER).await;
+    inventory.sleep_unless_recovered(RETRY_AFTER).await;
 }

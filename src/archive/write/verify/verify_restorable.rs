@@ -63,7 +63,7 @@ impl Verifier {
                 let stored = self.inventory.store_note(note).await;
                 self.report(stored);
             }
-            let unread = self.review();
+            let unread = self.update_status();
             if let Some(replay) = self.current.as_mut().filter(|_| !unread.is_empty()) {
                 match replay.roll(&unread.iter().collect_vec(), Until::End).await {
                     Ok(_) if self.loading.is_none() => self.report(Ok(())),
@@ -87,7 +87,7 @@ impl Verifier {
                     self.current = Some(replay);
                     self.report(Ok(()));
                 }
-                Err(failure) => self.report(self.inventory.learn_from(failure).await),
+                Err(failure) => self.report(self.inventory.handle_read_failure(failure).await),
             }
         }
     }
@@ -105,8 +105,8 @@ impl Verifier {
             Obstacle::Unavailable | Obstacle::Missing | Obstacle::NoKey
         );
         self.current.take_if(|_| !can_continue);
-        self.report(self.inventory.learn_from(failure).await);
-        self.review();
+        self.report(self.inventory.handle_read_failure(failure).await);
+        self.update_status();
         if can_continue {
             sleep(RETRY_AFTER_MIN).await;
         }
@@ -125,7 +125,7 @@ impl Verifier {
 
     /// Compares the verified state with the listing, and publishes the result. Returns the segments
     /// that follow the verified state.
-    fn review(&mut self) -> Vec<Object<Run>> {
+    fn update_status(&mut self) -> Vec<Object<Run>> {
         let inventory = Arc::clone(&self.inventory);
         let Some(timeline) = *inventory.timeline.borrow() else {
             self.current = None;
@@ -199,7 +199,7 @@ impl Verifier {
         let delay = self.delay;
         let inventory = Arc::clone(&self.inventory);
         let task = tokio::spawn(Box::pin(async move {
-            inventory.pause(delay).await;
+            inventory.sleep_unless_recovered(delay).await;
             let mut replay = Box::new(Replay::start(&loader, base).await?);
             replay.roll(&log.iter().collect_vec(), Until::End).await?;
             Ok(replay)

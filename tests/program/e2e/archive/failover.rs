@@ -315,7 +315,7 @@ async fn a_base_that_waits_for_the_store_outlasts_an_error_of_the_disk() -> Resu
         let kept = std::fs::read_dir(syncer.data_dir().join("archive-spool"))?
             .flatten()
             .find(|entry| entry.file_name().to_string_lossy().starts_with("base_"))
-            .context("no kept base")?
+            .context("no spooled base")?
             .path();
         // Not even root can open a link to itself.
         let aside = syncer.data_dir().join("aside");
@@ -368,7 +368,7 @@ async fn lose_store_and_standby(
     let mut scene = Scene { archive, primary, standby, syncer };
     scene.primary.kill(0)?;
     restart_store(&mut scene, &mut s3).await?;
-    eventually("the kept base is stored", PATIENCE, async || {
+    eventually("the spooled base is stored", PATIENCE, async || {
         ensure!(scene.syncer.events("base-stored")?.len() == 2);
         Ok(())
     })
