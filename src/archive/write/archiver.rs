@@ -1,4 +1,5 @@
-//! The state that the archive's tasks share for as long as the process runs. IO.
+//! The state that the archive's tasks share for as long as the process runs, and the retention that
+//! is in force. IO.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -22,6 +23,7 @@ use crate::retention::Retention;
 use crate::scratch::Scratch;
 use crate::store::Store;
 
+/// The archive's options.
 #[derive(Clone, Debug)]
 pub struct Settings {
     pub store: Store,
@@ -30,7 +32,7 @@ pub struct Settings {
     pub clock: Clock,
 }
 
-/// What the rest of the instance does.
+/// Describes what the instance does besides archiving.
 #[derive(Clone, Copy, Debug)]
 pub struct Setup {
     /// Without a learner, a watch need not wait for a log.
@@ -39,20 +41,23 @@ pub struct Setup {
     pub has_standby: bool,
 }
 
+/// The handle through which the tasks and the rest of the instance reach the archive.
 pub struct Archiver {
     pub(super) settings: Settings,
     pub(super) setup: Setup,
     /// The learner's latest recording, which may have ended.
     pub(super) log: watch::Sender<Option<Recording>>,
+    /// The cluster to watch while no log arrives. `None` if that cluster is unknown.
     pub(super) primary: watch::Sender<Option<Arc<dyn CurrentPrimary>>>,
-    /// Completes the commands that an error suggests.
+    /// The connection options for the commands that an error suggests.
     connections: watch::Sender<Connections>,
-    /// Outlasts a timeline, so that many short ones do not cause as many snapshots.
+    /// Limits the snapshots across timelines, so that many short timelines do not cause as many
+    /// snapshots.
     pub(super) rate_limit: Mutex<SnapshotRateLimit>,
     /// The spool's directory.
     pub directory: PathBuf,
     pub(super) spool: Spool,
-    /// The oldest first.
+    /// The bases that wait in the spool's directory, the oldest first.
     pub(super) spooled_bases: watch::Sender<Vec<SpooledBase>>,
     pub(super) inventory: Arc<Inventory>,
     pub(super) loader: Loader,
@@ -67,7 +72,8 @@ impl std::fmt::Debug for Archiver {
 }
 
 impl Archiver {
-    /// The archiver does nothing until it is started, or [`run`](super::run) is driven.
+    /// Opens the spool in `data_dir`. Nothing is uploaded until [`start`](super::start) is called,
+    /// or [`run`](super::run) is polled.
     pub fn new(
         settings: Settings,
         data_dir: &Path,
@@ -100,26 +106,31 @@ impl Archiver {
         }))
     }
 
-    /// Names the cluster to watch while no log arrives, or none if that is unknown.
+    /// Sets the cluster to watch while no log arrives. `primary` is `None` if that cluster is
+    /// unknown.
     pub fn set_primary(&self, primary: Option<Arc<dyn CurrentPrimary>>, connections: Connections) {
         self.connections.send_replace(connections);
         self.primary.send_replace(primary);
     }
 
+    /// Adds the instance's connection options to the commands that the error suggests.
     pub(super) fn complete_hints(&self, error: Fatal) -> Fatal {
         error.completed(&self.connections.borrow())
     }
 
-    /// Rounded up, so that a restore never includes a write from after its target.
+    /// Returns the time for a record that arrives now. The time is rounded up, so that a restore
+    /// never includes a write from after its target.
     pub(super) fn arrival_time(&self) -> Timestamp {
         Timestamp(self.settings.clock.now().0 + 1)
     }
 
+    /// Converts an instant in the past to the time of the archive's clock.
     pub(super) fn time_of(&self, instant: Instant) -> Timestamp {
         self.settings.clock.now().minus(instant.elapsed())
     }
 
-    /// The retention that is in force. A much shorter policy waits, because it may be a typo.
+    /// Returns the retention that is in force. If the configured policy is much shorter than the
+    /// earlier one, it may be a typo, so the union of both applies until the delay has ended.
     pub(super) fn retention(&self, own: Timeline) -> Retention {
         let configured = self.settings.policy;
         let now = self.settings.clock.now();

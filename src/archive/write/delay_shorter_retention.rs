@@ -1,7 +1,9 @@
-//! Delays a much shorter retention, which may be a typo, unless an operator confirms it. IO.
+//! Delays a much shorter retention, which may be a typo, unless an operator runs
+//! `confirm-retention`. IO.
 //!
 //! The confirmation cannot pass through the store, which may be full. The command creates an empty
-//! file in the data directory instead, and the instance accepts the confirmation by removing it.
+//! file in the data directory instead, and the instance accepts the confirmation by removing that
+//! file.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
@@ -24,7 +26,8 @@ const ACCEPTED_WITHIN: Duration = Duration::from_secs(4);
 
 pub(super) struct RetentionDelay {
     data_dir: PathBuf,
-    /// When this process first found its policy much shorter than the earlier one.
+    /// The time at which this process first found its policy to be much shorter than the earlier
+    /// one.
     noticed_at: OnceLock<Instant>,
     is_confirmed: AtomicBool,
 }
@@ -33,7 +36,7 @@ fn confirmation_path(data_dir: &Path) -> PathBuf {
     data_dir.join(SPOOL_DIRECTORY).join("retention-confirmed")
 }
 
-/// Returns false if the file is missing.
+/// Removes the confirmation's file. Returns false if the file is missing.
 fn remove_confirmation(confirmation: &Path) -> io::Result<bool> {
     match fs::remove_file(confirmation) {
         Ok(()) => Ok(true),
@@ -43,7 +46,8 @@ fn remove_confirmation(confirmation: &Path) -> io::Result<bool> {
 }
 
 impl RetentionDelay {
-    /// Discards the file of an interrupted command, which was meant for an earlier configuration.
+    /// Creates a delay that has not started. A confirmation that an interrupted command has left is
+    /// discarded, because it was meant for an earlier configuration.
     pub(super) fn new(data_dir: &Path) -> io::Result<Self> {
         remove_if_present(&confirmation_path(data_dir))?;
         Ok(Self {
@@ -53,7 +57,8 @@ impl RetentionDelay {
         })
     }
 
-    /// Starts the delay. It uses the monotonic clock, so that no step of the clock ends it.
+    /// Returns the rest of the delay, which the first call starts. The delay uses the monotonic
+    /// clock, so that a step of the system clock cannot end it.
     pub(super) fn remaining(&self) -> Duration {
         if self.is_confirmed.load(Ordering::Relaxed) {
             return Duration::ZERO;
@@ -66,7 +71,8 @@ impl RetentionDelay {
         Command::syncer("confirm-retention").option("data-dir", self.data_dir.display())
     }
 
-    /// Accepts a confirmation only while the status says what the shorter policy will delete.
+    /// Waits for an operator's confirmation, and then ends the delay. A confirmation is accepted
+    /// only while the status shows what the shorter policy will delete.
     pub(super) async fn accept_confirmation(&self, status: &watch::Sender<ArchiveStatus>) {
         let mut changes = status.subscribe();
         let is_announced =
@@ -90,7 +96,8 @@ impl RetentionDelay {
     }
 }
 
-/// Returns false if no instance in `data_dir` waits for a confirmation.
+/// Confirms the shorter retention to the instance that runs in `data_dir`. Returns false if no
+/// instance there waits for a confirmation.
 pub async fn confirm_retention(data_dir: &Path) -> io::Result<bool> {
     let confirmation = confirmation_path(data_dir);
     File::create(&confirmation)?;

@@ -1,5 +1,6 @@
-//! The work on stored objects: joins and links the timeline that the instance archives, compares
-//! each base with the log before it, copies long-term bases, and deletes expired objects. IO.
+//! The task that runs the jobs on stored objects in order: it joins and links the recorded
+//! timeline, compares each base with the log before it, copies long-term bases, deletes expired
+//! objects, and reports lost history. IO.
 
 use std::time::Duration;
 
@@ -23,6 +24,8 @@ const RETRY_AFTER_MAX: Duration = Duration::from_secs(60);
 /// Each attempt downloads a base.
 const COPY_RETRY_AFTER: Duration = Duration::from_secs(300);
 
+/// The maintenance of one recording. It starts and ends together with that recording's
+/// `BaseWriter`.
 pub(super) struct Maintenance<'a> {
     pub(super) archiver: &'a Archiver,
     pub(super) timeline: Timeline,
@@ -30,7 +33,8 @@ pub(super) struct Maintenance<'a> {
 }
 
 impl Maintenance<'_> {
-    /// One job runs at a time, so that no object expires while it is being read.
+    /// Runs the jobs whenever the catalog changes or the expiry is due. Only one job runs at a
+    /// time, so that no object expires while another job reads it.
     pub(super) async fn run(&self) {
         let status = &self.inventory().status;
         let mut changes = self.inventory().catalog.subscribe();
@@ -52,7 +56,8 @@ impl Maintenance<'_> {
             }
             has_failed |= compared.is_err();
             self.report_dispute(compared);
-            // Only the link shows which objects and which earlier policy a new timeline has.
+            // Run the expiry again once the timeline is linked, because only the link shows which
+            // older objects and which earlier policy belong to a new timeline.
             let is_linked =
                 self.inventory().catalog.borrow().origin(self.timeline) > Some(Origin::Pending);
             if is_linked && !was_linked {
@@ -75,7 +80,7 @@ impl Maintenance<'_> {
         }
     }
 
-    /// Returns false after a failure.
+    /// Stores the long-term copies that are due. Returns false after a failure.
     async fn copy_bases(&self) -> bool {
         let retention = self.archiver.retention(self.timeline);
         let bases = self.inventory().catalog.borrow().bases_to_copy(self.timeline, retention);
@@ -87,7 +92,8 @@ impl Maintenance<'_> {
         is_done
     }
 
-    /// The verdicts are stored, so a difference is also reported after a restart.
+    /// Reports a base that differs from the log, or else a failure of the comparison. The verdicts
+    /// are stored, so a difference is also reported after a restart.
     fn report_dispute(&self, compared: Result<(), Fatal>) {
         let Inventory { catalog, status, .. } = self.inventory();
         let unsettled = catalog.borrow().unsettled(self.timeline);
@@ -109,6 +115,7 @@ impl Maintenance<'_> {
         &self.archiver.inventory
     }
 
+    /// Joins and links the timeline, and marks the successors that have turned out to be forks.
     async fn link(&self, linker: &mut Linker<'_>) -> Result<(), Fatal> {
         linker.link().await?;
         for note in fork_notes(self.inventory(), self.recording) {

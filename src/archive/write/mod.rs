@@ -1,11 +1,51 @@
 //! Writes the archive of a running instance.
 //!
-//! The [`Archiver`] lasts as long as the process, whatever becomes of replication. Its `supervisor`
-//! chooses the feed: the log that a [`Recorder`] receives from the learner, else a watch of the
-//! [`CurrentPrimary`], or none while another instance records. Both feeds hand their records to the
-//! spool's thread, and never wait. For the chosen feed's timeline, the instance takes bases, links
-//! timelines, deletes expired objects, and reads back what it has stored: only that verification
-//! makes a time "restorable".
+//! ```text
+//! raft log or watch --> feed --> spool --> segments --+
+//!                                                     +--> store --> inventory --> timelines
+//! primary's snapshot ------------------> bases -------+                            verify
+//!                                                                                  retention
+//! ```
+//!
+//! The [`Archiver`] contains the shared state, and lasts as long as the process, whatever happens
+//! to replication. A feed hands its records to the spool's thread, and never waits. A time is
+//! reported as restorable only after the instance has read the stored objects back.
+//!
+//! # Long-running tasks
+//!
+//! The tasks share their state through `watch` channels, most of which belong to the `Inventory`.
+//! Each task also reports its own errors and warnings in the [`ArchiveStatus`].
+//!
+//! `tasks` starts these, which last as long as the process:
+//!
+//! | task | module | writes |
+//! | --- | --- | --- |
+//! | `FeedSupervisor` | `feed` | the status's feed; `Inventory::timeline` |
+//! | `Uploader` | `spool` | segments, in the store and the catalog; removes spool files |
+//! | `run` | `reload_encryption_keys` | the store's keys, and their IDs in the status |
+//! | `accept_confirmation` | `delay_shorter_retention` | the end of the `RetentionDelay` |
+//!
+//! These follow once the first listing has succeeded:
+//!
+//! | task | module | writes |
+//! | --- | --- | --- |
+//! | `list_periodically` | `inventory` | the catalog, `lost`, `unchecked`; summaries, verdicts |
+//! | `upload_spooled_bases` | `bases` | bases and their links; empties `spooled_bases` |
+//! | `Verifier` | `verify` | the status's restorable time; verdicts, corrected links |
+//! | `find_damaged_objects` | `verify` | verdicts of damage; empties `unchecked` |
+//!
+//! The `FeedSupervisor` starts and stops these:
+//!
+//! | task | module | writes |
+//! | --- | --- | --- |
+//! | `IdlePoller` | `feed` | `OtherInstances`; other instances' segments in the catalog |
+//! | `WatchRecorder` | `feed` | records in the spool, its `Recording`, the `WatchPosition` |
+//! | `UserRecorder` | `feed` | the polled users, for the `WatchRecorder` that owns it |
+//! | `BaseWriter` | `bases` | bases, `spooled_bases`, the `SnapshotRateLimit` |
+//! | `Maintenance` | `maintenance` | links, joins, verdicts, long-term copies, `lost`; deletions |
+//!
+//! [`Archiver::new`] starts the spool's thread, which writes the spool's files. The [`Recorder`] of
+//! the log is not a task: its caller's task writes the records and the log's `Recording`.
 
 mod archiver;
 mod bases;

@@ -1,4 +1,4 @@
-//! What the rest of an instance asks about its archive. IO.
+//! The queries through which the rest of an instance learns what its archive contains. IO.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::range::Range;
 const LISTED_WITHIN: Duration = Duration::from_secs(3);
 
 impl Archiver {
-    /// True if the store responds soon, and has no base of the stream.
+    /// Returns true if the store responds within `LISTED_WITHIN`, and has no base of the stream.
     pub async fn is_known_to_be_empty(&self) -> bool {
         if !self.inventory.catalog.borrow().bases.is_empty() {
             return false;
@@ -20,14 +20,15 @@ impl Archiver {
         matches!(listed, Ok(Ok(true)))
     }
 
-    /// The cluster whose writes the store has received last.
+    /// Returns the cluster of the newest segment in the store.
     pub fn last_cluster(&self) -> Option<ClusterId> {
         let catalog = self.inventory.catalog.borrow();
         let newest = catalog.segments.iter().max_by_key(|segment| segment.content.time);
         newest.map(|segment| segment.timeline.cluster)
     }
 
-    /// Where the log of the newest history in the store ends.
+    /// Returns the index at which the log of the store's newest history ends, or 0 without such a
+    /// log.
     pub fn last_index(&self) -> RaftIndex {
         let catalog = self.inventory.catalog.borrow();
         let ranges = catalog.ranges();

@@ -1,4 +1,5 @@
-//! What a feed tells the archiver's other tasks about the timeline that it records.
+//! The handle through which a feed tells the other tasks which timeline it records, and how current
+//! the recording is.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,26 +11,31 @@ use tokio::time::Instant;
 use super::primary::{PolledUsers, Snapshots};
 use crate::object::Timeline;
 
-/// A feed that has not been complete for this long has stopped. Longer than a takeover.
+/// A feed counts as stopped if it has not confirmed for this long that it has every committed
+/// write. A takeover between two instances takes less time.
 pub(super) const STOPPED_AFTER: Duration = Duration::from_secs(8);
 
+/// One timeline that a feed is recording, or has recorded.
 #[derive(Clone)]
 pub(super) struct Recording {
     pub(super) timeline: Timeline,
-    /// `None` for a watch.
+    /// The learner's member ID. `None` for a watch.
     pub(super) learner: Option<MemberId>,
+    /// The source of the timeline's bases.
     pub(super) snapshots: Arc<dyn Snapshots>,
-    /// The users in the latest snapshot, from which a watch starts to poll.
+    /// The users in the latest snapshot. A watch starts its polling from these users.
     pub(super) users_of_base: watch::Sender<Option<PolledUsers>>,
     pub(super) started: Instant,
-    /// Closed once the recording has ended.
+    /// The feed closes this channel when the recording ends.
     pub(super) progress: watch::Receiver<RecordingProgress>,
 }
 
+/// The part of a recording that its feed keeps updating.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct RecordingProgress {
-    /// When the recording last had every committed write.
+    /// The latest time at which the recording had every committed write.
     pub(super) confirmed_at: Option<Instant>,
+    /// True if the log may come from an etcd version whose entries cannot be evaluated.
     pub(super) has_unknown_version: bool,
 }
 
@@ -51,7 +57,7 @@ impl Recording {
         let now = Some(Instant::now());
         let mut progress = self.progress.clone();
         if progress.wait_for(|progress| progress.confirmed_at >= now).await.is_err() {
-            // The supervisor is about to drop the caller.
+            // The recording has ended, so the feed's supervisor is about to cancel the caller.
             std::future::pending::<()>().await;
         }
     }

@@ -1,4 +1,5 @@
-//! The task that reloads the key file, and reports at once if its keys do not fit the archive. IO.
+//! The task that reloads `--archive-key-file`, and reports at once if its keys do not match the
+//! archive. IO.
 
 use std::time::Duration;
 
@@ -30,7 +31,8 @@ pub(super) async fn run(inventory: &Inventory) {
         let have_keys_changed = status
             .send_if_modified(|status| std::mem::replace(&mut status.keys, keys) != status.keys);
         {
-            // The check visits every object.
+            // The check visits every object, so it runs only if the keys or the catalog have
+            // changed.
             let catalog = catalog.borrow_and_update();
             if have_keys_changed || catalog.has_changed() {
                 let checked = store.check_has_all_keys(&catalog);

@@ -1,5 +1,5 @@
-//! A small JSON file in the data directory, in which an instance remembers something about its
-//! store for the next process. IO.
+//! A small JSON file in the spool's directory, in which a task saves its state for the next
+//! process. A failure to read or write the file causes only a warning. IO.
 
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -13,6 +13,7 @@ use crate::store::Store;
 
 #[derive(Serialize, Deserialize)]
 struct Stored<T> {
+    /// The store and the stream to which the content applies.
     location: String,
     #[serde(flatten)]
     content: T,
@@ -21,7 +22,7 @@ struct Stored<T> {
 pub(super) struct StateFile {
     path: PathBuf,
     location: String,
-    /// The effect of losing the file, for a warning.
+    /// Describes the effect of losing the file, for the warning.
     consequence: &'static str,
 }
 
@@ -30,7 +31,8 @@ impl StateFile {
         Self { path, location: format!("{} {}", store.location, store.stream), consequence }
     }
 
-    /// Returns the default unless the file is readable, and describes the same archive.
+    /// Returns the file's content, or the default if the file is unreadable or describes another
+    /// archive.
     pub(super) fn load<T: DeserializeOwned + Default>(&self) -> T {
         let stored =
             fs::read(&self.path).and_then(|text| Ok(serde_json::from_slice::<Stored<T>>(&text)?));

@@ -1,4 +1,4 @@
-//! What the tasks that write an archive publish.
+//! The status that the archive's tasks publish: the restorable time, errors and warnings.
 
 use std::collections::BTreeMap;
 
@@ -10,6 +10,7 @@ use crate::encryption::KeyId;
 use crate::object::{Feed, Timeline};
 use crate::policy::Policy;
 
+/// An activity that can fail. The status has at most one error for each activity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Task {
     Keys,
@@ -23,11 +24,11 @@ pub enum Task {
     Link,
     Comparison,
     Users,
-    /// Finding out whether another instance archives.
+    /// The check of whether another instance archives.
     OtherInstance,
 }
 
-/// What needs an operator, although the latest writes are archived.
+/// A problem that needs an operator, although the latest writes are archived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Concern {
     LostHistory,
@@ -56,11 +57,11 @@ impl Concern {
     }
 }
 
-/// The newest range of this instance's timeline, as far as the instance has read it back.
+/// The newest range of this instance's timeline, as far as the instance has verified it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Restorable {
     pub timeline: Timeline,
-    /// Includes the earlier timelines that the range continues without a gap.
+    /// The start of the range, or of the earlier timelines that the range continues without a gap.
     pub from: Timestamp,
     pub until: Timestamp,
 }
@@ -72,6 +73,7 @@ pub struct Rival {
     pub until: Timestamp,
 }
 
+/// The archive's state, from which the instance's status and metrics are derived.
 #[derive(Clone, Debug, Default)]
 pub struct ArchiveStatus {
     pub restorable: Option<Restorable>,
@@ -81,14 +83,15 @@ pub struct ArchiveStatus {
     pub is_written_elsewhere: bool,
     /// The latest entries cannot be restored until a base is stored and verified.
     pub needs_base: bool,
-    /// Why verification has failed, while a base is needed for that reason.
+    /// The reason why verification has failed, for as long as that failure makes a base necessary.
     pub obstacle: Option<Message>,
-    /// Timelines that are, or may be, the archive's latest state instead of this instance's.
+    /// The timelines that are, or may be, the archive's latest state instead of this instance's
+    /// timeline.
     pub rivals: Vec<Rival>,
     pub spool_bytes: u64,
     pub errors: BTreeMap<Task, Message>,
     pub warnings: BTreeMap<Concern, Message>,
-    /// The start of the oldest range of this instance's history, by the listing.
+    /// The start of the oldest range of this instance's history, according to the listing.
     pub oldest: Option<Timestamp>,
     /// The policy that is in force. `None` until this instance archives.
     pub policy: Option<Policy>,
@@ -97,8 +100,8 @@ pub struct ArchiveStatus {
 }
 
 impl ArchiveStatus {
-    /// True while the instance's keys do not fit the archive. Earlier verifications then say
-    /// nothing about a restore with these keys.
+    /// Returns true while the instance's keys do not match the archive. Earlier verifications then
+    /// do not prove that a restore with these keys would work.
     pub fn lacks_key(&self) -> bool {
         self.errors.contains_key(&Task::Keys)
     }

@@ -15,7 +15,8 @@ use super::status::Task;
 use super::verify::{Verifier, find_damaged_objects};
 use crate::segment_timing::UPLOAD_EVERY;
 
-/// Runs the tasks, which compress and hash, on a thread that replication does not use.
+/// Starts the archive's tasks on their own thread. They compress and hash, which must not delay
+/// replication.
 pub fn start(archiver: &Arc<Archiver>) -> Result<(), Fatal> {
     let failed = |error| fatal![Cause::Failed, "cannot start archiving: {error}"];
     let runtime = Builder::new_current_thread().enable_all().build().map_err(failed)?;
@@ -24,7 +25,8 @@ pub fn start(archiver: &Arc<Archiver>) -> Result<(), Fatal> {
     thread.spawn(move || runtime.block_on(running)).map(drop).map_err(failed)
 }
 
-/// A feed is recorded even while the store is unavailable.
+/// Runs the archive's tasks on the caller's runtime. Only `maintain_store` waits for a listing, so
+/// a feed is recorded even while the store is unavailable.
 pub async fn run(archiver: Arc<Archiver>) {
     let supervisor = FeedSupervisor::new(Arc::clone(&archiver));
     tokio::join!(
@@ -36,7 +38,8 @@ pub async fn run(archiver: Arc<Archiver>) {
     );
 }
 
-/// The work that needs a listing. That takes minutes for an old archive without summaries.
+/// Lists the archive, and then runs the tasks that need a listing. The first listing takes minutes
+/// for an old archive without summaries.
 async fn maintain_store(archiver: &Archiver) {
     let inventory = &archiver.inventory;
     while Task::Listing.report(&inventory.status, inventory.refresh().await).is_none() {

@@ -1,8 +1,8 @@
 //! Closes the gap between the end of the archive and a new watch. IO.
 //!
-//! A watch that catches up would delay the primary's writes. The watch's first base has the missed
-//! revisions in its history instead: it is named for the revision at which the archive ends, and
-//! the later revisions are stored as segments.
+//! A watch that catches up would delay the primary's writes. The missed revisions are therefore
+//! read from the MVCC history of the watch's first base. That base is named for the revision at
+//! which the archive ends, and the later revisions are stored as segments.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -24,14 +24,18 @@ use crate::segment;
 use crate::write::inventory::Inventory;
 
 const SEGMENT_BYTES: usize = 4 << 20;
-/// The segments are kept in memory. More of them leave the gap open.
+/// The limit for the segments of the missed revisions, which are kept in memory. A larger gap
+/// remains open.
 const BACKLOG_BYTES_MAX: usize = 256 << 20;
 
+/// The revisions between the end of the archive and the first segment of a new watch.
 #[derive(Clone, Debug)]
 pub(super) struct ArchiveGap {
-    /// The cluster with which the archive ends, and its last state there.
+    /// The cluster with which the archive ends.
     cluster: ClusterId,
+    /// The last archived revision.
     revision: Revision,
+    /// The time at which the archive ends.
     time: Timestamp,
     /// The watch's first segment.
     watched: Object<Segment>,
@@ -41,6 +45,7 @@ pub(super) struct ArchiveGap {
 /// The last promotion of a cluster.
 struct LastPromotion {
     revision: Revision,
+    /// The checkpoint up to which the cluster had replicated its former primary.
     replicated: Checkpoint,
 }
 
@@ -51,7 +56,8 @@ struct WantedStart {
     is_contiguous: bool,
 }
 
-/// `None` unless the timeline is a watch without a base, and the archive has an earlier one.
+/// Returns the gap before the timeline. Returns `None` unless the timeline is a watch without a
+/// base, and the archive has an earlier base.
 pub(super) async fn find_gap(
     inventory: &Inventory,
     loader: &Loader,
@@ -62,7 +68,8 @@ pub(super) async fn find_gap(
             Ok(gap) => return gap,
             Err(failure) => failure,
         };
-        // Each explained failure shortens the usable part of the archive.
+        // The loop ends, because a handled failure does not recur: either the usable part of the
+        // archive is now shorter, or the next replay keeps the values that an entry needs.
         if let Err(error) = inventory.handle_read_failure(failure).await {
             tracing::warn!(%error, "cannot read the end of the archive, so a gap may precede the \
                                     watch");
@@ -89,7 +96,8 @@ async fn try_find_gap(
     };
     let mut revision = end.certain_revision();
     if revision < end.revision_bound() {
-        // As for a restore, a later segment's etcd version may apply to earlier entries.
+        // Replay the log, because the names do not show its last revision. As in a restore, a later
+        // segment's etcd version may apply to earlier entries.
         let ranges = catalog.ranges();
         let whole = ranges.iter().find(|range| range.bases.contains(&end.last_base()));
         let mut replay = Replay::start(loader, *end.last_base()).await?;
@@ -106,8 +114,8 @@ async fn try_find_gap(
 }
 
 impl ArchiveGap {
-    /// Moves `base` back as far as the archive needs and the history allows. Returns the segments
-    /// between the base and the watch.
+    /// Moves `base` back as far as the archive needs and the snapshot's history allows. Returns the
+    /// segments between the base and the watch.
     pub(super) fn close(
         &self,
         base: &mut Base,
@@ -134,7 +142,8 @@ impl ArchiveGap {
         Ok(segments)
     }
 
-    /// Returns `None` if the watched cluster is neither the archived one nor a promoted standby.
+    /// Returns the revision to which the base should move back. Returns `None` if the watched
+    /// cluster is neither the archived cluster nor a promoted standby.
     fn wanted_start(&self, promotion: Option<LastPromotion>) -> Option<WantedStart> {
         let is_same_cluster = self.cluster == self.watched.timeline.cluster;
         match promotion {
@@ -176,7 +185,8 @@ impl ArchiveGap {
         }))
     }
 
-    /// `None` if the revisions are too large.
+    /// Encodes the revisions between `after` and the watch as segments. Returns `None` if they
+    /// exceed `BACKLOG_BYTES_MAX`, or if the snapshot lacks one of them.
     fn backlog_after(
         &self,
         after: Revision,
@@ -209,9 +219,11 @@ impl ArchiveGap {
     }
 }
 
+/// Collects the missed revisions into segments.
 struct Backlog {
     watched: Object<Segment>,
     encoder: Encoder,
+    /// The TTL of each lease in the snapshot, by its ID.
     ttls: BTreeMap<i64, i64>,
     /// The keys that are attached to a lease in `ttls`, as of the last revision that was read.
     leased_keys: BTreeMap<Bytes, i64>,
@@ -224,7 +236,8 @@ struct Backlog {
 }
 
 impl Backlog {
-    /// The leases that the events' keys have or had, and that still exist.
+    /// Updates `leased_keys`. Returns the leases that the events' keys have or had, and that still
+    /// exist.
     fn track_leases(&mut self, events: &[KeyValue]) -> Vec<LeaseTtl> {
         let mut ids = BTreeSet::new();
         for event in events {
@@ -238,7 +251,8 @@ impl Backlog {
         ids.into_iter().filter_map(with_ttl).collect()
     }
 
-    /// Stores nothing before `last`, or after a missing revision.
+    /// Appends the revision if it directly follows `last`. For any other revision, only the leases
+    /// are tracked.
     fn add(&mut self, changes: RevisionChanges) -> io::Result<()> {
         let revision = changes.revision;
         let events = events_of(changes);

@@ -14,8 +14,9 @@ use crate::write::primary::SnapshotMember;
 const MEMBERS_MAX: usize = 7;
 
 impl BaseWriter {
-    /// Prefers another member than the previous base's. A damaged member agrees with its own
-    /// earlier bases, so only that reveals it. Retries ask each member in turn.
+    /// Chooses the member for the next base. A member that can settle a dispute comes first, and
+    /// then any member other than the previous base's. A damaged member agrees with its own earlier
+    /// bases, so only another member's base reveals the damage. Retries try each member in turn.
     pub(super) async fn choose_member(
         &self,
         failures: u32,
@@ -43,7 +44,8 @@ impl BaseWriter {
         self.archiver.inventory.catalog.borrow().dispute(self.recording.timeline)
     }
 
-    /// A member whose base could settle the open dispute, if there is a dispute and such a member.
+    /// Returns a member whose base could settle the open dispute, if there is a dispute and such a
+    /// member.
     pub(super) async fn member_to_settle_dispute(
         &self,
         failures: u32,
@@ -54,6 +56,7 @@ impl BaseWriter {
         }
     }
 
+    /// Returns the first reachable member that is not in `excluded`.
     async fn member_except(
         &self,
         excluded: &BTreeSet<MemberId>,

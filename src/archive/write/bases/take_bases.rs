@@ -1,4 +1,4 @@
-//! The task that stores the bases of the timeline that the instance archives. IO.
+//! The task that takes a base of the recorded timeline whenever one is due. IO.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,16 +22,21 @@ use crate::write::recording::Recording;
 use crate::write::spool::SpooledBase;
 use crate::write::status::Task;
 
-/// A store that has not accepted the first segment of a watch by then is unavailable.
+/// The store counts as unavailable if it has not accepted the first segment of a watch within this
+/// time.
 const FIRST_UPLOAD_WITHIN: Duration = Duration::from_secs(5);
+/// The pause after a search has found no member that can settle a dispute.
 const SEARCH_MEMBERS_EVERY: Duration = Duration::from_secs(60);
 
+/// Takes and stores the bases of one recording.
 pub(crate) struct BaseWriter {
     pub(crate) archiver: Arc<Archiver>,
     pub(crate) recording: Recording,
 }
 
 impl BaseWriter {
+    /// Makes the recording's timeline the instance's own, and starts this writer together with the
+    /// timeline's `Maintenance`.
     pub(crate) fn spawn(self) -> AbortOnDropHandle<()> {
         let inventory = &self.archiver.inventory;
         inventory.timeline.send_replace(Some(self.recording.timeline));
@@ -45,13 +50,15 @@ impl BaseWriter {
         }))
     }
 
-    /// Acts only after an upload, so it takes at most one snapshot while the store is unavailable.
+    /// Stores a base whenever one is due. The loop waits for the recording's first upload, so at
+    /// most one snapshot is taken while the store is unavailable.
     async fn run(&self) {
         let status = &self.archiver.inventory.status;
         let mut changes = self.archiver.inventory.catalog.subscribe();
         let mut rate_limit = self.archiver.rate_limit.lock().await;
         self.snapshot_if_store_is_down(&mut rate_limit).await;
-        // Bases are stored in their order, so that each can be linked to the one before it.
+        // Wait until the spooled bases are uploaded. Bases are stored in order, so that each can be
+        // linked to its predecessor.
         let mut spooled = self.archiver.spooled_bases.subscribe();
         if spooled.wait_for(Vec::is_empty).await.is_err() {
             return;
@@ -82,8 +89,9 @@ impl BaseWriter {
         }
     }
 
-    /// Only the first base of a watch has the revisions before that watch. By the time the store
-    /// returns, the primary may have compacted them, or may be lost.
+    /// Saves the first snapshot of a watch in the spool if the store accepts no upload. Only that
+    /// snapshot has the revisions before the watch. By the time the store returns, the primary may
+    /// have compacted them, or may be lost.
     async fn snapshot_if_store_is_down(&self, rate_limit: &mut SnapshotRateLimit) {
         let is_waiting = || {
             !self.has_base() && !self.archiver.uploader.has_uploaded_since(self.recording.started)
@@ -148,6 +156,7 @@ impl BaseWriter {
         catalog.bases_of(self.recording.timeline).next().is_some()
     }
 
+    /// Downloads a snapshot, charges it to the rate limit, and passes its users to the recording.
     async fn take_snapshot(
         &self,
         rate_limit: &mut SnapshotRateLimit,
@@ -167,6 +176,7 @@ impl BaseWriter {
         Ok(snapshot)
     }
 
+    /// Returns the reason for a new base, or `None` if no base is due.
     fn why_due(&self, rate_limit: &SnapshotRateLimit) -> Option<BaseReason> {
         let timeline = self.recording.timeline;
         let Retention { policy, now, .. } = self.archiver.retention(timeline);
@@ -183,6 +193,8 @@ impl BaseWriter {
             .or(needs_member.then_some(BaseReason::Dispute))
     }
 
+    /// Takes, encodes and uploads a base, unless it turns out to be unnecessary. `failures` counts
+    /// the consecutive failed attempts.
     async fn store_base(
         &self,
         rate_limit: &mut SnapshotRateLimit,
@@ -197,7 +209,8 @@ impl BaseWriter {
             rate_limit.next_member_search = Instant::now() + SEARCH_MEMBERS_EVERY;
             return Ok(());
         }
-        // The previously active instance may have closed the gap, or taken the base.
+        // List the store first, because the previously active instance may have closed the gap, or
+        // taken the base.
         if failures == 0 {
             let is_new_range = matches!(reason, Some(BaseReason::Gap | BaseReason::Handover));
             let scope =

@@ -13,6 +13,7 @@ use crate::write::status::Task;
 
 pub(super) const RETRY_AFTER: Duration = Duration::from_secs(4);
 
+/// Uploads the base's backlog and then the base, and adds both to the inventory.
 pub(super) async fn upload_base(archiver: &Archiver, encoded: EncodedBase, reason: BaseReason) {
     let EncodedBase { base, file, backlog } = encoded;
     let inventory = &archiver.inventory;
@@ -34,7 +35,8 @@ pub(super) async fn upload_base(archiver: &Archiver, encoded: EncodedBase, reaso
     );
 }
 
-/// Retries for as long as it takes, because another snapshot would cost the primary more.
+/// Repeats `put` until it succeeds. It never gives up, because another snapshot would cost the
+/// primary more.
 pub(super) async fn until_stored<T, F: Future<Output = Result<T, Fatal>>>(
     inventory: &Inventory,
     put: impl Fn() -> F,

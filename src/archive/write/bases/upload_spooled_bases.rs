@@ -14,17 +14,20 @@ use crate::write::inventory::Inventory;
 use crate::write::spool::SpooledBase;
 use crate::write::timelines::Linker;
 
-/// Later bases wait for the link of a kept base, so a lasting error must not block them.
+/// The limit for the attempts to link a spooled base. Later bases wait for that link, so a lasting
+/// error must not block them.
 const LINK_ATTEMPTS: u32 = 5;
 
-/// Needs no primary.
+/// Uploads, links and removes each spooled base, the oldest first. None of these steps needs the
+/// primary.
 pub(crate) async fn upload_spooled_bases(archiver: &Archiver) {
     let mut waiting = archiver.spooled_bases.subscribe();
     while let Ok(Some(spooled)) =
         waiting.wait_for(|all| !all.is_empty()).await.map(|all| all.first().cloned())
     {
         until_stored(&archiver.inventory, || upload_spooled(archiver, &spooled)).await;
-        // The file stays until then, so that a restarted instance repeats this step.
+        // The file is removed only after the linking, so that a restarted instance repeats that
+        // step.
         link_spooled(archiver, &spooled).await;
         if let Err(error) = spooled.remove() {
             tracing::warn!(%error, "cannot remove the base in --data-dir");
@@ -33,7 +36,8 @@ pub(crate) async fn upload_spooled_bases(archiver: &Archiver) {
     }
 }
 
-/// If the primary is lost, no recording will link the timeline.
+/// Links the base's timeline. If the primary is lost, there is no recording whose maintenance would
+/// do so.
 async fn link_spooled(archiver: &Archiver, spooled: &SpooledBase) {
     let mut linker = Linker::new(archiver, spooled.timeline, None);
     for attempt in 1..=LINK_ATTEMPTS {
@@ -46,7 +50,8 @@ async fn link_spooled(archiver: &Archiver, spooled: &SpooledBase) {
     }
 }
 
-/// The file may be the only copy of the primary, so it is given up only if a retry cannot help.
+/// Uploads one base, unless it is obsolete. The file may be the only copy of the primary, so it is
+/// discarded after an error only if a retry cannot help.
 async fn upload_spooled(archiver: &Archiver, spooled: &SpooledBase) -> Result<(), Fatal> {
     let Archiver { inventory, loader, .. } = archiver;
     let timeline = spooled.timeline;
@@ -82,6 +87,8 @@ async fn upload_spooled(archiver: &Archiver, spooled: &SpooledBase) -> Result<()
     Ok(())
 }
 
+/// Returns true if the store already has a base of the timeline, or if the watch has ended and a
+/// later base supersedes it.
 fn is_obsolete(inventory: &Inventory, spooled: &SpooledBase) -> bool {
     let has_ended = inventory.own_watch() != Some(spooled.timeline);
     let catalog = inventory.catalog.borrow();

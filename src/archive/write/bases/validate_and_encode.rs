@@ -13,10 +13,12 @@ use crate::object::{Base, Object, Timeline};
 use crate::scratch::{Scratch, ScratchFile};
 use crate::write::primary::{Snapshot, unreadable_snapshot};
 
-/// The place in the archive, and the form, that a snapshot gets as a base.
+/// Determines where a snapshot is placed in the archive as a base, and how it is encoded.
 pub(super) struct BaseSettings {
     pub(super) timeline: Timeline,
+    /// True if no log leads to the base.
     pub(super) is_first: bool,
+    /// The gap that the first base of a watch should close.
     pub(super) gap: Option<ArchiveGap>,
     pub(super) encoder: Encoder,
 }
@@ -27,6 +29,7 @@ struct DescribedBase {
     backlog: Vec<StoredSegment>,
 }
 
+/// A base that is ready for its upload.
 pub(super) struct EncodedBase {
     pub(super) base: Object<Base>,
     pub(super) file: File,
@@ -34,7 +37,7 @@ pub(super) struct EncodedBase {
     pub(super) backlog: Vec<StoredSegment>,
 }
 
-/// Why a snapshot did not become a base.
+/// The reason why a snapshot did not become a base.
 pub(super) enum BaseError {
     /// The same snapshot would fail again.
     Unusable(Fatal),
@@ -51,6 +54,7 @@ impl From<BaseError> for Fatal {
 }
 
 impl Snapshot {
+    /// Validates and encodes the snapshot on a blocking thread.
     pub(super) async fn into_base(
         self,
         settings: BaseSettings,
@@ -74,6 +78,7 @@ impl Snapshot {
 }
 
 impl BaseSettings {
+    /// Checks the snapshot's hash, and determines the base's index, revision and time.
     fn describe(&self, snapshot: &Snapshot) -> io::Result<DescribedBase> {
         let database = DbFile::of(snapshot.file.try_clone()?)?;
         if snapshot::check_hash(&database).map_err(DatabaseError::into_io)? != FileForm::Saved {
@@ -85,8 +90,9 @@ impl BaseSettings {
         } else if let Some(applied) = snapshot.applied
             && contents.revision >= applied.revision
         {
-            // The database's own index may omit the entries after the last write. Its revision
-            // shows whether it has those writes, even if a load balancer has chosen another member.
+            // Use the member's applied index, because the database's own index may omit the entries
+            // after the last write. The database's revision shows that it has the member's writes,
+            // even if a load balancer has chosen another member.
             contents.raft.index.max(applied.index)
         } else {
             contents.raft.index

@@ -1,4 +1,4 @@
-//! Decides which feed an instance archives. Pure.
+//! Decides whether an instance archives the raft log, a watch, or nothing. Pure.
 //!
 //! Each change of feed costs a base. A watch therefore starts only once the log has stopped for
 //! some seconds, and ends only once the log has been steady for minutes.
@@ -9,50 +9,59 @@ use tokio::time::Instant;
 
 use crate::object::Feed;
 
-/// How long an arriving log waits for an interrupted watch to open again.
+/// An arriving log waits this long for an interrupted watch to open again.
 const RESUMED_WITHIN: Duration = Duration::from_secs(15);
+/// The log replaces a watch once it has arrived without interruption for this long.
 const STEADY_AFTER_MIN: Duration = Duration::from_secs(180);
 const STEADY_AFTER_MAX: Duration = Duration::from_secs(3600);
-/// If the log stops again within this time, it must be steady for twice as long.
+/// If the log stops again within this time of its return, it must be steady for twice as long.
 const FLAPPING_WITHIN: Duration = Duration::from_secs(900);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum FeedChoice {
+    /// This instance records the feed.
     Own(Feed),
+    /// Another instance records.
     OtherInstance,
+    /// No instance is known to record, and this instance cannot start yet.
     Nothing,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum FeedHealth {
     Absent,
-    /// It has stopped, or cannot be evaluated.
+    /// The feed has stopped, or its entries cannot be evaluated.
     Failing,
     Arriving,
 }
 
+/// The observations on which the choice depends.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct FeedInputs {
     pub(super) log: FeedHealth,
     pub(super) watch: FeedHealth,
-    /// The previous process left a watch of the log's cluster, from which the log has not taken
-    /// over. Only that watch may lead from a base to the writes since.
+    /// The previous process has left a watch of the log's cluster, and the log has not taken over
+    /// from that watch. The watch may be the only way from a base to the latest writes.
     pub(super) is_watch_interrupted: bool,
     /// The feed that another instance is seen to record.
     pub(super) other: Option<Feed>,
     /// The primary responds, and has had the time to send its log.
     pub(super) can_watch: bool,
-    /// No other instance has stored what it should have stored by now.
+    /// No other instance has stored the segment that is due by now.
     pub(super) is_recorder_missing: bool,
 }
 
+/// The history of earlier choices, which keeps the feed from changing too often.
 #[derive(Debug)]
 pub(super) struct FeedPolicy {
-    /// True if this instance has recorded last, so that the others wait for it.
+    /// True if this instance was the last to record, so that the other instances wait for it.
     is_recorder: bool,
     last: FeedChoice,
+    /// The time since which the log has arrived without interruption.
     steady_since: Option<Instant>,
+    /// The time for which the log must be steady before it replaces a watch.
     steady_after: Duration,
+    /// The time at which the log last replaced a watch.
     returned_at: Option<Instant>,
 }
 
@@ -67,6 +76,7 @@ impl FeedPolicy {
         }
     }
 
+    /// Returns the feed to record now, and remembers the choice.
     pub(super) fn choose(&mut self, inputs: FeedInputs, now: Instant) -> FeedChoice {
         let is_arriving = inputs.log == FeedHealth::Arriving;
         self.steady_since = is_arriving.then(|| self.steady_since.unwrap_or(now));
@@ -171,7 +181,7 @@ mod tests {
         assert_eq!(policy.choose(inputs, start + RESUMED_WITHIN), LOG);
     }
 
-    /// The changes of feed in two hours, if the log stops for 20 s once in each period.
+    /// Counts the changes of feed in two hours, if the log stops for 20 s once in each period.
     fn changes_with_outages_every(seconds: u64) -> usize {
         let start = Instant::now();
         let mut policy = FeedPolicy::new(true);

@@ -1,5 +1,5 @@
-//! Judges from the store whether another instance records the primary. Without a standby there is
-//! no lock that could tell. Pure.
+//! Judges from the store's new segments whether another instance records the primary. The
+//! instances' lock cannot show this, because the lock is unavailable without a standby. Pure.
 
 use std::time::Duration;
 
@@ -9,32 +9,34 @@ use crate::object::Timeline;
 use crate::range::Head;
 use crate::segment_timing::SEGMENT_STEP_MAX;
 
-/// After a write, the recording instance has this long to store a segment. It includes the time in
-/// which that instance changes its feed.
+/// After a write, the recording instance has this long to store a segment. This includes the time
+/// that the instance needs to change its feed.
 const WRITE_STORED_WITHIN: Duration = Duration::from_secs(12);
 
-/// A new segment of another process.
+/// A new segment of another process, with the time at which a listing showed it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct SeenSegment {
     pub(super) timeline: Timeline,
     pub(super) at: Instant,
 }
 
-/// What an instance has observed since the primary began to respond.
+/// The evidence about other instances that was collected since the primary began to respond.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct OtherInstances {
+    /// The primary's position at the last poll.
     pub(super) head: Head,
     pub(super) responds_since: Instant,
     seen: Option<SeenSegment>,
-    /// By when another instance must store its next segment.
+    /// The time by which another instance must store its next segment.
     due: Instant,
-    /// Set once a listing of all timelines has shown that the segment is missing, or if the store
-    /// has been unavailable since the process started.
+    /// True once a listing of all timelines has shown that the due segment is missing, or if the
+    /// store has been unavailable since the process started.
     pub(super) is_recorder_missing: bool,
 }
 
 impl OtherInstances {
-    /// `is_current` is true if the archive has a recent segment of this cluster.
+    /// Starts the observation. `has_recent_segment` is true if the archive has a recent segment of
+    /// this cluster, which gives the other instance more time.
     pub(super) fn new(head: Head, has_recent_segment: bool, now: Instant) -> Self {
         Self {
             head,
@@ -45,6 +47,9 @@ impl OtherInstances {
         }
     }
 
+    /// Updates the deadline after a poll: a new segment extends it, and a write that is not stored
+    /// yet shortens it.
+    ///
     /// `head` must be read after the listing, so that a later write is in no listed segment.
     /// `is_stored` is true if a listed segment reaches `head`.
     pub(super) fn observe(
@@ -60,7 +65,8 @@ impl OtherInstances {
             self.due = now + SEGMENT_STEP_MAX;
             self.is_recorder_missing = false;
         } else {
-            // A segment of an earlier history may reach any revision.
+            // A changed revision counts as a write even if it seems to be stored, because a segment
+            // of an earlier history may reach any revision.
             has_write |= head.revision != self.head.revision;
         }
         if has_write {
@@ -73,7 +79,7 @@ impl OtherInstances {
         now >= self.due
     }
 
-    /// The timeline that another instance records.
+    /// Returns the timeline that another instance records.
     pub(super) fn recorded(&self) -> Option<Timeline> {
         let seen = self.seen.filter(|_| !self.is_recorder_missing);
         seen.map(|seen| seen.timeline)

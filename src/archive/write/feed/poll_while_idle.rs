@@ -1,5 +1,5 @@
-//! Polls the primary and the store while this instance has no log to archive, to learn whether a
-//! watch can be opened and whether another instance records. IO.
+//! The task that polls the primary and the store while this instance has no log to archive. It
+//! finds out whether a watch can be opened, and whether another instance records. IO.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,13 +21,14 @@ use crate::write::primary::CurrentPrimary;
 use crate::write::status::Task;
 
 const POLL_EVERY: Duration = Duration::from_secs(3);
-/// A store that hangs must not keep the primary from being polled.
+/// The deadline for a poll's listing. A store that hangs must not keep the primary from being
+/// polled.
 const LISTED_WITHIN: Duration = Duration::from_secs(3);
 
 pub(super) struct IdlePoller {
     pub(super) archiver: Arc<Archiver>,
     pub(super) primary: Arc<dyn CurrentPrimary>,
-    /// `None` while the primary does not respond.
+    /// The poller's result. `None` while the primary does not respond.
     pub(super) others: watch::Sender<Option<OtherInstances>>,
 }
 
@@ -42,7 +43,8 @@ impl IdlePoller {
             if observed.is_ok() {
                 responded_at = Instant::now();
             }
-            // Replication reports a short outage of its primary.
+            // With a learner, only a long outage of the primary is reported here, because
+            // replication already reports a short one.
             if observed.is_ok()
                 || !self.archiver.setup.has_learner
                 || responded_at.elapsed() > SEGMENT_STEP_MAX
@@ -54,6 +56,8 @@ impl IdlePoller {
         }
     }
 
+    /// Polls once: lists the new segments if necessary, reads the primary's position, and returns
+    /// `known` updated with both.
     async fn observe(
         &self,
         known: Option<OtherInstances>,
@@ -66,8 +70,8 @@ impl IdlePoller {
             let is_overdue = known.is_overdue(Instant::now()) && !known.is_recorder_missing;
             let seen = self.last_seen_segment(cluster);
             let mut is_listed = true;
-            // Each listing is billed, so an instance that relies on another one waits until that
-            // one's next segment is due.
+            // Each listing is billed, so an instance that relies on another instance does not list
+            // until the other's next segment is due.
             if is_overdue || known.recorded().is_none() || inventory.own_watch().is_some() {
                 is_listed =
                     timeout(LISTED_WITHIN, self.list_new_segments(cluster)).await == Ok(true);
@@ -88,8 +92,8 @@ impl IdlePoller {
             .filter(|seen| seen.at >= started)
             .filter(|seen| !is_ahead_of_primary(&inventory.catalog.borrow(), seen.timeline, head));
         others.observe(seen, head, self.is_stored(head), now);
-        // An instance that has never reached the store knows of no other that records. It spares an
-        // empty primary, which may have lost the data that the archive has.
+        // An instance that has never reached the store assumes that no other instance records. It
+        // does not watch an empty primary, which may have lost the data that the archive has.
         let may_be_alone = is_due && !inventory.is_listed() && head.revision.0 > 1;
         others.is_recorder_missing |= (is_complete || may_be_alone) && others.is_overdue(now);
         Ok(others)
@@ -105,13 +109,15 @@ impl IdlePoller {
         Task::OtherInstance.report(&self.archiver.inventory.status, result);
     }
 
-    /// One request, for the timeline that another instance most likely records. False if it fails.
+    /// Lists the new segments of the timeline that another instance most likely records, usually
+    /// with one request. Returns false if the listing fails.
     async fn list_new_segments(&self, cluster: ClusterId) -> bool {
         let inventory = &self.archiver.inventory;
         let Some(newest) = self.newest_foreign_segment(cluster) else {
             return true;
         };
-        // A watch of this instance ends at the other's next base.
+        // This instance's watch ends at the other instance's next base, so the bases are listed
+        // too.
         let is_watching = inventory.own_watch().is_some();
         let listed = inventory.list_new_segments(newest, is_watching).await;
         listed
@@ -119,6 +125,8 @@ impl IdlePoller {
             .is_ok()
     }
 
+    /// Returns the last segment of the cluster's timeline that another instance most likely
+    /// records.
     fn newest_foreign_segment(&self, cluster: ClusterId) -> Option<Object<Run>> {
         let inventory = &self.archiver.inventory;
         let own = inventory.own_watch();
@@ -136,11 +144,12 @@ impl IdlePoller {
     fn last_seen_segment(&self, cluster: ClusterId) -> Option<SeenSegment> {
         let seen_at = self.archiver.inventory.foreign_segment_seen_at.borrow();
         let of_cluster = seen_at.iter().filter(|(timeline, _)| timeline.cluster == cluster);
-        // While a watch stands in for a log that is not steady yet, both are seen.
+        // While a watch replaces a log that is not steady yet, both have new segments.
         let seen = of_cluster.map(|(timeline, at)| SeenSegment { timeline: *timeline, at: *at });
         seen.max_by_key(|seen| (seen.at, seen.timeline.feed))
     }
 
+    /// Returns true if a segment in the store reaches the primary's position.
     fn is_stored(&self, head: Head) -> bool {
         let catalog = self.archiver.inventory.catalog.borrow();
         catalog.segments.iter().any(|segment| {
@@ -162,7 +171,8 @@ impl IdlePoller {
     }
 }
 
-/// A watch that has later revisions than the primary is of the time before a loss of data.
+/// Returns true for a watch that has later revisions than the primary. Such a watch was recorded
+/// before the primary lost data.
 fn is_ahead_of_primary(catalog: &Catalog, timeline: Timeline, head: Head) -> bool {
     let last = catalog.segments_of(timeline).next_back();
     timeline.is_watch()

@@ -22,6 +22,7 @@ use crate::write::recording::{Recording, RecordingProgress};
 use crate::write::spool::RecordOrigin;
 use crate::write::status::Concern;
 
+/// Returns a warning if the entries of one of the etcd versions cannot be evaluated.
 fn version_warning(versions: VersionRange) -> Option<Message> {
     let both = [versions.lowest, versions.highest].into_iter();
     let unknown = both.map(Rules::of).find_map(Result::err)?;
@@ -30,14 +31,15 @@ fn version_warning(versions: VersionRange) -> Option<Message> {
     Some(warning.with_id("archive-etcd-version-unknown"))
 }
 
-/// Where a log comes from.
+/// The timeline and the learner of a log, and the source of its bases.
 pub struct LogSource {
     pub timeline: Timeline,
     pub learner: MemberId,
     pub snapshots: Arc<dyn Snapshots>,
 }
 
-/// The archiver treats the log as being recorded until the recorder is dropped.
+/// Appends the learner's entries to the spool, without waiting for the disk. The archiver treats
+/// the log as being recorded until the recorder is dropped.
 #[derive(Debug)]
 pub struct Recorder {
     archiver: Arc<Archiver>,
@@ -68,6 +70,8 @@ impl Recorder {
         Self { archiver, timeline: source.timeline, end, versions, progress }
     }
 
+    /// Appends the entries. A change of membership ends a record, because each record has one
+    /// number of voters.
     pub fn append(&mut self, entries: &[CommittedEntry]) {
         for run in entries.split_inclusive(|entry| entry.members.is_some()) {
             self.write(run, Timestamp(0));
@@ -83,8 +87,9 @@ impl Recorder {
         });
         let status = &self.archiver.inventory.status;
         Concern::UnknownVersion.report(status, version_warning(self.versions));
-        // The first segment shows whether a base is needed. After a delay, the stored entries count
-        // as current only with this record.
+        // Upload at once after the first confirmation, because the first segment shows whether a
+        // base is needed. Do so after a delay too, because the stored entries count as current only
+        // with this record.
         if previous.confirmed_at.is_none_or(|previous| {
             previous.elapsed() > CONFIRMED_WITHIN && time.elapsed() < CONFIRMED_WITHIN
         }) {
@@ -92,6 +97,7 @@ impl Recorder {
         }
     }
 
+    /// Appends one record. `complete_at` is 0 unless the record is a confirmation.
     fn write(&mut self, run: &[CommittedEntry], complete_at: Timestamp) {
         let entries = run.iter().map(|CommittedEntry { entry, .. }| raftpb::Entry {
             r#type: entry.kind,
@@ -125,7 +131,7 @@ impl Recorder {
 }
 
 impl Drop for Recorder {
-    /// Uploads at once, so that an instance that takes over can continue from the last entry.
+    /// Requests an upload, so that an instance that takes over can continue from the last entry.
     fn drop(&mut self) {
         self.archiver.uploader.request_upload();
     }

@@ -17,14 +17,15 @@ use crate::write::primary::{CurrentPrimary, PolledUsers};
 use crate::write::recording::Recording;
 use crate::write::status::Task;
 
-/// Unchanged users are repeated at this rate. Readers then know how current the users are, and
-/// find them near the end of the timeline.
+/// Unchanged users are recorded again at this rate. Readers then know how current the users are,
+/// and find them near the end of the timeline.
 const REPEATED_BYTES_PER_SECOND: u64 = 256;
 const REPEAT_AFTER_MAX: Duration = Duration::from_secs(600);
 
 pub(super) struct UserRecorder {
     archiver: Arc<Archiver>,
     polls: mpsc::Receiver<PolledUsers>,
+    /// The users in the last record that had any.
     recorded: Option<AuthState>,
     repeat_at: Instant,
     _polling: AbortOnDropHandle<()>,
@@ -36,7 +37,8 @@ pub(super) struct DueUsers {
 }
 
 impl UserRecorder {
-    /// The polls of a new timeline wait for its first base, which has the passwords.
+    /// Starts the task that polls. For a new timeline, the task waits for the first snapshot, which
+    /// contains the passwords.
     pub(super) fn start(
         archiver: Arc<Archiver>,
         primary: Arc<dyn CurrentPrimary>,
@@ -74,7 +76,8 @@ impl UserRecorder {
         }
     }
 
-    /// The users that belong into the next record, if any.
+    /// Returns the users for the next record, if a poll has finished, and the users have changed or
+    /// are due to be repeated.
     pub(super) fn take_due(&mut self) -> Option<DueUsers> {
         let polled = self.polls.try_recv().ok()?;
         let have_changed = self.recorded.as_ref() != Some(&polled.auth);

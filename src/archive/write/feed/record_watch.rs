@@ -1,5 +1,5 @@
-//! Records a watch of the primary, and opens it again whenever it ends. A watch that cannot resume
-//! starts a new timeline. IO.
+//! The task that records a watch of the primary, and opens the watch again whenever it ends. A
+//! watch that cannot resume starts a new timeline. IO.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -33,7 +33,7 @@ pub(super) struct WatchRecorder {
     recording: watch::Sender<Option<Recording>>,
     progress: watch::Sender<RecordingProgress>,
     users: Option<UserRecorder>,
-    /// The consecutive watches that have ended without a confirmation.
+    /// The number of consecutive watches that have ended without a confirmation.
     failures: usize,
     backoff: Backoff,
 }
@@ -76,6 +76,7 @@ impl WatchRecorder {
         }
     }
 
+    /// Opens a watch, but refuses an empty primary if the archive has data.
     async fn open(&self, position: Option<WatchPosition>) -> Result<OpenWatch, Fatal> {
         let opened = self.primary.watch(position, self.failures).await?;
         let has_data = || {
@@ -96,6 +97,8 @@ impl WatchRecorder {
         Ok(opened)
     }
 
+    /// Starts the recording for an opened watch, unless the watch continues the current recording.
+    /// Returns the position at which the watch starts.
     fn begin(&mut self, opened: &OpenWatch, earlier: Option<WatchPosition>) -> WatchPosition {
         let resumed = earlier.filter(|_| opened.is_resumed);
         let timeline = resumed.map_or_else(
@@ -142,7 +145,8 @@ impl WatchRecorder {
         position
     }
 
-    /// `is_backlog` is true if the first events may be older than their arrival.
+    /// Records the watch's deliveries until the watch ends. `is_backlog` is true if the first
+    /// events may be older than their arrival.
     async fn follow(
         &mut self,
         stream: &mut dyn EventStream,
@@ -170,6 +174,8 @@ impl WatchRecorder {
         }
     }
 
+    /// Appends the events after `position`, and advances the position. Fails if a resumed watch
+    /// repeats the last revision with other events, because the cluster then has another history.
     fn record(
         &self,
         position: &mut WatchPosition,
@@ -195,6 +201,8 @@ impl WatchRecorder {
         Ok(())
     }
 
+    /// Records that every revision from before `time` has been appended, together with the users if
+    /// they are due, and saves the position.
     fn confirm(&mut self, position: WatchPosition, time: Instant, was_behind: bool) {
         let archiver = &self.archiver;
         let due = self.users.as_mut().and_then(UserRecorder::take_due);

@@ -8,13 +8,14 @@
 use bytes::Bytes;
 use prost::Message as _;
 
-/// Any of its four low bits can be set, and it is still a printable character.
+/// The replacement's character. It remains printable whichever of its four low bits are set.
 const FILLER: u8 = b'@';
 const FREE_BITS: usize = 4;
 /// The length of etcd's simple tokens, without the index that the member appends.
 const TOKEN_BYTES: usize = 16;
 
-/// A part of etcd's `InternalRaftRequest`. Decoding it skips all other requests without a copy.
+/// The part of etcd's `InternalRaftRequest` that contains a login. Decoding this type skips all
+/// other requests without a copy.
 #[derive(prost::Message)]
 struct Request {
     #[prost(message, optional, tag = "1012")]
@@ -35,7 +36,8 @@ struct Flips {
 }
 
 impl Flips {
-    /// A step of Gaussian elimination: the CRC is linear in the bits.
+    /// Performs one step of Gaussian elimination, which works because the CRC is linear in the
+    /// bits.
     fn reduced_by(self, other: &Self) -> Self {
         if self.crc_change ^ other.crc_change >= self.crc_change {
             return self;
@@ -44,6 +46,7 @@ impl Flips {
     }
 }
 
+/// Returns the entry's data, with the token replaced if the entry is a login.
 pub(super) fn without_token(data: &Bytes) -> Bytes {
     replace_token(data).map_or_else(|| data.clone(), Bytes::from)
 }

@@ -1,5 +1,5 @@
-//! Applies the choice of a feed: opens and closes the watch, and keeps the bases of the chosen
-//! feed's timeline. IO.
+//! The task that applies the choice of a feed. It opens and closes the watch, starts and stops the
+//! polling while no log arrives, and runs the `BaseWriter` for the chosen feed's timeline. IO.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,9 +22,11 @@ use crate::write::recording::{Recording, STOPPED_AFTER};
 use crate::write::status::Task;
 
 const CHOOSE_EVERY: Duration = Duration::from_millis(500);
-/// A log that is silent for this long starts the lookout, whose findings are then ready in time.
+/// The poller starts once the log has been silent for this long, so that its results are ready by
+/// the time that the log counts as stopped.
 const START_POLLER_AFTER: Duration = Duration::from_secs(2);
 
+/// Owns the tasks that depend on the chosen feed. Dropping the handle of a task cancels that task.
 pub(crate) struct FeedSupervisor {
     archiver: Arc<Archiver>,
     policy: FeedPolicy,
@@ -35,9 +37,10 @@ pub(crate) struct FeedSupervisor {
     base_writer: Option<RunningBaseWriter>,
     /// The cluster of the last chosen recording.
     recorded: Option<ClusterId>,
-    /// When the log was last complete, or began.
+    /// The latest time at which the log had every committed write, or else the start of its
+    /// recording.
     log_seen_at: Instant,
-    /// The timeline of the last watch can be resumed.
+    /// True if a `WatchPosition` may be saved, from which the last watch's timeline can be resumed.
     has_position: bool,
     /// The cluster that the previous process was watching, until that watch is closed.
     interrupted: Option<ClusterId>,
@@ -50,7 +53,8 @@ struct RunningPoller {
 
 struct RunningWatch {
     recording: watch::Receiver<Option<Recording>>,
-    /// Any further base of a log shows that the log has taken over again.
+    /// The bases that were known when the watch started. Any further base of a log shows that the
+    /// log has taken over again.
     earlier_bases: BTreeSet<Object<Base>>,
     _task: AbortOnDropHandle<()>,
 }
@@ -60,6 +64,7 @@ struct RunningBaseWriter {
     _task: AbortOnDropHandle<()>,
 }
 
+/// Returns the latest time at which the recording had every committed write, or else its start.
 fn last_complete(recording: &Recording) -> Instant {
     recording.confirmed_at().unwrap_or(recording.started)
 }
@@ -95,6 +100,7 @@ impl FeedSupervisor {
         }
     }
 
+    /// Chooses the feed, and starts or stops the tasks accordingly.
     fn step(&mut self, log: Option<Recording>) {
         self.follow_primary();
         let log_health = self.health_of_log(log.as_ref());
@@ -131,7 +137,8 @@ impl FeedSupervisor {
         }
     }
 
-    /// Ends the tasks of an earlier primary. The watch's position is checked when it is used.
+    /// Stops the poller and the watch if the primary has changed. The watch's saved position
+    /// remains, because it is checked when it is used.
     fn follow_primary(&mut self) {
         let primary = self.archiver.primary.borrow().clone();
         let is_same = match (&primary, &self.primary) {
@@ -172,8 +179,9 @@ impl FeedSupervisor {
         }
     }
 
-    /// After an outage of the primary, the log needs some seconds to return. After a move, the new
-    /// primary has no learner.
+    /// Returns true if a watch need not wait for the log any longer. After an outage of the
+    /// primary, the log needs some seconds to return. After a move, no log will come, because the
+    /// new primary has no learner.
     fn has_waited_for_log(&self, others: &OtherInstances) -> bool {
         let has_moved = self.recorded.is_some_and(|cluster| cluster != others.head.cluster);
         !self.archiver.setup.has_learner
@@ -181,7 +189,8 @@ impl FeedSupervisor {
             || others.responds_since.elapsed() + START_POLLER_AFTER >= STOPPED_AFTER
     }
 
-    /// True once the log has a new base, or if another instance records the same watch.
+    /// Returns true if this instance's watch is no longer needed: a joined log has a new base, or
+    /// another instance records a joined watch whose timeline sorts first.
     fn is_watch_superseded(&self, others: Option<OtherInstances>) -> bool {
         let Some(watch) = &self.watch else {
             return false;
@@ -219,6 +228,8 @@ impl FeedSupervisor {
         });
     }
 
+    /// Starts the watch's recorder unless it is running. Returns its recording once the watch has
+    /// opened.
     fn ensure_watch(&mut self) -> Option<Recording> {
         let primary = self.primary.as_ref()?;
         self.has_position = true;
@@ -235,6 +246,8 @@ impl FeedSupervisor {
         running.recording.borrow().clone()
     }
 
+    /// Stops the watch's recorder, and deletes its position, so that the next watch starts a new
+    /// timeline.
     fn close_watch(&mut self) {
         if self.watch.take().is_some() {
             tracing::info!(event = "archive-watch-closed", "closed the archive's watch");
@@ -247,6 +260,7 @@ impl FeedSupervisor {
         }
     }
 
+    /// Runs a `BaseWriter` for `recording`, and stops the writer of any other recording.
     fn start_or_stop_base_writer(&mut self, recording: Option<Recording>) {
         self.base_writer.take_if(|base_writer| {
             recording.as_ref().is_none_or(|chosen| !chosen.is_same(&base_writer.recording))
@@ -260,6 +274,8 @@ impl FeedSupervisor {
         self.base_writer = Some(RunningBaseWriter { recording, _task: base_writer.spawn() });
     }
 
+    /// Publishes the chosen feed. If another instance records, this instance withdraws its warnings
+    /// and the errors of its timeline's tasks.
     fn publish(&self) {
         let inventory = &self.archiver.inventory;
         let is_elsewhere = self.choice == FeedChoice::OtherInstance;

@@ -1,5 +1,6 @@
-//! What an instance knows about its store: the last listing, its own changes since, and the objects
-//! that it could not read. IO.
+//! The inventory: an instance's last listing of the store, its own changes since then, and the
+//! objects that it could not read. Notes are stored and objects are deleted through the inventory,
+//! which keeps the catalog current. IO.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -21,34 +22,39 @@ use crate::read_error::{Obstacle, ReadError};
 use crate::store::Store;
 use crate::write::status::ArchiveStatus;
 
-/// One undecidable entry costs a base. If another follows within this time, a watch is cheaper.
+/// An entry whose effect is unknown costs a base. If a second such entry follows within this time,
+/// a watch is cheaper than the log.
 const UNDECIDABLE_AGAIN_WITHIN: Duration = Duration::from_secs(900);
+/// The log counts as failing for this long after the second such entry.
 const UNDECIDABLE_FOR: Duration = Duration::from_secs(60);
 
 #[derive(Debug)]
 pub(crate) struct Inventory {
     pub(crate) store: Store,
+    /// The objects that the store is known to have. Most tasks wake when the catalog changes.
     pub(crate) catalog: watch::Sender<Catalog>,
     pub(crate) status: watch::Sender<ArchiveStatus>,
     /// The timeline that the instance records, or has recorded last.
     pub(crate) timeline: watch::Sender<Option<Timeline>>,
-    /// When a listing last had a new segment of each timeline from another process.
+    /// For each timeline, the last time at which a listing showed a new segment of another process.
     pub(crate) foreign_segment_seen_at: watch::Sender<BTreeMap<Timeline, Instant>>,
-    /// A listing may show this segment before its upload has returned.
+    /// The segment that this process is uploading, or has uploaded last. A listing may show it
+    /// before the upload has returned, and must not attribute it to another process.
     pub(crate) uploading: watch::Sender<Option<Object<Segment>>>,
+    /// The time at which each scope may be listed again.
     pub(super) budget: watch::Sender<ListingBudget>,
-    /// The states that were restorable, and that this instance has not deleted.
+    /// The states that are no longer restorable, although this instance has not deleted them.
     pub(crate) lost: watch::Sender<Coverage>,
-    /// The encrypted objects that another writer has added since the first listing, and the
-    /// segments of runs that have changed.
+    /// The objects that `find_damaged_objects` must read: the encrypted objects that another writer
+    /// has added since the first listing, and the segments of runs that have changed.
     pub(crate) unchecked: watch::Sender<Catalog>,
-    /// Shared by the listings in progress.
+    /// Each listing in progress holds a read lock, and folding needs the write lock.
     pub(super) listing_lock: RwLock<()>,
     pub(crate) is_listed: AtomicBool,
     undecidable_at: watch::Sender<UndecidableTimes>,
     /// Notified when uploads succeed again.
     pub(crate) recovered: Notify,
-    /// Verdicts that count although the store has not accepted them yet.
+    /// The verdicts that are in the catalog, although the store has not accepted them yet.
     pub(super) unsaved_verdicts: watch::Sender<BTreeSet<Note>>,
 }
 
@@ -84,8 +90,8 @@ impl Inventory {
         self.catalog.send_modify(|catalog| catalog.add(name, bytes, tag));
     }
 
-    /// Fails with the key file of another archive. The entries then wait in the spool, so that the
-    /// right file is all that the operator must provide.
+    /// Returns the encoder for new objects, or fails if the key file belongs to another archive.
+    /// The entries then wait in the spool, so the operator only has to provide the right file.
     pub(crate) async fn encoder(&self) -> Result<Encoder, Fatal> {
         if self.store.is_encrypted() && !self.catalog.borrow().has_objects() {
             let listed = self.store.list_for_key_checks().await?;
@@ -95,15 +101,19 @@ impl Inventory {
         Ok(self.store.encoder())
     }
 
-    /// False until this process has listed the archive. It knows only its own uploads until then.
+    /// Returns false until this process has listed the archive. Until then, the catalog has only
+    /// this process's uploads.
     pub(crate) fn is_listed(&self) -> bool {
         self.is_listed.load(Ordering::Relaxed)
     }
 
+    /// Returns the instance's timeline if it is the timeline of a watch.
     pub(crate) fn own_watch(&self) -> Option<Timeline> {
         self.timeline.borrow().filter(|timeline| timeline.is_watch())
     }
 
+    /// Returns true if entries with an unknown effect are so frequent that a watch should replace
+    /// the log.
     pub(crate) fn is_often_undecidable(&self) -> bool {
         let UndecidableTimes { last, previous } = *self.undecidable_at.borrow();
         last.zip(previous).is_some_and(|(last, previous)| {
@@ -111,12 +121,13 @@ impl Inventory {
         })
     }
 
-    /// Ends early if the store recovers, so that no task's error outlasts an outage.
+    /// Sleeps for `duration`, but returns early if uploads succeed again, so that no task's error
+    /// outlasts an outage of the store.
     pub(crate) async fn sleep_unless_recovered(&self, duration: Duration) {
         let _has_recovered = timeout(duration, self.recovered.notified()).await;
     }
 
-    /// Changes the catalog, and notes the states that this makes unrestorable.
+    /// Changes the catalog, and adds the states that the change makes unrestorable to `lost`.
     pub(super) fn update_and_track_losses(&self, change: impl FnOnce(&mut Catalog)) {
         let own = *self.timeline.borrow();
         self.catalog.send_modify(|catalog| {
@@ -130,7 +141,8 @@ impl Inventory {
         });
     }
 
-    /// The object then counts as a gap, after which the instance takes a base.
+    /// Marks the object of a failed read as damaged, cold or undecidable, and ignores other
+    /// failures. The object then counts as a gap, after which the instance takes a base.
     pub(crate) fn mark_unusable(&self, failure: &ReadError) {
         match failure.obstacle() {
             Obstacle::Damaged(object) => {
@@ -164,7 +176,8 @@ impl Inventory {
         self.status.send_modify(|status| status.obstacle = Some(message!["{why}"]));
     }
 
-    /// Once a cold base is readable, the timeline's other cold objects get another attempt too.
+    /// Removes the mark from a base that was cold. The timeline's other cold objects lose their
+    /// marks too, so that they are read again.
     pub(super) fn mark_readable(&self, base: &Object<Base>) {
         self.catalog.send_if_modified(|catalog| {
             let was_cold = catalog.cold.contains(&base.id());
@@ -173,8 +186,9 @@ impl Inventory {
         });
     }
 
-    /// An intact replacement may have the tag of the damaged object, if that is a checksum of the
-    /// uploaded bytes.
+    /// Deletes the verdict on a damaged object that has been replaced. The verdict would otherwise
+    /// still apply if the store's tag is a checksum of the uploaded bytes, because the replacement
+    /// then has the same tag.
     pub(crate) async fn delete_damage_verdict(&self, object: ObjectId) -> Result<(), Fatal> {
         if !self.catalog.borrow().is_damaged(object) {
             return Ok(());
@@ -184,10 +198,12 @@ impl Inventory {
         self.delete_notes([verdict].into()).await
     }
 
-    /// Deletes the bases first, so that an interruption leaves no range with a part of its log.
+    /// Deletes the objects from the store and the catalog. The bases are deleted first, so that an
+    /// interruption leaves no range with only a part of its log.
     pub(crate) async fn delete(&self, objects: &Catalog) -> Result<(), Fatal> {
         self.store.delete_bases(objects).await?;
-        // Deleting a long log takes a while, in which a listing would report its bases as lost.
+        // Remove the bases from the catalog now. Deleting a long log takes a while, during which a
+        // listing would report the bases as lost.
         let bases = Catalog {
             bases: objects.bases.clone(),
             long_term: objects.long_term.clone(),
@@ -207,6 +223,7 @@ impl Inventory {
         self.delete(&notes).await
     }
 
+    /// Adds a verdict to the catalog at once. `save_verdicts` stores it later.
     pub(crate) fn add_verdict(&self, note: Note) {
         self.unsaved_verdicts.send_modify(|unsaved| unsaved.extend([note]));
         self.catalog.send_modify(|catalog| catalog.notes.extend([note]));
@@ -221,8 +238,8 @@ impl Inventory {
         Ok(())
     }
 
-    /// Without this note, readers would order a new timeline by the clock until it is linked, and
-    /// a failover would not find it.
+    /// Stores a note that a new timeline's link is pending. Without this note, readers would order
+    /// the timeline by the clock until it is linked, and a failover would not find the timeline.
     pub(crate) async fn store_pending_link(&self, timeline: Timeline) -> Result<(), Fatal> {
         let is_known = {
             let catalog = self.catalog.borrow();
@@ -235,7 +252,8 @@ impl Inventory {
         self.store_note(Note::Link { timeline, origin }).await
     }
 
-    /// Unlike a verdict, any other note counts only once it is stored.
+    /// Stores a note, and then adds it to the catalog. Unlike a verdict, such a note counts only
+    /// once it is stored.
     pub(crate) async fn store_note(&self, note: Note) -> Result<(), Fatal> {
         self.store.put_note(&note, Bytes::new()).await?;
         self.catalog.send_modify(|catalog| catalog.notes.extend([note]));

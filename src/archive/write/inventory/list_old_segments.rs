@@ -1,4 +1,9 @@
-//! Lists the runs that all other listings omit, one after another and without an end. IO.
+//! Lists the old segments, which the other listings skip, to notice if one of them was deleted or
+//! overwritten. IO.
+//!
+//! The old segments are those in the catalog's chains of runs. They are listed in log order, one
+//! batch at a time, and the listing starts over after the last batch. The position is saved in a
+//! file, so that an instance that restarts often still reaches every segment.
 
 use std::path::Path;
 
@@ -16,7 +21,7 @@ use crate::write::state_file::StateFile;
 
 const FILE: &str = "listing-progress.json";
 
-/// Sorts in log order.
+/// A place in the archive's segments. Positions sort by timeline, and then in log order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 struct Position {
     timeline: Timeline,
@@ -34,12 +39,15 @@ impl Position {
     }
 }
 
+/// The content of `FILE`.
 #[derive(Default, Serialize, Deserialize)]
 struct ListingProgress {
+    /// The end of the last batch that was listed.
     listed_until: Option<Position>,
 }
 
-/// Runs of one chain that fill at least one page of a listing, or reach the chain's end.
+/// Consecutive runs of one chain that are listed together. A batch fills at least one page of a
+/// listing, unless it reaches the end of its chain.
 struct Batch {
     span: Span,
     end: Position,
@@ -47,7 +55,10 @@ struct Batch {
 }
 
 impl Batch {
-    /// Passes over a run that has grown since it was listed, which the last one always has.
+    /// Returns the first batch that starts after `position`, or the very first batch for `None`.
+    ///
+    /// A run that has grown since it was listed is skipped until the listing starts over. The last
+    /// run keeps growing, so the listing would otherwise never get past it.
     fn first_after(chains: &[Chain], position: Option<Position>) -> Option<Self> {
         chains.iter().find_map(|chain| {
             let unlisted = chain.runs.iter();
@@ -70,7 +81,8 @@ pub(super) struct OldSegmentLister<'a> {
     inventory: &'a Inventory,
     file: StateFile,
     progress: ListingProgress,
-    /// The end of the previous step, or the start. A restart therefore adds no listing.
+    /// The time at which the previous batch was listed, or else at which this lister was created. A
+    /// restart therefore causes no additional listing.
     idle_since: Instant,
 }
 
@@ -81,6 +93,8 @@ impl<'a> OldSegmentLister<'a> {
         Self { inventory, progress: file.load(), file, idle_since: Instant::now() }
     }
 
+    /// Lists the next batch, if enough time has passed since the previous batch for the number of
+    /// its segments.
     pub(super) async fn list_next_if_due(&mut self) -> Result<(), Fatal> {
         let chains = self.inventory.catalog.borrow().all_chains();
         let batch = Batch::first_after(&chains, self.progress.listed_until)

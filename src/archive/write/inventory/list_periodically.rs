@@ -1,5 +1,5 @@
-//! Notices objects that were deleted, overwritten or moved to cold storage, as by an operator or a
-//! bucket's lifecycle rule. IO.
+//! The task that lists the store in rounds. It notices the objects that were deleted, overwritten
+//! or moved to cold storage, for example by an operator or by a bucket's lifecycle rule. IO.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -16,13 +16,18 @@ use crate::note::Note;
 use crate::object::{Base, Object, Timeline};
 use crate::write::status::Task;
 
+/// Runs a round after each pause, while this instance has a timeline. A successful round is
+/// followed by a probe for cold bases.
 pub(crate) async fn list_periodically(inventory: &Inventory, spool_directory: &Path) {
     let mut old_segments = OldSegmentLister::new(inventory, spool_directory);
-    // The last base of the range that the last listing of all timelines has accompanied.
+    // The last base of the instance's range at the last successful round. A range without this base
+    // is new.
     let mut known_base = None;
     for round in 0_usize.. {
         inventory.fold();
-        // Another instance's watch ends just after a new range begins, outside of the tail.
+        // A new range calls for a listing of all timelines. Another instance's watch ends just
+        // after the range begins, and the narrower scopes do not include that watch's last
+        // segments.
         let range = bases_of_own_range(inventory);
         let is_new_range =
             !range.is_empty() && known_base.is_none_or(|base| !range.contains(&base));
@@ -41,6 +46,8 @@ pub(crate) async fn list_periodically(inventory: &Inventory, spool_directory: &P
     }
 }
 
+/// Lists the widest scope that is due and the next batch of old segments, and then stores the new
+/// verdicts and summaries.
 async fn run_round(
     inventory: &Inventory,
     old_segments: &mut OldSegmentLister<'_>,
@@ -52,7 +59,8 @@ async fn run_round(
     if let Some(scope) = due {
         inventory.refresh_scope(timeline, scope).await?;
     }
-    // Another instance's link announces objects outside of the tail.
+    // A new link or join of another instance refers to objects that the narrower scopes do not
+    // include.
     if is_new_range || links(inventory) != known_links {
         inventory.refresh().await?;
     }
@@ -61,13 +69,14 @@ async fn run_round(
     save_summaries(inventory, timeline).await
 }
 
+/// Returns the catalog's notes that link or join timelines.
 fn links(inventory: &Inventory) -> BTreeSet<Note> {
     let catalog = inventory.catalog.borrow();
     let is_link = |note: &Note| matches!(note, Note::Link { .. } | Note::Join { .. });
     catalog.notes.iter().copied().filter(is_link).collect()
 }
 
-/// Empty in an archive that has only one timeline.
+/// Returns the bases of the instance's last usable range, or none if no other timeline has a base.
 fn bases_of_own_range(inventory: &Inventory) -> Vec<Object<Base>> {
     let timeline = *inventory.timeline.borrow();
     let catalog = inventory.catalog.borrow();

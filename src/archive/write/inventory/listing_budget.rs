@@ -1,5 +1,10 @@
-//! Spreads an instance's listings over time, so that it lists a fixed number of objects per second
-//! on average, whatever the archive's size. Pure.
+//! Decides when each scope of the archive is listed again. The pause after a listing is
+//! proportional to the number of objects in its scope, so an instance lists a bounded number of
+//! objects per second on average, whatever the archive's size. Pure.
+//!
+//! `Newest` may use 4 objects per second. `SinceBase` and the old segments (`list_old_segments`)
+//! may each use 8, which makes about 20 in total. `AllTimelines` adds little in a large archive,
+//! because it skips the chains of runs.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,21 +14,25 @@ use tokio::time::Instant;
 const ROUND_INTERVAL_MIN: Duration = Duration::from_secs(10);
 const ROUND_INTERVAL_MAX: Duration = Duration::from_secs(45);
 const ROUND_INTERVAL_PER_OBJECT: Duration = Duration::from_millis(5);
-/// The most segments that one base has under a steady trickle of writes.
+/// The number of segments in a day under a steady trickle of writes. A base is taken daily, so no
+/// more segments follow one base.
 const SEGMENTS_PER_DAY: usize = 21_600;
 
-/// Together with the runs that none of them includes, these list about 20 objects a second.
+/// The part of the archive that a periodic listing covers, from the narrowest to the widest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum ListingScope {
     /// The notes, and the bases and the last segments of the instance's timeline.
     Newest,
-    /// Also the segments since the last base.
+    /// The objects of `Newest`, and all segments since the last base.
     SinceBase,
-    /// All timelines, without their long chains of runs.
+    /// All timelines, except for the segments in their chains of runs.
     AllTimelines,
 }
 
 impl ListingScope {
+    /// Returns the pause after a listing of this scope that has covered so many objects. For
+    /// `AllTimelines`, the count includes the skipped chains, so it is limited to one day's
+    /// segments.
     fn pause_after(self, objects: usize) -> Duration {
         match self {
             Self::Newest => Duration::from_secs(objects as u64) / 4,
@@ -35,30 +44,38 @@ impl ListingScope {
 
 #[derive(Debug, Default)]
 pub(super) struct ListingBudget {
+    /// The earliest time for each scope's next listing. A scope without an entry is due at once.
     due: BTreeMap<ListingScope, Instant>,
 }
 
 impl ListingBudget {
-    /// How often to ask which listing is due. A larger archive needs more requests for each.
+    /// Returns the pause between two rounds, each of which lists the scope that is due. The pause
+    /// grows with the number of objects in the archive, because a larger archive needs more
+    /// requests in each round.
     pub(super) fn round_interval(objects: usize) -> Duration {
         let delay =
             ROUND_INTERVAL_PER_OBJECT.saturating_mul(u32::try_from(objects).unwrap_or(u32::MAX));
         ROUND_INTERVAL_MAX.min(ROUND_INTERVAL_MIN + delay)
     }
 
+    /// Returns the time that the budget allots to a listing of so many objects.
     pub(super) fn time_to_list(objects: usize) -> Duration {
         Duration::from_secs(objects as u64) / 8
     }
 
+    /// Records that a listing has covered so many objects, and sets the time of that scope's next
+    /// listing.
     pub(super) fn record_listing(&mut self, scope: ListingScope, objects: usize, now: Instant) {
         self.due.insert(scope, now + scope.pause_after(objects));
         if scope == ListingScope::AllTimelines {
-            // The listing at start-up need not be followed by another long one.
+            // The listing at start-up has included the segments since the last base, so the first
+            // listing of that scope can wait too.
             let pause = ListingScope::SinceBase.pause_after(objects.min(SEGMENTS_PER_DAY));
             self.due.entry(ListingScope::SinceBase).or_insert(now + pause);
         }
     }
 
+    /// Returns the widest scope that is due, if any.
     pub(super) fn widest_due(&self, now: Instant) -> Option<ListingScope> {
         let mut scopes =
             [ListingScope::AllTimelines, ListingScope::SinceBase, ListingScope::Newest].into_iter();

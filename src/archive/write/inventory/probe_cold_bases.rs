@@ -7,7 +7,8 @@ use super::known_objects::Inventory;
 use crate::object::Timeline;
 use crate::read_error::Obstacle;
 
-/// Probes the newest base, and one further base in each round. Long-term bases may be cold.
+/// Probes the newest base, and one further base that changes with each round. Long-term bases are
+/// not probed, because they may be cold on purpose.
 pub(super) async fn probe_cold_bases(inventory: &Inventory, timeline: Timeline, round: usize) {
     let probed = {
         let catalog = inventory.catalog.borrow();

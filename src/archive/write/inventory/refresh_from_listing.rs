@@ -1,4 +1,9 @@
-//! Brings the inventory up to date with a listing of the store, or of a part of it. IO.
+//! Lists the store, or a part of it, and applies the differences to the inventory. Also updates the
+//! inventory after a failed read. IO.
+//!
+//! Other tasks upload and delete objects while a listing runs. `refresh_part` therefore copies the
+//! catalog's part before it lists, compares the listing with that copy, and applies only the
+//! differences. Replacing the catalog with the listing would undo the other tasks' changes.
 
 use std::sync::atomic::Ordering;
 
@@ -15,15 +20,18 @@ use crate::run::Run;
 use crate::span::Span;
 use crate::write::status::Concern;
 
-/// How many segments `Extent::Newest` has.
+/// The number of segments in `ListingScope::Newest`. These segments are never folded.
 const NEWEST_SEGMENTS: usize = 50;
 const _: () = assert!(NEWEST_SEGMENTS < UNFOLDED_SEGMENTS);
 
-/// Each part has all notes, and the bases of the timelines whose segments it has.
+/// The objects that one listing covers. Every listing includes all notes.
 #[derive(Clone, Copy, Debug)]
 enum ListedPart {
-    /// Everything but the long chains of runs that are already known.
+    /// The whole archive. The chains of runs are not listed, but taken from the catalog or from the
+    /// summaries.
     AllTimelines,
+    /// The segments in the span, and the bases of the span's timeline without their long-term
+    /// copies.
     Span(Span),
 }
 
@@ -46,13 +54,15 @@ impl ListedPart {
     }
 }
 
-/// The span from the start of this run to the end of its timeline.
+/// Returns the span from the start of the run to the end of its timeline.
 fn span_from(run: &Object<Run>) -> Span {
     Span { until: None, ..run.span() }
 }
 
 impl Inventory {
-    /// Looks for new segments with one request. `with_bases` adds requests if there are any.
+    /// Lists the segments from `known` on, usually with one request. If another process has stored
+    /// new segments, they are added to the catalog. With `with_bases`, the timeline's bases and the
+    /// notes are then listed too.
     pub(crate) async fn list_new_segments(
         &self,
         known: Object<Run>,
@@ -60,7 +70,8 @@ impl Inventory {
     ) -> Result<(), Fatal> {
         let span = span_from(&known);
         let listed = self.store.list_span(span).await?;
-        // The known tags stay, so that a later listing still notices an overwritten object.
+        // Only unknown segments are added. The known segments keep their tags, so that a later
+        // listing still notices an overwritten object.
         let new = self.unknown_segments(&listed);
         let is_new = self.record_foreign_segments(&new);
         if is_new {
@@ -72,7 +83,8 @@ impl Inventory {
         Ok(())
     }
 
-    /// The single segments that are neither in the catalog nor in one of its runs.
+    /// Returns the listed single segments that the catalog has neither on their own nor in a folded
+    /// run.
     fn unknown_segments(&self, listed: &Catalog) -> Catalog {
         let known = self.catalog.borrow();
         let folded = FoldedRuns::of(&known);
@@ -87,7 +99,9 @@ impl Inventory {
         unknown
     }
 
-    /// Returns true if another process has stored one of the new segments.
+    /// Records the current time for each timeline in which another process has stored one of the
+    /// new segments. Returns true if there is such a timeline. The first listing does not count,
+    /// because all of its segments are new.
     fn record_foreign_segments(&self, new: &Catalog) -> bool {
         if !self.is_listed() {
             return false;
@@ -103,6 +117,7 @@ impl Inventory {
         is_new
     }
 
+    /// Returns the span of the segments that follow the timeline's last usable base.
     fn span_since_base(&self, timeline: Timeline) -> Span {
         let catalog = self.catalog.borrow();
         let range = catalog.last_usable_range(timeline);
@@ -112,16 +127,19 @@ impl Inventory {
         Span::after_index(timeline, after)
     }
 
+    /// Returns the span of the timeline's last `NEWEST_SEGMENTS` segments, and of any later ones.
     fn newest_span(&self, timeline: Timeline) -> Span {
         let catalog = self.catalog.borrow();
         let first = catalog.segments_of(timeline).nth_back(NEWEST_SEGMENTS);
         first.map_or(Span::whole(timeline), span_from)
     }
 
+    /// Lists all timelines, and updates the catalog.
     pub(crate) async fn refresh(&self) -> Result<(), Fatal> {
         self.refresh_and_charge_budget(ListedPart::AllTimelines, ListingScope::AllTimelines).await
     }
 
+    /// Lists one scope of the timeline, and updates the catalog.
     pub(crate) async fn refresh_scope(
         &self,
         timeline: Timeline,
@@ -135,12 +153,14 @@ impl Inventory {
         self.refresh_and_charge_budget(part, scope).await
     }
 
-    /// Replaces the runs in the span with their segments.
+    /// Lists the span, and updates the catalog, without charging the budget. The folded runs in the
+    /// span are replaced with their single segments.
     pub(super) async fn refresh_span(&self, span: Span) -> Result<(), Fatal> {
         self.refresh_part(ListedPart::Span(span)).await.map(drop)
     }
 
-    /// Returns `Ok` if the failure was explained, so that another attempt can avoid it.
+    /// Updates the inventory after a failed read. Returns `Ok` if the caller can try again at once,
+    /// usually because the object is now marked as unusable. Otherwise returns the error.
     pub(crate) async fn handle_read_failure(&self, failure: ReadError) -> Result<(), Fatal> {
         match failure.obstacle() {
             Obstacle::Damaged(_) | Obstacle::Undecidable(_) | Obstacle::Cold(_) => {
@@ -156,7 +176,8 @@ impl Inventory {
         }
     }
 
-    /// A failed segment must leave its run first, so that the other segments stay usable.
+    /// Marks the object of a failed read as unusable. If the object is a segment in a folded run,
+    /// the run is unfolded first, so that its other segments stay usable.
     pub(crate) async fn record_failure(&self, failure: &ReadError) -> Result<(), Fatal> {
         let _listing = self.listing_lock.read().await;
         if let Some(span) = &failure.span {
@@ -166,6 +187,7 @@ impl Inventory {
         Ok(())
     }
 
+    /// Lists each folded run that overlaps the span, which replaces the run with its segments.
     async fn unfold(&self, span: Span) -> Result<(), Fatal> {
         let folded = || {
             let catalog = self.catalog.borrow();
@@ -178,7 +200,9 @@ impl Inventory {
         Ok(())
     }
 
-    /// Returns false during a listing, which compares its result with the runs that it began with.
+    /// Folds the catalog's segments into runs. While a listing is in progress, this does nothing
+    /// and returns false, because the listing will compare its result with the runs as they were at
+    /// its start.
     pub(super) fn fold(&self) -> bool {
         let Ok(_exclusive) = self.listing_lock.try_write() else {
             return false;
@@ -191,6 +215,7 @@ impl Inventory {
         true
     }
 
+    /// Lists the part, and postpones the next listing of `scope` according to the part's size.
     async fn refresh_and_charge_budget(
         &self,
         part: ListedPart,
@@ -211,13 +236,15 @@ impl Inventory {
         Ok(listed)
     }
 
-    /// Returns the number of objects in the part.
+    /// Lists the part, and applies the differences to the catalog. Returns the number of objects
+    /// that the part covers, including the segments in skipped chains.
     async fn refresh_part(&self, part: ListedPart) -> Result<usize, Fatal> {
         let _listing = self.listing_lock.read().await;
         let before = self.known_part(part);
         let mut listed = self.list_part(part, &before).await?;
         let damage = self.read_overwritten(&before, &listed).await?;
-        // The comparison with `before` keeps the uploads and deletions that the listing has missed.
+        // Compare with `before` instead of the current catalog, to keep the uploads and deletions
+        // that have happened during the listing.
         let gone = before.without(&listed);
         let mut added = listed.without(&before);
         let count = listed.count_objects();
@@ -254,7 +281,9 @@ impl Inventory {
         Ok(count)
     }
 
-    /// Anyone who can write to the store can give a forged object a name with a valid checksum.
+    /// Warns of unencrypted objects in an encrypted archive, and queues another writer's new
+    /// encrypted objects for reading. Their names prove nothing, because anyone who can write to
+    /// the store can give a forged object a name with a valid checksum.
     fn flag_suspect_objects(&self, part: ListedPart, listed: &Catalog, new: &Catalog) {
         let warning = listed.plain_warning();
         if warning.is_some() || matches!(part, ListedPart::AllTimelines) {
@@ -266,6 +295,7 @@ impl Inventory {
         }
     }
 
+    /// Returns a copy of the catalog's objects that a listing of the part should show.
     fn known_part(&self, part: ListedPart) -> Catalog {
         let known = self.catalog.borrow();
         let bases = known.bases.iter().filter(|base| part.includes_base(base));
@@ -282,7 +312,8 @@ impl Inventory {
         }
     }
 
-    /// Returns the damage among the known objects whose tags have changed.
+    /// Reads the known objects whose tags have changed. Returns a failure for each of them that is
+    /// damaged or cold.
     async fn read_overwritten(
         &self,
         before: &Catalog,

@@ -10,9 +10,11 @@ use crate::catalog::{Catalog, ReadSummary};
 use crate::note::{Note, SummaryName};
 use crate::object::Timeline;
 
+/// Stores a new summary for each timeline of the history whose chains of runs have changed.
 pub(super) async fn save_summaries(inventory: &Inventory, own: Timeline) -> Result<(), Fatal> {
     let history = inventory.catalog.borrow().ancestry(own);
-    // Another instance's summary may have findings that this one would otherwise overwrite.
+    // Read another instance's summary first, because it may have findings that this instance would
+    // otherwise overwrite.
     let has_unread = history.iter().any(|timeline| {
         let catalog = inventory.catalog.borrow();
         catalog.first_base_of(*timeline).is_some()
@@ -21,7 +23,7 @@ pub(super) async fn save_summaries(inventory: &Inventory, own: Timeline) -> Resu
     if has_unread {
         inventory.refresh().await?;
     }
-    // A listing leaves single segments behind, of which a summary must not consist.
+    // A listing unfolds runs into single segments, and a summary must consist of folded runs.
     if !inventory.fold() {
         return Ok(());
     }
@@ -42,7 +44,8 @@ struct NewSummary {
 }
 
 impl NewSummary {
-    /// `None` if the store's summary is current, or if the timeline needs none.
+    /// Returns the timeline's next summary, or `None` if the stored summary is current or the
+    /// timeline needs none.
     fn of(catalog: &Catalog, timeline: Timeline, is_recorded: bool) -> Result<Option<Self>, Fatal> {
         let chains = catalog.chains_to_store(timeline, is_recorded);
         let stored = catalog.summaries_of(timeline).last();
@@ -60,6 +63,7 @@ impl NewSummary {
         Ok(Some(Self { timeline, name: stored.unwrap_or_default().successor(&content), content }))
     }
 
+    /// Stores the summary, and deletes the timeline's earlier summaries.
     async fn store(self, inventory: &Inventory) -> Result<(), Fatal> {
         let Self { timeline, name, content } = self;
         let note = |name| Note::Summary { timeline, name };
@@ -73,8 +77,8 @@ impl NewSummary {
             let read = ReadSummary { name, is_intact };
             catalog.read_summaries.insert(timeline, read);
         });
-        // A locked bucket refuses this for a while. Each later summary retries it, and the last
-        // ones expire with their timeline.
+        // A locked bucket refuses the deletion for a while. Storing a later summary retries it, and
+        // the last summaries expire with their timeline.
         if let Err(error) = inventory.delete_notes(replaced).await {
             tracing::debug!(%error, "cannot delete an earlier summary");
         }

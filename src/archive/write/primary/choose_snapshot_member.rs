@@ -1,4 +1,6 @@
-//! Chooses the member for a base, and takes its snapshot through the client API. IO.
+//! Chooses a reachable member for a snapshot or a watch, preferably a follower. Requests that
+//! member's snapshot through the client API, and checks that it comes from the recorded cluster.
+//! IO.
 
 use std::fs::File;
 
@@ -10,13 +12,14 @@ use futures_util::future::join_all;
 use super::take_snapshot::{Applied, SnapshotMember, Snapshots};
 use crate::range::Head;
 
+/// Implements [`Snapshots`] for a real cluster.
 pub struct LivePrimary {
     /// Creates a client with the primary's current endpoints.
     pub connect: Box<dyn Fn() -> Cluster + Send + Sync>,
     pub identity: Identity,
 }
 
-/// How a member is known to belong to the cluster that is recorded.
+/// The evidence that a member belongs to the cluster that is recorded.
 #[derive(Clone, Copy, Debug)]
 pub enum Identity {
     Learner(MemberId),
@@ -39,7 +42,8 @@ impl Snapshots for LivePrimary {
 }
 
 impl Head {
-    /// After the linearizable read, the member's index covers every acknowledged write.
+    /// Reads the cluster's current position. A linearizable read comes first, so that the member's
+    /// index covers every acknowledged write.
     pub async fn read(cluster: &Cluster) -> Result<Self, Fatal> {
         let failed = |failure| cluster.fatal("read", &failure);
         cluster.find_reachable_endpoint().await.map_err(failed)?;
@@ -53,7 +57,7 @@ struct Candidate {
     is_leader: bool,
 }
 
-/// A member that may send a snapshot or serve a watch: a follower if there is one, to spare the
+/// Returns a member that may send a snapshot or serve a watch. Followers come first, to spare the
 /// leader. Successive attempts try each member in turn.
 pub async fn choose_member(primary: &Cluster, attempt: usize) -> Result<Cluster, Fatal> {
     let members = primary.endpoints().iter().map(|url| async {

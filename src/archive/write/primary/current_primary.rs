@@ -15,23 +15,26 @@ use super::take_snapshot::Snapshots;
 use super::watch_position::WatchPosition;
 use crate::range::Head;
 
+/// The cluster that has the clients. After a move, this is the promoted standby.
 #[async_trait]
 pub trait CurrentPrimary: Send + Sync {
-    /// From a linearizable read.
+    /// Returns the cluster's current position, from a linearizable read.
     async fn head(&self) -> Result<Head, Fatal>;
 
-    /// Watches all keys. Starts at the revision of `resume` if the cluster may still have that
-    /// history and can catch up without harm, and otherwise now. `attempt` counts the consecutive
-    /// failures.
+    /// Opens a watch of all keys. The watch starts at the revision of `resume` if the cluster may
+    /// still have that history and can catch up without harm, and otherwise at the current
+    /// revision. `attempt` counts the consecutive failures.
     async fn watch(
         &self,
         resume: Option<WatchPosition>,
         attempt: usize,
     ) -> Result<OpenWatch, Fatal>;
 
+    /// Returns the source of the bases for a watch of `cluster`.
     fn snapshots(&self, cluster: ClusterId) -> Arc<dyn Snapshots>;
 
-    /// `known` saves a snapshot, which would be kept in `directory` while it is read.
+    /// Starts to poll the users and roles. If `known` is passed, the first poll needs no snapshot.
+    /// A snapshot is kept in `directory` while it is read.
     fn users(
         &self,
         cluster: ClusterId,
@@ -42,10 +45,12 @@ pub trait CurrentPrimary: Send + Sync {
 
 #[async_trait]
 pub trait UserPolls: Send {
-    /// Waits until the next poll is due. After a failure, the next call tries another member.
+    /// Waits until the next poll is due, and returns its result. After a failure, the next call
+    /// tries another member.
     async fn next(&mut self) -> Result<PolledUsers, Fatal>;
 }
 
+/// The users, the roles and the auth setting, as one poll has found them.
 #[derive(Clone, Debug)]
 pub struct PolledUsers {
     pub auth: AuthState,
@@ -54,10 +59,11 @@ pub struct PolledUsers {
     pub complete_at: Instant,
 }
 
+/// A watch that the primary has accepted.
 pub struct OpenWatch {
     pub cluster: ClusterId,
-    /// Every later revision is delivered. A resumed watch first delivers this one again, unless it
-    /// is compacted.
+    /// The watch delivers every revision after this one. A resumed watch first delivers this
+    /// revision again, unless it is compacted.
     pub start: Revision,
     pub is_resumed: bool,
     /// See [`WatchPosition::index_lead`].
@@ -70,17 +76,19 @@ pub trait EventStream: Send {
     async fn next(&mut self) -> Result<Delivery, WatchEnd>;
 }
 
+/// One item of a watch's stream.
 pub enum Delivery {
     /// The events of whole, consecutive revisions.
     Revisions { events: Vec<KeyValue>, leases: Vec<LeaseTtl> },
-    /// All leases, and the TTLs of those that are new.
+    /// All leases, and the TTLs of the new leases.
     Leases { listed: LeaseList, ttls: Vec<LeaseTtl> },
     /// Every revision from before this time has been delivered.
     Complete(Instant),
 }
 
+/// The reason why a watch has ended.
 pub struct WatchEnd {
     pub error: Fatal,
-    /// False if the next revisions cannot be had from a watch, as after a compaction.
+    /// False if no watch can deliver the next revisions, as after a compaction.
     pub can_resume: bool,
 }

@@ -16,14 +16,16 @@ use crate::scratch::{Scratch, ScratchFile, check_space};
 /// The primary, as the source of bases.
 #[async_trait::async_trait]
 pub trait Snapshots: Send + Sync {
-    /// `attempt` counts the consecutive failures.
+    /// Chooses the member that sends the next snapshot. `attempt` counts the consecutive failures.
     async fn choose_member(&self, attempt: usize) -> Result<Box<dyn SnapshotMember>, Fatal>;
 }
 
+/// A member of the primary that can send a snapshot.
 #[async_trait::async_trait]
 pub trait SnapshotMember: Send + Sync {
+    /// Returns how far the member has applied the log.
     async fn applied(&self) -> Result<Applied, Fatal>;
-    /// Writes what `etcdctl snapshot save` would write.
+    /// Writes the member's snapshot to `file`, in the format of `etcdctl snapshot save`.
     async fn save(&self, file: File) -> Result<(), Fatal>;
 }
 
@@ -37,14 +39,17 @@ pub struct Applied {
     pub database_bytes: u64,
 }
 
+/// A downloaded snapshot, which has not been validated yet.
 pub(crate) struct Snapshot {
     pub(crate) file: File,
-    /// The base of a watch does not need this.
+    /// The member's state before the snapshot. `None` for a spooled base, because the base of a
+    /// watch does not need this state.
     pub(crate) applied: Option<Applied>,
     pub(crate) time: Timestamp,
 }
 
 impl Snapshot {
+    /// Downloads the member's snapshot into a scratch file, unless the disk lacks the space.
     pub(crate) async fn take(
         member: &dyn SnapshotMember,
         scratch: &Scratch,

@@ -1,7 +1,8 @@
-//! Where the archive's watch resumes after a lost connection or a restart. IO.
+//! Saves the position at which the archive's watch resumes after a lost connection or a restart.
+//! IO.
 //!
-//! The file is not synced. If it is behind the spool, segments overlap; if it is ahead or lost, the
-//! archive takes a base.
+//! The file is not synced. If the file is behind the spool, segments overlap. If it is ahead or
+//! lost, the instance takes a new base.
 
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -18,18 +19,20 @@ use crate::object::Timeline;
 
 const FILE: &str = "watch-position.json";
 
+/// The last revision that a watch has recorded, with the evidence that shows whether a cluster
+/// still has the same history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WatchPosition {
     pub timeline: Timeline,
     pub revision: Revision,
-    /// Of that revision's events, if they were seen. It covers the values, because a cluster that
-    /// was emptied and refilled may differ in nothing else.
+    /// The digest of that revision's events, if the watch has seen them. It covers the values,
+    /// because a cluster that was emptied and refilled may differ in nothing else.
     pub digest: Option<u64>,
-    /// A lower bound of the raft index minus the revision, which only a restore lowers.
+    /// A lower bound of the raft index minus the revision. Only a restore lowers that difference.
     pub index_lead: Option<i64>,
 }
 
-/// Independent of the order of the events.
+/// Returns a digest of the events that does not depend on their order.
 pub(crate) fn digest_of(events: &[KeyValue]) -> u64 {
     let hashes = events.iter().map(|event| xxh3_64(&event.encode_to_vec()));
     hashes.fold(0, u64::wrapping_add)

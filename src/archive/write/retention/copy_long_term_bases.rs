@@ -24,7 +24,8 @@ pub(crate) async fn copy_long_term_bases(
     Ok(())
 }
 
-/// The copy passes through this host, which verifies its checksum, and works for any size.
+/// Downloads the base, uploads it as a long-term copy, and reads the copy back. Copying through
+/// this host verifies the checksum, and works for any size.
 async fn copy(archiver: &Archiver, base: Object<Base>) -> Result<(), ReadError> {
     let Archiver { inventory, loader, .. } = archiver;
     let store = inventory.store.patient();

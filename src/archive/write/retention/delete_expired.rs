@@ -1,5 +1,5 @@
-//! Deletes expired objects, and announces a much shorter retention before it takes effect. Deleting
-//! needs no upload, so that it can free a full store. IO.
+//! Deletes expired objects, frees space in a full store, and warns of a much shorter retention
+//! before it takes effect. Deleting needs no upload, so it also works in a full store. IO.
 
 use std::time::Duration;
 
@@ -25,16 +25,19 @@ use crate::write::status::{Concern, Task};
 
 const EXPIRE_EVERY: Duration = Duration::from_secs(3600);
 const RETRY_AFTER: Duration = Duration::from_secs(300);
-/// While a shorter policy waits, a full store loses one base with its log in this time.
+/// While a shorter policy is delayed, a full store loses at most one base with its log in this
+/// time.
 const FREE_SPACE_EVERY: Duration = Duration::from_secs(30);
 
 pub(crate) struct Expiry<'a> {
     archiver: &'a Archiver,
     recording: &'a Recording,
+    /// The time of the next run.
     pub(crate) due: Instant,
-    /// A much shorter policy is configured, but not in force yet.
+    /// True if a much shorter policy is configured, but not in force yet.
     is_shorter_policy_delayed: bool,
-    /// Has been read for a deletion that then failed. A retry need not download it again.
+    /// The base that was found intact before a deletion which then failed. A retry need not
+    /// download this base again.
     checked_base: Option<Object<Base>>,
 }
 
@@ -49,12 +52,14 @@ impl<'a> Expiry<'a> {
         }
     }
 
-    /// A failure is only a warning: the bucket may be locked, and the backup is complete anyway.
+    /// Applies the retention if a run is due, and schedules the next run. A failure causes only a
+    /// warning, because the bucket may be locked, and the backup is complete anyway.
     pub(crate) async fn run_if_due(&mut self) {
         if Instant::now() < self.due {
             return;
         }
-        // The status reports a missing key. Without it, what would remain cannot be verified.
+        // Nothing is deleted while a key is missing, because the remaining objects could not be
+        // verified. The status already reports the missing key.
         let Inventory { store, catalog, .. } = &*self.archiver.inventory;
         if store.check_has_all_keys(&catalog.borrow()).is_err() {
             self.due = Instant::now() + CHECK_KEYS_EVERY;
@@ -103,7 +108,8 @@ impl<'a> Expiry<'a> {
         if expired.has_objects() {
             self.check_oldest_remaining_base(own, &expired).await?;
         }
-        // A locked bucket refuses a deletion in every round, which must not block the other steps.
+        // A locked bucket refuses a deletion in every round. The long-term bases are therefore
+        // deleted separately, and errors are returned only after the other steps.
         let long_term = Catalog {
             long_term: std::mem::take(&mut expired.long_term),
             notes: expired.notes.clone(),
@@ -122,7 +128,8 @@ impl<'a> Expiry<'a> {
         Ok(log_result.and(long_term_result)?)
     }
 
-    /// A locked bucket thus loses as much as its lock permits.
+    /// Deletes the objects in parts, the oldest first. A locked bucket thus loses as many objects
+    /// as its lock permits.
     async fn delete_oldest_first(&self, mut expired: Catalog) -> Result<(), Fatal> {
         while expired.has_objects() {
             let part = expired.oldest_part();
@@ -132,6 +139,7 @@ impl<'a> Expiry<'a> {
         Ok(())
     }
 
+    /// Returns the warning that says which states the configured policy will delete, and when.
     fn shorter_policy_warning(
         &self,
         own: Timeline,
@@ -170,7 +178,8 @@ impl<'a> Expiry<'a> {
         text.with_id("archive-retention-shortened")
     }
 
-    /// Lists only what could show that another cluster still needs the objects.
+    /// Returns the expired objects. If there are any, the newest objects of their timelines are
+    /// listed first, because those could show that another cluster still needs the expired objects.
     async fn find_expired(&self, own: Timeline, retention: Retention) -> Result<Catalog, Fatal> {
         let inventory = &self.archiver.inventory;
         let expired = inventory.catalog.borrow().expired(own, retention);
@@ -184,7 +193,8 @@ impl<'a> Expiry<'a> {
         Ok(inventory.catalog.borrow().expired(own, retention))
     }
 
-    /// No base is deleted unless the oldest remaining one is still intact, or in cold storage.
+    /// Reads the oldest base that will remain after the deletion. No base is deleted unless that
+    /// base is still intact, or in cold storage.
     async fn check_oldest_remaining_base(
         &mut self,
         own: Timeline,
@@ -222,7 +232,9 @@ impl<'a> Expiry<'a> {
         Ok(())
     }
 
-    /// Deletes no more than the uploads need, because the shorter policy may still be a typo.
+    /// Deletes the oldest part that the delayed policy has expired, if uploads fail because the
+    /// store is full. It deletes no more than the uploads need, because the shorter policy may
+    /// still be a typo.
     async fn free_space(&mut self, own: Timeline, configured: Retention) -> Result<(), ReadError> {
         let Inventory { store, status, .. } = &*self.archiver.inventory;
         let is_failing =
@@ -240,7 +252,7 @@ impl<'a> Expiry<'a> {
         Ok(())
     }
 
-    /// Replaces the notes of longer policies with one of the configured policy.
+    /// Stores a note of the configured policy, and deletes the notes of longer policies.
     async fn store_policy_note(
         &self,
         timeline: Timeline,
@@ -257,8 +269,9 @@ impl<'a> Expiry<'a> {
         inventory.delete_notes(outdated.collect()).await
     }
 
-    /// A full store may not accept the first base of a new timeline. A timeline with the same
-    /// learner then stands in for it.
+    /// Returns the timeline whose history the retention applies to. That is the recorded timeline,
+    /// unless it has no base, which a full store may have refused. A timeline with the same learner
+    /// is then used instead.
     async fn find_own_timeline(&self) -> Result<Option<Timeline>, ReadError> {
         let last_bases = {
             let catalog = self.archiver.inventory.catalog.borrow();

@@ -23,7 +23,8 @@ struct KnownBases {
 pub(crate) struct LongTermBaseTracker<'a> {
     archiver: &'a Archiver,
     file: StateFile,
-    /// The file's content. `None` until the bases of an earlier process have been looked for.
+    /// The bases in the file. `None` until the bases that an earlier process saved have been
+    /// compared with the store.
     saved: Option<BTreeSet<Object<Base>>>,
 }
 
@@ -35,7 +36,8 @@ impl<'a> LongTermBaseTracker<'a> {
         Self { archiver, file, saved: None }
     }
 
-    /// `own` must be linked, or the bases of its predecessors would not count.
+    /// Saves the long-term bases of the history. The first call also reports the bases that have
+    /// disappeared. `own` must be linked, or the bases of its predecessors would not count.
     pub(crate) async fn update(&mut self, own: Timeline) {
         if self.saved.is_none() {
             match self.report_missing().await {
@@ -58,7 +60,8 @@ impl<'a> LongTermBaseTracker<'a> {
         self.saved = Some(current);
     }
 
-    /// Returns the bases in the file.
+    /// Adds the file's bases that the store lacks to `Inventory::lost`. Returns all bases in the
+    /// file.
     async fn report_missing(&self) -> Result<BTreeSet<Object<Base>>, Fatal> {
         let KnownBases { bases } = self.file.load();
         let known: BTreeSet<Object<Base>> =

@@ -1,5 +1,6 @@
-//! The local files in which records wait for their upload. One thread owns them, so that a slow
-//! disk delays nothing else. A record that does not fit is dropped, which leaves a gap. IO.
+//! Appends records to the spool's files, starts a new file when one is complete, and enforces the
+//! spool's size limit. One thread owns the files, so that a slow disk delays nothing else. A record
+//! that does not fit is dropped, which leaves a gap. IO.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fs::{self, File, OpenOptions};
@@ -22,13 +23,15 @@ use crate::object::Feed;
 use crate::segment;
 use crate::write::status::{ArchiveStatus, Task};
 
+/// The name of the spool's directory in the data directory.
 pub const SPOOL_DIRECTORY: &str = "archive-spool";
 const FILE_BYTES_MAX: u64 = 4 << 20;
-/// The limit for records that wait for the thread.
+/// The limit for the records that wait in memory for the spool's thread.
 const QUEUE_BYTES_MAX: u32 = 256 << 20;
 /// While the primary is idle, a segment without entries advances the restorable time this often.
 const IDLE_SEGMENT_EVERY: Duration = Duration::from_secs(30);
-/// Retention and the search for a time rely on segments that are short, also during an outage.
+/// The longest time between the first and the last record of a file. The retention and the search
+/// for a time rely on short segments, also during an outage of the store.
 const FILE_SPAN_MAX: Duration = Duration::from_secs(60);
 
 const DISK_TOO_SLOW: &str =
@@ -36,22 +39,28 @@ const DISK_TOO_SLOW: &str =
 
 type Job = Box<dyn FnOnce(&mut SpoolState) + Send>;
 
+/// The handle through which tasks send jobs to the spool's thread.
 #[derive(Clone, Debug)]
 pub(crate) struct Spool {
     jobs: mpsc::UnboundedSender<Job>,
+    /// The free space in the thread's queue, with one permit for each byte.
     queue: Arc<Semaphore>,
     status: watch::Sender<ArchiveStatus>,
 }
 
+/// The spool's files. Only the spool's thread has access to this state.
 pub(crate) struct SpoolState {
     directory: PathBuf,
     bytes_max: u64,
+    /// The files that are ready for their upload, the oldest first.
     closed: VecDeque<SpoolFile>,
     closed_bytes: u64,
-    /// Both feeds record while one takes over from the other.
+    /// Each feed has its own open file, because both feeds record while one takes over from the
+    /// other.
     feed_states: BTreeMap<Feed, FeedState>,
     next_number: u64,
-    /// Set when a record did not fit, until the spool is empty, so that an outage causes one gap.
+    /// True from the first record that does not fit until the spool is empty, so that an outage
+    /// causes only one gap.
     is_full: bool,
     status: watch::Sender<ArchiveStatus>,
 }
@@ -74,6 +83,7 @@ struct LastRecord {
 struct OpenFile {
     name: SpoolFile,
     file: File,
+    /// The time from which the uploader closes the file.
     due: Instant,
     /// The time of the first record.
     since: Timestamp,
@@ -89,6 +99,7 @@ fn dropped(why: impl ToMessage) -> Result<(), Fatal> {
 }
 
 impl Spool {
+    /// Starts the spool's thread. The files of earlier processes are queued for their upload.
     pub(crate) fn start(
         directory: PathBuf,
         bytes_max: u64,
@@ -120,6 +131,8 @@ impl Spool {
         Ok(Self { jobs, queue, status })
     }
 
+    /// Queues a record without waiting. If the queue is full, the record is dropped, and the status
+    /// reports the loss.
     pub(crate) fn append(&self, origin: RecordOrigin, record: Record) {
         let now = Instant::now();
         let queued = self.reserve(&record).is_some_and(|permit| {
@@ -135,6 +148,7 @@ impl Spool {
         }
     }
 
+    /// Reserves the record's size in the queue. Returns `None` if the queue is full.
     fn reserve(&self, record: &Record) -> Option<OwnedSemaphorePermit> {
         let entries = record.entries.iter().map(|entry| size_of_val(entry) + entry.data.len());
         let events = record.events.iter();
@@ -144,7 +158,8 @@ impl Spool {
         Arc::clone(&self.queue).try_acquire_many_owned(bytes.min(QUEUE_BYTES_MAX)).ok()
     }
 
-    /// Changes a file beside the spool after all earlier records are appended, without waiting.
+    /// Queues a change to another file in the spool's directory, and does not wait for it. The
+    /// change runs after all earlier records are appended.
     pub(crate) fn in_directory(
         &self,
         change: impl FnOnce(&Path) -> io::Result<()> + Send + 'static,
@@ -159,7 +174,8 @@ impl Spool {
         }
     }
 
-    /// Runs `job` after all earlier records are appended.
+    /// Runs `job` on the spool's thread after all earlier records are appended, and returns its
+    /// result.
     pub(crate) async fn run<T: Send + 'static>(
         &self,
         job: impl FnOnce(&mut SpoolState) -> io::Result<T> + Send + 'static,
@@ -195,6 +211,8 @@ impl SpoolState {
         self.feed_states.values().flat_map(|feed_state| &feed_state.open)
     }
 
+    /// Writes the record to the feed's open file. A new file starts after a gap, at a step of the
+    /// clock, and once the open file has reached its size or age limit.
     fn write(
         &mut self,
         feed_state: &mut FeedState,
@@ -270,7 +288,8 @@ impl SpoolState {
         Ok(open.map_or(self.next_number, |file| file.number))
     }
 
-    /// The files to upload. During an outage of the store, the open files keep growing instead.
+    /// Closes the open files that `policy` selects, and returns all files that are ready for their
+    /// upload.
     pub(super) fn pending(
         &mut self,
         policy: ClosePolicy,
@@ -295,7 +314,7 @@ impl SpoolState {
     }
 }
 
-/// Whether the open file is closed for an upload.
+/// Selects the open files that are closed for an upload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ClosePolicy {
     Never,

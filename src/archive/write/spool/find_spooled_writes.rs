@@ -1,4 +1,5 @@
-//! Finds the writes that wait in a data directory for their upload, for commands. IO.
+//! Finds the writes that wait in a data directory for their upload. Commands use this to learn
+//! whether the store lacks the latest writes. IO.
 
 use std::io;
 use std::path::Path;
@@ -7,8 +8,8 @@ use super::append_and_rotate::SPOOL_DIRECTORY;
 use super::spool_file::{Counted, SpoolFile, SpooledWrites};
 use super::spooled_base::SpooledBase;
 
-/// For each timeline, the writes that wait for their upload in `data_dir`. An instance may be
-/// running.
+/// Returns, for each timeline, the last write that waits for its upload in `data_dir`. An instance
+/// may be running in that directory.
 pub fn last_spooled(data_dir: &Path, counted: Counted) -> io::Result<Vec<SpooledWrites>> {
     let directory = data_dir.join(SPOOL_DIRECTORY);
     let mut found: Vec<SpooledWrites> = Vec::new();

@@ -1,4 +1,4 @@
-//! One file of the spool, which becomes one segment. IO.
+//! The name and the content of one spool file, and its conversion into a segment. IO.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -17,11 +17,11 @@ use crate::encoding::{Encoder, StoredSegment};
 use crate::object::{Segment, Timeline, parse_versions};
 use crate::segment;
 
-/// What all records of a file have in common.
+/// The timeline and the etcd versions that all records of a file share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RecordOrigin {
     pub(crate) timeline: Timeline,
-    /// `None` for a watch.
+    /// The etcd versions that may have applied the entries. `None` for a watch.
     pub(crate) versions: Option<VersionRange>,
 }
 
@@ -43,12 +43,13 @@ pub struct SpooledWrites {
     pub time: Timestamp,
 }
 
-/// The entries that count as writes.
+/// Selects the entries that count as writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Counted {
-    /// For a standby, which has its own members.
+    /// Only changes of data count. This suits a standby, which has its own members.
     Data,
-    /// For a restore, which prints its commands for the archived members.
+    /// Changes of membership count too. This suits a restore, which prints its commands for the
+    /// archived members.
     DataAndMembership,
 }
 
@@ -58,7 +59,8 @@ impl Counted {
     }
 }
 
-/// An unknown entry counts as a write.
+/// Returns the index of the last entry that counts as a write. An entry that cannot be decoded
+/// counts too.
 fn last_write(records: &[Bytes], counted: Counted) -> io::Result<Option<RaftIndex>> {
     let is_harmless = |committed: &Committed| {
         entry::decode(committed).is_ok_and(|entry| !counted.includes(&entry.op))
@@ -86,7 +88,7 @@ impl SpoolFile {
         Self { number, origin, path, bytes: 0 }
     }
 
-    /// The files of earlier processes, oldest first.
+    /// Returns the spool files in the directory, the oldest first.
     pub(super) fn find_all(directory: &Path) -> io::Result<Vec<Self>> {
         let mut files = Vec::new();
         for entry in fs::read_dir(directory)? {
@@ -121,7 +123,8 @@ impl SpoolFile {
         }))
     }
 
-    /// `has_base` is true if a kept base has the writes from before the file's watch.
+    /// Returns the file's last write, if it has any. `has_base` is true if the file's watch has a
+    /// spooled base. The writes in that base then count too.
     pub(super) fn writes(
         &self,
         has_base: bool,
@@ -141,7 +144,8 @@ impl SpoolFile {
         Ok(last.map(|last| SpooledWrites { timeline, last, time: segment.time }))
     }
 
-    /// The segment with the file's intact records, if there are any. A crash can leave a torn one.
+    /// Encodes the file's intact records as a segment, or returns `None` if there are none. A torn
+    /// record, which a crash can leave at the end, is discarded.
     pub(super) fn to_segment(&self, encoder: &Encoder) -> io::Result<Option<StoredSegment>> {
         let all = Bytes::from(fs::read(&self.path)?);
         let mut rest = all.clone();

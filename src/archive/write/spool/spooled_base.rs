@@ -1,7 +1,8 @@
-//! Keeps the first snapshot of a watch beside the spool while the store is unavailable. Without it,
-//! the spooled events cannot be restored, so it outlasts the watch and the process. IO.
+//! Saves the first snapshot of a watch in the spool's directory while the store is unavailable. The
+//! spooled events cannot be restored without that snapshot, so the file outlasts the watch and the
+//! process. The log calls it a kept base. IO.
 //!
-//! The file is named `base_TIMELINE_TIME`, and has what `etcdctl snapshot save` would write.
+//! The file is named `base_TIMELINE_TIME`, and has the format of `etcdctl snapshot save`.
 
 use std::fs::{self, File};
 use std::io::{self, Seek as _};
@@ -26,13 +27,13 @@ pub(crate) struct SpooledBase {
 }
 
 impl SpooledBase {
-    /// Also removes the file of an interrupted `save`.
+    /// Removes the file of an interrupted `save`, and returns the bases, the oldest first.
     pub(crate) fn clean_up_and_list(directory: &Path) -> io::Result<Vec<Self>> {
         remove_if_present(&directory.join(PARTIAL))?;
         Self::list(directory)
     }
 
-    /// The oldest first. Unlike `find`, this changes nothing, so it may run beside an instance.
+    /// Returns the bases, the oldest first. This changes nothing, so it may run beside an instance.
     pub(crate) fn list(directory: &Path) -> io::Result<Vec<Self>> {
         fs::read_dir(directory)?.process_results(|entries| {
             let bases = entries.filter_map(|entry| Self::parse(entry.path()));
@@ -50,7 +51,8 @@ impl SpooledBase {
         })
     }
 
-    /// Replaces an earlier base of the same cluster, so that a long outage does not fill the disk.
+    /// Copies the snapshot into the directory. It replaces any earlier base of the same cluster, so
+    /// that a long outage does not fill the disk.
     pub(crate) fn save(
         directory: &Path,
         timeline: Timeline,

@@ -1,8 +1,8 @@
-//! Uploads the spool's files as segments. IO.
+//! The task that uploads the spool's files as segments. IO.
 //!
 //! A file is removed only after the store has accepted its segment, and files are uploaded in log
 //! order. After a crash, the next process therefore uploads at most one segment again. Readers
-//! tolerate that, because they apply each entry once.
+//! tolerate the duplicate, because they apply each entry once.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,13 +25,14 @@ pub(crate) struct Uploader {
     spool: Spool,
     inventory: Arc<Inventory>,
     requested: Notify,
-    /// Held during an upload.
+    /// Locked during an upload. After a failed upload, it contains the segment for the retry.
     uploading: Mutex<Option<UploadAttempt>>,
     health: watch::Sender<UploadHealth>,
 }
 
-/// Encrypting a file again would give it another name. A retry therefore sends the same bytes, so
-/// that an upload whose response was lost leaves no second object.
+/// An encoded segment whose upload has not succeeded yet. A retry sends the same bytes, because
+/// encrypting the file again would give the segment another name. An upload whose response was lost
+/// thus leaves no second object.
 struct UploadAttempt {
     file: u64,
     stored: StoredSegment,
@@ -60,6 +61,7 @@ impl Uploader {
         self.requested.notify_one();
     }
 
+    /// Uploads the due files every `UPLOAD_EVERY`, and all files on request.
     pub(crate) async fn run(&self) {
         let mut policy = ClosePolicy::IfDue;
         loop {
@@ -78,6 +80,7 @@ impl Uploader {
         matches!(*self.health.borrow(), UploadHealth::SucceededAt(at) if at >= since)
     }
 
+    /// Returns the time for which uploads have been failing.
     pub(crate) fn stalled_for(&self) -> Duration {
         match *self.health.borrow() {
             UploadHealth::FailingSince(since) => since.elapsed(),
@@ -90,7 +93,11 @@ impl Uploader {
         self.upload(ClosePolicy::Always).await
     }
 
-    /// Uploads in log order, so that the store never shows a gap that is about to close.
+    /// Uploads the closed files, and then the open files that `policy` selects. During an outage of
+    /// the store, the first step fails, so the open files keep growing.
+    ///
+    /// The files are uploaded in log order, so that the store never shows a gap that is about to
+    /// close.
     async fn upload(&self, policy: ClosePolicy) -> Result<(), Fatal> {
         let mut unfinished = self.uploading.lock().await;
         for policy in [ClosePolicy::Never, policy] {
@@ -111,7 +118,8 @@ impl Uploader {
                         *unfinished = None;
                     }
                     Ok(None) => {}
-                    // A retry would keep all later entries from the archive.
+                    // The file is skipped, because retrying it would keep all later entries from
+                    // the archive.
                     Err(error) => {
                         let file = file.path.display();
                         tracing::error!(%file, %error, "an unreadable spool file leaves a gap");
@@ -139,7 +147,8 @@ impl Uploader {
         Ok(())
     }
 
-    /// The request's own timeout allows for a slow link, which is too late for the status.
+    /// Awaits the request, and reports an error in the status if it takes longer than `SLOW_AFTER`.
+    /// The request's own timeout allows for a slow connection, and so is too late for the status.
     async fn report_if_slow<T>(&self, request: impl Future<Output = T>) -> T {
         let mut request = Box::pin(request);
         if let Ok(result) = timeout(SLOW_AFTER, &mut request).await {

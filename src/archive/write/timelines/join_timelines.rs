@@ -1,5 +1,5 @@
-//! Joins a timeline with those that the other feed, or another instance, has recorded of the same
-//! history. IO.
+//! Joins a timeline with the other timelines of the same history, which the other feed or another
+//! instance has recorded. IO.
 
 use std::collections::BTreeSet;
 
@@ -18,9 +18,9 @@ use crate::write::recording::{Recording, STOPPED_AFTER};
 pub(super) struct Joiner<'a> {
     archiver: &'a Archiver,
     timeline: Timeline,
-    /// `None` to use only what the store has of the timeline.
+    /// The timeline's running recording. With `None`, only the timeline's stored objects are used.
     recording: Option<&'a Recording>,
-    /// The groups that have turned out to be other histories.
+    /// The groups that have turned out to belong to other histories.
     unrelated: BTreeSet<Timeline>,
 }
 
@@ -33,11 +33,14 @@ impl<'a> Joiner<'a> {
         Self { archiver, timeline, recording, unrelated: BTreeSet::new() }
     }
 
+    /// Compares the timeline with each candidate, and stores a join for each candidate that has the
+    /// same history.
     pub(super) async fn join_all(&mut self) -> Result<(), Fatal> {
         let inventory = &self.archiver.inventory;
         while self.has_work() {
             let earlier = inventory.catalog.borrow().clone();
-            // The primary may be lost. Only a mismatch needs its latest writes to be certain.
+            // The wait is limited, because the primary may be lost. A match is certain without the
+            // primary's latest writes, and only a mismatch needs them.
             let has_caught_up = timeout(STOPPED_AFTER, self.catch_up()).await.is_ok();
             self.archiver.uploader.upload_all().await?;
             let later = inventory.catalog.borrow().clone();
@@ -54,7 +57,8 @@ impl<'a> Joiner<'a> {
             }
             match self.matches(&own, &other).await {
                 Ok(true) => {
-                    // The latest state, restored under the old cluster ID, is the same history.
+                    // A cluster that was restored to the latest state, under the old cluster ID,
+                    // has the same history.
                     let link = Link {
                         relation: Relation::Restored,
                         predecessor: other.timeline(),
@@ -83,6 +87,7 @@ impl<'a> Joiner<'a> {
         }
     }
 
+    /// Returns true if both ranges record the same history.
     async fn matches(&self, own: &Range<'_>, other: &Range<'_>) -> Result<bool, ReadError> {
         let loader = &self.archiver.loader;
         if self.recording.is_some() {
@@ -98,12 +103,13 @@ impl<'a> Joiner<'a> {
         Ok(false)
     }
 
-    /// True while a timeline remains to be compared.
+    /// Returns true while a timeline remains to be compared.
     pub(super) fn has_work(&self) -> bool {
         self.next_candidate(&self.archiver.inventory.catalog.borrow()).is_some()
     }
 
-    /// Two logs never overlap, so only a link connects them.
+    /// Returns the next timeline of the same cluster to compare. One of the two groups must contain
+    /// a watch, because two logs never overlap, and only a link connects them.
     fn next_candidate(&self, catalog: &Catalog) -> Option<Timeline> {
         let own = self.timeline;
         let has_watch =
@@ -119,7 +125,7 @@ impl<'a> Joiner<'a> {
         let ranges = catalog.usable_ranges();
         let ends = catalog.ends(&ranges).into_iter();
         let mut ends: Vec<_> = ends.map(Range::timeline).collect();
-        // A kept base may reach the store only after its cluster has been replaced.
+        // A spooled base may reach the store only after its cluster has been replaced.
         if self.recording.is_none() {
             ends.extend(catalog.ends_at(first.content.time));
         }

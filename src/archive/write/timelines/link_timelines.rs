@@ -1,5 +1,6 @@
-//! Gives a timeline its place in a history: joins it with the other recordings of its cluster, and
-//! links their group to its predecessor. Needs no primary. IO.
+//! Links a timeline to its predecessor, from which its cluster was promoted or restored. The
+//! timeline is first joined with the other recordings of its cluster, because a link applies to the
+//! whole group. None of this needs the primary. IO.
 
 use etcd_syncer_base::exit::Fatal;
 
@@ -18,7 +19,8 @@ pub(crate) struct Linker<'a> {
 }
 
 impl<'a> Linker<'a> {
-    /// Without a `recording`, only what the store has of the timeline is used.
+    /// Creates the linker of a timeline. Without a `recording`, only the timeline's stored objects
+    /// are used.
     pub(crate) fn new(
         archiver: &'a Archiver,
         timeline: Timeline,
@@ -27,7 +29,8 @@ impl<'a> Linker<'a> {
         Self { archiver, timeline, joiner: Joiner::new(archiver, timeline, recording) }
     }
 
-    /// Also links the predecessors that an earlier recording has left without a link.
+    /// Joins and links the timeline, and also links the predecessors that an earlier recording has
+    /// left without a link.
     pub(crate) async fn link(&mut self) -> Result<(), Fatal> {
         let inventory = &self.archiver.inventory;
         self.joiner.join_all().await?;
@@ -46,6 +49,7 @@ impl<'a> Linker<'a> {
         Ok(())
     }
 
+    /// Determines the predecessor from the group's first base, and stores the link.
     async fn store_origin(&self, first: Object<Base>) -> Result<(), Fatal> {
         let inventory = &self.archiver.inventory;
         let catalog = inventory.catalog.borrow().clone();
@@ -53,7 +57,7 @@ impl<'a> Linker<'a> {
             Ok(origin) => origin,
             Err(failure) => return inventory.handle_read_failure(failure).await,
         };
-        // These come first, because a timeline that has its link is not examined again.
+        // These notes are stored first, because a timeline that has its link is not examined again.
         if let Origin::Follows(link) = origin {
             for note in catalog.links_of_returned_primary(first.timeline, link) {
                 inventory.store_note(note).await?;
@@ -65,6 +69,7 @@ impl<'a> Linker<'a> {
         Ok(())
     }
 
+    /// Returns the last timelines of the other histories whose links are still pending.
     fn other_pending_ends(&self) -> Vec<Timeline> {
         let catalog = self.archiver.inventory.catalog.borrow();
         let ranges = catalog.usable_ranges();
@@ -76,6 +81,8 @@ impl<'a> Linker<'a> {
         .collect()
     }
 
+    /// Returns the first usable base of the lineage's oldest group, unless that group is already
+    /// linked.
     fn first_unlinked_base(&self) -> Option<Object<Base>> {
         let catalog = self.archiver.inventory.catalog.borrow();
         let oldest = catalog.lineage(self.timeline).pop()?;

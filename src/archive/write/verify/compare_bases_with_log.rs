@@ -11,15 +11,19 @@ use crate::read_error::ReadError;
 use crate::run::Run;
 use crate::write::archiver::Archiver;
 
+/// The objects that are needed to check one base.
 struct Comparison {
+    /// The last agreed base, to which `log` is applied.
     agreed: Object<Base>,
-    /// The differing base of another member, which `base` may confirm.
+    /// A base of another member that differs from the log, and that `base` may confirm.
     doubted: Option<Object<Base>>,
     log: Vec<Object<Run>>,
+    /// The base to check.
     base: Object<Base>,
 }
 
-/// When this succeeds, every base of the timeline's last range has been compared.
+/// Compares each base that has no verdict yet, and stores the verdicts. After a success, every base
+/// of the timeline's last range has been compared.
 pub(crate) async fn compare_new_bases(
     archiver: &Archiver,
     timeline: Timeline,
@@ -44,8 +48,8 @@ pub(crate) async fn compare_new_bases(
 }
 
 impl Comparison {
-    /// The oldest base that has a log before it and no verdict. A range has no doubted base, so no
-    /// such base becomes the reference.
+    /// Returns the comparison for the oldest base that has a log before it and no verdict. A range
+    /// contains no doubted base, so a doubted base never becomes the reference.
     fn next(catalog: &Catalog, timeline: Timeline) -> Option<Self> {
         let lacks_verdict = |base: &Object<Base>| {
             let mut verdicts = [Verdict::Matches, Verdict::Differs].into_iter();
@@ -63,6 +67,8 @@ impl Comparison {
         })
     }
 
+    /// Runs the comparison. If the base differs from the log but agrees with the doubted base, both
+    /// bases are confirmed.
     async fn verdicts(&self, loader: &Loader) -> Result<Vec<Note>, ReadError> {
         let note = |base: Object<Base>, verdict| Note::Verdict { object: base.id(), verdict };
         let log = self.log.iter().collect_vec();

@@ -1,5 +1,5 @@
-//! Reads the objects of other processes once, to find those that are damaged or forged. A listing
-//! cannot show all that happened to them while no instance was running. IO.
+//! The task that reads the objects of other processes once, to find damaged or forged objects. A
+//! listing cannot show everything that has happened to an object while no instance was running. IO.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -19,16 +19,19 @@ use crate::write::archiver::Archiver;
 use crate::write::inventory::Inventory;
 use crate::write::state_file::StateFile;
 
-/// An instance that keeps crashing does not download the archive each time.
+/// The delay before the first pass, so that an instance that keeps crashing does not download the
+/// archive each time.
 const START_AFTER: Duration = Duration::from_secs(300);
 const RETRY_AFTER: Duration = Duration::from_secs(60);
 const FILE: &str = "reading-progress.json";
 
-/// In milliseconds of the instance's clock.
+/// The saved progress of a pass over the old objects. The times are milliseconds of the instance's
+/// clock.
 #[derive(Default, Serialize, Deserialize)]
 struct CheckProgress {
     /// An unfinished pass has read the objects that are dated after this time.
     unread_until: Option<u64>,
+    /// The end of the last pass, if that pass has finished.
     finished_at: Option<u64>,
 }
 
@@ -50,6 +53,7 @@ pub(crate) async fn find_damaged_objects(archiver: &Archiver) {
     tokio::join!(check_old_objects(archiver), check_added_objects(&archiver.inventory));
 }
 
+/// Reads the objects that the listings add to `Inventory::unchecked`.
 async fn check_added_objects(inventory: &Inventory) {
     let mut waiting = inventory.unchecked.subscribe();
     while waiting.wait_for(Catalog::has_objects).await.is_ok() {
@@ -63,7 +67,7 @@ async fn check_added_objects(inventory: &Inventory) {
     }
 }
 
-/// Finishes the pass of the previous process, and then makes one pass of its own.
+/// Finishes the pass of the previous process, and then makes one complete pass.
 async fn check_old_objects(archiver: &Archiver) {
     let inventory = &archiver.inventory;
     let path = archiver.directory.join(FILE);
@@ -81,8 +85,9 @@ async fn check_old_objects(archiver: &Archiver) {
     run_pass(archiver, &file, Timestamp(u64::MAX)).await;
 }
 
-/// However often an instance restarts, its passes read no more segments than it uploads. A summary
-/// has the tags of its segments, so a listing finds an overwritten one meanwhile.
+/// Returns the time in which an instance uploads as many segments as the archive's chains have.
+/// However often an instance restarts, its passes thus read no more segments than it uploads.
+/// Meanwhile, a listing finds an overwritten segment, because a summary has the segments' tags.
 fn pause_between_passes(catalog: &Catalog) -> Duration {
     let chains = catalog.all_chains();
     let segments = count_segments(chains.iter().flat_map(|chain| &chain.runs));
@@ -108,6 +113,7 @@ async fn run_pass(archiver: &Archiver, file: &StateFile, until: Timestamp) -> Ch
     finished
 }
 
+/// Waits until this instance records, and returns its timeline.
 async fn wait_until_active(inventory: &Inventory) -> Timeline {
     loop {
         if let Some(own) = *inventory.timeline.borrow() {
@@ -117,6 +123,7 @@ async fn wait_until_active(inventory: &Inventory) -> Timeline {
     }
 }
 
+/// Returns the bases and runs of the timeline and its ancestors, the newest first.
 fn objects_of_history(catalog: &Catalog, own: Timeline) -> Vec<StoredObject> {
     let ancestry = catalog.ancestry(own);
     let bases = catalog.bases.iter().chain(&catalog.long_term);
@@ -140,7 +147,8 @@ async fn check_run(inventory: &Inventory, run: Object<Run>) {
     }
 }
 
-/// The listing reports an object that is missing.
+/// Reads one object, and records it as a gap if it is damaged. `locate` adds a segment's position
+/// to the failure. A missing object is ignored, because the listing reports it.
 async fn check<C: Content>(
     inventory: &Inventory,
     object: Object<C>,
@@ -153,7 +161,8 @@ async fn check<C: Content>(
                 Ok(()) => return,
                 Err(error) => error,
             },
-            // Long-term bases may be cold. The probes find any other cold base, and so its log.
+            // Long-term bases may be cold on purpose. `probe_cold_bases` finds any other cold base,
+            // and so its log.
             Obstacle::Cold(_)
             | Obstacle::Missing
             | Obstacle::NoKey

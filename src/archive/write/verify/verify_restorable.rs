@@ -1,5 +1,5 @@
-//! Continuously restores the instance's timeline from the store, as `restore` would, and publishes
-//! how far that has succeeded. IO.
+//! The task that continuously replays the instance's timeline from the store, as `restore` would,
+//! and publishes up to which time the archive is restorable. IO.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,8 +28,10 @@ const RETRY_AFTER_MAX: Duration = Duration::from_secs(60);
 pub(crate) struct Verifier {
     inventory: Arc<Inventory>,
     loader: Loader,
+    /// The verified state, which is rolled forward with each new segment.
     current: Option<Box<Replay>>,
-    /// A large base takes minutes to load, during which `current` continues.
+    /// The newest base, while it is being loaded. A large base takes minutes, during which
+    /// `current` continues.
     loading: Option<Loading>,
     backoff: Backoff,
     /// The wait before the next base is loaded.
@@ -92,6 +94,7 @@ impl Verifier {
         }
     }
 
+    /// Returns a corrected link if an operator has chosen this primary again after it was replaced.
     /// A link is derived from a first base, so only the verified state shows a later promotion.
     fn corrected_link(&self) -> Option<Note> {
         let replay = self.current.as_ref()?;
@@ -99,6 +102,8 @@ impl Verifier {
         catalog.link_of_chosen_primary(replay.base.timeline, replay.opened()?)
     }
 
+    /// Reports a failure to apply a segment. The verified state is discarded unless a retry can
+    /// continue from it.
     async fn handle_failed_roll(&mut self, failure: ReadError) {
         let can_continue = matches!(
             failure.obstacle(),
@@ -123,8 +128,8 @@ impl Verifier {
         Task::Verification.report(&self.inventory.status, result);
     }
 
-    /// Compares the verified state with the listing, and publishes the result. Returns the segments
-    /// that follow the verified state.
+    /// Compares the verified state with the catalog, publishes the result, and starts to load a
+    /// newer base. Returns the segments that follow the verified state.
     fn update_status(&mut self) -> Vec<Object<Run>> {
         let inventory = Arc::clone(&self.inventory);
         let Some(timeline) = *inventory.timeline.borrow() else {
@@ -162,7 +167,8 @@ impl Verifier {
         let history = ranges.iter().filter(|range| ancestry.contains(&range.timeline()));
         inventory.status.send_modify(|status| {
             status.oldest = history.map(Range::from).min();
-            // After a change of feed, the last range stands until the new one is verified.
+            // After a change of feed, the previous feed's range is reported until the new range is
+            // verified.
             let earlier = status.restorable.filter(|earlier| {
                 let is_intact = |range: &Range<'_>| {
                     range.timeline() == earlier.timeline && range.until >= earlier.until
@@ -185,6 +191,8 @@ impl Verifier {
         unread.unwrap_or_default()
     }
 
+    /// Starts a task that loads the range's last base and applies its log, unless that base is
+    /// already loaded or being loaded.
     fn load_last_base(&mut self, range: &Range<'_>) {
         let base = *range.last_base();
         self.loading.take_if(|loading| loading.base != base);
@@ -209,7 +217,7 @@ impl Verifier {
     }
 }
 
-/// True if a restore from the range would still arrive at the replay's state.
+/// Returns true if a restore from the range would still arrive at the replay's state.
 fn leads_to(range: &Range<'_>, replay: &Replay) -> bool {
     // A restore also applies a new etcd version to the entries shortly before it was noticed.
     let mut unread = range.segments.iter().filter(|segment| replay.needs(segment));
@@ -221,6 +229,7 @@ fn leads_to(range: &Range<'_>, replay: &Replay) -> bool {
     range.bases.contains(&&replay.base) && replay.index() <= range.last && has_same_versions
 }
 
+/// Returns the times that the replay has shown to be restorable.
 fn restorable(range: &Range<'_>, replay: &Replay, from: Timestamp) -> Restorable {
     let reached = replay.reached(Until::End);
     // Entries that arrive late extend a range, but do not make it current.
