@@ -17,6 +17,7 @@ pub use etcd_syncer_model::{ledger, pipeline, snapshot};
 pub use etcd_syncer_net::{client, peer, tls, zookeeper};
 pub use etcd_syncer_roles as roles;
 pub use etcd_syncer_status as status;
+pub use replica::standby;
 
 pub mod archive {
     pub use etcd_syncer_archive::*;
@@ -71,10 +72,12 @@ pub mod exit {
 pub mod replica {
     pub use etcd_syncer_replica::{LeaseSignal as Signal, *};
 
-    pub use crate::standby;
-
     pub mod install {
         pub use etcd_syncer_replica::install::{InstallProgress as Progress, *};
+    }
+
+    pub mod standby {
+        pub use etcd_syncer_replica::standby::{unfreeze_lease_id as thaw_lease_id, *};
     }
 }
 
@@ -84,8 +87,4 @@ pub mod source {
     pub mod watch {
         pub use etcd_syncer_source::watch::{WatchProgress as Progress, *};
     }
-}
-
-pub mod standby {
-    pub use etcd_syncer_replica::standby::{unfreeze_lease_id as thaw_lease_id, *};
 }

@@ -36,7 +36,7 @@ pub enum TokenRisk {
 }
 
 impl TokenRisk {
-    /// Queries the standby's members. `is_index_too_low` says that the move would not close the gap.
+    /// Queries the standby's members. `is_index_too_low` is true if a move would leave a gap.
     pub fn find(standby: &MemberClients, is_index_too_low: bool) -> BoxFuture<'_, Option<Self>> {
         Box::pin(async move {
             let statuses = standby.survey_statuses().await;

@@ -1,5 +1,5 @@
-//! Starts the background tasks that run beside the life cycle, on active and passive instances. They
-//! end when the roles change, and start again for the new direction.
+//! Starts the background tasks that run beside the life cycle, on active and passive instances.
+//! They end when the roles change, and start again for the new direction.
 //!
 //! Work that needs the lock belongs to the life cycle: see `claim_standby` and `lifecycle`. The
 //! archive's tasks outlast a direction, and [`etcd_syncer_archive::write`] lists them.

@@ -26,9 +26,9 @@ pub enum Comparison {
     /// name a lease that no longer exists.
     SameCluster,
     /// For two archived states, of which the later may be a promoted standby's. A key that was
-    /// written since is no evidence: a promotion writes the leased keys again, and some of them have
-    /// another create revision in the standby. Leases are compared, because a script that refills a
-    /// cluster gets other lease IDs.
+    /// written since is no evidence: a promotion writes the leased keys again, and some of them
+    /// have another create revision in the standby. Leases are compared, because a script that
+    /// refills a cluster gets other lease IDs.
     UnchangedKeys,
     /// For a cluster that may descend from a standby with merged revisions, where a key's create
     /// revision and version may differ. Compares only the mod revision and the value.

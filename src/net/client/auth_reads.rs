@@ -1,6 +1,6 @@
-//! Reads a cluster's users, its roles, and whether auth is enabled. Each function makes one attempt.
-//! The requests are raw gRPC, because the client library drops permission types that it does not
-//! know.
+//! Reads a cluster's users, its roles, and whether auth is enabled. Each function makes one
+//! attempt. The requests are raw gRPC, because the client library cannot represent permission types
+//! that it does not know.
 //!
 //! # Source
 //! etcd `api/etcdserverpb/rpc.proto`, service Auth.

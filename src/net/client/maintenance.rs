@@ -21,6 +21,8 @@ use crate::client::auth_session::Connection;
 
 /// Maximum number of requests in flight.
 const IN_FLIGHT_MAX: usize = 64;
+/// With a random choice among five members, this many requests miss one in under 0.1 % of cases.
+const REQUESTS_PER_MEMBER_MAX: usize = 32;
 /// Hashing a database of 8 GB takes about a minute.
 const HASH_KV_TIMEOUT: Duration = Duration::from_secs(600);
 
@@ -38,6 +40,21 @@ impl Cluster {
     /// Like `status`, but makes one attempt and returns the `Failure`.
     pub async fn try_status(&self) -> Result<MemberStatus, Failure> {
         MemberStatus::of(&self.call(request_status).await?)
+    }
+
+    /// Repeats the request for a status until `member` responds to it.
+    pub fn status_of(&self, member: MemberId) -> BoxFuture<'_, Result<MemberStatus, Failure>> {
+        Box::pin(async move {
+            for _ in 0..REQUESTS_PER_MEMBER_MAX {
+                let status = self.try_status().await?;
+                if status.member == member {
+                    return Ok(status);
+                }
+            }
+            let endpoint = self.endpoint();
+            let why = message!["member {member} no longer responds at {endpoint}"];
+            Err(Failure::Unknown(why))
+        })
     }
 
     /// Returns the commit index of the member at the current endpoint.

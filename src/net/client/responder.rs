@@ -7,14 +7,13 @@ use etcd_client::proto::PbTxnResponse;
 use etcd_client::{GetOptions, ResponseHeader};
 use etcd_syncer_base::etcd::ids::{ClusterId, MemberId};
 use etcd_syncer_base::etcd::pb::etcdpb::TxnRequest;
-use etcd_syncer_base::text::message;
 use futures_util::future::BoxFuture;
 use tokio::time::sleep;
 
 use super::auth_responses::requires_login;
 use super::auth_token::Token;
 use super::connection::Connection;
-use super::{Cluster, Failure, MemberStatus};
+use super::{Cluster, Failure};
 
 const TXN: &str = "/etcdserverpb.KV/Txn";
 /// A simple token with a raft index that no cluster reaches.
@@ -22,8 +21,6 @@ const TOKEN_FROM_THE_FUTURE: &str = "etcd-syncer-probe.9223372036854775807";
 /// A member waits for a token's index if it responds to this many later requests first.
 const LATER_REQUESTS: usize = 5;
 const LATER_REQUEST_EVERY: Duration = Duration::from_millis(80);
-/// With a random choice among five members, this many requests miss one in under 0.1 % of cases.
-const REQUESTS_PER_MEMBER_MAX: usize = 32;
 
 /// The member that has sent a response, and its revision at that time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -87,21 +84,6 @@ impl Cluster {
         Box::pin(async move {
             let response = self.get(key, GetOptions::new().with_count_only()).await?;
             Responder::of(response.header())
-        })
-    }
-
-    /// Repeats the request for a status until `member` responds to it.
-    pub fn status_of(&self, member: MemberId) -> BoxFuture<'_, Result<MemberStatus, Failure>> {
-        Box::pin(async move {
-            for _ in 0..REQUESTS_PER_MEMBER_MAX {
-                let status = self.try_status().await?;
-                if status.member == member {
-                    return Ok(status);
-                }
-            }
-            let endpoint = self.endpoint();
-            let why = message!["member {member} no longer responds at {endpoint}"];
-            Err(Failure::Unknown(why))
         })
     }
 
