@@ -25,7 +25,7 @@ pub(super) struct Dispute {
     /// The member of the last agreed base. A further base of that member is no further evidence.
     agreed_member: Option<MemberId>,
     /// The members whose bases have not settled the dispute.
-    pub(super) heard: BTreeSet<MemberId>,
+    pub(super) tried_members: BTreeSet<MemberId>,
     /// The newest base has not been compared yet.
     pub(super) is_pending: bool,
 }
@@ -80,13 +80,13 @@ impl Catalog {
                 let dispute = open.get_or_insert_with(|| Dispute {
                     differing: Vec::new(),
                     agreed_member,
-                    heard: agreed_member.into_iter().collect(),
+                    tried_members: agreed_member.into_iter().collect(),
                     is_pending: false,
                 });
                 dispute.differing.push(*base);
             }
             if let Some(dispute) = &mut open {
-                dispute.heard.extend(member);
+                dispute.tried_members.extend(member);
                 dispute.is_pending = !is_match && !is_doubted;
             }
         }

@@ -38,7 +38,7 @@
 //!
 //! | task | module | writes |
 //! | --- | --- | --- |
-//! | `IdlePoller` | `feed` | `OtherInstances`; other instances' segments in the catalog |
+//! | `InstancePoller` | `feed` | `OtherInstances`; other instances' segments in the catalog |
 //! | `WatchRecorder` | `feed` | records in the spool, its `Recording`, the `WatchPosition` |
 //! | `UserRecorder` | `feed` | the polled users, for the `WatchRecorder` that owns it |
 //! | `BaseWriter` | `bases` | bases, `spooled_bases`, the `SnapshotRateLimit` |

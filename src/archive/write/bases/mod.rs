@@ -6,6 +6,7 @@
 
 mod close_gap_before_watch;
 mod rotate_members;
+mod spool_base_during_outage;
 mod take_bases;
 mod upload_base;
 mod upload_spooled_bases;

@@ -51,7 +51,7 @@ impl BaseWriter {
         failures: u32,
     ) -> Result<Option<Box<dyn SnapshotMember>>, Fatal> {
         match self.dispute() {
-            Some(dispute) => self.member_except(&dispute.heard, failures).await,
+            Some(dispute) => self.member_except(&dispute.tried_members, failures).await,
             None => Ok(None),
         }
     }

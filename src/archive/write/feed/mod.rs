@@ -7,7 +7,7 @@
 
 mod choose_log_or_watch;
 mod detect_other_instances;
-mod poll_while_idle;
+mod poll_store_for_other_instances;
 mod record_log;
 mod record_users;
 mod record_watch;

@@ -12,7 +12,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::choose_log_or_watch::{FeedChoice, FeedHealth, FeedInputs, FeedPolicy};
 use super::detect_other_instances::OtherInstances;
-use super::poll_while_idle::IdlePoller;
+use super::poll_store_for_other_instances::InstancePoller;
 use super::record_watch::WatchRecorder;
 use crate::object::{Base, Feed, Object};
 use crate::write::archiver::Archiver;
@@ -218,7 +218,7 @@ impl FeedSupervisor {
         };
         self.poller.get_or_insert_with(|| {
             let (sender, others) = watch::channel(None);
-            let poller = IdlePoller {
+            let poller = InstancePoller {
                 archiver: Arc::clone(&self.archiver),
                 primary: Arc::clone(primary),
                 others: sender,

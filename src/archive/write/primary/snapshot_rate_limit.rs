@@ -38,7 +38,7 @@ impl SnapshotRateLimit {
     }
 
     /// Doubles the pause that follows a base which was taken because of a gap.
-    pub(crate) fn record_gap_closed(&mut self, now: Instant) {
+    pub(crate) fn double_gap_pause(&mut self, now: Instant) {
         self.gap_pause = (self.gap_pause * 2).clamp(GAP_PAUSE_MIN, GAP_PAUSE_MAX);
         self.next = self.next.max(now + self.gap_pause);
     }

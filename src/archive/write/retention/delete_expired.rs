@@ -1,5 +1,6 @@
-//! Deletes expired objects, frees space in a full store, and warns of a much shorter retention
-//! before it takes effect. Deleting needs no upload, so it also works in a full store. IO.
+//! Deletes expired objects, and warns of a much shorter retention before it takes effect. A full
+//! store makes such a retention apply early, as far as the uploads need. Deleting needs no upload,
+//! so it also works in a full store. IO.
 
 use std::time::Duration;
 
@@ -25,8 +26,8 @@ use crate::write::status::{Concern, Task};
 
 const EXPIRE_EVERY: Duration = Duration::from_secs(3600);
 const RETRY_AFTER: Duration = Duration::from_secs(300);
-/// While a shorter policy is delayed, a full store loses at most one base with its log in this
-/// time.
+/// While a shorter policy is delayed and the store is full, at most one base with its log is
+/// deleted in this time.
 const FREE_SPACE_EVERY: Duration = Duration::from_secs(30);
 
 pub(crate) struct Expiry<'a> {
@@ -128,8 +129,8 @@ impl<'a> Expiry<'a> {
         Ok(log_result.and(long_term_result)?)
     }
 
-    /// Deletes the objects in parts, the oldest first. A locked bucket thus loses as many objects
-    /// as its lock permits.
+    /// Deletes the objects in parts, the oldest first. In a locked bucket, this deletes the objects
+    /// whose lock has expired.
     async fn delete_oldest_first(&self, mut expired: Catalog) -> Result<(), Fatal> {
         while expired.has_objects() {
             let part = expired.oldest_part();

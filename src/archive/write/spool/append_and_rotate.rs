@@ -183,7 +183,7 @@ impl Spool {
         let (result, received) = oneshot::channel();
         let sent = self.jobs.send(Box::new(|state| drop(result.send(job(state)))));
         sent.map_err(|_| Fatal::panicked())?;
-        // Unlike a plain await, a blocking task keeps a paused clock from running ahead.
+        // Unlike a plain await, a blocking task keeps tokio's paused clock in tests from advancing.
         let received = tokio::task::spawn_blocking(|| received.blocking_recv().ok()).await;
         let result = received.ok().flatten().ok_or_else(Fatal::panicked)?;
         result.map_err(|error| unusable(&error))

@@ -5,8 +5,8 @@ use std::io;
 use std::path::Path;
 
 use super::append_and_rotate::SPOOL_DIRECTORY;
+use super::base_file::SpooledBase;
 use super::spool_file::{Counted, SpoolFile, SpooledWrites};
-use super::spooled_base::SpooledBase;
 
 /// Returns, for each timeline, the last write that waits for its upload in `data_dir`. An instance
 /// may be running in that directory.

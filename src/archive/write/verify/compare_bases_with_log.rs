@@ -39,6 +39,7 @@ pub(crate) async fn compare_new_bases(
             Err(failure) => inventory.handle_read_failure(failure).await?,
         }
     }
+    // Mark the long-term copies of the bases that two members have contradicted.
     let contradictions = inventory.catalog.borrow().missing_contradictions();
     if contradictions.is_empty() {
         return Ok(());

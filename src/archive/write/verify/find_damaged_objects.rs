@@ -87,7 +87,8 @@ async fn check_old_objects(archiver: &Archiver) {
 
 /// Returns the time in which an instance uploads as many segments as the archive's chains have.
 /// However often an instance restarts, its passes thus read no more segments than it uploads.
-/// Meanwhile, a listing finds an overwritten segment, because a summary has the segments' tags.
+/// Meanwhile, a listing finds an overwritten segment, because a summary has a checksum of each
+/// segment's ETag and size.
 fn pause_between_passes(catalog: &Catalog) -> Duration {
     let chains = catalog.all_chains();
     let segments = count_segments(chains.iter().flat_map(|chain| &chain.runs));
@@ -161,8 +162,8 @@ async fn check<C: Content>(
                 Ok(()) => return,
                 Err(error) => error,
             },
-            // Long-term bases may be cold on purpose. `probe_cold_bases` finds any other cold base,
-            // and so its log.
+            // Long-term bases may be cold on purpose. `probe_cold_bases` reports any other cold
+            // base, and a rule that makes segments cold affects their base too.
             Obstacle::Cold(_)
             | Obstacle::Missing
             | Obstacle::NoKey

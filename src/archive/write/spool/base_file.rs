@@ -1,6 +1,6 @@
-//! Saves the first snapshot of a watch in the spool's directory while the store is unavailable. The
-//! spooled events cannot be restored without that snapshot, so the file outlasts the watch and the
-//! process. The log calls it a kept base. IO.
+//! Saves, lists and opens the file of a base that waits in the spool's directory for its upload.
+//! The spooled events cannot be restored without that base, so the file outlasts the watch and the
+//! process. Messages call it a kept base. IO.
 //!
 //! The file is named `base_TIMELINE_TIME`, and has the format of `etcdctl snapshot save`.
 

@@ -25,14 +25,14 @@ const POLL_EVERY: Duration = Duration::from_secs(3);
 /// polled.
 const LISTED_WITHIN: Duration = Duration::from_secs(3);
 
-pub(super) struct IdlePoller {
+pub(super) struct InstancePoller {
     pub(super) archiver: Arc<Archiver>,
     pub(super) primary: Arc<dyn CurrentPrimary>,
     /// The poller's result. `None` while the primary does not respond.
     pub(super) others: watch::Sender<Option<OtherInstances>>,
 }
 
-impl IdlePoller {
+impl InstancePoller {
     pub(super) async fn run(self) {
         let started = Instant::now();
         let mut responded_at = started;
@@ -64,7 +64,7 @@ impl IdlePoller {
         started: Instant,
     ) -> Result<OtherInstances, Fatal> {
         let inventory = &self.archiver.inventory;
-        let mut is_due = false;
+        let mut is_still_overdue = false;
         if let Some(known) = known {
             let cluster = known.head.cluster;
             let is_overdue = known.is_overdue(Instant::now()) && !known.is_recorder_missing;
@@ -76,11 +76,13 @@ impl IdlePoller {
                 is_listed =
                     timeout(LISTED_WITHIN, self.list_new_segments(cluster)).await == Ok(true);
             }
-            is_due = is_overdue && self.last_seen_segment(cluster) == seen;
-            self.report_unknown_recorder(is_due && !is_listed && known.recorded().is_some());
+            is_still_overdue = is_overdue && self.last_seen_segment(cluster) == seen;
+            self.report_unknown_recorder(
+                is_still_overdue && !is_listed && known.recorded().is_some(),
+            );
         }
         // The instance's other tasks report a store that fails.
-        let is_complete = is_due && inventory.refresh().await.is_ok();
+        let is_fully_listed = is_still_overdue && inventory.refresh().await.is_ok();
         let head = self.primary.head().await?;
         let now = Instant::now();
         let mut others =
@@ -94,8 +96,8 @@ impl IdlePoller {
         others.observe(seen, head, self.is_stored(head), now);
         // An instance that has never reached the store assumes that no other instance records. It
         // does not watch an empty primary, which may have lost the data that the archive has.
-        let may_be_alone = is_due && !inventory.is_listed() && head.revision.0 > 1;
-        others.is_recorder_missing |= (is_complete || may_be_alone) && others.is_overdue(now);
+        let may_be_alone = is_still_overdue && !inventory.is_listed() && head.revision.0 > 1;
+        others.is_recorder_missing |= (is_fully_listed || may_be_alone) && others.is_overdue(now);
         Ok(others)
     }
 
@@ -179,7 +181,7 @@ fn is_ahead_of_primary(catalog: &Catalog, timeline: Timeline, head: Head) -> boo
         && last.is_some_and(|last| last.content.last.0 > head.revision.0.unsigned_abs())
 }
 
-impl Drop for IdlePoller {
+impl Drop for InstancePoller {
     fn drop(&mut self) {
         Task::Primary.clear(&self.archiver.inventory.status);
         Task::OtherInstance.clear(&self.archiver.inventory.status);
