@@ -1,5 +1,4 @@
-//! The state that the archive's tasks share for as long as the process runs, and the retention that
-//! is in force. IO.
+//! The state that the archive's tasks share for as long as the process runs. IO.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -129,17 +128,12 @@ impl Archiver {
         self.settings.clock.now().minus(instant.elapsed())
     }
 
-    /// Returns the retention that is in force. If the configured policy is much shorter than the
-    /// earlier one, it may be a typo, so the union of both applies until the delay has ended.
+    /// Returns the retention that is in force.
     pub(super) fn retention(&self, own: Timeline) -> Retention {
-        let configured = self.settings.policy;
         let now = self.settings.clock.now();
         let earlier = self.inventory.catalog.borrow().earlier_policy(own, now);
-        let earlier = earlier.filter(|earlier| {
-            configured.is_much_shorter_than(*earlier) && !self.retention_delay.remaining().is_zero()
-        });
         Retention {
-            policy: earlier.map_or(configured, |earlier| earlier.union(configured)),
+            policy: self.retention_delay.policy_in_force(self.settings.policy, earlier),
             now,
             stalled_for: self.uploader.stalled_for(),
         }

@@ -57,6 +57,15 @@ impl RetentionDelay {
         })
     }
 
+    /// Returns the policy that applies now. If the configured policy is much shorter than the
+    /// earlier one, the union of both applies until the delay has ended.
+    pub(super) fn policy_in_force(&self, configured: Policy, earlier: Option<Policy>) -> Policy {
+        let delaying = earlier.filter(|earlier| {
+            configured.is_much_shorter_than(*earlier) && !self.remaining().is_zero()
+        });
+        delaying.map_or(configured, |earlier| earlier.union(configured))
+    }
+
     /// Returns the rest of the delay, which the first call starts. The delay uses the monotonic
     /// clock, so that a step of the system clock cannot end it.
     pub(super) fn remaining(&self) -> Duration {

@@ -7,7 +7,7 @@
 
 mod choose_snapshot_member;
 mod current_primary;
-mod snapshot_rate_limit;
+mod pause_between_snapshots;
 mod take_snapshot;
 mod watch_position;
 
@@ -15,7 +15,7 @@ pub use choose_snapshot_member::{Identity, LivePrimary, choose_member};
 pub use current_primary::{
     CurrentPrimary, Delivery, EventStream, OpenWatch, PolledUsers, UserPolls, WatchEnd,
 };
-pub(super) use snapshot_rate_limit::SnapshotRateLimit;
+pub(super) use pause_between_snapshots::SnapshotRateLimit;
 pub use take_snapshot::{Applied, SnapshotMember, Snapshots};
 pub(super) use take_snapshot::{Snapshot, unreadable_snapshot};
 pub use watch_position::WatchPosition;
