@@ -3,20 +3,20 @@
 
 use std::fmt::Write as _;
 use std::path::Path;
-use std::process::{Command, Output};
+use std::process::Output;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 
 use super::binaries::Version;
 use super::binary_under_test::binary;
 use super::cluster::Cluster;
 use super::compare::wait_same_keys_and_values;
+use super::invocation::Invocation;
 use super::pair::clusters;
 use super::poll::{PATIENCE, eventually};
 use super::ports::ReversiblePorts;
 use super::process::{Process, read_log};
 use super::secured_cluster::Login;
-use super::subcommand::{BlockedCommand, SMALL_MARGIN};
 use super::test_dir::TestDir;
 
 const CONFIG: &str = "etcd-syncer.yaml";
@@ -42,7 +42,7 @@ pub struct Installation {
 }
 
 impl Installation {
-    /// Follows the whole guide, with one member in each cluster.
+    /// Seeds B and attaches an instance, with one member in each cluster.
     pub async fn production(version: Version) -> Result<Self> {
         Self::production_of(binary(), version).await
     }
@@ -164,40 +164,23 @@ impl Installation {
         }
     }
 
-    fn command(&self, direction: Direction, words: &str) -> Command {
-        let mut command = Command::new(&self.program);
-        command
-            .args(words.split(' '))
-            .args((direction == Direction::Reverse).then_some("--reverse"))
-            .current_dir(self.directory())
-            .env("ETCD_SYNCER_CONFIG", CONFIG)
-            .envs(SMALL_MARGIN);
-        command
+    pub fn invocation(&self, direction: Direction) -> Invocation<'_> {
+        Invocation {
+            program: &self.program,
+            directory: self.directory(),
+            config: Path::new(CONFIG),
+            flag: (direction == Direction::Reverse).then_some("--reverse"),
+        }
     }
 
-    fn subcommand(&self, direction: Direction, words: &str) -> tokio::process::Command {
-        let mut command = tokio::process::Command::from(self.command(direction, words));
-        command.kill_on_drop(true);
-        command
-    }
-
-    /// Runs a subcommand, and returns its output whatever its exit code.
+    /// [`Invocation::try_run`].
     pub async fn try_run(&self, direction: Direction, words: &str) -> Result<Output> {
-        Ok(self.subcommand(direction, words).output().await?)
+        self.invocation(direction).try_run(words).await
     }
 
-    /// Runs a subcommand that must succeed, and returns its stdout.
+    /// [`Invocation::run`].
     pub async fn run(&self, direction: Direction, words: &str) -> Result<String> {
-        let output = self.try_run(direction, words).await?;
-        let stdout = String::from_utf8(output.stdout)?;
-        let stderr = String::from_utf8(output.stderr)?;
-        ensure!(output.status.success(), "{words} ({direction:?}):\n{stdout}{stderr}");
-        Ok(stdout)
-    }
-
-    /// Starts a subcommand that blocks until the test reads its steps.
-    pub fn run_stepwise(&self, direction: Direction, words: &str) -> Result<BlockedCommand> {
-        BlockedCommand::start(self.subcommand(direction, words))
+        self.invocation(direction).run(words).await
     }
 
     fn instance(&mut self, direction: Direction) -> &mut Option<Process> {
@@ -219,7 +202,7 @@ impl Installation {
             Direction::Reverse => "run",
         };
         let log = self.directory().join(format!("{direction:?}.log"));
-        let process = Process::spawn("etcd-syncer", self.command(direction, words), &log)?;
+        let process = self.invocation(direction).start_instance(words, &log)?;
         *self.instance(direction) = Some(process);
         Ok(())
     }

@@ -42,6 +42,7 @@ mod http;
 mod identifiers;
 mod installation;
 mod interrupt;
+mod invocation;
 mod ledger;
 mod link;
 pub mod manual;
@@ -105,6 +106,7 @@ pub use http::{Response, get as http_get};
 pub use identifiers::{assert_fails, error_id, step_ids};
 pub use installation::{Direction, Installation};
 pub use interrupt::unless_interrupted;
+pub use invocation::Invocation;
 pub use ledger::ledger;
 pub use link::Link;
 pub use memory_s3::{MemoryS3, Requests};
@@ -127,7 +129,7 @@ pub use start_replication::{
     wait_in_sync, wait_phase,
 };
 pub use subcommand::{
-    SMALL_MARGIN, STREAM, command, command_without_stream, report, report_via,
+    BlockedCommand, SMALL_MARGIN, STREAM, command, command_without_stream, report, report_via,
     run_killed_at_each_step, run_quoted_commands, run_until_step, run_until_step_with,
 };
 pub use syncer::{Host, Syncer, SyncerBuilder};

@@ -4,7 +4,7 @@
 use std::fmt::{self, Write as _};
 use std::ops::{Index, IndexMut};
 use std::path::PathBuf;
-use std::process::{Command, Output};
+use std::process::Output;
 
 use anyhow::{Context, Result, ensure};
 use rustix::process::Signal;
@@ -15,6 +15,7 @@ use super::cluster::Cluster;
 use super::compare::wait_same_keys_and_values;
 use super::http;
 use super::identifiers::assert_fails;
+use super::invocation::Invocation;
 use super::poll::{PATIENCE, eventually};
 use super::ports::free_port;
 use super::process::{Process, read_log};
@@ -176,35 +177,31 @@ impl NamedSites {
         Ok(self[site].client().await?.get(key, None).await?.count() == 1)
     }
 
-    fn command(&self, instance: usize, words: &str) -> Command {
-        let mut command = Command::new(binary());
-        command
-            .args(words.split(' '))
-            .current_dir(self.terminal.directory())
-            .env("ETCD_SYNCER_CONFIG", &self.instances[instance].config)
-            .envs(SMALL_MARGIN);
-        command
+    fn invocation_of(&self, instance: usize) -> Invocation<'_> {
+        Invocation {
+            program: binary(),
+            directory: self.terminal.directory(),
+            config: &self.instances[instance].config,
+            flag: None,
+        }
+    }
+
+    pub fn invocation(&self) -> Invocation<'_> {
+        self.invocation_of(0)
     }
 
     pub fn subcommand(&self, words: &str) -> tokio::process::Command {
-        let mut command = tokio::process::Command::from(self.command(0, words));
-        command.kill_on_drop(true);
-        command
+        self.invocation().subcommand(words)
     }
 
-    /// Runs a subcommand, and returns its output whatever its exit code.
+    /// [`Invocation::try_run`].
     pub async fn try_run(&self, words: &str) -> Result<Output> {
-        Ok(self.subcommand(words).output().await?)
+        self.invocation().try_run(words).await
     }
 
-    /// Runs a subcommand that must succeed, and returns its stdout.
+    /// [`Invocation::run`]. An error includes the instances' logs.
     pub async fn run(&self, words: &str) -> Result<String> {
-        let output = self.try_run(words).await?;
-        let stdout = String::from_utf8(output.stdout)?;
-        let stderr = String::from_utf8(output.stderr)?;
-        let is_success = output.status.success();
-        ensure!(is_success, "{}\n{words}:\n{stdout}{stderr}", self.logs());
-        Ok(stdout)
+        self.invocation().run(words).await.with_context(|| self.logs())
     }
 
     /// Runs a subcommand that must succeed without a prompt, and returns its report.
@@ -238,10 +235,9 @@ impl NamedSites {
         Ok(())
     }
 
-    async fn run_until_step(&self, words: &str, step: &str) -> Result<BlockedCommand> {
-        let mut command = BlockedCommand::start(self.subcommand(words))?;
-        while command.next_step().await?.context(step.to_owned())? != step {}
-        Ok(command)
+    /// Starts a subcommand, and holds it at the step with this identifier.
+    pub async fn run_until_step(&self, words: &str, step: &str) -> Result<BlockedCommand> {
+        self.invocation().run_stepwise(words)?.until_step(step).await
     }
 
     /// Runs `meanwhile` while a subcommand waits at its prompt, confirms, and waits for `expected`.
@@ -288,7 +284,7 @@ impl NamedSites {
     pub fn restart_instance(&mut self, i: usize) -> Result<()> {
         self.kill_instance(i);
         let log = self.instances[i].config.with_extension("log");
-        let process = Process::spawn("etcd-syncer", self.command(i, "run"), &log)?;
+        let process = self.invocation_of(i).start_instance("run", &log)?;
         self.instances[i].process = Some(process);
         Ok(())
     }

@@ -123,13 +123,7 @@ pub async fn run_until_step_with(
 ) -> Result<BlockedCommand> {
     let mut program = program(subcommand, standby, args)?;
     program.envs(envs.iter().copied());
-    let mut command = BlockedCommand::start(program)?;
-    while let Some(id) = command.next_step().await? {
-        if id == step {
-            return Ok(command);
-        }
-    }
-    bail!("{subcommand} exited before step {step}: {}", command.stderr)
+    BlockedCommand::start(program)?.until_step(step).await
 }
 
 impl BlockedCommand {
@@ -154,6 +148,15 @@ impl BlockedCommand {
             }
         }
         Ok(None)
+    }
+
+    pub(super) async fn until_step(mut self, step: &str) -> Result<Self> {
+        while let Some(id) = self.next_step().await? {
+            if id == step {
+                return Ok(self);
+            }
+        }
+        bail!("the subcommand exited before step {step}: {}", self.stderr)
     }
 
     /// Kills the subcommand with SIGKILL, and waits for it to exit.

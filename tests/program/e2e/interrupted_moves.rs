@@ -137,7 +137,7 @@ impl Scenario {
 
     /// Returns the step after which the command was killed, or `None` if it ended before.
     async fn interrupt(&self, next: Move, after: KillAfter) -> Result<Option<String>> {
-        let mut command = self.site.run_stepwise(next.direction(), next.command())?;
+        let mut command = self.site.invocation(next.direction()).run_stepwise(next.command())?;
         let mut count = 0;
         while let Some(step) = command.next_step().await? {
             count += 1;
