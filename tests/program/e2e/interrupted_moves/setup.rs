@@ -1,0 +1,159 @@
+//! The two kinds of configuration file, and how an operator gives the same command with each.
+
+use std::path::PathBuf;
+
+use anyhow::Result;
+use etcd_syncer_harness::Site::{self, Berlin, Paris};
+use etcd_syncer_harness::{
+    Cluster, Direction, Installation, Invocation, Login, NamedSites, STREAM, Source, Version,
+    clusters,
+};
+
+use super::Move;
+
+/// Two clusters and their instances. Paris logs in with a certificate, and Berlin with a password.
+/// An argument `primary` is the site that the instance or the command replicates from.
+pub(super) trait Setup: Sized {
+    const STREAM: &str;
+    /// The files in [`Setup::working_directory`] that no move has left there.
+    const OWN_FILES: &[&str];
+
+    /// Returns when Paris is replicated to Berlin.
+    async fn start() -> Result<Self>;
+    fn cluster(&self, site: Site) -> &Cluster;
+    fn cluster_mut(&mut self, site: Site) -> &mut Cluster;
+    fn working_directory(&self) -> PathBuf;
+    fn commands(&self, primary: Site) -> Invocation<'_>;
+    fn words(next: Move) -> String;
+
+    /// Runs a move to its end.
+    async fn complete(&mut self, next: Move) -> Result<()>;
+    async fn stop_service(&mut self) -> Result<()>;
+    fn start_service(&mut self) -> Result<()>;
+    async fn wait_in_sync(&self, primary: Site) -> Result<()>;
+}
+
+impl Setup for NamedSites {
+    const STREAM: &str = STREAM;
+    const OWN_FILES: &[&str] = &["instance-0", "instance-0.yaml", "instance-0.log", "hooks"];
+
+    async fn start() -> Result<Self> {
+        let site = |login| Cluster::builder(Version::V3_6).secured(login);
+        let both = clusters(site(Login::ProductionPrimary), site(Login::ProductionStandby)).await?;
+        let mut sites = Self::configure(both, Source::Raft, "")?;
+        sites.protect_paris().await?;
+        Ok(sites)
+    }
+
+    fn cluster(&self, site: Site) -> &Cluster {
+        &self[site]
+    }
+
+    fn cluster_mut(&mut self, site: Site) -> &mut Cluster {
+        &mut self[site]
+    }
+
+    fn working_directory(&self) -> PathBuf {
+        self.path("")
+    }
+
+    fn commands(&self, _: Site) -> Invocation<'_> {
+        self.invocation()
+    }
+
+    fn words(next: Move) -> String {
+        match next {
+            Move::Switchover(to) => format!("switch --yes --to {to}"),
+            Move::Failover => format!("promote --yes --to {Berlin}"),
+            Move::Rejoin(_) | Move::RejoinAfterFailover => {
+                format!("rejoin --yes {}", next.standby())
+            }
+        }
+    }
+
+    /// The new primary's hook must run once, whether or not an interrupted command has run it.
+    async fn complete(&mut self, next: Move) -> Result<()> {
+        std::fs::write(self.path("hooks"), "")?;
+        self.run(&Self::words(next)).await?;
+        self.assert_hooks((!next.is_rejoin()).then_some(next.standby()).as_slice())
+    }
+
+    async fn stop_service(&mut self) -> Result<()> {
+        self.kill_instance(0);
+        Ok(())
+    }
+
+    fn start_service(&mut self) -> Result<()> {
+        self.restart_instance(0)
+    }
+
+    async fn wait_in_sync(&self, primary: Site) -> Result<()> {
+        self.wait_protected(primary).await
+    }
+}
+
+fn direction(primary: Site) -> Direction {
+    match primary {
+        Paris => Direction::Forward,
+        Berlin => Direction::Reverse,
+    }
+}
+
+impl Setup for Installation {
+    const STREAM: &str = "default";
+    const OWN_FILES: &[&str] =
+        &["etcd-syncer.yaml", "standby-password", "data", "Forward.log", "Reverse.log"];
+
+    async fn start() -> Result<Self> {
+        Self::production(Version::V3_6).await
+    }
+
+    fn cluster(&self, site: Site) -> &Cluster {
+        self.primary(direction(site))
+    }
+
+    fn cluster_mut(&mut self, site: Site) -> &mut Cluster {
+        match site {
+            Paris => &mut self.a,
+            Berlin => &mut self.b,
+        }
+    }
+
+    fn working_directory(&self) -> PathBuf {
+        self.directory().to_owned()
+    }
+
+    fn commands(&self, primary: Site) -> Invocation<'_> {
+        self.invocation(direction(primary))
+    }
+
+    fn words(next: Move) -> String {
+        let words = match next {
+            Move::Switchover(_) => "switch --yes",
+            Move::Failover => "promote --yes",
+            Move::Rejoin(_) | Move::RejoinAfterFailover => "switch --back --yes",
+        };
+        words.to_owned()
+    }
+
+    /// Each direction has an instance of its own, which the operator starts after `switch --back`.
+    async fn complete(&mut self, next: Move) -> Result<()> {
+        self.commands(next.primary()).run(&Self::words(next)).await?;
+        match next.is_rejoin() {
+            true => self.start_instance(direction(next.primary())),
+            false => Ok(()),
+        }
+    }
+
+    async fn stop_service(&mut self) -> Result<()> {
+        self.stop_instance(Direction::Forward).await
+    }
+
+    fn start_service(&mut self) -> Result<()> {
+        self.start_instance(Direction::Forward)
+    }
+
+    async fn wait_in_sync(&self, primary: Site) -> Result<()> {
+        self.wait_replicating(direction(primary)).await
+    }
+}
