@@ -265,6 +265,17 @@ impl Cluster {
         self.member_mut(i)?.wait_ready(READY_WITHIN).await
     }
 
+    /// Kills every member.
+    pub fn kill_all(&mut self) -> Result<()> {
+        (0..self.size()).try_for_each(|i| self.kill(i))
+    }
+
+    /// Starts every member after [`Cluster::kill_all`], and waits until they respond.
+    pub async fn restart_all(&mut self) -> Result<()> {
+        (0..self.size()).try_for_each(|i| self.spawn(i))?;
+        self.wait_ready().await
+    }
+
     /// Like [`Cluster::restart`], but stops the member with SIGTERM and restarts it as `version`.
     pub async fn restart_as(&mut self, i: usize, version: Version) -> Result<()> {
         self.spawn_as(i, version).await?;

@@ -65,7 +65,6 @@ mod s3;
 mod s3_front;
 mod scene;
 mod secured_cluster;
-mod sites;
 mod source;
 pub mod sources;
 mod start_replication;
@@ -122,7 +121,6 @@ pub use s3::{S3, S3_SECRET};
 pub use s3_front::{Quirks, S3Front};
 pub use scene::{Scene, SceneOutcome};
 pub use secured_cluster::{HOST, LEARNER, Login, PASSWORD, REVOKED, SYNCER, Security};
-pub use sites::Sites;
 pub use source::Source;
 pub use start_replication::{
     attach, attach_both, attach_pair, attach_seeded, attach_within, primary_args, seed,

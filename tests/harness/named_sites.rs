@@ -5,17 +5,22 @@ use std::fmt::{self, Write as _};
 use std::ops::{Index, IndexMut};
 use std::path::PathBuf;
 use std::process::Output;
+use std::sync::Arc;
 
 use anyhow::{Context, Result, ensure};
 use rustix::process::Signal;
 use serde_json::Value;
 
+use super::binaries::Version;
 use super::binary_under_test::binary;
+use super::certificates::Authority;
 use super::cluster::Cluster;
 use super::compare::wait_same_keys_and_values;
+use super::haproxy::Haproxy;
 use super::http;
 use super::identifiers::assert_fails;
 use super::invocation::Invocation;
+use super::pair::clusters;
 use super::poll::{PATIENCE, eventually};
 use super::ports::free_port;
 use super::process::{Process, read_log};
@@ -79,6 +84,17 @@ impl IndexMut<Site> for NamedSites {
 }
 
 impl NamedSites {
+    /// Follows the production guide: three members in each site, one CA, a login by certificate,
+    /// and an HAProxy that routes to Paris.
+    pub async fn production(version: Version) -> Result<(Self, Haproxy)> {
+        let ca = Arc::new(Authority::new("CA of both sites")?);
+        let site = || Cluster::builder(version).members(3).secured(Login::ProductionPrimary);
+        let both = Box::pin(clusters(site().signed_by(&ca), site().signed_by(&ca))).await?;
+        let mut sites = Self::configure(both, Source::Raft, "")?;
+        let haproxy = Box::pin(sites.protect_paris_behind_haproxy()).await?;
+        Ok((sites, haproxy))
+    }
+
     /// Writes the first instance's file, which the commands read too. `options` are further lines.
     pub fn configure(clusters: (Cluster, Cluster), source: Source, options: &str) -> Result<Self> {
         let mut terminal = Terminal::new(clusters.0.binaries()?)?;
@@ -149,6 +165,15 @@ impl NamedSites {
             self.wait_protected(Site::Paris).await?;
         }
         Ok(())
+    }
+
+    /// Like [`NamedSites::protect_paris`], and returns an HAProxy that routes to Paris.
+    pub async fn protect_paris_behind_haproxy(&mut self) -> Result<Haproxy> {
+        let mut haproxy = Haproxy::configure(&self[Site::Paris], &self[Site::Berlin]).await?;
+        self.protect_paris().await?;
+        haproxy.restart()?;
+        haproxy.wait_for(&self[Site::Paris]).await?;
+        Ok(haproxy)
     }
 
     /// Replaces the data of `site` with a seed of the other one.

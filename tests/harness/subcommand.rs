@@ -150,7 +150,8 @@ impl BlockedCommand {
         Ok(None)
     }
 
-    pub(super) async fn until_step(mut self, step: &str) -> Result<Self> {
+    /// Reads up to the step with this identifier. Fails if the subcommand exits earlier.
+    pub async fn until_step(mut self, step: &str) -> Result<Self> {
         while let Some(id) = self.next_step().await? {
             if id == step {
                 return Ok(self);

@@ -25,12 +25,9 @@ async fn install() -> Result<(NamedSites, Haproxy)> {
         real.secured(login).signed_by(&ca)
     };
     let both = clusters(site(Login::ProductionPrimary), site(Login::ProductionStandby)).await?;
-    let mut haproxy = Haproxy::configure(&both.0, &both.1).await?;
     let mut sites = NamedSites::configure(both, Source::Raft, "")?;
     sites.configure_instance(Source::Raft, "")?;
-    sites.protect_paris().await?;
-    haproxy.restart()?;
-    haproxy.wait_for(&sites[Paris]).await?;
+    let haproxy = sites.protect_paris_behind_haproxy().await?;
     Ok((sites, haproxy))
 }
 

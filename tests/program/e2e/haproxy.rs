@@ -1,12 +1,15 @@
 //! Tests the configuration and routing script in `deploy/haproxy` with real HAProxy, TLS and auth.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use etcd_client::{DeleteOptions, WatchStream};
+use etcd_syncer_harness::Direction::{self, Forward, Reverse};
+use etcd_syncer_harness::Site::{self, Berlin, Paris};
 use etcd_syncer_harness::{
-    Cluster, Haproxy, META_PREFIX, PATIENCE, STREAM, Sites, Version, as_strs, eventually, on,
-    run_until_step,
+    Authority, BlockedCommand, Cluster, Haproxy, Installation, Login, META_PREFIX, NamedSites,
+    PATIENCE, STREAM, Version, clusters, eventually, on,
 };
 use tokio::time::{sleep, timeout};
 
@@ -77,16 +80,16 @@ async fn restart_refuses(haproxy: &mut Haproxy, state: Option<&str>, reason: &st
 }
 
 /// If the script loses its read permission, it must report the error and keep the current route.
-async fn lose_permission(sites: &Sites) -> Result<()> {
-    let mut session = Session::open(&sites.haproxy).await?;
+async fn lose_permission(sites: &NamedSites, haproxy: &Haproxy) -> Result<()> {
+    let mut session = Session::open(haproxy).await?;
     // A client for all members may leave a handshake unfinished, which a member then ends while
     // this test waits for the checks.
-    let mut root = sites.primary.client_of(0).await?;
-    sites.haproxy.wait_for_checks([1, 1, 1]).await?;
+    let mut root = sites[Paris].client_of(0).await?;
+    haproxy.wait_for_checks([1, 1, 1]).await?;
     root.user_revoke_role("haproxy", "haproxy").await?;
-    sites.haproxy.wait_for_checks([0, 0, 1]).await?;
+    haproxy.wait_for_checks([0, 0, 1]).await?;
     eventually("the script reports the error", PATIENCE, async || {
-        let log = sites.haproxy.log();
+        let log = haproxy.log();
         ensure!(log.contains("cannot query cluster a"), "{log}");
         Ok(())
     })
@@ -94,7 +97,7 @@ async fn lose_permission(sites: &Sites) -> Result<()> {
     ensure!(!session.closes_within(SEVERAL_POLLS).await, "the connection was closed");
     root.user_grant_role("haproxy", "haproxy").await?;
     eventually("the standby has the role again", PATIENCE, async || {
-        let log = sites.haproxy.log();
+        let log = haproxy.log();
         ensure!(log.contains("cluster b responds again"), "{log}");
         Ok(())
     })
@@ -102,43 +105,43 @@ async fn lose_permission(sites: &Sites) -> Result<()> {
 }
 
 /// A member that accepts connections but serves no reads loses its clients, and only that member.
-async fn pause_a_member(sites: &mut Sites) -> Result<()> {
-    let follower = (sites.primary.leader().await? + 1) % 3;
+async fn pause_a_member(sites: &mut NamedSites, haproxy: &Haproxy) -> Result<()> {
+    let follower = (sites[Paris].leader().await? + 1) % 3;
     let mut sessions = Vec::new();
     for _ in 0..3 {
-        sessions.push(Session::open(&sites.haproxy).await?);
+        sessions.push(Session::open(haproxy).await?);
     }
-    let logged = sites.haproxy.log().len();
-    sites.primary.pause(follower)?;
+    let logged = haproxy.log().len();
+    sites[Paris].pause(follower)?;
     let server = format!("server a{}", follower + 1);
-    wait_logged(&sites.haproxy, logged, &format!("dropping {server}")).await?;
+    wait_logged(haproxy, logged, &format!("dropping {server}")).await?;
     let mut closed = 0;
     for session in &mut sessions {
         closed += usize::from(session.closes_within(SEVERAL_POLLS).await);
     }
-    ensure!(closed == 1, "{closed}: {}", sites.haproxy.log());
-    sites.haproxy.reached().await?;
-    sites.primary.resume(follower)?;
-    wait_logged(&sites.haproxy, logged, &format!("{server} gets clients again")).await
+    ensure!(closed == 1, "{closed}: {}", haproxy.log());
+    haproxy.reached().await?;
+    sites[Paris].resume(follower)?;
+    wait_logged(haproxy, logged, &format!("{server} gets clients again")).await
 }
 
 /// An operator sends the clients back while the new primary is down. They must stay when it returns.
-async fn override_route(sites: &mut Sites) -> Result<()> {
-    sites.standby.kill_all()?;
-    std::fs::write(sites.haproxy.state_file(), "a\n")?;
-    sites.haproxy.wait_for(&sites.primary).await?;
-    let mut session = Session::open(&sites.haproxy).await?;
-    let logged = sites.haproxy.log().len();
-    sites.standby.restart_all().await?;
-    wait_logged(&sites.haproxy, logged, "cluster b responds again").await?;
+async fn override_route(sites: &mut NamedSites, haproxy: &Haproxy) -> Result<()> {
+    sites[Berlin].kill_all()?;
+    std::fs::write(haproxy.state_file(), "a\n")?;
+    haproxy.wait_for(&sites[Paris]).await?;
+    let mut session = Session::open(haproxy).await?;
+    let logged = haproxy.log().len();
+    sites[Berlin].restart_all().await?;
+    wait_logged(haproxy, logged, "cluster b responds again").await?;
     let is_closed = session.closes_within(SEVERAL_POLLS).await;
-    ensure!(!is_closed, "{}", sites.haproxy.log());
+    ensure!(!is_closed, "{}", haproxy.log());
 
     // Both clusters now look as they would under another stream name.
     let records = DeleteOptions::new().with_prefix();
-    let mut standby = sites.standby.client().await?;
+    let mut standby = sites[Berlin].client().await?;
     standby.delete(META_PREFIX, Some(records)).await?;
-    wait_logged(&sites.haproxy, logged, "NEITHER CLUSTER HAS STREAM").await
+    wait_logged(haproxy, logged, "NEITHER CLUSTER HAS STREAM").await
 }
 
 async fn wait_logged(haproxy: &Haproxy, logged: usize, text: &str) -> Result<()> {
@@ -150,120 +153,161 @@ async fn wait_logged(haproxy: &Haproxy, logged: usize, text: &str) -> Result<()>
     .await
 }
 
-/// Runs a switchover. Connections must stay on the frozen primary until the standby opens, then
-/// close.
-async fn switch(sites: &Sites) -> Result<()> {
-    let mut session = Session::open(&sites.haproxy).await?;
-    let args = sites.args()?;
-    let args = as_strs(&args);
-    let switching = run_until_step("switch", &sites.standby, &args, "primary-frozen").await?;
+/// Finishes a switchover that has frozen the primary. `session` must stay on that primary until the
+/// standby opens, and then close.
+async fn finish_switch(
+    haproxy: &Haproxy,
+    mut session: Session,
+    switching: BlockedCommand,
+    to: &Cluster,
+) -> Result<()> {
     ensure!(!session.closes_within(SEVERAL_POLLS).await, "closed too early");
     let (is_done, output) = switching.finish().await?;
     ensure!(is_done, "{output}");
-    ensure!(session.closes_within(PATIENCE).await, "{}", sites.haproxy.log());
-    sites.haproxy.wait_for(&sites.standby).await?;
-    sites.haproxy.client().await?.put("moved", "", None).await?;
+    ensure!(session.closes_within(PATIENCE).await, "{}", haproxy.log());
+    haproxy.wait_for(to).await?;
+    haproxy.client().await?.put("moved", "", None).await?;
     Ok(())
+}
+
+async fn switch(sites: &NamedSites, haproxy: &Haproxy, to: Site) -> Result<()> {
+    let session = Session::open(haproxy).await?;
+    let words = format!("switch --yes --to {to}");
+    let switching = sites.run_until_step(&words, "primary-frozen").await?;
+    finish_switch(haproxy, session, switching, &sites[to]).await
+}
+
+async fn rejoin_paris(sites: &NamedSites) -> Result<()> {
+    sites.report("rejoin paris").await?;
+    sites.wait_replicating(Berlin).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clients_follow_a_switchover_and_a_failback() -> Result<()> {
     on(&[Version::V3_6], async |version| {
-        let mut sites = Box::pin(Sites::start(version, &[])).await?;
-        restart_reaches(&mut sites.haproxy, &sites.primary).await?;
+        let (mut sites, mut haproxy) = NamedSites::production(version).await?;
+        restart_reaches(&mut haproxy, &sites[Paris]).await?;
 
         // A reload must close the old process's connections, which would otherwise miss the
         // switchover.
-        let mut session = Session::open(&sites.haproxy).await?;
-        sites.haproxy.reload()?;
+        let mut session = Session::open(&haproxy).await?;
+        haproxy.reload()?;
         ensure!(session.closes_within(PATIENCE).await, "the connection outlived the reload");
-        sites.haproxy.wait_for(&sites.primary).await?;
+        haproxy.wait_for(&sites[Paris]).await?;
 
-        switch(&sites).await?;
+        switch(&sites, &haproxy, Berlin).await?;
 
         // Simulate an HAProxy that was stopped during the switchover.
-        sites.haproxy.stop();
-        std::fs::write(sites.haproxy.state_file(), "a 0\n")?;
-        restart_reaches(&mut sites.haproxy, &sites.standby).await?;
+        haproxy.stop();
+        std::fs::write(haproxy.state_file(), "a 0\n")?;
+        restart_reaches(&mut haproxy, &sites[Berlin]).await?;
 
-        sites.standby.kill_all()?;
-        restart_refuses(&mut sites.haproxy, Some("a 0\n"), "cluster a is frozen").await?;
-        sites.standby.restart_all().await?;
-        sites.haproxy.wait_for(&sites.standby).await?;
+        sites[Berlin].kill_all()?;
+        restart_refuses(&mut haproxy, Some("a 0\n"), "cluster a is frozen").await?;
+        sites[Berlin].restart_all().await?;
+        haproxy.wait_for(&sites[Berlin]).await?;
 
-        let mut session = Session::open(&sites.haproxy).await?;
-        Box::pin(sites.reverse_direction()).await?;
-        ensure!(!session.closes_within(SEVERAL_POLLS).await, "closed by --back");
-        switch(&sites).await?;
+        let mut session = Session::open(&haproxy).await?;
+        rejoin_paris(&sites).await?;
+        ensure!(!session.closes_within(SEVERAL_POLLS).await, "closed by the rejoin");
+        switch(&sites, &haproxy, Paris).await?;
 
         // Both clusters have the open key now.
-        sites.haproxy.stop();
-        std::fs::remove_file(sites.haproxy.state_file())?;
-        restart_reaches(&mut sites.haproxy, &sites.standby).await
+        haproxy.stop();
+        std::fs::remove_file(haproxy.state_file())?;
+        restart_reaches(&mut haproxy, &sites[Paris]).await
     })
     .await
+}
+
+async fn switch_flat(pair: &Installation, haproxy: &Haproxy, direction: Direction) -> Result<()> {
+    let session = Session::open(haproxy).await?;
+    let switching = pair.invocation(direction).run_stepwise("switch --yes")?;
+    let switching = switching.until_step("primary-frozen").await?;
+    finish_switch(haproxy, session, switching, pair.standby(direction)).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn clients_follow_a_round_trip_with_a_flat_file() -> Result<()> {
+    let ca = Arc::new(Authority::new("CA of both clusters")?);
+    let site = |login| Cluster::builder(Version::V3_6).members(3).secured(login).signed_by(&ca);
+    let (a, b) = clusters(site(Login::ProductionPrimary), site(Login::ProductionStandby)).await?;
+    let mut haproxy = Haproxy::configure(&a, &b).await?;
+    let mut pair = Installation::configure(a, b)?;
+    pair.edit_file(|text| format!("{text}stream: {STREAM}\n"))?;
+    pair.seed().await?;
+    pair.attach().await?;
+    restart_reaches(&mut haproxy, &pair.a).await?;
+    switch_flat(&pair, &haproxy, Forward).await?;
+
+    let mut session = Session::open(&haproxy).await?;
+    pair.run(Reverse, "switch --back --yes").await?;
+    pair.start_instance(Reverse)?;
+    pair.wait_status(Reverse).await?;
+    ensure!(!session.closes_within(SEVERAL_POLLS).await, "closed by --back");
+    switch_flat(&pair, &haproxy, Reverse).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clients_follow_a_failover_and_never_fall_back() -> Result<()> {
     on(&[Version::V3_5], async |version| {
-        let mut sites = Box::pin(Sites::start(version, &[])).await?;
-        lose_permission(&sites).await?;
-        let follower = (sites.primary.leader().await? + 1) % 3;
-        sites.primary.kill(follower)?;
+        let (mut sites, mut haproxy) = NamedSites::production(version).await?;
+        lose_permission(&sites, &haproxy).await?;
+        let follower = (sites[Paris].leader().await? + 1) % 3;
+        sites[Paris].kill(follower)?;
         for _ in 0..6 {
-            let reached = sites.haproxy.reached().await;
+            let reached = haproxy.reached().await;
             reached.context("one member of three is down")?;
         }
 
-        sites.primary.kill_all()?;
+        sites[Paris].kill_all()?;
         let reason = "cluster a does not respond";
-        restart_refuses(&mut sites.haproxy, Some("a 0\n"), reason).await?;
-        sites.run("promote", &[]).await?;
-        sites.haproxy.wait_for(&sites.standby).await?;
+        restart_refuses(&mut haproxy, Some("a 0\n"), reason).await?;
+        sites.report("promote --to berlin").await?;
+        haproxy.wait_for(&sites[Berlin]).await?;
 
         // Nothing freezes the lost primary, so only HAProxy keeps clients away from it.
-        sites.syncer.kill()?;
-        let mut session = Session::open(&sites.haproxy).await?;
-        sites.primary.restart_all().await?;
-        sites.primary.client().await?.put("stray", "", None).await?;
+        sites.kill_instance(0);
+        let mut session = Session::open(&haproxy).await?;
+        sites[Paris].restart_all().await?;
+        sites[Paris].client().await?.put("stray", "", None).await?;
         ensure!(
             !session.closes_within(SEVERAL_POLLS).await,
             "HAProxy routed back to the lost primary"
         );
 
-        let logged = sites.haproxy.log().len();
-        sites.standby.kill_all()?;
-        refuses_until(&sites.haproxy, logged, "Server etcd/b3 is DOWN").await?;
-        let state = std::fs::read_to_string(sites.haproxy.state_file())?;
+        let logged = haproxy.log().len();
+        sites[Berlin].kill_all()?;
+        refuses_until(&haproxy, logged, "Server etcd/b3 is DOWN").await?;
+        let state = std::fs::read_to_string(haproxy.state_file())?;
         let reason = "cluster b does not respond";
-        restart_refuses(&mut sites.haproxy, Some(&state), reason).await?;
-        restart_refuses(&mut sites.haproxy, None, "cannot tell").await?;
+        restart_refuses(&mut haproxy, Some(&state), reason).await?;
+        restart_refuses(&mut haproxy, None, "cannot tell").await?;
 
-        sites.standby.restart_all().await?;
-        restart_reaches(&mut sites.haproxy, &sites.standby).await?;
-        Box::pin(override_route(&mut sites)).await
+        sites[Berlin].restart_all().await?;
+        restart_reaches(&mut haproxy, &sites[Berlin]).await?;
+        Box::pin(override_route(&mut sites, &haproxy)).await
     })
     .await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clients_do_not_follow_a_standby_that_has_a_copy_of_the_opening() -> Result<()> {
-    let mut sites = Box::pin(Sites::start(Version::V3_6, &[])).await?;
-    pause_a_member(&mut sites).await?;
-    switch(&sites).await?;
-    Box::pin(sites.reverse_direction()).await?;
-    let mut session = Session::open(&sites.haproxy).await?;
+    let (mut sites, haproxy) = NamedSites::production(Version::V3_6).await?;
+    pause_a_member(&mut sites, &haproxy).await?;
+    switch(&sites, &haproxy, Berlin).await?;
+    rejoin_paris(&sites).await?;
+    let mut session = Session::open(&haproxy).await?;
     ensure!(!session.closes_within(SEVERAL_POLLS).await);
 
     // A backup of the primary brings this key, if it is restored between two polls.
-    sites.syncer.kill()?;
+    sites.kill_instance(0);
     let key = [META_PREFIX, STREAM.as_bytes(), b"/open"].concat();
-    let found = sites.primary.client().await?.get(&*key, None).await?;
+    let found = sites[Berlin].client().await?.get(&*key, None).await?;
     let time = found.kvs().first().context("not open")?.value();
-    sites.standby.client().await?.put(key, time, None).await?;
+    sites[Paris].client().await?.put(key, time, None).await?;
     let is_closed = session.closes_within(3 * SEVERAL_POLLS).await;
-    ensure!(!is_closed, "{}", sites.haproxy.log());
+    ensure!(!is_closed, "{}", haproxy.log());
     Ok(())
 }
 
@@ -281,18 +325,18 @@ fn fix_route(haproxy: &Haproxy) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_fixed_route_needs_nothing_of_etcd_syncer() -> Result<()> {
-    let mut sites = Box::pin(Sites::start(Version::V3_6, &[])).await?;
-    fix_route(&sites.haproxy)?;
-    restart_reaches(&mut sites.haproxy, &sites.primary).await?;
+    let (mut sites, mut haproxy) = NamedSites::production(Version::V3_6).await?;
+    fix_route(&haproxy)?;
+    restart_reaches(&mut haproxy, &sites[Paris]).await?;
 
-    sites.syncer.kill()?;
-    let mut root = sites.primary.client_of(0).await?;
+    sites.kill_instance(0);
+    let mut root = sites[Paris].client_of(0).await?;
     let records = DeleteOptions::new().with_prefix();
     root.delete(META_PREFIX, Some(records)).await?;
     root.user_delete("haproxy").await?;
-    restart_reaches(&mut sites.haproxy, &sites.primary).await?;
+    restart_reaches(&mut haproxy, &sites[Paris]).await?;
 
-    let logged = sites.haproxy.log().len();
-    sites.primary.kill_all()?;
-    refuses_until(&sites.haproxy, logged, "has no server available").await
+    let logged = haproxy.log().len();
+    sites[Paris].kill_all()?;
+    refuses_until(&haproxy, logged, "has no server available").await
 }

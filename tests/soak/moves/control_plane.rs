@@ -7,7 +7,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use etcd_syncer_harness::{CertificateSpec, Process, Sites, Version, eventually};
+use etcd_syncer_harness::Site::Paris;
+use etcd_syncer_harness::{CertificateSpec, Haproxy, NamedSites, Process, Version, eventually};
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
@@ -102,7 +103,12 @@ async fn deploy(api: &ApiServer, name: &str) -> Result<()> {
     .await
 }
 
-async fn tour(sites: &mut Sites, api: &ApiServer, exits: &AtomicUsize) -> Result<()> {
+async fn tour(
+    sites: &mut NamedSites,
+    haproxy: &Haproxy,
+    api: &ApiServer,
+    exits: &AtomicUsize,
+) -> Result<()> {
     let node = json!({
         "apiVersion": "v1",
         "kind": "Node",
@@ -119,7 +125,7 @@ async fn tour(sites: &mut Sites, api: &ApiServer, exits: &AtomicUsize) -> Result
     let writer = Writer::start(curl);
     writer.wait_for_a_write().await?;
     for (step, kind) in TOUR.into_iter().enumerate().take(tour_length()?) {
-        let started = Box::pin(perform(sites, step)).await?;
+        let started = Box::pin(perform(sites, haproxy, step)).await?;
         sleep(OBSERVED).await;
         let gap = writer.longest_gap(started).await?;
         deploy(api, &format!("after-{step}")).await?;
@@ -133,11 +139,11 @@ async fn tour(sites: &mut Sites, api: &ApiServer, exits: &AtomicUsize) -> Result
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn there_is_one_leader_across_moves() -> Result<()> {
     let binaries = install("tests/kubernetes/control-plane.sh").await?;
-    let mut sites = Box::pin(Sites::start(Version::V3_6, &[])).await?;
-    let security = sites.primary.security().context("the cluster has no TLS")?;
+    let (mut sites, haproxy) = NamedSites::production(Version::V3_6).await?;
+    let security = sites[Paris].security().context("the cluster has no TLS")?;
     let files = security.issue_like(&CertificateSpec::new("root", &[]), "kube-apiserver")?;
     let etcd = vec![
-        format!("--etcd-servers={}", sites.haproxy.url()),
+        format!("--etcd-servers={}", haproxy.url()),
         format!("--etcd-cafile={}", security.ca_file()),
         format!("--etcd-certfile={}", files.cert.display()),
         format!("--etcd-keyfile={}", files.key.display()),
@@ -148,6 +154,6 @@ async fn there_is_one_leader_across_moves() -> Result<()> {
     tokio::select! {
         failed = supervise(binaries.join("kube-controller-manager"), &kubeconfig, &exits) => failed,
         failed = supervise(binaries.join("kube-scheduler"), &kubeconfig, &exits) => failed,
-        done = Box::pin(tour(&mut sites, &api, &exits)) => done,
+        done = Box::pin(tour(&mut sites, &haproxy, &api, &exits)) => done,
     }
 }

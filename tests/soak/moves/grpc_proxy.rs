@@ -8,8 +8,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::{Client, WatchOptions};
+use etcd_syncer_harness::Site::Paris;
 use etcd_syncer_harness::{
-    CertificateSpec, Process, Sites, Version, connect, eventually, free_port,
+    CertificateSpec, NamedSites, Process, Version, connect, eventually, free_port,
 };
 use tokio::task::JoinSet;
 use tokio::time::{interval, sleep, timeout};
@@ -84,18 +85,18 @@ async fn wait_for_all(watchers: &[Arc<Watcher>], revision: i64) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn all_watchers_reach_the_last_revision() -> Result<()> {
-    let mut sites = Box::pin(Sites::start(Version::V3_6, &[])).await?;
+    let (mut sites, haproxy) = NamedSites::production(Version::V3_6).await?;
     // The proxy rejects a certificate with a common name, and these watchers do not log in.
-    sites.primary.client().await?.auth_disable().await?;
-    let security = sites.primary.security().context("the cluster has no TLS")?;
+    sites[Paris].client().await?.auth_disable().await?;
+    let security = sites[Paris].security().context("the cluster has no TLS")?;
     let files = security.issue_like(&CertificateSpec::new("", &[]), "proxy")?;
     let directory = tempfile::tempdir()?;
     let address = format!("127.0.0.1:{}", free_port()?);
-    let mut command = Command::new(&sites.primary.binaries()?.etcd);
+    let mut command = Command::new(&sites[Paris].binaries()?.etcd);
     command
         .args(["grpc-proxy", "start", "--listen-addr", &address])
         .args(["--advertise-client-url", &address])
-        .args(["--endpoints", &sites.haproxy.url()])
+        .args(["--endpoints", &haproxy.url()])
         .args(["--cacert", &security.ca_file()])
         .arg(format!("--cert={}", files.cert.display()))
         .arg(format!("--key={}", files.key.display()))
@@ -123,7 +124,7 @@ async fn all_watchers_reach_the_last_revision() -> Result<()> {
     wait_for_all(&watchers, revision).await?;
     ensure!(watches() == WATCHERS, "watches ended before any move");
     for step in 0..tour_length()? {
-        let moving = async { Box::pin(perform(&mut sites, step)).await.map(drop) };
+        let moving = async { Box::pin(perform(&mut sites, &haproxy, step)).await.map(drop) };
         let (revision, gap) = put_during(&mut client, moving).await?;
         let reached = wait_for_all(&watchers, revision).await;
         reached.with_context(|| proxy.log_excerpt())?;

@@ -1,6 +1,6 @@
-//! Runs switchovers and failovers with real applications behind the shipped HAProxy configuration:
-//! Kubernetes (`control_plane`), watchers behind a gRPC proxy (`grpc_proxy`), and PostgreSQL
-//! (`patroni`).
+//! Runs switchovers, failovers and rejoins in the production guide's set-up, with real applications
+//! behind HAProxy: Kubernetes (`control_plane`), watchers behind a gRPC proxy (`grpc_proxy`), and
+//! PostgreSQL (`patroni`).
 
 mod control_plane;
 mod grpc_proxy;
@@ -12,7 +12,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::{AlarmAction, AlarmType};
-use etcd_syncer_harness::{Sites, eventually};
+use etcd_syncer_harness::Site::{self, Berlin, Paris};
+use etcd_syncer_harness::{Haproxy, NamedSites, eventually};
 use tokio::process::Command;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -36,41 +37,50 @@ fn tour_length() -> Result<usize> {
     Ok(setting("MOVES", sized(TOUR.len(), 3))?.min(TOUR.len()))
 }
 
-/// Performs one step of [`TOUR`], and returns the time at which the move started.
-async fn perform(sites: &mut Sites, step: usize) -> Result<Instant> {
+/// The site that has the clients after this step of [`TOUR`].
+fn destination(step: usize) -> Site {
+    [Berlin, Paris][step % 2]
+}
+
+/// Performs one step of [`TOUR`], after the rejoin of the site that the previous step has left.
+/// Returns the time at which the move started.
+async fn perform(sites: &mut NamedSites, haproxy: &Haproxy, step: usize) -> Result<Instant> {
+    let to = destination(step);
+    let from = to.other();
     if step > 0 {
-        Box::pin(sites.reverse_direction()).await?;
+        sites.report(&format!("rejoin {to}")).await?;
+        sites.wait_replicating(from).await?;
     }
     let started = Instant::now();
-    let report = match TOUR[step] {
-        Move::Switchover => sites.run("switch", &[]).await?,
+    let kind = TOUR[step];
+    let report = match kind {
+        Move::Switchover => sites.report(&format!("switch --to {to}")).await?,
         Move::Failover => {
-            sites.primary.kill_all()?;
-            sites.run("promote", &["--fence-primary"]).await?
+            sites[from].kill_all()?;
+            sites.report(&format!("promote --to {to}")).await?
         }
     };
-    let kind = TOUR[step];
     let took = started.elapsed();
     let clients = &report["clients"];
     println!("move {step}, {kind:?}: the command took {took:.1?}, clients {clients}");
-    sites.haproxy.wait_for(&sites.standby).await?;
-    if TOUR[step] == Move::Failover {
+    haproxy.wait_for(&sites[to]).await?;
+    if kind == Move::Failover {
         sleep(Duration::from_secs(10)).await;
-        sites.primary.restart_all().await?;
-        wait_frozen(sites).await?;
+        sites[from].restart_all().await?;
+        wait_frozen(sites, from).await?;
     }
     Ok(started)
 }
 
-async fn wait_frozen(sites: &Sites) -> Result<()> {
+async fn wait_frozen(sites: &NamedSites, lost: Site) -> Result<()> {
     let frozen = eventually("the lost primary is frozen", SOON, async || {
-        let mut client = sites.primary.client().await?;
+        let mut client = sites[lost].client().await?;
         let raised = client.alarm(AlarmAction::Get, AlarmType::None, None).await?;
         let mut kinds = raised.alarms().iter().map(|alarm| alarm.alarm());
         ensure!(kinds.any(|kind| kind == AlarmType::Corrupt), "no alarm");
         Ok(())
     });
-    frozen.await.with_context(|| sites.syncer.log().unwrap_or_default())
+    frozen.await.with_context(|| sites.logs())
 }
 
 /// Repeats a writing command with pauses of 100 ms, and records when it succeeds.

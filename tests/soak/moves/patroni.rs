@@ -7,14 +7,16 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::Permission;
+use etcd_syncer_harness::Site::{Berlin, Paris};
 use etcd_syncer_harness::{
-    CertificateSpec, PASSWORD, Process, Sites, Version, eventually, free_port,
+    CertificateSpec, Cluster, Haproxy, NamedSites, PASSWORD, Process, Version, eventually,
+    free_port,
 };
 use rustix::process::{Pid, Signal, geteuid, kill_process};
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use super::{SOON, Writer, perform, tour_length};
+use super::{SOON, Writer, destination, perform, tour_length};
 use etcd_syncer_harness::go_client::install;
 
 /// Patroni's defaults are a TTL of 30 s and a cycle of 10 s.
@@ -132,19 +134,24 @@ struct Database {
 }
 
 impl Database {
-    async fn start(sites: &Sites, leader: Route, replica: Route) -> Result<Self> {
-        let mut client = sites.primary.client().await?;
+    async fn start(
+        primary: &Cluster,
+        haproxy: &Haproxy,
+        leader: Route,
+        replica: Route,
+    ) -> Result<Self> {
+        let mut client = primary.client().await?;
         client.role_add("patroni").await?;
         let keys = Permission::read_write("/service/").with_prefix();
         client.role_grant_permission("patroni", keys).await?;
         client.user_add("patroni", PASSWORD, None).await?;
         client.user_grant_role("patroni", "patroni").await?;
-        let security = sites.primary.security().context("the cluster has no TLS")?;
+        let security = primary.security().context("the cluster has no TLS")?;
         // etcd's JSON gateway, which Patroni uses, rejects a certificate with a common name.
         let files = security.issue_like(&CertificateSpec::new("", &[]), "patroni")?;
         let etcd = |route| {
             json!({
-                "hosts": [sites.haproxy.address()],
+                "hosts": [haproxy.address()],
                 "use_proxies": matches!(route, Route::Haproxy),
                 "protocol": "https",
                 "cacert": security.ca_file(),
@@ -173,14 +180,14 @@ impl Database {
     /// Restarts the replica once the leader's lease would have expired, and gives it time to take
     /// over. Without a restart, the replica would remember the leader's address, contact the
     /// leader, and not promote itself.
-    async fn check(&mut self, sites: &Sites, started: Instant) -> Result<()> {
+    async fn check(&mut self, primary: &Cluster, started: Instant) -> Result<()> {
         sleep(PAST_THE_TTL).await;
         self.replica.restart().await?;
         sleep(TWO_CYCLES).await;
         ensure!(self.writers[1].count() == 0, "promoted: {}", self.logs());
         let gap = self.writers[0].longest_gap(started).await;
         let gap = gap.with_context(|| self.logs())?;
-        let mut etcd = sites.standby.client().await?;
+        let mut etcd = primary.client().await?;
         let found = etcd.get("/service/db/leader", None).await?;
         let name = found.kvs().first().map(|key| key.value());
         ensure!(name == Some(b"first"), "{found:?}: {}", self.logs());
@@ -192,30 +199,28 @@ impl Database {
     }
 }
 
-async fn start_sites() -> Result<Sites> {
-    Box::pin(Sites::start(Version::V3_6, &[])).await
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_leader_stays_across_moves() -> Result<()> {
-    let mut sites = start_sites().await?;
-    let mut database = Database::start(&sites, Route::Haproxy, Route::Haproxy).await?;
+    let (mut sites, haproxy) = NamedSites::production(Version::V3_6).await?;
+    let mut database =
+        Database::start(&sites[Paris], &haproxy, Route::Haproxy, Route::Haproxy).await?;
     for step in 0..tour_length()? {
-        let started = Box::pin(perform(&mut sites, step)).await?;
-        database.check(&sites, started).await?;
+        let started = Box::pin(perform(&mut sites, &haproxy, step)).await?;
+        database.check(&sites[destination(step)], started).await?;
     }
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_on_the_old_primary_keeps_its_lock() -> Result<()> {
-    let mut sites = start_sites().await?;
-    let mut database = Database::start(&sites, Route::MemberList, Route::Haproxy).await?;
-    let started = Box::pin(perform(&mut sites, 0)).await?;
-    database.check(&sites, started).await?;
+    let (mut sites, haproxy) = NamedSites::production(Version::V3_6).await?;
+    let mut database =
+        Database::start(&sites[Paris], &haproxy, Route::MemberList, Route::Haproxy).await?;
+    let started = Box::pin(perform(&mut sites, &haproxy, 0)).await?;
+    database.check(&sites[Berlin], started).await?;
 
     // As a control, show that without etcd-syncer a second database becomes writable.
-    sites.syncer.kill()?;
+    sites.kill_instance(0);
     sleep(PAST_THE_TTL).await;
     database.replica.restart().await?;
     for writer in database.writers.iter().rev() {
@@ -228,17 +233,20 @@ async fn a_leader_on_the_old_primary_keeps_its_lock() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_hook_that_stops_the_old_members_moves_direct_clients() -> Result<()> {
-    let mut sites = start_sites().await?;
-    let mut database = Database::start(&sites, Route::MemberList, Route::MemberList).await?;
+    let (mut sites, haproxy) = NamedSites::production(Version::V3_6).await?;
+    let mut database =
+        Database::start(&sites[Paris], &haproxy, Route::MemberList, Route::MemberList).await?;
     let mut hook = "kill".to_owned();
-    for i in 0..sites.primary.size() {
-        hook += &format!(" {}", sites.primary.process(i)?.id());
+    for i in 0..sites[Paris].size() {
+        hook += &format!(" {}", sites[Paris].process(i)?.id());
     }
     let started = Instant::now();
-    sites.run("switch", &["--on-open", &hook]).await?;
-    database.check(&sites, started).await?;
-    for i in 0..sites.primary.size() {
-        ensure!(!sites.primary.is_running(i)?, "member {i} still runs");
+    let mut switch = sites.subcommand("switch --yes --to berlin");
+    let output = switch.args(["--on-open", &hook]).output().await?;
+    ensure!(output.status.success(), "{output:?}");
+    database.check(&sites[Berlin], started).await?;
+    for i in 0..sites[Paris].size() {
+        ensure!(!sites[Paris].is_running(i)?, "member {i} still runs");
     }
     Ok(())
 }

@@ -9,8 +9,8 @@ use anyhow::{Context, Result, ensure};
 use etcd_client::Client;
 use etcd_syncer_harness::Site::{Berlin, Paris};
 use etcd_syncer_harness::{
-    Authority, Cluster, Haproxy, Login, NamedSites, PATIENCE, Process, SMALL_MARGIN, Source,
-    Version, clusters, eventually, free_port, http_get, on, tools,
+    Authority, Cluster, Login, NamedSites, PATIENCE, Process, SMALL_MARGIN, Source, Version,
+    clusters, eventually, free_port, http_get, on, tools,
 };
 use serde_json::{Value, json};
 
@@ -133,10 +133,7 @@ async fn monitoring_instances_and_expiring_leases_are_not_clients() -> Result<()
         };
         let mut sites = NamedSites::configure(clusters(site(), site()).await?, Source::Raft, "")?;
         sites.configure_instance(Source::Raft, "")?;
-        let mut haproxy = Haproxy::configure(&sites[Paris], &sites[Berlin]).await?;
-        sites.protect_paris().await?;
-        haproxy.restart()?;
-        haproxy.wait_for(&sites[Paris]).await?;
+        let haproxy = sites.protect_paris_behind_haproxy().await?;
         let _prometheus = scrape(&sites, &sites[Paris]).await?;
         sites[Paris].client().await?.lease_grant(10, None).await?;
         sites.report("switch --to berlin").await?;
