@@ -71,6 +71,7 @@ mod start_replication;
 pub mod state_dump;
 mod subcommand;
 mod syncer;
+mod tcp_proxy;
 mod terminal;
 mod test_dir;
 pub mod tools;
@@ -131,6 +132,7 @@ pub use subcommand::{
     run_killed_at_each_step, run_quoted_commands, run_until_step, run_until_step_with,
 };
 pub use syncer::{Host, Syncer, SyncerBuilder};
+pub use tcp_proxy::TcpProxy;
 pub use terminal::Terminal;
 pub use uncommitted::kill_with_uncommitted_puts;
 pub use wording::{assert_wording, assert_wording_and_numbers};

@@ -1,16 +1,15 @@
-//! A TCP proxy that a test can slow down or pause, to hold a transfer at a chosen point.
+//! A [`TcpProxy`] that a test can slow down or pause, to hold a transfer at a chosen point.
 
 use std::time::Duration;
 
 use anyhow::{Context, Result};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
-use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
-use tokio::task::JoinSet;
-use tokio_util::task::AbortOnDropHandle;
 
 use super::poll::PATIENCE;
+use super::tcp_proxy::TcpProxy;
 
 /// How many more bytes a link forwards to its target, over all connections. `None` is unlimited.
 type Budget = watch::Sender<Option<usize>>;
@@ -20,7 +19,7 @@ pub struct Link {
     /// Has the scheme of the target's URL.
     pub url: String,
     budget: Budget,
-    _task: AbortOnDropHandle<()>,
+    _proxy: TcpProxy,
 }
 
 impl Link {
@@ -34,19 +33,11 @@ impl Link {
     }
 
     async fn start(url: &str, rate: Option<u32>) -> Result<Self> {
-        let (scheme, target) = url.split_once("://").context("a URL without a scheme")?;
-        let listener = TcpListener::bind("127.0.0.1:0").await?;
-        let url = format!("{scheme}://{}", listener.local_addr()?);
         let budget = Budget::new(None);
-        let target = target.to_owned();
         let shared = budget.clone();
-        let task = tokio::spawn(async move {
-            let mut connections = JoinSet::new();
-            while let Ok((client, _)) = listener.accept().await {
-                connections.spawn(forward(client, target.clone(), rate, shared.clone()));
-            }
-        });
-        Ok(Self { url, budget, _task: AbortOnDropHandle::new(task) })
+        let forward = move |client, server| forward(client, server, rate, shared.clone());
+        let proxy = TcpProxy::with(url, forward).await?;
+        Ok(Self { url: proxy.url.clone(), budget, _proxy: proxy })
     }
 
     /// Stops forwarding to the target. Connections stay open, and the target's bytes still arrive.
@@ -74,9 +65,14 @@ impl Link {
 }
 
 /// When either direction ends, closes the connection for both peers.
-async fn forward(client: TcpStream, to: String, rate: Option<u32>, budget: Budget) -> Result<()> {
+async fn forward(
+    client: TcpStream,
+    target: TcpStream,
+    rate: Option<u32>,
+    budget: Budget,
+) -> Result<()> {
     let (from_client, to_client) = client.into_split();
-    let (from_target, to_target) = TcpStream::connect(to).await?.into_split();
+    let (from_target, to_target) = target.into_split();
     tokio::select! {
         result = copy(from_client, to_target, rate, budget) => result,
         result = copy(from_target, to_client, rate, Budget::new(None)) => result,
@@ -90,7 +86,6 @@ async fn copy(
     budget: Budget,
 ) -> Result<()> {
     let mut buffer = vec![0; 16 << 10];
-    to.as_ref().set_nodelay(true)?;
     loop {
         let length = from.read(&mut buffer).await?;
         if length == 0 {

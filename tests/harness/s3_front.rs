@@ -38,11 +38,11 @@ pub struct Quirks {
 
 pub struct S3Front {
     pub port: u16,
-    relay: Arc<Relay>,
+    relay: Arc<TcpProxy>,
     _task: AbortOnDropHandle<std::io::Result<()>>,
 }
 
-struct Relay {
+struct TcpProxy {
     upstream: String,
     client: reqwest::Client,
     quirks: Mutex<Quirks>,
@@ -53,7 +53,7 @@ struct Relay {
 impl S3Front {
     pub async fn start(s3: &S3, quirks: Quirks) -> Result<Self> {
         let _is_first = rustls::crypto::ring::default_provider().install_default();
-        let relay = Arc::new(Relay {
+        let relay = Arc::new(TcpProxy {
             upstream: s3.endpoint(),
             client: reqwest::Client::builder().no_proxy().tls_certs_only([]).build()?,
             quirks: Mutex::new(quirks),
@@ -81,7 +81,7 @@ impl S3Front {
     }
 }
 
-impl Relay {
+impl TcpProxy {
     fn quirks(&self) -> MutexGuard<'_, Quirks> {
         self.quirks.lock().unwrap_or_else(PoisonError::into_inner)
     }

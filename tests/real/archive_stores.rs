@@ -7,13 +7,12 @@ use anyhow::{Result, ensure};
 use etcd_syncer_archive::{Location, Store};
 use etcd_syncer_harness::program::{self, assert_contains_all};
 use etcd_syncer_harness::{
-    Archive, Cluster, Quirks, S3, S3_SECRET, S3Front, STREAM, Terminal, Version, assert_fails,
-    flush_archive,
+    Archive, Cluster, Quirks, S3, S3_SECRET, S3Front, STREAM, TcpProxy, Terminal, Version,
+    assert_fails, flush_archive,
 };
 use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};
 use rustls::pki_types::PrivatePkcs8KeyDer;
-use tokio::net::{TcpListener, TcpStream};
-use tokio_util::task::AbortOnDropHandle;
+use tokio::io::copy_bidirectional;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn object_lock_renewed_keys_and_brief_failures_need_no_operator() -> Result<()> {
@@ -96,7 +95,7 @@ async fn virtual_hosts_and_a_self_signed_certificate_are_accepted() -> Result<()
 struct TlsRelay {
     endpoint: String,
     certificate: String,
-    _task: AbortOnDropHandle<()>,
+    _proxy: TcpProxy,
 }
 
 impl TlsRelay {
@@ -110,19 +109,15 @@ impl TlsRelay {
             .with_no_client_auth()
             .with_single_cert(vec![certificate.der().clone()], key.into())?;
         let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(config));
-        let listener = TcpListener::bind("127.0.0.1:0").await?;
-        let endpoint = format!("https://{}", listener.local_addr()?);
-        let upstream = s3.endpoint().replace("http://", "");
-        let task = tokio::spawn(async move {
-            while let Ok((client, _)) = listener.accept().await {
+        let proxy =
+            TcpProxy::with(&s3.endpoint(), move |client, mut server| {
                 let accepting = acceptor.accept(client);
-                let connecting = TcpStream::connect(upstream.clone());
-                tokio::spawn(async move {
-                    tokio::io::copy_bidirectional(&mut accepting.await?, &mut connecting.await?)
-                        .await
-                });
-            }
-        });
-        Ok(Self { endpoint, certificate: certificate.pem(), _task: AbortOnDropHandle::new(task) })
+                async move {
+                    Ok(copy_bidirectional(&mut accepting.await?, &mut server).await.map(drop)?)
+                }
+            })
+            .await?;
+        let endpoint = format!("https://{}", proxy.address);
+        Ok(Self { endpoint, certificate: certificate.pem(), _proxy: proxy })
     }
 }

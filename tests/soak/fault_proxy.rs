@@ -1,15 +1,15 @@
-//! TCP proxies on the loopback address that inject faults for the soak tests. Each direction of
-//! each route can be cut, delayed or stalled.
+//! Injects faults into groups of [`TcpProxy`]s for the soak tests. Each direction of each route can
+//! be cut, delayed or stalled.
 
 use std::collections::HashMap;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use etcd_syncer_harness::TcpProxy;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
 use tokio::net::tcp::{ReadHalf, WriteHalf};
-use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, watch};
-use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
 const CHUNK_BYTES: usize = 16 << 10;
@@ -61,30 +61,17 @@ type Conditions = HashMap<(Route, Direction), Condition>;
 #[derive(Default)]
 pub(super) struct Proxies {
     conditions: watch::Sender<Conditions>,
-    listeners: JoinSet<()>,
-    /// The address behind each proxy's URL.
-    targets: HashMap<String, watch::Sender<String>>,
+    by_url: HashMap<String, TcpProxy>,
 }
 
 impl Proxies {
     /// Starts a proxy for `url`, and returns the proxy's URL.
     pub(super) async fn open(&mut self, route: Route, url: &str) -> Result<String> {
-        let listener = TcpListener::bind("127.0.0.1:0").await?;
-        let (scheme, target) = url.split_once("://").context("a URL without a scheme")?;
-        let proxy_url = format!("{scheme}://{}", listener.local_addr()?);
-        let (sender, target) = watch::channel(target.to_owned());
-        self.targets.insert(proxy_url.clone(), sender);
         let conditions = self.conditions.subscribe();
-        self.listeners.spawn(async move {
-            let mut connections = JoinSet::new();
-            loop {
-                let (dialer, _) = listener.accept().await.expect("accept a connection");
-                let target = target.borrow().clone();
-                connections.spawn(connect(dialer, target, route, conditions.clone()));
-                // Ignore the results: both peers notice when a failed connection closes.
-                while connections.try_join_next().is_some() {}
-            }
-        });
+        let connect = move |dialer, server| connect(dialer, server, route, conditions.clone());
+        let proxy = TcpProxy::with(url, connect).await?;
+        let proxy_url = proxy.url.clone();
+        self.by_url.insert(proxy_url.clone(), proxy);
         Ok(proxy_url)
     }
 
@@ -98,9 +85,7 @@ impl Proxies {
 
     /// Sends this proxy's new connections to `url`.
     pub(super) fn redirect(&self, proxy_url: &str, url: &str) -> Result<()> {
-        let (_, address) = url.split_once("://").context("a URL without a scheme")?;
-        let target = self.targets.get(proxy_url).context("no such proxy")?;
-        target.send_replace(address.to_owned());
+        self.by_url.get(proxy_url).context("no such proxy")?.redirect_new_connections(url);
         Ok(())
     }
 
@@ -117,16 +102,13 @@ impl Proxies {
 
 async fn connect(
     mut dialer: TcpStream,
-    target: String,
+    mut server: TcpStream,
     mut route: Route,
     conditions: watch::Receiver<Conditions>,
 ) -> Result<()> {
-    let mut server = TcpStream::connect(target).await?;
     if route == Route::ToPrimaryPeers && is_etcd(&dialer).await? {
         route = Route::BetweenVoters;
     }
-    dialer.set_nodelay(true)?;
-    server.set_nodelay(true)?;
     let ((from_dialer, to_dialer), (from_server, to_server)) = (dialer.split(), server.split());
     tokio::try_join!(
         forward(from_dialer, to_server, (route, Direction::Out), conditions.clone()),

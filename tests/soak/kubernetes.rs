@@ -3,7 +3,6 @@
 //! submodules provide the API server, and test the Kubernetes guide and manifests.
 
 pub(crate) mod api_server;
-mod forwarder;
 mod guide;
 mod machine;
 mod manifests;
@@ -11,11 +10,12 @@ mod manifests;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use etcd_syncer_harness::{Pair, Version, attach_seeded, clusters, eventually, read_keys, report};
+use etcd_syncer_harness::{
+    Pair, TcpProxy, Version, attach_seeded, clusters, eventually, read_keys, report,
+};
 use serde_json::{Map, Value, json};
 
 use self::api_server::ApiServer;
-use self::forwarder::Forwarder;
 use etcd_syncer_harness::go_client::{GoClient, RESPONSE_TIMEOUT};
 
 const BURST: &str = "burst 3000";
@@ -42,7 +42,8 @@ enum Server {
 struct Fixture {
     pair: Pair,
     api: ApiServer,
-    etcd: Forwarder,
+    /// The API server's one address for etcd.
+    etcd: TcpProxy,
     clients: GoClient,
 }
 
@@ -50,8 +51,8 @@ impl Fixture {
     /// A leader steps down after two thirds of `lease` without a response.
     async fn start(lease: &str) -> Result<Self> {
         let (primary, mut standby) = clusters(Version::V3_6, Version::V3_6).await?;
-        let etcd = Forwarder::to(primary.client_address(0)?).await?;
-        let servers = format!("--etcd-servers=http://{}", etcd.address());
+        let etcd = TcpProxy::to(&primary.client_address(0)?).await?;
+        let servers = format!("--etcd-servers={}", etcd.url);
         let api = ApiServer::start(vec![servers]).await?;
         let mut args = api.access("-cacert");
         args.push(format!("-lease={lease}"));
@@ -67,10 +68,10 @@ impl Fixture {
         self.clients.send_command("moved").await?;
         if server == Server::Restarts {
             self.api.kill()?;
-            self.etcd.redirect_to(to);
+            self.etcd.redirect_to(&to);
             self.api.restart().await?;
         } else {
-            self.etcd.redirect_to(to);
+            self.etcd.redirect_to(&to);
         }
         Ok(())
     }

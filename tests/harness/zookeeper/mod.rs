@@ -1,9 +1,8 @@
 //! Test support for the ZooKeeper source: real ensembles (`servers`), a client that writes
-//! (`nodes`), a TCP proxy (`relay`), a test with three concurrent writers (`writers`), and helpers
-//! that start a stream into etcd and wait for its results.
+//! (`nodes`), a test with three concurrent writers (`writers`), and helpers that start a stream
+//! into etcd and wait for its results.
 
 mod nodes;
-mod relay;
 mod servers;
 mod writers;
 
@@ -15,7 +14,6 @@ use etcd_client::{Client, GetOptions};
 use serde_json::Value;
 
 pub use nodes::{Kind, Nodes, create, delete, provider, restrict, set};
-pub use relay::Relay;
 pub use servers::{ZooKeeper, jars, java};
 pub use writers::three_writers;
 

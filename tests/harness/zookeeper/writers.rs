@@ -15,9 +15,9 @@ use tokio::time::{sleep, timeout};
 
 use super::super::{META_PREFIX, Syncer, Version, attach_within, eventually};
 use super::{
-    Kind, Nodes, PATIENCE, Relay, Tree, ZooKeeper, create, delete, etcd, keys, set, stream,
-    wait_in_sync,
+    Kind, Nodes, PATIENCE, Tree, ZooKeeper, create, delete, etcd, keys, set, stream, wait_in_sync,
 };
+use crate::TcpProxy;
 
 const PREFIX: &str = "/dubbo/";
 const NAMES: u8 = 60;
@@ -54,7 +54,7 @@ pub async fn three_writers(version: Version, seed: u64, time: Duration) -> Resul
     nodes.add(&["/dubbo"]).await?;
     let everything = WatchOptions::new().with_all_keys().with_prev_key().with_start_revision(1);
     let history = client.watch("", Some(everything)).await?;
-    let relay = Relay::to(&zookeeper.connect_string()).await?;
+    let relay = TcpProxy::to(&zookeeper.connect_string()).await?;
     let from_zookeeper = stream(&relay.address, &shared)?.stream("z").args(["--hold-deletions=0s"]);
     let from_etcd = Syncer::builder(&primary, &shared)?.stream("e").args([
         "--shared",

@@ -3,10 +3,10 @@
 use std::time::Instant;
 
 use anyhow::{Context, Result, bail, ensure};
-use etcd_syncer_harness::zookeeper::Relay;
 use etcd_syncer_harness::{
-    Cluster, Link, Login, PATIENCE, Pair, Source, Syncer, Version, as_strs, assert_aligned, attach,
-    attach_within, binary, cases, clusters, command, eventually, http_get, report, seed,
+    Cluster, Link, Login, PATIENCE, Pair, Source, Syncer, TcpProxy, Version, as_strs,
+    assert_aligned, attach, attach_within, binary, cases, clusters, command, eventually, http_get,
+    report, seed,
 };
 use futures_util::future::try_join_all;
 use serde_json::Value;
@@ -97,11 +97,9 @@ async fn history_survives_a_peer_port_outage_and_standby_leader_changes() -> Res
         let first = burst(&primary.client().await?, 2).await?;
         seed(&primary, &mut standby, &[]).await?;
         // A relay refuses connections, and the link in front of it delays them.
-        let targets = standby.peer_urls().into_iter();
-        let targets = Vec::from_iter(targets.map(|url| url.replace("https://", "")));
-        let relays = try_join_all(targets.iter().map(|to| Relay::to(to))).await?;
-        let urls = Vec::from_iter(relays.iter().map(|relay| format!("https://{}", relay.address)));
-        let links = try_join_all(urls.iter().map(|url| Link::to(url))).await?;
+        let targets = standby.peer_urls();
+        let relays = try_join_all(targets.iter().map(|to| TcpProxy::to(to))).await?;
+        let links = try_join_all(relays.iter().map(|relay| Link::to(&relay.url))).await?;
         let urls = Vec::from_iter(links.iter().map(|link| link.url.clone()));
         let builder = Syncer::builder(&primary, &standby)?.args(["--lock-ttl=10m", NEVER_MERGE]);
         let builder = builder.args(standby.ordered_args_via(&urls)?);
@@ -112,7 +110,7 @@ async fn history_survives_a_peer_port_outage_and_standby_leader_changes() -> Res
         ensure!(text.contains("ordered writes") && !text.contains("--standby-peer-urls"), "{text}");
 
         let before = status["ordered_writes"]["fallbacks"].as_u64().context("no count")?;
-        relays.iter().for_each(|relay| relay.redirect_to(None));
+        relays.iter().for_each(TcpProxy::refuse);
         backlog(&mut pair).await?;
         let status = pair.wait_in_sync().await?;
         ensure!(status["ordered_writes"]["fallbacks"] == before + 1, "{status}");
@@ -126,7 +124,7 @@ async fn history_survives_a_peer_port_outage_and_standby_leader_changes() -> Res
         })
         .await?;
         for (relay, target) in relays.iter().zip(&targets) {
-            relay.redirect_to(Some(target));
+            relay.redirect_to(target);
         }
         let has_resumed = |status: &Value| status["ordered_writes"]["fallback"].is_null();
         pair.syncer.wait_status("a retry", PATIENCE, has_resumed).await?;

@@ -2,17 +2,18 @@
 //! fails.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::{Result, ensure};
 use etcd_syncer_harness::program::assert_contains_all;
 use etcd_syncer_harness::{
-    Cluster, PATIENCE, Pair, Source, Syncer, Version, attach_within, clusters, eventually,
-    free_port, http_get, primary_args, wait_in_sync, wait_phase, wait_same_keys_and_values,
+    Cluster, PATIENCE, Pair, Source, Syncer, TcpProxy, Version, attach_within, clusters,
+    eventually, free_port, http_get, primary_args, wait_in_sync, wait_phase,
+    wait_same_keys_and_values,
 };
 use serde_json::Value;
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::io::{AsyncWriteExt as _, copy, sink};
+use tokio::net::TcpStream;
+use tokio::sync::Notify;
 
 /// etcd raises the cluster version only when every member, including learners, reports the new
 /// version.
@@ -36,44 +37,29 @@ async fn primary_upgrade_completes_while_the_standby_is_down() -> Result<()> {
     wait_same_keys_and_values(&pair.primary, &pair.standby, PATIENCE).await
 }
 
-/// Proxies connections to `to`. Once `is_dropping` is set, drops the responses on existing
-/// connections; new connections work.
-async fn proxy(listener: TcpListener, to: String, is_dropping: Arc<AtomicBool>) -> Result<()> {
-    loop {
-        let (member, _) = listener.accept().await?;
-        let Ok(instance) = TcpStream::connect(&to).await else {
-            continue;
-        };
-        let is_new = is_dropping.load(Ordering::Relaxed);
-        let (from_member, to_member) = member.into_split();
-        let (from_instance, to_instance) = instance.into_split();
-        let never = Arc::<AtomicBool>::default();
-        let back = if is_new { Arc::clone(&never) } else { Arc::clone(&is_dropping) };
-        tokio::spawn(pump(from_member, to_instance, never));
-        tokio::spawn(pump(from_instance, to_member, back));
-    }
-}
-
-async fn pump(
-    mut from: impl AsyncRead + Unpin,
-    mut to: impl AsyncWrite + Unpin,
-    is_lost: Arc<AtomicBool>,
+/// Forwards a connection until `restart`. From then on, what the instance sends is dropped, and so
+/// is its close.
+async fn firewall(
+    mut member: TcpStream,
+    mut instance: TcpStream,
+    restart: Arc<Notify>,
 ) -> Result<()> {
-    let mut bytes = vec![0; 64 << 10];
-    loop {
-        let count = from.read(&mut bytes).await?;
-        if is_lost.load(Ordering::Relaxed) {
-            if count == 0 {
-                // The close is dropped as well.
-                std::future::pending::<()>().await;
-            }
-            continue;
+    let (mut from_member, mut to_member) = member.split();
+    let (mut from_instance, mut to_instance) = instance.split();
+    let requests = async {
+        let _ended = copy(&mut from_member, &mut to_instance).await;
+        to_instance.shutdown().await
+    };
+    let responses = async {
+        tokio::select! {
+            _ended = copy(&mut from_instance, &mut to_member) => return to_member.shutdown().await,
+            () = restart.notified() => {}
         }
-        if count == 0 {
-            return Ok(());
-        }
-        to.write_all(&bytes[..count]).await?;
-    }
+        let _ended = copy(&mut from_instance, &mut sink()).await;
+        std::future::pending().await
+    };
+    let _closed = tokio::join!(requests, responses);
+    Ok(())
 }
 
 /// Simulates a restarted firewall, which drops what etcd-syncer sends on existing connections.
@@ -82,16 +68,16 @@ async fn connection_that_drops_acknowledgements_is_replaced() -> Result<()> {
     // Later patches have a read timeout, and replace the connection themselves.
     let primary = Cluster::builder(Version::V3_6).patch(17).start().await?;
     let standby = Cluster::builder(Version::V3_6).start().await?;
-    let listener = TcpListener::bind("127.0.0.1:0").await?;
-    let proxy_url = format!("http://{}", listener.local_addr()?);
-    let builder = Syncer::builder(&primary, &standby)?.advertise(proxy_url);
-    let is_dropping = Arc::<AtomicBool>::default();
-    let to = builder.listen_url().replace("http://", "");
-    tokio::spawn(proxy(listener, to, Arc::clone(&is_dropping)));
+    let builder = Syncer::builder(&primary, &standby)?;
+    let restart = Arc::new(Notify::new());
+    let shared = Arc::clone(&restart);
+    let forward = move |member, instance| firewall(member, instance, Arc::clone(&shared));
+    let proxy = TcpProxy::with(&builder.listen_url(), forward).await?;
+    let builder = builder.advertise(proxy.url.clone());
     let (syncer, _) = attach_within(&primary, builder, PATIENCE).await?;
     primary.client().await?.put("first", "", None).await?;
     wait_same_keys_and_values(&primary, &standby, PATIENCE).await?;
-    is_dropping.store(true, Ordering::Relaxed);
+    restart.notify_waiters();
     // More entries than a leader sends without an acknowledgement.
     let mut client = primary.client().await?;
     for number in 0..700 {

@@ -10,9 +10,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use etcd_syncer_harness::zookeeper::{
-    Kind, Relay, ZooKeeper, create, provider, stream, three_writers, wait_in_sync, wait_keys,
+    Kind, ZooKeeper, create, provider, stream, three_writers, wait_in_sync, wait_keys,
 };
-use etcd_syncer_harness::{Cluster, Version};
+use etcd_syncer_harness::{Cluster, TcpProxy, Version};
 use tokio::time::sleep;
 
 use crate::settings::{load_duration, setting, sized};
@@ -47,7 +47,7 @@ async fn no_provider_is_lost_in_ten_minutes_of_faults() -> Result<()> {
         tokio::try_join!(ZooKeeper::start_with("3.9", 3, ""), durable_etcd())?;
     let mut relays = Vec::new();
     for address in &zookeeper.addresses {
-        relays.push(Relay::to(address).await?);
+        relays.push(TcpProxy::to(address).await?);
     }
     let servers: Vec<&str> = relays.iter().map(|relay| relay.address.as_str()).collect();
     let mut churn = Churn::register(&zookeeper).await?;
@@ -73,7 +73,7 @@ async fn no_provider_is_lost_in_ten_minutes_of_faults() -> Result<()> {
                 420 => etcd.spawn(0)?,
                 170 | 330 | 500 | 550 => syncer.respawn()?,
                 _ if (tick + 2) % ticks_per_cut == 0 => {
-                    relays.iter().for_each(Relay::cut);
+                    relays.iter().for_each(TcpProxy::cut);
                     cuts += 1;
                 }
                 _ => {}

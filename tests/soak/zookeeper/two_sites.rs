@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use etcd_syncer_harness::Site::{Berlin, Paris};
-use etcd_syncer_harness::zookeeper::{PATIENCE, Relay, ZooKeeper, stream, wait_in_sync, wait_keys};
+use etcd_syncer_harness::zookeeper::{PATIENCE, ZooKeeper, stream, wait_in_sync, wait_keys};
 use etcd_syncer_harness::{
-    Cluster, NamedSites, Process, STREAM, Site, Source, Syncer, Version, attach_within, binary,
-    clusters, eventually, free_port, primary_args,
+    Cluster, NamedSites, Process, STREAM, Site, Source, Syncer, TcpProxy, Version, attach_within,
+    binary, clusters, eventually, free_port, primary_args,
 };
 use etcd_syncer_model::pipeline::reserved;
 use tokio::time::sleep;
@@ -63,7 +63,7 @@ impl Registry {
     /// Moves the primary under load. At the opening, a node appears and Dubbo's provider leaves.
     async fn measure_move(&mut self, verb: &str, to: Site) -> Result<()> {
         let directory = self.directory.path();
-        let balancer = Relay::to(&self.sites[to.other()].client_address(0)?).await?;
+        let balancer = TcpProxy::to(&self.sites[to.other()].client_address(0)?).await?;
         let etcd = format!("etcd3://{}", balancer.address);
         let consumer = dubbo::start(directory, &format!("consumer-{to}"), &[&etcd])?;
         let port = free_port()?.to_string();
@@ -88,8 +88,7 @@ impl Registry {
         let following = async {
             while opening.message().await?.context("no watch")?.events().is_empty() {}
             let opened_at = Instant::now();
-            balancer.redirect_to(Some(&new_address));
-            balancer.cut();
+            balancer.redirect_to(&new_address);
             let marker = format!("/dubbo/moved-to-{to}");
             nodes.add(&[&marker]).await?;
             let arriving = async {

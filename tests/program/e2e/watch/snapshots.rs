@@ -1,10 +1,9 @@
 //! Tests snapshot transfers that are slow, fail, or exceed the size limit.
 
 use anyhow::{Result, ensure};
-use etcd_syncer_harness::zookeeper::Relay;
 use etcd_syncer_harness::{
-    Cluster, Link, PATIENCE, Source, Syncer, Version, assert_aligned, clusters, eventually,
-    put_last, seed, wait_in_sync,
+    Cluster, Link, PATIENCE, Source, Syncer, TcpProxy, Version, assert_aligned, clusters,
+    eventually, put_last, seed, wait_in_sync,
 };
 use etcd_syncer_net::client::Stalled;
 
@@ -94,11 +93,11 @@ async fn a_snapshot_is_limited_in_size_and_repeated_after_a_failure() -> Result<
         fill(&primary, 4, 500_000).await?;
     }
     let direct = primary.client_address(0)?;
-    let relay = Relay::to(&direct).await?;
+    let relay = TcpProxy::to(&direct).await?;
     let mut syncer = Syncer::builder(&primary, &standby)?
         .source(Source::Watch)
         .env("ETCD_SYNCER_WATCH_CATCH_UP_MAX", "1")
-        .env("ETCD_SYNCER_PRIMARY_ENDPOINTS", format!("http://{}", relay.address))
+        .env("ETCD_SYNCER_PRIMARY_ENDPOINTS", &relay.url)
         .args(["--snapshot-bytes-max=1000000"])
         .spawn()?;
     eventually("the snapshot is refused", PATIENCE, async || {
@@ -118,11 +117,11 @@ async fn a_snapshot_is_limited_in_size_and_repeated_after_a_failure() -> Result<
     }
     // At this rate, the download takes over a minute.
     let slow = Link::slow(&primary.endpoints(), 50_000).await?;
-    relay.redirect_to(Some(slow.url.trim_start_matches("http://")));
+    relay.redirect_to(&slow.url);
     syncer.respawn_with::<&str>([])?;
     wait_downloading(&syncer).await?;
     let failures = syncer.events("copy-failed")?.len();
-    relay.redirect_to(Some(&direct));
+    relay.redirect_to(&direct);
     wait_in_sync(&mut syncer, &primary).await?;
     let log = syncer.log()?;
     ensure!(syncer.events("copy-failed")?.len() > failures, "{log}");

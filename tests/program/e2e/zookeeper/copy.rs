@@ -5,12 +5,12 @@ use anyhow::{Result, ensure};
 use etcd_client::DeleteOptions;
 use etcd_syncer_base::etcd::secret::{Credentials, Secret};
 use etcd_syncer_harness::zookeeper::{
-    Kind, Nodes, Relay, Tree, ZooKeeper, create, delete, etcd, keys, restrict, set, stream,
-    wait_in_sync, wait_keys, wait_reason,
+    Kind, Nodes, Tree, ZooKeeper, create, delete, etcd, keys, restrict, set, stream, wait_in_sync,
+    wait_keys, wait_reason,
 };
 use etcd_syncer_harness::{
-    Authority, CertificateSpec, Cluster, Login, PATIENCE, STREAM, Version, cases, eventually,
-    free_port, report, wait_phase,
+    Authority, CertificateSpec, Cluster, Login, PATIENCE, STREAM, TcpProxy, Version, cases,
+    eventually, free_port, report, wait_phase,
 };
 use etcd_syncer_net::zookeeper::codec::Request;
 use etcd_syncer_replica::standby::lock_lease_id;
@@ -41,7 +41,7 @@ async fn follows(zookeeper_version: &str, version: Version) -> Result<()> {
         tokio::try_join!(ZooKeeper::start(zookeeper_version), etcd(version))?;
     let server = zookeeper.connect_string();
     let mut nodes = zookeeper.client().await?;
-    let relay = Relay::to(&server).await?;
+    let relay = TcpProxy::to(&server).await?;
     let mut syncer = stream(&relay.address, &etcd)?.spawn()?;
     wait_not_in_sync(&mut syncer, "zookeeper-no-nodes").await?;
     let status = syncer.status().await?.to_string();
@@ -55,14 +55,14 @@ async fn follows(zookeeper_version: &str, version: Version) -> Result<()> {
     }
 
     let before = keys(&etcd.client().await?, "/").await?;
-    relay.redirect_to(None);
+    relay.refuse();
     wait_not_in_sync(&mut syncer, "zookeeper-unreachable").await?;
     let tree = change(&mut nodes, 2).await?;
     // Deleted keys are restored even while ZooKeeper is unreachable.
     let all = Some(DeleteOptions::new().with_prefix());
     etcd.client().await?.delete("/", all.clone()).await?;
     wait_keys(&etcd, &before).await?;
-    relay.redirect_to(Some(&server));
+    relay.redirect_to(&server);
     wait_keys(&etcd, &tree).await?;
 
     etcd.stop(0).await?;

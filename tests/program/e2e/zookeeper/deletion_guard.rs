@@ -3,9 +3,9 @@
 
 use anyhow::{Result, ensure};
 use etcd_syncer_harness::zookeeper::{
-    Kind, Nodes, Relay, ZooKeeper, create, etcd, keys, provider, stream, wait_in_sync, wait_keys,
+    Kind, Nodes, ZooKeeper, create, etcd, keys, provider, stream, wait_in_sync, wait_keys,
 };
-use etcd_syncer_harness::{PATIENCE, Terminal, Version, eventually, run_quoted_commands};
+use etcd_syncer_harness::{PATIENCE, TcpProxy, Terminal, Version, eventually, run_quoted_commands};
 use rustix::process::Signal;
 
 use super::{outcome, wait_figures, wait_not_in_sync};
@@ -23,24 +23,24 @@ async fn an_empty_tree_or_another_ensemble_deletes_nothing() -> Result<()> {
     original.client().await?.add_services(4).await?;
     let mut providers = register(&original).await?;
     let tree = providers.tree("/dubbo").await?;
-    let relay = Relay::to(&original.connect_string()).await?;
+    let relay = TcpProxy::to(&original.connect_string()).await?;
     let mut syncer = stream(&relay.address, &etcd)?.args(["--hold-deletions=0s"]).spawn()?;
     wait_in_sync(&mut syncer).await?;
 
-    relay.redirect_to(Some(&other.connect_string()));
+    relay.redirect_to(&other.connect_string());
     wait_not_in_sync(&mut syncer, "zookeeper-tree-emptied").await?;
     wait_figures(&mut syncer, &[("held_keys", 109)]).await?;
     for alerting in ["etcd_syncer_zookeeper_other_tree", "etcd_syncer_zookeeper_holding"] {
         ensure!(syncer.metric(alerting).await? == 1.0);
     }
     wait_keys(&etcd, &tree).await?;
-    relay.redirect_to(Some(&original.connect_string()));
+    relay.redirect_to(&original.connect_string());
     wait_in_sync(&mut syncer).await?;
 
     syncer.kill()?;
     let mut other_nodes = other.client().await?;
     other_nodes.add(&["/dubbo"]).await?;
-    relay.redirect_to(Some(&other.connect_string()));
+    relay.redirect_to(&other.connect_string());
     syncer.respawn()?;
     wait_not_in_sync(&mut syncer, "zookeeper-tree-recreated").await?;
     let reason = wait_figures(&mut syncer, &[("held_keys", 108)]).await?;
@@ -48,7 +48,7 @@ async fn an_empty_tree_or_another_ensemble_deletes_nothing() -> Result<()> {
     ensure!(code == Some(1) && text.contains(" 108 "), "{text}");
 
     // Ctrl-C withdraws an `allow-deletions` request that is waiting for ZooKeeper.
-    relay.redirect_to(None);
+    relay.refuse();
     wait_not_in_sync(&mut syncer, "zookeeper-unreachable").await?;
     let terminal = Terminal::new(etcd.binaries()?)?;
     let client = etcd.client().await?;
@@ -62,7 +62,7 @@ async fn an_empty_tree_or_another_ensemble_deletes_nothing() -> Result<()> {
     .await?;
     waiting.signal(Signal::INT)?;
     ensure!(waiting.wait_exit(PATIENCE).await?.code() == Some(1) && requests().await?.is_empty());
-    relay.redirect_to(Some(&other.connect_string()));
+    relay.redirect_to(&other.connect_string());
     wait_keys(&etcd, &tree).await?;
     run_quoted_commands(&reason.replace("allow-deletions", "allow-deletions --yes")).await?;
     wait_keys(&etcd, &other_nodes.tree("/dubbo").await?).await?;

@@ -5,10 +5,10 @@
 use anyhow::{Context, Result, ensure};
 use etcd_syncer_harness::program::assert_contains_all;
 use etcd_syncer_harness::zookeeper::{
-    Nodes, Relay, Tree, ZooKeeper, delete, etcd, keys, set, stream, wait_in_sync, wait_keys,
+    Nodes, Tree, ZooKeeper, delete, etcd, keys, set, stream, wait_in_sync, wait_keys,
 };
 use etcd_syncer_harness::{
-    Cluster, NamedSites, PATIENCE, Site::Berlin, Site::Paris, Source, Syncer, Version,
+    Cluster, NamedSites, PATIENCE, Site::Berlin, Site::Paris, Source, Syncer, TcpProxy, Version,
     attach_within, clusters, command_without_stream,
 };
 
@@ -168,17 +168,16 @@ async fn keys_of_unknown_ownership_can_be_left_to_applications() -> Result<()> {
 #[tokio::test]
 async fn a_stream_behind_a_load_balancer_follows_a_switchover() -> Result<()> {
     let mut registry = Registry::start(Source::Watch).await?;
-    let balancer = Relay::to(&registry.sites[Paris].client_address(0)?).await?;
+    let balancer = TcpProxy::to(&registry.sites[Paris].client_address(0)?).await?;
     registry.feed.kill()?;
     let mut feed = stream(&registry.zookeeper.connect_string(), &registry.sites[Paris])?
         .stream("in")
-        .standby_endpoints(vec![format!("http://{}", balancer.address)])
+        .standby_endpoints(vec![balancer.url.clone()])
         .spawn()?;
     feed.wait_logged("zookeeper-compared").await?;
     registry.sites.report("switch --to berlin").await?;
     registry.change_nodes().await?;
-    balancer.redirect_to(Some(&registry.sites[Berlin].client_address(0)?));
-    balancer.cut();
+    balancer.redirect_to(&registry.sites[Berlin].client_address(0)?);
     let tree = registry.nodes.tree("/dubbo").await?;
     wait_keys(&registry.sites[Berlin], &tree).await?;
     wait_in_sync(&mut feed).await.map(drop)
