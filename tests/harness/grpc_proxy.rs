@@ -34,7 +34,7 @@ impl GrpcProxy {
     }
 
     /// The command that runs a proxy at `address`.
-    pub fn command(cluster: &Cluster, address: &str, data_dir: &Path) -> Result<Command> {
+    pub(super) fn command(cluster: &Cluster, address: &str, data_dir: &Path) -> Result<Command> {
         let mut command = Command::new(&cluster.binaries()?.etcd);
         command
             .args(["grpc-proxy", "start", "--listen-addr", address])

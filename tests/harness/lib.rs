@@ -99,7 +99,7 @@ pub use compare::{
     wait_same_keys_and_values,
 };
 pub use fill::fill;
-pub use front::Way;
+pub use front::{Front, Proxy, Way};
 pub use grpc_proxy::GrpcProxy;
 pub use haproxy::Haproxy;
 pub use http::{Response, get as http_get};

@@ -1,19 +1,11 @@
 //! The deployment of a fault schedule (source, proxies, auth and member replacement), and the
 //! additional faults that it allows. Pure.
 
-use etcd_syncer_harness::{Login, Source};
+use etcd_syncer_harness::{Login, Proxy, Source};
 use fastrand::Rng;
 
 use super::plan::{Fault, Process, Side, pick};
 use crate::fault_proxy::Route;
-
-/// The proxy in front of a cluster's client URLs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Proxy {
-    /// HAProxy in TCP mode, round robin.
-    Balancer,
-    GrpcProxy,
-}
 
 /// The environment in which the instances run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -14,7 +14,6 @@ mod disk_and_clock;
 mod faults;
 mod final_move;
 mod history;
-mod load_balancer;
 mod member_replacement;
 mod plan;
 mod stage;

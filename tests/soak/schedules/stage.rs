@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use etcd_syncer_harness::{
-    Cluster, Counters, Fatal, Source, Syncer, Version, Workload, clusters, connect, eventually,
-    http_get, seed,
+    Cluster, Counters, Fatal, Front, Source, Syncer, Version, Workload, clusters, connect,
+    eventually, http_get, seed,
 };
 use tempfile::TempDir;
 use tokio::task::JoinSet;
@@ -17,7 +17,6 @@ use tokio::task::JoinSet;
 use super::Tally;
 use super::disk_and_clock::Host;
 use super::history::{History, revision};
-use super::load_balancer::Front;
 use super::plan::{Schedule, Setup, Side};
 use super::sync_monitor::{Monitor, checkpoint};
 use super::users::Users;
