@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use etcd_syncer_harness::{
     Cluster, as_strs, attach_within, clusters, command, fill, primary_args, report, seed,
     wait_in_sync,
@@ -80,8 +80,7 @@ pub(crate) async fn run(setup: &Setup, shape: Shape) -> Result<Large> {
         eprintln!("large: `check` starts after {:.1?}", began.elapsed());
         let started = Instant::now();
         let before = cpu_seconds(&primary, &standby).await?;
-        let checked = command("check", &standby, &as_strs(&args)).await?;
-        ensure!(checked.status.success(), "{checked:?}");
+        command("check", &standby, &as_strs(&args)).await?.assert_success()?;
         let took = started.elapsed().as_secs_f64();
         let after = cpu_seconds(&primary, &standby).await?;
         let [on_primary, on_standby] = [0, 1].map(|side| after[side] - before[side]);

@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 use std::process::Command;
 
-use anyhow::{Context, Result, ensure};
-use etcd_syncer_harness::{PATIENCE, Process, binary, eventually};
+use anyhow::Result;
+use etcd_syncer_harness::{Capture as _, PATIENCE, Process, binary, eventually};
 use tempfile::TempDir;
 
 use crate::screen::Screen;
@@ -46,11 +46,7 @@ impl Commands {
     pub(crate) async fn run(&self, args: &str) -> Result<String> {
         let mut command = tokio::process::Command::from(self.command(args));
         command.kill_on_drop(true);
-        let output = command.output().await.context("cannot run etcd-syncer")?;
-        let [stdout, stderr] = [&output.stdout, &output.stderr].map(|s| String::from_utf8_lossy(s));
-        let status = output.status;
-        ensure!(status.success(), "`etcd-syncer {args}`: {status}\n{stderr}{stdout}");
-        Ok(stdout.into_owned())
+        command.capture().await?.into_stdout()
     }
 
     /// Prints a command, runs it, and prints and returns its stdout.

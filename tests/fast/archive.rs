@@ -10,7 +10,7 @@ use etcd_syncer_archive::read::{Reader, Selection, aftermath};
 use etcd_syncer_archive::{Location, Store, Target};
 use etcd_syncer_base::etcd::ids::Revision;
 use etcd_syncer_harness::program::assert_contains_all;
-use etcd_syncer_harness::{Archive, NEW_KEY, OLD_KEY, STREAM, assert_fails};
+use etcd_syncer_harness::{Archive, NEW_KEY, OLD_KEY, STREAM};
 use etcd_syncer_history::undo::{Revert, Reverted};
 use etcd_syncer_model::snapshot::{self, DbFile};
 use serde_json::{Value, json};
@@ -78,7 +78,7 @@ async fn the_stored_archive_restores_from_each_base() -> Result<()> {
         assert_restored(&archive)?;
         fs::remove_file(base)?;
     }
-    assert_fails(&archive.run(&["restore", "restored.db"]).await?, 1, "archive-empty")
+    archive.run(&["restore", "restored.db"]).await?.assert_error(1, "archive-empty")
 }
 
 #[tokio::test]
@@ -87,13 +87,13 @@ async fn a_mistyped_directory_or_timeline_is_named() -> Result<()> {
     let listing = archive.json(&["archive"]).await?;
     let timeline = listing["ranges"][0]["timeline"].as_str();
     let refused = archive.run(&["archive", "--timeline=a-b"]).await?;
-    assert_fails(&refused, 1, "timeline-unknown")?;
-    let text = String::from_utf8(refused.stderr)?;
+    refused.assert_error(1, "timeline-unknown")?;
+    let text = refused.stderr;
     assert_contains_all(&text, &[timeline.context("no timeline")?])?;
     fs::rename(archive.path("store"), archive.path("moved"))?;
     let refused = archive.run(&["archive"]).await?;
-    assert_fails(&refused, 1, "archive-not-found")?;
-    assert_contains_all(&String::from_utf8(refused.stderr)?, &["/store", STREAM])
+    refused.assert_error(1, "archive-not-found")?;
+    assert_contains_all(&refused.stderr, &["/store", STREAM])
 }
 
 #[tokio::test]
@@ -108,15 +108,15 @@ async fn a_damaged_or_foreign_object_is_named_and_never_restored() -> Result<()>
         for content in [&flipped[..], &intact[..intact.len() - 1], &[], &other] {
             fs::write(file, content)?;
             let verified = archive.run(&["archive", "--verify"]).await?;
-            ensure!(verified.status.code() == Some(1), "{file:?}: {verified:?}");
-            assert_contains_all(&String::from_utf8(verified.stdout)?, &[name(file)?])?;
+            ensure!(verified.code == Some(1), "{file:?}: {verified:?}");
+            assert_contains_all(&verified.stdout, &[name(file)?])?;
             let restored = archive.run(&["restore", "restored.db"]).await?;
-            if restored.status.success() {
+            if restored.is_success() {
                 assert_restored(&archive)?;
                 continue;
             }
-            assert_fails(&restored, 1, "archive-object-damaged")?;
-            assert_contains_all(&String::from_utf8(restored.stderr)?, &[name(file)?])?;
+            restored.assert_error(1, "archive-object-damaged")?;
+            assert_contains_all(&restored.stderr, &[name(file)?])?;
             ensure!(!archive.path("restored.db").exists());
         }
         fs::write(file, intact)?;
@@ -132,10 +132,10 @@ async fn a_damaged_object_does_not_hide_the_deletions_after_the_next_base() -> R
         fs::write(file, "damaged")?;
         let args = ["history", "--since=2026-01-01T00:00:00Z", "--prefix=app/7"];
         let output = archive.run(&args).await?;
-        ensure!(output.status.code() == Some(1), "{output:?}");
-        assert_contains_all(&String::from_utf8(output.stderr)?, &[name(file)?])?;
+        output.assert_code(1)?;
+        assert_contains_all(&output.stderr, &[name(file)?])?;
         let undo = "undo --deletions=29";
-        assert_contains_all(&String::from_utf8(output.stdout)?, &[undo])?;
+        assert_contains_all(&output.stdout, &[undo])?;
     }
     Ok(())
 }
@@ -150,11 +150,11 @@ async fn a_missing_segment_is_not_taken_for_the_end() -> Result<()> {
         listing["gaps"][0]["until"] == listing["ranges"][1]["from"]
             && listing["gaps"][0].is_object()
     );
-    ensure!(archive.run(&["archive", "--verify"]).await?.status.code() == Some(1));
+    archive.run(&["archive", "--verify"]).await?.assert_code(1)?;
     fs::remove_file(&archive.files("base")?[1])?;
     let refused = archive.run(&["restore", "restored.db"]).await?;
-    assert_fails(&refused, 1, "archive-object-missing")?;
-    let text = String::from_utf8(refused.stderr)?;
+    refused.assert_error(1, "archive-object-missing")?;
+    let text = refused.stderr;
     assert_contains_all(&text, &[name(&log[4])?])?;
     let suggested = text.split_whitespace().last().context("no hint")?;
     archive.text(&["restore", "restored.db", suggested]).await.map(drop)
@@ -192,8 +192,8 @@ async fn unusable_options_are_refused_without_quoting_a_secret() -> Result<()> {
     ] {
         let line = line.replace("URL", "http://127.0.0.1:1");
         let output = archive.run(&line.split(' ').collect::<Vec<_>>()).await?;
-        let text = String::from_utf8(output.stderr)?;
-        ensure!(output.status.code() == Some(64) && text.contains(fact), "{line}: {text}");
+        let text = output.stderr;
+        ensure!(output.code == Some(64) && text.contains(fact), "{line}: {text}");
         ensure!(!text.contains("hunter2"), "{text}");
     }
     Ok(())
@@ -207,8 +207,7 @@ async fn the_stored_links_separate_a_successor_from_an_emptied_cluster() -> Resu
     ensure!(listing["ranges"][1]["predecessor"] == *timeline(0), "{listing}");
     ensure!(listing["latest"] == json!([timeline(1), timeline(2)]), "{listing}");
     ensure!(listing["stopped_at"] == listing["ranges"][2]["until"], "{listing}");
-    let refused = archive.run(&["restore", "none.db"]).await?;
-    assert_fails(&refused, 1, "timeline-ambiguous")?;
+    archive.run(&["restore", "none.db"]).await?.assert_error(1, "timeline-ambiguous")?;
     // Without notes, as in an archive of version 0.3.0, the clock decides.
     fs::remove_dir_all(archive.path(&format!("store/{STREAM}/v2")))?;
     assert_warns(&archive, &["restore", "restored.db"], "choose with --timeline").await
@@ -246,13 +245,10 @@ async fn the_end_of_a_log_does_not_pass_for_that_of_an_unreadable_watch() -> Res
     let base = archive.path(&format!("store/{STREAM}/v3/{}", ranges[1].first));
     ensure!(ranges[0].revision_bound() > ranges[1].revision_bound());
     fs::write(&base, "damaged")?;
-    let refused = archive.run(&["restore", "restored.db"]).await?;
-    assert_fails(&refused, 1, "archive-object-damaged")?;
+    archive.run(&["restore", "restored.db"]).await?.assert_error(1, "archive-object-damaged")?;
     fs::remove_file(&base)?;
-    let refused = archive.run(&["restore", "restored.db"]).await?;
-    assert_fails(&refused, 1, "archive-object-missing")?;
-    ensure!(archive.run(&["archive", "--verify"]).await?.status.code() == Some(1));
-    Ok(())
+    archive.run(&["restore", "restored.db"]).await?.assert_error(1, "archive-object-missing")?;
+    archive.run(&["archive", "--verify"]).await?.assert_code(1)
 }
 
 #[tokio::test]
@@ -269,8 +265,8 @@ async fn stored_users_and_leases_replace_those_of_the_base() -> Result<()> {
 
 async fn assert_warns(archive: &Archive, args: &[&str], warning: &str) -> Result<()> {
     let output = archive.run(args).await?;
-    ensure!(output.status.success(), "{output:?}");
-    let text = String::from_utf8(output.stderr)?;
+    output.assert_success()?;
+    let text = output.stderr;
     assert_contains_all(&text.split_whitespace().collect::<Vec<_>>().join(" "), &[warning])
 }
 
@@ -310,8 +306,8 @@ async fn a_long_term_base_is_listed_offered_and_restored_even_without_a_log() ->
     let between = etcd_syncer_base::time::Timestamp::parse(time).unwrap().0 + 1;
     let between = format!("--until-time={}", etcd_syncer_base::time::Timestamp(between));
     let refused = archive.run(&["restore", "restored.db", &between]).await?;
-    assert_fails(&refused, 1, "not-restorable")?;
-    assert_contains_all(&String::from_utf8(refused.stderr)?, &[time, next, "long-term"])?;
+    refused.assert_error(1, "not-restorable")?;
+    assert_contains_all(&refused.stderr, &[time, next, "long-term"])?;
     let history = archive.text(&["history", &format!("--since={time}")]).await?;
     assert_contains_all(&history, &["long-term bases"])?;
     fs::remove_dir_all(archive.path(&format!("store/{STREAM}/v1")))?;
@@ -334,8 +330,7 @@ async fn commands_say_how_old_the_archive_is_and_how_to_reach_further_back() -> 
 #[tokio::test]
 async fn the_stored_encrypted_archive_needs_each_key_only_for_its_own_objects() -> Result<()> {
     let archive = copy_of(ENCRYPTED)?.encrypted()?;
-    let refused = archive.run(&["restore", "restored.db"]).await?;
-    assert_fails(&refused, 1, "archive-key-missing")?;
+    archive.run(&["restore", "restored.db"]).await?.assert_error(1, "archive-key-missing")?;
     let earlier = ["restore", "earlier.db", "--until-revision=3"];
     assert_warns(&archive, &earlier, "does not contain key").await?;
 

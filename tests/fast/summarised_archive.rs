@@ -4,8 +4,8 @@ use std::fs;
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use etcd_syncer_harness::{Archive, STREAM, assert_fails};
-use serde_json::{Value, json};
+use etcd_syncer_harness::{Archive, STREAM};
+use serde_json::json;
 
 use super::archive::assert_has_keys;
 
@@ -43,12 +43,12 @@ async fn a_segment_that_the_summary_has_outlived_fails_a_restore_and_the_verific
     let listing = archive.json(&["archive"]).await?;
     ensure!(listing["gaps"] == json!([]), "the summary is not used: {listing}");
     let verified = archive.run(&["archive", "--verify", "--json"]).await?;
-    let report: Value = serde_json::from_slice(&verified.stdout)?;
-    ensure!(verified.status.code() == Some(1) && report["gaps"] != json!([]), "{report}");
+    let report = verified.json()?;
+    ensure!(verified.code == Some(1) && report["gaps"] != json!([]), "{report}");
 
     let refused = archive.run(&["restore", "restored.db", TARGET]).await?;
-    assert_fails(&refused, 1, "archive-object-missing")?;
-    let error = String::from_utf8(refused.stderr)?;
+    refused.assert_error(1, "archive-object-missing")?;
+    let error = refused.stderr;
     let mut words = error.split_whitespace();
     let intact = words.find(|word| word.starts_with("--until-revision="));
     let intact = intact.with_context(|| error.clone())?;

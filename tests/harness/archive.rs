@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
-use std::process::Output;
 
 use anyhow::{Context, Result, ensure};
 use etcd_syncer_base::time::Timestamp;
 use serde_json::Value;
 
 use super::cluster::Cluster;
+use super::command_output::CommandOutput;
 use super::compare::{Keys, key_differences, read_keys};
 use super::poll::{PATIENCE, eventually};
 use super::secured_cluster::Security;
@@ -164,20 +164,23 @@ impl Archive {
         Ok(revisions)
     }
 
-    pub async fn run(&self, args: &[&str]) -> Result<Output> {
+    /// A command for this archive, for a test whose output is not text.
+    pub fn command(&self, args: &[&str]) -> tokio::process::Command {
         let envs = [
             ("ETCD_SYNCER_ARCHIVE", &*self.url),
             ("ETCD_SYNCER_ARCHIVE_KEY_FILE", &*self.key_file),
             ("ETCD_SYNCER_STREAM", STREAM),
         ];
-        super::program::run(self.directory.path(), args, &envs).await
+        super::program::command(self.directory.path(), args, &envs)
+    }
+
+    pub async fn run(&self, args: &[&str]) -> Result<CommandOutput> {
+        super::program::run_patiently(self.command(args)).await
     }
 
     /// The output of a command that must succeed.
     pub async fn text(&self, args: &[&str]) -> Result<String> {
-        let output = self.run(args).await?;
-        ensure!(output.status.success(), "{args:?}: {output:?}");
-        Ok(String::from_utf8(output.stdout)?)
+        self.run(args).await?.into_stdout()
     }
 
     pub async fn json(&self, args: &[&str]) -> Result<Value> {

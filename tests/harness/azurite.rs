@@ -8,6 +8,7 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use ring::hmac;
 
 use super::certificates::{Authority, CertificateSpec};
+use super::command_output::Capture as _;
 use super::poll::{PATIENCE, eventually};
 use super::ports::free_port;
 use super::process::Process;
@@ -103,9 +104,7 @@ impl Azurite {
         let url = format!("{endpoint}/{ACCOUNT}/bucket{resource}&{}", self.sas_token()?);
         let mut curl = self.server.curl();
         curl.args(["--fail-with-body", "--request", "PUT", &url]);
-        let output = curl.args(args).output().await?;
-        ensure!(output.status.success(), "{output:?}");
-        Ok(())
+        curl.args(args).capture().await?.assert_success()
     }
 }
 
@@ -139,8 +138,8 @@ impl Server {
         }
         let process = Process::spawn("Azurite", azurite, &self.path("log"))?;
         eventually("Azurite is ready", PATIENCE, async || {
-            let output = self.curl().arg(self.endpoint()).output().await?;
-            ensure!(output.status.success(), "{}", process.log_excerpt());
+            let output = self.curl().arg(self.endpoint()).capture().await?;
+            ensure!(output.is_success(), "{}", process.log_excerpt());
             Ok(())
         })
         .await?;

@@ -9,6 +9,7 @@ use etcd_client::{Client, ConnectOptions, StatusResponse};
 
 use super::binaries::{Binaries, Version};
 use super::client::{connect, remember_access};
+use super::command_output::Capture as _;
 use super::front::{Front, Way};
 use super::member::{Flags, Member, READY_WITHIN};
 use super::poll::eventually;
@@ -220,22 +221,16 @@ impl Cluster {
     /// Runs etcdctl against all members and returns its stdout. An error includes its stderr.
     pub async fn etcdctl(&self, args: &[&str]) -> Result<String> {
         let first = self.members.first().context("the cluster has no member")?;
-        let output = tokio::process::Command::new(&first.binaries.etcdctl)
+        tokio::process::Command::new(&first.binaries.etcdctl)
             .arg(format!("--endpoints={}", self.client_endpoints().join(",")))
             .args(self.security().iter().flat_map(|s| s.etcdctl_args()))
             .args(args)
             .env("ETCDCTL_API", "3")
             .env_remove("ETCDCTL_ENDPOINTS")
             .kill_on_drop(true)
-            .output()
-            .await
-            .with_context(|| format!("cannot run {}", first.binaries.etcdctl.display()))?;
-        if !output.status.success() {
-            let stderr = String::from_utf8_lossy(&output.stderr);
-            bail!("etcdctl {args:?}: {}: {}", output.status, stderr.trim());
-        }
-        String::from_utf8(output.stdout)
-            .with_context(|| format!("the output of etcdctl {args:?} is not UTF-8"))
+            .capture()
+            .await?
+            .into_stdout()
     }
 
     /// Kills member `i` with SIGKILL, if it is running.

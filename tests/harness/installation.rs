@@ -3,13 +3,13 @@
 
 use std::fmt::Write as _;
 use std::path::Path;
-use std::process::Output;
 
 use anyhow::{Context, Result};
 
 use super::binaries::Version;
 use super::binary_under_test::binary;
 use super::cluster::Cluster;
+use super::command_output::CommandOutput;
 use super::compare::wait_same_keys_and_values;
 use super::invocation::Invocation;
 use super::pair::clusters;
@@ -174,7 +174,7 @@ impl Installation {
     }
 
     /// [`Invocation::try_run`].
-    pub async fn try_run(&self, direction: Direction, words: &str) -> Result<Output> {
+    pub async fn try_run(&self, direction: Direction, words: &str) -> Result<CommandOutput> {
         self.invocation(direction).try_run(words).await
     }
 

@@ -1,10 +1,11 @@
 //! Runs etcd-syncer as an operator does: in one directory, and with the options in a file.
 
 use std::path::Path;
-use std::process::{Command, Output};
+use std::process::Command;
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
 
+use super::command_output::{Capture as _, CommandOutput};
 use super::process::Process;
 use super::subcommand::{BlockedCommand, SMALL_MARGIN};
 
@@ -36,17 +37,13 @@ impl Invocation<'_> {
     }
 
     /// Runs a subcommand, and returns its output whatever its exit code.
-    pub async fn try_run(&self, words: &str) -> Result<Output> {
-        Ok(self.subcommand(words).output().await?)
+    pub async fn try_run(&self, words: &str) -> Result<CommandOutput> {
+        self.subcommand(words).capture().await
     }
 
     /// Runs a subcommand that must succeed, and returns its stdout.
     pub async fn run(&self, words: &str) -> Result<String> {
-        let output = self.try_run(words).await?;
-        let stdout = String::from_utf8(output.stdout)?;
-        let stderr = String::from_utf8(output.stderr)?;
-        ensure!(output.status.success(), "{words} {:?}:\n{stdout}{stderr}", self.flag);
-        Ok(stdout)
+        self.try_run(words).await?.into_stdout()
     }
 
     /// Starts a subcommand that blocks until the test reads its steps.

@@ -32,6 +32,7 @@ mod certificates;
 mod client;
 mod cluster;
 mod cluster_builder;
+mod command_output;
 mod compare;
 mod fill;
 mod front;
@@ -92,6 +93,7 @@ pub use certificates::{Authority, CertificateSpec, Files};
 pub use client::{connect, is_unavailable, standby};
 pub use cluster::Cluster;
 pub use cluster_builder::ClusterBuilder;
+pub use command_output::{Capture, CaptureBlocking, CommandOutput};
 pub use compare::{
     Keys, LeaseInfo, Leases, META_PREFIX, Stored, assert_same_keys_and_values, assert_same_leases,
     damage_standby, is_leader_signal, key_differences, known_leases, lease_differences, put_last,
@@ -103,7 +105,7 @@ pub use front::{Front, Proxy, Way};
 pub use grpc_proxy::GrpcProxy;
 pub use haproxy::Haproxy;
 pub use http::{Response, get as http_get};
-pub use identifiers::{assert_fails, error_id, step_ids};
+pub use identifiers::{error_id, step_ids};
 pub use installation::{Direction, Installation};
 pub use interrupt::unless_interrupted;
 pub use invocation::Invocation;

@@ -4,7 +4,6 @@
 use std::fmt::{self, Write as _};
 use std::ops::{Index, IndexMut};
 use std::path::PathBuf;
-use std::process::Output;
 use std::sync::Arc;
 
 use anyhow::{Context, Result, ensure};
@@ -15,10 +14,10 @@ use super::binaries::Version;
 use super::binary_under_test::binary;
 use super::certificates::Authority;
 use super::cluster::Cluster;
+use super::command_output::CommandOutput;
 use super::compare::wait_same_keys_and_values;
 use super::haproxy::Haproxy;
 use super::http;
-use super::identifiers::assert_fails;
 use super::invocation::Invocation;
 use super::pair::clusters;
 use super::poll::{PATIENCE, eventually};
@@ -220,7 +219,7 @@ impl NamedSites {
     }
 
     /// [`Invocation::try_run`].
-    pub async fn try_run(&self, words: &str) -> Result<Output> {
+    pub async fn try_run(&self, words: &str) -> Result<CommandOutput> {
         self.invocation().try_run(words).await
     }
 
@@ -238,8 +237,8 @@ impl NamedSites {
     /// Runs a subcommand that must fail with the error `id`, and returns its stderr.
     pub async fn refusal(&self, words: &str, id: &str) -> Result<String> {
         let output = self.try_run(words).await?;
-        assert_fails(&output, 1, id).context(words.to_owned())?;
-        Ok(String::from_utf8(output.stderr)?)
+        output.assert_error(1, id)?;
+        Ok(output.stderr)
     }
 
     /// Starts a subcommand, and kills it at the step with this identifier.
@@ -254,10 +253,9 @@ impl NamedSites {
         for process in self.instances.iter_mut().flat_map(|instance| &mut instance.process) {
             process.signal(Signal::HUP)?;
         }
-        let (is_success, stderr) = command.finish().await?;
-        ensure!(is_success, "{words}: {stderr}");
-        ensure!(!stderr.contains("needs a restart"), "{words}: {stderr}");
-        Ok(())
+        let output = command.finish().await?;
+        ensure!(!output.stderr.contains("needs a restart"), "{output:?}");
+        output.assert_success()
     }
 
     /// Starts a subcommand, and holds it at the step with this identifier.

@@ -7,6 +7,7 @@ use etcd_client::CompactionOptions;
 use tokio::process::Command;
 
 use super::cluster::Cluster;
+use super::command_output::Capture as _;
 use super::poll::{PATIENCE, eventually};
 use super::repository::repository;
 
@@ -89,9 +90,7 @@ impl Cluster {
             script.arg("--cert").arg(files.cert);
             script.arg("--key").arg(files.key);
         }
-        let output = script.output().await?;
-        ensure!(output.status.success(), "{script:?}: {output:?}");
-        Ok(())
+        script.capture().await?.assert_success()
     }
 }
 

@@ -1,13 +1,12 @@
 //! The usual fixture: a primary, a standby, and an instance of etcd-syncer between them.
 
-use std::process::Output;
-
 use anyhow::{Context, Result};
 use serde_json::Value;
 
 use super::binaries::Version;
 use super::cluster::Cluster;
 use super::cluster_builder::ClusterBuilder;
+use super::command_output::CommandOutput;
 use super::compare::wait_same;
 use super::poll::PATIENCE;
 use super::secured_cluster::{Login, Security};
@@ -169,7 +168,7 @@ impl Pair {
 
     /// Runs `switch` or `promote` with [`Pair::move_args`], and returns its output whatever its exit
     /// code.
-    pub async fn try_move(&self, subcommand: &str, more: &[&str]) -> Result<Output> {
+    pub async fn try_move(&self, subcommand: &str, more: &[&str]) -> Result<CommandOutput> {
         command(subcommand, &self.standby, &as_strs(&self.move_args(more)?)).await
     }
 

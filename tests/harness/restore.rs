@@ -5,9 +5,10 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 
 use super::cluster::Cluster;
+use super::command_output::Capture as _;
 use super::member::READY_WITHIN;
 use super::ports::free_port;
 use super::process::Process;
@@ -68,7 +69,7 @@ impl Cluster {
             let binaries = &member.binaries;
             std::fs::remove_dir_all(data_dir)?;
             let program = binaries.etcdutl.as_ref().unwrap_or(&binaries.etcdctl);
-            let output = tokio::process::Command::new(program)
+            tokio::process::Command::new(program)
                 .args(["snapshot", "restore"])
                 .arg(saved)
                 .arg("--data-dir")
@@ -79,11 +80,9 @@ impl Cluster {
                 .args(["--initial-advertise-peer-urls", &member.peer_url()])
                 .args(args)
                 .env("ETCDCTL_API", "3")
-                .output()
-                .await
-                .with_context(|| format!("cannot run {}", program.display()))?;
-            let printed = String::from_utf8_lossy(&output.stderr);
-            ensure!(output.status.success(), "cannot restore a snapshot: {printed}");
+                .capture()
+                .await?
+                .assert_success()?;
         }
         Ok(())
     }

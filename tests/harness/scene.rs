@@ -142,8 +142,7 @@ impl Scene {
             let why = &status["not_in_sync"];
             ensure!(why.is_null(), "not in sync: {why}");
             let args = primary_args(primary)?;
-            let checked = command("check", standby, &as_strs(&args)).await?;
-            ensure!(checked.status.success(), "{checked:?}");
+            command("check", standby, &as_strs(&args)).await?.assert_success()?;
             assert_same_leases(primary, standby).await?;
             Ok(None)
         });
@@ -156,8 +155,7 @@ impl Scene {
         self.syncer.kill()?;
         let is_resync = reason.contains("`etcd-syncer resync");
         if is_resync {
-            let output = command("resync", &self.standby, &[]).await?;
-            ensure!(output.status.success(), "{output:?}");
+            command("resync", &self.standby, &[]).await?.assert_success()?;
         }
         if is_resync || reason.contains("remove") {
             // `resync` suggests re-adding the learner, so that the leader sends a snapshot

@@ -3,9 +3,10 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::Result;
 
 use super::cluster::Cluster;
+use super::command_output::Capture as _;
 use super::poll::PATIENCE;
 use super::secured_cluster::Login;
 use super::source::Source;
@@ -67,9 +68,7 @@ pub async fn seed(primary: &Cluster, standby: &mut Cluster, args: &[&str]) -> Re
         let password = security.password();
         seed.envs(password.map(|word| ("ETCD_SYNCER_PRIMARY_PASSWORD", word)));
     }
-    let output = seed.kill_on_drop(true).output().await;
-    let output = output.context("run etcd-syncer seed")?;
-    ensure!(output.status.success(), "{output:?}");
+    seed.kill_on_drop(true).capture().await?.assert_success()?;
     // The seed file contains the primary's users, but auth is disabled in it.
     standby.remember_access(false)?;
     standby.restore(&file).await?;

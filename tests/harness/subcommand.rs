@@ -4,18 +4,20 @@
 use std::collections::BTreeSet;
 use std::os::fd::OwnedFd;
 use std::path::Path;
-use std::process::{Output, Stdio};
+use std::process::Stdio;
 
 use anyhow::{Context, Result, bail, ensure};
 use rustix::pipe::{PipeFlags, fcntl_setpipe_size, pipe_with};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
+use tempfile::NamedTempFile;
 use tokio::io::{AsyncBufReadExt as _, BufReader, Lines};
 use tokio::net::unix::pipe;
 use tokio::process::{Child, Command};
 
 use super::binaries::Version;
 use super::cluster::Cluster;
+use super::command_output::{Capture as _, CommandOutput};
 use super::identifiers::{ERROR_PREFIX, trailing_id};
 use super::secured_cluster::PASSWORD;
 
@@ -58,15 +60,14 @@ fn connected(urls: &[String], args: &[&str], standby: &Cluster) -> Result<Comman
 }
 
 /// Like [`command`], without `--stream`. The subcommand is the first of `args`.
-pub async fn command_without_stream(standby: &Cluster, args: &[&str]) -> Result<Output> {
+pub async fn command_without_stream(standby: &Cluster, args: &[&str]) -> Result<CommandOutput> {
     let mut command = connected(&standby.client_endpoints(), args, standby)?;
-    command.output().await.context("run etcd-syncer")
+    command.capture().await
 }
 
 /// Runs a subcommand and returns its output, whatever its exit code.
-pub async fn command(subcommand: &str, standby: &Cluster, args: &[&str]) -> Result<Output> {
-    let output = program(subcommand, standby, args)?.output().await;
-    output.with_context(|| format!("run etcd-syncer {subcommand}"))
+pub async fn command(subcommand: &str, standby: &Cluster, args: &[&str]) -> Result<CommandOutput> {
+    program(subcommand, standby, args)?.capture().await
 }
 
 /// Runs a switchover subcommand repeatedly, and kills it whenever it prints a step for the first
@@ -88,8 +89,7 @@ pub async fn run_killed_at_each_step(
                 continue 'restart;
             }
         }
-        let (is_success, stderr) = command.finish().await?;
-        ensure!(is_success, "{subcommand} {args:?}: {stderr}");
+        command.finish().await?.assert_success()?;
         return Ok(steps);
     }
 }
@@ -97,7 +97,9 @@ pub async fn run_killed_at_each_step(
 /// A running switchover subcommand that blocks on its stderr until the test reads the next step.
 #[derive(Debug)]
 pub struct BlockedCommand {
+    command: Command,
     child: Child,
+    stdout: NamedTempFile,
     lines: Lines<BufReader<pipe::Receiver>>,
     stderr: String,
 }
@@ -127,15 +129,14 @@ pub async fn run_until_step_with(
 }
 
 impl BlockedCommand {
-    /// Consumes `program`, so that only the child keeps the pipe open for writing.
-    pub(super) fn start(mut program: Command) -> Result<Self> {
+    pub(super) fn start(mut command: Command) -> Result<Self> {
         let (reader, writer) = narrow_pipe()?;
-        program.arg("--verbose").stdout(Stdio::null()).stderr(writer);
-        Ok(Self {
-            child: program.spawn()?,
-            lines: BufReader::new(reader).lines(),
-            stderr: String::new(),
-        })
+        let stdout = NamedTempFile::new()?;
+        let child = command.arg("--verbose").stdout(stdout.reopen()?).stderr(writer).spawn()?;
+        // Only the child may keep the pipe open for writing.
+        command.stderr(Stdio::null());
+        let lines = BufReader::new(reader).lines();
+        Ok(Self { command, child, stdout, lines, stderr: String::new() })
     }
 
     /// Returns the identifier of the next step, or `None` if the subcommand has exited.
@@ -175,10 +176,13 @@ impl BlockedCommand {
         Ok(kill_process(pid.context("the subcommand has exited")?, signal)?)
     }
 
-    /// Lets the subcommand run to its end. Returns whether it succeeded, and its complete stderr.
-    pub async fn finish(mut self) -> Result<(bool, String)> {
+    /// Lets the subcommand run to its end, and returns its complete output.
+    pub async fn finish(mut self) -> Result<CommandOutput> {
         while self.next_step().await?.is_some() {}
-        Ok((self.child.wait().await?.success(), self.stderr))
+        let status = self.child.wait().await?;
+        let stdout = std::fs::read(&self.stdout)?;
+        let output = std::process::Output { status, stdout, stderr: self.stderr.into_bytes() };
+        CommandOutput::new(self.command.as_std(), output)
     }
 }
 
@@ -195,10 +199,9 @@ pub async fn report_via(
     args: &[&str],
 ) -> Result<Value> {
     let mut program = program_via(urls, subcommand, standby, args)?;
-    let output = program.arg("--json").output().await;
-    let output = output.with_context(|| format!("run etcd-syncer {subcommand}"))?;
-    ensure!(output.status.success(), "{args:?}: {output:?}");
-    serde_json::from_slice(&output.stdout).with_context(|| format!("{output:?}"))
+    let output = program.arg("--json").capture().await?;
+    output.assert_success()?;
+    output.json()
 }
 
 /// Runs, verbatim and in a shell, each etcd or etcd-syncer command that `message` quotes in
@@ -225,8 +228,7 @@ pub async fn run_quoted_commands(message: &str) -> Result<()> {
         if command.contains("--standby-user=") && !command.contains("--standby-password-file=") {
             shell.env("ETCD_SYNCER_STANDBY_PASSWORD", PASSWORD);
         }
-        let output = shell.kill_on_drop(true).output().await?;
-        ensure!(output.status.success(), "{command}: {output:?}");
+        shell.kill_on_drop(true).capture().await?.assert_success()?;
     }
     Ok(())
 }

@@ -6,14 +6,14 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus};
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use rustix::process::Signal;
 use serde_json::Value;
 
 use super::binary_under_test::binary;
 use super::cluster::Cluster;
 use super::http;
-use super::identifiers::ensure_failure;
+use super::identifiers::error_id;
 use super::poll::{Fatal, PATIENCE, eventually};
 use super::ports::free_port;
 use super::process::Process;
@@ -371,7 +371,7 @@ impl Syncer {
                 return Err(Fatal::because(&error));
             }
             let status = self.status().await?;
-            anyhow::ensure!(accepts(&status), "the last status is {status}");
+            ensure!(accepts(&status), "the last status is {status}");
             Ok(status)
         });
         status.await.map_err(|error| {
@@ -398,7 +398,12 @@ impl Syncer {
     /// Waits for the process to exit, and requires this exit code and error identifier.
     pub async fn wait_failure(&mut self, code: i32, id: &str) -> Result<()> {
         let exit_code = self.wait_exit(PATIENCE).await?;
-        ensure_failure((exit_code, &self.log()?), code, id)
+        let log = self.log()?;
+        ensure!(
+            (exit_code, error_id(&log)) == (Some(code), Some(id)),
+            "expected exit code {code} and error {id}, got {exit_code:?}:\n{log}"
+        );
+        Ok(())
     }
 
     /// Sends SIGTERM without waiting. Fails if the process has exited.

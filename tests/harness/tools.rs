@@ -2,8 +2,9 @@
 
 use std::process::{Command, Stdio};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 
+use super::command_output::CaptureBlocking as _;
 use super::repository::repository;
 
 /// Fails with the remedy unless this machine has these entries of `tests/tools/prerequisites.sh`.
@@ -16,13 +17,7 @@ pub fn run_script(script: &str, args: &[&str]) -> Result<String> {
     let output = Command::new(repository().join(script))
         .args(args)
         .stdin(Stdio::null())
-        .output()
-        .with_context(|| format!("cannot run {script}"))?;
-    ensure!(
-        output.status.success(),
-        "{script} {} failed:\n{}",
-        args.join(" "),
-        String::from_utf8_lossy(&output.stderr).trim()
-    );
-    Ok(String::from_utf8(output.stdout)?.trim().to_owned())
+        .capture_blocking()?;
+    ensure!(output.is_success(), "{script} {} failed:\n{}", args.join(" "), output.stderr.trim());
+    Ok(output.stdout.trim().to_owned())
 }

@@ -4,8 +4,8 @@
 use anyhow::{Context, Result, ensure};
 use etcd_syncer_harness::Direction::{Forward, Reverse};
 use etcd_syncer_harness::{
-    Cluster, HOST, Installation, Login, PASSWORD, PATIENCE, Pair, Version, as_strs, assert_fails,
-    attach, clusters, command, error_id, program, wait_in_sync, wait_same_keys_and_values,
+    Cluster, HOST, Installation, Login, PASSWORD, PATIENCE, Pair, Version, as_strs, attach,
+    clusters, command, error_id, program, wait_in_sync, wait_same_keys_and_values,
 };
 
 /// A simple token ends in a raft index, and etcd blocks a request until its log reaches that index.
@@ -50,15 +50,14 @@ async fn a_password_is_used_although_the_certificate_names_another_user() -> Res
         "--primary-user=root".to_owned(),
         "--dry-run".to_owned(),
     ];
-    let switched = command("switch", standby, &as_strs(&args)).await?;
-    ensure!(switched.status.success(), "{switched:?}");
+    command("switch", standby, &as_strs(&args)).await?.assert_success()?;
 
     // A wrong password is reported as such, although etcd accepts the certificate.
     std::fs::write(&password, "wrong")?;
     let rejected = "cannot log in to the primary as \"root\"";
     let switched = command("switch", standby, &as_strs(&args)).await?;
-    let text = String::from_utf8(switched.stderr)?;
-    ensure!(!switched.status.success() && text.contains(rejected), "{text}");
+    let text = &switched.stderr;
+    ensure!(!switched.is_success() && text.contains(rejected), "{text}");
     syncer.respawn_with(&args[..args.len() - 1])?;
     let is_reported = |status: &serde_json::Value| status["primary_login_error"].is_string();
     syncer.wait_status("the login error", PATIENCE, is_reported).await?;
@@ -114,7 +113,7 @@ async fn a_wrong_password_for_the_standby_is_not_reported_as_a_missing_role() ->
     ];
     let password = [("ETCD_SYNCER_STANDBY_PASSWORD", "wrong")];
     let output = program::run(&std::env::temp_dir(), &as_strs(&args), &password).await?;
-    let text = String::from_utf8(output.stderr)?;
+    let text = output.stderr;
     ensure!(error_id(&text) == Some("login-rejected"), "{text}");
     Ok(())
 }
@@ -152,15 +151,14 @@ async fn a_rejected_password_stops_a_move_before_its_first_change() -> Result<()
     let site = Installation::production(Version::V3_6).await?;
     std::fs::write(site.directory().join("standby-password"), "wrong")?;
     for words in ["switch --yes", "promote --force --yes", "drill"] {
-        let output = site.try_run(Forward, words).await?;
-        assert_fails(&output, 22, "login-rejected").context(words)?;
+        site.try_run(Forward, words).await?.assert_error(22, "login-rejected")?;
     }
     site.a.client().await?.put("later", "", None).await?;
     Box::pin(wait_same_keys_and_values(&site.a, &site.b, PATIENCE)).await?;
 
     site.adopt_sites()?;
     let checked = site.try_run(Forward, "check").await?;
-    let text = String::from_utf8([checked.stdout, checked.stderr].concat())?;
+    let text = checked.printed();
     ensure!(text.contains("sites.b.password-file"), "{text}");
     Ok(())
 }
@@ -173,5 +171,5 @@ async fn the_certificate_is_used_once_no_user_has_the_password() -> Result<()> {
     site.run(Forward, "promote --forget --yes").await?;
     let users = site.b.client().await?.user_list().await?;
     ensure!(users.users() == [HOST, "root"], "{users:?}");
-    assert_fails(&site.try_run(Forward, "promote --dry-run").await?, 1, "no-such-stream")
+    site.try_run(Forward, "promote --dry-run").await?.assert_error(1, "no-such-stream")
 }

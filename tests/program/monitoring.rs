@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use etcd_syncer_harness::tools;
+use etcd_syncer_harness::{CaptureBlocking as _, tools};
 use serde_json::{Value, json};
 
 const DIRECTORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy/monitoring");
@@ -17,11 +17,11 @@ fn promtool() -> Result<PathBuf> {
 }
 
 fn run_promtool(directory: &Path, arguments: [&str; 3]) -> Result<()> {
-    let run = Command::new(promtool()?).args(arguments).current_dir(directory).output()?;
-    let stdout = String::from_utf8_lossy(&run.stdout);
-    let stderr = String::from_utf8_lossy(&run.stderr);
-    ensure!(run.status.success(), "{arguments:?}: {stdout}{stderr}");
-    Ok(())
+    Command::new(promtool()?)
+        .args(arguments)
+        .current_dir(directory)
+        .capture_blocking()?
+        .assert_success()
 }
 
 #[test]

@@ -3,10 +3,10 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::{Command, Output};
+use std::process::Command;
 
 use anyhow::{Result, ensure};
-use etcd_syncer_harness::{repository, tools};
+use etcd_syncer_harness::{CaptureBlocking as _, CommandOutput, repository, tools};
 
 /// A name service module that ends the process as soon as it is loaded.
 const MODULE: &str = r"
@@ -32,9 +32,9 @@ fn main() {
 }
 "#;
 
-fn shell(directory: &Path, script: &str) -> Result<Output> {
+fn shell(directory: &Path, script: &str) -> Result<CommandOutput> {
     let mut shell = Command::new("sh");
-    Ok(shell.args(["-ec", script]).current_dir(directory).output()?)
+    shell.args(["-ec", script]).current_dir(directory).capture_blocking()
 }
 
 #[test]
@@ -56,7 +56,7 @@ fn a_static_program_loads_no_module_of_its_host() -> Result<()> {
     let build = "cc -shared -fPIC -o libnss_fatal.so.2 module.c
         rustc --edition 2024 -C target-feature=+crt-static program.rs";
     let built = shell(directory, build)?;
-    ensure!(built.status.success(), "{built:?}");
+    built.assert_success()?;
 
     // Without the host's /run, a running nscd cannot respond in place of the modules.
     let look_up = |arguments: &str| {
@@ -68,9 +68,9 @@ fn a_static_program_loads_no_module_of_its_host() -> Result<()> {
     };
     for (database, expected) in [("hosts", "127.0.0.7:1"), ("passwd", "/from-the-file")] {
         let control = look_up(database)?;
-        ensure!(control.status.code() == Some(99), "{control:?}");
+        control.assert_code(99)?;
         let found = look_up(&format!("{database} built-in"))?;
-        ensure!(found.stdout == expected.as_bytes(), "{found:?}");
+        ensure!(found.stdout == expected, "{found:?}");
     }
     Ok(())
 }

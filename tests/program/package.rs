@@ -5,16 +5,16 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use etcd_syncer_harness::{PATIENCE, Process, eventually, free_port, http_get, repository, tools};
+use etcd_syncer_harness::{
+    CaptureBlocking as _, PATIENCE, Process, eventually, free_port, http_get, repository, tools,
+};
 
 fn run(directory: &Path, script: &str) -> Result<String> {
     let mut shell = Command::new("sh");
     shell.args(["-ec", script]).current_dir(directory);
     shell.env("SOURCE", repository());
     shell.env("NATIVE", etcd_syncer_harness::binary());
-    let output = shell.output()?;
-    ensure!(output.status.success(), "{script}: {output:?}");
-    Ok(String::from_utf8(output.stdout)?)
+    shell.capture_blocking()?.into_stdout()
 }
 
 /// Packages a small placeholder file as if for another architecture, because a debug binary is slow

@@ -4,7 +4,7 @@ use std::process::Command;
 
 use anyhow::{Result, ensure};
 use etcd_syncer_harness::program::assert_contains_all;
-use etcd_syncer_harness::repository;
+use etcd_syncer_harness::{CaptureBlocking as _, repository};
 
 /// Returns the error of `make`, which must fail before it starts any work.
 fn refusal(target: &str) -> Result<String> {
@@ -17,9 +17,9 @@ fn refusal(target: &str) -> Result<String> {
         .arg(repository())
         .arg(target)
         .current_dir(&directory)
-        .output()?;
-    ensure!(!output.status.success() && output.stdout.is_empty(), "{output:?}");
-    let error = String::from_utf8(output.stderr)?;
+        .capture_blocking()?;
+    ensure!(!output.is_success() && output.stdout.is_empty(), "{output:?}");
+    let error = output.stderr;
     ensure!(error.matches("are missing").count() == 1, "{error}");
     Ok(error)
 }

@@ -8,7 +8,7 @@ use etcd_syncer_archive::{Location, Store};
 use etcd_syncer_harness::program::{self, assert_contains_all};
 use etcd_syncer_harness::{
     Archive, Cluster, Quirks, S3, S3_SECRET, S3Front, STREAM, TcpProxy, Terminal, Version,
-    assert_fails, flush_archive,
+    flush_archive,
 };
 use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};
 use rustls::pki_types::PrivatePkcs8KeyDer;
@@ -69,14 +69,14 @@ async fn virtual_hosts_and_a_self_signed_certificate_are_accepted() -> Result<()
     let listed = "archive-not-found";
     for host in ["localhost", "bucket.localhost"] {
         let url = s3.url_via(&format!("http://{host}:{}", front.port));
-        assert_fails(&list(url).await?, 1, listed)?;
+        list(url).await?.assert_error(1, listed)?;
     }
 
     let trusted = TlsRelay::start(&s3).await?;
     let other = TlsRelay::start(&s3).await?;
     std::fs::write(directory.path().join("ca.crt"), &trusted.certificate)?;
     for (relay, outcome) in [(&trusted, listed), (&other, "archive-unavailable")] {
-        assert_fails(&list(s3.url_via(&relay.endpoint) + "&ca-file=ca.crt").await?, 1, outcome)?;
+        list(s3.url_via(&relay.endpoint) + "&ca-file=ca.crt").await?.assert_error(1, outcome)?;
     }
 
     // An open store adopts a renewed CA, and keeps it while the file is invalid.

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use etcd_client::{
     AlarmAction, AlarmOptions, AlarmType, Client, CompactionOptions, DeleteOptions,
     LeaseGrantOptions, Permission, PutOptions, RoleRevokePermissionOptions, Txn, TxnOp,
@@ -14,7 +14,7 @@ use etcd_client::{
 use etcd_syncer_fakes::snapshot::compare::{assert_equal, elements};
 use etcd_syncer_fakes::snapshot::judge::ReferenceReader;
 use etcd_syncer_harness::{
-    Cluster, Keys, LeaseInfo, Version, Workload, on, read_keys, read_leases,
+    CaptureBlocking as _, Cluster, Keys, LeaseInfo, Version, Workload, on, read_keys, read_leases,
 };
 use etcd_syncer_model::pipeline::resolve::{
     DigestKey, Login, Password, PrimaryState, ResolverSettings, Rules,
@@ -409,8 +409,8 @@ fn restore(cluster: &Cluster, saved: &Path, directory: &Path) -> Result<PathBuf>
         .arg("--data-dir")
         .arg(directory)
         .arg(saved)
-        .output()?;
-    ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        .capture_blocking()?;
+    output.assert_success()?;
     Ok(directory.join("member/snap/db"))
 }
 

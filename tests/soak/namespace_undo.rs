@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use etcd_syncer_harness::{
-    Archive, Cluster, PATIENCE, Process, Source, Terminal, Version, eventually, read_keys,
+    Archive, Capture as _, Cluster, PATIENCE, Process, Source, Terminal, Version, eventually,
+    read_keys,
 };
 use serde_json::{Value, json};
 use tokio::time::sleep;
@@ -37,9 +38,8 @@ impl Scene {
         let mut helm = tokio::process::Command::new(program);
         helm.args(line.split(' ')).args(["--namespace=shop", "--kubeconfig"]);
         let output =
-            helm.arg(self.api.kubeconfig()?).env("HOME", self.archive.path("")).output().await?;
-        ensure!(output.status.success(), "helm {line}: {output:?}");
-        Ok(String::from_utf8(output.stdout)?)
+            helm.arg(self.api.kubeconfig()?).env("HOME", self.archive.path("")).capture().await?;
+        output.into_stdout()
     }
 
     fn start_controllers(&self) -> Result<Process> {

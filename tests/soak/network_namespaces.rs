@@ -12,8 +12,8 @@
 
 use std::process::Command;
 
-use anyhow::{Context, Result, ensure};
-use etcd_syncer_harness::Host;
+use anyhow::{Context, Result};
+use etcd_syncer_harness::{CaptureBlocking as _, Host};
 
 /// The far end of one of an instance's links.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,11 +34,7 @@ pub(crate) struct Network {
 fn run(command: &str) -> Result<()> {
     let mut words = command.split_whitespace();
     let program = words.next().context("no program")?;
-    let output = Command::new(program).args(words).output();
-    let output = output.with_context(|| format!("cannot run {program}"))?;
-    let errors = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success(), "{command}: {errors}");
-    Ok(())
+    Command::new(program).args(words).capture_blocking()?.assert_success()
 }
 
 impl Network {

@@ -38,9 +38,9 @@ async fn read_only_user_verifies_sync_and_detects_a_running_primary() -> Result<
     syncer.kill()?;
     let args = [&as_strs(&args)[..], &["--dry-run"]].concat();
     let refused = command("promote", &standby, &args).await?;
-    let stderr = String::from_utf8(refused.stderr)?;
+    let stderr = &refused.stderr;
     // Without the status, the command cannot tell whether the running primary is frozen.
-    ensure!(!refused.status.success(), "{stderr}");
+    refused.assert_failure()?;
     ensure!(stderr.contains("[primary-unverifiable]"), "{stderr}");
     Ok(())
 }

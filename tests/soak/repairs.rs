@@ -92,9 +92,8 @@ async fn check(pair: &Pair, more: &[&str]) -> Result<(i32, Value)> {
     let urls = pair.primary.endpoints();
     let args = [&["--json", "--primary-endpoints", &urls][..], more].concat();
     let output = command("check", &pair.standby, &args).await?;
-    let code = output.status.code().context("a code")?;
-    let report = serde_json::from_slice(&output.stdout);
-    Ok((code, report.with_context(|| format!("{output:?}"))?))
+    let code = output.code.context("a code")?;
+    Ok((code, output.json()?))
 }
 
 /// Simulates disk corruption by editing a value in one member's database file.

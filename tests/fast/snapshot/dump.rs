@@ -2,9 +2,9 @@
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output, Stdio};
+use std::process::{Command, Stdio};
 
-use etcd_syncer_harness::error_id;
+use etcd_syncer_harness::{CaptureBlocking as _, error_id};
 use fastrand::Rng;
 use serde_json::{Value, json};
 
@@ -68,10 +68,9 @@ impl Scratch {
 
 fn dump(what: &str, paths: &[&Path], options: &[&str]) -> (Option<i32>, String, String) {
     let program = etcd_syncer_harness::binary();
-    let output = Command::new(program).args(["dump", what]).args(paths).args(options).output();
-    let Output { status, stdout, stderr } = output.unwrap();
-    let [stdout, stderr] = [stdout, stderr].map(|text| String::from_utf8(text).unwrap());
-    (status.code(), stdout, stderr)
+    let mut command = Command::new(program);
+    let output = command.args(["dump", what]).args(paths).args(options).capture_blocking().unwrap();
+    (output.code, output.stdout, output.stderr)
 }
 
 fn objects(text: &str) -> Vec<Value> {

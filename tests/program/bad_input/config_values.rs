@@ -18,12 +18,9 @@ pub(super) async fn config(
     let args = [&["config", "--config=s.yaml"], flags].concat();
     let envs = [&[("HOME", "/home/me")], envs].concat();
     let output = run(directory.path(), &args, &envs).await?;
-    let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
-    let printed = text(&output.stdout);
-    let message = text(&output.stderr);
-    ensure!(!format!("{printed}{message}").contains("hunter2"), "{output:?}");
-    ensure!(matches!(output.status.code(), Some(0 | 64)), "{output:?}");
-    Ok(if output.status.success() { Ok(printed) } else { Err(last_error(&message)) })
+    ensure!(!output.printed().contains("hunter2"), "{output:?}");
+    ensure!(matches!(output.code, Some(0 | 64)), "{output:?}");
+    Ok(if output.is_success() { Ok(output.stdout) } else { Err(last_error(&output.stderr)) })
 }
 
 pub(super) fn accepted(outcome: Result<String, String>) -> Result<String> {

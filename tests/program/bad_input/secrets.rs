@@ -30,9 +30,8 @@ async fn assert_hidden(
     // The data directory is a file, so the command also fails if the configuration is accepted.
     std::fs::write(directory.join("occupied"), "")?;
     let output = run(directory, args, envs).await?;
-    let printed = [output.stdout, output.stderr].concat();
-    let printed = String::from_utf8_lossy(&printed).into_owned();
-    ensure!(!output.status.success(), "{args:?} {envs:?}: {printed}");
+    let printed = output.printed();
+    ensure!(!output.is_success(), "{args:?} {envs:?}: {printed}");
     let numbers = format!("{:?}", &SECRET.as_bytes()[..6]);
     let numbers = numbers.trim_matches(['[', ']']);
     for secret in [&SECRET[..6], numbers, "Y0bmFyeW"] {

@@ -97,8 +97,8 @@ async fn arguments_name_a_site_and_never_a_role() -> Result<()> {
     ] {
         let args = Vec::from_iter(words.split(' ').chain(["--config=s.yaml"]));
         let output = run(directory.path(), &args, &[]).await?;
-        ensure!(output.status.code() == Some(64), "{words}: {output:?}");
-        let error = String::from_utf8(output.stderr)?;
+        output.assert_code(64)?;
+        let error = output.stderr;
         assert_contains_all(&error, &[fact, "hint:"])?;
         errors += &error;
     }

@@ -43,8 +43,8 @@ async fn failure(
     facts: &[&str],
 ) -> Result<String> {
     let output = run(directory, &as_strs(args), envs).await?;
-    ensure!(output.status.code() == Some(code), "{args:?}: {output:?}");
-    let error = last_error(&String::from_utf8(output.stderr)?);
+    output.assert_code(code)?;
+    let error = last_error(&output.stderr);
     assert_contains_all(&error, facts).with_context(|| format!("{args:?}"))?;
     Ok(error)
 }
@@ -167,9 +167,7 @@ async fn missing_or_unknown_option_is_reported() -> Result<()> {
     let args = flags(&[("standby-endpoint", Some("http://127.0.0.1:3"))]);
     failure(directory, &args, &[], USAGE, &["--standby-endpoint"]).await?;
     failure(directory, &["follow".to_owned()], &[], USAGE, &["follow"]).await?;
-    let output = run(directory, &["--version"], &[]).await?;
-    ensure!(output.status.success(), "{output:?}");
-    Ok(())
+    run(directory, &["--version"], &[]).await?.assert_success()
 }
 
 #[tokio::test]
@@ -251,12 +249,10 @@ async fn status_reports_the_address_when_no_instance_responds() -> Result<()> {
     let address = format!("127.0.0.1:{}", free_port()?);
     let args = ["status", "--listen-status", &address];
     let output = run(directory.path(), &args, &[]).await?;
-    ensure!(output.status.code() == Some(2), "{output:?}");
+    output.assert_code(2)?;
     ensure!(output.stdout.is_empty(), "{output:?}");
-    let error = String::from_utf8(output.stderr)?;
+    let error = output.stderr;
     assert_contains_all(&error, &[&address, "refused"])?;
     assert_wording_and_numbers("status-no-instance", &error);
-    let output = run(directory.path(), &["status", "--listen-status", "x"], &[]).await?;
-    ensure!(output.status.code() == Some(2), "{output:?}");
-    Ok(())
+    run(directory.path(), &["status", "--listen-status", "x"], &[]).await?.assert_code(2)
 }

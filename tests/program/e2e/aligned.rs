@@ -181,8 +181,7 @@ async fn changes_of_users_and_a_restart_cost_no_lock() -> Result<()> {
     })
     .await?;
     let args = primary_args(&pair.primary)?;
-    let checked = command("check", &pair.standby, &as_strs(&args)).await?;
-    ensure!(checked.status.success(), "{checked:?}");
+    command("check", &pair.standby, &as_strs(&args)).await?.assert_success()?;
 
     pair.syncer.terminate()?;
     pair.syncer.wait_exit(PATIENCE).await?;

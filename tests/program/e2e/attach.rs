@@ -2,14 +2,14 @@
 //! modified.
 
 use std::collections::BTreeMap;
-use std::process::Output;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::{Txn, TxnOp};
 use etcd_syncer_harness::{
-    CertificateSpec, Cluster, ClusterBuilder, Login, PASSWORD, PATIENCE, Pair, Source, Syncer,
-    Version, assert_wording, attach, binary, cases, clusters, eventually, free_port, wait_phase,
+    Capture as _, CertificateSpec, Cluster, ClusterBuilder, CommandOutput, Login, PASSWORD,
+    PATIENCE, Pair, Source, Syncer, Version, assert_wording, attach, binary, cases, clusters,
+    eventually, free_port, wait_phase,
 };
 use etcd_syncer_replica::LeaseSignal;
 use serde_json::Value;
@@ -62,7 +62,7 @@ fn valid_options(
     ]))
 }
 
-async fn run(subcommand: &str, options: &Options, more: &[&str]) -> Result<Output> {
+async fn run(subcommand: &str, options: &Options, more: &[&str]) -> Result<CommandOutput> {
     let mut command = tokio::process::Command::new(binary());
     let options = options.iter().map(|(name, value)| format!("--{name}={value}"));
     let command = command.arg(subcommand).args(options).args(more);
@@ -70,17 +70,16 @@ async fn run(subcommand: &str, options: &Options, more: &[&str]) -> Result<Outpu
         .env("ETCD_SYNCER_PRIMARY_PASSWORD", PASSWORD)
         .stdin(std::process::Stdio::null())
         .kill_on_drop(true);
-    Ok(tokio::time::timeout(PATIENCE, command.output()).await??)
+    tokio::time::timeout(PATIENCE, command.capture()).await?
 }
 
 /// Runs `attach --dry-run`. Returns its checks, and whether it succeeded.
 async fn checks(options: &Options) -> Result<(Vec<Value>, bool)> {
     let output = run("attach", options, &["--dry-run", "--json"]).await?;
-    let report: Value =
-        serde_json::from_slice(&output.stdout).with_context(|| format!("{output:?}"))?;
+    let report = output.json()?;
     ensure!(report["added"].is_null(), "{report}");
     let checks = report["checks"].as_array().context("no checks")?.clone();
-    Ok((checks, output.status.success()))
+    Ok((checks, output.is_success()))
 }
 
 /// Asserts that a check reports each mistake, and that the primary is not modified.
@@ -276,17 +275,15 @@ async fn mistakes_are_found_before_anything_is_changed() -> Result<()> {
     assert_found(&primary, &valid, vec![(vec![], Mentions("--max-learners"))]).await?;
     let endpoints = Options::from([("primary-endpoints", primary.endpoints())]);
     let kept = run("detach", &endpoints, &["--yes"]).await?;
-    ensure!(!kept.status.success(), "no option specified the learner: {kept:?}");
+    ensure!(!kept.is_success(), "no option specified the learner: {kept:?}");
     let member = format!("--member={stale:x}");
     let removed = run("detach", &endpoints, &["--yes", "--json", &member]).await?;
-    ensure!(removed.status.success(), "{removed:?}");
-    let report: Value = serde_json::from_slice(&removed.stdout)?;
+    removed.assert_success()?;
+    let report = removed.json()?;
     ensure!(report["learner"]["is_alive"] == false, "{report}");
     ensure!(primary.member_list().await?.len() == 1, "the learner is still a member");
     let voter = format!("--member={:x}", primary.member_id(0)?);
-    let kept = run("detach", &endpoints, &["--yes", &voter]).await?;
-    ensure!(kept.status.code() == Some(64), "{kept:?}");
-    Ok(())
+    run("detach", &endpoints, &["--yes", &voter]).await?.assert_code(64)
 }
 
 #[tokio::test]
@@ -357,8 +354,8 @@ async fn a_learner_is_attached_streams_and_is_detached() -> Result<()> {
         let added = eventually("the learner is attached", PATIENCE, async || {
             // etcd adds a member only after the others have been connected for a few seconds.
             let output = run("attach", &options, &["--yes", "--json"]).await?;
-            ensure!(output.status.success(), "{output:?}");
-            Ok(serde_json::from_slice::<Value>(&output.stdout)?)
+            output.assert_success()?;
+            output.json()
         });
         let added = added.await?;
         ensure!(added["added"]["unreached_by"] == serde_json::json!([]), "{added}");
@@ -377,7 +374,7 @@ async fn a_learner_is_attached_streams_and_is_detached() -> Result<()> {
         ensure!(primary.member_list().await?.len() == 4, "{again:?}");
         options.retain(|name, _| ["primary-endpoints", "advertise-peer-url"].contains(name));
         let output = run("detach", &options, &["--yes"]).await?;
-        ensure!(output.status.success(), "{output:?}");
+        output.assert_success()?;
         ensure!(syncer.wait_exit(PATIENCE).await? == Some(17), "{}", syncer.log()?);
         ensure!(primary.member_list().await?.len() == 3, "{output:?}");
     }
@@ -399,8 +396,8 @@ async fn attach_accepts_an_instance_that_waits_at_another_url_of_the_learner() -
     suggested.await?;
     options.insert("replica-peer-urls", both);
     let output = run("attach", &options, &["--yes", "--json"]).await?;
-    ensure!(output.status.success(), "{output:?}");
-    let report: Value = serde_json::from_slice(&output.stdout)?;
+    output.assert_success()?;
+    let report = output.json()?;
     let mut checks = report["checks"].as_array().context("no checks")?.iter();
     let port = checks.find(|check| check["what"] == "peer port");
     let found = port.and_then(|check| check["found"].as_str());
@@ -426,8 +423,8 @@ async fn a_second_instance_needs_only_its_own_url() -> Result<()> {
         ensure!(learner.is_some_and(|check| check["outcome"] == "error"), "{checks:?}");
 
         let output = run("attach", &options, &["--yes", "--json"]).await?;
-        ensure!(output.status.success(), "{output:?}");
-        let report: Value = serde_json::from_slice(&output.stdout)?;
+        output.assert_success()?;
+        let report = output.json()?;
         ensure!((report["added"]["member"] == first) == keeps_learner, "{report}");
         let members = pair.primary.member_list().await?;
         let learner = members.iter().find(|member| member.is_learner()).context("no learner")?;

@@ -5,8 +5,8 @@ use anyhow::{Result, ensure};
 use etcd_syncer_harness::program::assert_contains_all;
 use etcd_syncer_harness::zookeeper::etcd;
 use etcd_syncer_harness::{
-    Cluster, PATIENCE, Source, Syncer, Version, assert_fails, command, command_without_stream,
-    report, wait_in_sync,
+    Cluster, PATIENCE, Source, Syncer, Version, command, command_without_stream, report,
+    wait_in_sync,
 };
 use serde_json::Value;
 
@@ -40,7 +40,7 @@ async fn the_second_hop_of_a_chain_says_so_and_refuses_a_switchover() -> Result<
     let is_chain = |status: &Value| status["source"]["rows"].to_string().contains("chain");
     second.wait_status("a chain", PATIENCE, is_chain).await?;
     let switch = [&*endpoints(&berlin), "--yes"];
-    assert_fails(&command("switch", &rome, &switch).await?, 1, "primary-is-standby")?;
+    command("switch", &rome, &switch).await?.assert_error(1, "primary-is-standby")?;
     ensure!(berlin.status(0).await?.errors().is_empty());
 
     first.kill()?;
@@ -82,12 +82,12 @@ async fn a_failover_of_all_streams_names_those_of_the_lost_primary() -> Result<(
     let mut second = watch(&healthy, &standby, "healthy", &["--include-prefix=/healthy/"]).await?;
     lost.kill(0)?;
     let refused = command_without_stream(&standby, &["promote", "--all-streams", "--yes"]).await?;
-    assert_fails(&refused, 1, "primary-accepts-writes")?;
-    let advice = String::from_utf8(refused.stderr)?;
+    refused.assert_error(1, "primary-accepts-writes")?;
+    let advice = refused.stderr;
     assert_contains_all(&advice, &["--stream instead of --all-streams: lost"])?;
     ensure!(!advice.contains("stop the primary"), "{advice}");
     let promoted = command_without_stream(&standby, &["promote", "--stream=lost", "--yes"]).await?;
-    ensure!(promoted.status.success(), "{promoted:?}");
+    promoted.assert_success()?;
     healthy.client().await?.put("/healthy/later", "", None).await?;
     wait_in_sync(&mut second, &healthy).await.map(drop)
 }

@@ -6,8 +6,8 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use etcd_client::{Client, Permission, PutOptions, Txn, TxnOp};
 use etcd_syncer_harness::{
-    Cluster, PATIENCE, Pair, Version, Workload, assert_fails, cases, command, damage_standby,
-    eventually, free_port,
+    Cluster, PATIENCE, Pair, Version, Workload, cases, command, damage_standby, eventually,
+    free_port,
 };
 use serde_json::Value;
 
@@ -20,9 +20,7 @@ async fn check(pair: &Pair, more: &[&str]) -> Result<(Option<i32>, Value)> {
     let urls = pair.primary.endpoints();
     let args = [&["--json", "--primary-endpoints", &urls][..], more].concat();
     let output = command("check", &pair.standby, &args).await?;
-    let report = serde_json::from_slice(&output.stdout);
-    let report = report.map_err(|error| anyhow::anyhow!("{error}: {output:?}"))?;
-    Ok((output.status.code(), report))
+    Ok((output.code, output.json()?))
 }
 
 /// Creates one difference of each kind, in a way that the detection of stray writes does not see.
@@ -114,8 +112,8 @@ async fn check_finds_differences_and_has_no_false_positives_under_load() -> Resu
     let primary_id = format!("{:x}", pair.primary.cluster_id().await?);
     for (urls, code, fact) in [(both, 11, primary_id.as_str()), (unused, 2, "primary")] {
         let output = command("check", &pair.standby, &["--primary-endpoints", &urls]).await?;
-        let printed = String::from_utf8_lossy(&output.stderr);
-        let is_expected = output.status.code() == Some(code) && printed.contains(fact);
+        let printed = &output.stderr;
+        let is_expected = output.code == Some(code) && printed.contains(fact);
         ensure!(is_expected, "{urls}: {output:?}");
     }
     Ok(())
@@ -219,16 +217,15 @@ async fn check_members_reports_the_member_that_diverged() -> Result<()> {
         }
         let urls = cluster.endpoints();
         let args = ["--members", "--json", "--primary-endpoints", &urls];
-        let same = command("check", &cluster, &args).await?;
-        ensure!(same.status.success(), "{same:?}");
+        command("check", &cluster, &args).await?.assert_success()?;
 
         let off = (cluster.leader().await? + 1) % 3;
         cluster.stop(off).await?;
         damage(&cluster, off, b"as it should be", b"as it should bE")?;
         cluster.restart(off).await?;
         let found = command("check", &cluster, &args).await?;
-        ensure!(found.status.code() == Some(1), "{found:?}");
-        let report: Value = serde_json::from_slice(&found.stdout)?;
+        found.assert_code(1)?;
+        let report = found.json()?;
         let status = cluster.status(off).await?;
         let id = status.header().context("a header")?.member_id();
         let expected = serde_json::json!({"off": [format!("{id:x}")]});
@@ -249,8 +246,8 @@ async fn compaction_during_an_outage_is_not_reported_as_another_history() -> Res
     let endpoints = format!("--primary-endpoints={}", pair.primary.endpoints());
     for args in [&[&*endpoints][..], &[&endpoints, "--quick"]] {
         let output = command("check", &pair.standby, args).await?;
-        assert_fails(&output, 2, "revision-compacted")?;
-        let printed = String::from_utf8(output.stderr)?;
+        output.assert_error(2, "revision-compacted")?;
+        let printed = output.stderr;
         ensure!(!printed.contains("promote") && !printed.contains("resync"), "{printed}");
     }
     pair.syncer.respawn()?;

@@ -48,13 +48,11 @@ async fn a_switch_does_not_lose_a_key_that_was_deleted_in_the_standby() -> Resul
     damage_standby(&pair.standby.client().await?, vec![TxnOp::delete("a", None)]).await?;
 
     let refused = command("switch", &pair.standby, &["--yes", &urls]).await?;
-    let printed = String::from_utf8_lossy(&refused.stderr);
+    let printed = &refused.stderr;
     ensure!(
-        !refused.status.success() && error_id(&printed) == Some("standby-keys-deleted"),
+        !refused.is_success() && error_id(printed) == Some("standby-keys-deleted"),
         "{printed}"
     );
     report("check", &pair.standby, &["--repair", &urls]).await?;
-    let again = command("switch", &pair.standby, &["--dry-run", &urls]).await?;
-    ensure!(again.status.success(), "{again:?}");
-    Ok(())
+    command("switch", &pair.standby, &["--dry-run", &urls]).await?.assert_success()
 }

@@ -67,7 +67,7 @@ async fn hold_for_late_clients(new: &Cluster, args: &[&str]) -> Result<()> {
     let hold = format!("--hold={}s", LEASE_TTL + 2);
     let held = command("switch", new, &[args, &[hold.as_str()]].concat()).await?;
     let client = new.client().await?;
-    ensure!(held.status.success(), "{held:?}");
+    held.assert_success()?;
     let left = client.lease_client().time_to_live(LEASE, None).await?;
     ensure!(left.ttl() > 0, "{left:?}, {held:?}");
     Ok(())
@@ -162,10 +162,10 @@ async fn fail_over_and_back(
     syncer.resume()?;
     let data_dir = new.data_dir(0)?.display().to_string();
     let late = command("replay", old, &["--data-dir", &data_dir]).await?;
-    let printed = String::from_utf8_lossy(&late.stderr);
+    let printed = &late.stderr;
     // The promotion has also removed the user with which `replay` logs in.
-    let is_refused = matches!(error_id(&printed), Some("standby-promoted" | "login-rejected"));
-    ensure!(!late.status.success() && is_refused, "{printed}");
+    let is_refused = matches!(error_id(printed), Some("standby-promoted" | "login-rejected"));
+    ensure!(!late.is_success() && is_refused, "{printed}");
     eventually("the end of the stream", PATIENCE, async || {
         let log = syncer.log()?;
         ensure!(log.contains("was promoted"), "{log}");
@@ -198,8 +198,7 @@ async fn check_saved(directory: &Path, old: &Cluster, version: Version) -> Resul
     let empty = Cluster::builder(version).start().await?;
     let id = format!("{:x}", old.cluster_id().await?);
     let args = ["--snapshot", &file, "--primary-cluster-id", &id];
-    let replayed = command("replay", &empty, &args).await?;
-    ensure!(replayed.status.success(), "{replayed:?}");
+    command("replay", &empty, &args).await?.assert_success()?;
     ensure!(
         count(&empty.client().await?, "lost").await? == 1,
         "the saved snapshot is missing the lost write"
@@ -238,7 +237,7 @@ async fn round_trip(from: Version, to: Version) -> Result<()> {
     check_saved(directory.path(), &new, to).await?;
 
     let forgotten = command("promote", &old, &["--forget", "--yes"]).await?;
-    ensure!(forgotten.status.success(), "{forgotten:?}");
+    forgotten.assert_success()?;
     let client = old.client().await?;
     let (_, keys) = read_keys(&client).await?;
     let metadata = keys.keys().filter(|key| key.starts_with(META_PREFIX));

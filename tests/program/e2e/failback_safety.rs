@@ -1,12 +1,10 @@
 //! Tests that `switch --back` harms neither the old primary's other tenants nor its remaining
 //! clients, respects its quota, and cleans up.
 
-use std::process::Output;
-
 use anyhow::{Context as _, Result, ensure};
 use etcd_syncer_harness::{
-    Cluster, PATIENCE, Pair, Version, as_strs, command, error_id, eventually, primary_args, report,
-    run_until_step,
+    Cluster, CommandOutput, PATIENCE, Pair, Version, as_strs, command, error_id, eventually,
+    primary_args, report, run_until_step,
 };
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -34,7 +32,7 @@ impl Moved {
         Ok(args)
     }
 
-    async fn try_back(&self, more: &[&str]) -> Result<Output> {
+    async fn try_back(&self, more: &[&str]) -> Result<CommandOutput> {
         command("switch", &self.pair.primary, &as_strs(&self.args(more)?)).await
     }
 
@@ -44,7 +42,7 @@ impl Moved {
 
     /// Requires a refusal that leaves the old primary frozen, and returns its text.
     async fn refusal(&self, id: &str) -> Result<String> {
-        let printed = String::from_utf8(self.try_back(&["--yes"]).await?.stderr)?;
+        let printed = self.try_back(&["--yes"]).await?.stderr;
         ensure!(error_id(&printed) == Some(id), "{printed}");
         ensure!(self.pair.primary.client().await?.put("late", "", None).await.is_err());
         Ok(printed)
@@ -75,7 +73,7 @@ async fn nothing_changes_before_the_confirmation_and_later_writes_are_saved() ->
     let moved = Moved::by(Box::pin(pair.start()).await?, "promote", &["--force"]).await?;
     let mut old = moved.pair.primary.client().await?;
     old.put("early", "", None).await?;
-    ensure!(moved.try_back(&[]).await?.status.code() == Some(1));
+    moved.try_back(&[]).await?.assert_code(1)?;
     ensure!(moved.files()? == 0);
     old.put("late", "", None).await?;
 
@@ -120,7 +118,7 @@ async fn a_client_on_the_old_primary_is_named_or_loses_its_lease() -> Result<()>
     let printed = moved.refusal("clients-left-behind").await?;
     ensure!(printed.contains("\"lock\"") && !holder.is_finished(), "{printed}");
     let forgotten = moved.pair.try_move("promote", &["--forget"]).await?;
-    let printed = String::from_utf8(forgotten.stderr)?;
+    let printed = forgotten.stderr;
     ensure!(error_id(&printed) == Some("clients-left-behind"), "{printed}");
     moved.back(&["--yes", "--force"]).await?;
     tokio::time::timeout(PATIENCE, holder).await.context("the client keeps its lease")??

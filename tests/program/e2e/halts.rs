@@ -10,8 +10,8 @@ use etcd_client::{
     ConnectOptions, DeleteOptions, GetOptions, Permission, Txn, TxnOp, UserAddOptions,
 };
 use etcd_syncer_harness::{
-    Cluster, ClusterBuilder, Login, PATIENCE, Pair, Version, as_strs, attach, command,
-    damage_standby, eventually, on, primary_args, put_last, run_quoted_commands, tools,
+    Capture as _, Cluster, ClusterBuilder, Login, PATIENCE, Pair, Version, as_strs, attach,
+    command, damage_standby, eventually, on, primary_args, put_last, run_quoted_commands, tools,
 };
 
 /// Lets the instance query the primary. The standby is aligned, because both clusters are new.
@@ -61,9 +61,7 @@ pub(super) async fn assert_equal(pair: &mut Pair) -> Result<()> {
     pair.primary.client().await?.put("in/later", "", None).await?;
     pair.wait_in_sync().await?;
     let args = primary_args(&pair.primary)?;
-    let checked = command("check", &pair.standby, &as_strs(&args)).await?;
-    ensure!(checked.status.success(), "{checked:?}");
-    Ok(())
+    command("check", &pair.standby, &as_strs(&args)).await?.assert_success()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -79,8 +77,7 @@ async fn too_deeply_nested_transaction() -> Result<()> {
         }
         let url = format!("{}/v3/kv/txn", pair.primary.client_endpoints()[0]);
         let mut curl = tokio::process::Command::new("curl");
-        let sent = curl.args(["-sf", &url, "-d", &txn]).output().await?;
-        ensure!(sent.status.success(), "{sent:?}");
+        curl.args(["-sf", &url, "-d", &txn]).capture().await?.assert_success()?;
         resync_past(&mut pair, "nested more than").await?;
         ensure!(pair.syncer.has_logged("nested-too-deeply")?);
         Ok(())
@@ -132,6 +129,7 @@ async fn name_that_is_not_utf8() -> Result<()> {
     let change_role = async |verb: &str| {
         let mut etcdctl = tokio::process::Command::new(&etcdctl);
         etcdctl.args(["--endpoints", &endpoints, "role", verb]);
+        // etcdctl prints the name, which is not text.
         let output = etcdctl.arg(OsStr::from_bytes(b"\xff")).output().await?;
         ensure!(output.status.success(), "{output:?}");
         Ok(())
@@ -298,7 +296,7 @@ async fn uncertain_grant_halts_only_once_the_lease_is_gone() -> Result<()> {
 async fn resync_waits_for_the_leader_if_no_snapshot_can_be_fetched() -> Result<()> {
     let mut pair = start(Version::V3_6, &[]).await?;
     stop_instance(&mut pair).await?;
-    ensure!(command("resync", &pair.standby, &[]).await?.status.success());
+    command("resync", &pair.standby, &[]).await?.assert_success()?;
     pair.syncer.add_arg("--snapshot-bytes-max=1");
     pair.syncer.respawn()?;
     eventually("the instance waits for the leader", PATIENCE, async || {

@@ -162,8 +162,7 @@ async fn finish_switch(
     to: &Cluster,
 ) -> Result<()> {
     ensure!(!session.closes_within(SEVERAL_POLLS).await, "closed too early");
-    let (is_done, output) = switching.finish().await?;
-    ensure!(is_done, "{output}");
+    switching.finish().await?.assert_success()?;
     ensure!(session.closes_within(PATIENCE).await, "{}", haproxy.log());
     haproxy.wait_for(to).await?;
     haproxy.client().await?.put("moved", "", None).await?;

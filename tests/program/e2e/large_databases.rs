@@ -58,8 +58,7 @@ async fn no_request_walks_all_keys_while_clients_write() -> Result<()> {
         pair.syncer.wait_status("an audit", PATIENCE, is_audited).await?;
         for more in [&[][..], &["--quick"]] {
             let args = [&as_strs(&checked), more].concat();
-            let output = command("check", &pair.standby, &args).await?;
-            ensure!(output.status.success(), "{output:?}");
+            command("check", &pair.standby, &args).await?.assert_success()?;
         }
         pair.run_move("switch", &["--dry-run"]).await?;
         for (cluster, earlier) in [&pair.primary, &pair.standby].into_iter().zip(earlier) {
@@ -92,7 +91,7 @@ async fn a_tenant_does_not_walk_the_keys_of_residents() -> Result<()> {
     let scope = [primary_args(&primary)?, vec!["--include-prefix=tenant/".into()]].concat();
     let args = [as_strs(&scope), vec!["--source=watch", "--dry-run"]].concat();
     let output = command("attach", &standby, &args).await?;
-    let checks = String::from_utf8([output.stdout, output.stderr].concat())?;
+    let checks = output.printed();
     ensure!(checks.contains("history"), "{checks}");
     let builder = Syncer::builder(&primary, &standby)?.source(Source::Raft);
     let _syncer = Box::pin(attach_within(&primary, builder.args(&scope), PATIENCE)).await?;
@@ -122,8 +121,9 @@ async fn a_switchover_reads_little_while_clients_wait() -> Result<()> {
     let args = as_strs(&args);
     let switch = run_until_step("switch", &pair.standby, &args, "primary-frozen").await?;
     let at_freeze = sent().await?;
-    let (is_success, stderr) = switch.finish().await?;
-    ensure!(is_success && stderr.contains("roughly 0.1 s"), "{stderr}");
+    let output = switch.finish().await?;
+    let stderr = &output.stderr;
+    ensure!(output.is_success() && stderr.contains("roughly 0.1 s"), "{stderr}");
     let before = at_freeze - at_start;
     let during = sent().await? - at_freeze;
     ensure!(during < before / 4.0, "{before} bytes, then {during}");
@@ -197,9 +197,10 @@ async fn after_a_merge_only_the_first_scan_reads_all_keys() -> Result<()> {
     let args = as_strs(&args);
     let switch = run_until_step("switch", &pair.standby, &args, "primary-frozen").await?;
     let at_freeze = pair.standby.metric(0, SENT).await?;
-    let (is_success, stderr) = switch.finish().await?;
+    let output = switch.finish().await?;
+    let stderr = &output.stderr;
     let during = pair.standby.metric(0, SENT).await? - at_freeze;
-    ensure!(is_success && during < all / 4.0, "{during} bytes: {stderr}");
+    ensure!(output.is_success() && during < all / 4.0, "{during} bytes: {stderr}");
     Ok(())
 }
 
@@ -215,7 +216,7 @@ async fn a_full_primary_of_3_5_is_switched_over_as_advised() -> Result<()> {
     })
     .await?;
     pair.wait_in_sync().await?;
-    let stderr = String::from_utf8(pair.try_move("switch", &[]).await?.stderr)?;
+    let stderr = pair.try_move("switch", &[]).await?.stderr;
     ensure!(error_id(&stderr) == Some("primary-out-of-space"), "{stderr}");
 
     pair.primary.add_arg("--quota-backend-bytes=100000000");
@@ -241,7 +242,7 @@ async fn a_switchover_that_may_fill_the_standby_is_refused() -> Result<()> {
         fill(&pair.primary, 3_000, |_| (1_500, lease)).await?;
         pair.wait_same().await?;
         let refused = pair.try_move("switch", &[]).await?;
-        let stderr = String::from_utf8(refused.stderr)?;
+        let stderr = refused.stderr;
         ensure!(error_id(&stderr) == Some("standby-too-small"), "{stderr}");
         client.put("writable", "", None).await?;
         let forecast = pair.run_move("promote", &["--force", "--dry-run"]).await?;

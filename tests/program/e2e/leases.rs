@@ -370,8 +370,7 @@ async fn an_id_that_is_granted_again_during_a_switch_gets_its_new_ttl() -> Resul
     revoke(&client, 7).await?;
     grant(&client, 7, TTL).await?;
     put(&client, "k", 7).await?;
-    let (is_done, printed) = switching.finish().await?;
-    ensure!(is_done, "{printed}");
+    switching.finish().await?.assert_success()?;
     assert_eq!(standby.lease_time_to_live(7, None).await?.granted_ttl(), TTL);
     Ok(())
 }

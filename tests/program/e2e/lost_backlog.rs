@@ -3,8 +3,8 @@
 
 use anyhow::{Context, Result, ensure};
 use etcd_syncer_harness::{
-    Cluster, Link, PATIENCE, Pair, Version, binary, cases, command, read_keys, report,
-    run_until_step, wait_in_sync, wait_phase,
+    Capture as _, Cluster, Link, PATIENCE, Pair, Version, binary, cases, command, read_keys,
+    report, run_until_step, wait_in_sync, wait_phase,
 };
 use serde_json::Value;
 
@@ -67,11 +67,9 @@ async fn shutdown_writes_the_backlog_of_a_lost_primary() -> Result<()> {
     link.resume();
     ensure!(syncer.wait_exit(PATIENCE).await? == Some(0));
     let dry = command("promote", &standby, &["--dry-run"]).await?;
-    let text = String::from_utf8_lossy(&dry.stderr);
+    let text = &dry.stderr;
     ensure!(text.contains(&format!("revision {last} (")) && !text.contains("Backlog:"), "{text}");
-    let dry = command("promote", &standby, &["--dry-run", "--data-dir=nowhere"]).await?;
-    ensure!(!dry.status.success(), "{dry:?}");
-    Ok(())
+    command("promote", &standby, &["--dry-run", "--data-dir=nowhere"]).await?.assert_failure()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -88,13 +86,12 @@ async fn restart_keeps_the_unfinished_snapshot_of_a_lost_primary() -> Result<()>
             .wait_status("the phase is joining", PATIENCE, |status| status["phase"] == "joining")
             .await?;
         let dry = command("promote", &standby, &["--dry-run"]).await?;
-        let text = String::from_utf8_lossy(&dry.stderr);
+        let text = &dry.stderr;
         let printed = text.split('`').nth(1).with_context(|| text.to_string())?;
         let file = syncer.data_dir().join("unfinished.db");
         let printed = printed.replace("unfinished.db", &file.to_string_lossy());
         let mut replay = tokio::process::Command::new(binary());
-        let replayed = replay.args(printed.split(' ').skip(1)).output().await?;
-        ensure!(replayed.status.success(), "{replayed:?}");
+        replay.args(printed.split(' ').skip(1)).capture().await?.assert_success()?;
         let done = report("promote", &standby, &["--yes"]).await?;
         ensure!(done["revision"] == last, "{done}");
     }
@@ -122,8 +119,7 @@ async fn compaction_by_an_aborted_promotion_is_reported_by_switch() -> Result<()
     // An abort recognises the raised revision by its distance from the checkpoint.
     standby.use_real_margins();
     drop(run_until_step("promote", &standby, &["--yes"], "revision-raised").await?);
-    let aborted = command("promote", &standby, &["--abort"]).await?;
-    ensure!(aborted.status.success(), "{aborted:?}");
+    command("promote", &standby, &["--abort"]).await?.assert_success()?;
     syncer.respawn()?;
     syncer.wait_status("in sync", PATIENCE, |status| status["not_in_sync"].is_null()).await?;
     let urls = primary.endpoints();
@@ -155,7 +151,7 @@ async fn entries_from_a_halt_on_are_reported_as_lost() -> Result<()> {
         }
         primary.kill(0)?;
         let done = command("promote", &standby, &["--yes"]).await?;
-        let text = String::from_utf8_lossy(&done.stdout);
+        let text = &done.stdout;
         ensure!(text.contains(&format!("Data loss: unknown, at least {lost}.")), "{done:?}");
     }
     Ok(())

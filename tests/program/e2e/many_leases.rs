@@ -217,8 +217,7 @@ async fn leases_that_end_during_the_preparation_are_revoked_before_the_freeze() 
     let left = new.query_leases(&ended).await?.into_iter().flatten().count();
     ensure!(left == 0, "{left} revokes were left to the pause");
     ensure!(merges()? == merges_before, "the revokes have caused a merge");
-    let (is_done, printed) = switch.finish().await?;
-    ensure!(is_done, "{printed}");
+    switch.finish().await?.assert_success()?;
     ensure!(leased(&pair.standby).await? == leased(&pair.primary).await?);
     Ok(())
 }

@@ -5,8 +5,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use etcd_syncer_harness::{
-    Cluster, GrpcProxy, Login, PATIENCE, Pair, STREAM, Source, Syncer, Version, attach,
-    attach_pair, clusters, connect, eventually, tools, wait_in_sync, wait_same_keys_and_values,
+    Capture as _, Cluster, GrpcProxy, Login, PATIENCE, Pair, STREAM, Source, Syncer, Version,
+    attach, attach_pair, clusters, connect, eventually, tools, wait_in_sync,
+    wait_same_keys_and_values,
 };
 use etcd_syncer_replica::standby::lock_lease_id;
 use serde_json::Value;
@@ -161,9 +162,9 @@ async fn wait_polled(primary: &Cluster, member: usize) -> Result<()> {
         let mut curl = tokio::process::Command::new("curl");
         curl.args(["-sSf", "--cacert", &security.ca_file(), &url]);
         curl.arg("--cert").arg(&files.cert).arg("--key").arg(&files.key);
-        let output = curl.kill_on_drop(true).output().await?;
-        ensure!(output.status.success(), "{output:?}");
-        let metrics = String::from_utf8(output.stdout)?;
+        let output = curl.kill_on_drop(true).capture().await?;
+        output.assert_success()?;
+        let metrics = output.stdout;
         let polls = requests_started(&metrics, "MemberList")?;
         // The second request shows that the response to the first one was processed.
         ensure!(polls >= *first.get_or_insert(polls) + 2.0, "{polls} polls");

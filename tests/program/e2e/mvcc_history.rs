@@ -208,8 +208,8 @@ async fn merged_revisions_are_compacted_before_clients_arrive() -> Result<()> {
     let urls = primary.endpoints();
     let dry =
         command("switch", &standby, &["--dry-run", "--json", "--primary-endpoints", &urls]).await?;
-    ensure!(serde_json::from_slice::<Value>(&dry.stdout)?["clients"] == "merged");
-    let printed = String::from_utf8_lossy(&dry.stderr);
+    ensure!(dry.json()?["clients"] == "merged");
+    let printed = &dry.stderr;
     ensure!(printed.contains("revisions were merged"), "{printed}");
     let done = report("switch", &standby, &["--yes", "--primary-endpoints", &urls]).await?;
     ensure!(done["clients"] == "merged", "{done}");

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use etcd_client::{AlarmAction, AlarmOptions, AlarmType, Client, PutOptions};
 use etcd_syncer_harness::{
-    Cluster, PATIENCE, Pair, Source, Version, as_strs, binary, command, eventually, on,
-    primary_args, report, run_until_step, secured_pair, wait_phase, wait_same_keys_and_values,
+    Capture as _, Cluster, PATIENCE, Pair, Source, Version, as_strs, binary, command, eventually,
+    on, primary_args, report, run_until_step, secured_pair, wait_phase, wait_same_keys_and_values,
 };
 use serde_json::Value;
 
@@ -46,8 +46,7 @@ async fn switch_back(pair: &Pair) -> Result<()> {
     let mut args = vec!["--back", "--yes", &directory];
     args.extend(new.iter().map(String::as_str));
     let dry_run = [&args[..], &["--dry-run"]].concat();
-    let previewed = command("switch", &pair.primary, &dry_run).await?;
-    ensure!(previewed.status.success(), "{previewed:?}");
+    command("switch", &pair.primary, &dry_run).await?.assert_success()?;
     report("switch", &pair.primary, &args).await.map(drop)
 }
 
@@ -104,7 +103,7 @@ async fn lock_renewed_on_the_frozen_primary_stays_held_on_the_new_one() -> Resul
         ensure!(pair.syncer.metric("etcd_syncer_leases_left_behind").await? == 1.0);
         let mut status = tokio::process::Command::new(binary());
         status.args(["status", "--listen-status", &pair.syncer.status_address()]);
-        let shown = String::from_utf8(status.output().await?.stdout)?;
+        let shown = status.capture().await?.stdout;
         ensure!(shown.contains(&format!("lease {:x}: held", leases[0])), "{shown}");
         // Outlast the TTL, so that only renewals can have kept a lease alive.
         tokio::time::sleep_until((opened + Duration::from_secs(15)).into()).await;
@@ -140,8 +139,8 @@ async fn an_unfrozen_primary_is_frozen_again_until_it_is_made_a_standby() -> Res
         pair.syncer.kill()?;
         clear_alarms(&old, &both).await?;
         let repeated = pair.try_move("switch", &[]).await?;
-        let printed = String::from_utf8(repeated.stderr)?;
-        ensure!(!repeated.status.success() && printed.contains("SPLIT BRAIN"), "{printed}");
+        let printed = &repeated.stderr;
+        ensure!(!repeated.is_success() && printed.contains("SPLIT BRAIN"), "{printed}");
         pair.syncer.respawn()?;
         let status = wait_guard(&mut pair, "frozen", 1).await?;
         assert_frozen(&pair).await?;
@@ -153,7 +152,7 @@ async fn an_unfrozen_primary_is_frozen_again_until_it_is_made_a_standby() -> Res
         wait_guard(&mut pair, "released", 1).await?;
         // The promotion is outdated now, and must not freeze the new standby.
         let outdated = pair.try_move("promote", &["--fence-primary"]).await?;
-        let printed = String::from_utf8(outdated.stderr)?;
+        let printed = outdated.stderr;
         ensure!(printed.contains("[wrong-direction]"), "{printed}");
         // Allow several polls of the guard, which must do nothing.
         tokio::time::sleep(Duration::from_secs(1)).await;
@@ -212,8 +211,7 @@ async fn run_outlives_the_promotion_and_resumes_after_an_abort() -> Result<()> {
     let args = pair.move_args(&[])?;
     drop(run_until_step("switch", &pair.standby, &as_strs(&args), "standby-fenced").await?);
     wait_phase(&mut pair.syncer, "promoting").await?;
-    let aborted = pair.try_move("switch", &["--abort"]).await?;
-    ensure!(aborted.status.success(), "{aborted:?}");
+    pair.try_move("switch", &["--abort"]).await?.assert_success()?;
     pair.primary.client().await?.put("after", "", None).await?;
     pair.wait_in_sync().await?;
     wait_same_keys_and_values(&pair.primary, &pair.standby, PATIENCE).await?;
@@ -253,8 +251,7 @@ async fn a_deletion_of_all_keys_does_not_end_the_guard() -> Result<()> {
     pair.syncer.wait_status("the guard", PATIENCE, is_guarded).await?;
     pair.standby.etcdctl(&["del", "", "--from-key"]).await?;
     pair.syncer.wait_status("the loss", PATIENCE, is_reported).await?;
-    let forgotten = pair.try_move("promote", &["--forget"]).await?;
-    ensure!(forgotten.status.success(), "{forgotten:?}");
+    pair.try_move("promote", &["--forget"]).await?.assert_success()?;
     pair.syncer.wait_exit(PATIENCE).await.map(drop)
 }
 
@@ -266,8 +263,7 @@ async fn the_records_of_a_full_cluster_can_be_forgotten() -> Result<()> {
     pair.run_move("promote", &[]).await?;
     let mut new = pair.standby.client().await?;
     new.alarm(AlarmAction::Activate, AlarmType::Nospace, None).await?;
-    let forgotten = pair.try_move("promote", &["--forget"]).await?;
-    ensure!(forgotten.status.success(), "{forgotten:?}");
+    pair.try_move("promote", &["--forget"]).await?.assert_success()?;
     ensure!(!has_key(&mut new, "-etcd-syncer-meta-/test/checkpoint").await?);
     Ok(())
 }

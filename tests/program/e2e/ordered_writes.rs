@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, bail, ensure};
 use etcd_syncer_harness::{
-    Cluster, Link, Login, PATIENCE, Pair, Source, Syncer, TcpProxy, Version, as_strs,
+    Capture as _, Cluster, Link, Login, PATIENCE, Pair, Source, Syncer, TcpProxy, Version, as_strs,
     assert_aligned, attach, attach_within, binary, cases, clusters, command, eventually, http_get,
     report, seed,
 };
@@ -78,7 +78,7 @@ async fn wait_proposals(pair: &mut Pair) -> Result<Value> {
 async fn status_text(syncer: &Syncer) -> Result<String> {
     let mut status = tokio::process::Command::new(binary());
     let status = status.args(["status", "--listen-status", &syncer.status_address()]);
-    let text = String::from_utf8(status.output().await?.stdout)?;
+    let text = status.capture().await?.stdout;
     Ok(Vec::from_iter(text.split_whitespace()).join(" "))
 }
 
@@ -209,9 +209,9 @@ async fn a_promotion_with_a_certificate_and_a_password_completes() -> Result<()>
     let ordered = pair.standby.ordered_args()?;
     let args = [as_strs(&ordered), vec!["--yes", "--json"]].concat();
     let done = command("promote", &pair.standby, &args).await?;
-    let printed = String::from_utf8_lossy(&done.stderr);
-    ensure!(done.status.success() && !printed.contains("not apply"), "{printed}");
-    let done: Value = serde_json::from_slice(&done.stdout)?;
+    let printed = &done.stderr;
+    ensure!(done.is_success() && !printed.contains("not apply"), "{printed}");
+    let done = done.json()?;
     ensure!(done["revision"] == last && done["user"] == "etcd-syncer-promoted", "{done}");
     Ok(())
 }
@@ -226,8 +226,8 @@ async fn a_promotion_discovers_the_peer_urls_as_its_new_user() -> Result<()> {
     let ordered = pair.standby.ordered_args_via(&["auto".to_owned()])?;
     let args = [as_strs(&ordered), vec!["--yes", "--verbose"]].concat();
     let done = command("promote", &pair.standby, &args).await?;
-    let printed = String::from_utf8_lossy(&done.stderr);
-    ensure!(done.status.success() && !printed.contains("cannot discover"), "{printed}");
+    let printed = &done.stderr;
+    ensure!(done.is_success() && !printed.contains("cannot discover"), "{printed}");
     Ok(())
 }
 

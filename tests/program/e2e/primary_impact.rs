@@ -67,8 +67,7 @@ async fn learner_waiting_for_a_snapshot_causes_little_traffic() -> Result<()> {
     let mut pair = Pair::start(Version::V3_5, Version::V3_5).await?;
     pair.wait_same().await?;
     pair.syncer.kill()?;
-    let output = command("resync", &pair.standby, &[]).await?;
-    ensure!(output.status.success(), "{output:?}");
+    command("resync", &pair.standby, &[]).await?.assert_success()?;
     write(&pair.primary, 2_000).await?;
     pair.syncer.respawn()?;
     wait_phase(&mut pair.syncer, "installing").await?;

@@ -45,8 +45,9 @@ async fn a_primary_that_returns_during_a_failover_keeps_the_standby_closed() -> 
     let promoting =
         run_until_step("promote", &pair.standby, &as_strs(&args), "revision-padded").await?;
     pair.primary.restart(0).await?;
-    let (is_done, printed) = promoting.finish().await?;
-    ensure!(!is_done && error_id(&printed) == Some("primary-unfrozen"), "{printed}");
+    let output = promoting.finish().await?;
+    let printed = &output.stderr;
+    ensure!(!output.is_success() && error_id(printed) == Some("primary-unfrozen"), "{printed}");
     ensure!(accept_writes(&pair).await? == [true, false], "{printed}");
     Ok(())
 }
@@ -60,9 +61,9 @@ async fn only_half_of_the_members_prove_the_loss_of_the_quorum() -> Result<()> {
             pair.primary.kill(lost)?;
         }
         let output = pair.try_move("promote", &["--dry-run", "--json"]).await?;
-        ensure!(output.status.success(), "{output:?}");
-        let forecast: Value = serde_json::from_slice(&output.stdout)?;
-        let warns = String::from_utf8(output.stderr)?.contains("split brain");
+        output.assert_success()?;
+        let forecast = output.json()?;
+        let warns = output.stderr.contains("split brain");
         ensure!(forecast["is_primary_checked"] == !warns, "{forecast}");
         Ok(!warns)
     };
@@ -82,7 +83,7 @@ async fn a_server_that_cannot_be_checked_is_not_absent() -> Result<()> {
     let wrong_port = format!("--primary-endpoints={}", pair.primary.peer_urls()[0]);
     for wrong in [&wrong_scheme[..], &[&wrong_port]] {
         let refused = command("promote", &pair.standby, &[wrong, &["--yes"]].concat()).await?;
-        let printed = String::from_utf8(refused.stderr)?;
+        let printed = refused.stderr;
         ensure!(error_id(&printed) == Some("primary-certificate-error"), "{printed}");
         ensure!(accept_writes(&pair).await? == [true, false], "{printed}");
     }
@@ -155,7 +156,7 @@ async fn a_cluster_with_unrecognised_data_is_reported_and_not_changed() -> Resul
         pair.wait_same().await?;
         pair.syncer.kill()?;
         pair.primary.restore_with(&backup, token).await?;
-        ensure!(!pair.try_move("promote", &[]).await?.status.success());
+        pair.try_move("promote", &[]).await?.assert_failure()?;
         pair.run_move("promote", &["--force"]).await?;
         let repeated = pair.run_move("promote", &["--force", "--fence-primary"]).await?;
         ensure!(repeated["steps"].to_string().contains("primary-not-frozen"), "{repeated}");

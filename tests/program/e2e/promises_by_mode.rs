@@ -139,8 +139,8 @@ impl Row {
             watches = Watches::Cancelled;
         }
         let moved = pair.try_move(subcommand, &[]).await?;
-        ensure!(moved.status.success(), "{moved:?}");
-        let summary = String::from_utf8(moved.stderr)?;
+        moved.assert_success()?;
+        let summary = moved.stderr;
         let seen = move_clients(&mut clients, &pair.standby).await?;
 
         assert_promises(&seen, watches, self.stale_comparison).context(summary.clone())?;
@@ -203,8 +203,7 @@ impl Mode {
                 primary.compact(revision, None).await?;
             }
             Self::Resync => {
-                let resynced = command("resync", &pair.standby, &["--yes"]).await?;
-                ensure!(resynced.status.success(), "{resynced:?}");
+                command("resync", &pair.standby, &["--yes"]).await?.assert_success()?;
             }
             Self::Replay => {
                 let directory = tempfile::tempdir()?;

@@ -93,25 +93,25 @@ async fn a_lost_primary_is_replaced_by_its_standby() -> Result<()> {
     let ca = primary.security().context("the cluster is not secured")?.ca_file();
     let args = ["--yes", "--primary-endpoints", &urls, "--primary-cacert", &ca];
     let refused = command("promote", &standby, &args).await?;
-    let printed = String::from_utf8_lossy(&refused.stderr);
-    ensure!(!refused.status.success(), "{refused:?}");
+    refused.assert_failure()?;
+    let printed = &refused.stderr;
     ensure!(printed.contains("[primary-unverifiable]"), "{printed}");
 
     primary.kill_all()?;
     let unconfirmed = command("promote", &standby, &[]).await?;
-    let printed = String::from_utf8_lossy(&unconfirmed.stderr);
-    ensure!(!unconfirmed.status.success() && printed.contains("--yes"), "{printed}");
+    let printed = &unconfirmed.stderr;
+    ensure!(!unconfirmed.is_success() && printed.contains("--yes"), "{printed}");
 
     // Of two concurrent promotions, one succeeds and the other reports the conflict.
     let args = [&args[..], &["--json"]].concat();
     let promote = || command("promote", &standby, &args);
     let mut outputs: [_; 2] = tokio::try_join!(promote(), promote())?.into();
-    outputs.sort_by_key(|output| output.status.code());
+    outputs.sort_by_key(|output| output.code);
     // If one command started much later, it finds the promotion complete and reports fewer steps.
-    let codes = outputs.each_ref().map(|output| output.status.code());
+    let codes = outputs.each_ref().map(|output| output.code);
     let steps = format!("{outputs:?}");
     ensure!(matches!(codes, [Some(0), Some(0 | 18)]), "{steps}");
-    let done: serde_json::Value = serde_json::from_slice(&outputs[0].stdout)?;
+    let done = outputs[0].json()?;
     ensure!(done["revision"].as_i64() == Some(seen), "{done}");
     ensure!(done["leases"]["keys"] == 1, "{done}");
     // On an empty primary, the first checkpoints can put the standby ahead. The lock key then has a
@@ -150,8 +150,7 @@ async fn standby_with_a_member_down_is_promoted() -> Result<()> {
     let checked = report("check", &standby, &["--primary-endpoints", &urls]).await?;
     ensure!(checked["not_compared"].is_null(), "{checked}");
     let dry = ["--dry-run", "--primary-endpoints", &urls];
-    let ready = command("switch", &standby, &dry).await?;
-    ensure!(ready.status.success(), "{ready:?}");
+    command("switch", &standby, &dry).await?.assert_success()?;
     primary.kill(0)?;
     let done = report("promote", &standby, &["--yes"]).await?;
     ensure!(done["missing_at_least"].is_null(), "{done}");

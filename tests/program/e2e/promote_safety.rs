@@ -30,8 +30,8 @@ async fn promote_is_refused_while_an_instance_has_contact_with_the_leader() -> R
         let outdated = format!("--primary-endpoints=http://127.0.0.1:{}", free_port()?);
         for args in [&["--dry-run"][..], &["--yes", &outdated]] {
             let refused = command("promote", &pair.standby, args).await?;
-            let printed = String::from_utf8_lossy(&refused.stderr);
-            let is_refused = refused.status.code() == Some(1);
+            let printed = &refused.stderr;
+            let is_refused = refused.code == Some(1);
             ensure!(is_refused && printed.contains("in contact with its"), "{printed}");
         }
         ensure!(open_key(&pair.standby).await?.is_none());
@@ -40,8 +40,8 @@ async fn promote_is_refused_while_an_instance_has_contact_with_the_leader() -> R
         pair.syncer.kill()?;
         pair.primary.kill(0)?;
         let promoted = command("promote", &pair.standby, &["--yes"]).await?;
-        let printed = String::from_utf8_lossy(&promoted.stderr);
-        ensure!(promoted.status.success() && printed.contains("NOT CHECKED"), "{printed}");
+        let printed = &promoted.stderr;
+        ensure!(promoted.is_success() && printed.contains("NOT CHECKED"), "{printed}");
         Ok(())
     };
     tokio::try_join!(Box::pin(refuses(Source::Raft)), Box::pin(refuses(Source::Watch)))?;
@@ -56,7 +56,7 @@ async fn forced_promotion_can_freeze_a_healthy_primary() -> Result<()> {
     client.user_revoke_role(HOST, "root").await?;
     let dry_run = ["--force", "--fence-primary", "--dry-run"];
     let refused = pair.try_move("promote", &dry_run).await?;
-    let printed = String::from_utf8(refused.stderr)?;
+    let printed = refused.stderr;
     ensure!(printed.contains("--fence-primary needs"), "{printed}");
     client.user_grant_role(HOST, "root").await?;
     pair.run_move("promote", &["--force", "--fence-primary"]).await?;
@@ -70,7 +70,7 @@ async fn the_hook_runs_when_the_standby_is_open() -> Result<()> {
     let pair = secured_pair(Version::V3_6, Source::Raft, &[]).await?;
     let unparsable = ["--dry-run", "--on-open=echo 'a"];
     let refused = pair.try_move("switch", &unparsable).await?;
-    ensure!(refused.status.code() == Some(64), "{refused:?}");
+    refused.assert_code(64)?;
     // Nothing about a hook stops a failover.
     let failover = [&unparsable[..], &["--force"]].concat();
     let forecast = pair.run_move("promote", &failover).await?;
@@ -84,8 +84,8 @@ async fn the_hook_runs_when_the_standby_is_open() -> Result<()> {
     let started = std::time::UNIX_EPOCH.elapsed()?.as_secs();
     let failing = ["--json", "--on-open=echo no route >&2; exit 7"];
     let failed = pair.try_move("switch", &failing).await?;
-    ensure!(failed.status.code() == Some(1), "{failed:?}");
-    let failed: Value = serde_json::from_slice(&failed.stdout)?;
+    failed.assert_code(1)?;
+    let failed = failed.json()?;
     ensure!(failed["on_open"]["exit_code"] == 7, "{failed}");
     ensure!(failed["on_open"]["output"] == "no route\n", "{failed}");
     let opened: u64 = open_key(&pair.standby).await?.unwrap_or_default().parse()?;
@@ -116,7 +116,7 @@ async fn the_hook_runs_when_the_standby_is_open() -> Result<()> {
     let mut new = pair.standby.client().await?;
     new.alarm(AlarmAction::Activate, AlarmType::Corrupt, Some(frozen)).await?;
     let stale = pair.try_move("switch", &[&config]).await?;
-    let printed = String::from_utf8(stale.stderr)?;
+    let printed = stale.stderr;
     ensure!(printed.contains("DO NOT CLEAR") && stale.stdout.is_empty(), "{printed}");
     Ok(())
 }
@@ -130,8 +130,8 @@ async fn failed_abort_prints_a_command_that_unfreezes_the_primary() -> Result<()
     let damaged = reserved::checkpoint_key(STREAM);
     pair.standby.client().await?.put(damaged, "x", None).await?;
     let refused = pair.try_move("switch", &["--abort"]).await?;
-    ensure!(!refused.status.success(), "{refused:?}");
-    let printed = String::from_utf8(refused.stderr)?;
+    refused.assert_failure()?;
+    let printed = refused.stderr;
     let (_, remedy) = printed.split_once("NEVER OPEN").unwrap_or_default();
     run_quoted_commands(remedy).await?;
     pair.primary.client().await?.put("a", "", None).await?;
@@ -213,11 +213,9 @@ async fn forget_does_not_remove_the_last_user_that_can_log_in() -> Result<()> {
     let promoted = report("promote", standby, &["--yes", "--force"]).await?;
     ensure!(promoted["users_without_password"].to_string().contains("root"), "{promoted}");
     let refused = command("promote", standby, &["--forget", "--dry-run"]).await?;
-    let printed = String::from_utf8(refused.stderr)?;
-    ensure!(!refused.status.success() && printed.contains("user passwd"), "{printed}");
-    let forced = command("promote", standby, &["--forget", "--force", "--yes"]).await?;
-    ensure!(forced.status.success(), "{forced:?}");
-    Ok(())
+    let printed = &refused.stderr;
+    ensure!(!refused.is_success() && printed.contains("user passwd"), "{printed}");
+    command("promote", standby, &["--forget", "--force", "--yes"]).await?.assert_success()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -228,11 +226,10 @@ async fn commands_after_an_interrupted_or_finished_failover_ignore_nothing() -> 
     pair.primary.client().await?.put("on-disk", "", None).await?;
     pair.primary.stop(0).await?;
     drop(run_until_step("promote", &pair.standby, &["--yes"], "standby-fenced").await?);
-    let preview = pair.try_move("promote", &["--abort", "--dry-run"]).await?;
-    ensure!(preview.status.code() == Some(64), "{preview:?}");
+    pair.try_move("promote", &["--abort", "--dry-run"]).await?.assert_code(64)?;
 
     let data_dir = format!("--data-dir={}", pair.primary.data_dir(0)?.display());
-    let printed = String::from_utf8(pair.try_move("promote", &[&data_dir]).await?.stderr)?;
+    let printed = pair.try_move("promote", &[&data_dir]).await?.stderr;
     ensure!(printed.contains("[data-dir-too-late]"), "{printed}");
     run_quoted_commands(&printed).await?;
     drop(run_until_step("promote", &pair.standby, &["--yes", &data_dir], "standby-fenced").await?);
@@ -240,7 +237,7 @@ async fn commands_after_an_interrupted_or_finished_failover_ignore_nothing() -> 
     ensure!(pair.standby.client().await?.get("on-disk", None).await?.count() == 1);
 
     pair.primary.restart(0).await?;
-    let printed = String::from_utf8(pair.try_move("switch", &[]).await?.stderr)?;
+    let printed = pair.try_move("switch", &[]).await?.stderr;
     ensure!(printed.contains("[already-promoted]"), "{printed}");
     Ok(())
 }

@@ -44,8 +44,7 @@ async fn lost(version: Version) -> Result<(Cluster, Cluster, i64)> {
     let (mut primary, standby) = frozen(version).await?;
     let urls = primary.endpoints();
     let unfreeze = ["--abort", "--primary-endpoints", &urls];
-    let unfrozen = command("switch", &standby, &unfreeze).await?;
-    ensure!(unfrozen.status.success(), "{unfrozen:?}");
+    command("switch", &standby, &unfreeze).await?.assert_success()?;
     let mut client = primary.client().await?;
     client.delete("before", None).await?;
     let lease = client.lease_grant(1_000, None).await?.id();
@@ -129,7 +128,7 @@ async fn promote_recovers_unreplicated_writes_from_a_surviving_member() -> Resul
     let login = ["--primary-password-file", password];
     let args = [&["--yes", "--primary-endpoints", &urls], &login[..]].concat();
     let shown = command("promote", &standby, &[&args[..], &["--dry-run"]].concat()).await?;
-    let printed = String::from_utf8_lossy(&shown.stderr);
+    let printed = &shown.stderr;
     ensure!(printed.contains("will be recovered first"), "{printed}");
     let done = report("promote", &standby, &args).await?;
     ensure!(done["revision"].as_i64() == Some(revision), "{done}");
@@ -164,8 +163,8 @@ async fn missing_writes_are_recovered_from_data_directories() -> Result<()> {
     let urls = primary.endpoints();
     let args = ["--yes", "--primary-endpoints", &urls];
     let refused = command("promote", &standby, &args).await?;
-    let printed = String::from_utf8_lossy(&refused.stderr);
-    ensure!(!refused.status.success(), "{printed}");
+    refused.assert_failure()?;
+    let printed = &refused.stderr;
     ensure!(printed.contains("--data-dir"), "{printed}");
     primary.kill(2)?;
     let mut args = vec!["--yes"];

@@ -14,17 +14,16 @@ mod standby_auth;
 mod unusable_input;
 
 use std::path::Path;
-use std::process::Output;
 
 use anyhow::{Context, Result, ensure};
 use etcd_syncer_harness::{
-    Cluster, ClusterBuilder, META_PREFIX, Version, assert_fails, clusters, command, read_keys,
+    Cluster, ClusterBuilder, CommandOutput, META_PREFIX, Version, clusters, command, read_keys,
     report,
 };
 use serde_json::Value;
 
 /// Runs `replay --json` into `standby`, and returns its output.
-async fn replay(standby: &Cluster, args: &[&str]) -> Result<Output> {
+async fn replay(standby: &Cluster, args: &[&str]) -> Result<CommandOutput> {
     command("replay", standby, &[args, &["--json"]].concat()).await
 }
 
@@ -34,7 +33,7 @@ pub(crate) async fn replay_report(standby: &Cluster, args: &[&str]) -> Result<Va
 }
 
 /// Runs `replay`, checks that it did not modify the standby, and returns its output.
-async fn replay_without_effect(standby: &Cluster, args: &[&str]) -> Result<Output> {
+async fn replay_without_effect(standby: &Cluster, args: &[&str]) -> Result<CommandOutput> {
     let client = standby.client().await?;
     let before = read_keys(&client).await?;
     let output = replay(standby, args).await?;
@@ -51,13 +50,13 @@ async fn assert_replay_refused(
     mentioned: &[&str],
 ) -> Result<()> {
     let output = replay_without_effect(standby, args).await?;
-    assert_fails(&output, code, id).with_context(|| format!("{args:?}"))?;
+    output.assert_error(code, id)?;
     assert_mentions(&output, code, mentioned)
 }
 
-fn assert_mentions(output: &Output, code: i32, mentioned: &[&str]) -> Result<()> {
-    ensure!(output.status.code() == Some(code), "{output:?}");
-    let printed = String::from_utf8_lossy(&output.stderr);
+fn assert_mentions(output: &CommandOutput, code: i32, mentioned: &[&str]) -> Result<()> {
+    output.assert_code(code)?;
+    let printed = &output.stderr;
     for word in mentioned {
         ensure!(printed.contains(word), "no {word:?} in {printed}");
     }

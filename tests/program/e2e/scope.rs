@@ -10,8 +10,8 @@ use etcd_client::{
 };
 use etcd_syncer_harness::state_dump::{Dump, assert_same_state};
 use etcd_syncer_harness::{
-    Cluster, Keys, META_PREFIX, PATIENCE, Pair, Stored, Syncer, Version, Workload, assert_wording,
-    attach, binary, cases, clusters, eventually, read_keys, wait_phase,
+    Capture as _, Cluster, Keys, META_PREFIX, PATIENCE, Pair, Stored, Syncer, Version, Workload,
+    assert_wording, attach, binary, cases, clusters, eventually, read_keys, wait_phase,
 };
 use serde_json::Value;
 
@@ -429,9 +429,9 @@ async fn scope_that_matches_no_key_is_in_sync_with_a_warning() -> Result<()> {
     assert_wording("insync-empty-scope", &warning.await?);
     let address = format!("--listen-status={}", pair.syncer.status_address());
     let mut status = tokio::process::Command::new(binary());
-    let status = status.args(["status", &address]).output().await?;
-    let printed = String::from_utf8_lossy(&status.stdout).replace("\n            ", " ");
-    ensure!(status.status.success() && printed.contains("no key is in scope"), "{printed}");
+    let status = status.args(["status", &address]).capture().await?;
+    let printed = status.stdout.replace("\n            ", " ");
+    ensure!(status.is_success() && printed.contains("no key is in scope"), "{printed}");
     ensure!(printed.contains("0 keys in scope"), "{printed}");
     // An aligned standby's row has a promise about clients after a colon, unless its scope is empty.
     let revision = &pair.syncer.status().await?["revision"];

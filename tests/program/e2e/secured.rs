@@ -6,10 +6,9 @@ use std::ffi::OsStr;
 use anyhow::{Context, Result, ensure};
 use etcd_syncer_harness::Login::{Both, Certificates, Passwords};
 use etcd_syncer_harness::{
-    Authority, CertificateSpec, Cluster, Files, Login, PATIENCE, Pair, Version, binary, cases,
-    eventually, free_port, on, wait_same_keys_and_values,
+    Authority, Capture as _, CertificateSpec, Cluster, Files, Login, PATIENCE, Pair, Version,
+    binary, cases, eventually, free_port, on, wait_same_keys_and_values,
 };
-use serde_json::Value;
 
 /// Replicates between two secured three-member clusters, which exercises every kind of connection.
 /// Only the first login method runs by default, and the tests below cover each one.
@@ -68,9 +67,9 @@ async fn primary_with_peer_auto_tls_is_replicated() -> Result<()> {
 async fn resync_error(endpoint: &str, args: &[String]) -> Result<String> {
     let mut resync = tokio::process::Command::new(binary());
     let resync = resync.args(["resync", "--standby-endpoints", endpoint]);
-    let output = resync.args(args).output().await?;
-    ensure!(!output.status.success(), "{output:?}");
-    Ok(String::from_utf8(output.stderr)?)
+    let output = resync.args(args).capture().await?;
+    output.assert_failure()?;
+    Ok(output.stderr)
 }
 
 fn certificate(ca: &Authority, directory: &tempfile::TempDir) -> Result<[String; 2]> {
@@ -156,20 +155,19 @@ async fn the_status_address_speaks_tls_if_it_has_a_certificate() -> Result<()> {
     let query = async |args: &[&OsStr]| {
         let mut query = program();
         let output = query.args(["status", "--json", "--listen-status", &address]).args(args);
-        anyhow::Ok(output.output().await?)
+        output.capture().await
     };
     let trusting = [OsStr::new("--cacert"), ca_file.as_os_str()];
     eventually("a status over TLS", PATIENCE, async || {
         let response = query(&trusting).await?;
-        let status: Value =
-            serde_json::from_slice(&response.stdout).with_context(|| format!("{response:?}"))?;
+        let status = response.json()?;
         ensure!(status["not_in_sync"].is_string(), "{status}");
         Ok(())
     })
     .await?;
     let plain = query(&[]).await?;
-    ensure!(!plain.status.success(), "{plain:?}");
-    let error = String::from_utf8(plain.stderr)?;
+    plain.assert_failure()?;
+    let error = plain.stderr;
     ensure!(error.contains("--cacert"), "{error}");
     Ok(())
 }

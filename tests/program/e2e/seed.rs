@@ -2,14 +2,13 @@
 //! and replication resumes from there.
 
 use std::path::Path;
-use std::process::Output;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use etcd_client::{Client, GetOptions, PutOptions};
 use etcd_syncer_harness::{
-    Cluster, Keys, META_PREFIX, PATIENCE, Stored, Version, Workload, assert_fails, assert_wording,
-    attach, binary, cases, clusters, read_leases, wait_same,
+    Capture as _, Cluster, CommandOutput, Keys, META_PREFIX, PATIENCE, Stored, Version, Workload,
+    assert_wording, attach, binary, cases, clusters, read_leases, wait_same,
 };
 use serde_json::Value;
 
@@ -20,32 +19,32 @@ const ROOT: Option<(&str, &str)> = Some(("root", ROOT_PASSWORD));
 const HISTORY: i64 = 5;
 
 /// Runs `seed` against `primary`.
-async fn seed(primary: &Cluster, file: &Path, args: &[&str]) -> Result<Output> {
+async fn seed(primary: &Cluster, file: &Path, args: &[&str]) -> Result<CommandOutput> {
     let mut seed = tokio::process::Command::new(binary());
     seed.args(["seed", "--stream=test", "--json"])
         .arg(file)
         .args(["--primary-endpoints", &primary.endpoints()])
         .args(args)
         .env("ETCD_SYNCER_PRIMARY_PASSWORD", ROOT_PASSWORD);
-    Ok(seed.kill_on_drop(true).output().await?)
+    seed.kill_on_drop(true).capture().await
 }
 
-fn report(output: &Output) -> Result<Value> {
-    ensure!(output.status.success(), "{output:?}");
-    serde_json::from_slice(&output.stdout).with_context(|| format!("{output:?}"))
+fn report(output: &CommandOutput) -> Result<Value> {
+    output.assert_success()?;
+    output.json()
 }
 
-fn assert_refused(output: &Output, code: i32, fact: &str) -> Result<()> {
-    let printed = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.code() == Some(code), "{output:?}");
+fn assert_refused(output: &CommandOutput, code: i32, fact: &str) -> Result<()> {
+    output.assert_code(code)?;
+    let printed = &output.stderr;
     ensure!(printed.contains(fact), "no {fact:?} in {printed}");
     Ok(())
 }
 
 /// The remedy depends on where the database came from, so compare the error with a snapshot.
-fn assert_term_unknown(output: &Output, snapshot: &str) -> Result<()> {
-    assert_fails(output, 1, "term-unknown")?;
-    let printed = String::from_utf8_lossy(&output.stderr);
+fn assert_term_unknown(output: &CommandOutput, snapshot: &str) -> Result<()> {
+    output.assert_error(1, "term-unknown")?;
+    let printed = &output.stderr;
     let (_, error) = printed.rsplit_once("etcd-syncer: ").context("no error")?;
     assert_wording(snapshot, error);
     Ok(())
@@ -90,7 +89,7 @@ async fn check(standby: &Cluster, file: &Path, revision: i64) -> Result<()> {
     let tool = binaries.etcdutl.as_ref().unwrap_or(&binaries.etcdctl);
     let mut status = tokio::process::Command::new(tool);
     status.env("ETCDCTL_API", "3").args(["snapshot", "status"]);
-    let output = status.arg(file).args(["-w", "json"]).output().await?;
+    let output = status.arg(file).args(["-w", "json"]).capture().await?;
     let found = report(&output)?;
     ensure!(found["revision"] == revision, "{found}");
     Ok(())

@@ -3,9 +3,7 @@
 
 use anyhow::{Result, ensure};
 use etcd_syncer_harness::program::assert_contains_all;
-use etcd_syncer_harness::{
-    PATIENCE, Pair, Source, Version, assert_fails, seed, wait_same_keys_and_values,
-};
+use etcd_syncer_harness::{PATIENCE, Pair, Source, Version, seed, wait_same_keys_and_values};
 
 const RESTART: &str = "ALL CLIENTS MUST BE RESTARTED";
 
@@ -39,7 +37,7 @@ async fn a_failover_does_not_wait_for_hours_of_padding() -> Result<()> {
     ensure!(status["revision"]["is_aligned"] == true, "{status}");
     let risks = status["failover_risks"].to_string();
     assert_contains_all(&risks, &["\"padding\"", RESTART])?;
-    assert_fails(&pair.try_move("switch", &[]).await?, 1, "padding-owed")?;
+    pair.try_move("switch", &[]).await?.assert_error(1, "padding-owed")?;
     pair.primary.client().await?.put("last", "", None).await?;
     pair.wait_in_sync().await?;
 

@@ -151,9 +151,9 @@ async fn resync_applies_the_whole_log_if_it_is_not_compacted() -> Result<()> {
     client.put("stray", "", None).await?;
 
     let output = command("resync", &pair.standby, &[]).await?;
-    ensure!(output.status.success(), "{output:?}");
+    output.assert_success()?;
     // Line breaks depend on the lengths of the numbers.
-    let printed = String::from_utf8(output.stdout)?;
+    let printed = output.stdout;
     assert_wording("resync-done", &Vec::from_iter(printed.split_whitespace()).join(" "));
     pair.primary.client().await?.put("late", "", None).await?;
     let code = pair.syncer.wait_exit(PATIENCE).await?;
@@ -171,7 +171,7 @@ async fn resync_applies_the_whole_log_if_it_is_not_compacted() -> Result<()> {
     ensure!(pair.syncer.has_logged("log-from-first-entry")?, "{}", pair.syncer.log()?);
 
     let output = command("resync", &pair.standby, &["--stream=none"]).await?;
-    ensure!(output.status.code() == Some(64), "--stream is repeated: {output:?}");
+    ensure!(output.code == Some(64), "--stream is repeated: {output:?}");
     Ok(())
 }
 

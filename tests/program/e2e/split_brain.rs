@@ -36,8 +36,7 @@ pub(super) async fn accept_writes(pair: &Pair) -> Result<[bool; 2]> {
 
 /// Aborts the promotion, and asserts that replication resumes.
 async fn abort_and_resume(pair: &mut Pair) -> Result<()> {
-    let abort = pair.try_move("promote", &["--abort"]).await?;
-    ensure!(abort.status.success(), "{abort:?}");
+    pair.try_move("promote", &["--abort"]).await?.assert_success()?;
     pair.syncer.respawn()?;
     wait_phase(&mut pair.syncer, "streaming").await?;
     pair.wait_same().await
@@ -52,10 +51,10 @@ async fn promotion_fails_when_the_primary_accepts_writes_again() -> Result<()> {
     let switching = run_until_step("switch", &pair.standby, &args, "primary-frozen").await?;
     drop(switching);
     let promoting = run_until_step("promote", &pair.standby, &args, "replication-stopped").await?;
-    let abort = pair.try_move("switch", &["--abort"]).await?;
-    ensure!(abort.status.success(), "{abort:?}");
-    let (is_done, printed) = promoting.finish().await?;
-    ensure!(!is_done && printed.contains("[primary-unfrozen]"), "{printed}");
+    pair.try_move("switch", &["--abort"]).await?.assert_success()?;
+    let output = promoting.finish().await?;
+    let printed = &output.stderr;
+    ensure!(!output.is_success() && printed.contains("[primary-unfrozen]"), "{printed}");
     ensure!(accept_writes(&pair).await? == [true, false], "{printed}");
     abort_and_resume(&mut pair).await
 }
@@ -72,7 +71,7 @@ async fn abort_unfreezes_the_primary_even_if_the_standby_is_full() -> Result<()>
     let filling = standby.alarm(AlarmAction::Activate, AlarmType::Nospace, Some(full));
     filling.await?;
     let abort = pair.try_move("switch", &["--abort"]).await?;
-    ensure!(abort.status.success(), "{abort:?}");
+    abort.assert_success()?;
     ensure!(accept_writes(&pair).await? == [true, false], "{abort:?}");
     Ok(())
 }
@@ -101,7 +100,7 @@ async fn switchover_waits_for_a_concurrent_abort_and_then_fails() -> Result<()> 
     let (switched, unfrozen) = tokio::join!(command("switch", &pair.standby, &args), unfreezing);
     unfrozen?;
     let switched = switched?;
-    ensure!(!switched.status.success(), "{switched:?}");
+    switched.assert_failure()?;
     ensure!(accept_writes(&pair).await? == [true, false], "{switched:?}");
     abort_and_resume(&mut pair).await
 }

@@ -250,9 +250,9 @@ async fn unsaved_stray_writes_are_not_repaired_and_block_a_switchover() -> Resul
     let (dry_run, real) =
         tokio::try_join!(pair.try_move("switch", &["--dry-run"]), pair.try_move("switch", &[]))?;
     for refused in [dry_run, real] {
-        let printed = String::from_utf8_lossy(&refused.stderr);
+        let printed = &refused.stderr;
         let lists_keys = printed.contains("4 keys (app/added\\n, app/changed");
-        ensure!(!refused.status.success() && lists_keys, "{printed}");
+        ensure!(!refused.is_success() && lists_keys, "{printed}");
     }
     pair.primary.client().await?.put("x", "", None).await?;
     ensure!(app(&pair.standby).await? == written);
@@ -271,8 +271,9 @@ async fn a_switch_repairs_writes_just_before_the_fence() -> Result<()> {
     let args = as_strs(&args);
     let switching = run_until_step("switch", &pair.standby, &args, "primary-frozen").await?;
     write_strays(&pair.standby).await?;
-    let (has_succeeded, printed) = switching.finish().await?;
-    ensure!(has_succeeded, "{printed}");
+    let output = switching.finish().await?;
+    output.assert_success()?;
+    let printed = output.stderr;
     let repaired = printed.split_once("[stray-writes-repaired]");
     let (repaired, _) = repaired.with_context(|| printed.clone())?;
     ensure!(repaired.contains("4 keys"), "{printed}");
@@ -291,10 +292,11 @@ async fn a_switch_that_cannot_save_late_writes_unfreezes_the_primary() -> Result
     let switching = run_until_step_with("switch", &pair.standby, &args, &envs, step).await?;
     write_strays(&pair.standby).await?;
     let written = app(&pair.standby).await?;
-    let (has_succeeded, printed) = switching.finish().await?;
+    let output = switching.finish().await?;
+    let printed = &output.stderr;
     let lists_keys =
         printed.contains("NOT REPAIRED in 4 keys") && printed.contains("cannot be saved");
-    ensure!(!has_succeeded && lists_keys, "{printed}");
+    ensure!(!output.is_success() && lists_keys, "{printed}");
     pair.primary.client().await?.put("x", "", None).await?;
     ensure!(app(&pair.standby).await? == written);
     Ok(())

@@ -62,8 +62,8 @@ async fn switch_is_refused_before_it_freezes_a_restored_primary() -> Result<()> 
     primary.restore(backup.path()).await?;
 
     let refused = command("switch", &standby, &["--dry-run", &endpoints]).await?;
-    let printed = String::from_utf8(refused.stderr)?;
-    ensure!(refused.status.code() == Some(1), "{printed}");
+    refused.assert_code(1)?;
+    let printed = &refused.stderr;
     ensure!(printed.contains("only copy of later writes"), "{printed}");
     ensure!(printed.contains("resync --standby-endpoints=http"), "{printed}");
     Ok(())

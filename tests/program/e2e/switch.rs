@@ -105,7 +105,7 @@ pub(super) async fn switch_under_writes(from: Version, to: Version) -> Result<()
     ensure!(refused.is_err(), "the old primary accepts writes");
 
     let late = pair.try_move("switch", &["--abort"]).await?;
-    let printed = String::from_utf8_lossy(&late.stderr);
+    let printed = &late.stderr;
     ensure!(printed.contains("cannot abort"), "{printed}");
     let refused = client.put("late", "", None).await;
     ensure!(refused.is_err(), "the old primary accepts writes again");
@@ -118,8 +118,8 @@ async fn failed_switchover_leaves_the_primary_writable() -> Result<()> {
     pair.syncer.pause()?;
     let failed = pair.try_move("switch", &[]).await?;
     pair.syncer.resume()?;
-    let printed = String::from_utf8_lossy(&failed.stderr);
-    ensure!(!failed.status.success(), "{printed}");
+    failed.assert_failure()?;
+    let printed = &failed.stderr;
     ensure!(printed.contains("the standby is not catching up"), "{printed}");
     let client = pair.primary.client().await?;
     client.kv_client().put("after", "", None).await?;
@@ -139,8 +139,7 @@ async fn lease_revoked_during_a_switchover_stays_revoked() -> Result<()> {
     let args = as_strs(&args);
     let switching = run_until_step("switch", &pair.standby, &args, "leases-granted-early").await?;
     client.lease_revoke(revoked).await?;
-    let (is_done, printed) = switching.finish().await?;
-    ensure!(is_done, "{printed}");
+    switching.finish().await?.assert_success()?;
     let leases = pair.standby.client().await?.leases().await?;
     let is_granted = |id| leases.leases().iter().any(|lease| lease.id() == id);
     ensure!(is_granted(kept) && !is_granted(revoked), "{leases:?}");
@@ -158,8 +157,9 @@ async fn an_interrupt_after_the_freeze_is_reported() -> Result<()> {
     switching.interrupt()?;
     // The command must not finish before it notices the signal.
     pair.standby.kill_all()?;
-    let (is_done, printed) = switching.finish().await?;
-    ensure!(!is_done && printed.contains("interrupted:"), "{printed}");
+    let output = switching.finish().await?;
+    let printed = &output.stderr;
+    ensure!(!output.is_success() && printed.contains("interrupted:"), "{printed}");
     Ok(())
 }
 
@@ -180,10 +180,9 @@ async fn raise(client: &Client, member: MemberId, kinds: &[AlarmType]) -> Result
 /// Runs `switch`, which must fail with `reason`, and returns its error output.
 async fn refused(pair: &Pair, args: &[&str], reason: &str) -> Result<String> {
     let output = command("switch", &pair.standby, args).await?;
-    let printed = String::from_utf8_lossy(&output.stderr).into_owned();
-    ensure!(!output.status.success(), "{args:?}: {printed}");
-    ensure!(printed.contains(reason), "{args:?}: {printed}");
-    Ok(printed)
+    output.assert_failure()?;
+    ensure!(output.stderr.contains(reason), "{output:?}");
+    Ok(output.stderr)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -199,7 +198,7 @@ async fn abort_clears_only_the_freeze_of_its_own_standby() -> Result<()> {
     raise(&client, other, &both).await?;
     refused(&pair, &args, "frozen for another standby").await?;
     let promoted = command("promote", &pair.standby, &args).await?;
-    let printed = String::from_utf8_lossy(&promoted.stderr);
+    let printed = &promoted.stderr;
     ensure!(printed.contains("frozen for another standby"), "{printed}");
     let printed = refused(&pair, &abort, "frozen for another standby").await?;
     let late = client.kv_client().put("late", "", None).await;
@@ -216,7 +215,7 @@ async fn abort_clears_only_the_freeze_of_its_own_standby() -> Result<()> {
     let own = freeze::member(standby, STREAM, 1);
     raise(&client, own, &both[..1]).await?;
     let unfrozen = command("switch", &pair.standby, &abort).await?;
-    ensure!(unfrozen.status.success(), "{unfrozen:?}");
+    unfrozen.assert_success()?;
     client.kv_client().put("unfrozen", "", None).await?;
 
     raise(&client, own, &both).await?;
@@ -225,7 +224,7 @@ async fn abort_clears_only_the_freeze_of_its_own_standby() -> Result<()> {
     })
     .await?;
     let unfrozen = command("switch", &pair.standby, &abort).await?;
-    ensure!(unfrozen.status.success(), "{unfrozen:?}");
+    unfrozen.assert_success()?;
     client.kv_client().put("unfrozen", "again", None).await?;
     wait_same_keys_and_values(&pair.primary, &pair.standby, PATIENCE).await
 }
@@ -254,8 +253,8 @@ async fn dry_run_reports_a_user_that_may_not_freeze_the_primary() -> Result<()> 
     let user = "--primary-user=writer";
     let args = ["--dry-run", &urls, &trusted, user, &password];
     let output = command("switch", standby, &args).await?;
-    let printed = String::from_utf8_lossy(&output.stderr);
-    ensure!(!output.status.success(), "{printed}");
+    output.assert_failure()?;
+    let printed = &output.stderr;
     ensure!(printed.contains("must have role root"), "{printed}");
     Ok(())
 }

@@ -69,8 +69,8 @@ fn as_primary(cluster: &Cluster) -> Result<Vec<String>> {
 /// Runs a command that must succeed, and returns its output.
 async fn run(standby: &Cluster, args: &[&str], more: &[String]) -> Result<String> {
     let output = command_without_stream(standby, &[args, &as_strs(more)].concat()).await?;
-    let text = String::from_utf8([output.stdout, output.stderr].concat())?;
-    ensure!(output.status.success(), "{text}");
+    let text = output.printed();
+    output.assert_success()?;
     Ok(text)
 }
 
@@ -118,8 +118,7 @@ async fn move_blue(source: &Cluster, target: &Cluster) -> Result<()> {
     source.client().await?.role_grant_permission("blue", read_only).await?;
     let mut blue = as_tenant(source, "blue").await?;
     ensure!(blue.put("/blue/key", "late", None).await.is_err());
-    let checked = command("check", target, &as_strs(&from)).await?;
-    ensure!(checked.status.success(), "{checked:?}");
+    command("check", target, &as_strs(&from)).await?.assert_success()?;
     let preview = ["promote", "--stream=test", "--force", "--fence-primary", "--dry-run"];
     let text = run(target, &preview, &from).await?;
     let is_announced = ["replaces user \"etcd-syncer\"", "freezes it, for all keys"];
@@ -131,9 +130,7 @@ async fn move_blue(source: &Cluster, target: &Cluster) -> Result<()> {
     let mut root = log_in(target, "root", "target-secret").await?;
     root.role_grant_permission("blue", writable).await?;
     syncer.terminate()?;
-    let forgotten = command("promote", target, &["--forget", "--yes"]).await?;
-    ensure!(forgotten.status.success(), "{forgotten:?}");
-    Ok(())
+    command("promote", target, &["--forget", "--yes"]).await?.assert_success()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

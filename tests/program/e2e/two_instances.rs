@@ -176,8 +176,7 @@ async fn both_instances_exit_after_a_promotion() -> Result<()> {
     wait_same_keys_and_values(&primary, &standby, PATIENCE).await?;
     primary.kill(0)?;
     let args = ["--yes", "--standby-timeout=20s"];
-    let output = command("promote", &standby, &args).await?;
-    ensure!(output.status.success(), "{output:?}");
+    command("promote", &standby, &args).await?.assert_success()?;
     let code = one.wait_exit(PATIENCE).await?;
     ensure!(matches!(code, Some(14 | 18)), "{code:?}: {}", one.log()?);
     let code = two.wait_exit(PATIENCE).await?;

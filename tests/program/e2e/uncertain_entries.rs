@@ -37,7 +37,7 @@ async fn restart_first_member(primary: &mut Cluster) -> Result<()> {
 /// Leaves the instance stopped, with a checkpoint from a snapshot that has the alarm NOSPACE.
 async fn install_snapshot_and_stop(pair: &mut Pair) -> Result<()> {
     stop_instance(pair).await?;
-    ensure!(command("resync", &pair.standby, &[]).await?.status.success());
+    command("resync", &pair.standby, &[]).await?.assert_success()?;
     pair.syncer.respawn()?;
     stop_instance(pair).await?;
     ensure!(pair.syncer.installations()?.len() == 1);

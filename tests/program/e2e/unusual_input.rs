@@ -4,8 +4,8 @@
 use anyhow::{Context, Result, ensure};
 use etcd_client::{PutOptions, Txn, TxnOp};
 use etcd_syncer_harness::{
-    CertificateSpec, Cluster, Login, PATIENCE, Pair, Syncer, Version, clusters, command, error_id,
-    eventually, primary_args, run_quoted_commands, tools, wait_in_sync,
+    Capture as _, CertificateSpec, Cluster, Login, PATIENCE, Pair, Syncer, Version, clusters,
+    command, error_id, eventually, primary_args, run_quoted_commands, tools, wait_in_sync,
 };
 
 /// etcd lists all keys of a lease in one response, which here exceeds gRPC's default limit of 4
@@ -26,8 +26,7 @@ async fn check_reads_a_lease_with_many_long_keys() -> Result<()> {
     pair.wait_in_sync().await?;
     let checked =
         command("check", &pair.standby, &[&primary_args(&pair.primary)?.concat()]).await?;
-    ensure!(checked.status.success(), "{checked:?}");
-    Ok(())
+    checked.assert_success()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -72,7 +71,7 @@ async fn a_peer_certificate_of_another_address_is_logged_or_refused() -> Result<
         let mut curl = tokio::process::Command::new("curl");
         curl.args(["-sf", "--http1.1", "--cacert", &security.ca_file(), &url]);
         curl.arg("--cert").arg(files.cert).arg("--key").arg(files.key);
-        anyhow::Ok(curl.output().await?.status.success())
+        anyhow::Ok(curl.capture().await?.is_success())
     };
     ensure!(is_accepted("127.0.0.77").await?);
     let warning = syncer.wait_logged("peer-san-unverified").await?;
@@ -88,14 +87,12 @@ async fn a_peer_certificate_of_another_address_is_logged_or_refused() -> Result<
 async fn missing_stream_and_unreachable_standby_are_distinguished() -> Result<()> {
     let mut standby = Cluster::builder(Version::V3_6).start().await?;
     let drilled = command("drill", &standby, &[]).await?;
-    let printed = String::from_utf8(drilled.stderr)?;
+    let printed = drilled.stderr;
     let id = standby.cluster_id().await?;
     ensure!(
         error_id(&printed) == Some("no-such-stream") && printed.contains(&format!("{id:x}")),
         "{printed}"
     );
     standby.kill(0)?;
-    let promoted = command("promote", &standby, &["--dry-run"]).await?;
-    ensure!(promoted.status.code() == Some(2), "{promoted:?}");
-    Ok(())
+    command("promote", &standby, &["--dry-run"]).await?.assert_code(2)
 }

@@ -4,14 +4,14 @@
 use anyhow::{Context, Result, ensure};
 use etcd_syncer_harness::Direction::{Forward, Reverse};
 use etcd_syncer_harness::{
-    Cluster, Installation, Login, PATIENCE, Pair, Source, Syncer, Version, assert_fails,
-    attach_within, clusters, command, command_without_stream, free_port, wait_in_sync,
+    Cluster, Installation, Login, PATIENCE, Pair, Source, Syncer, Version, attach_within, clusters,
+    command, command_without_stream, free_port, wait_in_sync,
 };
 use serde_json::Value;
 
 /// The names of the checks for which `attach --json` has reported a warning.
-fn warnings(report: &[u8]) -> Result<Vec<String>> {
-    let report: Value = serde_json::from_slice(report)?;
+fn warnings(report: &str) -> Result<Vec<String>> {
+    let report: Value = serde_json::from_str(report)?;
     let checks = report["checks"].as_array().context("no checks")?;
     let warnings = checks.iter().filter(|check| check["outcome"] == "warning");
     Ok(warnings.filter_map(|check| check["what"].as_str()).map(str::to_owned).collect())
@@ -27,7 +27,7 @@ async fn the_runbooks_work_while_the_first_member_of_each_cluster_is_down() -> R
     site.seed().await?;
     site.b.stop(0).await?;
     let report = site.run(Forward, "attach --dry-run --json").await?;
-    ensure!(warnings(report.as_bytes())?.contains(&"standby".to_owned()), "{report}");
+    ensure!(warnings(&report)?.contains(&"standby".to_owned()), "{report}");
     site.attach().await?;
     site.a.client_of(1).await?.put("on A", "", None).await?;
     site.run(Forward, "switch --yes").await?;
@@ -55,8 +55,8 @@ async fn attach_warns_of_a_chain_until_the_first_standby_is_promoted() -> Result
     let warns = async |source: &str| {
         let args = ["--dry-run", "--json", &primary, &data_dir, source];
         let output = command("attach", &third, &args).await?;
-        ensure!(output.status.success(), "{output:?}");
-        Ok(warnings(&output.stdout)?.contains(&"chain".to_owned()))
+        output.assert_success()?;
+        anyhow::Ok(warnings(&output.stdout)?.contains(&"chain".to_owned()))
     };
     let learner = format!("--advertise-peer-url=http://127.0.0.1:{}", free_port()?);
     ensure!(warns(&learner).await?);
@@ -92,9 +92,8 @@ async fn switch_names_a_cluster_id_that_two_primaries_share() -> Result<()> {
     let switch = async |streams| {
         command_without_stream(&standby, &["switch", "--yes", streams, &primary]).await
     };
-    assert_fails(&switch("--all-streams").await?, 1, "shared-cluster-id")?;
-    let advised = switch("--stream=one").await?;
-    ensure!(advised.status.success(), "{advised:?}");
+    switch("--all-streams").await?.assert_error(1, "shared-cluster-id")?;
+    switch("--stream=one").await?.assert_success()?;
     ensure!(one.client().await?.put("late", "", None).await.is_err());
     other.client().await?.put("late", "", None).await?;
     Ok(())

@@ -8,8 +8,8 @@ use etcd_client::{Client, ConnectOptions};
 use etcd_syncer_base::etcd::base64;
 use etcd_syncer_base::etcd::secret::{Credentials, Secret};
 use etcd_syncer_harness::{
-    Cluster, ClusterBuilder, PATIENCE, Pair, Syncer, SyncerBuilder, Version, binary, cases,
-    clusters, error_id, eventually, on, standby, wait_phase,
+    Capture as _, Cluster, ClusterBuilder, PATIENCE, Pair, Syncer, SyncerBuilder, Version, binary,
+    cases, clusters, error_id, eventually, on, standby, wait_phase,
 };
 use etcd_syncer_model::pipeline::plan::auth::Store;
 use etcd_syncer_net::client::auth_session::AuthSession;
@@ -236,8 +236,7 @@ impl AuthPair {
             .args(["resync", "--standby-endpoints", &endpoints])
             .args(["--stream", "test"])
             .env("ETCD_SYNCER_STANDBY_PASSWORD", SYNCER_PASSWORD);
-        let output = resync.output().await?;
-        ensure!(output.status.success(), "{output:?}");
+        resync.capture().await?.assert_success()?;
         self.ctl(&["put", "key/1", "v"]).await?;
         let code = self.pair.syncer.wait_exit(PATIENCE).await?;
         ensure!(code == Some(18), "{code:?}:\n{}", self.pair.syncer.log()?);
@@ -639,12 +638,12 @@ async fn assert_no_secret_leaks(from: Version) -> Result<()> {
     let address = auth.pair.syncer.status_address();
     let mut command = tokio::process::Command::new(binary());
     let command = command.args(["status", "--listen-status", &address]);
-    let printed = command.output().await?;
-    shown.insert("status command", String::from_utf8_lossy(&printed.stdout).into_owned());
+    let printed = command.capture().await?;
+    shown.insert("status command", printed.stdout);
     let mut help = tokio::process::Command::new(binary());
     let help = help.args(["run", "--help"]).env("ETCD_SYNCER_STANDBY_PASSWORD", SYNCER_PASSWORD);
-    let printed = help.output().await?;
-    shown.insert("help", String::from_utf8_lossy(&printed.stdout).into_owned());
+    let printed = help.capture().await?;
+    shown.insert("help", printed.stdout);
     stop(&mut auth.pair.syncer).await?;
     shown.insert("log", auth.pair.syncer.log()?);
     shown.insert("dump", std::fs::read_to_string(&dump)?);

@@ -7,8 +7,8 @@ use std::time::{Duration, SystemTime};
 use anyhow::{Context, Result, ensure};
 use etcd_client::{AlarmAction, AlarmOptions, AlarmType};
 use etcd_syncer_harness::{
-    CertificateSpec, Cluster, LEARNER, Login, PASSWORD, PATIENCE, SYNCER, Syncer, SyncerBuilder,
-    Version, as_strs, assert_fails, attach_both, binary, bound, clusters, command, eventually,
+    Capture as _, CertificateSpec, Cluster, LEARNER, Login, PASSWORD, PATIENCE, SYNCER, Syncer,
+    SyncerBuilder, Version, as_strs, attach_both, binary, bound, clusters, command, eventually,
     free_port, primary_args, report, run_quoted_commands, run_until_step, step_ids, wait_phase,
 };
 use serde_json::Value;
@@ -111,9 +111,9 @@ async fn check_other_views(instance: &Syncer, state: &str, risks: &[&str]) -> Re
     }
     let mut command = tokio::process::Command::new(binary());
     let command = command.args(["status", "--listen-status", &instance.status_address()]);
-    let output = command.output().await?;
-    let text = String::from_utf8(output.stdout)?;
-    ensure!(output.status.success() == is_in_sync, "{text}");
+    let output = command.capture().await?;
+    let text = &output.stdout;
+    ensure!(output.is_success() == is_in_sync, "{text}");
     ensure!(text.matches("WARNING").count() >= risks.count(), "{text}");
     Ok(())
 }
@@ -280,7 +280,7 @@ async fn a_primary_that_rejects_the_certificates_is_not_taken_for_lost() -> Resu
         );
     }
     let args = [as_strs(&args), vec!["--yes"]].concat();
-    assert_fails(&command("promote", &stream.standby, &args).await?, 1, "primary-certificate-error")
+    command("promote", &stream.standby, &args).await?.assert_error(1, "primary-certificate-error")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

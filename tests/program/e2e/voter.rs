@@ -171,8 +171,7 @@ async fn voter_never_stalls_the_primary_until_it_is_removed() -> Result<()> {
     let is_halted = |status: &Value| status["halted"]["exit_code"] == 12;
     pair.syncer.wait_status("a halt", PATIENCE, is_halted).await?;
     assert_accepts_writes(&mut pair.primary, "the instance is halted").await?;
-    let output = command("promote", &pair.standby, &["--dry-run"]).await?;
-    ensure!(output.status.success(), "{output:?}");
+    command("promote", &pair.standby, &["--dry-run"]).await?.assert_success()?;
     pair.primary.restart(follower).await?;
     pair.primary.remove_member(id).await?;
     wait_removed(&mut pair.syncer).await?;

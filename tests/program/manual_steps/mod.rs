@@ -6,7 +6,7 @@ use std::process::Command;
 use anyhow::{Result, ensure};
 use etcd_syncer_harness::manual::page::{self, Step};
 use etcd_syncer_harness::manual::{OMISSION, Scenario, is_shown};
-use etcd_syncer_harness::repository;
+use etcd_syncer_harness::{CaptureBlocking as _, repository};
 
 use super::commands::collect;
 
@@ -43,9 +43,11 @@ scenarios! {
 }
 
 fn install(installer: &str) -> Result<()> {
-    let output = Command::new("bash").args(["-c", installer]).current_dir(repository()).output()?;
-    ensure!(output.status.success(), "{installer}: {output:?}");
-    Ok(())
+    let output = Command::new("bash")
+        .args(["-c", installer])
+        .current_dir(repository())
+        .capture_blocking()?;
+    output.assert_success()
 }
 
 fn steps_run() -> Result<Vec<Step>> {

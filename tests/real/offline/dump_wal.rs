@@ -1,28 +1,24 @@
 //! Tests `etcd-syncer dump wal`, and that etcd can start from a WAL that etcd-syncer wrote.
 
 use std::path::Path;
-use std::process::Output;
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::{Compare, CompareOp, PutOptions, Txn, TxnOp};
 use etcd_syncer_base::etcd::ids::{RaftIndex, Term};
 use etcd_syncer_base::etcd::version::Version as EtcdVersion;
 use etcd_syncer_base::etcd::wal::{self, HardState, SegmentName, Snapshot, Wal, WalWriter};
-use etcd_syncer_harness::{Cluster, Version, assert_fails, binary, on};
+use etcd_syncer_harness::{Capture as _, Cluster, CommandOutput, Version, binary, on};
 use serde_json::Value;
 
-pub(super) async fn dump(args: &[&str], path: &Path) -> Result<Output> {
+pub(super) async fn dump(args: &[&str], path: &Path) -> Result<CommandOutput> {
     let mut command = tokio::process::Command::new(binary());
     command.arg("dump").args(args).arg(path);
-    Ok(command.output().await?)
+    command.capture().await
 }
 
 pub(super) async fn dump_json(args: &[&str], path: &Path) -> Result<Vec<Value>> {
-    let output = dump(args, path).await?;
-    let printed = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success(), "{}: {printed}", output.status);
-    let lines = std::str::from_utf8(&output.stdout)?.lines();
-    Ok(lines.map(serde_json::from_str).collect::<Result<_, _>>()?)
+    let printed = dump(args, path).await?.into_stdout()?;
+    Ok(printed.lines().map(serde_json::from_str).collect::<Result<_, _>>()?)
 }
 
 /// Returns a stopped member whose WAL has each important kind of entry, including values and
@@ -78,7 +74,7 @@ async fn check(version: Version) -> Result<()> {
     ensure!(of_kind(&lines, "conf_change")[0]["request"]["change"] == "add_node");
 
     let plain = dump(&["wal", "--etcd-version", &full_version], dir).await?;
-    let plain = String::from_utf8(plain.stdout)?;
+    let plain = plain.stdout;
     ensure!(
         plain.contains("key=\"a/key\"") && plain.contains("end           \"clean\""),
         "{plain}"
@@ -89,7 +85,7 @@ async fn check(version: Version) -> Result<()> {
         ensure!(!plain.contains(secret) && !json.contains(secret), "{secret}");
     }
     let all = dump(&["wal", "--show-values", "--show-secrets", "--from=5"], dir).await?;
-    let all = String::from_utf8(all.stdout)?;
+    let all = all.stdout;
     let secret = if version == Version::V3_4 { "hunter2" } else { "JDJh" };
     for shown in ["top-value", "in txn", secret] {
         ensure!(all.contains(shown), "{shown} is not in {all}");
@@ -144,11 +140,11 @@ async fn dump_wal_shows_entries_and_effects_and_hides_secrets() -> Result<()> {
 async fn dump_wal_reports_unusable_input() -> Result<()> {
     let directory = tempfile::tempdir()?;
     for args in [&["wal"][..], &["wal", "--etcd-version", "3.5.33"]] {
-        assert_fails(&dump(args, directory.path()).await?, 1, "no-wal")?;
+        dump(args, directory.path()).await?.assert_error(1, "no-wal")?;
     }
     let output = dump(&["wal", "--etcd-version", "4"], directory.path()).await?;
-    let printed = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.code() == Some(64), "{printed}");
+    output.assert_code(64)?;
+    let printed = &output.stderr;
     ensure!(printed.contains("--etcd-version") && printed.contains("3.5.33"), "{printed}");
     Ok(())
 }

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 use etcd_syncer_base::etcd::ids::RaftIndex;
-use etcd_syncer_harness::{Cluster, Version, Workload, assert_fails, on};
+use etcd_syncer_harness::{Capture as _, Cluster, Version, Workload, on};
 use etcd_syncer_source::files::offline::{MemberDir, Recovery, RecoveryError};
 use serde_json::Value;
 
@@ -21,10 +21,7 @@ async fn restore(cluster: &Cluster, saved: &Path, into: &Path) -> Result<()> {
     command.args(["--name", "m0", "--initial-cluster", "m0=http://127.0.0.1:1"]);
     command.args(["--initial-advertise-peer-urls", "http://127.0.0.1:1"]);
     command.arg("--data-dir").arg(into).env("ETCDCTL_API", "3");
-    let output = command.output().await?;
-    let printed = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success(), "{printed}");
-    Ok(())
+    command.capture().await?.assert_success()
 }
 
 async fn check(version: Version) -> Result<()> {
@@ -75,7 +72,7 @@ async fn check(version: Version) -> Result<()> {
     ensure!(members.len() == 1 && members[0].peer_urls == ["http://127.0.0.1:1"]);
     drop(found);
     let output = dump(&["wal", "--etcd-version", &full_version], &restored).await?;
-    assert_fails(&output, 64, "restored-member-needs-state")
+    output.assert_error(64, "restored-member-needs-state")
 }
 
 #[tokio::test]

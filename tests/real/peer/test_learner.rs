@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, bail, ensure};
 use etcd_syncer_base::etcd::log_position::{LogPosition, MemberIds};
 use etcd_syncer_fakes::peer::learner_task::{Delivered, LearnerTask};
-use etcd_syncer_harness::{Cluster, PATIENCE, Version, eventually, free_port};
+use etcd_syncer_harness::{Capture as _, Cluster, PATIENCE, Version, eventually, free_port};
 use etcd_syncer_net::peer::member_lookup::{Enrollment, Lookup, find_self};
 use etcd_syncer_net::peer::{Inbound, Transport, TransportConfig};
 use etcd_syncer_source::raft::learner::{Delivery, LearnerEnd};
@@ -224,16 +224,10 @@ pub(crate) async fn snapshot_status(version: Version, database: &Path) -> Result
         .args(["snapshot", "status", "-w", "json"])
         .arg(database)
         .env("ETCDCTL_API", "3")
-        .output()
+        .capture()
         .await?;
-    ensure!(
-        output.status.success(),
-        "{} of {}: {}",
-        tool.display(),
-        database.display(),
-        String::from_utf8_lossy(&output.stderr)
-    );
-    let status: serde_json::Value = serde_json::from_slice(&output.stdout)?;
+    output.assert_success()?;
+    let status = output.json()?;
     let revision = status["revision"].as_i64().context("a revision")?;
     let keys = status["totalKey"].as_u64().context("a number of keys")?;
     Ok((revision, keys))

@@ -1,11 +1,12 @@
 //! Runs a real Kubernetes API server and kubectl for the Kubernetes soak tests.
 
 use std::path::{Path, PathBuf};
-use std::process::Output;
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
-use etcd_syncer_harness::{Authority, CertificateSpec, Fatal, Process, eventually, free_port};
+use anyhow::{Context, Result};
+use etcd_syncer_harness::{
+    Authority, Capture as _, CertificateSpec, Fatal, Process, eventually, free_port,
+};
 
 use etcd_syncer_harness::go_client::install;
 
@@ -117,18 +118,15 @@ impl ApiServer {
 
     /// Runs kubectl, which must succeed, and returns its stdout.
     pub(crate) async fn kubectl(&self, args: &[&str]) -> Result<String> {
-        let Output { status, stdout, stderr } =
-            tokio::process::Command::new(self.binaries.join("kubectl"))
-                .args(self.access("--certificate-authority"))
-                .args(args)
-                .env("HOME", self.directory.path())
-                .env_remove("KUBECONFIG")
-                .kill_on_drop(true)
-                .output()
-                .await?;
-        let stderr = String::from_utf8_lossy(&stderr);
-        ensure!(status.success(), "kubectl {args:?}: {status}: {stderr}");
-        Ok(String::from_utf8(stdout)?)
+        tokio::process::Command::new(self.binaries.join("kubectl"))
+            .args(self.access("--certificate-authority"))
+            .args(args)
+            .env("HOME", self.directory.path())
+            .env_remove("KUBECONFIG")
+            .kill_on_drop(true)
+            .capture()
+            .await?
+            .into_stdout()
     }
 }
 

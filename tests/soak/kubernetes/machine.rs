@@ -4,8 +4,8 @@
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use anyhow::{Context, Result, ensure};
-use etcd_syncer_harness::Process;
+use anyhow::{Context, Result};
+use etcd_syncer_harness::{CaptureBlocking as _, Process};
 
 pub(super) struct Machine {
     // Field order is drop order: the processes must exit before their namespace is deleted.
@@ -35,9 +35,7 @@ impl Drop for Network {
 }
 
 fn ip(args: &[&str]) -> Result<()> {
-    let output = Command::new("ip").args(args).output().context("run ip")?;
-    ensure!(output.status.success(), "ip {args:?}: {output:?}");
-    Ok(())
+    Command::new("ip").args(args).capture_blocking()?.assert_success()
 }
 
 /// Creates two connected machines with these addresses.
@@ -101,10 +99,7 @@ impl Machine {
 
     /// Runs shell lines, each of which must succeed, and returns their stdout.
     pub(super) fn shell(&self, lines: &str) -> Result<String> {
-        let output = self.command("sh").args(["-e", "-c", lines]).output()?;
-        let stderr = String::from_utf8_lossy(&output.stderr);
-        ensure!(output.status.success(), "{lines}\n{}\n{stderr}", output.status);
-        Ok(String::from_utf8(output.stdout)?)
+        self.command("sh").args(["-e", "-c", lines]).capture_blocking()?.into_stdout()
     }
 
     /// Runs a command in the background until the machine is killed or dropped.

@@ -9,8 +9,8 @@ use anyhow::{Context, Result, ensure};
 use etcd_client::Permission;
 use etcd_syncer_harness::Site::{Berlin, Paris};
 use etcd_syncer_harness::{
-    CertificateSpec, Cluster, Haproxy, NamedSites, PASSWORD, Process, Version, eventually,
-    free_port,
+    Capture as _, CertificateSpec, Cluster, Haproxy, NamedSites, PASSWORD, Process, Version,
+    eventually, free_port,
 };
 use rustix::process::{Pid, Signal, geteuid, kill_process};
 use serde_json::{Value, json};
@@ -84,11 +84,8 @@ impl Node {
 
     /// Waits until this statement succeeds.
     async fn wait_for(&self, sql: &str) -> Result<()> {
-        let waiting = eventually(sql, SOON, async || {
-            let output = self.psql(sql)?.output().await?;
-            ensure!(output.status.success(), "{output:?}");
-            Ok(())
-        });
+        let waiting =
+            eventually(sql, SOON, async || self.psql(sql)?.capture().await?.assert_success());
         waiting.await.with_context(|| self.process.log_excerpt())
     }
 }
@@ -242,8 +239,7 @@ async fn a_hook_that_stops_the_old_members_moves_direct_clients() -> Result<()> 
     }
     let started = Instant::now();
     let mut switch = sites.subcommand("switch --yes --to berlin");
-    let output = switch.args(["--on-open", &hook]).output().await?;
-    ensure!(output.status.success(), "{output:?}");
+    switch.args(["--on-open", &hook]).capture().await?.assert_success()?;
     database.check(&sites[Berlin], started).await?;
     for i in 0..sites[Paris].size() {
         ensure!(!sites[Paris].is_running(i)?, "member {i} still runs");

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, bail, ensure};
-use etcd_syncer_harness::{Syncer, SyncerBuilder};
+use etcd_syncer_harness::{CaptureBlocking as _, Syncer, SyncerBuilder};
 use tempfile::TempDir;
 
 /// etcd-syncer keeps 256 MiB of its disk free.
@@ -34,9 +34,9 @@ fn ensure_preloaded(library: &Path) -> Result<()> {
         .arg("--version")
         .env("LD_PRELOAD", library)
         .env("LD_TRACE_LOADED_OBJECTS", "1")
-        .output()?;
+        .capture_blocking()?;
     ensure!(
-        String::from_utf8_lossy(&output.stdout).contains("libfaketime"),
+        output.stdout.contains("libfaketime"),
         "{DYNAMIC_BINARY} does not load {}: {output:?}",
         library.display()
     );
@@ -56,9 +56,7 @@ pub(super) fn kill(syncer: &mut Syncer) -> Result<()> {
 }
 
 fn run(command: &mut Command) -> Result<()> {
-    let output = command.output()?;
-    ensure!(output.status.success(), "{command:?}: {output:?}");
-    Ok(())
+    command.capture_blocking()?.assert_success()
 }
 
 impl Host {

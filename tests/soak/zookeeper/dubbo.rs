@@ -6,7 +6,7 @@ use std::process::Command;
 
 use anyhow::{Result, ensure};
 use etcd_syncer_harness::zookeeper::{PATIENCE, ZooKeeper, etcd, jars, java, stream, wait_in_sync};
-use etcd_syncer_harness::{Process, Version, eventually, free_port};
+use etcd_syncer_harness::{CaptureBlocking as _, Process, Version, eventually, free_port};
 
 const SOURCE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/zookeeper/dubbo/Greeting.java");
 
@@ -21,8 +21,8 @@ pub(super) fn compile() -> Result<tempfile::TempDir> {
     let compiled = Command::new("javac")
         .args(["-cp", &jars("dubbo")?, SOURCE, "-d"])
         .arg(directory.path())
-        .output()?;
-    ensure!(compiled.status.success(), "{compiled:?}");
+        .capture_blocking()?;
+    compiled.assert_success()?;
     Ok(directory)
 }
 

@@ -8,8 +8,8 @@ use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
 use etcd_syncer_base::time::Timestamp;
 use etcd_syncer_harness::program::assert_contains_all;
 use etcd_syncer_harness::{
-    AZURE_KEY, Archive, Azurite, Cluster, PATIENCE, STREAM, Version, assert_fails, eventually,
-    flush_archive, free_port,
+    AZURE_KEY, Archive, Azurite, Cluster, PATIENCE, STREAM, Version, eventually, flush_archive,
+    free_port,
 };
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
@@ -95,7 +95,7 @@ async fn a_running_instance_changes_between_all_kinds_of_credentials() -> Result
     ensure!(tokens.has_received("client_secret=secret-of-the-client"));
     let expired = sas_token.replace("se=2099", "se=2020");
     azurite.set_credentials(&format!("AZURE_STORAGE_SAS_TOKEN={expired}"))?;
-    let refusal = String::from_utf8(archive.run(&["archive"]).await?.stderr)?;
+    let refusal = archive.run(&["archive"]).await?.stderr;
     assert_contains_all(&refusal, &["renew the credentials", "expired at 2020-01-01"])?;
     let log = syncer.log()?;
     let signature = sas_token.split_once("sig=").context("no signature")?.1;
@@ -136,7 +136,7 @@ async fn objects_expire_and_an_archived_base_is_cold() -> Result<()> {
     let until = format!("--until-time={}", point["time"].as_str().context("no time")?);
     let restore = ["restore", "restored.db", &until];
     azurite.set_tier(&name, "Archive").await?;
-    assert_fails(&archive.run(&restore).await?, 1, "archive-object-cold")?;
+    archive.run(&restore).await?.assert_error(1, "archive-object-cold")?;
     azurite.set_tier(&name, "Hot").await?;
     archive.text(&restore).await.map(drop)
 }

@@ -11,8 +11,7 @@ use etcd_syncer_harness::Site::{Berlin, Paris};
 use etcd_syncer_harness::program::assert_contains_all;
 use etcd_syncer_harness::{
     Archive, Cluster, Login, NEW_KEY, NamedSites, OLD_KEY, PATIENCE, Source, Syncer, Version,
-    assert_fails, clusters, command, flush_archive, free_port, read_keys, report, tools,
-    wait_in_sync,
+    clusters, command, flush_archive, free_port, read_keys, report, tools, wait_in_sync,
 };
 use serde_json::Value;
 
@@ -73,8 +72,8 @@ async fn try_attach(archive: &Archive, primary: &Cluster, key_file: &str) -> Res
     let own_url = format!("--advertise-peer-url=http://127.0.0.1:{}", free_port()?);
     let args = ["attach", "--dry-run", "--json", "--data-dir=data"];
     let output = archive.run(&[&args[..], &[&endpoints, &key_file, &own_url]].concat()).await?;
-    ensure!(!output.status.success(), "{output:?}");
-    Ok(String::from_utf8(output.stdout)?)
+    output.assert_failure()?;
+    Ok(output.stdout)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -173,7 +172,7 @@ async fn a_wrong_or_forgotten_key_changes_nothing_and_leaves_no_gap() -> Result<
         let option = format!("--archive-key-file={key_file}");
         for words in ["archive", "archive --verify", "restore none.db", "history"] {
             let args = Vec::from_iter(words.split(' ').chain([&*option]));
-            assert_fails(&archive.run(&args).await?, 1, "archive-key-missing")?;
+            archive.run(&args).await?.assert_error(1, "archive-key-missing")?;
         }
         assert_contains_all(&try_attach(&archive, &primary, key_file).await?, &[finding])?;
         restart(&mut syncer, &primary, &[&option])?;
@@ -209,7 +208,7 @@ async fn a_key_for_a_plain_archive_needs_a_new_url() -> Result<()> {
     let archive = archive.encrypted()?;
     let checks = try_attach(&archive, &primary, &archive.key_file).await?;
     assert_contains_all(&checks, &["new URL"])?;
-    assert_fails(&archive.run(&["restore", "none.db"]).await?, 1, "archive-not-encrypted")?;
+    archive.run(&["restore", "none.db"]).await?.assert_error(1, "archive-not-encrypted")?;
     archive.text(&["restore", "plain.db", "--archive-key-file=none"]).await?;
 
     let [_, key_file] = archive.options();
@@ -252,7 +251,7 @@ async fn fail_over(keys: Option<&str>, is_set: bool) -> Result<()> {
     let [url, key_file] = archive.options();
     let options = Vec::from_iter([&*url].into_iter().chain(is_set.then_some(&*key_file)));
     let preview = command("promote", &standby, &[&options[..], &["--dry-run"]].concat()).await?;
-    let preview = String::from_utf8([preview.stdout, preview.stderr].concat())?;
+    let preview = preview.printed();
     let report = report("promote", &standby, &[&options[..], &["--yes"]].concat()).await?;
     let (_, found) = read_keys(&standby.client().await?).await?;
     if is_set && keys == Some(OLD_KEY) {

@@ -7,8 +7,8 @@ use etcd_client::PutOptions;
 use etcd_syncer_harness::program::{self, assert_contains_all};
 use etcd_syncer_harness::{
     Archive, Cluster, Keys, Link, META_PREFIX, PATIENCE, S3, STREAM, Source, Syncer, Terminal,
-    Version, assert_fails, attach, bound, clusters, command, eventually, read_keys, report,
-    run_quoted_commands, run_until_step, wait_in_sync,
+    Version, attach, bound, clusters, command, eventually, read_keys, report, run_quoted_commands,
+    run_until_step, wait_in_sync,
 };
 use etcd_syncer_model::ledger::checkpoint::{Checkpoint, StreamRecord};
 use etcd_syncer_model::pipeline::reserved;
@@ -36,12 +36,12 @@ pub(super) fn step<'a>(report: &'a Value, id: &str) -> Result<&'a str> {
 pub(super) async fn stopped_failover(standby: &Cluster, archive: &Archive) -> Result<String> {
     let [url, key_file] = archive.options();
     let output = command("promote", standby, &["--yes", &url, &key_file]).await?;
-    assert_fails(&output, 1, "recovery-incomplete")?;
+    output.assert_error(1, "recovery-incomplete")?;
     let key = reserved::checkpoint_key(STREAM);
     let stored = standby.client().await?.get(key, None).await?;
     let stored = stored.kvs().first().context("no checkpoint")?;
     ensure!(StreamRecord::decode(stored.value())?.promotion().is_none());
-    Ok(String::from_utf8(output.stderr)?)
+    Ok(output.stderr)
 }
 
 pub(super) async fn accept_loss(standby: &Cluster, archive: &Archive) -> Result<Value> {
@@ -344,7 +344,7 @@ async fn assert_spool_stops_failover(scene: &mut Scene) -> Result<()> {
     let standby = format!("--standby-endpoints={}", scene.standby.endpoints());
     let args = ["promote", "--yes", &standby];
     let refusal = program::run(&scene.archive.path(""), &args, &envs).await?;
-    assert_fails(&refusal, 1, "recovery-incomplete")?;
+    refusal.assert_error(1, "recovery-incomplete")?;
     scene.standby.kill(0)
 }
 
@@ -431,8 +431,8 @@ async fn a_promotion_is_not_resumed_while_the_archive_is_ahead() -> Result<()> {
     let preview = report("promote", standby, &["--dry-run", "--accept-loss", &url]).await?;
     assert_contains_all(&preview["caveats"].to_string(), &["later entries"])?;
     let refusal = command("promote", standby, &["--yes", &url]).await?;
-    assert_fails(&refusal, 1, "archive-ahead")?;
-    run_quoted_commands(&String::from_utf8(refusal.stderr)?).await?;
+    refusal.assert_error(1, "archive-ahead")?;
+    run_quoted_commands(&refusal.stderr).await?;
     drop(run_until_step("promote", standby, &["--yes", &url], "standby-fenced").await?);
     scene.assert_promotes_with(expected).await.map(drop)
 }
@@ -464,7 +464,7 @@ async fn the_segments_before_a_damaged_one_are_recovered() -> Result<()> {
     let terminal = Terminal::new(scene.standby.binaries()?)?;
     terminal.run(restore.context(stderr.clone())?, "").await?;
     let refusal = scene.archive.run(&["restore", "damaged.db"]).await?;
-    assert_contains_all(&String::from_utf8(refusal.stderr)?, &[&until])?;
+    assert_contains_all(&refusal.stderr, &[&until])?;
 
     let report = accept_loss(&scene.standby, &scene.archive).await?;
     let (_, found) = read_keys(&scene.standby.client().await?).await?;

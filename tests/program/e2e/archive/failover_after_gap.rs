@@ -173,7 +173,7 @@ async fn a_promoted_prefix_does_not_stand_in_for_the_whole_primary() -> Result<(
     let warns = |status: &Value| status["archive"]["warning"].is_string();
     syncer.wait_status("a second history", PATIENCE, warns).await?;
     let output = archive.run(&["restore", "plain.db"]).await?;
-    ensure!(String::from_utf8(output.stderr)?.contains("timeline-ambiguous"));
+    ensure!(output.stderr.contains("timeline-ambiguous"));
     Ok(())
 }
 

@@ -6,8 +6,8 @@ use etcd_client::Client;
 use etcd_syncer_base::time::Timestamp;
 use etcd_syncer_harness::{
     Archive, Bucket, Cluster, Link, Login, PASSWORD, PATIENCE, Provider, SYNCER, Terminal, Version,
-    Workload, assert_fails, assert_identical, attach_both, clusters, eventually, flush_archive,
-    read_keys, read_keys_at, wait_in_sync, wait_phase,
+    Workload, assert_identical, attach_both, clusters, eventually, flush_archive, read_keys,
+    read_keys_at, wait_in_sync, wait_phase,
 };
 use serde_json::Value;
 
@@ -36,8 +36,8 @@ async fn check_listing(archive: &Archive, primary: &Client) -> Result<usize> {
         let ends = [time(&gap["from"])?, time(&gap["until"])?];
         let inside = format!("--until-time={}", Timestamp(ends[0].0.midpoint(ends[1].0)));
         let refused = archive.run(&["restore", "none.db", &inside]).await?;
-        assert_fails(&refused, 1, "not-restorable")?;
-        let text = String::from_utf8(refused.stderr)?;
+        refused.assert_error(1, "not-restorable")?;
+        let text = refused.stderr;
         ensure!(ends.iter().all(|end| text.contains(&end.to_string())), "{text}");
     }
     Ok(gaps.len())
@@ -229,9 +229,9 @@ async fn rolled_back_primary(provider: Provider, has_standby: bool) -> Result<()
     let current = read_keys(&primary.client().await?).await?;
     let new = listing["latest"][1].as_str().context("no second history")?;
     assert_identical(&current, &archive.restore_into(&mut other, &["--timeline", new]).await?)?;
-    assert_fails(&archive.run(&["restore", "none.db"]).await?, 1, "timeline-ambiguous")?;
+    archive.run(&["restore", "none.db"]).await?.assert_error(1, "timeline-ambiguous")?;
     let refused = archive.run(&["restore", "none.db", "--until-revision=10"]).await?;
-    assert_fails(&refused, 1, "timeline-ambiguous")
+    refused.assert_error(1, "timeline-ambiguous")
 }
 
 async fn a_restored_primary_starts_a_timeline(provider: Provider) -> Result<()> {
@@ -252,8 +252,8 @@ async fn a_restore_waits_for_a_routine_upload_and_warns_of_one_that_fails() -> R
     let warns = async || -> Result<bool> {
         let restore = ["restore", "latest.db", "--force", "--config=config.yaml"];
         let output = archive.run(&restore).await?;
-        ensure!(output.status.success(), "{output:?}");
-        Ok(String::from_utf8(output.stderr)?.contains("has not uploaded yet"))
+        output.assert_success()?;
+        Ok(output.stderr.contains("has not uploaded yet"))
     };
     for seed in 0..2 {
         work(&primary, seed).await?;

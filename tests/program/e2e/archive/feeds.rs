@@ -205,14 +205,11 @@ async fn an_abandoned_site_is_not_restored_as_the_latest_state() -> Result<()> {
     archive.wait_for(&sites[Berlin]).await?;
     sites[Berlin].kill(0)?;
     let preview = sites.try_run("promote --to paris --as-is --dry-run").await?;
-    assert_contains_all(&String::from_utf8(preview.stderr)?, &["THE ARCHIVE HAS", "restore.md"])?;
+    assert_contains_all(&preview.stderr, &["THE ARCHIVE HAS", "restore.md"])?;
     let unmounted = Archive::in_directory()?;
     let words = format!("promote --to paris --as-is --dry-run --archive={}", unmounted.url);
     let preview = sites.try_run(&words).await?;
-    assert_contains_all(
-        &String::from_utf8(preview.stderr)?,
-        &["The archive may have those writes"],
-    )?;
+    assert_contains_all(&preview.stderr, &["The archive may have those writes"])?;
     sites.report("promote --to paris --as-is").await?;
     eventually("the new timeline is linked", PATIENCE, async || {
         let listing = archive.text(&["archive"]).await?;
@@ -221,7 +218,7 @@ async fn an_abandoned_site_is_not_restored_as_the_latest_state() -> Result<()> {
     })
     .await?;
     let refusal = sites.try_run("restore latest.db").await?;
-    let printed = String::from_utf8(refusal.stderr)?;
+    let printed = refusal.stderr;
     ensure!(printed.contains("timeline-ambiguous"), "{printed}");
 
     sites[Berlin].spawn(0)?;
@@ -305,6 +302,6 @@ async fn history_compares_with_the_writable_site_after_its_records_are_deleted()
     sites.kill_instance(0);
     let all = DeleteOptions::new().with_all_keys();
     sites[Berlin].client().await?.delete("", Some(all)).await?;
-    let warning = String::from_utf8(sites.try_run("history").await?.stderr)?;
+    let warning = sites.try_run("history").await?.stderr;
     assert_contains_all(&warning, &["behind the primary"])
 }

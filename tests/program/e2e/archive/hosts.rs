@@ -4,7 +4,8 @@ use std::os::unix::fs::PermissionsExt as _;
 
 use anyhow::{Result, ensure};
 use etcd_syncer_harness::{
-    Archive, Cluster, PATIENCE, Version, binary, eventually, flush_archive, free_port,
+    Archive, CaptureBlocking as _, Cluster, PATIENCE, Version, binary, eventually, flush_archive,
+    free_port,
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -94,7 +95,8 @@ async fn all_files_belong_to_the_owner_of_the_data_directory() -> Result<()> {
     syncer.terminate()?;
     syncer.wait_exit(PATIENCE).await?;
     let mut find = std::process::Command::new("find");
-    let found = find.args(directories).args(["!", "-uid", &service.to_string()]).output()?;
-    ensure!(found.status.success() && found.stdout.is_empty(), "{found:?}");
+    let found =
+        find.args(directories).args(["!", "-uid", &service.to_string()]).capture_blocking()?;
+    ensure!(found.is_success() && found.stdout.is_empty(), "{found:?}");
     Ok(())
 }

@@ -4,8 +4,7 @@ use anyhow::{Context, Result, ensure};
 use etcd_client::Client;
 use etcd_syncer_harness::program::assert_contains_all;
 use etcd_syncer_harness::{
-    Archive, Cluster, Keys, Syncer, Terminal, Version, assert_fails, flush_archive, read_keys,
-    repository,
+    Archive, Cluster, Keys, Syncer, Terminal, Version, flush_archive, read_keys, repository,
 };
 use serde_json::{Value, json};
 
@@ -103,9 +102,9 @@ async fn a_bad_release_is_readable_and_its_undo_starts_no_replaced_pod() -> Resu
     let now = format!("--until-time={flushed_at}");
     let yaml = scene.archive.text(&["show", DEPLOYMENT, &now]).await?;
     assert_contains_all(&yaml, &["image: web:bad\n"])?;
-    let raw = scene.archive.run(&["show", DEPLOYMENT, "--raw"]).await?;
+    let raw = scene.archive.command(&["show", DEPLOYMENT, "--raw"]).output().await?;
     ensure!(raw.stdout == fixture("bad-deployment")?);
-    assert_fails(&scene.archive.run(&["show", POD]).await?, 1, "key-not-found")?;
+    scene.archive.run(&["show", POD]).await?.assert_error(1, "key-not-found")?;
 
     let undo = "undo --namespace=shop --until-revision=7 --show-values --yes";
     assert_contains_all(
@@ -120,7 +119,7 @@ async fn a_bad_release_is_readable_and_its_undo_starts_no_replaced_pod() -> Resu
     scene.client.put(tenant, object(&json!({})), None).await?;
     let until = format!("--until-revision={}", scene.archive.wait_for(&scene.primary).await?);
     let args = ["undo", "--namespace=shop", &until, &scene.endpoints, "--yes"];
-    assert_fails(&scene.archive.run(&args).await?, 1, "namespace-ambiguous")
+    scene.archive.run(&args).await?.assert_error(1, "namespace-ambiguous")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -199,7 +198,7 @@ async fn the_preview_warns_of_an_update_that_encryption_hides() -> Result<()> {
     let (last, _) = read_keys(&scene.client).await?;
     let range = format!("--deletions={}-{last}", last - 1);
     let args = ["undo", "--namespace=shop", &range, &scene.endpoints, "--dry-run"];
-    let warnings = String::from_utf8(scene.archive.run(&args).await?.stderr)?;
+    let warnings = scene.archive.run(&args).await?.stderr;
     assert_contains_all(&warnings, &[&format!("start the range at {last}")])?;
     scene.text(&format!("undo --namespace=shop --deletions={last} --yes")).await?;
     ensure!(scene.client.get(secret, None).await?.kvs()[0].value() == b"k8s:enc:new");

@@ -2,12 +2,12 @@
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
-use std::process::Output;
 
 use anyhow::{Result, ensure};
 use etcd_syncer_harness::program::assert_contains_all;
 use etcd_syncer_harness::{
-    Archive, Cluster, PATIENCE, Source, SyncerBuilder, Version, binary, read_keys, tools,
+    Archive, Capture as _, Cluster, CommandOutput, PATIENCE, Source, SyncerBuilder, Version,
+    binary, read_keys, tools,
 };
 use serde_json::Value;
 
@@ -31,13 +31,13 @@ fn instance(archive: &Archive, primary: &Cluster, program: &str) -> Result<Synce
     Ok(builder.program(program.to_owned()))
 }
 
-async fn attach(archive: &Archive, primary: &Cluster, program: &str) -> Result<Output> {
+async fn attach(archive: &Archive, primary: &Cluster, program: &str) -> Result<CommandOutput> {
     let mut attach = tokio::process::Command::new(program);
     attach
         .args(["attach", "--source=watch", "--dry-run"])
         .args(["--primary-endpoints", &primary.endpoints()])
         .args(archive.options());
-    Ok(attach.output().await?)
+    attach.capture().await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -47,8 +47,8 @@ async fn a_read_only_directory_gets_the_remedy_for_the_units_sandbox() -> Result
     let archive = Archive::in_directory()?;
     let program = program_after(&archive, "mount --bind -o ro store store")?;
     let refused = attach(&archive, &primary, &program).await?;
-    ensure!(!refused.status.success(), "{refused:?}");
-    assert_contains_all(&format!("{refused:?}"), &["ReadWritePaths"])?;
+    refused.assert_failure()?;
+    assert_contains_all(&refused.printed(), &["ReadWritePaths"])?;
 
     let mut syncer = instance(&archive, &primary, &program)?.spawn()?;
     let has_remedy =
@@ -68,8 +68,8 @@ async fn a_share_without_chmod_stores_the_backup() -> Result<()> {
     let archive = Archive::in_directory()?;
     let program = program_after(&archive, "bindfs --chmod-deny store store")?;
     let accepted = attach(&archive, &primary, &program).await?;
-    ensure!(accepted.status.success(), "{accepted:?}");
-    assert_contains_all(&format!("{accepted:?}"), &["chmod"])?;
+    accepted.assert_success()?;
+    assert_contains_all(&accepted.printed(), &["chmod"])?;
 
     let mut syncer = instance(&archive, &primary, &program)?.spawn()?;
     syncer.wait_logged("base-stored").await?;
@@ -90,6 +90,6 @@ async fn attach_refuses_a_share_on_which_an_upload_would_fail() -> Result<()> {
     let archive = Archive::in_directory()?;
     let program = program_after(&archive, "bindfs --rename-deny store store")?;
     let refused = attach(&archive, &primary, &program).await?;
-    ensure!(!refused.status.success(), "{refused:?}");
-    assert_contains_all(&format!("{refused:?}"), &["cannot write to the archive"])
+    refused.assert_failure()?;
+    assert_contains_all(&refused.printed(), &["cannot write to the archive"])
 }

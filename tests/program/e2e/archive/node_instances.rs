@@ -3,8 +3,7 @@
 
 use anyhow::{Context, Result, ensure};
 use etcd_syncer_harness::{
-    Archive, Cluster, PATIENCE, STREAM, Source, Syncer, Terminal, Version, assert_fails,
-    eventually, read_keys,
+    Archive, Cluster, PATIENCE, STREAM, Source, Syncer, Terminal, Version, eventually, read_keys,
 };
 use serde_json::Value;
 
@@ -98,8 +97,8 @@ async fn the_advice_after_a_loss_leads_to_the_data_and_ends_with_the_restore() -
 
     let members = "--initial-cluster=new=http://10.0.0.1:2380";
     let refused = archive.run(&["restore", "restored.db", members]).await?;
-    assert_fails(&refused, 1, "timeline-ambiguous")?;
-    let candidates = String::from_utf8(refused.stderr)?;
+    refused.assert_error(1, "timeline-ambiguous")?;
+    let candidates = refused.stderr;
     ensure!(candidates.contains(", 1 key at"), "{candidates}");
     let (_, with_data) = candidates.split_once(", 10 keys at").context(candidates.clone())?;
     let mut terminal = Terminal::new(primary.binaries()?)?;

@@ -3,7 +3,7 @@
 use anyhow::{Context, Result, ensure};
 use etcd_syncer_harness::program::assert_contains_all;
 use etcd_syncer_harness::{
-    Archive, Cluster, S3, S3_SECRET, Version, assert_fails, flush_archive, read_keys, tools,
+    Archive, Capture as _, Cluster, S3, S3_SECRET, Version, flush_archive, read_keys, tools,
 };
 use tokio::process::Command;
 
@@ -22,9 +22,9 @@ async fn request(s3: &S3, method: &str, path: &str, options: &[&str]) -> Result<
         .args(["--header", "x-amz-content-sha256: UNSIGNED-PAYLOAD"])
         .args(["--request", method, &format!("{}/vault{path}", s3.endpoint())])
         .args(options);
-    let output = curl.output().await?;
-    ensure!(output.status.success(), "{method} {path}: {output:?}");
-    Ok(String::from_utf8(output.stdout)?)
+    let output = curl.capture().await?;
+    ensure!(output.is_success(), "{method} {path}: {output:?}");
+    Ok(output.stdout)
 }
 
 fn elements<'a>(xml: &'a str, name: &str) -> Vec<&'a str> {
@@ -55,8 +55,8 @@ async fn removing_the_delete_markers_brings_a_deleted_archive_back() -> Result<(
         request(&s3, "DELETE", &format!("/{name}"), &[]).await?;
     }
     let refused = archive.run(&["restore", "restored.db"]).await?;
-    assert_fails(&refused, 1, "archive-not-found")?;
-    assert_contains_all(&String::from_utf8(refused.stderr)?, &["delete markers"])?;
+    refused.assert_error(1, "archive-not-found")?;
+    assert_contains_all(&refused.stderr, &["delete markers"])?;
 
     let versions = request(&s3, "GET", "?versions=", &[]).await?;
     for marker in elements(&versions, "DeleteMarker") {

@@ -29,8 +29,8 @@ async fn the_printed_command_applies_a_much_shorter_retention() -> Result<()> {
     let mut syncer = archive.attach(&primary, None, &[]).await?;
     let data_dir = format!("--data-dir={}", syncer.data_dir().display());
     let needless = archive.run(&["confirm-retention", &data_dir]).await?;
-    ensure!(needless.status.code() == Some(1), "{needless:?}");
-    assert_contains_all(&String::from_utf8(needless.stderr)?, &["no instance"])?;
+    needless.assert_code(1)?;
+    assert_contains_all(&needless.stderr, &["no instance"])?;
 
     let first_base = archive.files("base")?.remove(0);
     syncer.kill()?;

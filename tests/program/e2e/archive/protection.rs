@@ -6,8 +6,8 @@ use std::os::unix::fs::PermissionsExt as _;
 use anyhow::{Context, Result, ensure};
 use etcd_syncer_harness::program::{self, assert_contains_all};
 use etcd_syncer_harness::{
-    Archive, Cluster, Login, PATIENCE, Quirks, S3, S3Front, STREAM, Version, assert_fails,
-    eventually, flush_archive, free_port,
+    Archive, Cluster, Login, PATIENCE, Quirks, S3, S3Front, STREAM, Version, eventually,
+    flush_archive, free_port,
 };
 use serde_json::Value;
 
@@ -35,12 +35,12 @@ async fn the_base_of_a_damaged_member_is_not_restored() -> Result<()> {
     syncer.wait_status("the difference is reported", PATIENCE, is_reported).await?;
 
     let restored = archive.run(&["restore", "restored.db"]).await?;
-    assert_contains_all(&String::from_utf8(restored.stderr)?, &["WARNING", "follows the log"])?;
+    assert_contains_all(&restored.stderr, &["WARNING", "follows the log"])?;
     let file = std::fs::read(archive.path("restored.db"))?;
     ensure!(file.windows(9).any(|bytes| bytes == b"balance=1"));
     let verified = archive.run(&["archive", "--verify"]).await?;
-    ensure!(verified.status.code() == Some(1), "{verified:?}");
-    assert_contains_all(&String::from_utf8(verified.stdout)?, &["in key \"account\""])
+    verified.assert_code(1)?;
+    assert_contains_all(&verified.stdout, &["in key \"account\""])
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -98,11 +98,8 @@ async fn a_stop_before_the_first_listing_uploads_nothing_under_a_wrong_name() ->
     // With only the bucket's URL, the error shows the archive's location.
     let bucket = s3.url_via(&s3.endpoint()).replace("/etcd?", "?");
     let refused = program::run(&written.path("."), &["archive", "--archive", &bucket], &[]).await?;
-    assert_fails(&refused, 1, "archive-not-found")?;
-    assert_contains_all(
-        &String::from_utf8(refused.stderr)?,
-        &["s3://bucket/etcd?", STREAM, "delete markers"],
-    )
+    refused.assert_error(1, "archive-not-found")?;
+    assert_contains_all(&refused.stderr, &["s3://bucket/etcd?", STREAM, "delete markers"])
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -171,7 +168,7 @@ async fn attach_warns_of_credentials_that_the_service_lacks() -> Result<()> {
             url,
         ];
         let output = program::run(&archive.path("."), &attach, &variables).await?;
-        assert_contains_all(&String::from_utf8(output.stdout)?, &[warning])?;
+        assert_contains_all(&output.stdout, &[warning])?;
     }
     Ok(())
 }

@@ -6,8 +6,8 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use etcd_syncer_base::time::Timestamp;
 use etcd_syncer_harness::{
-    Archive, Cluster, Load, Login, PATIENCE, Terminal, Version, Workload, assert_fails,
-    assert_identical, clusters, eventually, flush_archive, read_keys, read_keys_at, read_leases,
+    Archive, Cluster, Load, Login, PATIENCE, Terminal, Version, Workload, assert_identical,
+    clusters, eventually, flush_archive, read_keys, read_keys_at, read_leases,
 };
 
 async fn random_history(version: Version, seed: u64) -> Result<()> {
@@ -63,7 +63,7 @@ pub(in crate::e2e) async fn random_history_in(
     }
     for revision in [first - 1, last + 1] {
         let until = format!("--until-revision={revision}");
-        assert_fails(&archive.run(&["restore", "none.db", &until]).await?, 1, "not-restorable")?;
+        archive.run(&["restore", "none.db", &until]).await?.assert_error(1, "not-restorable")?;
     }
     ensure!(!archive.path("none.db").exists());
     Ok(())
@@ -174,7 +174,7 @@ async fn a_restore_allows_for_the_spool_an_unstarted_member_and_an_earlier_resto
         format!("data-dir: {}", syncer.data_dir().display()),
     )?;
     let restore = ["restore", "--config=file.yaml", "--force", "restored.db"];
-    let warnings = async || anyhow::Ok(String::from_utf8(archive.run(&restore).await?.stderr)?);
+    let warnings = async || anyhow::Ok(archive.run(&restore).await?.stderr);
     ensure!(warnings().await?.contains("the file lacks"));
     syncer.respawn()?;
     eventually("the spool is uploaded", PATIENCE, async || {
@@ -206,7 +206,7 @@ async fn restore_neither_overwrites_an_object_nor_reads_a_padded_segment() -> Re
     let base = archive.files("base")?.pop().context("no base")?;
     let stored = std::fs::read(&base)?;
     let args = ["restore", "--force", &base.display().to_string()];
-    assert_fails(&archive.run(&args).await?, 64, "output-is-input")?;
+    archive.run(&args).await?.assert_error(64, "output-is-input")?;
     ensure!(std::fs::read(&base)? == stored);
 
     for segment in archive.files("log")? {
@@ -214,10 +214,7 @@ async fn restore_neither_overwrites_an_object_nor_reads_a_padded_segment() -> Re
         file.set_len(8 << 40)?;
     }
     let output = archive.run(&["restore", "restored.db"]).await?;
-    let printed = String::from_utf8(output.stderr)?;
-    ensure!(
-        !output.status.success() && printed.contains("more than etcd-syncer writes"),
-        "{printed}"
-    );
+    let printed = &output.stderr;
+    ensure!(!output.is_success() && printed.contains("more than etcd-syncer writes"), "{printed}");
     Ok(())
 }

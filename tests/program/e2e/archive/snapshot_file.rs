@@ -1,11 +1,9 @@
 //! `undo` and `show` read a file from `etcdctl snapshot save`, without an instance or an archive.
 
-use std::process::Output;
-
 use anyhow::{Result, ensure};
 use etcd_client::DeleteOptions;
 use etcd_syncer_harness::program::{self, assert_contains_all};
-use etcd_syncer_harness::{Cluster, Version, assert_fails, read_keys};
+use etcd_syncer_harness::{Cluster, CommandOutput, Version, read_keys};
 use tempfile::TempDir;
 
 const UNDO: &str = "undo --snapshot=saved.db --prefix=/app/ --yes";
@@ -35,12 +33,12 @@ impl Scene {
         Ok(Self { primary, directory })
     }
 
-    async fn run(&self, line: &str) -> Result<Output> {
+    async fn run(&self, line: &str) -> Result<CommandOutput> {
         let args = Vec::from_iter(line.split(' '));
         program::run(self.directory.path(), &args, &[]).await
     }
 
-    async fn run_on(&self, cluster: &Cluster, line: &str) -> Result<Output> {
+    async fn run_on(&self, cluster: &Cluster, line: &str) -> Result<CommandOutput> {
         self.run(&format!("{line} --primary-endpoints={}", cluster.endpoints())).await
     }
 }
@@ -52,8 +50,8 @@ async fn one_command_brings_a_prefix_back_and_changes_no_other_key() -> Result<(
         let client = scene.primary.client().await?;
         let (_, before) = read_keys(&client).await?;
         let output = scene.run_on(&scene.primary, UNDO).await?;
-        ensure!(output.status.success(), "{version:?}: {output:?}");
-        let warnings = String::from_utf8(output.stderr)?;
+        ensure!(output.is_success(), "{version:?}: {output:?}");
+        let warnings = output.stderr;
         ensure!(!warnings.contains("another cluster"), "{warnings}");
         let (_, mut after) = read_keys(&client).await?;
         for key in ["/app/a", "/app/b"] {
@@ -83,8 +81,8 @@ async fn a_damaged_file_writes_nothing_and_another_cluster_is_noticed() -> Resul
     ] {
         std::fs::write(&path, content)?;
         let output = scene.run_on(&scene.primary, UNDO).await?;
-        assert_fails(&output, 1, id)?;
-        assert_contains_all(&String::from_utf8(output.stderr)?, &["saved.db", reason])?;
+        output.assert_error(1, id)?;
+        assert_contains_all(&output.stderr, &["saved.db", reason])?;
     }
     ensure!(read_keys(&client).await? == before);
     std::fs::write(&path, intact)?;
@@ -92,17 +90,17 @@ async fn a_damaged_file_writes_nothing_and_another_cluster_is_noticed() -> Resul
     let overwrite = format!("{UNDO} --overwrite");
     let other = Cluster::builder(Version::V3_6).start().await?;
     other.client().await?.put("/app/a", "own", None).await?;
-    assert_fails(&scene.run_on(&other, &overwrite).await?, 1, "unrelated-cluster")?;
+    scene.run_on(&other, &overwrite).await?.assert_error(1, "unrelated-cluster")?;
     let preview = scene.run_on(&other, &format!("{UNDO} --dry-run")).await?;
-    assert_contains_all(&String::from_utf8(preview.stderr)?, &["another cluster"])?;
-    ensure!(scene.run_on(&scene.primary, &overwrite).await?.status.success());
+    assert_contains_all(&preview.stderr, &["another cluster"])?;
+    scene.run_on(&scene.primary, &overwrite).await?.assert_success()?;
     let (_, keys) = read_keys(&client).await?;
     ensure!(keys[&b"/app/rewritten"[..]].value == b"saved\x1b");
 
     let show = "show --snapshot=saved.db /changed";
-    ensure!(scene.run(show).await?.stdout == b"saved\\u{1b}\n");
-    ensure!(scene.run(&format!("{show} --raw")).await?.stdout == b"saved\x1b");
+    ensure!(scene.run(show).await?.stdout == "saved\\u{1b}\n");
+    ensure!(scene.run(&format!("{show} --raw")).await?.stdout == "saved\x1b");
     let absent = scene.run("show --snapshot=saved.db /app/").await?;
-    assert_fails(&absent, 1, "key-not-found")?;
-    assert_contains_all(&String::from_utf8(absent.stderr)?, &["/app/rewritten"])
+    absent.assert_error(1, "key-not-found")?;
+    assert_contains_all(&absent.stderr, &["/app/rewritten"])
 }

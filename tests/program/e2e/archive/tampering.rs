@@ -7,8 +7,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, ensure};
 use etcd_syncer_harness::program::assert_contains_all;
 use etcd_syncer_harness::{
-    Archive, Cluster, NEW_KEY, PATIENCE, Syncer, Version, assert_fails, eventually, flush_archive,
-    tools,
+    Archive, Cluster, NEW_KEY, PATIENCE, Syncer, Version, eventually, flush_archive, tools,
 };
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
@@ -107,8 +106,8 @@ async fn restore_refuses_each_changed_object_even_with_a_valid_checksum() -> Res
             for changed in [file.clone(), renamed_for(file, &content)?] {
                 replace(file, &changed, &content)?;
                 let refused = archive.run(&restore).await?;
-                assert_fails(&refused, 1, "archive-object-damaged").context(format!("{kind:?}"))?;
-                assert_contains_all(&String::from_utf8(refused.stderr)?, &[name(&changed)?])?;
+                refused.assert_error(1, "archive-object-damaged").context(format!("{kind:?}"))?;
+                assert_contains_all(&refused.stderr, &[name(&changed)?])?;
                 ensure!(!archive.path("restored.db").exists());
                 replace(&changed, file, &intact)?;
             }
@@ -120,8 +119,8 @@ async fn restore_refuses_each_changed_object_even_with_a_valid_checksum() -> Res
     let plain_name = renamed_for(&segments[0], &plain)?.with_extension("").with_extension("");
     replace(&segments[0], &plain_name, &plain)?;
     let refused = archive.run(&restore).await?;
-    assert_fails(&refused, 1, "archive-object-missing")?;
-    let stderr = String::from_utf8(refused.stderr)?;
+    refused.assert_error(1, "archive-object-missing")?;
+    let stderr = refused.stderr;
     assert_contains_all(&stderr, &["without encryption", name(&plain_name)?])
 }
 

@@ -4,8 +4,8 @@ use anyhow::{Context, Result, ensure};
 use etcd_syncer_harness::Site::{Berlin, Paris};
 use etcd_syncer_harness::program::assert_contains_all;
 use etcd_syncer_harness::{
-    Archive, Cluster, NamedSites, PATIENCE, STREAM, Source, Terminal, Version, Workload,
-    assert_fails, clusters, eventually, flush_archive, read_keys, report, wait_in_sync,
+    Archive, Cluster, NamedSites, PATIENCE, STREAM, Source, Terminal, Version, Workload, clusters,
+    eventually, flush_archive, read_keys, report, wait_in_sync,
 };
 use serde_json::Value;
 
@@ -30,7 +30,7 @@ async fn an_emptied_primary_is_not_the_latest_state_and_its_restore_is_linked() 
     syncer = archive.attach(&primary, None, &[]).await?;
     ensure!(syncer.metric("etcd_syncer_archive_other_history").await? == 1.0);
     syncer.kill()?;
-    assert_fails(&archive.run(&["restore", "none.db"]).await?, 1, "timeline-ambiguous")?;
+    archive.run(&["restore", "none.db"]).await?.assert_error(1, "timeline-ambiguous")?;
 
     let listing = archive.json(&["archive"]).await?;
     let original = listing["latest"][0].as_str().context("no timeline")?;
@@ -101,14 +101,14 @@ async fn a_promotion_replaces_an_unjoined_timeline_and_an_emptied_primary() -> R
     archive.wait_for(&new).await?;
 
     let history = archive.run(&["history"]).await?;
-    let notes = String::from_utf8(history.stderr)?;
+    let notes = history.stderr;
     let (_, rest) = notes.split_once("pass --timeline=").context(notes.clone())?;
     let omitted = rest.split_whitespace().next().context("no timeline")?;
     let restore = ["restore", "omitted.db", "--timeline", omitted];
     ensure!(archive.json(&restore).await?["keys"] == 1);
     let own_history = archive.run(&["history", "--timeline", omitted]).await?;
-    ensure!(own_history.status.success(), "{own_history:?}");
-    ensure!(!String::from_utf8(own_history.stderr)?.contains("is omitted"));
+    own_history.assert_success()?;
+    ensure!(!own_history.stderr.contains("is omitted"));
     Ok(())
 }
 
@@ -128,11 +128,8 @@ async fn assert_restores_former_primary(archive: &Archive) -> Result<()> {
     let start = listing["ranges"][0]["from"].as_str().context("no range")?;
     let restore = ["restore", "former.db", "--timeline", latest, "--until-time", start];
     let output = archive.run(&restore).await?;
-    ensure!(output.status.success(), "{output:?}");
-    assert_contains_all(
-        &String::from_utf8(output.stderr)?,
-        &["former primary", "--initial-cluster"],
-    )
+    output.assert_success()?;
+    assert_contains_all(&output.stderr, &["former primary", "--initial-cluster"])
 }
 
 /// Archives `cluster` until the archive has a link with this relation.
@@ -203,14 +200,14 @@ async fn an_old_primary_that_is_archived_before_it_is_chosen_starts_a_history() 
     let _syncer = archive.watch(&sites[Paris], None).await?;
     let restore = ["restore", "latest.db", "--force"];
     eventually("paris is a replaced branch", PATIENCE, async || {
-        let warnings = String::from_utf8(archive.run(&restore).await?.stderr)?;
+        let warnings = archive.run(&restore).await?.stderr;
         assert_contains_all(&warnings, &["a replaced primary"])
     })
     .await?;
 
     sites.report("promote --to paris --as-is").await?;
     eventually("berlin no longer wins", PATIENCE, async || {
-        assert_fails(&archive.run(&restore).await?, 1, "timeline-ambiguous")
+        archive.run(&restore).await?.assert_error(1, "timeline-ambiguous")
     })
     .await
 }

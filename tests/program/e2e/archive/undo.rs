@@ -5,8 +5,8 @@ use etcd_client::{Client, DeleteOptions, PutOptions};
 use etcd_syncer_base::time::Timestamp;
 use etcd_syncer_harness::program::assert_contains_all;
 use etcd_syncer_harness::{
-    Archive, Cluster, Login, Terminal, Version, as_strs, assert_fails, clusters, flush_archive,
-    primary_args, read_keys, report,
+    Archive, Cluster, Login, Terminal, Version, as_strs, clusters, flush_archive, primary_args,
+    read_keys, report,
 };
 use serde_json::json;
 
@@ -74,7 +74,7 @@ pub(in crate::e2e) async fn bring_a_deleted_prefix_back(version: Version) -> Res
     assert_contains_all(&shown, &["was created again"])?;
     ensure!(!shown.contains("To undo the deletion"), "{shown}");
     let mistyped = [&["undo", &until, "--prefix=/ap/"], &as_strs(&login)[..]].concat();
-    assert_fails(&archive.run(&mistyped).await?, 1, "nothing-selected")
+    archive.run(&mistyped).await?.assert_error(1, "nothing-selected")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -95,11 +95,11 @@ async fn undo_writes_only_to_the_current_primary() -> Result<()> {
             ])
             .await
     };
-    assert_fails(&undo(&other).await?, 1, "not-the-primary")?;
+    undo(&other).await?.assert_error(1, "not-the-primary")?;
     report("switch", &other, &["--yes", "--primary-endpoints", &primary.endpoints()]).await?;
     other.client().await?.put("a", "2", None).await?;
-    assert_fails(&undo(&primary).await?, 1, "not-the-primary")?;
-    ensure!(undo(&other).await?.status.success());
+    undo(&primary).await?.assert_error(1, "not-the-primary")?;
+    undo(&other).await?.assert_success()?;
     ensure!(other.client().await?.get("a", None).await?.kvs()[0].value() == b"1");
     Ok(())
 }

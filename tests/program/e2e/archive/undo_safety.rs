@@ -1,14 +1,12 @@
 //! `history` and `undo` do no new damage: to later writes, to locks, to the primary's space, or to
 //! another cluster.
 
-use std::process::Output;
-
 use anyhow::{Context, Result, ensure};
 use etcd_client::{Client, DeleteOptions, PutOptions, ResignOptions};
 use etcd_syncer_base::time::Timestamp;
 use etcd_syncer_harness::program::assert_contains_all;
 use etcd_syncer_harness::{
-    Archive, Cluster, PATIENCE, STREAM, Syncer, Terminal, Version, assert_fails, clusters,
+    Archive, Cluster, CommandOutput, PATIENCE, STREAM, Syncer, Terminal, Version, clusters,
     eventually, flush_archive, read_keys, report,
 };
 use serde_json::{Value, json};
@@ -31,19 +29,17 @@ impl Scene {
         Ok(Self { syncer, archive, client: primary.client().await?, primary })
     }
 
-    async fn run_on(&self, cluster: &Cluster, line: &str) -> Result<Output> {
+    async fn run_on(&self, cluster: &Cluster, line: &str) -> Result<CommandOutput> {
         let line = format!("{line} --prefix=/app/ --primary-endpoints={}", cluster.endpoints());
         self.archive.run(&line.split(' ').collect::<Vec<_>>()).await
     }
 
-    async fn run(&self, line: &str) -> Result<Output> {
+    async fn run(&self, line: &str) -> Result<CommandOutput> {
         self.run_on(&self.primary, line).await
     }
 
     async fn text(&self, line: &str) -> Result<String> {
-        let output = self.run(line).await?;
-        ensure!(output.status.success(), "{line}: {output:?}");
-        Ok(String::from_utf8(output.stdout)?)
+        self.run(line).await?.into_stdout()
     }
 
     async fn flush(&mut self) -> Result<()> {
@@ -103,7 +99,7 @@ async fn the_printed_command_reverts_only_the_accident() -> Result<()> {
     ];
     let undo = scene.archive.suggested_undo(&args).await?;
     assert_contains_all(&undo, &["--archive-key-file"])?;
-    assert_fails(&scene.run("undo --deletions=28 --yes").await?, 1, "marked-for-deletion")?;
+    scene.run("undo --deletions=28 --yes").await?.assert_error(1, "marked-for-deletion")?;
     let shown = Terminal::new(scene.primary.binaries()?)?.run(&undo, "yes\n").await?;
     assert_contains_all(&shown, &["/app/leader", "at revision 30"])?;
     ensure!(scene.values().await? == [CLAIM, "b", "changed"]);
@@ -112,7 +108,7 @@ async fn the_printed_command_reverts_only_the_accident() -> Result<()> {
 
     scene.syncer.kill()?;
     scene.delete_all().await?;
-    let warning = String::from_utf8(scene.run("history").await?.stderr)?;
+    let warning = scene.run("history").await?.stderr;
     assert_contains_all(&warning, &["behind the primary"])
 }
 
@@ -136,19 +132,17 @@ async fn a_bad_write_is_shown_on_request_and_reverted_in_the_right_cluster() -> 
 
     let mut other = Cluster::builder(Version::V3_6).start().await?;
     let overwrite = "undo --until-revision=2 --yes";
-    ensure!(scene.run_on(&other, "undo --until-revision=3 --yes").await?.status.success());
-    assert_fails(&scene.run_on(&other, overwrite).await?, 1, "unrelated-cluster")?;
+    scene.run_on(&other, "undo --until-revision=3 --yes").await?.assert_success()?;
+    scene.run_on(&other, overwrite).await?.assert_error(1, "unrelated-cluster")?;
     ensure!(read_keys(&other.client().await?).await?.0 == 2);
-    ensure!(scene.run_on(&other, &format!("{overwrite} --force")).await?.status.success());
+    scene.run_on(&other, &format!("{overwrite} --force")).await?.assert_success()?;
     ensure!(read_keys(&other.client().await?).await?.0 == 3);
     // A restored cluster descends from the archived one.
     scene.client.put("/app/b", "old", None).await?;
     scene.client.put("/app/b", "new", None).await?;
     scene.flush().await?;
     scene.archive.restore_into(&mut other, &[]).await?;
-    let output = scene.run_on(&other, "undo --until-revision=5 --yes").await?;
-    ensure!(output.status.success(), "{output:?}");
-    Ok(())
+    scene.run_on(&other, "undo --until-revision=5 --yes").await?.assert_success()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -163,18 +157,18 @@ async fn neither_the_quota_nor_the_largest_value_defeats_an_undo() -> Result<()>
     scene.delete_all().await?;
     scene.flush().await?;
     let refusal = scene.run("undo --deletions=47 --yes").await?;
-    assert_fails(&refusal, 1, "primary-too-small")?;
+    refusal.assert_error(1, "primary-too-small")?;
     ensure!(scene.values().await?.is_empty());
 
-    let hints = String::from_utf8(refusal.stderr)?;
+    let hints = refusal.stderr;
     let terminal = Terminal::new(scene.primary.binaries()?)?;
     for command in hints.split('`').filter(|part| part.starts_with("etcdctl")) {
         terminal.run(command, "").await?;
     }
     scene.flush().await?;
     let output = scene.run("undo --deletions=47 --yes --json").await?;
-    let report: Value = serde_json::from_slice(&output.stdout)?;
-    ensure!(output.status.code() == Some(1) && report["errors"][&largest].is_string(), "{report}");
+    let report = output.json()?;
+    ensure!(output.code == Some(1) && report["errors"][&largest].is_string(), "{report}");
     scene.client.put("/other", "", None).await?;
     let all = etcd_client::GetOptions::new().with_prefix().with_count_only();
     ensure!(scene.client.get("/app/", Some(all)).await?.count() == 44);
@@ -266,7 +260,7 @@ async fn a_writable_primary_that_was_replaced_is_refused() -> Result<()> {
     scene.text(&undo).await?;
     report("promote", &standby, &["--yes", "--force"]).await?;
     scene.delete_all().await?;
-    assert_fails(&scene.run(&undo).await?, 1, "not-the-primary")?;
+    scene.run(&undo).await?.assert_error(1, "not-the-primary")?;
     scene.text(&format!("{undo} --force")).await?;
     ensure!(scene.values().await? == ["1"]);
     Ok(())
@@ -296,8 +290,7 @@ async fn real_values_return_over_defaults_but_not_silently_across_a_gap() -> Res
     scene.delete_all().await?;
     scene.syncer = scene.archive.attach(&scene.primary, None, &[]).await?;
     scene.flush().await?;
-    let undo = scene.run("undo --deletions=6 --yes").await?;
-    assert_fails(&undo, 1, "later-changes-unknown")?;
+    scene.run("undo --deletions=6 --yes").await?.assert_error(1, "later-changes-unknown")?;
     ensure!(scene.values().await? == ["other"]);
     terminal.run(command.context("no command")?, "yes\n").await?;
     ensure!(scene.values().await? == ["real", "other"]);
@@ -322,10 +315,8 @@ async fn a_user_of_one_prefix_does_not_write_to_a_possible_standby() -> Result<(
     admin.auth_enable().await?;
     std::fs::write(scene.archive.path("password"), "secret")?;
     let undo = "undo --until-revision=2 --yes --primary-user=app --primary-password-file=password";
-    assert_fails(&scene.run_on(&other, undo).await?, 1, "not-the-primary")?;
-    let forced = scene.run_on(&other, &format!("{undo} --force")).await?;
-    ensure!(forced.status.success(), "{forced:?}");
-    Ok(())
+    scene.run_on(&other, undo).await?.assert_error(1, "not-the-primary")?;
+    scene.run_on(&other, &format!("{undo} --force")).await?.assert_success()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -400,8 +391,7 @@ async fn a_failover_is_noticed_after_the_prompt_and_without_the_new_primary() ->
     scene.syncer = scene.archive.attach(&standby, None, &[]).await?;
     scene.archive.wait_for(&standby).await?;
     standby.kill_all()?;
-    let refusal = scene.run(&format!("{undo} --yes")).await?;
-    assert_fails(&refusal, 1, "not-the-primary")?;
+    scene.run(&format!("{undo} --yes")).await?.assert_error(1, "not-the-primary")?;
     ensure!(scene.values().await? == ["2"]);
     Ok(())
 }
@@ -416,7 +406,7 @@ async fn history_warns_of_an_emptied_primary() -> Result<()> {
     scene.syncer.kill()?;
     scene.primary.rebuild().await?;
     scene.primary.wait_ready().await?;
-    let warning = String::from_utf8(scene.run("history").await?.stderr)?;
+    let warning = scene.run("history").await?.stderr;
     assert_contains_all(&warning, &["emptied"])
 }
 
@@ -438,8 +428,8 @@ async fn bad_writes_on_both_sides_of_a_restore_are_undone_with_one_range() -> Re
     let last = scene.archive.wait_for(&scene.primary).await?;
 
     let refusal = scene.run("undo --changes=4-100 --yes").await?;
-    assert_fails(&refusal, 1, "not-restorable")?;
-    let hints = String::from_utf8(refusal.stderr)?;
+    refusal.assert_error(1, "not-restorable")?;
+    let hints = refusal.stderr;
     assert_contains_all(&hints, &[&format!("{},", last - 1)])?;
     scene.text(&format!("undo --changes=4-{last} --yes")).await?;
     ensure!(scene.values().await? == ["good", "kept"]);
@@ -468,9 +458,9 @@ async fn an_object_that_the_api_server_could_not_decode_does_not_return_silently
     scene.flush().await?;
     let undo = "undo --deletions=4-8 --yes";
     let refused = scene.run(undo).await?;
-    assert_fails(&refused, 1, "api-version-removed")?;
+    refused.assert_error(1, "api-version-removed")?;
     let facts = ["v1beta1", "aescbc:v1:retired", "1 Kubernetes object"];
-    assert_contains_all(&String::from_utf8(refused.stderr)?, &facts)?;
+    assert_contains_all(&refused.stderr, &facts)?;
     scene.client.put(definition, defining(&["v1", "v1beta1"]), None).await?;
     scene.text(undo).await?;
     ensure!(scene.values().await?.len() == 4);

@@ -6,8 +6,8 @@ use etcd_client::{Client, DeleteOptions, PutOptions, Txn, TxnOp};
 use etcd_syncer_base::time::Timestamp;
 use etcd_syncer_harness::program::assert_contains_all;
 use etcd_syncer_harness::{
-    Archive, Cluster, PATIENCE, Process, STREAM, Terminal, Version, assert_fails, eventually,
-    flush_archive, read_keys,
+    Archive, Cluster, PATIENCE, Process, STREAM, Terminal, Version, eventually, flush_archive,
+    read_keys,
 };
 use serde_json::{Value, json};
 
@@ -192,7 +192,7 @@ async fn a_deletion_after_the_archive_has_stopped_is_not_undone_unasked() -> Res
     std::fs::write(terminal.directory().join("typed"), "yes\n")?;
     let endpoints = format!("--primary-endpoints={}", primary.endpoints());
     let scripted = ["undo", "--prefix=/app/", "--deletions=3", "--yes", &endpoints];
-    assert_fails(&archive.run(&scripted).await?, 1, "later-changes-unknown")?;
+    archive.run(&scripted).await?.assert_error(1, "later-changes-unknown")?;
     shows(&terminal, "later-changes-unknown").await?;
     ensure!(read_keys(client).await?.1.is_empty());
     Ok(())
@@ -251,7 +251,7 @@ async fn an_object_is_not_restored_without_its_terminating_container() -> Result
         let last = archive.wait_for(&primary).await?;
         let range = format!("--deletions={}-{last}", last - 1);
         let alone = ["undo", "--pattern", OBJECT, &range, &endpoints, "--yes"];
-        assert_fails(&archive.run(&alone).await?, 1, "marked-for-deletion")?;
+        archive.run(&alone).await?.assert_error(1, "marked-for-deletion")?;
         let keys = undo(&archive, &primary, &[&range, "--yes"]).await?;
         ensure!(keys["restored"].as_array().map(Vec::len) == Some(2), "{keys}");
     }
@@ -305,7 +305,7 @@ async fn a_dependent_of_a_recreated_owner_is_not_restored_unasked() -> Result<()
     let endpoints = format!("--primary-endpoints={}", primary.endpoints());
     for prefix in ["--prefix=/app/", "--prefix=/app/secrets/"] {
         let args = ["undo", prefix, "--deletions=4", "--yes", &endpoints];
-        assert_fails(&archive.run(&args).await?, 1, "owner-recreated")?;
+        archive.run(&args).await?.assert_error(1, "owner-recreated")?;
     }
     undo(&archive, &primary, &["--deletions=4", "--dry-run", "--overwrite"]).await?;
     let keys = undo(&archive, &primary, &["--deletions=4", "--yes", "--force"]).await?;

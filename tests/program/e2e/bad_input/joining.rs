@@ -2,7 +2,7 @@
 //! member.
 
 use anyhow::{Context, Result, ensure};
-use etcd_syncer_harness::{Syncer, assert_wording, clusters, wait_phase};
+use etcd_syncer_harness::{Capture as _, Syncer, assert_wording, clusters, wait_phase};
 
 use super::{
     V3_7, assert_exits, assert_halts, assert_stops, assert_waits, one_member, wait_ready,
@@ -93,8 +93,8 @@ async fn suggested_member_add_command_works() -> Result<()> {
     let mut parts = command.split(' ');
     ensure!(parts.next() == Some("etcdctl"), "{command}");
     let output =
-        tokio::process::Command::new(V3_7.binaries()?.etcdctl).args(parts).output().await?;
-    ensure!(output.status.success(), "{command}: {output:?}");
+        tokio::process::Command::new(V3_7.binaries()?.etcdctl).args(parts).capture().await?;
+    output.assert_success()?;
     wait_streaming(&mut syncer).await?;
     assert_stops(&mut syncer).await
 }

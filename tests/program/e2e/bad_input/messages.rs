@@ -3,7 +3,7 @@
 
 use anyhow::{Context, Result, ensure};
 use etcd_syncer_harness::{
-    PASSWORD, Pair, Syncer, Version, assert_fails, assert_wording, clusters, run_quoted_commands,
+    PASSWORD, Pair, Syncer, Version, assert_wording, clusters, run_quoted_commands,
 };
 
 use super::{
@@ -75,8 +75,8 @@ async fn wrong_stream_name_is_explained_with_a_working_remedy() -> Result<()> {
     // The operator forgets `--stream` when replaying the primary's data directory.
     let args = ["replay", "--standby-endpoints", &url, "--data-dir", &data];
     let output = run(directory.path(), &args, &[]).await?;
-    assert_fails(&output, 14, "stream-overlaps")?;
-    let error = last_error(&String::from_utf8(output.stderr)?);
+    output.assert_error(14, "stream-overlaps")?;
+    let error = last_error(&output.stderr);
     let delete = format!("`etcdctl --endpoints={url} del --prefix -- -etcd-syncer-meta-/test/`");
     assert_contains_all(&error, &["`--stream test`", &delete])?;
     assert_wording("replay-stream-overlaps", &error);

@@ -32,7 +32,7 @@ async fn attach_with(primary: &Cluster, standby: &Cluster, url: &str, more: &str
     );
     let args: Vec<&str> = args.split(' ').collect();
     let output = run(tempfile::tempdir()?.path(), &args, &[]).await?;
-    let report: Value = serde_json::from_slice(&output.stdout).context(format!("{output:?}"))?;
+    let report = output.json()?;
     let mut checks = report["checks"].as_array().context("no checks")?.iter();
     checks.rfind(|check| check["what"] == "learner").cloned().context("no check of the learner")
 }
@@ -91,8 +91,7 @@ async fn halted_instance_exits_after_a_promotion() -> Result<()> {
     client.put("large", vec![0; 200_000], None).await?;
     wait_phase(&mut pair.syncer, "halted").await?;
     pair.primary.kill(0)?;
-    let promoted = command("promote", &pair.standby, &["--yes"]).await?;
-    ensure!(promoted.status.success(), "{promoted:?}");
+    command("promote", &pair.standby, &["--yes"]).await?.assert_success()?;
     assert_exit_code(&mut pair.syncer, 18).await?;
     let log = pair.syncer.log()?;
     assert_wording("log-exit-after-promotion", log.lines().last().context("the log is empty")?);
@@ -130,12 +129,11 @@ async fn password_file_bom_is_ignored_and_trailing_space_is_reported() -> Result
         ];
         let output = run(directory.path(), &args, &[]).await?;
         if is_accepted {
-            let report: Value =
-                serde_json::from_slice(&output.stdout).with_context(|| format!("{output:?}"))?;
+            let report = output.json()?;
             ensure!(report["streams"] == serde_json::json!([]), "{report}");
         } else {
-            ensure!(output.status.code() == Some(2), "{output:?}");
-            let error = last_error(&String::from_utf8(output.stderr)?);
+            output.assert_code(2)?;
+            let error = last_error(&output.stderr);
             assert_wording("status-password-with-whitespace", &error);
         }
     }

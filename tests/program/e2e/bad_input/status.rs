@@ -15,8 +15,8 @@ async fn wait_shown(args: &[&str], code: i32, facts: &[&str]) -> Result<String> 
     let args = [&["status", "--verbose"], args].concat();
     eventually("`status` shows the expected state", PATIENCE, async || {
         let output = run(directory.path(), &args, &[]).await?;
-        ensure!(output.status.code() == Some(code), "{output:?}");
-        let printed = String::from_utf8([output.stdout, output.stderr].concat())?;
+        output.assert_code(code)?;
+        let printed = output.printed();
         assert_contains_all(&printed, facts)?;
         Ok(printed)
     })
@@ -34,8 +34,8 @@ async fn wait_report(
     let args = [&["status", "--json"], args].concat();
     eventually("`status` reports the expected state", PATIENCE, async || {
         let output = run(directory.path(), &args, envs).await?;
-        let report = serde_json::from_slice(&output.stdout)?;
-        ensure!(output.status.code() == Some(code) && accepts(&report), "{output:?}");
+        let report = output.json()?;
+        ensure!(output.code == Some(code) && accepts(&report), "{output:?}");
         Ok(report)
     })
     .await
@@ -142,7 +142,7 @@ async fn status_of_a_standby_shows_its_streams() -> Result<()> {
 
     primary.kill(0)?;
     let promoted = command("promote", &standby, &["--yes"]).await?;
-    ensure!(promoted.status.success(), "{promoted:?}");
+    promoted.assert_success()?;
     let mut client = standby.client().await?;
     client.put("-etcd-syncer-meta-/test0/checkpoint", "x", None).await?;
     tables += &wait_shown(&flags, 1, &["2 streams"]).await?;

@@ -95,8 +95,7 @@ impl<S: Setup> Scenario<S> {
                 return Ok(Some(step));
             }
         }
-        let (is_success, stderr) = command.finish().await?;
-        ensure!(is_success, "{stderr}");
+        command.finish().await?.assert_success()?;
         Ok(None)
     }
 
@@ -136,13 +135,13 @@ impl<S: Setup> Scenario<S> {
         let words = if is_failover { "promote --abort --yes" } else { "switch --abort --yes" };
         let output = self.setup.commands(next.primary()).try_run(words).await?;
         if self.is_open(next.standby()).await? {
-            ensure!(!output.status.success(), "{output:?}");
+            output.assert_failure()?;
             return match is_failover {
                 true => self.setup.cluster_mut(Paris).kill(0),
                 false => require_frozen(self.setup.cluster(next.primary())).await,
             };
         }
-        ensure!(output.status.success(), "{output:?}");
+        output.assert_success()?;
         self.check_replicating(next.primary()).await?;
         match is_failover {
             true => self.lose_paris().await,

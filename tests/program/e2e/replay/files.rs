@@ -7,9 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use etcd_syncer_harness::program::run;
-use etcd_syncer_harness::{
-    Cluster, PATIENCE, Process, Version, assert_fails, binary, clusters, eventually,
-};
+use etcd_syncer_harness::{Cluster, PATIENCE, Process, Version, binary, clusters, eventually};
 
 use super::{assert_mentions, assert_replay_refused, path, replay_report, replay_without_effect};
 
@@ -34,7 +32,7 @@ async fn no_output_replaces_an_input() -> Result<()> {
         replay_report(&standby, &[&inputs[..], &["--dump-state", path(&dump)?]].concat()).await?;
     }
     let seed = ["seed", "--force", "--from=link", "--primary-cluster-id=1", "state.partial"];
-    assert_fails(&run(directory.path(), &seed, &[]).await?, 64, "output-is-input")?;
+    run(directory.path(), &seed, &[]).await?.assert_error(64, "output-is-input")?;
     let instance = [
         "run",
         "--dump-state=state.partial",
@@ -43,7 +41,7 @@ async fn no_output_replaces_an_input() -> Result<()> {
         &format!("--primary-endpoints={}", primary.endpoints()),
         &format!("--standby-endpoints={}", standby.endpoints()),
     ];
-    assert_fails(&run(directory.path(), &instance, &[]).await?, 64, "dump-state-overwrites")?;
+    run(directory.path(), &instance, &[]).await?.assert_error(64, "dump-state-overwrites")?;
     ensure!(fs::read(&backup)? == saved);
     Ok(())
 }
@@ -59,7 +57,7 @@ async fn compressed_snapshots_pipes_and_padded_logs_are_named_as_such() -> Resul
     let args = ["--snapshot", path(&compressed)?];
     assert_replay_refused(&standby, &args, (21, "database-compressed"), &["gzip"]).await?;
     let dumped = run(directory.path(), &["dump", "snapshot", "backup.gz"], &[]).await?;
-    assert_fails(&dumped, 1, "database-compressed")?;
+    dumped.assert_error(1, "database-compressed")?;
 
     ensure!(Command::new("mkfifo").arg(&pipe).status()?.success());
     let output = replay_without_effect(&standby, &["--snapshot", path(&pipe)?]).await?;

@@ -3,12 +3,11 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::process::Output;
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::DeleteOptions;
 use etcd_syncer_harness::{
-    Cluster, META_PREFIX, Pair, Version, assert_fails, clusters, command, on, read_keys,
+    Cluster, CommandOutput, META_PREFIX, Pair, Version, clusters, command, on, read_keys,
 };
 use itertools::iproduct;
 
@@ -94,16 +93,16 @@ impl Recorder<'_> {
         &self,
         standby: &Cluster,
         before: &Values,
-        output: &Output,
+        output: &CommandOutput,
     ) -> Result<Option<Values>> {
         let (_, found) = values(standby).await?;
-        if !output.status.success() {
-            assert_fails(output, 16, TWO_HISTORIES)?;
+        if !output.is_success() {
+            output.assert_error(16, TWO_HISTORIES)?;
             ensure!(found == *before, "the standby was changed: {output:?}");
             return Ok(None);
         }
         ensure!(self.states.contains(&found), "no cluster had {found:?}");
-        let printed = String::from_utf8_lossy(&output.stderr);
+        let printed = &output.stderr;
         ensure!(
             !printed.contains("unproven") || found == *before || self.is_backup(&found),
             "{printed}"
@@ -160,11 +159,11 @@ async fn all_pairings(version: Version) -> Result<()> {
         };
         empty(&standby).await?;
         let output = replay(&standby, &["--snapshot", path(&first.backup)?, "--wal", disk]).await?;
-        if String::from_utf8_lossy(&output.stderr).contains("does not record the term") {
+        if output.stderr.contains("does not record the term") {
             // Only a log that reaches the index of an etcd 3.4 backup has that backup's term.
             let is_reached = is_one_history && first.backup_revision <= second.disk_revision;
             ensure!(version == Version::V3_4 && !is_reached, "{output:?}");
-            ensure!(!output.status.success() && values(&standby).await?.1.is_empty());
+            ensure!(!output.is_success() && values(&standby).await?.1.is_empty());
         } else {
             let found = recorder.judge(&standby, &Values::new(), &output).await?;
             assert_outcome(found, first.backup_revision, &first.at_backup)?;
@@ -206,8 +205,8 @@ async fn failover_refuses_the_disk_of_a_restored_primary_without_advising_a_resy
     let (_, before) = values(&pair.standby).await?;
     let output =
         pair.try_move("promote", &["--data-dir", path(pair.primary.data_dir(0)?)?]).await?;
-    assert_fails(&output, 16, TWO_HISTORIES)?;
-    ensure!(!String::from_utf8(output.stderr)?.contains("resync"));
+    output.assert_error(16, TWO_HISTORIES)?;
+    ensure!(!output.stderr.contains("resync"));
     pair.run_move("promote", &["--accept-loss"]).await?;
     ensure!(values(&pair.standby).await?.1 == before);
     Ok(())
@@ -229,8 +228,8 @@ async fn disks_of_two_histories_do_not_form_a_majority() -> Result<()> {
     let names = [path(&disks[0])?, path(&disks[1])?];
     let output = replay(&standby, &["--data-dir", names[0], "--data-dir", names[1]]).await?;
     // The elections decide whether the terms or only the entries differ.
-    ensure!(!output.status.success(), "{output:?}");
-    let printed = String::from_utf8(output.stderr)?;
+    output.assert_failure()?;
+    let printed = output.stderr;
     ensure!(
         names.iter().all(|name| printed.contains(name)) && printed.contains("histor"),
         "{printed}"
@@ -260,8 +259,8 @@ async fn backup_and_log_without_evidence_are_reported_as_unproven() -> Result<()
         .await?;
     let wal = disk.join("member/wal");
     let output = replay(&standby, &["--snapshot", path(&new)?, "--wal", path(&wal)?]).await?;
-    ensure!(output.status.success(), "{output:?}");
-    let printed = String::from_utf8(output.stderr)?;
+    output.assert_success()?;
+    let printed = output.stderr;
     let (before_writing, _) = printed.split_once("installing").context(printed.clone())?;
     ensure!(before_writing.contains("history-unproven"), "{printed}");
     ensure!(values(&standby).await?.1.len() == 6);

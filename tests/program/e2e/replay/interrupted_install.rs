@@ -95,8 +95,7 @@ async fn interrupted(version: Version) -> Result<()> {
         standby_client.delete(key, None).await?;
     }
     standby_client.put("not/of/the/primary", "", None).await?;
-    let output = command("resync", &standby, &[]).await?;
-    ensure!(output.status.success(), "{output:?}");
+    command("resync", &standby, &[]).await?.assert_success()?;
     assert_replay_refused(&standby, &alone, unfinished, &["--data-dir"]).await?;
     replay_report(&standby, &with_dump).await?;
     primary.restart(0).await?;

@@ -179,8 +179,8 @@ async fn undetermined(version: Version) -> Result<()> {
     let dir = path(primary.data_dir(leader)?)?.to_owned();
     let args = ["--data-dir", &dir, "--primary-version", &full_version];
     let output = replay(&standby, &args).await?;
-    ensure!(output.status.success(), "{output:?}");
-    let printed = String::from_utf8(output.stdout)?;
+    output.assert_success()?;
+    let printed = output.stdout;
     ensure!(!printed.contains("a secret value"), "{printed}");
     let report: Value = serde_json::from_str(&printed)?;
     let tail = &report["undetermined"][0];

@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 use etcd_client::{Client, ConnectOptions};
-use etcd_syncer_harness::{STREAM, Version, binary, clusters};
+use etcd_syncer_harness::{Capture as _, STREAM, Version, binary, clusters};
 use tokio::process::Command;
 
 use super::path;
@@ -51,12 +51,11 @@ async fn replay_and_resync_require_a_login_when_the_standby_has_auth() -> Result
     let files = ["--data-dir", dir, "--primary-version", &full_version];
     let login = ["--standby-password-file", path(&file)?];
 
-    let without_login = syncer("replay").args(files).output().await?;
-    let printed = String::from_utf8_lossy(&without_login.stderr);
-    ensure!(without_login.status.code() == Some(22), "{printed}");
+    let without_login = syncer("replay").args(files).capture().await?;
+    without_login.assert_code(22)?;
+    let printed = &without_login.stderr;
     ensure!(printed.contains("--standby-password-file"), "{printed}");
-    let done = syncer("replay").args(files).args(login).output().await?;
-    ensure!(done.status.success(), "{done:?}");
+    syncer("replay").args(files).args(login).capture().await?.assert_success()?;
     let options = ConnectOptions::new().with_user("root", "rooted");
     let mut client = Client::connect(&endpoints, Some(options)).await?;
     ensure!(client.get("key", None).await?.kvs().len() == 1, "the key is missing");
@@ -64,12 +63,9 @@ async fn replay_and_resync_require_a_login_when_the_standby_has_auth() -> Result
     users.sort();
     ensure!(users == ["alice", "root", "syncer"], "{users:?}");
 
-    let without_login = syncer("resync").output().await?;
-    ensure!(without_login.status.code() == Some(22), "{without_login:?}");
-    let done = syncer("resync").args(login).output().await?;
-    ensure!(done.status.success(), "{done:?}");
-    let done = syncer("replay").args(files).args(login).output().await?;
-    ensure!(done.status.success(), "{done:?}");
+    syncer("resync").capture().await?.assert_code(22)?;
+    syncer("resync").args(login).capture().await?.assert_success()?;
+    syncer("replay").args(files).args(login).capture().await?.assert_success()?;
     // Log in again: the replay set the password again, which invalidates the user's tokens.
     let options = ConnectOptions::new().with_user("root", "rooted");
     let mut client = Client::connect(&endpoints, Some(options)).await?;

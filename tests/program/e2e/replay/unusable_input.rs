@@ -108,13 +108,13 @@ async fn replay_removed_member(version: Version) -> Result<()> {
     let dir = path(primary.data_dir(removed)?)?;
     let args = ["--data-dir", dir, "--primary-version", primary.full_version(removed)?];
     let output = replay(&standby, &args).await?;
-    if !output.status.success() {
+    if !output.is_success() {
         let error = (1, "data-dir-of-removed-member");
         return assert_replay_refused(&standby, &args, error, &[]).await;
     }
     // The member may have exited before it learned that its removal was committed. The entries that
     // it knew to be committed are still correct.
-    let report: Value = serde_json::from_slice(&output.stdout)?;
+    let report = output.json()?;
     let entries = report["undetermined"][0]["entries"].as_array();
     let has_removal = |entries: &Vec<Value>| {
         let mut kinds = entries.iter().map(|entry| &entry["kind"]);

@@ -7,7 +7,7 @@ use anyhow::{Result, ensure};
 use etcd_client::PutOptions;
 use etcd_syncer_harness::Site::{Berlin, Paris};
 use etcd_syncer_harness::program::assert_contains_all;
-use etcd_syncer_harness::{NamedSites, Source, Version, assert_fails};
+use etcd_syncer_harness::{NamedSites, Source, Version};
 
 use super::{configured, failing_status};
 
@@ -60,7 +60,7 @@ async fn the_standby_is_restored_from_an_older_seed(sites: &mut NamedSites) -> R
     sites.wait_protected(Paris).await?;
     let file = sites.path("older.db");
     sites[Berlin].kill_all()?;
-    assert_fails(&sites.try_run("check").await?, 2, "site-unreadable")?;
+    sites.try_run("check").await?.assert_error(2, "site-unreadable")?;
     sites[Berlin].restore(&file).await?;
     sites.wait_status("halted", |status| status["phase"] == "halted").await?;
     sites.report("rejoin berlin").await?;
@@ -72,8 +72,8 @@ async fn a_host_misspells_the_standbys_name(sites: &NamedSites) -> Result<()> {
     let file = std::fs::read_to_string(sites.path("instance-0.yaml"))?;
     std::fs::write(sites.path("typo.yaml"), file.replace("  berlin:", "  Berlin:"))?;
     let refused = sites.try_run("attach --to Berlin --yes --config=typo.yaml").await?;
-    ensure!(!refused.status.success(), "{refused:?}");
-    assert_contains_all(&String::from_utf8(refused.stderr)?, &["its records call it \"berlin\""])?;
+    refused.assert_failure()?;
+    assert_contains_all(&refused.stderr, &["its records call it \"berlin\""])?;
     sites.wait_protected(Paris).await
 }
 

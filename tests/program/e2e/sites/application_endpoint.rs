@@ -3,9 +3,7 @@
 use anyhow::{Result, ensure};
 use etcd_syncer_harness::Site::{Berlin, Paris};
 use etcd_syncer_harness::program::assert_contains_all;
-use etcd_syncer_harness::{
-    Cluster, Link, Login, NamedSites, Source, Version, assert_fails, clusters,
-};
+use etcd_syncer_harness::{Cluster, Link, Login, NamedSites, Source, Version, clusters};
 use serde_json::Value;
 
 async fn wait_for_route(sites: &NamedSites, leads_to: &str) -> Result<String> {
@@ -13,7 +11,7 @@ async fn wait_for_route(sites: &NamedSites, leads_to: &str) -> Result<String> {
     sites.wait_status(leads_to, is_expected).await?;
     let label = format!("application_endpoint_info{{leads_to=\"{leads_to}\"");
     assert_contains_all(&sites.get("/metrics").await?.concat(), &[&label])?;
-    Ok(String::from_utf8(sites.try_run("status").await?.stdout)?)
+    Ok(sites.try_run("status").await?.stdout)
 }
 
 /// Each site has its own CA, and serves no status without a login.
@@ -28,8 +26,8 @@ async fn a_move_fails_unless_the_address_follows_it() -> Result<()> {
     assert_contains_all(&wait_for_route(&sites, "primary").await?, &["leads to paris"])?;
 
     let switched = sites.try_run("switch --to berlin --yes").await?;
-    assert_fails(&switched, 1, "applications-not-moved")?;
-    let report = String::from_utf8(switched.stdout)?;
+    switched.assert_error(1, "applications-not-moved")?;
+    let report = switched.stdout;
     assert_contains_all(&report, &["Clients: NOT MOVED", "still leads to the old primary"])?;
     sites.put(Berlin, "open").await?;
     ensure!(sites.put(Paris, "frozen").await.is_err());

@@ -104,8 +104,8 @@ impl Case {
         let words = prepare(&mut sites, self.observed, to)?;
         let dry_run = eventually("the dry run passes", PATIENCE, async || {
             let output = sites.try_run(&format!("{words} --dry-run")).await?;
-            ensure!(output.status.success(), "{output:?}");
-            Ok(String::from_utf8(output.stderr)?)
+            output.assert_success()?;
+            Ok(output.stderr)
         });
         let dry_run = dry_run.await?;
         let report = sites.run(&format!("{words} --yes")).await?;

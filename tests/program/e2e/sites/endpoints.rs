@@ -52,8 +52,8 @@ async fn attach_refuses_a_proxy_whose_renewals_are_rejected() -> Result<()> {
     let sites = NamedSites::configure(both, Source::Watch, "")?;
     sites.put(Paris, "first").await?;
     let output = sites.try_run("attach --to berlin --dry-run --json").await?;
-    ensure!(!output.status.success(), "{output:?}");
-    assert_contains_all(&String::from_utf8(output.stdout)?, &["renews no leases"])
+    output.assert_failure()?;
+    assert_contains_all(&output.stdout, &["renews no leases"])
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -100,7 +100,7 @@ async fn attach_names_a_member_without_an_endpoint_and_needs_role_root() -> Resu
     root.user_revoke_role(SYNCER, "root").await?;
 
     let output = sites.try_run("attach --to berlin --dry-run --json").await?;
-    ensure!(!output.status.success(), "{output:?}");
+    output.assert_failure()?;
     let expected = ["the /metrics of m2 cannot be read", "could neither be frozen"];
-    assert_contains_all(&String::from_utf8(output.stdout)?, &expected)
+    assert_contains_all(&output.stdout, &expected)
 }

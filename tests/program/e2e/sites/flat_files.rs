@@ -6,9 +6,7 @@ use anyhow::{Context, Result, ensure};
 use etcd_client::AlarmType;
 use etcd_syncer_harness::Direction::{Forward, Reverse};
 use etcd_syncer_harness::program::assert_contains_all;
-use etcd_syncer_harness::{
-    Cluster, Installation, PATIENCE, Terminal, Version, assert_fails, eventually,
-};
+use etcd_syncer_harness::{Cluster, Installation, PATIENCE, Terminal, Version, eventually};
 use etcd_syncer_model::pipeline::reserved;
 use serde_json::Value;
 
@@ -36,8 +34,8 @@ async fn choose_in_the_same_second(pair: &Installation) -> Result<()> {
 async fn wait_verdict(pair: &Installation, state: &str) -> Result<Value> {
     eventually(state, PATIENCE, async || {
         let output = pair.try_run(Forward, "status --json").await?;
-        let verdict = serde_json::from_slice::<Value>(&output.stdout)?["verdict"].take();
-        ensure!(verdict["state"] == state && !output.status.success(), "{output:?}");
+        let verdict = output.json()?["verdict"].take();
+        ensure!(verdict["state"] == state && !output.is_success(), "{output:?}");
         Ok(verdict)
     })
     .await
@@ -48,21 +46,19 @@ async fn a_contradicted_command_is_refused_and_a_contradicted_service_alerts() -
     let mut pair = Box::pin(Installation::production(Version::V3_6)).await?;
     pair.edit_file(|text| text + "on-open: echo $ON_OPEN_STANDBY_ENDPOINTS >>routes\n")?;
     pair.run(Forward, "switch --yes").await?;
-    let drilled = pair.try_run(Forward, &drill(&pair.b)?).await?;
-    assert_fails(&drilled, 1, "no-standby")?;
+    pair.try_run(Forward, &drill(&pair.b)?).await?.assert_error(1, "no-standby")?;
 
     // Nothing replicates B yet, and the operator forgets --reverse.
     pair.run(Reverse, "switch --back --yes").await?;
     ensure!(wait_verdict(&pair, "promoted").await?["severity"] == "busy");
-    let stale = pair.try_run(Forward, "switch --yes").await?;
-    assert_fails(&stale, 1, "wrong-direction")?;
+    pair.try_run(Forward, "switch --yes").await?.assert_error(1, "wrong-direction")?;
     pair.start_instance(Reverse)?;
     pair.wait_replicating(Reverse).await?;
 
     pair.b.kill(0)?;
     let promoted = pair.try_run(Reverse, "promote --yes").await?;
-    ensure!(promoted.status.success(), "{promoted:?}");
-    assert_contains_all(&String::from_utf8(promoted.stderr)?, &["ON_OPEN_*"])?;
+    promoted.assert_success()?;
+    assert_contains_all(&promoted.stderr, &["ON_OPEN_*"])?;
 
     // After a reboot only the service runs, and nothing guards B.
     pair.stop_instance(Reverse).await?;
@@ -70,8 +66,7 @@ async fn a_contradicted_command_is_refused_and_a_contradicted_service_alerts() -
     pair.b.restart(0).await?;
     pair.start_instance(Forward)?;
     wait_verdict(&pair, "split_brain").await?;
-    let stale = pair.try_run(Forward, "promote --fence-primary --yes").await?;
-    assert_fails(&stale, 1, "no-standby")?;
+    pair.try_run(Forward, "promote --fence-primary --yes").await?.assert_error(1, "no-standby")?;
 
     let routes = std::fs::read_to_string(pair.directory().join("routes"))?;
     let expected = [pair.b.endpoints(), pair.a.endpoints()];
@@ -104,12 +99,12 @@ async fn an_outdated_guard_spares_the_rebuilt_primary() -> Result<()> {
 
     choose_in_the_same_second(&pair).await?;
     let refused = pair.try_run(Reverse, "promote --yes").await?;
-    assert_fails(&refused, 1, "roles-undecided")?;
+    refused.assert_error(1, "roles-undecided")?;
     let terminal = Terminal::new(pair.a.binaries()?)?;
     // The file's paths are relative.
     let password = "standby-password";
     std::fs::copy(pair.directory().join(password), terminal.directory().join(password))?;
-    terminal.paste(&String::from_utf8(refused.stderr)?, &["--as-is"]).await?;
+    terminal.paste(&refused.stderr, &["--as-is"]).await?;
     pair.start_instance(Reverse)?;
     eventually("B is frozen", PATIENCE, async || {
         ensure!(put(&pair.b).await.is_err(), "B accepts writes");

@@ -9,8 +9,8 @@ use anyhow::{Context, Result, ensure};
 use etcd_client::Client;
 use etcd_syncer_harness::Site::{Berlin, Paris};
 use etcd_syncer_harness::{
-    Authority, Cluster, Login, NamedSites, PATIENCE, Process, SMALL_MARGIN, Source, Version,
-    clusters, eventually, free_port, http_get, on, tools,
+    Authority, Capture as _, Cluster, Login, NamedSites, PATIENCE, Process, SMALL_MARGIN, Source,
+    Version, clusters, eventually, free_port, http_get, on, tools,
 };
 use serde_json::{Value, json};
 
@@ -142,9 +142,9 @@ async fn monitoring_instances_and_expiring_leases_are_not_clients() -> Result<()
         let mut rejoin = sites.subcommand("rejoin paris --yes");
         // The variable also shortens the observation.
         rejoin.env_remove(SMALL_MARGIN[0].0);
-        let output = rejoin.output().await?;
-        let printed = String::from_utf8(output.stderr)?;
-        ensure!(output.status.success(), "{printed}");
+        let output = rejoin.capture().await?;
+        output.assert_success()?;
+        let printed = &output.stderr;
         ensure!(!printed.contains("WARNING"), "{printed}");
         sites.wait_protected(Berlin).await
     })

@@ -2,7 +2,9 @@
 
 use anyhow::{Result, ensure};
 use etcd_syncer_harness::Site::{Berlin, Paris};
-use etcd_syncer_harness::{Cluster, HOST, Login, NamedSites, Source, Version, clusters};
+use etcd_syncer_harness::{
+    Capture as _, Cluster, HOST, Login, NamedSites, Source, Version, clusters,
+};
 use serde_json::Value;
 
 /// Berlin has a password of its own.
@@ -22,9 +24,9 @@ async fn a_round_trip_leaves_no_stray_user_or_password() -> Result<()> {
     berlin.user_change_password("app", "stray").await?;
     sites.refusal("switch --yes --to berlin", "standby-users-changed").await?;
     let mut check = sites.subcommand("check --json");
-    let output = check.env("TMPDIR", sites.path("missing")).output().await?;
-    ensure!(output.status.code() == Some(2), "{output:?}");
-    let report: Value = serde_json::from_slice(&output.stdout)?;
+    let output = check.env("TMPDIR", sites.path("missing")).capture().await?;
+    output.assert_code(2)?;
+    let report = output.json()?;
     ensure!(!report["passwords_not_compared"].is_null(), "{report}");
 
     // A running instance could delete this user at any time.

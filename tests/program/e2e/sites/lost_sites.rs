@@ -6,8 +6,8 @@ use anyhow::{Context, Result, ensure};
 use etcd_syncer_base::exit::Cause;
 use etcd_syncer_harness::Site::{Berlin, Paris};
 use etcd_syncer_harness::{
-    Cluster, META_PREFIX, NamedSites, PATIENCE, STREAM, Source, Version, assert_aligned,
-    assert_fails, clusters, eventually, read_keys,
+    Cluster, META_PREFIX, NamedSites, PATIENCE, STREAM, Source, Version, assert_aligned, clusters,
+    eventually, read_keys,
 };
 use etcd_syncer_model::ledger::checkpoint::Checkpoint;
 use etcd_syncer_model::pipeline::reserved;
@@ -22,7 +22,7 @@ async fn paris_returns_with_a_lost_write(sites: &mut NamedSites) -> Result<()> {
     sites.report("promote --to berlin").await?;
     sites.put(Berlin, "newer").await?;
     sites[Paris].restart(0).await?;
-    let status = String::from_utf8(sites.try_run("status").await?.stdout)?;
+    let status = sites.try_run("status").await?.stdout;
     ensure!(status.starts_with("SPLIT BRAIN"), "{status}");
     sites[Paris].stop(0).await?;
 
@@ -33,8 +33,7 @@ async fn paris_returns_with_a_lost_write(sites: &mut NamedSites) -> Result<()> {
     sites.wait_role(Paris, "replaced", "frozen").await?;
 
     sites.run("rejoin paris --dry-run").await?;
-    let unconfirmed = sites.try_run("rejoin paris").await?;
-    ensure!(!unconfirmed.status.success(), "{unconfirmed:?}");
+    sites.try_run("rejoin paris").await?.assert_failure()?;
     ensure!(sites.has(Paris, "lost").await? && sites.put(Paris, "late").await.is_err());
 
     let report = sites.report("rejoin paris").await?;
@@ -112,7 +111,7 @@ async fn a_failed_hook_is_repeatable_and_an_unfinished_rejoin_needs_consent() ->
     let failed = sites.try_run("switch --to berlin --yes").await?;
     std::fs::remove_dir(sites.path("hooks"))?;
     sites[Paris].kill(0)?;
-    let printed = String::from_utf8(failed.stderr)?;
+    let printed = failed.stderr;
     sites.paste(&printed, &["promote"]).await?;
     sites.assert_hooks(&[Berlin])?;
 
@@ -123,9 +122,9 @@ async fn a_failed_hook_is_repeatable_and_an_unfinished_rejoin_needs_consent() ->
     sites.interrupt("rejoin paris --yes", "checkpoint-written").await?;
     sites[Berlin].kill(0)?;
     let refusal = sites.try_run("promote --to paris --yes").await?;
-    assert_fails(&refusal, Cause::CannotResume.exit_code().into(), "rejoin-unfinished")?;
+    refusal.assert_error(Cause::CannotResume.exit_code().into(), "rejoin-unfinished")?;
     let preview = sites.try_run("promote --to paris --accept-loss --dry-run").await?;
-    let summary = String::from_utf8([preview.stdout, preview.stderr].concat())?;
+    let summary = preview.printed();
     ensure!(summary.contains("NOT FINISHED ITS REJOIN"), "{summary}");
 
     sites.restart_instance(0)?;
@@ -196,7 +195,7 @@ async fn an_unrelated_cluster_at_a_lost_sites_addresses_is_not_frozen() -> Resul
     ensure!(sites[Paris].cluster_id().await? != old_id);
     let is_in_doubt = |status: &Value| status.to_string().contains("or to another cluster");
     sites.wait_status("the guard has examined it", is_in_doubt).await?;
-    ensure!(!sites.try_run("status").await?.status.success());
+    sites.try_run("status").await?.assert_failure()?;
     sites.put(Paris, "still-theirs").await
 }
 
@@ -210,8 +209,8 @@ async fn a_rejoin_changes_nothing_while_the_primary_would_refuse_the_learner() -
     let follower = (sites[Berlin].leader().await? + 1) % 3;
     sites[Berlin].kill(follower)?;
     let refused = sites.try_run("rejoin paris --yes").await?;
-    let printed = String::from_utf8(refused.stderr)?;
-    ensure!(!refused.status.success() && printed.contains("do not respond"), "{printed}");
+    let printed = &refused.stderr;
+    ensure!(!refused.is_success() && printed.contains("do not respond"), "{printed}");
     ensure!(sites.put(Paris, "late").await.is_err());
     Ok(())
 }
@@ -234,8 +233,8 @@ async fn a_rejoin_from_a_new_host_removes_the_learner_of_the_lost_host() -> Resu
 
     sites.configure_instance(Source::Raft, archive)?;
     let output = sites.try_run("rejoin paris --yes --config=instance-1.yaml").await?;
-    ensure!(output.status.success(), "{output:?}");
-    let warnings = String::from_utf8(output.stderr)?;
+    output.assert_success()?;
+    let warnings = output.stderr;
     ensure!(!warnings.contains("may not continue"), "{warnings}");
     ensure!(sites.learners(Paris).await?.is_empty());
     ensure!(sites.learners(Berlin).await? == [1]);
@@ -245,8 +244,8 @@ async fn a_rejoin_from_a_new_host_removes_the_learner_of_the_lost_host() -> Resu
 
 async fn switchover_summary(sites: &NamedSites) -> Result<String> {
     let output = sites.try_run("switch --to berlin --dry-run").await?;
-    ensure!(output.status.success(), "{output:?}");
-    Ok(String::from_utf8(output.stderr)?)
+    output.assert_success()?;
+    Ok(output.stderr)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

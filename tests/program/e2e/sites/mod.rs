@@ -19,7 +19,7 @@ mod second_accidents;
 mod setup_mistakes;
 mod v2_keys;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use etcd_syncer_harness::{Cluster, NamedSites, Source, Version, clusters};
 use serde_json::Value;
 
@@ -33,8 +33,8 @@ async fn failing_status(sites: &NamedSites, verdict: &str) -> Result<String> {
     let has_verdict = |status: &Value| status["verdict"]["state"] == verdict;
     sites.wait_status(verdict, has_verdict).await?;
     let output = sites.try_run("status").await?;
-    ensure!(!output.status.success(), "{output:?}");
-    Ok(String::from_utf8(output.stdout)?)
+    output.assert_failure()?;
+    Ok(output.stdout)
 }
 
 /// The words of a drill with this cluster's version of etcd.

@@ -6,8 +6,8 @@ use anyhow::{Context, Result, ensure};
 use etcd_client::{AlarmAction, AlarmOptions, AlarmType};
 use etcd_syncer_harness::Site::{Berlin, Paris};
 use etcd_syncer_harness::{
-    Cluster, NamedSites, PATIENCE, SMALL_MARGIN, Source, Terminal, Version, clusters, eventually,
-    fill,
+    Capture as _, Cluster, NamedSites, PATIENCE, SMALL_MARGIN, Source, Terminal, Version, clusters,
+    eventually, fill,
 };
 use serde_json::Value;
 
@@ -30,8 +30,7 @@ async fn a_missing_hook_stops_only_a_switchover() -> Result<()> {
     let file = sites.path("instance-0.yaml");
     let text = std::fs::read_to_string(&file)?;
     std::fs::write(file, text.replace("on-open: echo", "on-open: ./missing.sh"))?;
-    let refused = sites.try_run("switch --to berlin --yes").await?;
-    ensure!(refused.status.code() == Some(64), "{refused:?}");
+    sites.try_run("switch --to berlin --yes").await?.assert_code(64)?;
     sites.put(Paris, "not frozen").await?;
     let forecast = sites.report("promote --to berlin --force --dry-run").await?;
     ensure!(has_caveat(&forecast, "hook"), "{forecast}");
@@ -89,7 +88,7 @@ async fn nothing_is_recovered_from_a_corrupt_member() -> Result<()> {
     paris.alarm(AlarmAction::Activate, AlarmType::Corrupt, Some(options)).await?;
 
     let forecast = sites.try_run("promote --to berlin --dry-run").await?;
-    let printed = String::from_utf8(forecast.stderr)?;
+    let printed = forecast.stderr;
     ensure!(printed.contains("corrupt member has WILL BE LOST"), "{printed}");
     let report = sites.report("promote --to berlin").await?;
     ensure!(report["missing_at_least"].as_u64() > Some(0), "{report}");
@@ -113,8 +112,8 @@ async fn the_margin_of_a_failover_covers_the_time_without_contact() -> Result<()
 
     // This margin alone is just within what a failover can write.
     let mut dry_run = sites.subcommand("promote --to berlin --dry-run");
-    let forecast = dry_run.env(SMALL_MARGIN[0].0, "190000").output().await?;
-    let printed = String::from_utf8(forecast.stderr)?;
+    let forecast = dry_run.env(SMALL_MARGIN[0].0, "190000").capture().await?;
+    let printed = forecast.stderr;
     ensure!(printed.contains("Clients:    RESTART ALL"), "{printed}");
 
     let report = sites.report("promote --to berlin").await?;
@@ -143,7 +142,7 @@ async fn an_idle_primary_does_not_count_as_out_of_contact() -> Result<()> {
 async fn status_and_detach_know_of_a_switchover_at_once() -> Result<()> {
     let sites = protected().await?;
     sites.report("switch --to berlin").await?;
-    let status = String::from_utf8(sites.try_run("status").await?.stdout)?;
+    let status = sites.try_run("status").await?.stdout;
     ensure!(status.contains("rejoin paris"), "{status}");
     ensure!(!status.contains("--abort"), "{status}");
 
@@ -167,7 +166,7 @@ async fn a_rebuilt_site_has_deleted_nothing_and_its_writes_can_be_replayed() -> 
     sites.restart_instance(0)?;
     let directory = sites.path("");
     let words = format!("rejoin paris --yes --dir={}", directory.display());
-    let printed = String::from_utf8(sites.try_run(&words).await?.stderr)?;
+    let printed = sites.try_run(&words).await?.stderr;
     let scratch = Cluster::builder(Version::V3_6).start().await?;
     let mut terminal = Terminal::new(scratch.binaries()?)?;
     let file = sites.path("instance-0.yaml");
@@ -190,8 +189,8 @@ async fn leaving_a_full_primary_advises_no_disarm() -> Result<()> {
     });
     filling.await?;
     let output = sites.try_run("switch --to berlin --yes").await?;
-    let printed = String::from_utf8(output.stderr)?;
-    ensure!(output.status.success(), "{printed}");
+    output.assert_success()?;
+    let printed = &output.stderr;
     ensure!(printed.contains("cannot record"), "{printed}");
     ensure!(!printed.contains("disarm"), "{printed}");
     Ok(())

@@ -196,8 +196,8 @@ impl Scene {
         let words = format!("{verb} --to {to}");
         let dry_run = eventually("the dry run passes", PATIENCE, async || {
             let output = self.sites.try_run(&format!("{words} --dry-run")).await?;
-            ensure!(output.status.success(), "{output:?}");
-            Ok(String::from_utf8(output.stderr)?)
+            output.assert_success()?;
+            Ok(output.stderr)
         });
         let dry_run = dry_run.await?;
         let report = self.sites.run(&format!("{words} --yes")).await?;
@@ -249,7 +249,7 @@ async fn an_unseeded_standby_is_known_beforehand_to_need_a_restart_of_all_client
     ensure!(report["steps"].to_string().contains("raft-index-not-needed"), "{report}");
 
     sites.empty(Paris).await?;
-    let summary = String::from_utf8(sites.try_run("rejoin paris --dry-run").await?.stderr)?;
+    let summary = sites.try_run("rejoin paris --dry-run").await?.stderr;
     ensure!(summary.contains("Data loss:  unknown"), "{summary}");
     Ok(())
 }

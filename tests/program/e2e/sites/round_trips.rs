@@ -6,8 +6,7 @@ use anyhow::{Context, Result, ensure};
 use etcd_client::{AlarmType, DeleteOptions, GetOptions, PutOptions};
 use etcd_syncer_harness::Site::{self, Berlin, Paris};
 use etcd_syncer_harness::{
-    Archive, Cluster, Login, NamedSites, PATIENCE, Source, Version, assert_fails, clusters,
-    eventually,
+    Archive, Cluster, Login, NamedSites, PATIENCE, Source, Version, clusters, eventually,
 };
 use etcd_syncer_model::pipeline::reserved;
 use serde_json::Value;
@@ -30,7 +29,7 @@ async fn switch(sites: &NamedSites, to: Site) -> Result<()> {
     ] {
         sites.refusal(&words, "no-standby").await?;
     }
-    assert_fails(&sites.try_run("check").await?, 2, "no-standby")
+    sites.try_run("check").await?.assert_error(2, "no-standby")
 }
 
 /// Runs the command that `status` suggests. It makes the commands of the move stale.

@@ -199,7 +199,7 @@ async fn a_rejoin_lists_the_deletions_of_an_abandoned_site() -> Result<()> {
     );
 
     sites.run("detach --yes").await?;
-    ensure!(!sites.try_run("rejoin berlin").await?.status.success());
+    sites.try_run("rejoin berlin").await?.assert_failure()?;
     ensure!(sites.learners(Paris).await?.is_empty());
     Ok(())
 }

@@ -3,7 +3,7 @@
 use anyhow::{Context, Result, ensure};
 use etcd_syncer_harness::Site::{Berlin, Paris};
 use etcd_syncer_harness::{
-    Cluster, HOST, Login, NamedSites, PATIENCE, Source, Version, assert_fails, clusters, eventually,
+    Capture as _, Cluster, HOST, Login, NamedSites, PATIENCE, Source, Version, clusters, eventually,
 };
 use serde_json::Value;
 
@@ -27,8 +27,7 @@ async fn a_member_without_the_seed_is_reported() -> Result<()> {
     sites[Berlin].restore_all_but_one(&seed).await?;
     // A member that responds too slowly is not compared.
     eventually("attach and check fail", PATIENCE, async || {
-        let output = sites.try_run("attach --to berlin --dry-run").await?;
-        ensure!(!output.status.success(), "{output:?}");
+        sites.try_run("attach --to berlin --dry-run").await?.assert_failure()?;
         sites.refusal("check", "standby-members-differ").await
     })
     .await?;
@@ -36,7 +35,7 @@ async fn a_member_without_the_seed_is_reported() -> Result<()> {
     wait_risk(&sites, "standby_members").await?;
     let mut status = sites.subcommand("status");
     status.env("ETCD_SYNCER_STREAM", "another");
-    assert_fails(&status.output().await?, 2, "other-instance")?;
+    status.capture().await?.assert_error(2, "other-instance")?;
     let switch = "switch --to berlin --dry-run";
     let is_refused = async || sites.refusal(switch, "standby-members-differ").await;
     eventually(switch, PATIENCE, is_refused).await.map(drop)
@@ -61,8 +60,7 @@ async fn a_seed_has_only_the_keys_in_scope_or_is_refused() -> Result<()> {
     sites.put(Paris, "kept").await?;
     sites.put(Paris, "/events/one").await?;
     let mut renaming = sites.subcommand("seed --to berlin seed.db");
-    let refused = renaming.env("ETCD_SYNCER_REWRITE_PREFIX", "a=b").output().await?;
-    ensure!(refused.status.code() == Some(64), "{refused:?}");
+    renaming.env("ETCD_SYNCER_REWRITE_PREFIX", "a=b").capture().await?.assert_code(64)?;
     ensure!(!sites.path("seed.db").exists());
 
     sites.seed(Berlin).await?;

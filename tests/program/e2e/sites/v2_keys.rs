@@ -4,8 +4,8 @@ use anyhow::{Result, ensure};
 use etcd_syncer_harness::Site::Paris;
 use etcd_syncer_harness::program::assert_contains_all;
 use etcd_syncer_harness::{
-    Cluster, ClusterBuilder, NamedSites, PATIENCE, Pair, Source, Version, clusters, command,
-    eventually,
+    Capture as _, Cluster, ClusterBuilder, NamedSites, PATIENCE, Pair, Source, Version, clusters,
+    command, eventually,
 };
 use serde_json::Value;
 
@@ -15,9 +15,7 @@ async fn v2_request(cluster: &Cluster, method: &str, path: &str) -> Result<()> {
     let url = format!("{}/v2/keys/{path}", cluster.endpoints());
     let mut curl = tokio::process::Command::new("curl");
     curl.args(["--silent", "--fail-with-body", "--request", method, &url]);
-    let output = curl.output().await?;
-    ensure!(output.status.success(), "{output:?}");
-    Ok(())
+    curl.capture().await?.assert_success()
 }
 
 fn with_v2_api(version: Version) -> ClusterBuilder {
@@ -89,7 +87,7 @@ async fn log_shows_the_keys_without_the_primarys_endpoints() -> Result<()> {
     pair.syncer.wait_status("the risk", PATIENCE, has_risk).await?;
     eventually("a failover would warn", PATIENCE, async || {
         let forecast = command("promote", &pair.standby, &["--force", "--dry-run"]).await?;
-        assert_contains_all(&String::from_utf8(forecast.stderr)?, &[WARNING])
+        assert_contains_all(&forecast.stderr, &[WARNING])
     })
     .await
 }

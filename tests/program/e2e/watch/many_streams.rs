@@ -6,9 +6,9 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use etcd_client::{GetOptions, PutOptions};
 use etcd_syncer_harness::{
-    Cluster, Fatal, Login, PATIENCE, Source, Syncer, Version, as_strs, binary, clusters, command,
-    command_without_stream, eventually, primary_args, read_keys, wait_in_sync, wait_phase,
-    wait_same_keys_and_values,
+    Capture as _, Cluster, Fatal, Login, PATIENCE, Source, Syncer, Version, as_strs, binary,
+    clusters, command, command_without_stream, eventually, primary_args, read_keys, wait_in_sync,
+    wait_phase, wait_same_keys_and_values,
 };
 use futures_util::future::try_join_all;
 use serde_json::Value;
@@ -34,8 +34,7 @@ async fn streams(primary: &Cluster, standby: &Cluster, count: usize) -> Result<V
 /// Runs a command on the standby without `--stream`. Returns its exit code and all its output.
 async fn run(standby: &Cluster, args: &[&str]) -> Result<(Option<i32>, String)> {
     let output = command_without_stream(standby, args).await?;
-    let text = String::from_utf8([output.stdout, output.stderr].concat())?;
-    Ok((output.status.code(), text))
+    Ok((output.code, output.printed()))
 }
 
 /// The streams in the output of `status --json`.
@@ -137,9 +136,8 @@ async fn status_reads_the_standbys_of_configuration_files() -> Result<()> {
     }
     let status = async |args: &[&str]| {
         let mut status = tokio::process::Command::new(binary());
-        let output = status.arg("status").args(args).current_dir(&directory).output().await?;
-        let text = String::from_utf8([output.stdout, output.stderr].concat())?;
-        anyhow::Ok((output.status.code(), text))
+        let output = status.arg("status").args(args).current_dir(&directory).capture().await?;
+        anyhow::Ok((output.code, output.printed()))
     };
     for (args, expected, not_in_sync) in [
         (&["s0.yaml"][..], 0, &[][..]),
@@ -333,8 +331,7 @@ async fn streams_with_one_login_are_switched_together() -> Result<()> {
     let mut args = as_strs(&args);
     args.push("--yes");
     args.push("--all-streams");
-    let output = command("switch", &standby, &args).await?;
-    ensure!(output.status.success(), "{output:?}");
+    command("switch", &standby, &args).await?.assert_success()?;
     assert_leases_attached(&standby, 3).await?;
     // The promotion has replaced the user that `status` logs in as.
     ensure!(states(&standby).await? == ["promoted"; 3]);

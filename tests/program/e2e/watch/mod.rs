@@ -87,8 +87,8 @@ async fn run_subcommand(
     args: &[&str],
 ) -> Result<(bool, String)> {
     let output = command(subcommand, standby, args).await?;
-    let text = String::from_utf8([output.stdout, output.stderr].concat())?;
-    Ok((output.status.success(), text.split_whitespace().collect::<Vec<_>>().join(" ")))
+    let text = output.printed();
+    Ok((output.is_success(), text.split_whitespace().collect::<Vec<_>>().join(" ")))
 }
 
 /// Runs `attach`. Returns whether it succeeded, and its check named `what` with this outcome.
@@ -98,12 +98,11 @@ async fn attach_check(
     (what, outcome): (&str, &str),
 ) -> Result<(bool, String)> {
     let output = command("attach", standby, &[args, &["--json"]].concat()).await?;
-    let report: Value =
-        serde_json::from_slice(&output.stdout).with_context(|| format!("{output:?}"))?;
+    let report = output.json()?;
     let mut checks = report["checks"].as_array().into_iter().flatten();
     let check = checks.find(|check| check["what"] == what && check["outcome"] == outcome);
     let check = check.with_context(|| format!("no {outcome} for {what}: {report}"))?;
-    Ok((output.status.success(), check.to_string()))
+    Ok((output.is_success(), check.to_string()))
 }
 
 /// Above 100,000 missing keys, the instance copies the primary instead of watching it.

@@ -9,22 +9,21 @@ mod servers;
 mod shared;
 mod zk2etcd;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use etcd_syncer_harness::{Cluster, PATIENCE, Syncer, command};
 use serde_json::Value;
 
 /// Runs a subcommand, and returns its exit code and its combined stdout and stderr.
 async fn outcome(subcommand: &str, etcd: &Cluster, args: &[&str]) -> Result<(Option<i32>, String)> {
     let output = command(subcommand, etcd, args).await?;
-    Ok((output.status.code(), String::from_utf8([output.stdout, output.stderr].concat())?))
+    Ok((output.code, output.printed()))
 }
 
 /// Runs `check --json`, and returns its exit code and its findings by kind.
 async fn findings(etcd: &Cluster, servers: &str) -> Result<(Option<i32>, Value)> {
     let output = command("check", etcd, &[servers, "--json"]).await?;
-    let mut report: Value =
-        serde_json::from_slice(&output.stdout).with_context(|| format!("{output:?}"))?;
-    Ok((output.status.code(), report["keys"].take()))
+    let mut report = output.json()?;
+    Ok((output.code, report["keys"].take()))
 }
 
 /// Waits until the stream is not in sync for the reason with this identifier. Returns the status.

@@ -130,8 +130,7 @@ async fn the_printed_command_adopts_keys_of_unknown_ownership() -> Result<()> {
     let berlin = &registry.sites[Berlin];
     ensure!(registry.sites.has(Berlin, "/dubbo/dies").await?);
     let servers = format!("--zookeeper-servers={}", registry.zookeeper.connect_string());
-    let checked = command_without_stream(berlin, &["check", "--stream=in", &servers]).await?;
-    ensure!(checked.status.code() == Some(2), "{checked:?}");
+    command_without_stream(berlin, &["check", "--stream=in", &servers]).await?.assert_code(2)?;
 
     // The question outlasts the instance.
     registry.feed.respawn()?;
@@ -156,8 +155,7 @@ async fn keys_of_unknown_ownership_can_be_left_to_applications() -> Result<()> {
     wait_not_in_sync(&mut registry.feed, "ownership-unknown").await?;
     let berlin = &registry.sites[Berlin];
     let words = ["adopt-keys", "--stream=in", "--none", "--yes"];
-    let decided = command_without_stream(berlin, &words).await?;
-    ensure!(decided.status.success(), "{decided:?}");
+    command_without_stream(berlin, &words).await?.assert_success()?;
     wait_in_sync(&mut registry.feed).await?;
     registry.nodes.send([delete("/dubbo/lives")]).await?;
     registry.nodes.add(&["/dubbo/new"]).await?;
@@ -233,12 +231,11 @@ async fn the_file_with_sites_finds_the_primary_and_serves_no_move() -> Result<()
     let checked = sites.run(&format!("check {config}")).await?;
     ensure!(!checked.contains("does not exist yet"), "{checked}");
     for words in ["promote berlin --yes", "rejoin paris --yes", "resync --yes"] {
-        let refused = sites.try_run(&format!("{words} {config}")).await?;
-        ensure!(refused.status.code() == Some(64), "{refused:?}");
+        sites.try_run(&format!("{words} {config}")).await?.assert_code(64)?;
     }
     // The stream's checkpoint would make the primary look like a standby.
     let same_name = format!("run {config} --stream=test --listen-status=127.0.0.1:0");
     let refused = sites.try_run(&same_name).await?;
-    assert_contains_all(&String::from_utf8(refused.stderr)?, &["another name"])?;
+    assert_contains_all(&refused.stderr, &["another name"])?;
     sites.wait_protected(Paris).await
 }

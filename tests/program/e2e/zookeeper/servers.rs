@@ -7,7 +7,9 @@ use etcd_client::GetOptions;
 use etcd_syncer_harness::zookeeper::{
     Kind, ZooKeeper, create, delete, etcd, stream, wait_in_sync, wait_keys, wait_reason,
 };
-use etcd_syncer_harness::{Cluster, PATIENCE, STREAM, Version, cases, eventually, free_port};
+use etcd_syncer_harness::{
+    CaptureBlocking as _, Cluster, PATIENCE, STREAM, Version, cases, eventually, free_port,
+};
 use etcd_syncer_model::ledger::checkpoint::{Checkpoint, RecordedSource};
 use etcd_syncer_model::pipeline::reserved::checkpoint_key;
 use etcd_syncer_net::zookeeper::codec::{BadResponse, NodePart, ReadOutcome};
@@ -142,8 +144,8 @@ async fn a_certificate_with_only_a_common_name_is_valid_for_that_host() -> Resul
             .args(action.split(' '))
             .args("-alias zk -keystore store.jks -storepass secret -storetype JKS".split(' '))
             .current_dir(&directory)
-            .output()?;
-        ensure!(output.status.success(), "{output:?}");
+            .capture_blocking()?;
+        output.assert_success()?;
     }
     let settings = format!(
         "secureClientPort={port}\nsecureClientPortAddress=127.0.0.1\nssl.clientAuth=none\n\

@@ -47,7 +47,7 @@ async fn large_deletions_repairs_and_a_promotion_spare_foreign_keys() -> Result<
     wait_keys(&standby, &all).await?;
     // A new learner receives the log from its first entry, so the stream first deletes its own
     // keys.
-    ensure!(command("resync", &standby, &[]).await?.status.success());
+    command("resync", &standby, &[]).await?.assert_success()?;
     syncer.wait_exit(PATIENCE).await?;
     for learner in primary.member_list().await?.iter().filter(|member| member.is_learner()) {
         primary.remove_member(learner.id()).await?;

@@ -4,7 +4,8 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
+use etcd_syncer_harness::CaptureBlocking as _;
 use etcd_syncer_net::tls::KeyPairPaths;
 use tempfile::TempDir;
 
@@ -176,9 +177,7 @@ impl Generator {
     fn openssl(&self, command: &str) -> Result<String> {
         let mut openssl = Command::new("openssl");
         openssl.args(command.split_whitespace()).current_dir(&self.directory);
-        let output = openssl.output().context("run openssl")?;
-        ensure!(output.status.success(), "openssl {command}: {output:?}");
-        Ok(String::from_utf8(output.stdout)?)
+        openssl.capture_blocking()?.into_stdout()
     }
 
     fn path(&self, name: &str) -> PathBuf {
