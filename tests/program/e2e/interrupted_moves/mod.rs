@@ -10,7 +10,8 @@ mod setup;
 
 use anyhow::{Context, Result, ensure};
 use etcd_syncer_harness::Site::{self, Berlin, Paris};
-use etcd_syncer_harness::{Installation, NamedSites};
+use etcd_syncer_harness::{Installation, NamedSites, PATIENCE, STREAM, eventually};
+use etcd_syncer_model::pipeline::reserved;
 
 use scenario::Scenario;
 use setup::Setup;
@@ -124,6 +125,28 @@ async fn a_user_that_an_abort_left_without_its_role_blocks_nothing() -> Result<(
         Box::pin(scenario.recover(Move::Switchover(Berlin), remedy)).await?;
     }
     Ok(())
+}
+
+/// A rejoin prints no step once it has copied the data. Without an instance, it stays in its last.
+#[tokio::test]
+#[ignore = "part of make soak"]
+async fn a_rejoin_is_repeated_after_it_waited_for_an_instance() -> Result<()> {
+    let rejoin = Move::RejoinAfterFailover;
+    let mut scenario = Scenario::<NamedSites>::start().await?;
+    Box::pin(scenario.prepare(rejoin)).await?;
+    let sites = &mut scenario.setup;
+    sites.kill_instance(0);
+    let mut command = sites.subcommand(&NamedSites::words(rejoin)).spawn()?;
+    eventually("Berlin's guard key is deleted", PATIENCE, async || {
+        let found = sites[Berlin].client().await?.get(reserved::guard_key(STREAM), None).await?;
+        ensure!(found.count() == 0, "{found:?}");
+        Ok(())
+    })
+    .await?;
+    ensure!(command.try_wait()?.is_none(), "the rejoin has ended");
+    command.kill().await?;
+    sites.restart_instance(0)?;
+    Box::pin(scenario.recover(rejoin, Remedy::Repeat)).await
 }
 
 #[tokio::test]

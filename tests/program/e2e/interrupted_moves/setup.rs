@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use etcd_syncer_harness::Site::{self, Berlin, Paris};
 use etcd_syncer_harness::{
     Cluster, Direction, Installation, Invocation, Login, NamedSites, STREAM, Source, Version,
@@ -88,7 +88,10 @@ impl Setup for NamedSites {
     }
 
     async fn wait_in_sync(&self, primary: Site) -> Result<()> {
-        self.wait_protected(primary).await
+        self.wait_protected(primary).await?;
+        let learners = [self.learners(primary).await?, self.learners(primary.other()).await?];
+        ensure!(learners == [vec![1], vec![]], "only {primary} may have a learner: {learners:?}");
+        Ok(())
     }
 }
 
