@@ -91,7 +91,8 @@ impl ImportGraph {
             let modules = (0..=path.len()).filter(|end| self.code.contains_key(&path[..*end]));
             let end = modules.max().unwrap_or_default();
             let exported = path.get(end).and_then(|name| self.uses[&path[..end]].get(name));
-            match exported {
+            // An inline module's `use` of an item in its own file seems to export itself.
+            match exported.filter(|target| !target.starts_with(&path[..=end])) {
                 Some(target) => path = [target, &path[end + 1..]].concat(),
                 None => return path[..end].to_vec(),
             }
@@ -150,7 +151,7 @@ fn a_cycle_is_found_through_lists_reexports_and_inline_paths() {
         ("b", "// use crate::a::X;"),
         ("c/lib", ""),
         ("c/p", "use crate::q::Q;"),
-        ("c/q", ""),
+        ("c/q", "pub mod inline {}\npub mod other {\npub use crate::q::inline;\n}"),
     ];
     let files = files.map(|(name, text)| Source {
         path: name.into(),
