@@ -1,5 +1,5 @@
-//! The benchmark's "archive-age" part: what two instances spend on an archive of a day, and on one of
-//! 70 days, while the primary has a trickle of writes.
+//! The benchmark's "archive-age" part: what two instances spend on an archive of a day, and on
+//! archives of 70 days with few and with many bases, while the primary has a trickle of writes.
 
 use std::time::Duration;
 
@@ -13,7 +13,8 @@ use tokio::time::{Instant, sleep};
 
 use crate::setup::Setup;
 
-const AGES_IN_DAYS: [u64; 2] = [1, 70];
+const PASTS: [Past; 3] =
+    [Past { days: 1, bases: 1 }, Past { days: 70, bases: 70 }, Past { days: 70, bases: 1200 }];
 const LATENCY: Duration = Duration::from_millis(40);
 /// Covers the listing of an archive without a summary.
 const SUMMARISED_WITHIN: Duration = Duration::from_secs(600);
@@ -21,9 +22,16 @@ const SUMMARISED_WITHIN: Duration = Duration::from_secs(600);
 const SETTLE_FOR: Duration = Duration::from_secs(15);
 const MEASURE_FOR: Duration = Duration::from_secs(90);
 
+#[derive(Clone, Copy)]
+struct Past {
+    days: u64,
+    bases: u64,
+}
+
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct AgedCost {
     pub(crate) days: u64,
+    pub(crate) bases: u64,
     /// The first start has no summary, as after an upgrade from version 0.5.0.
     pub(crate) first_start_peak_bytes: u64,
     /// The remaining figures are those of a later start.
@@ -38,15 +46,15 @@ pub(crate) struct AgedCost {
 /// The archives are measured side by side, because the instances mostly wait.
 pub(crate) async fn run(setup: &Setup) -> Result<Vec<AgedCost>> {
     let mut sites = Vec::new();
-    for days in AGES_IN_DAYS {
-        sites.push(Box::pin(Site::prepare(setup, days)).await?);
+    for past in PASTS {
+        sites.push(Box::pin(Site::prepare(setup, past)).await?);
     }
     let measurements = sites.into_iter().map(|site| Box::pin(site.measure()));
     futures_util::future::try_join_all(measurements).await
 }
 
 struct Site {
-    days: u64,
+    past: Past,
     primary: Cluster,
     standby: Cluster,
     store: MemoryS3,
@@ -57,17 +65,19 @@ struct Site {
 
 /// No part of the generated past expires.
 const RETENTION: &str = "--archive-retention=80d";
+/// With long-term bases, each upload also checks which bases need a copy.
+const KEEP: &str = "--archive-keep=monthly=2";
 
 impl Site {
-    async fn prepare(setup: &Setup, days: u64) -> Result<Self> {
+    async fn prepare(setup: &Setup, past: Past) -> Result<Self> {
         let mut primary = setup.standby().start().await?;
         let standby = setup.standby().start().await?;
-        primary.raise_index_to(days * SEGMENTS_PER_DAY).await?;
+        primary.raise_index_to(past.days * SEGMENTS_PER_DAY).await?;
         let store = MemoryS3::start(LATENCY).await?;
         let archive = Archive::at(store.url())?;
-        let mut active = archive.attach(&primary, Some(&standby), &[RETENTION]).await?;
+        let mut active = archive.attach(&primary, Some(&standby), &[RETENTION, KEEP]).await?;
         stop(&mut active).await?;
-        add_past(&store, days)?;
+        add_past(&store, past.days, past.bases)?;
         active.respawn()?;
         eventually("the summary is stored", SUMMARISED_WITHIN, async || {
             ensure!(store.has_summary());
@@ -76,7 +86,7 @@ impl Site {
         .await?;
         let first_start_peak_bytes = active.peak_rss_bytes()?;
         stop(&mut active).await?;
-        Ok(Self { days, primary, standby, store, archive, active, first_start_peak_bytes })
+        Ok(Self { past, primary, standby, store, archive, active, first_start_peak_bytes })
     }
 
     async fn measure(mut self) -> Result<AgedCost> {
@@ -92,7 +102,7 @@ impl Site {
         let of_one = self.store.take_requests();
 
         let builder = self.archive.instance(&self.primary, Some(&self.standby))?;
-        let builder = builder.advertise(self.active.peer_url()).args([RETENTION]);
+        let builder = builder.advertise(self.active.peer_url()).args([RETENTION, KEEP]);
         let passive = builder.spawn()?;
         self.write_for(SETTLE_FOR).await?;
         self.store.take_requests();
@@ -107,7 +117,8 @@ impl Site {
         })
         .await?;
         Ok(AgedCost {
-            days: self.days,
+            days: self.past.days,
+            bases: self.past.bases,
             first_start_peak_bytes: self.first_start_peak_bytes,
             listings_before_upload: start.listings_before_upload.context("no upload")?,
             cpu_millis_per_upload: cpu_seconds * 1e3 / of_one.segment_uploads as f64,

@@ -59,8 +59,9 @@ pub(crate) fn tables(figures: &Figures) -> String {
     if !figures.archive_age.is_empty() {
         let rows = figures.archive_age.iter().map(|cost| {
             format!(
-                "{} | {:.1} | {} | {} | {} | {} | {:.2}",
+                "{} | {} | {:.1} | {} | {} | {} | {} | {:.2}",
                 cost.days,
+                cost.bases,
                 cost.cpu_millis_per_upload,
                 cost.active_peak_bytes >> 20,
                 cost.passive_peak_bytes >> 20,
@@ -69,8 +70,9 @@ pub(crate) fn tables(figures: &Figures) -> String {
                 cost.requests_of_two as f64 / cost.requests_of_one as f64
             )
         });
-        let head = "days of log | CPU ms per upload | peak MiB: active | passive | without a summary \
-                    | listings before the first upload | requests of two instances, against one";
+        let head = "days of log | bases | CPU ms per upload | peak MiB: active | passive \
+                    | without a summary | listings before the first upload \
+                    | requests of two instances, against one";
         parts.push(table(head, rows));
     }
     if let Some(change) = figures.feed_change {

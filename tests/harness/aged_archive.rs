@@ -1,4 +1,4 @@
-//! Gives a real archive a generated past: a base for each day, and a segment with one empty entry for
+//! Gives a real archive a generated past: evenly spaced bases, and a segment with one empty entry for
 //! every four seconds. It has no summary, like an archive of version 0.5.0.
 
 use anyhow::{Context, Result};
@@ -16,7 +16,7 @@ const SEGMENT_MILLISECONDS: u64 = 4000;
 
 /// The archive must have one unencrypted timeline, and no running instance. Its first base must
 /// have a raft index above the number of generated segments.
-pub fn add_past(store: &MemoryS3, days: u64) -> Result<()> {
+pub fn add_past(store: &MemoryS3, days: u64, bases: u64) -> Result<()> {
     let mut state = store.state();
     let root = format!("etcd/{STREAM}");
     let objects = format!("{root}/v1/");
@@ -50,7 +50,7 @@ pub fn add_past(store: &MemoryS3, days: u64) -> Result<()> {
     for number in 0..count {
         let after = start + number;
         let time = log_time - SEGMENT_MILLISECONDS * (count - number);
-        if number.is_multiple_of(SEGMENTS_PER_DAY) {
+        if number.is_multiple_of(count.div_ceil(bases)) {
             let kind = if number == 0 { "first" } else { "next" };
             let fields = format!("{after:016}-{revision}-{}-{kind}", time - 1);
             let checksum = checksum(&fields, &base.content);

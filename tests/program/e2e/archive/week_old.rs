@@ -21,7 +21,7 @@ async fn a_start_and_the_commands_list_only_the_ends_of_a_week() -> Result<()> {
     let archive = Archive::at(store.url())?;
     let mut syncer = archive.attach(&primary, None, &[]).await?;
     syncer.kill()?;
-    add_past(&store, DAYS)?;
+    add_past(&store, DAYS, DAYS)?;
     let take_listings = || store.take_requests().listings;
     let endpoints = format!("--primary-endpoints={}", primary.endpoints());
     let own_url = format!("--advertise-peer-url={}", syncer.peer_url());
