@@ -11,13 +11,21 @@ use etcd_syncer_command::output;
 pub struct Args {
     /// Data directory of the instance whose status announces the shorter retention.
     #[arg(long, env = "ETCD_SYNCER_DATA_DIR", value_name = "DIR")]
-    data_dir: PathBuf,
+    data_dir: Option<PathBuf>,
 }
 
 pub fn main(args: &Args) -> Result<Exit, Fatal> {
-    let directory = args.data_dir.display();
+    // The parser cannot require the option, because the configuration file is read afterwards.
+    let Some(data_dir) = &args.data_dir else {
+        return Err(fatal![
+            Cause::Usage,
+            "--data-dir is missing",
+            hint = "pass it, or pass the instance's file with --config"
+        ]);
+    };
+    let directory = data_dir.display();
     let runtime = etcd_syncer_command::runtime()?;
-    let confirmed = runtime.block_on(confirm_retention(&args.data_dir));
+    let confirmed = runtime.block_on(confirm_retention(data_dir));
     let is_accepted = confirmed.map_err(|error| {
         fatal![
             Cause::Failed,

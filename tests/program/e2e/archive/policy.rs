@@ -27,10 +27,13 @@ async fn the_printed_command_applies_a_much_shorter_retention() -> Result<()> {
     let primary = Cluster::builder(Version::V3_6).start().await?;
     let archive = Archive::in_directory()?;
     let mut syncer = archive.attach(&primary, None, &[]).await?;
-    let data_dir = format!("--data-dir={}", syncer.data_dir().display());
-    let needless = archive.run(&["confirm-retention", &data_dir]).await?;
-    needless.assert_code(1)?;
-    assert_contains_all(&needless.stderr, &["no instance"])?;
+    let data_dir = syncer.data_dir().display().to_string();
+    std::fs::write(archive.path("instance.yaml"), format!("data-dir: {data_dir}"))?;
+    for option in [format!("--data-dir={data_dir}"), "--config=instance.yaml".to_owned()] {
+        let needless = archive.run(&["confirm-retention", &option]).await?;
+        needless.assert_code(1)?;
+        assert_contains_all(&needless.stderr, &["no instance", &data_dir])?;
+    }
 
     let first_base = archive.files("base")?.remove(0);
     syncer.kill()?;
