@@ -58,6 +58,7 @@ describe() {
   case $1 in
     age | bindfs | curl | debootstrap | git | haproxy | jq | lz4 | openssl | pyflakes3 | python3) package=$1 ;;
     faketime | shellcheck | skopeo | socat) package=$1 ;;
+    aws) package=awscli ;;
     dpkg-deb) package=dpkg ;;
     flock) package=util-linux ;;
     ip) package=iproute2 ;;

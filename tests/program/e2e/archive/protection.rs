@@ -4,10 +4,11 @@
 use std::os::unix::fs::PermissionsExt as _;
 
 use anyhow::{Context, Result, ensure};
+use etcd_syncer_harness::manual::page;
 use etcd_syncer_harness::program::{self, assert_contains_all};
 use etcd_syncer_harness::{
-    Archive, Cluster, Login, PATIENCE, Quirks, S3, S3Front, STREAM, Version, eventually,
-    flush_archive, free_port,
+    Archive, Capture as _, Cluster, Login, PATIENCE, Quirks, S3, S3Front, STREAM, Version,
+    eventually, flush_archive, free_port, tools,
 };
 use serde_json::Value;
 
@@ -171,4 +172,32 @@ async fn attach_warns_of_credentials_that_the_service_lacks() -> Result<()> {
         assert_contains_all(&output.stdout, &[warning])?;
     }
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_guides_command_brings_back_a_deleted_archive_of_a_versioned_bucket() -> Result<()> {
+    tools::require(&["aws", "jq"])?;
+    let s3 = S3::start().await?;
+    let primary = Cluster::builder(Version::V3_6).start().await?;
+    let archive = Archive::at(s3.url_via(&s3.endpoint()).replace("//bucket/", "//backups/"))?;
+    let run = async |commands: &str| {
+        let aws = format!("aws() {{ command aws --endpoint-url {} \"$@\"; }}", s3.endpoint());
+        let mut shell = tokio::process::Command::new("bash");
+        shell.args(["-eo", "pipefail", "-c", &format!("{aws}\n{commands}")]);
+        shell.env("AWS_SHARED_CREDENTIALS_FILE", s3.credentials_file());
+        shell.envs([("AWS_DEFAULT_REGION", "us-east-1"), ("AWS_EC2_METADATA_DISABLED", "true")]);
+        shell.capture().await?.assert_success()
+    };
+    run("aws s3api create-bucket --bucket backups --object-lock-enabled-for-bucket").await?;
+    let mut syncer = archive.attach(&primary, None, &[]).await?;
+    flush_archive(&mut syncer, &primary).await?;
+    syncer.kill()?;
+    run("aws s3 rm --recursive s3://backups/etcd").await?;
+    archive.run(&["archive"]).await?.assert_error(1, "archive-not-found")?;
+
+    let guide = "docs/guides/archive.md";
+    let steps = page::steps(guide, &page::read(guide)?);
+    let step = steps.iter().find(|step| step.commands.contains("DeleteMarkers"));
+    run(&step.context("the guide has no such command")?.commands).await?;
+    archive.run(&["archive", "--verify"]).await?.assert_success()
 }
