@@ -31,11 +31,17 @@ pub(super) enum BaseReason {
     LogSize,
     /// A base differs from the log, and a further member must show which is right.
     Dispute,
+    /// Only one member vouches for the last base.
+    Confirmation,
     /// The latest state must not depend on an earlier key, which may get lost.
     NewKey,
 }
 
 impl BaseReason {
+    pub(super) fn needs_further_member(self) -> bool {
+        matches!(self, Self::Dispute | Self::Confirmation)
+    }
+
     pub(super) fn describe(self) -> &'static str {
         match self {
             Self::Gap => "no earlier base leads to the latest writes",
@@ -44,6 +50,7 @@ impl BaseReason {
             Self::Age => "the previous base is old",
             Self::LogSize => "the log since the previous base is long",
             Self::Dispute => "another member's base differs from the log",
+            Self::Confirmation => "another member must confirm the previous base",
             Self::NewKey => "the encryption key has changed",
         }
     }
@@ -63,7 +70,8 @@ impl Catalog {
         };
         // A doubted base counts here, or a damaged member would be asked for one after another.
         let bases = self.bases_of(timeline).filter(|base| {
-            range.bases.contains(base) || self.is_doubted(base.id()) && *base > range.first
+            range.bases.binary_search(base).is_ok()
+                || self.is_doubted(base.id()) && *base > range.first
         });
         let bases = Vec::from_iter(bases);
         let base = *bases.last()?;

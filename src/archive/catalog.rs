@@ -8,6 +8,7 @@
 //! | question | files |
 //! | --- | --- |
 //! | which states can be restored? | `range`, `holes`, `coverage`, `dispute` |
+//! | which members and bases are trusted? | `trust` |
 //! | which history is the latest? | `lineage` |
 //! | what does a restore read? | `restore_point`, `needed_objects` |
 //! | what is due, or has expired? | `base_schedule`, `retention` |
@@ -169,6 +170,10 @@ impl Catalog {
                 Verdict::Matches
                 | Verdict::Confirmed
                 | Verdict::Contradicted
+                | Verdict::Unconfirmed
+                | Verdict::Rotated
+                | Verdict::Distrusted(_)
+                | Verdict::Cleared(_)
                 | Verdict::TakenFrom(_) => false,
             };
             is_unusable.then_some(*object)

@@ -17,9 +17,9 @@ pub(super) struct Coverage {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Period {
-    from: Timestamp,
-    until: Timestamp,
+pub(super) struct Period {
+    pub(super) from: Timestamp,
+    pub(super) until: Timestamp,
 }
 
 impl Catalog {
@@ -59,9 +59,12 @@ impl Catalog {
 }
 
 impl Coverage {
-    pub(super) fn of_long_term(long_term: BTreeSet<Object<Base>>) -> Self {
-        let periods = Vec::new();
+    pub(super) fn new(periods: Vec<Period>, long_term: BTreeSet<Object<Base>>) -> Self {
         Self { periods, long_term }
+    }
+
+    pub(super) fn periods(&self) -> &[Period] {
+        &self.periods
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -120,7 +123,8 @@ impl Coverage {
         let text = message![
             "{what} can no longer be restored, because objects were deleted, damaged or moved to \
              cold storage",
-            hint = "check the store's lifecycle rules, its mount, and who else can change it"
+            hint = "check the store's lifecycle rules, its mount, and who else can change it",
+            hint = "after you have put objects back, restart the instance to list them at once"
         ];
         (!self.is_empty()).then(|| text.with_id("archive-history-lost"))
     }

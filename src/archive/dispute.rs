@@ -5,7 +5,7 @@
 //! base matches the log, or it confirms the differing base. Until then, the last agreed base stays
 //! the reference for comparisons, restores and the retention.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use etcd_syncer_base::etcd::ids::{MemberId, RaftIndex};
 use etcd_syncer_base::text::{Message, message};
@@ -30,6 +30,30 @@ pub(super) struct Dispute {
     pub(super) is_pending: bool,
 }
 
+/// The result of comparing a base with the last agreed base and its log.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Outcome {
+    Matches,
+    Differs,
+    /// The base differs, but agrees with this doubted base of another member.
+    Confirms(Object<Base>),
+}
+
+/// Answers for many bases whether they are contradicted, with one pass over each timeline.
+pub(super) struct Contradictions<'a> {
+    catalog: &'a Catalog,
+    /// For each timeline that has a contradiction, the last base that may be wrong.
+    last: BTreeMap<Timeline, Base>,
+}
+
+impl Contradictions<'_> {
+    /// True if the base, or its original, precedes a base with which two members contradict it.
+    pub(super) fn include(&self, base: &Object<Base>) -> bool {
+        self.catalog.has_verdict(base.id(), Verdict::Contradicted)
+            || self.last.get(&base.timeline).is_some_and(|last| base.content <= *last)
+    }
+}
+
 /// A confirmed base that follows one which is not confirmed.
 struct Contradiction<'a> {
     /// The last base that may be wrong.
@@ -38,23 +62,6 @@ struct Contradiction<'a> {
 }
 
 impl Catalog {
-    /// `None` for a base of a version before 0.5.0.
-    pub(super) fn member_of(&self, base: &Object<Base>) -> Option<MemberId> {
-        let first = Note::Verdict { object: base.id(), verdict: Verdict::TakenFrom(MemberId(0)) };
-        match self.notes.range(first..).next()? {
-            Note::Verdict { object, verdict: Verdict::TakenFrom(member) }
-                if *object == base.id() =>
-            {
-                Some(*member)
-            }
-            Note::Link { .. }
-            | Note::Join { .. }
-            | Note::Verdict { .. }
-            | Note::Retention { .. }
-            | Note::Summary { .. } => None,
-        }
-    }
-
     pub(super) fn dispute(&self, timeline: Timeline) -> Option<Dispute> {
         self.dispute_at(timeline, RaftIndex(u64::MAX))
     }
@@ -112,6 +119,58 @@ impl Catalog {
         })
     }
 
+    /// The notes about members that follow from comparing `base` with `agreed` and its log. The
+    /// catalog does not have the comparison's own verdicts yet.
+    pub(super) fn judge_members(
+        &self,
+        agreed: &Object<Base>,
+        base: &Object<Base>,
+        outcome: Outcome,
+    ) -> Vec<Note> {
+        let member = self.member_of(base);
+        let is_same_member = member == self.member_of(agreed);
+        let is_agreed_unconfirmed = self.needs_confirmation(agreed);
+        let mut notes = Vec::new();
+        match outcome {
+            // A damaged member agrees with itself.
+            Outcome::Matches if is_same_member && is_agreed_unconfirmed => {}
+            Outcome::Matches => {
+                notes.extend(self.clear_member_of(base));
+                if is_agreed_unconfirmed {
+                    notes.extend(self.clear_member_of(agreed));
+                }
+                let dispute = self.dispute(base.timeline);
+                let settled = dispute.filter(|dispute| self.settles(dispute, member));
+                let refuted = settled.iter().flat_map(|dispute| &dispute.differing);
+                let refuted = refuted.filter(|refuted| self.member_of(refuted) != member);
+                notes.extend(refuted.filter_map(|refuted| self.distrust_member_of(refuted)));
+            }
+            // One member stands against one, so either may be the damaged one.
+            Outcome::Differs if !is_same_member && self.has_one_source(agreed) => {}
+            Outcome::Differs => notes.extend(self.distrust_member_of(base)),
+            Outcome::Confirms(rival) => {
+                notes.extend(self.clear_member_of(base).chain(self.clear_member_of(&rival)));
+                let is_outvoted =
+                    !is_same_member && self.member_of(&rival) != self.member_of(agreed);
+                // If several members have agreed with the earlier state, the log is wrong instead.
+                if is_outvoted && self.has_one_source(agreed) {
+                    notes.extend(self.distrust_member_of(agreed));
+                }
+            }
+        }
+        notes
+    }
+
+    /// True if no other member's base is known to have led to `agreed`.
+    fn has_one_source(&self, agreed: &Object<Base>) -> bool {
+        let up_to_agreed = self.bases_of(agreed.timeline).rev().skip_while(|base| *base > agreed);
+        let newest_first = up_to_agreed.filter(|base| !self.is_doubted(base.id()));
+        let matching =
+            newest_first.take_while_inclusive(|base| self.has_verdict(base.id(), Verdict::Matches));
+        !self.has_verdict(agreed.id(), Verdict::Confirmed)
+            && matching.map(|base| self.member_of(base)).all_equal()
+    }
+
     pub(super) fn unsettled(&self, timeline: Timeline) -> Option<Message> {
         let base = self.dispute(timeline)?.differing[0];
         let text = message![
@@ -136,17 +195,14 @@ impl Catalog {
             ];
             return Some(text.with_id("archive-contradicted"));
         }
-        let bases = Vec::from_iter(self.bases_of(timeline));
-        let [.., refuted, last] = bases[..] else {
+        let members = self.distrusted_members_of(timeline.cluster);
+        if members.is_empty() || self.dispute(timeline).is_some() {
             return None;
-        };
-        let is_refuted = self.is_doubted(refuted.id())
-            && self.has_verdict(last.id(), Verdict::Matches)
-            && self.dispute(timeline).is_none();
-        let member = self.member_of(refuted).filter(|_| is_refuted)?;
+        }
+        let members = members.iter().join(" and member ");
         let text = message![
-            "member {member} of the primary has sent a base that differs from the log and from a \
-             later base, so its data is probably damaged; that base is not used",
+            "member {members} of the primary has sent a base that differs from the rest of the \
+             archive, so its data is probably damaged; it is not used while another member can serve",
             hint = RUNBOOK
         ];
         Some(text.with_id("archive-member-differs"))
@@ -167,17 +223,38 @@ impl Catalog {
         Some(Contradiction { last, confirmed })
     }
 
+    pub(super) fn contradictions(&self) -> Contradictions<'_> {
+        let confirmed = self.notes.iter().filter_map(|note| {
+            let Note::Verdict { object, verdict: Verdict::Confirmed } = note else {
+                return None;
+            };
+            Some(object.timeline)
+        });
+        let last = confirmed
+            .dedup()
+            .filter_map(|timeline| Some((timeline, self.contradiction(timeline)?.last.content)));
+        Contradictions { catalog: self, last: last.collect() }
+    }
+
     /// True if the base, or its original, precedes a base with which two members contradict it.
     pub fn is_contradicted(&self, base: &Object<Base>) -> bool {
-        self.has_verdict(base.id(), Verdict::Contradicted)
-            || self
-                .contradiction(base.timeline)
-                .is_some_and(|found| base.content <= found.last.content)
+        self.contradictions().include(base)
+    }
+
+    /// The range from its first base on that two members do not contradict.
+    pub(super) fn without_contradicted<'a>(&self, mut range: Range<'a>) -> Range<'a> {
+        let contradictions = self.contradictions();
+        if let Some(first) = range.bases.iter().position(|base| !contradictions.include(base)) {
+            range.bases.drain(..first);
+            range.first = range.bases[0];
+        }
+        range
     }
 
     /// The verdicts that the long-term bases need, because they outlast the evidence.
     pub(super) fn missing_contradictions(&self) -> Vec<Note> {
-        let contradicted = self.long_term.iter().filter(|copy| self.is_contradicted(copy));
+        let contradictions = self.contradictions();
+        let contradicted = self.long_term.iter().filter(|copy| contradictions.include(copy));
         let notes = contradicted
             .map(|copy| Note::Verdict { object: copy.id(), verdict: Verdict::Contradicted });
         notes.filter(|note| !self.notes.contains(note)).collect()
@@ -199,9 +276,14 @@ impl Catalog {
             ));
         }
         let later = range.bases.iter().copied().filter(|later| *later >= base);
-        let time = self.first_contradiction(later)?.confirmed.content.time;
-        Some(format!(
-            "two members contradict its base or its log; the states from {time} on are not affected"
-        ))
+        if let Some(contradiction) = self.first_contradiction(later) {
+            let time = contradiction.confirmed.content.time;
+            return Some(format!(
+                "two members contradict its base or its log; the states from {time} on are not \
+                 affected"
+            ));
+        }
+        let member = self.member_of(base).filter(|_| self.is_unconfirmed(range, base))?;
+        Some(format!("its base is from member {member}, and no other member has confirmed it"))
     }
 }

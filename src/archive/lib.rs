@@ -41,6 +41,7 @@ mod segment_timing;
 mod span;
 mod store;
 mod summary;
+mod trust;
 mod users;
 pub mod write;
 

@@ -7,7 +7,7 @@
 //! TIMELINE/link/(restored|same|promoted)_PREDECESSOR_TIME_(continues|diverges|forks)
 //! TIMELINE/joins/OTHER
 //! TIMELINE/verdict/CHECKSUM_(damaged_TAG|undecidable|matches|differs|confirmed|from_MEMBER)
-//! TIMELINE/verdict/CHECKSUM_contradicted
+//! TIMELINE/verdict/CHECKSUM_(contradicted|unconfirmed|rotated|distrusted_MEMBER|cleared_MEMBER)
 //! TIMELINE/retention/SECONDS_DAILY_WEEKLY_MONTHLY
 //! TIMELINE/summary/NUMBER_CHECKSUM
 //! ```
@@ -122,6 +122,14 @@ pub enum Verdict {
     /// Two members have contradicted the original of this long-term base. The verdicts that show
     /// that expire with the originals.
     Contradicted,
+    /// No log led to the base from another member's base, so such a member must confirm it.
+    Unconfirmed,
+    /// The previous base is from another member, so a comparison with the log confirms this one.
+    Rotated,
+    /// The base has shown that its member's data differs. This verdict outlasts the base.
+    Distrusted(MemberId),
+    /// Ends the verdict `Distrusted` about the same base, even in a store that refuses deletions.
+    Cleared(MemberId),
     /// The member that has sent the base.
     TakenFrom(MemberId),
 }
@@ -224,6 +232,10 @@ impl Verdict {
             ["differs"] => Some(Self::Differs),
             ["confirmed"] => Some(Self::Confirmed),
             ["contradicted"] => Some(Self::Contradicted),
+            ["rotated"] => Some(Self::Rotated),
+            ["unconfirmed"] => Some(Self::Unconfirmed),
+            ["distrusted", member] => Some(Self::Distrusted(MemberId(hexadecimal(member)?))),
+            ["cleared", member] => Some(Self::Cleared(MemberId(hexadecimal(member)?))),
             ["from", member] => Some(Self::TakenFrom(MemberId(hexadecimal(member)?))),
             _ => None,
         }
@@ -275,6 +287,10 @@ impl fmt::Display for Verdict {
             Self::Differs => f.write_str("differs"),
             Self::Confirmed => f.write_str("confirmed"),
             Self::Contradicted => f.write_str("contradicted"),
+            Self::Rotated => f.write_str("rotated"),
+            Self::Unconfirmed => f.write_str("unconfirmed"),
+            Self::Distrusted(member) => write!(f, "distrusted_{:016x}", member.0),
+            Self::Cleared(member) => write!(f, "cleared_{:016x}", member.0),
             Self::TakenFrom(member) => write!(f, "from_{:016x}", member.0),
         }
     }

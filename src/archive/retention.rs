@@ -11,7 +11,7 @@ use itertools::Itertools as _;
 
 use super::base_schedule::BASE_EVERY;
 use super::catalog::Catalog;
-use super::note::{Link, Note, Origin, Relation};
+use super::note::{Link, Note, Origin, Relation, Verdict};
 use super::object::{Base, Object, Timeline};
 use super::policy::Policy;
 use super::range::{Range, first_time_after};
@@ -159,21 +159,23 @@ impl Catalog {
 
     /// The bases that need a long-term copy, the oldest first. All bases must have been compared.
     pub(super) fn bases_to_copy(&self, own: Timeline, retention: Retention) -> Vec<Object<Base>> {
+        if retention.policy.keep.is_none() {
+            return Vec::new();
+        }
         let owned = self.owned_timelines(own, retention.now);
-        let has_copy = |base: &Object<Base>| {
-            let mut copies = self.long_term.iter();
-            copies.any(|copy| {
-                copy.timeline == base.timeline
-                    && copy.content == base.content
-                    && !self.is_damaged(copy.id())
-            })
-        };
-        let originals = self.bases.iter().filter(|base| !has_copy(base));
+        let contradictions = self.contradictions();
+        let intact = self.long_term.iter().filter(|copy| !self.is_damaged(copy.id()));
+        let copied = BTreeSet::from_iter(intact.map(|copy| (copy.timeline, copy.content)));
+        let originals =
+            self.bases.iter().filter(|base| !copied.contains(&(base.timeline, base.content)));
+        // A long-term copy would outlast the doubt about its original.
+        let unconfirmed = self.unconfirmed_bases();
+        let originals = originals.filter(|base| !unconfirmed.contains(base));
         let candidates = originals.chain(&self.long_term).filter(|base| {
             owned.contains(&base.timeline)
                 && self.is_readable(base.id())
                 && !self.is_doubted(base.id())
-                && !self.is_contradicted(base)
+                && !contradictions.include(base)
         });
         let selected = retention.policy.keep.select(candidates, retention.now);
         let missing = selected.into_iter().filter(|base| !base.is_long_term);
@@ -189,10 +191,11 @@ impl Catalog {
         let mut expired = self.expired_ranges(own, retention);
         let owned = self.owned_timelines(own, retention.now);
         let copies = self.long_term.iter().filter(|base| owned.contains(&base.timeline));
+        let contradictions = self.contradictions();
         // A damaged or contradicted copy neither displaces an intact one, nor expires early.
         let intact = copies
             .clone()
-            .filter(|base| self.is_readable(base.id()) && !self.is_contradicted(base));
+            .filter(|base| self.is_readable(base.id()) && !contradictions.include(base));
         let keep = retention.policy.keep;
         let kept =
             &keep.select(copies.clone(), retention.now) | &keep.select(intact, retention.now);
@@ -215,6 +218,8 @@ impl Catalog {
             })
             .collect();
         let is_about = |note: &&Note| match note {
+            // These describe a member, and outlast the base that has led to them.
+            Note::Verdict { verdict: Verdict::Distrusted(_) | Verdict::Cleared(_), .. } => false,
             Note::Verdict { object, .. } => ids.contains(object),
             Note::Summary { timeline, .. } => ended.contains(timeline),
             Note::Link { .. } | Note::Join { .. } | Note::Retention { .. } => false,

@@ -353,6 +353,10 @@ fn a_note_is_read_from_its_name_and_a_folder_marker_is_ignored() {
         Verdict::Differs,
         Verdict::Confirmed,
         Verdict::Contradicted,
+        Verdict::Unconfirmed,
+        Verdict::Rotated,
+        Verdict::Distrusted(etcd_syncer_base::etcd::ids::MemberId(7)),
+        Verdict::Cleared(etcd_syncer_base::etcd::ids::MemberId(7)),
         Verdict::TakenFrom(etcd_syncer_base::etcd::ids::MemberId(7)),
     ];
     let verdicts = verdicts.map(|verdict| Note::Verdict { object, verdict });

@@ -16,6 +16,7 @@ mod phase;
 pub mod raft;
 pub mod seed;
 mod snapshot_file;
+pub mod trusted_endpoints;
 pub mod watch;
 pub mod zookeeper;
 

@@ -90,7 +90,9 @@ impl ArchivePage {
                 format!("restorable until {until} ({age:.0} s ago), without a gap since {from}")
             }
             None if is_passive => "written by another instance".to_owned(),
-            None => "no restorable state is verified".to_owned(),
+            None => {
+                "not verified by this instance yet, but earlier states may be restorable".to_owned()
+            }
         };
         let pending = match status.spool_bytes {
             0 => String::new(),

@@ -22,6 +22,7 @@ const WATCHED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/watched-arc
 const OUTRUN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/outrun-log");
 const POLLED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/polled-users");
 const LONG_TERM: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/long-term-archive");
+const DAMAGED_MEMBER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/damaged-member");
 const ENCRYPTED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/encrypted-archive");
 
 fn copy_of_fixture() -> Result<Archive> {
@@ -344,4 +345,25 @@ async fn the_stored_encrypted_archive_needs_each_key_only_for_its_own_objects() 
     archive.text(&long_term).await?;
     let listing = archive.text(&["archive"]).await?;
     assert_contains_all(&listing, &["is needed for 1 object", "is needed for no object"])
+}
+
+#[tokio::test]
+async fn the_verdicts_about_a_damaged_member_are_read() -> Result<()> {
+    let archive = copy_of(DAMAGED_MEMBER)?;
+    let restored = archive.run(&["restore", "restored.db"]).await?;
+    restored.assert_success()?;
+    ensure!(!restored.stderr.contains("may be wrong"), "{restored:?}");
+    assert_has_keys(&archive, &format!("{DAMAGED_MEMBER}/keys.json"))?;
+    let location = Location::parse(&archive.url).map_err(anyhow::Error::msg)?;
+    let store = Store::open(&location, STREAM).map_err(anyhow::Error::msg)?;
+    ensure!(store.distrusted_members().await?.len() == 1);
+
+    // The archive as it was before the other members' bases.
+    for base in archive.files("base")? {
+        if !base.to_string_lossy().contains("-first-") {
+            fs::remove_file(base)?;
+        }
+    }
+    let restored = archive.run(&["restore", "unconfirmed.db"]).await?;
+    assert_contains_all(&restored.stderr, &["may be wrong", "no other member has confirmed"])
 }

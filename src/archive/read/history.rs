@@ -109,7 +109,7 @@ pub async fn aftermath(
     live: Option<Timeline>,
     observer: &mut dyn Observer,
 ) -> Result<Aftermath, Fatal> {
-    let Replayed { mut replay, reached: before } = reader.replay_to(start).await?;
+    let Replayed { mut replay, reached: before, .. } = reader.replay_to(start).await?;
     let catalog = reader.whole_catalog();
     let timeline = before.timeline;
     let ranges = catalog.ranges();

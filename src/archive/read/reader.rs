@@ -42,6 +42,8 @@ pub struct Reader {
 pub(super) struct Replayed {
     pub(super) replay: Replay,
     pub(super) reached: Reached,
+    /// Why the state may be wrong.
+    pub(super) doubt: Option<String>,
 }
 
 impl Reader {
@@ -154,16 +156,13 @@ impl Reader {
     }
 
     pub async fn state_at(&self, target: Target) -> Result<ArchivedState, Fatal> {
-        let Replayed { replay, reached } = self.replay_to(target).await?;
-        Ok(ArchivedState { past: replay.past, reached })
+        let Replayed { replay, reached, doubt } = self.replay_to(target).await?;
+        Ok(ArchivedState { past: replay.past, reached, doubt })
     }
 
     /// Does without a damaged object if others lead to the same state.
     pub(super) async fn replay_to(&self, target: Target) -> Result<Replayed, Fatal> {
-        let Choice { range: chosen, base, .. } = self.catalog.choose(target)?;
-        if let Some(doubt) = self.catalog.doubt_about(&chosen, base) {
-            tracing::warn!("WARNING: this state may be wrong: {doubt}");
-        }
+        let chosen = self.catalog.choose(target)?.range;
         self.warn_of_other_clusters(chosen.timeline());
         if target == Target::Latest {
             self.warn_of_later_branch(&chosen);
@@ -171,7 +170,12 @@ impl Reader {
         let mut catalog = Cow::Borrowed(&self.catalog);
         loop {
             let failure = match self.read(&catalog, target).await {
-                Ok(state) => return Ok(state),
+                Ok(state) => {
+                    if let Some(doubt) = &state.doubt {
+                        tracing::warn!("WARNING: this state may be wrong: {doubt}");
+                    }
+                    return Ok(state);
+                }
                 Err(failure) => failure,
             };
             let Obstacle::Damaged(object) = failure.obstacle() else {
@@ -290,7 +294,8 @@ impl Reader {
                 Err(catalog.not_restorable(target).with_detail(&detail).into())
             }
             Target::Latest | Target::Time(_) | Target::Revision(_) => {
-                Ok(Replayed { replay, reached })
+                let doubt = catalog.doubt_about(&choice.range, choice.base);
+                Ok(Replayed { replay, reached, doubt })
             }
         }
     }

@@ -54,6 +54,8 @@ pub struct Reached {
 pub struct ArchivedState {
     pub past: PastState,
     pub reached: Reached,
+    /// Why the state may be wrong. The reader has already logged this as a warning.
+    pub doubt: Option<String>,
 }
 
 /// An applied entry, or a revision that a watch has delivered.

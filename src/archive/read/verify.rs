@@ -10,8 +10,10 @@ use super::loader::Loader;
 use super::past_state::PastState;
 use super::reader::Reader;
 use super::replay::{Replay, Until};
+use crate::catalog::Catalog;
 use crate::holes::{Hole, Missing};
-use crate::object::{Base, Object};
+use crate::note::Note;
+use crate::object::{Base, Object, Timeline};
 use crate::range::Range;
 use crate::read_error::{Obstacle, ReadError};
 use crate::run::Run;
@@ -44,8 +46,9 @@ pub async fn verify(reader: &Reader) -> Vec<Message> {
             }
         }
     }
+    let contradictions = reader.catalog.contradictions();
     for base in &reader.catalog.long_term {
-        if reader.catalog.is_contradicted(base) {
+        if contradictions.include(base) {
             tracing::warn!("WARNING: {base} may be wrong, because two members contradict it");
         }
         match reader.loader.load(*base).await {
@@ -60,6 +63,9 @@ pub async fn verify(reader: &Reader) -> Vec<Message> {
     for end in reader.catalog.ends(&ranges) {
         problems.extend(reader.catalog.check_is_end(end).err());
     }
+    for timeline in reader.catalog.timelines() {
+        problems.extend(check_summary(reader, timeline).await.err());
+    }
     let unknown = reader.catalog.unknown.iter().map(|name| {
         let name = name.in_quotes();
         message!["the archive contains the foreign object {name}", hint = "move it elsewhere"]
@@ -71,6 +77,38 @@ pub async fn verify(reader: &Reader) -> Vec<Message> {
         .chain(reader.whole_catalog().plain_warning())
         .chain(unknown)
         .collect()
+}
+
+/// Fails if the timeline's summary describes segments that the store lacks, as in a copy that was
+/// made while an instance was writing. The other commands would rely on those segments.
+async fn check_summary(reader: &Reader, timeline: Timeline) -> Result<(), Fatal> {
+    let Reader { store, catalog, .. } = reader;
+    let Some(name) = catalog.summaries_of(timeline).last() else {
+        return Ok(());
+    };
+    let Some(summary) = store.read_summary(timeline, name).await else {
+        return Ok(());
+    };
+    let mut summarised = Catalog { bases: catalog.bases.clone(), ..Catalog::default() };
+    summarised.take_chains(timeline, &summary, |_| false);
+    // A run has the ID of its last segment. The ranges show a segment that is missing before that.
+    for run in summarised.segments.iter().filter(|run| !catalog.tags.contains_key(&run.id())) {
+        // The segment may have been stored since the listing.
+        if !store.list_run(run).await?.iter().any(|segment| segment.id() == run.id()) {
+            let path = store.note_path(&Note::Summary { timeline, name });
+            let last = run.content.last;
+            return Err(fatal![
+                Cause::Failed,
+                "the summary of timeline {timeline} describes a segment up to entry {last}, which \
+                 is missing, so a restore may fail",
+                hint = "if this archive is a copy, copy it again",
+                hint = "or delete the summary, which is only a cache: the object {path} in the \
+                        stream's directory"
+            ]
+            .with_id("archive-summary-ahead"));
+        }
+    }
+    Ok(())
 }
 
 /// Names what differs in each base that the range does not use. That is a problem only while no

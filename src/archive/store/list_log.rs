@@ -151,7 +151,7 @@ impl Store {
 
     /// `None` if the summary is damaged, cold, unavailable or has just been replaced. The runs that
     /// are known already, and a listing of all others, then stand in.
-    pub(super) async fn read_summary(
+    pub(crate) async fn read_summary(
         &self,
         timeline: Timeline,
         name: SummaryName,

@@ -1,8 +1,9 @@
 //! Lists an archive, or the part of it that is needed. IO.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::io;
 
+use etcd_syncer_base::etcd::ids::MemberId;
 use etcd_syncer_base::exit::{Cause, Fatal};
 use etcd_syncer_base::text::{Escape as _, message};
 use etcd_syncer_base::time::Timestamp;
@@ -80,6 +81,11 @@ impl Store {
 
     pub(crate) async fn list_notes(&self) -> Result<Catalog, Fatal> {
         self.list_directory(NOTES).await
+    }
+
+    /// See [`Catalog::distrusted_members`].
+    pub async fn distrusted_members(&self) -> Result<BTreeSet<MemberId>, Fatal> {
+        Ok(self.list_notes().await?.distrusted_members())
     }
 
     async fn list_directory(&self, name: &str) -> Result<Catalog, Fatal> {

@@ -186,7 +186,7 @@ impl Store {
         self.put(&self.note_path(note), &content).await.map(drop)
     }
 
-    fn note_path(&self, note: &Note) -> Path {
+    pub(super) fn note_path(&self, note: &Note) -> Path {
         let directory = if self.is_encrypted() { OF_ENCRYPTED } else { "" };
         format!("{NOTES}/{directory}{note}").into()
     }

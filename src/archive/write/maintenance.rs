@@ -12,7 +12,7 @@ use tokio::time::{Instant, timeout_at};
 use super::archiver::Archiver;
 use super::inventory::Inventory;
 use super::recording::Recording;
-use super::retention::{Expiry, LongTermBaseTracker, copy_long_term_bases};
+use super::retention::{BaseTracker, Expiry, copy_long_term_bases};
 use super::status::{Concern, Task};
 use super::timelines::{Linker, fork_notes};
 use super::verify::{compare_new_bases, find_earlier_losses, report_lost_history};
@@ -41,7 +41,7 @@ impl Maintenance<'_> {
         let mut backoff = Backoff::new(RETRY_AFTER_MIN, RETRY_AFTER_MAX);
         let mut linker = Linker::new(self.archiver, self.timeline, Some(self.recording));
         let mut expiry = Expiry::new(self.archiver, self.recording);
-        let mut long_term_tracker = LongTermBaseTracker::new(self.archiver);
+        let mut base_tracker = BaseTracker::new(self.archiver);
         let mut next_copy = Instant::now();
         let mut was_linked = false;
         let mut knows_earlier_losses = false;
@@ -66,7 +66,7 @@ impl Maintenance<'_> {
             was_linked = is_linked;
             expiry.run_if_due().await;
             if is_linked {
-                long_term_tracker.update(self.timeline).await;
+                base_tracker.update(self.timeline).await;
                 knows_earlier_losses = knows_earlier_losses
                     || find_earlier_losses(self.inventory(), self.timeline).await;
             }

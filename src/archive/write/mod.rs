@@ -42,6 +42,7 @@
 //! | `WatchRecorder` | `feed` | records in the spool, its `Recording`, the `WatchPosition` |
 //! | `UserRecorder` | `feed` | the polled users, for the `WatchRecorder` that owns it |
 //! | `BaseWriter` | `bases` | bases, `spooled_bases`, the `SnapshotRateLimit` |
+//! | `end_distrust` | `bases` | adds and deletes the verdicts that end a member's distrust |
 //! | `Maintenance` | `maintenance` | links, joins, verdicts, long-term copies, `lost`; deletions |
 //!
 //! [`Archiver::new`] starts the spool's thread, which writes the spool's files. The [`Recorder`] of
@@ -70,7 +71,7 @@ pub use delay_shorter_retention::confirm_retention;
 pub use feed::{LogSource, Recorder};
 pub use primary::{
     Applied, CurrentPrimary, Delivery, EventStream, Identity, LivePrimary, OpenWatch, PolledUsers,
-    SnapshotMember, Snapshots, UserPolls, WatchEnd, WatchPosition, choose_member,
+    SnapshotMember, Snapshots, UserPolls, Voters, WatchEnd, WatchPosition, choose_member,
 };
 pub use spool::{Counted, SPOOL_DIRECTORY, SpooledWrites, last_spooled};
 pub use status::{ArchiveStatus, Concern, Restorable, Rival};

@@ -1,8 +1,9 @@
 //! The queries through which the rest of an instance learns what its archive contains. IO.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use etcd_syncer_base::etcd::ids::{ClusterId, RaftIndex};
+use etcd_syncer_base::etcd::ids::{ClusterId, MemberId, RaftIndex};
 use tokio::time::timeout;
 
 use super::archiver::Archiver;
@@ -18,6 +19,12 @@ impl Archiver {
         }
         let listed = timeout(LISTED_WITHIN, self.settings.store.has_no_base()).await;
         matches!(listed, Ok(Ok(true)))
+    }
+
+    /// Returns the members that must not be copied while another member can serve, as far as the
+    /// store has been listed.
+    pub fn distrusted_members(&self) -> BTreeSet<MemberId> {
+        self.inventory.catalog.borrow().distrusted_members()
     }
 
     /// Returns the cluster of the newest segment in the store.

@@ -34,6 +34,7 @@ pub enum Concern {
     LostHistory,
     ShortenedRetention,
     SettledDispute,
+    UnconfirmedBase,
     Expiry,
     LongTermCopy,
     KeyFile,

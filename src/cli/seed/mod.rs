@@ -1,5 +1,6 @@
 //! The arguments and the entry point of `etcd-syncer seed`.
 
+mod distrusted_members;
 mod next_steps;
 mod quota;
 pub mod write_seed;
@@ -17,12 +18,14 @@ use etcd_syncer_command::output;
 use etcd_syncer_command::sites::direction::{Pair, ToSite};
 use etcd_syncer_command::value_parsers::cluster;
 use etcd_syncer_config::{
-    AUTO, CLIENT_URLS, PEER_URLS, PrimaryArgs, SourceName, StreamArgs, StreamName, TlsArgs, Urls,
+    AUTO, ArchiveUrl, CLIENT_URLS, PEER_URLS, PrimaryArgs, SourceName, StreamArgs, StreamName,
+    TlsArgs, Urls,
 };
 use etcd_syncer_model::pipeline::plan::auth::UserSelection;
 use etcd_syncer_model::pipeline::scope::Scope;
 use etcd_syncer_net::client::log_if_slow;
 
+use self::distrusted_members::avoid_distrusted_members;
 use self::next_steps::{NextSteps, print};
 use self::write_seed::{SeedOptions, SeedSource};
 use super::default_file;
@@ -172,13 +175,16 @@ pub(super) fn main(
         Destination::CurrentDirectory
     };
     let no_cluster = || Fatal::new(Cause::Usage, missing_cluster_id());
+    let runtime = etcd_syncer_command::runtime()?;
     let from = match args.from {
         Some(file) => {
             SeedSource::Saved { file, cluster: args.primary_cluster_id.ok_or_else(no_cluster)? }
         }
         None => {
             let primary = args.primary.required(args.tls.min_version, missing_source())?;
-            SeedSource::Primary(Box::new(primary))
+            let archive = sources.shared_options::<ArchiveUrl>()?;
+            let avoiding = avoid_distrusted_members(primary, archive, &args.stream.name);
+            SeedSource::Primary(Box::new(runtime.block_on(avoiding)))
         }
     };
     initial_cluster::check(&args.initial_cluster)?;
@@ -195,8 +201,7 @@ pub(super) fn main(
         output: args.output,
         overwrite: args.force,
     };
-    let report = etcd_syncer_command::runtime()?
-        .block_on(log_if_slow("copying the primary's database", options.seed()))?;
+    let report = runtime.block_on(log_if_slow("copying the primary's database", options.seed()))?;
     let mut next =
         NextSteps::of(&report, options.source, &members, destination, connections.primary.clone());
     if file.is_some() {

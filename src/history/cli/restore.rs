@@ -114,6 +114,14 @@ pub fn main(
         }
         tracing::warn!("{note}");
     }
+    if restored.at.timeline.is_watch() && args.initial_cluster.is_empty() {
+        let note = message![
+            "NOTE: a watch shows no changes of members, so the commands are for the members of \
+             this state's base",
+            hint = "if a member was replaced since, pass --initial-cluster"
+        ];
+        tracing::warn!("{note}");
+    }
     let members =
         if args.initial_cluster.is_empty() { &restored.members } else { &args.initial_cluster };
     // Another token gives another cluster ID, which keeps surviving members out.

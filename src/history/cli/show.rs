@@ -97,7 +97,8 @@ async fn read(args: &Args) -> Result<Source, Fatal> {
     }
     let target = args.target.target().unwrap_or(Target::Latest);
     let reader = args.reader.open_history_of(target).await?;
-    let ArchivedState { past, reached } = with_progress(&reader, reader.state_at(target)).await?;
+    let ArchivedState { past, reached, .. } =
+        with_progress(&reader, reader.state_at(target)).await?;
     let at = PastPosition::Archive(reached);
     Ok(Source { past, at })
 }

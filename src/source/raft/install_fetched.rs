@@ -19,6 +19,7 @@ use super::diverged_members::DivergedMembers;
 use super::fetch_snapshot::{fetch_target_avoiding, with_root_hint};
 use super::shared_state::ActiveLearner;
 use super::unfinished_snapshot;
+use crate::trusted_endpoints::without_members;
 use crate::watch::WatchedPrimary;
 use crate::{Event, Stop, snapshot_file};
 
@@ -133,6 +134,9 @@ impl ActiveLearner<'_> {
         let file = snapshot_file::create(&config.data_dir)
             .map_err(|error| fatal![Cause::DataDir, "cannot write to --data-dir: {error}"])?;
         let bytes_max = config.snapshot_bytes_max;
+        let distrusted =
+            self.context.control.archiver.get().map(|archiver| archiver.distrusted_members());
+        let primary = &without_members(primary.clone(), &distrusted.unwrap_or_default()).await;
         let fetched = Box::pin(fetch_target_avoiding(
             primary,
             diverged,

@@ -1,5 +1,6 @@
 //! Gives the archiver a watch of all keys of the cluster that has the clients. IO.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +11,7 @@ use etcd_syncer_archive::write::{
     CurrentPrimary, Delivery, EventStream, Identity, LivePrimary, OpenWatch, PolledUsers,
     Snapshots, UserPolls, WatchEnd, WatchPosition,
 };
-use etcd_syncer_base::etcd::ids::{ClusterId, Revision};
+use etcd_syncer_base::etcd::ids::{ClusterId, MemberId, Revision};
 use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_config::ClusterConfig;
 use itertools::Itertools as _;
@@ -48,9 +49,10 @@ impl CurrentPrimary for ArchivedCluster {
     async fn watch(
         &self,
         resume: Option<WatchPosition>,
+        distrusted: &BTreeSet<MemberId>,
         attempt: usize,
     ) -> Result<OpenWatch, Fatal> {
-        let primary = discover(&self.config, attempt).await?;
+        let primary = discover(&self.config, distrusted, attempt).await?;
         let resumed = resumable(&primary, resume).await?;
         let reader = Reader::open(&primary, resumed).await?;
         let index_lead = primary.progress.borrow().index_lead;

@@ -1,12 +1,13 @@
 //! Gives the archiver the users of the cluster that it watches. IO.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use etcd_syncer_archive::Head;
 use etcd_syncer_archive::write::{PolledUsers, UserPolls};
-use etcd_syncer_base::etcd::ids::{ClusterId, RaftIndex};
+use etcd_syncer_base::etcd::ids::{ClusterId, MemberId, RaftIndex};
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_model::pipeline::resolve::AuthState;
 use tokio::time::{Instant, sleep};
@@ -21,6 +22,8 @@ pub(super) struct Polls {
     cluster: ClusterId,
     /// `None` after a failure.
     primary: Option<WatchedPrimary>,
+    /// The members that `primary` avoids.
+    distrusted: BTreeSet<MemberId>,
     failures: usize,
     pause: Duration,
     poller: UserPoller,
@@ -47,6 +50,7 @@ impl Polls {
             config,
             cluster,
             primary: None,
+            distrusted: BTreeSet::new(),
             failures: 0,
             pause: Duration::ZERO,
             poller,
@@ -59,7 +63,7 @@ impl Polls {
     async fn poll(&mut self) -> Result<PolledUsers, Fatal> {
         let primary = match self.primary.take() {
             Some(primary) => primary,
-            None => discover(&self.config, self.failures).await?,
+            None => discover(&self.config, &self.distrusted, self.failures).await?,
         };
         let polled_at = Instant::now();
         let before = self.last_index(&primary).await?;
@@ -97,7 +101,11 @@ impl Polls {
 
 #[async_trait]
 impl UserPolls for Polls {
-    async fn next(&mut self) -> Result<PolledUsers, Fatal> {
+    async fn next(&mut self, distrusted: &BTreeSet<MemberId>) -> Result<PolledUsers, Fatal> {
+        if self.distrusted != *distrusted {
+            self.distrusted.clone_from(distrusted);
+            self.primary = None;
+        }
         sleep(self.pause).await;
         let polled = self.poll().await;
         self.failures = if polled.is_ok() { 0 } else { self.failures + 1 };

@@ -422,3 +422,23 @@ async fn random_changes_of_feed_are_survived() {
         pair.check_archive(retention).await;
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_instance_that_takes_over_reads_no_base_that_has_expired() {
+    let mut pair = Pair::start(0, 2, true, 2 * MINUTE).await;
+    pair.pass(20 * MINUTE).await;
+    let bases = pair.bucket.open().list().await.unwrap().bases;
+    let passive = 1 - pair.active.unwrap();
+    pair.instances[passive].store.downloaded.lock().unwrap().clear();
+
+    pair.instances[passive].recorded = pair.instances[1 - passive].recorded;
+    pair.restart(1 - passive, false).await;
+    pair.instances[passive].begin_log();
+    pair.active = Some(passive);
+    pair.pass(MINUTE).await;
+    let mut read = pair.instances[passive].store.downloaded.lock().unwrap().clone();
+    read.retain(|name| name.contains("/base/"));
+    let later = pair.bucket.open().list().await.unwrap().bases;
+    let exists = |name: &String| bases.union(&later).any(|base| name.ends_with(&base.to_string()));
+    assert!(!read.is_empty() && read.iter().all(exists), "{read:?}");
+}

@@ -33,7 +33,7 @@ impl World {
 
     pub(super) fn damage_first_member_of(&self, members: u64) {
         let mut model = self.site.primary.lock();
-        model.members = members;
+        model.set_voters(members);
         model.damaged = Some(MemberId(1));
     }
 
@@ -57,8 +57,8 @@ async fn another_member_refutes_a_damaged_one() {
     assert_eq!(world.reported(), ["archive-member-differs"]);
     assert_eq!(world.site.primary.lock().snapshots, 4);
     world.check_recovered().await;
-    world.site.primary.lock().damaged = None;
-    world.pass(15 * MINUTE).await;
+    world.site.primary.lock().replace_damaged(MemberId(4));
+    world.pass(MINUTE).await;
     assert!(world.reported().is_empty());
 }
 
@@ -75,7 +75,7 @@ async fn an_unsettled_difference_keeps_the_agreed_base_and_the_alert() {
         world.check_latest_has_schema(true).await;
     }
     assert_eq!(world.site.primary.lock().snapshots, 6);
-    world.site.primary.lock().members = 2;
+    world.site.primary.lock().set_voters(2);
     world.pass(3 * MINUTE).await;
     assert_eq!(world.reported(), ["archive-member-differs"]);
     world.check_recovered().await;
@@ -83,8 +83,9 @@ async fn an_unsettled_difference_keeps_the_agreed_base_and_the_alert() {
 
 #[tokio::test(start_paused = true)]
 async fn two_members_outvote_the_log() {
-    let mut world = started(0, RETENTION).await;
-    world.site.primary.lock().members = 3;
+    let mut world = World::new(0, RETENTION);
+    world.site.primary.lock().set_voters(3);
+    world.pass(5 * MINUTE).await;
     world.site.primary.lock().state.keys.remove(&b"schema"[..]);
     world.pass(12 * MINUTE).await;
     assert_eq!(world.reported(), ["archive-contradicted"]);
@@ -236,7 +237,7 @@ async fn a_year_keeps_what_was_promised_and_no_more() {
         site.keep = keep;
     };
     let mut world = started(seeds(0..1).start, retention).await;
-    world.site.primary.lock().members = 3;
+    world.site.primary.lock().set_voters(3);
     world.reconfigure(configure).await;
     let mut days = Vec::new();
     for day in 1..=365 {
@@ -245,11 +246,14 @@ async fn a_year_keeps_what_was_promised_and_no_more() {
         let is_calm = day % 30 > 25;
         match world.random.u8(..if is_calm { 1 } else { 16 }) {
             0 => {
-                world.site.primary.lock().damaged = None;
+                world.site.primary.lock().replace_damaged(MemberId(1000 + day));
                 world.site.store.is_locked.store(false, Ordering::Relaxed);
                 *world.site.store.cold.lock().unwrap() = None;
             }
-            1 => world.damage_first_member_of(3),
+            1 => {
+                let mut model = world.site.primary.lock();
+                model.damaged = Some(model.voters[0]);
+            }
             2 => world.site.store.is_locked.store(true, Ordering::Relaxed),
             3 => {
                 let oldest = world.catalog().await.bases.pop_first().unwrap();

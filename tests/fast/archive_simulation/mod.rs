@@ -2,12 +2,14 @@
 //! clock. `world` has the faults, and `checks` the properties. `feeds` has the same for changes
 //! between the log and a watch, `keeping` for the threats to the older states, `lasting_damage` for
 //! those that outlast a process or a base, and `keys` for the mistakes with a key file.
+//! `damaged_member` combines a damaged member with the other faults.
 //! `read_costs` has the reads of a command and of a start, and `summaries` those of a long archive.
 //!
 //! `ETCD_SYNCER_TEST_SEEDS=10..20` chooses the seeds of the random runs.
 
 mod bucket;
 mod checks;
+mod damaged_member;
 mod feeds;
 mod keeping;
 mod keys;

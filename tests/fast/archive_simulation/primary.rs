@@ -1,12 +1,12 @@
 //! A model of a primary: its keys, its log and its snapshots.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, Cursor, Write as _};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
-use etcd_syncer_archive::write::{Applied, SnapshotMember, Snapshots};
+use etcd_syncer_archive::write::{Applied, SnapshotMember, Snapshots, Voters};
 use etcd_syncer_base::etcd::ids::{ClusterId, MemberId, RaftIndex, Revision, Term};
 use etcd_syncer_base::etcd::pb::etcdpb::{DeleteRangeRequest, PutRequest};
 use etcd_syncer_base::etcd::pb::storagepb::KeyValue;
@@ -43,10 +43,13 @@ pub(super) struct Model {
     /// The state at the last compaction. `None` for a cluster that keeps no history.
     pub(super) compacted: Option<State>,
     pub(super) snapshots: usize,
-    /// The voters have the IDs from 1 to this number.
-    pub(super) members: u64,
-    /// The database of this member lacks the key "schema".
+    pub(super) voters: Vec<MemberId>,
+    /// The database of this member lacks the key "schema", and has another value of "secret".
     pub(super) damaged: Option<MemberId>,
+    /// How many snapshots a member has sent while it was damaged.
+    pub(super) damaged_snapshots: usize,
+    /// The member that has opened the last watch.
+    pub(super) watched: Option<MemberId>,
     /// Each open watch has a clone.
     pub(super) watches: Arc<()>,
 }
@@ -79,8 +82,10 @@ impl Primary {
             events: Vec::new(),
             compacted: None,
             snapshots: 0,
-            members: 1,
+            voters: vec![MemberId(1)],
             damaged: None,
+            damaged_snapshots: 0,
+            watched: None,
             watches: Arc::default(),
         })))
     }
@@ -93,6 +98,17 @@ impl Primary {
 impl Model {
     pub(super) fn index(&self) -> RaftIndex {
         RaftIndex(self.log.len() as u64)
+    }
+
+    /// The voters get the IDs from 1 to `count`.
+    pub(super) fn set_voters(&mut self, count: u64) {
+        self.voters = (1..=count).map(MemberId).collect();
+    }
+
+    /// A healthy member with a new ID takes the damaged one's place.
+    pub(super) fn replace_damaged(&mut self, new: MemberId) {
+        let damaged = self.damaged.take();
+        self.voters.iter_mut().filter(|id| Some(**id) == damaged).for_each(|id| *id = new);
     }
 
     pub(super) fn put(&mut self, key: &str, value: &str) {
@@ -166,6 +182,10 @@ impl Model {
             .values()
             .chain(self.events_after(oldest.revision))
             .filter(|record| self.damaged != Some(member) || record.key != "schema");
+        let records = records.cloned().map(|record| {
+            let is_altered = self.damaged == Some(member) && record.key == "secret";
+            if is_altered { KeyValue { value: "altered".into(), ..record } } else { record }
+        });
         let records = records.map(|record| match record.version {
             0 => {
                 let tombstone = KeyValue { key: record.key.clone(), ..KeyValue::default() };
@@ -196,8 +216,14 @@ impl Model {
 #[async_trait::async_trait]
 impl Snapshots for Primary {
     async fn choose_member(&self, attempt: usize) -> Result<Box<dyn SnapshotMember>, Fatal> {
-        let id = MemberId(1 + attempt as u64 % self.lock().members);
+        let model = self.lock();
+        let id = model.voters[attempt % model.voters.len()];
         Ok(Box::new(Member { primary: self.clone(), id }))
+    }
+
+    async fn voters(&self, _: ClusterId) -> Option<Voters> {
+        let all = BTreeSet::from_iter(self.lock().voters.iter().copied());
+        Some(Voters { reachable: all.clone(), all })
     }
 }
 
@@ -220,6 +246,8 @@ impl SnapshotMember for Member {
 
     async fn save(&self, mut file: File) -> Result<(), Fatal> {
         self.primary.lock().snapshots += 1;
+        let is_damaged = self.primary.lock().damaged == Some(self.id);
+        self.primary.lock().damaged_snapshots += usize::from(is_damaged);
         let database = self.primary.lock().database(self.id).unwrap();
         let hash = snapshot::hash(&database[..], database.len() as u64).unwrap();
         file.write_all(&[&database[..], &hash].concat()).unwrap();

@@ -4,9 +4,10 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use etcd_syncer_archive::read::Reader;
+use etcd_syncer_archive::read::{Reader, verify};
 use etcd_syncer_archive::{Object, Run, Target};
 use etcd_syncer_base::etcd::ids::Revision;
+use etcd_syncer_base::text::Message;
 use etcd_syncer_base::time::Timestamp;
 use futures_util::TryStreamExt as _;
 use object_store::path::Path;
@@ -168,4 +169,29 @@ async fn a_passive_instance_adds_less_than_a_fifth_to_the_requests() {
     let of_passive = count(&passive);
     // The active instance's uploads and downloads, whatever else it requests.
     assert!(count(&world.site) >= 140 && of_passive <= 28, "{of_passive}");
+}
+
+/// A tool has copied the log and the bases before the second base was taken, and the notes later.
+#[tokio::test(start_paused = true)]
+async fn a_copy_whose_summary_is_ahead_of_its_log_is_not_verified() {
+    let mut world = summarised(0).await;
+    world.site.kill().await;
+    let copied_until = world.summarised_segment().await.content.time;
+    let catalog = world.catalog().await;
+    let bases = catalog.bases.iter().filter(|base| base.content.time > copied_until);
+    let log = catalog.segments.iter().filter(|segment| segment.content.time > copied_until);
+    for name in bases.map(ToString::to_string).chain(log.map(ToString::to_string)) {
+        world.bucket.objects.delete(&format!("v1/{name}").into()).await.unwrap();
+    }
+    let problems =
+        async || verify(&Reader::open(world.bucket.open(), None, None).await.unwrap()).await;
+    assert!(world.restore(None, Target::Latest).await.is_err());
+    let found = problems().await;
+    assert_eq!(Vec::from_iter(found.iter().map(Message::id)), [Some("archive-summary-ahead")]);
+
+    let summary = world.summaries().await.remove(0);
+    assert!(found[0].contains(summary.as_ref()), "{found:?}");
+    world.bucket.objects.delete(&summary).await.unwrap();
+    assert_eq!(problems().await, []);
+    world.restore(None, Target::Latest).await.unwrap();
 }

@@ -1,5 +1,6 @@
 //! A model of the primary's watch.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,7 +10,7 @@ use etcd_syncer_archive::write::{
     CurrentPrimary, Delivery, EventStream, OpenWatch, PolledUsers, Snapshots, UserPolls, WatchEnd,
     WatchPosition,
 };
-use etcd_syncer_base::etcd::ids::{ClusterId, Revision};
+use etcd_syncer_base::etcd::ids::{ClusterId, MemberId, Revision};
 use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_model::pipeline::resolve::AuthState;
 use tokio::time::{Instant, sleep};
@@ -35,8 +36,14 @@ impl CurrentPrimary for Primary {
         })
     }
 
-    async fn watch(&self, resume: Option<WatchPosition>, _: usize) -> Result<OpenWatch, Fatal> {
-        let model = self.lock();
+    async fn watch(
+        &self,
+        resume: Option<WatchPosition>,
+        distrusted: &BTreeSet<MemberId>,
+        _: usize,
+    ) -> Result<OpenWatch, Fatal> {
+        let mut model = self.lock();
+        model.watched = model.voters.iter().copied().min_by_key(|id| distrusted.contains(id));
         let kept = model.oldest_state().revision..=model.state.revision;
         let resumed =
             resume.map(|position| position.revision.0).filter(|revision| kept.contains(revision));
@@ -66,7 +73,7 @@ impl CurrentPrimary for Primary {
 /// The model has no users.
 #[async_trait::async_trait]
 impl UserPolls for Primary {
-    async fn next(&mut self) -> Result<PolledUsers, Fatal> {
+    async fn next(&mut self, _: &BTreeSet<MemberId>) -> Result<PolledUsers, Fatal> {
         sleep(Duration::from_secs(4)).await;
         Ok(PolledUsers {
             auth: AuthState::default(),

@@ -45,6 +45,8 @@ pub(super) enum Fault {
     Segment(Harm),
     Base(Harm),
     UnknownEntry,
+    /// Replaces the member that is damaged, if any, and damages a random one.
+    DamagedMember,
     Store(Health),
     RestoredPrimary,
     EmptiedPrimary,
@@ -169,6 +171,13 @@ impl World {
                 self.harm(newest.map(ToString::to_string), harm).await;
             }
             Fault::UnknownEntry => self.site.primary.lock().append(UNKNOWN_REQUEST, &1_u32),
+            Fault::DamagedMember => {
+                let mut model = self.site.primary.lock();
+                model.replace_damaged(MemberId(unique));
+                // The first voter is the first choice for a snapshot.
+                let count = self.random.usize(1..=model.voters.len());
+                model.damaged = self.random.choice(&model.voters[..count]).copied();
+            }
             Fault::Store(health) => {
                 self.set_health(health);
                 self.pass(a_while).await;

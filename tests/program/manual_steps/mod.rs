@@ -38,6 +38,8 @@ scenarios! {
     runbooks_moves,
     runbooks_losses,
     runbooks_alerts,
+    damaged_member,
+    damaged_member_with_standby,
     runbooks_link needs "tests/tools/monitoring/install.sh",
     runbooks_zookeeper needs "tests/tools/zookeeper/install.sh 3.9",
 }

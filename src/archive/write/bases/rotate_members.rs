@@ -1,5 +1,5 @@
-//! Takes each base from another member than the previous base, and finds a member that can settle a
-//! dispute about a base that differs from the log. IO.
+//! Takes each base from another member than the previous base, and from no distrusted member. Also
+//! finds the member that can confirm a base, or settle a dispute about one. IO.
 
 use std::collections::BTreeSet;
 
@@ -7,31 +7,46 @@ use etcd_syncer_base::etcd::ids::MemberId;
 use etcd_syncer_base::exit::Fatal;
 
 use super::take_bases::BaseWriter;
-use crate::dispute::Dispute;
+use crate::base_schedule::BaseReason;
 use crate::write::primary::SnapshotMember;
 
 /// etcd recommends no larger cluster.
 const MEMBERS_MAX: usize = 7;
 
 impl BaseWriter {
-    /// Chooses the member for the next base. A member that can settle a dispute comes first, and
-    /// then any member other than the previous base's. A damaged member agrees with its own earlier
-    /// bases, so only another member's base reveals the damage. Retries try each member in turn.
+    /// Chooses the member for the next base. A member that can confirm a base or settle a dispute
+    /// comes first, and then any member other than the previous base's. A damaged member agrees
+    /// with its own earlier bases, so only another member's base reveals the damage. Retries try
+    /// each member in turn. A distrusted member is the last resort.
     pub(super) async fn choose_member(
         &self,
+        reason: BaseReason,
         failures: u32,
     ) -> Result<Box<dyn SnapshotMember>, Fatal> {
-        if let Some(member) = self.member_to_settle_dispute(failures).await? {
+        // A further member that keeps failing must not prevent the bases that any member can send.
+        if (failures == 0 || reason.needs_further_member())
+            && let Some(member) = self.further_member(failures).await?
+        {
             return Ok(member);
         }
         if failures == 0
             && let Some(previous) = self.previous_member()
-            && let Some(member) = self.member_except(&[previous].into(), failures).await?
+            && let Some(member) = self.trusted_member_except([previous].into(), failures).await?
+        {
+            return Ok(member);
+        }
+        if !self.distrusted_members().is_empty()
+            && let Some(member) = self.trusted_member_except(BTreeSet::new(), failures).await?
         {
             return Ok(member);
         }
         let snapshots = &self.recording.snapshots;
         snapshots.choose_member(failures as usize).await
+    }
+
+    fn distrusted_members(&self) -> BTreeSet<MemberId> {
+        let catalog = self.archiver.inventory.catalog.borrow();
+        catalog.distrusted_members_of(self.recording.timeline.cluster)
     }
 
     fn previous_member(&self) -> Option<MemberId> {
@@ -40,28 +55,34 @@ impl BaseWriter {
         catalog.member_of(newest)
     }
 
-    pub(super) fn dispute(&self) -> Option<Dispute> {
-        self.archiver.inventory.catalog.borrow().dispute(self.recording.timeline)
-    }
-
-    /// Returns a member whose base could settle the open dispute, if there is a dispute and such a
-    /// member.
-    pub(super) async fn member_to_settle_dispute(
+    /// Returns a member whose base could settle the open dispute, or else confirm the last base.
+    /// `None` if neither is needed, or if there is no such member.
+    pub(super) async fn further_member(
         &self,
         failures: u32,
     ) -> Result<Option<Box<dyn SnapshotMember>>, Fatal> {
-        match self.dispute() {
-            Some(dispute) => self.member_except(&dispute.tried_members, failures).await,
+        let tried = {
+            let catalog = self.archiver.inventory.catalog.borrow();
+            let timeline = self.recording.timeline;
+            let of_dispute = catalog.dispute(timeline).map(|dispute| dispute.tried_members);
+            of_dispute.or_else(|| {
+                let unconfirmed = catalog.unconfirmed_last_base(timeline)?;
+                Some(catalog.member_of(&unconfirmed).into_iter().collect())
+            })
+        };
+        match tried {
+            Some(tried) => self.trusted_member_except(tried, failures).await,
             None => Ok(None),
         }
     }
 
-    /// Returns the first reachable member that is not in `excluded`.
-    async fn member_except(
+    /// Returns the first reachable member that is neither distrusted nor in `excluded`.
+    async fn trusted_member_except(
         &self,
-        excluded: &BTreeSet<MemberId>,
+        mut excluded: BTreeSet<MemberId>,
         failures: u32,
     ) -> Result<Option<Box<dyn SnapshotMember>>, Fatal> {
+        excluded.extend(self.distrusted_members());
         for attempt in (failures as usize..).take(MEMBERS_MAX) {
             let member = self.recording.snapshots.choose_member(attempt).await?;
             if !excluded.contains(&member.applied().await?.member) {

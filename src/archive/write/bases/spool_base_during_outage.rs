@@ -8,8 +8,9 @@ use std::time::Duration;
 use etcd_syncer_base::exit::Fatal;
 use tokio::time::{Instant, timeout_at};
 
-use super::take_bases::BaseWriter;
+use super::take_bases::{BaseWriter, TakenSnapshot};
 use super::upload_base::RETRY_AFTER;
+use crate::base_schedule::BaseReason;
 use crate::write::primary::SnapshotRateLimit;
 use crate::write::spool::SpooledBase;
 
@@ -50,7 +51,8 @@ impl BaseWriter {
         failures: u32,
     ) -> Result<(), Fatal> {
         let disk = self.archiver.loader.disk.lock().await;
-        let snapshot = self.take_snapshot(rate_limit, failures).await?;
+        let TakenSnapshot { snapshot, source } =
+            self.take_snapshot(rate_limit, failures, BaseReason::Gap).await?;
         drop(disk);
         self.recording.catch_up().await;
         let archiver = Arc::clone(&self.archiver);
@@ -59,6 +61,9 @@ impl BaseWriter {
         let saving = tokio::task::spawn_blocking(move || {
             let _disk = disk;
             let failed = |error| archiver.loader.scratch.failed(&error);
+            if let Some(source) = source {
+                source.save_for_spooled_base(&archiver, timeline);
+            }
             SpooledBase::save(&archiver.directory, timeline, &snapshot).map_err(failed)?;
             let spooled = SpooledBase::list(&archiver.directory).map_err(failed)?;
             archiver.spooled_bases.send_replace(spooled);

@@ -6,6 +6,7 @@ use std::io::ErrorKind;
 use etcd_syncer_base::exit::Fatal;
 
 use super::close_gap_before_watch::find_gap;
+use super::record_base_source::BaseSource;
 use super::upload_base::{RETRY_AFTER, until_stored, upload_base};
 use super::validate_and_encode::{BaseError, BaseSettings};
 use crate::base_schedule::BaseReason;
@@ -78,7 +79,12 @@ async fn upload_spooled(archiver: &Archiver, spooled: &SpooledBase) -> Result<()
     };
     drop(disk);
     match prepared {
-        Ok(encoded) => upload_base(archiver, encoded, BaseReason::Gap).await,
+        Ok(encoded) => {
+            if let Some(source) = BaseSource::of_spooled_base(archiver, timeline) {
+                source.record(inventory, &encoded.base).await;
+            }
+            upload_base(archiver, encoded, BaseReason::Gap).await;
+        }
         Err(BaseError::Disk(error)) => return Err(error),
         Err(BaseError::Unusable(error)) => {
             tracing::error!(%error, "discarding the base in --data-dir, which may leave a gap");

@@ -54,7 +54,7 @@ impl UserRecorder {
             let directory = &shared.loader.scratch.directory;
             let mut polls = primary.users(recording.timeline.cluster, known, directory);
             while let Ok(permit) = sender.reserve().await {
-                let polled = polls.next().await.map_err(|error| {
+                let polled = polls.next(&shared.distrusted_members()).await.map_err(|error| {
                     message!["cannot archive the users: ", shared.complete_hints(error)]
                         .or_id("archive-users-failed")
                 });

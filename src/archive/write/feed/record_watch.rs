@@ -1,10 +1,11 @@
 //! The task that records a watch of the primary, and opens the watch again whenever it ends. A
 //! watch that cannot resume starts a new timeline. IO.
 
-use std::convert::Infallible;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_syncer_base::etcd::ids::MemberId;
 use etcd_syncer_base::etcd::pb::archivepb::{LeaseTtl, Record};
 use etcd_syncer_base::etcd::pb::storagepb::KeyValue;
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
@@ -58,14 +59,16 @@ impl WatchRecorder {
     pub(super) async fn run(mut self) {
         let mut position = WatchPosition::load(&self.archiver.directory);
         loop {
-            let end = match self.open(position).await {
+            let distrusted = self.archiver.distrusted_members();
+            let followed = match self.open(position, &distrusted).await {
                 Ok(mut opened) => {
                     let position = position.insert(self.begin(&opened, position));
-                    let Err(end) =
-                        self.follow(&mut *opened.events, position, opened.is_resumed).await;
-                    end
+                    self.follow(&mut *opened.events, position, opened.is_resumed, &distrusted).await
                 }
-                Err(error) => WatchEnd { error, can_resume: true },
+                Err(error) => Err(WatchEnd { error, can_resume: true }),
+            };
+            let Err(end) = followed else {
+                continue;
             };
             position.take_if(|_| !end.can_resume);
             let error = self.archiver.complete_hints(end.error);
@@ -77,8 +80,12 @@ impl WatchRecorder {
     }
 
     /// Opens a watch, but refuses an empty primary if the archive has data.
-    async fn open(&self, position: Option<WatchPosition>) -> Result<OpenWatch, Fatal> {
-        let opened = self.primary.watch(position, self.failures).await?;
+    async fn open(
+        &self,
+        position: Option<WatchPosition>,
+        distrusted: &BTreeSet<MemberId>,
+    ) -> Result<OpenWatch, Fatal> {
+        let opened = self.primary.watch(position, distrusted, self.failures).await?;
         let has_data = || {
             let catalog = self.archiver.inventory.catalog.borrow();
             catalog.ranges().iter().any(|range| range.certain_revision().0 > 1)
@@ -146,13 +153,15 @@ impl WatchRecorder {
     }
 
     /// Records the watch's deliveries until the watch ends. `is_backlog` is true if the first
-    /// events may be older than their arrival.
+    /// events may be older than their arrival. Returns `Ok` once a member beyond `distrusted` is
+    /// distrusted too, because that member may be serving the watch.
     async fn follow(
         &mut self,
         stream: &mut dyn EventStream,
         position: &mut WatchPosition,
         mut is_backlog: bool,
-    ) -> Result<Infallible, WatchEnd> {
+        distrusted: &BTreeSet<MemberId>,
+    ) -> Result<(), WatchEnd> {
         loop {
             match stream.next().await? {
                 Delivery::Revisions { events, leases } => {
@@ -169,6 +178,9 @@ impl WatchRecorder {
                 }
                 Delivery::Complete(time) => {
                     self.confirm(*position, time, std::mem::take(&mut is_backlog));
+                    if !self.archiver.distrusted_members().is_subset(distrusted) {
+                        return Ok(());
+                    }
                 }
             }
         }

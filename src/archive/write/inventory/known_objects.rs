@@ -28,6 +28,9 @@ const UNDECIDABLE_AGAIN_WITHIN: Duration = Duration::from_secs(900);
 /// The log counts as failing for this long after the second such entry.
 const UNDECIDABLE_FOR: Duration = Duration::from_secs(60);
 
+/// No retention is shorter, so a listing of this age has hardly any expired object.
+const LISTING_CURRENT_FOR: Duration = Duration::from_secs(10);
+
 #[derive(Debug)]
 pub(crate) struct Inventory {
     pub(crate) store: Store,
@@ -51,6 +54,8 @@ pub(crate) struct Inventory {
     /// Each listing in progress holds a read lock, and folding needs the write lock.
     pub(super) listing_lock: RwLock<()>,
     pub(crate) is_listed: AtomicBool,
+    /// The end of the last listing of all timelines.
+    pub(super) all_listed_at: watch::Sender<Option<Instant>>,
     undecidable_at: watch::Sender<UndecidableTimes>,
     /// Notified when uploads succeed again.
     pub(crate) recovered: Notify,
@@ -79,6 +84,7 @@ impl Inventory {
             unchecked: watch::Sender::default(),
             listing_lock: RwLock::default(),
             is_listed: AtomicBool::new(false),
+            all_listed_at: watch::Sender::default(),
             undecidable_at: watch::Sender::default(),
             recovered: Notify::new(),
             unsaved_verdicts: watch::Sender::default(),
@@ -105,6 +111,14 @@ impl Inventory {
     /// this process's uploads.
     pub(crate) fn is_listed(&self) -> bool {
         self.is_listed.load(Ordering::Relaxed)
+    }
+
+    /// Returns true if the instance has recorded nothing since its last listing of all timelines,
+    /// and another instance may have deleted objects since then.
+    pub(crate) fn is_outdated_from_waiting(&self) -> bool {
+        let listed_at = *self.all_listed_at.borrow();
+        self.timeline.borrow().is_none()
+            && listed_at.is_some_and(|at| at.elapsed() > LISTING_CURRENT_FOR)
     }
 
     /// Returns the instance's timeline if it is the timeline of a watch.
@@ -143,11 +157,15 @@ impl Inventory {
 
     /// Marks the object of a failed read as damaged, cold or undecidable, and ignores other
     /// failures. The object then counts as a gap, after which the instance takes a base.
-    pub(crate) fn mark_unusable(&self, failure: &ReadError) {
+    pub(crate) async fn mark_unusable(&self, failure: &ReadError) {
         match failure.obstacle() {
             Obstacle::Damaged(object) => {
                 let note = self.catalog.borrow().damage_of(object);
-                self.unsaved_verdicts.send_modify(|unsaved| unsaved.extend([note]));
+                // Store the verdict before the alert starts, so that a kill cannot end the alert.
+                if let Err(error) = self.store.put_note(&note, Bytes::new()).await {
+                    tracing::debug!(%error, "cannot store a verdict, retrying with the next listing");
+                    self.unsaved_verdicts.send_modify(|unsaved| unsaved.extend([note]));
+                }
                 self.update_and_track_losses(|catalog| catalog.notes.extend([note]));
             }
             Obstacle::Cold(object) if self.catalog.borrow().cold.contains(&object) => return,

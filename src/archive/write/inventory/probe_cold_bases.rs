@@ -23,7 +23,7 @@ pub(super) async fn probe_cold_bases(inventory: &Inventory, timeline: Timeline, 
         match inventory.store.probe(base).await {
             Ok(()) => inventory.mark_readable(&base),
             Err(failure) if matches!(failure.obstacle(), Obstacle::Cold(_)) => {
-                inventory.mark_unusable(&failure)
+                inventory.mark_unusable(&failure).await;
             }
             // The listing and the verification report a missing object and a failing store.
             Err(failure) => tracing::debug!(error = %failure.error, "cannot probe a base"),

@@ -183,7 +183,7 @@ impl Inventory {
         if let Some(span) = &failure.span {
             self.unfold(**span).await?;
         }
-        self.mark_unusable(failure);
+        self.mark_unusable(failure).await;
         Ok(())
     }
 
@@ -277,7 +277,12 @@ impl Inventory {
         } else {
             self.catalog.send_modify(update);
         }
-        damage.iter().for_each(|failure| self.mark_unusable(failure));
+        if matches!(part, ListedPart::AllTimelines) {
+            self.all_listed_at.send_replace(Some(Instant::now()));
+        }
+        for failure in &damage {
+            self.mark_unusable(failure).await;
+        }
         Ok(count)
     }
 

@@ -2,14 +2,15 @@
 //! member's snapshot through the client API, and checks that it comes from the recorded cluster.
 //! IO.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 
 use etcd_syncer_base::etcd::ids::{ClusterId, MemberId, Revision};
 use etcd_syncer_base::exit::{Cause, Fatal};
-use etcd_syncer_net::client::Cluster;
+use etcd_syncer_net::client::{Cluster, MemberClients};
 use futures_util::future::join_all;
 
-use super::take_snapshot::{Applied, SnapshotMember, Snapshots};
+use super::take_snapshot::{Applied, SnapshotMember, Snapshots, Voters};
 use crate::range::Head;
 
 /// Implements [`Snapshots`] for a real cluster.
@@ -38,6 +39,19 @@ impl Snapshots for LivePrimary {
             client: choose_member(&(self.connect)(), attempt).await?,
             identity: self.identity,
         }))
+    }
+
+    async fn voters(&self, cluster: ClusterId) -> Option<Voters> {
+        let primary = (self.connect)();
+        let members = MemberClients::new(primary.endpoints().to_vec(), primary.session());
+        let survey = members.survey_identities().await;
+        // The list of voters may be that of any cluster which responds.
+        if survey.values().any(|responder| responder.cluster != cluster) {
+            return None;
+        }
+        let all = BTreeSet::from_iter(survey.voters?.iter().map(|voter| voter.id));
+        let reachable = survey.responses.into_keys().filter(|id| all.contains(id)).collect();
+        Some(Voters { all, reachable })
     }
 }
 

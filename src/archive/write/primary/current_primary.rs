@@ -1,10 +1,11 @@
 //! The interface through which the archiver watches the cluster that has the clients.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use etcd_syncer_base::etcd::ids::{ClusterId, Revision};
+use etcd_syncer_base::etcd::ids::{ClusterId, MemberId, Revision};
 use etcd_syncer_base::etcd::pb::archivepb::{LeaseList, LeaseTtl};
 use etcd_syncer_base::etcd::pb::storagepb::KeyValue;
 use etcd_syncer_base::exit::Fatal;
@@ -23,10 +24,12 @@ pub trait CurrentPrimary: Send + Sync {
 
     /// Opens a watch of all keys. The watch starts at the revision of `resume` if the cluster may
     /// still have that history and can catch up without harm, and otherwise at the current
-    /// revision. `attempt` counts the consecutive failures.
+    /// revision. `attempt` counts the consecutive failures. A `distrusted` member serves the watch
+    /// only if no other member responds.
     async fn watch(
         &self,
         resume: Option<WatchPosition>,
+        distrusted: &BTreeSet<MemberId>,
         attempt: usize,
     ) -> Result<OpenWatch, Fatal>;
 
@@ -46,8 +49,8 @@ pub trait CurrentPrimary: Send + Sync {
 #[async_trait]
 pub trait UserPolls: Send {
     /// Waits until the next poll is due, and returns its result. After a failure, the next call
-    /// tries another member.
-    async fn next(&mut self) -> Result<PolledUsers, Fatal>;
+    /// tries another member. A `distrusted` member is polled only if no other member responds.
+    async fn next(&mut self, distrusted: &BTreeSet<MemberId>) -> Result<PolledUsers, Fatal>;
 }
 
 /// The users, the roles and the auth setting, as one poll has found them.

@@ -16,7 +16,7 @@ pub use current_primary::{
     CurrentPrimary, Delivery, EventStream, OpenWatch, PolledUsers, UserPolls, WatchEnd,
 };
 pub(super) use pause_between_snapshots::SnapshotRateLimit;
-pub use take_snapshot::{Applied, SnapshotMember, Snapshots};
+pub use take_snapshot::{Applied, SnapshotMember, Snapshots, Voters};
 pub(super) use take_snapshot::{Snapshot, unreadable_snapshot};
 pub use watch_position::WatchPosition;
 pub(super) use watch_position::digest_of;

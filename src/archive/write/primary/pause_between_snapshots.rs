@@ -19,7 +19,7 @@ const GAP_NOTICED_WITHIN: Duration = Duration::from_secs(60);
 pub(crate) struct SnapshotRateLimit {
     /// The earliest time for the next snapshot.
     pub(crate) next: Instant,
-    /// The earliest time to search again for a member that can settle a dispute.
+    /// The earliest time to search again for a member that can confirm a base or settle a dispute.
     pub(crate) next_member_search: Instant,
     gap_pause: Duration,
 }

@@ -1,10 +1,11 @@
 //! Downloads a member's snapshot into a scratch file, and defines the interface through which the
 //! archiver requests snapshots. IO.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io;
 
-use etcd_syncer_base::etcd::ids::{MemberId, RaftIndex, Revision};
+use etcd_syncer_base::etcd::ids::{ClusterId, MemberId, RaftIndex, Revision};
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::ToMessage;
 use etcd_syncer_base::time::{Clock, Timestamp};
@@ -18,6 +19,20 @@ use crate::scratch::{Scratch, ScratchFile, check_space};
 pub trait Snapshots: Send + Sync {
     /// Chooses the member that sends the next snapshot. `attempt` counts the consecutive failures.
     async fn choose_member(&self, attempt: usize) -> Result<Box<dyn SnapshotMember>, Fatal>;
+
+    /// Returns the voters of `cluster`. `None` if they are hidden, as behind grpc-proxy, or if no
+    /// member responds.
+    async fn voters(&self, _cluster: ClusterId) -> Option<Voters> {
+        None
+    }
+}
+
+/// The voters of the primary.
+#[derive(Clone, Debug)]
+pub struct Voters {
+    pub all: BTreeSet<MemberId>,
+    /// The voters that respond at the configured or discovered endpoints.
+    pub reachable: BTreeSet<MemberId>,
 }
 
 /// A member of the primary that can send a snapshot.

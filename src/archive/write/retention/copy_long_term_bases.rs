@@ -47,7 +47,7 @@ async fn copy(archiver: &Archiver, base: Object<Base>) -> Result<(), ReadError> 
         Ok(()) => Ok(inventory.delete_damage_verdict(copy.id()).await?),
         // The store may refuse to replace a damaged copy, so the next attempt must wait.
         Err(failure) if matches!(failure.obstacle(), Obstacle::Damaged(_)) => {
-            inventory.mark_unusable(&failure);
+            inventory.mark_unusable(&failure).await;
             Err(failure.error.into())
         }
         Err(failure) => Err(failure),

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use etcd_syncer_base::exit::Fatal;
+use itertools::Itertools as _;
 use tokio::time::timeout;
 
 use crate::catalog::Catalog;
@@ -20,8 +21,15 @@ pub(super) struct Joiner<'a> {
     timeline: Timeline,
     /// The timeline's running recording. With `None`, only the timeline's stored objects are used.
     recording: Option<&'a Recording>,
-    /// The groups that have turned out to belong to other histories.
-    unrelated: BTreeSet<Timeline>,
+    unrelated: BTreeSet<Mismatch>,
+}
+
+/// A group that has turned out to belong to another history.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Mismatch {
+    group: Timeline,
+    /// The comparison is repeated if two members contradict the timeline's first base later on.
+    was_contradicted: bool,
 }
 
 impl<'a> Joiner<'a> {
@@ -48,7 +56,8 @@ impl<'a> Joiner<'a> {
                 self.next_candidate(&earlier).and_then(|other| earlier.last_usable_range(other));
             let own = later
                 .last_usable_range(self.timeline)
-                .filter(|range| self.recording.is_none() || later.reaches_end_of_log(range));
+                .filter(|range| self.recording.is_none() || later.reaches_end_of_log(range))
+                .map(|range| later.without_contradicted(range));
             let Some((own, other)) = own.zip(other) else {
                 break;
             };
@@ -72,13 +81,21 @@ impl<'a> Joiner<'a> {
                     inventory.store_note(join).await?;
                 }
                 Ok(false) if has_caught_up => {
-                    self.unrelated.extend([later.group_of(other.timeline())])
+                    self.unrelated.insert(self.mismatch_with(&later, other.timeline()));
                 }
                 Ok(false) => self.catch_up().await,
                 Err(failure) => inventory.handle_read_failure(failure).await?,
             }
         }
         Ok(())
+    }
+
+    fn mismatch_with(&self, catalog: &Catalog, other: Timeline) -> Mismatch {
+        let first = catalog.bases_of(self.timeline).next();
+        Mismatch {
+            group: catalog.group_of(other),
+            was_contradicted: first.is_some_and(|first| catalog.is_contradicted(first)),
+        }
     }
 
     async fn catch_up(&self) {
@@ -117,11 +134,11 @@ impl<'a> Joiner<'a> {
         let is_candidate = |other: &Timeline| {
             other.cluster == own.cluster
                 && !catalog.are_joined(*other, own)
-                && !self.unrelated.contains(&catalog.group_of(*other))
+                && !self.unrelated.contains(&self.mismatch_with(catalog, *other))
                 && (has_watch(own) || has_watch(*other))
         };
         let first = catalog.bases_of(own).next()?;
-        catalog.bases.iter().map(|base| base.timeline).find(is_candidate)?;
+        catalog.bases.iter().map(|base| base.timeline).dedup().find(is_candidate)?;
         let ranges = catalog.usable_ranges();
         let ends = catalog.ends(&ranges).into_iter();
         let mut ends: Vec<_> = ends.map(Range::timeline).collect();

@@ -5,7 +5,7 @@
 use etcd_syncer_base::exit::Fatal;
 
 use super::join_timelines::Joiner;
-use crate::note::{Note, Origin};
+use crate::note::{Note, Origin, Relation};
 use crate::object::{Base, Object, Timeline};
 use crate::range::Range;
 use crate::read::find_origin;
@@ -16,6 +16,8 @@ pub(crate) struct Linker<'a> {
     archiver: &'a Archiver,
     timeline: Timeline,
     joiner: Joiner<'a>,
+    /// The base from which this linker has last determined a predecessor.
+    examined: Option<Object<Base>>,
 }
 
 impl<'a> Linker<'a> {
@@ -26,7 +28,12 @@ impl<'a> Linker<'a> {
         timeline: Timeline,
         recording: Option<&'a Recording>,
     ) -> Self {
-        Self { archiver, timeline, joiner: Joiner::new(archiver, timeline, recording) }
+        Self {
+            archiver,
+            timeline,
+            joiner: Joiner::new(archiver, timeline, recording),
+            examined: None,
+        }
     }
 
     /// Joins and links the timeline, and also links the predecessors that an earlier recording has
@@ -50,7 +57,7 @@ impl<'a> Linker<'a> {
     }
 
     /// Determines the predecessor from the group's first base, and stores the link.
-    async fn store_origin(&self, first: Object<Base>) -> Result<(), Fatal> {
+    async fn store_origin(&mut self, first: Object<Base>) -> Result<(), Fatal> {
         let inventory = &self.archiver.inventory;
         let catalog = inventory.catalog.borrow().clone();
         let origin = match find_origin(&self.archiver.loader, &catalog, first).await {
@@ -65,6 +72,7 @@ impl<'a> Linker<'a> {
         }
         let timeline = first.timeline;
         inventory.store_note(Note::Link { timeline, origin }).await?;
+        self.examined = Some(first);
         tracing::debug!(%timeline, %origin, "linked a timeline");
         Ok(())
     }
@@ -81,18 +89,34 @@ impl<'a> Linker<'a> {
         .collect()
     }
 
-    /// Returns the first usable base of the lineage's oldest group, unless that group is already
-    /// linked.
+    /// Returns the base from which a link must be determined: that of the lineage's oldest group,
+    /// unless that group is already linked. If two members contradict the first base of the
+    /// timeline's own group, its link may be wrong, so it is determined once more. The link with
+    /// the strongest evidence then applies.
     fn first_unlinked_base(&self) -> Option<Object<Base>> {
         let catalog = self.archiver.inventory.catalog.borrow();
+        let contradictions = catalog.contradictions();
+        let first_base = |group, is_wanted: &dyn Fn(&Object<Base>) -> bool| {
+            let members = catalog.members_of(group).into_iter();
+            let bases = members.flat_map(|member| catalog.bases_of(member));
+            bases.filter(|base| is_wanted(base)).min_by_key(|base| base.content.revision).copied()
+        };
+        let first_usable_base = |group| {
+            let unusable = catalog.unusable();
+            first_base(group, &|base| {
+                !unusable.contains(&base.id()) && !contradictions.include(base)
+            })
+        };
         let oldest = catalog.lineage(self.timeline).pop()?;
-        if catalog.origin(oldest) > Some(Origin::Pending) {
+        if catalog.origin(oldest) <= Some(Origin::Pending) {
+            return first_usable_base(oldest);
+        }
+        let has_weak_link =
+            catalog.link(self.timeline).is_none_or(|link| link.relation == Relation::Restored);
+        let first = first_base(self.timeline, &|_| true)?;
+        if !has_weak_link || !contradictions.include(&first) {
             return None;
         }
-        let unusable = catalog.unusable();
-        let members = catalog.members_of(oldest).into_iter();
-        let bases = members.flat_map(|member| catalog.bases_of(member));
-        let usable = bases.filter(|base| !unusable.contains(&base.id()));
-        usable.min_by_key(|base| base.content.revision).copied()
+        first_usable_base(self.timeline).filter(|first| Some(*first) != self.examined)
     }
 }

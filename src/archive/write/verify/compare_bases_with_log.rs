@@ -4,6 +4,7 @@ use etcd_syncer_base::exit::Fatal;
 use itertools::Itertools as _;
 
 use crate::catalog::Catalog;
+use crate::dispute::Outcome;
 use crate::note::{Note, Verdict};
 use crate::object::{Base, Object, Timeline};
 use crate::read::{Loader, compare_with_log, differs};
@@ -31,10 +32,15 @@ pub(crate) async fn compare_new_bases(
     let inventory = &archiver.inventory;
     let next = || Comparison::next(&inventory.catalog.borrow(), timeline);
     while let Some(comparison) = next() {
-        match comparison.verdicts(&archiver.loader).await {
-            Ok(verdicts) => {
-                verdicts.into_iter().for_each(|note| inventory.add_verdict(note));
-                inventory.save_verdicts().await?;
+        match comparison.run(&archiver.loader).await {
+            Ok(outcome) => {
+                let Comparison { agreed, base, .. } = &comparison;
+                let of_members = inventory.catalog.borrow().judge_members(agreed, base, outcome);
+                // A base with a verdict is not compared again, so its verdict is stored last.
+                for notes in [of_members, verdicts(*base, outcome)] {
+                    notes.into_iter().for_each(|note| inventory.add_verdict(note));
+                    inventory.save_verdicts().await?;
+                }
             }
             Err(failure) => inventory.handle_read_failure(failure).await?,
         }
@@ -68,22 +74,32 @@ impl Comparison {
         })
     }
 
-    /// Runs the comparison. If the base differs from the log but agrees with the doubted base, both
-    /// bases are confirmed.
-    async fn verdicts(&self, loader: &Loader) -> Result<Vec<Note>, ReadError> {
-        let note = |base: Object<Base>, verdict| Note::Verdict { object: base.id(), verdict };
+    async fn run(&self, loader: &Loader) -> Result<Outcome, ReadError> {
         let log = self.log.iter().collect_vec();
         let Some(what) = compare_with_log(loader, self.agreed, &log, self.base).await? else {
-            return Ok(vec![note(self.base, Verdict::Matches)]);
+            return Ok(Outcome::Matches);
         };
         let difference = differs(&self.base, Some(&what));
         tracing::error!(event = "archive-base-differs", "{difference}");
-        let mut notes = vec![note(self.base, Verdict::Differs)];
         if let Some(doubted) = self.doubted
             && compare_with_log(loader, doubted, &log, self.base).await?.is_none()
         {
-            notes.extend([doubted, self.base].map(|base| note(base, Verdict::Confirmed)));
+            return Ok(Outcome::Confirms(doubted));
         }
-        Ok(notes)
+        Ok(Outcome::Differs)
+    }
+}
+
+/// If the base differs from the log but agrees with the doubted base, both bases are confirmed.
+fn verdicts(base: Object<Base>, outcome: Outcome) -> Vec<Note> {
+    let note = |base: Object<Base>, verdict| Note::Verdict { object: base.id(), verdict };
+    match outcome {
+        Outcome::Matches => vec![note(base, Verdict::Matches)],
+        Outcome::Differs => vec![note(base, Verdict::Differs)],
+        Outcome::Confirms(doubted) => vec![
+            note(base, Verdict::Differs),
+            note(base, Verdict::Confirmed),
+            note(doubted, Verdict::Confirmed),
+        ],
     }
 }

@@ -1,0 +1,139 @@
+//! Decides which members of the primary are distrusted, and which bases only one member vouches
+//! for. Pure.
+//!
+//! A damaged member agrees with its own earlier bases. A base to which no log leads from another
+//! member's base is therefore *unconfirmed*, until another member's base matches it. A member whose
+//! base was shown to differ is *distrusted* until a base of that member matches, or the member
+//! leaves the cluster.
+
+use std::collections::BTreeSet;
+
+use etcd_syncer_base::etcd::ids::{ClusterId, MemberId};
+
+use super::catalog::Catalog;
+use super::note::{Note, Verdict};
+use super::object::{Base, Object, ObjectId, Timeline};
+use super::range::Range;
+
+/// A member, and the reason why it is or was distrusted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Distrust {
+    pub(super) member: MemberId,
+    /// The base that has differed. It may have expired.
+    base: ObjectId,
+}
+
+impl Distrust {
+    pub(super) fn distrusted(self) -> Note {
+        Note::Verdict { object: self.base, verdict: Verdict::Distrusted(self.member) }
+    }
+
+    /// The note that ends this distrust.
+    pub(super) fn cleared(self) -> Note {
+        Note::Verdict { object: self.base, verdict: Verdict::Cleared(self.member) }
+    }
+}
+
+impl Catalog {
+    fn distrusts(&self) -> impl Iterator<Item = Distrust> {
+        let all = self.notes.iter().filter_map(|note| {
+            let Note::Verdict { object, verdict: Verdict::Distrusted(member) } = *note else {
+                return None;
+            };
+            Some(Distrust { member, base: object })
+        });
+        all.filter(|distrust| !self.notes.contains(&distrust.cleared()))
+    }
+
+    /// Includes all timelines of the cluster, because a new timeline has no link yet when it needs
+    /// its first base.
+    pub(super) fn distrusts_in(&self, cluster: ClusterId) -> impl Iterator<Item = Distrust> {
+        self.distrusts().filter(move |distrust| distrust.base.timeline.cluster == cluster)
+    }
+
+    pub(super) fn ended_distrusts_in(&self, cluster: ClusterId) -> impl Iterator<Item = Distrust> {
+        self.notes.iter().filter_map(move |note| {
+            let Note::Verdict { object, verdict: Verdict::Cleared(member) } = *note else {
+                return None;
+            };
+            (object.timeline.cluster == cluster).then_some(Distrust { member, base: object })
+        })
+    }
+
+    pub(super) fn distrusted_members_of(&self, cluster: ClusterId) -> BTreeSet<MemberId> {
+        self.distrusts_in(cluster).map(|distrust| distrust.member).collect()
+    }
+
+    /// For a caller that does not know the cluster yet: the members of any cluster from which no
+    /// data is taken while another member can serve.
+    pub fn distrusted_members(&self) -> BTreeSet<MemberId> {
+        self.distrusts().map(|distrust| distrust.member).collect()
+    }
+
+    /// The note that distrusts the member of `base`, if that member is known.
+    pub(super) fn distrust_member_of(&self, base: &Object<Base>) -> Option<Note> {
+        Some(Distrust { member: self.member_of(base)?, base: base.id() }.distrusted())
+    }
+
+    /// The notes that end each distrust of the member of `base`.
+    pub(super) fn clear_member_of(&self, base: &Object<Base>) -> impl Iterator<Item = Note> {
+        let member = self.member_of(base);
+        let distrusts = self.distrusts_in(base.timeline.cluster);
+        distrusts.filter(move |distrust| Some(distrust.member) == member).map(Distrust::cleared)
+    }
+
+    /// `None` for a base of a version before 0.5.0.
+    pub(super) fn member_of(&self, base: &Object<Base>) -> Option<MemberId> {
+        let first = Note::Verdict { object: base.id(), verdict: Verdict::TakenFrom(MemberId(0)) };
+        let Note::Verdict { object, verdict: Verdict::TakenFrom(member) } =
+            *self.notes.range(first..).next()?
+        else {
+            return None;
+        };
+        (object == base.id()).then_some(member)
+    }
+
+    /// True if only a later base, or a comparison that has not happened, can confirm the base.
+    pub(super) fn needs_confirmation(&self, base: &Object<Base>) -> bool {
+        let has = |verdict| self.has_verdict(base.id(), verdict);
+        has(Verdict::Unconfirmed)
+            || has(Verdict::Rotated) && !has(Verdict::Matches) && !has(Verdict::Differs)
+    }
+
+    /// True if the base needs a confirmation, and no later base of its range has given one.
+    pub(super) fn is_unconfirmed(&self, range: &Range<'_>, base: &Object<Base>) -> bool {
+        let confirms = |later: &&Object<Base>| {
+            self.has_verdict(later.id(), Verdict::Matches)
+                && !self.has_verdict(later.id(), Verdict::Unconfirmed)
+                && self.member_of(later) != self.member_of(base)
+        };
+        let mut later = range.bases.iter().rev().take_while(|later| **later > base);
+        self.needs_confirmation(base) && !later.any(confirms)
+    }
+
+    /// The base on which the timeline's latest state rests.
+    pub(super) fn last_agreed_base(&self, timeline: Timeline) -> Option<Object<Base>> {
+        let mut bases = self.bases_of(timeline);
+        bases.rfind(|base| self.is_readable(base.id()) && !self.is_doubted(base.id())).copied()
+    }
+
+    /// The last agreed base, if only a further base can confirm it.
+    pub(super) fn unconfirmed_last_base(&self, timeline: Timeline) -> Option<Object<Base>> {
+        let last = self.last_agreed_base(timeline).filter(|last| self.needs_confirmation(last))?;
+        // The log before the base was lost. Until a segment follows, that log may still arrive.
+        let is_incomparable = || {
+            let range = self.last_usable_range(timeline);
+            range.is_some_and(|range| *range.first == last && !range.segments.is_empty())
+        };
+        (self.has_verdict(last.id(), Verdict::Unconfirmed) || is_incomparable()).then_some(last)
+    }
+
+    /// The bases that are unconfirmed in their ranges.
+    pub(super) fn unconfirmed_bases(&self) -> BTreeSet<Object<Base>> {
+        let ranges = self.ranges();
+        let of_each = ranges.iter().flat_map(|range| {
+            range.bases.iter().filter(move |base| self.is_unconfirmed(range, base))
+        });
+        of_each.map(|base| **base).collect()
+    }
+}

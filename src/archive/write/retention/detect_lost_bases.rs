@@ -1,0 +1,142 @@
+//! Remembers the archive's bases in the data directory, so that an instance also notices a loss
+//! that happened while it was stopped, and that the remaining objects do not show: that of a
+//! long-term base, or of the whole archive. IO.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_base::time::Timestamp;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use crate::catalog::Catalog;
+use crate::coverage::{Coverage, Period};
+use crate::object::{Base, Object, Timeline};
+use crate::write::archiver::Archiver;
+use crate::write::inventory::Inventory;
+use crate::write::state_file::StateFile;
+
+const FILE: &str = "long-term-bases.json";
+/// The saved periods may end this long before the real ones.
+const SAVE_EVERY: Duration = Duration::from_secs(300);
+
+#[derive(Default, Serialize, Deserialize)]
+struct Remembered {
+    /// The size of each long-term base, by its name.
+    bases: BTreeMap<String, u64>,
+    /// The name of the newest ordinary base.
+    #[serde(default)]
+    newest_base: Option<String>,
+    /// The restorable periods.
+    #[serde(default)]
+    periods: Vec<RememberedPeriod>,
+}
+
+/// In milliseconds of the instance's clock.
+#[derive(Serialize, Deserialize)]
+struct RememberedPeriod {
+    from: u64,
+    until: u64,
+}
+
+/// The file is saved again whenever these change.
+#[derive(PartialEq)]
+struct KnownBases {
+    long_term: BTreeSet<Object<Base>>,
+    newest: Option<Object<Base>>,
+}
+
+impl KnownBases {
+    fn of(catalog: &Catalog, own: Timeline) -> Self {
+        let ancestry = catalog.ancestry(own);
+        let long_term = catalog.long_term.iter().filter(|base| ancestry.contains(&base.timeline));
+        Self {
+            long_term: long_term.copied().collect(),
+            newest: catalog.bases_of(own).next_back().copied(),
+        }
+    }
+}
+
+pub(crate) struct BaseTracker<'a> {
+    archiver: &'a Archiver,
+    file: StateFile,
+    /// False until the file of the previous process has been compared with the store.
+    has_compared: bool,
+    saved: Option<KnownBases>,
+    next_save: Instant,
+}
+
+impl<'a> BaseTracker<'a> {
+    pub(crate) fn new(archiver: &'a Archiver) -> Self {
+        let consequence = "a lost base may go unnoticed";
+        let file =
+            StateFile::new(archiver.directory.join(FILE), &archiver.inventory.store, consequence);
+        Self { archiver, file, has_compared: false, saved: None, next_save: Instant::now() }
+    }
+
+    /// Saves the bases of the history. The first call also reports the bases that have disappeared.
+    /// `own` must be linked, or the bases of its predecessors would not count.
+    pub(crate) async fn update(&mut self, own: Timeline) {
+        if !self.has_compared {
+            if let Err(error) = self.report_missing().await {
+                // The other tasks report an unavailable store.
+                return tracing::debug!(%error, "cannot list the remembered bases");
+            }
+            self.has_compared = true;
+        }
+        let catalog = self.archiver.inventory.catalog.borrow();
+        let known = KnownBases::of(&catalog, own);
+        if self.saved.as_ref() == Some(&known) && Instant::now() < self.next_save {
+            return;
+        }
+        let coverage = catalog.coverage(own);
+        drop(catalog);
+        let periods = coverage.periods().iter().filter(|period| period.from < period.until);
+        let periods =
+            periods.map(|period| RememberedPeriod { from: period.from.0, until: period.until.0 });
+        let remembered = Remembered {
+            bases: known.long_term.iter().map(|base| (base.to_string(), base.bytes)).collect(),
+            newest_base: known.newest.map(|base| base.to_string()),
+            periods: periods.collect(),
+        };
+        self.file.save(&remembered);
+        self.saved = Some(known);
+        // A new archive has no period until a segment follows its base.
+        if !remembered.periods.is_empty() {
+            self.next_save = Instant::now() + SAVE_EVERY;
+        }
+    }
+
+    /// Adds the remembered states that the store lacks to `Inventory::lost`. States that have
+    /// merely expired are removed from there before they are reported.
+    async fn report_missing(&self) -> Result<(), Fatal> {
+        let remembered: Remembered = self.file.load();
+        let inventory = &self.archiver.inventory;
+        let Inventory { catalog, lost, .. } = &**inventory;
+        if !remembered.missing_in(&catalog.borrow()).is_empty() {
+            inventory.refresh().await?;
+            let missing = remembered.missing_in(&catalog.borrow());
+            lost.send_modify(|lost| lost.extend(missing));
+        }
+        Ok(())
+    }
+}
+
+impl Remembered {
+    /// The periods count only if the newest base is gone. Otherwise the listing shows any loss.
+    fn missing_in(&self, catalog: &Catalog) -> Coverage {
+        let long_term = self.bases.iter().filter_map(|(name, bytes)| Object::parse(name, *bytes));
+        let long_term = long_term.filter(|base| !catalog.long_term.contains(base));
+        let is_newest_gone = self
+            .newest_base
+            .as_ref()
+            .is_some_and(|name| !catalog.bases.iter().any(|base| base.to_string() == *name));
+        let periods = self
+            .periods
+            .iter()
+            .filter(|_| is_newest_gone)
+            .map(|period| Period { from: Timestamp(period.from), until: Timestamp(period.until) });
+        Coverage::new(periods.collect(), long_term.collect())
+    }
+}
