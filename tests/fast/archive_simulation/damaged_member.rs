@@ -14,6 +14,8 @@ use super::world::{Fault, HOUR, MINUTE, World, lose_data_dir};
 use super::{FAULTS, RECOVERY, RETENTION, seeds};
 
 const SECOND: Duration = Duration::from_secs(1);
+/// Each seed restores hundreds of states, which takes about five seconds.
+const SEEDS_MAX: usize = 250;
 const DISTRUSTED: [&str; 1] = ["archive-member-differs"];
 
 #[derive(Debug, PartialEq, Eq)]
@@ -116,7 +118,7 @@ impl World {
 
 #[tokio::test(start_paused = true)]
 async fn random_faults_with_a_damaged_member_restore_the_right_state_or_warn() {
-    for seed in seeds(0..3) {
+    for seed in seeds(0..3).take(SEEDS_MAX) {
         let mut world = World::with_three_members(seed, false).await;
         world.reconfigure(|site| site.keep = Keep::parse("daily=3").unwrap()).await;
         for _ in 0..10 {
