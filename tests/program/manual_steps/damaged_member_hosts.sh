@@ -3,6 +3,7 @@
 
 declare -A member_pids=()
 three=paris1=http://10.0.0.1:2380,paris2=http://10.0.0.2:2380,paris3=http://10.0.0.3:2380
+# shellcheck disable=SC2034 # The scenarios write it into their files.
 endpoints=http://10.0.0.1:2379,http://10.0.0.2:2379,http://10.0.0.3:2379
 
 # Starts member number $1. Further arguments go to etcd.
