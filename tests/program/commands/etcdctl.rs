@@ -15,6 +15,9 @@ use crate::manual_steps;
 /// Peer URLs for a learner that is never started.
 const URL: &str = "http://127.0.0.1:1";
 const OTHER_URL: &str = "http://127.0.0.1:2";
+/// etcd derives a member's ID from its peer URLs and the current second, and rejects the ID of a
+/// removed member. The learner that etcd-syncer's own command adds therefore has another URL.
+const PRINTED_URL: &str = "http://127.0.0.1:3";
 
 /// Subcommands that messages and documentation suggest only from the given etcd version on.
 const SINCE: [(&str, Version); 2] = [
@@ -55,7 +58,7 @@ impl<'a> Scene<'a> {
             primary: flags,
             stream: "s".to_owned(),
             is_for_all_streams: false,
-            peer_urls: URL.to_owned(),
+            peer_urls: PRINTED_URL.to_owned(),
             config: None,
         };
     }
