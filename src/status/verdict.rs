@@ -209,6 +209,10 @@ impl Facts {
         if state.is_without_primary() && self.can_fail_over {
             message![why, hint = "{condition}, fail over with ", promote]
         } else if state.is_without_primary() && self.has_archive {
+            // An instance that has never reached the primary may only have a wrong address.
+            if state == State::PrimaryUnreachable && self.phase == PhaseName::Joining {
+                why = why.with_hint("first check that etcd listens at --primary-endpoints");
+            }
             message![
                 why,
                 hint = "{condition}, restore the cluster from the archive (runbook restore.md)"
@@ -352,6 +356,20 @@ mod tests {
                 let is_due = has_archive && matches!(facts.primary, Reach::Silent(_));
                 let is_suggested = finding.why.to_string().contains("restore.md");
                 assert_eq!(is_suggested, is_due, "{facts:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn an_instance_that_never_reached_the_primary_doubts_the_address_before_a_restore() {
+        for facts in active().filter(|facts| !facts.can_fail_over) {
+            let facts = Facts { has_archive: true, ..facts };
+            let lost = facts.decide().filter(|found| found.state == State::PrimaryUnreachable);
+            if let Some(finding) = lost {
+                let first_hint = finding.why.hints().next().unwrap();
+                let is_doubted = first_hint.contains("--primary-endpoints");
+                assert_eq!(is_doubted, facts.phase == PhaseName::Joining, "{facts:?}");
+                assert!(finding.why.contains("restore.md"), "{facts:?}");
             }
         }
     }

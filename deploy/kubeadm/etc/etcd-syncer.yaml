@@ -2,7 +2,8 @@
 
 # A watch needs no learner, so kubeadm can still add and replace members.
 source: watch
-primary-endpoints: https://127.0.0.1:2379
+# kubeadm's etcd listens on only one of these addresses: on the second in an IPv6 cluster.
+primary-endpoints: https://127.0.0.1:2379,https://[::1]:2379
 
 # kubeadm renews these files, and etcd-syncer reloads them.
 primary-cacert: /etc/kubernetes/pki/etcd/ca.crt

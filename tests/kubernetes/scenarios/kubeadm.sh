@@ -180,7 +180,7 @@ on n1 "etcd-syncer restore restored.db" | tee restored.txt
 restore_member
 follow "Finish a rebuilt node" "$restore"
 on n1 "grep kubelet-client-current.pem /etc/kubernetes/kubelet.conf"
-kubectl wait --for condition=Ready nodes --all --timeout 120s
+follow "Check the nodes" "$restore"
 kubectl get configmap after-the-loss
 expect_recovered
 expect "the pod that writes" "$writer" "$(tail -n 1 volume/writers)"
