@@ -5,6 +5,7 @@ mod protobuf;
 mod served_version;
 #[cfg(test)]
 mod tests;
+mod yaml;
 
 use etcd_syncer_base::text::Escape as _;
 use prost::Message as _;
@@ -93,8 +94,7 @@ impl Decoded {
 
     /// `None` if the value cannot be read. Has no control characters but tabs and newlines.
     pub fn to_yaml(&self) -> Option<String> {
-        let options = serde_saphyr::ser_options! { folded_wrap_chars: usize::MAX };
-        serde_saphyr::to_string_with_options(self.object.as_ref()?, options).ok()
+        yaml::of_object(self.object.as_ref()?)
     }
 }
 

@@ -122,6 +122,18 @@ fn text_survives_yaml_without_control_characters() {
 }
 
 #[test]
+fn only_a_text_that_starts_with_a_tab_is_quoted_for_kubectl() {
+    let data = json!({"a": "\tx\ny", "b": ["\n\tx"], "c": "x\n\ty\n"});
+    let object = json!({"apiVersion": "v1", "data": data});
+    let value = object.to_string().into_bytes();
+    let yaml = Decoded::of(&value).unwrap().to_yaml().unwrap();
+    for expected in [r#"a: "\tx\ny""#, r#"- "\n\tx""#, "c: |\n"] {
+        assert!(yaml.contains(expected), "{yaml}");
+    }
+    assert_eq!(shown(&value), object);
+}
+
+#[test]
 fn a_change_of_the_status_alone_is_recognised() {
     let object = |label: u8, status: u8| {
         let metadata = json!({"labels": {"a": label}, "managedFields": [status]});
