@@ -116,6 +116,10 @@ impl Keys {
         [&self.encrypting].into_iter().chain(&self.others)
     }
 
+    pub(super) fn identities(&self) -> impl Iterator<Item = &dyn Identity> {
+        self.all().flat_map(|key| &key.identities).map(|boxed| &**boxed as &dyn Identity)
+    }
+
     pub(super) fn ids(&self) -> Vec<KeyId> {
         self.all().map(|key| key.id).collect()
     }
@@ -127,7 +131,7 @@ impl Keys {
 
 fn not_a_key(line: &str, number: usize) -> Message {
     let finding = if line.starts_with("age1") {
-        "is a public key, but the instance must read the archive to verify it"
+        "is a public key, but etcd-syncer needs the secret key to decrypt"
     } else if line.starts_with(SECRET_KEY_PREFIX) {
         "is an incomplete or mistyped key"
     } else {

@@ -42,6 +42,7 @@ mod span;
 mod store;
 mod summary;
 mod trust;
+mod unpack;
 mod users;
 pub mod write;
 
@@ -59,6 +60,7 @@ pub use restore_point::Target;
 pub use run::Run;
 pub use scratch::check_space;
 pub use store::{Access, CredentialsSource, KEY_MISSING, KeyFile, Location, Store};
+pub use unpack::{SnapshotKey, open_snapshot};
 pub use users::ArchivedUsers;
 
 #[cfg(test)]

@@ -270,7 +270,7 @@ fn execute(
         Command::Show(args) => archive::show::main(&args),
         Command::History(args) => archive::history::main(&args, file),
         Command::Undo(args) => archive::undo::main(&args, connections),
-        Command::Dump(command) => dump::main(&command),
+        Command::Dump(command) => dump::main(&command, sources),
         Command::Version(args) => version::main(&args),
         Command::Completions(args) => version::completions(&args),
         Command::ManPages(args) => man_pages::main(&args),

@@ -12,7 +12,7 @@ use etcd_syncer_base::text::Message;
 use etcd_syncer_base::text::plural::pluralize;
 use etcd_syncer_command::output;
 use etcd_syncer_command::value_parsers::{cluster, version};
-use etcd_syncer_config::{ClusterConfig, LogFormat, StandbyArgs, StreamArgs};
+use etcd_syncer_config::{ClusterConfig, LogFormat, SnapshotKeyArgs, StandbyArgs, StreamArgs};
 use etcd_syncer_replica::{FILES_REPLAY_LIMIT, ReplayLimit};
 use etcd_syncer_source::files::{self, ReplayFrom, ReplayReport, Tail};
 use etcd_syncer_status::Events;
@@ -36,6 +36,8 @@ pub(super) struct Args {
     /// Snapshot written by `etcdctl snapshot save`.
     #[arg(long, value_name = "FILE")]
     snapshot: Option<PathBuf>,
+    #[command(flatten)]
+    key: SnapshotKeyArgs,
     /// Log that continues the snapshot: a stopped member's data directory, its WAL directory, or a
     /// directory written by `run --capture`.
     #[arg(long, value_name = "DIR", requires = "snapshot")]
@@ -75,7 +77,7 @@ pub(super) struct Args {
 
 pub(super) fn main(args: Args, connections: &mut Connections) -> Result<Exit, Fatal> {
     let from = match args.snapshot {
-        Some(file) => ReplayFrom::Snapshot { file, wal: args.wal },
+        Some(file) => ReplayFrom::Snapshot { file, key: args.key.read(), wal: args.wal },
         None => ReplayFrom::DataDirs(args.data_dir.into_iter().chain(args.log).collect()),
     };
     let standby = args.standby.check()?;

@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use etcd_syncer_archive::write::Settings;
-use etcd_syncer_archive::{Keep, KeyFile, Location, Policy, Store};
+use etcd_syncer_archive::{Keep, KeyFile, Location, Policy, SnapshotKey, Store};
 use etcd_syncer_base::text::{Message, ToMessage as _, message};
 use etcd_syncer_base::time::Clock;
 use etcd_syncer_net::tls::shown_path;
@@ -28,8 +28,8 @@ pub struct ArchiveUrl {
     /// or az://CONTAINER/PREFIX. With it, `run` needs no standby.
     #[arg(long, env = "ETCD_SYNCER_ARCHIVE", value_name = "URL")]
     archive: Option<String>,
-    /// Encrypt the archive with the first key in this file from age-keygen, and decrypt it with
-    /// any of them. Use none for an archive without encryption.
+    /// Encrypt the archive with the first key in this file from age-keygen, and decrypt it or a
+    /// snapshot file with any of them. Use none for an archive without encryption.
     #[arg(long, env = "ETCD_SYNCER_ARCHIVE_KEY_FILE", value_name = "FILE")]
     archive_key_file: Option<PathBuf>,
     /// The file is read only once, because it may be a pipe.
@@ -91,6 +91,10 @@ fn kept_count(text: &str) -> Result<String, &'static str> {
 }
 
 impl ArchiveUrl {
+    pub(super) fn of_key_file(archive_key_file: Option<PathBuf>) -> Self {
+        Self { archive: None, archive_key_file, key_file: Arc::default() }
+    }
+
     pub fn is_given(&self) -> bool {
         self.archive.is_some()
     }
@@ -108,6 +112,15 @@ impl ArchiveUrl {
         match self.read_key_file() {
             Some(Err(error)) => Ok(self.open_location(stream)?.without_keys(error.to_message())),
             Some(Ok(_)) | None => self.open(stream),
+        }
+    }
+
+    /// The same keys decrypt a snapshot file.
+    pub fn snapshot_key(&self) -> SnapshotKey {
+        match self.read_key_file() {
+            None => SnapshotKey::NotSet,
+            Some(Ok(file)) => SnapshotKey::File(file),
+            Some(Err(error)) => SnapshotKey::Unusable(error.to_message()),
         }
     }
 

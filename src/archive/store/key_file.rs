@@ -31,7 +31,7 @@ impl KeyFile {
         })
     }
 
-    pub(super) fn keys(&self) -> Keys {
+    pub(crate) fn keys(&self) -> Keys {
         self.keys.borrow().clone()
     }
 

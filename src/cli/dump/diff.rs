@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::io::Write;
 use std::path::PathBuf;
 
+use etcd_syncer_archive::SnapshotKey;
 use etcd_syncer_base::text::{ToMessage as _, printable};
+use etcd_syncer_config::SnapshotKeyArgs;
 use etcd_syncer_model::pipeline::reserved;
 use etcd_syncer_model::pipeline::resolve::{Digest, DigestKey};
 use etcd_syncer_model::snapshot::{self, LiveKey};
@@ -34,10 +36,12 @@ pub(in crate::cli) struct Args {
     skip_hash_check: bool,
     #[command(flatten)]
     show: Show,
+    #[command(flatten)]
+    pub(super) key: SnapshotKeyArgs,
 }
 
-pub(super) fn dump(args: &Args, out: &mut impl Write) -> Result<(), Stop> {
-    let read = |path| Database::read(path, args.skip_hash_check).map_err(Stop::CannotTell);
+pub(super) fn dump(args: &Args, key: &SnapshotKey, out: &mut impl Write) -> Result<(), Stop> {
+    let read = |path| Database::read(path, key, args.skip_hash_check).map_err(Stop::CannotTell);
     let first = read(&args.first)?;
     let second = read(&args.second)?;
     let mut lines = Lines { out, as_json: args.json, totals: BTreeMap::new() };

@@ -4,13 +4,16 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use etcd_syncer_archive::{SnapshotKey, open_snapshot};
 use etcd_syncer_base::etcd::ids::{LeaseId, MemberId};
 use etcd_syncer_base::etcd::member::Member;
 use etcd_syncer_base::etcd::secret::Secret;
-use etcd_syncer_base::text::{Escape as _, Message, ToMessage as _, message};
+use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_base::text::{Escape as _, Message, message};
 use etcd_syncer_model::pipeline::resolve::{Login, Password, Permission, User};
 use etcd_syncer_model::snapshot::bbolt::BboltError;
 use etcd_syncer_model::snapshot::{self, Contents, DbFile, FileForm, LiveKey};
+use etcd_syncer_net::client::log_if_slow;
 use serde_json::{Map, Value, json};
 
 /// What may be shown.
@@ -50,9 +53,22 @@ pub(super) struct Database {
 
 impl Database {
     /// Opens and reads a database. `path` is a file or a member's data directory.
-    pub(super) fn read(path: &Path, skip_hash_check: bool) -> Result<Self, Message> {
+    pub(super) fn read(
+        path: &Path,
+        key: &SnapshotKey,
+        skip_hash_check: bool,
+    ) -> Result<Self, Message> {
         let path = if path.is_dir() { path.join("member/snap/db") } else { path.to_owned() };
-        let file = DbFile::open(&path).map_err(|error| error.to_message())?;
+        let activity = format!("reading {}", path.display());
+        let key = key.clone();
+        let read = move || Self::read_file(path, &key, skip_hash_check);
+        let runtime = etcd_syncer_command::runtime().map_err(|fatal| fatal.message)?;
+        let reading = log_if_slow(&activity, async { tokio::task::spawn_blocking(read).await });
+        runtime.block_on(reading).map_err(|_| Fatal::panicked().message)?
+    }
+
+    fn read_file(path: PathBuf, key: &SnapshotKey, skip_hash_check: bool) -> Result<Self, Message> {
+        let file = open_snapshot(&path, key)?;
         let failed = |error: snapshot::DatabaseError| {
             let text = message![format!("{}: ", path.display()), error];
             if let snapshot::DatabaseError::Bbolt(BboltError::Truncated { .. }) = error {

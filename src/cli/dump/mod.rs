@@ -10,8 +10,11 @@ mod wal_entries;
 
 use std::io::{BufWriter, Write};
 
+use etcd_syncer_archive::SnapshotKey;
 use etcd_syncer_base::exit::{Cause, Exit, Fatal, fatal};
 use etcd_syncer_base::text::{Message, ToMessage};
+use etcd_syncer_command::option_sources::Sources;
+use etcd_syncer_config::SnapshotKeyArgs;
 
 /// What to dump.
 #[derive(Debug, clap::Subcommand)]
@@ -25,12 +28,12 @@ pub(super) enum Command {
     Wal(wal::Args),
 }
 
-pub(super) fn main(command: &Command) -> Result<Exit, Fatal> {
+pub(super) fn main(command: &Command, sources: &Sources) -> Result<Exit, Fatal> {
     let mut out = BufWriter::new(std::io::stdout().lock());
     let dumped = match command {
-        Command::Snapshot(args) => snapshot::dump(args, &mut out),
-        Command::Diff(args) => diff::dump(args, &mut out),
-        Command::Wal(args) => wal::dump(args, &mut out),
+        Command::Snapshot(args) => snapshot::dump(args, &key(&args.key, sources)?, &mut out),
+        Command::Diff(args) => diff::dump(args, &key(&args.key, sources)?, &mut out),
+        Command::Wal(args) => wal::dump(args, &key(&args.key, sources)?, &mut out),
     };
     let flushed = out.flush().map_err(Stop::Output);
     match dumped.and(flushed) {
@@ -43,6 +46,11 @@ pub(super) fn main(command: &Command) -> Result<Exit, Fatal> {
         Err(Stop::CannotTell(why)) => Err(Fatal::new(Cause::CannotTell, why)),
         Err(Stop::Usage(why)) => Err(Fatal::new(Cause::Usage, why)),
     }
+}
+
+/// The parser applies the configuration file only to the options of a top-level command.
+fn key(given: &SnapshotKeyArgs, sources: &Sources) -> Result<SnapshotKey, Fatal> {
+    Ok(if given.is_given() { given.read() } else { sources.read::<SnapshotKeyArgs>()?.read() })
 }
 
 /// Why a dump stops early or exits with a non-zero code.

@@ -3,7 +3,9 @@
 use std::io::Write;
 use std::path::PathBuf;
 
+use etcd_syncer_archive::SnapshotKey;
 use etcd_syncer_base::text::printable;
+use etcd_syncer_config::SnapshotKeyArgs;
 use etcd_syncer_model::snapshot::{self, FileForm};
 use serde_json::{Value, json};
 
@@ -24,10 +26,12 @@ pub(in crate::cli) struct Args {
     skip_hash_check: bool,
     #[command(flatten)]
     show: Show,
+    #[command(flatten)]
+    pub(super) key: SnapshotKeyArgs,
 }
 
-pub(super) fn dump(args: &Args, out: &mut impl Write) -> Result<(), Stop> {
-    let database = Database::read(&args.path, args.skip_hash_check).map_err(Stop::Input)?;
+pub(super) fn dump(args: &Args, key: &SnapshotKey, out: &mut impl Write) -> Result<(), Stop> {
+    let database = Database::read(&args.path, key, args.skip_hash_check).map_err(Stop::Input)?;
     let contents = &database.contents;
     let mut print = |kind: &str, name: &str, shown: Fields| line(out, args.json, kind, name, shown);
     print("file", "", file(&database, args.skip_hash_check))?;

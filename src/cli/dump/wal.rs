@@ -3,10 +3,12 @@
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
+use etcd_syncer_archive::SnapshotKey;
 use etcd_syncer_base::etcd::ids::RaftIndex;
 use etcd_syncer_base::etcd::version::Version;
 use etcd_syncer_base::etcd::wal::{self, Directory, Wal, WalEnd};
 use etcd_syncer_base::text::{Message, ToMessage as _, message};
+use etcd_syncer_config::SnapshotKeyArgs;
 use etcd_syncer_model::pipeline::entry::Committed;
 use etcd_syncer_model::pipeline::resolve::{
     DEFAULT_LEASE_TTL_MIN, DigestKey, ResolverSettings, Rules,
@@ -35,9 +37,11 @@ pub(in crate::cli) struct Args {
     state: Option<PathBuf>,
     #[command(flatten)]
     listing: Listing,
+    #[command(flatten)]
+    pub(super) key: SnapshotKeyArgs,
 }
 
-pub(super) fn dump(args: &Args, out: &mut impl Write) -> Result<(), Stop> {
+pub(super) fn dump(args: &Args, key: &SnapshotKey, out: &mut impl Write) -> Result<(), Stop> {
     let wal = wal::locate(&args.dir).and_then(Wal::open);
     let wal = wal.map_err(|error| {
         if let wal::WalError::NoFiles { .. } = error {
@@ -55,7 +59,7 @@ pub(super) fn dump(args: &Args, out: &mut impl Write) -> Result<(), Stop> {
     let version_at = |index| args.etcd_version.or_else(|| wal.etcd_version_at(index));
     let mut version = version_at(wal.first());
     let effects = match version {
-        Some(version) => effects(&wal, args, rules(version)?)?,
+        Some(version) => effects(&wal, args, key, rules(version)?)?,
         None if args.state.is_some() => {
             return Err(Stop::Usage("--state needs --etcd-version".into()));
         }
@@ -105,6 +109,7 @@ fn membership(wal: &Wal<Directory>) -> Membership {
 fn effects(
     wal: &Wal<Directory>,
     args: &Args,
+    key: &SnapshotKey,
     rules: Rules,
 ) -> Result<Option<OfflineResolver>, Stop> {
     let first = wal.first();
@@ -142,7 +147,7 @@ fn effects(
         ];
         return Err(Stop::Usage(why));
     };
-    let effects = from_database(path, settings, compared).map_err(Stop::Input)?;
+    let effects = from_database(path, key, settings, compared).map_err(Stop::Input)?;
     let state_index = effects.state().position().index;
     if state_index.next() < first {
         let why = format!(
@@ -157,10 +162,11 @@ fn effects(
 
 fn from_database(
     path: &Path,
+    key: &SnapshotKey,
     settings: ResolverSettings,
     compared: ComparedKeys,
 ) -> Result<OfflineResolver, Message> {
-    let Database { file, contents, .. } = Database::read(path, false)?;
+    let Database { file, contents, .. } = Database::read(path, key, false)?;
     OfflineResolver::of_database(&file, &contents, settings, compared)
         .map_err(|error| message![format!("{}: ", path.display()), error])
 }

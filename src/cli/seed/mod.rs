@@ -18,8 +18,8 @@ use etcd_syncer_command::output;
 use etcd_syncer_command::sites::direction::{Pair, ToSite};
 use etcd_syncer_command::value_parsers::cluster;
 use etcd_syncer_config::{
-    AUTO, ArchiveUrl, CLIENT_URLS, PEER_URLS, PrimaryArgs, SourceName, StreamArgs, StreamName,
-    TlsArgs, Urls,
+    AUTO, ArchiveUrl, CLIENT_URLS, PEER_URLS, PrimaryArgs, SnapshotKeyArgs, SourceName, StreamArgs,
+    StreamName, TlsArgs, Urls,
 };
 use etcd_syncer_model::pipeline::plan::auth::UserSelection;
 use etcd_syncer_model::pipeline::scope::Scope;
@@ -39,6 +39,8 @@ pub(super) struct Args {
     /// Use this snapshot, written by `etcdctl snapshot save`, instead of taking a new one.
     #[arg(long, value_name = "FILE")]
     from: Option<PathBuf>,
+    #[command(flatten)]
+    key: SnapshotKeyArgs,
     /// The primary's cluster ID in hexadecimal, which a saved snapshot does not contain.
     #[arg(long, value_name = "ID", value_parser = cluster, requires = "from")]
     primary_cluster_id: Option<ClusterId>,
@@ -177,9 +179,11 @@ pub(super) fn main(
     let no_cluster = || Fatal::new(Cause::Usage, missing_cluster_id());
     let runtime = etcd_syncer_command::runtime()?;
     let from = match args.from {
-        Some(file) => {
-            SeedSource::Saved { file, cluster: args.primary_cluster_id.ok_or_else(no_cluster)? }
-        }
+        Some(file) => SeedSource::Saved {
+            file,
+            key: args.key.read(),
+            cluster: args.primary_cluster_id.ok_or_else(no_cluster)?,
+        },
         None => {
             let primary = args.primary.required(args.tls.min_version, missing_source())?;
             let archive = sources.shared_options::<ArchiveUrl>()?;

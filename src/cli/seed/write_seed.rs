@@ -13,6 +13,7 @@
 use std::path::PathBuf;
 
 use bytes::Bytes;
+use etcd_syncer_archive::{SnapshotKey, open_snapshot};
 use etcd_syncer_base::etcd::ids::{ClusterId, RaftIndex, Revision, Term, as_text};
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_command::output_file;
@@ -56,7 +57,7 @@ pub enum SeedSource {
     /// A new snapshot of the running primary.
     Primary(Box<ClusterConfig>),
     /// A saved snapshot. The file does not record its cluster id.
-    Saved { file: PathBuf, cluster: ClusterId },
+    Saved { file: PathBuf, key: SnapshotKey, cluster: ClusterId },
 }
 
 #[derive(Clone, Debug, serde::Serialize)]
@@ -101,10 +102,8 @@ impl SeedOptions {
                     DbFile::of(file).map_err(|error| output_file::failed(&self.output, &error))?;
                 (source, origin)
             }
-            SeedSource::Saved { file, cluster } => {
-                let source =
-                    DbFile::open(file).map_err(|error| Fatal::new(Cause::Failed, error))?;
-                (source, DatabaseOrigin::of(*cluster))
+            SeedSource::Saved { file, key, cluster } => {
+                (open_saved(file.clone(), key.clone()).await?, DatabaseOrigin::of(*cluster))
             }
         };
         let primary_quota = self.primary_quota().await;
@@ -200,6 +199,12 @@ impl SeedOptions {
                 .endpoints(voters().flat_map(|voter| voter.client_urls.clone()).collect()),
         })
     }
+}
+
+/// Another thread unpacks, so that the caller can report that the command is still working.
+async fn open_saved(file: PathBuf, key: SnapshotKey) -> Result<DbFile, Fatal> {
+    let opened = tokio::task::spawn_blocking(move || open_snapshot(&file, &key)).await;
+    opened.map_err(|_| Fatal::panicked())?.map_err(|why| Fatal::new(Cause::Failed, why))
 }
 
 /// The state to store in the ledger.

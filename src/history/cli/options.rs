@@ -4,7 +4,7 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 
 use etcd_syncer_archive::read::{Reached, Reader, Selection};
-use etcd_syncer_archive::{Target, Timeline};
+use etcd_syncer_archive::{SnapshotKey, Target, Timeline};
 use etcd_syncer_base::command_hints::ConfigFile;
 use etcd_syncer_base::etcd::ids::Revision;
 use etcd_syncer_base::etcd::version::Version;
@@ -69,6 +69,10 @@ impl ReaderArgs {
         let store = self.url.clone().open(&self.stream.name)?;
         log_if_slow("listing the archive", Reader::open(store, self.timeline, self.primary_version))
             .await
+    }
+
+    pub(super) fn snapshot_key(&self) -> SnapshotKey {
+        self.url.snapshot_key()
     }
 
     /// Adds the options with which another command reads the same archive, unless `file` has them.

@@ -88,8 +88,9 @@ pub fn main(args: &Args) -> Result<Exit, Fatal> {
 async fn read(args: &Args) -> Result<Source, Fatal> {
     if let Some(file) = args.file.snapshot.clone() {
         let selection = Selection::of_prefix(args.key.clone());
+        let key = args.reader.snapshot_key();
         let read = move || {
-            let past = read_snapshot(&file, &selection)?;
+            let past = read_snapshot(&file, &key, &selection)?;
             let at = PastPosition::of_snapshot(&file, &past);
             Ok(Source { past, at })
         };

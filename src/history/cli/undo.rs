@@ -104,7 +104,9 @@ impl Args {
         extent: Extent,
     ) -> Result<Plan, Fatal> {
         let mut plan = match &self.file.snapshot {
-            Some(file) => undo_plan::of_snapshot(file, selection).await?,
+            Some(file) => {
+                undo_plan::of_snapshot(file, self.reader.snapshot_key(), selection).await?
+            }
             None => undo_plan::of_archive(&self.reader, cluster, selection, extent).await?,
         };
         for namespace in &self.keys.namespace {

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use etcd_syncer_archive::SnapshotKey;
 use etcd_syncer_archive::Target;
 use etcd_syncer_archive::read::{Reader, Selection};
 use etcd_syncer_base::exit::Fatal;
@@ -21,11 +22,15 @@ pub(super) struct Plan {
     pub(super) coverage: Option<Coverage>,
 }
 
-pub(super) async fn of_snapshot(file: &Path, selection: &Selection) -> Result<Plan, Fatal> {
+pub(super) async fn of_snapshot(
+    file: &Path,
+    key: SnapshotKey,
+    selection: &Selection,
+) -> Result<Plan, Fatal> {
     let file = file.to_owned();
     let selection = selection.clone();
     Ok(Plan {
-        undo: while_reading_snapshot(move || Undo::of_snapshot(&file, &selection)).await?,
+        undo: while_reading_snapshot(move || Undo::of_snapshot(&file, &key, &selection)).await?,
         reader: None,
         coverage: None,
     })

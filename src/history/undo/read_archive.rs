@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::path::Path;
 
 use bytes::Bytes;
+use etcd_syncer_archive::SnapshotKey;
 use etcd_syncer_archive::read::{
     ArchivedState, KeyChanges, Observer, PastState, Reader, Resumption, Selection, aftermath,
     read_snapshot,
@@ -113,8 +114,12 @@ impl Undo {
     }
 
     /// A snapshot shows no later request, so any lock in it may have been released.
-    pub fn of_snapshot(file: &Path, selection: &Selection) -> Result<Self, Fatal> {
-        let past = read_snapshot(file, selection)?;
+    pub fn of_snapshot(
+        file: &Path,
+        key: &SnapshotKey,
+        selection: &Selection,
+    ) -> Result<Self, Fatal> {
+        let past = read_snapshot(file, key, selection)?;
         let at = PastPosition::of_snapshot(file, &past);
         let mut undo = Self::of_state(past, at, selection)?;
         undo.assume_releases();

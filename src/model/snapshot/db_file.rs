@@ -3,6 +3,7 @@
 
 use std::fs::{File, TryLockError};
 use std::io;
+use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
@@ -10,12 +11,15 @@ use etcd_syncer_base::text::{Message, ToMessage, message};
 
 use super::bbolt::PageSource;
 use super::hash_trailer::FileForm;
+use super::packing::Packing;
 
 /// A database file, opened read-only, that no etcd is writing to.
 #[derive(Debug)]
 pub struct DbFile {
     file: File,
     size: u64,
+    /// `None` for a private file, which may have no name.
+    path: Option<PathBuf>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -23,7 +27,7 @@ pub struct DbFile {
 pub enum FileError {
     Open { path: PathBuf, why: io::Error },
     NoFile(PathBuf),
-    Compressed { path: PathBuf, program: &'static str },
+    Compressed { path: PathBuf, packing: Packing },
     InUse(PathBuf),
     Lock { path: PathBuf, why: io::Error },
 }
@@ -33,9 +37,9 @@ impl ToMessage for FileError {
         match self {
             Self::Open { path, why } => message![format!("cannot open {}: {why}", path.display())],
             Self::NoFile(path) => message![format!("{} is not a regular file", path.display())],
-            Self::Compressed { path, program } => message![
-                format!("{} is compressed with {program}", path.display()),
-                hint = "decompress it with {program}, and pass the result"
+            Self::Compressed { path, packing } => message![
+                format!("{} is packed with {}", path.display(), packing.name()),
+                hint = format!("unpack it with {}, and pass the result", packing.name())
             ]
             .with_id("database-compressed"),
             Self::InUse(path) => message![
@@ -61,9 +65,9 @@ impl DbFile {
             return Err(FileError::NoFile(path.to_owned()));
         }
         let file = File::open(path).map_err(failed)?;
-        if let Some(program) = compressor(&file).map_err(failed)? {
+        if let Some(packing) = packing(&file).map_err(failed)? {
             let path = path.to_owned();
-            return Err(FileError::Compressed { path, program });
+            return Err(FileError::Compressed { path, packing });
         }
         if !matches!(FileForm::of(metadata.len()), Ok(FileForm::Saved)) {
             match file.try_lock_shared() {
@@ -75,13 +79,19 @@ impl DbFile {
             }
         }
         // Read the size again: an etcd may have grown the file and exited just before the lock.
-        Self::of(file).map_err(failed)
+        Ok(Self { path: Some(path.to_owned()), ..Self::of(file).map_err(failed)? })
     }
 
     /// For a file that is private to this process, and so needs no lock.
     pub fn of(file: File) -> io::Result<Self> {
         let size = file.metadata()?.len();
-        Ok(Self { file, size })
+        Ok(Self { file, size, path: None })
+    }
+
+    /// A path that opens the file again. That of a private file is valid only in this process, and
+    /// only while `self` exists.
+    pub fn reopen_path(&self) -> PathBuf {
+        self.path.clone().unwrap_or_else(|| format!("/dev/fd/{}", self.file.as_raw_fd()).into())
     }
 
     /// The file keeps its lock.
@@ -90,21 +100,10 @@ impl DbFile {
     }
 }
 
-/// The program that has compressed the file, by its first bytes. A database starts with zeros.
-fn compressor(file: &File) -> io::Result<Option<&'static str>> {
-    const SIGNATURES: [(&str, &[u8]); 6] = [
-        ("gzip", b"\x1f\x8b"),
-        ("zstd", b"\x28\xb5\x2f\xfd"),
-        ("lz4", b"\x04\x22\x4d\x18"),
-        ("xz", b"\xfd7zXZ"),
-        ("bzip2", b"BZh"),
-        ("zip", b"PK\x03\x04"),
-    ];
-    let mut start = [0; 8];
-    file.read_at(&mut start, 0)?;
-    let mut signatures = SIGNATURES.into_iter();
-    let found = signatures.find(|(_, signature)| start.starts_with(signature));
-    Ok(found.map(|(program, _)| program))
+fn packing(file: &File) -> io::Result<Option<Packing>> {
+    let mut start = [0; Packing::START_BYTES];
+    let bytes = file.read_at(&mut start, 0)?;
+    Ok(Packing::of(&start[..bytes]))
 }
 
 impl PageSource for DbFile {

@@ -13,6 +13,7 @@
 
 use std::time::Duration;
 
+use etcd_syncer_archive::SnapshotKey;
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::plural::pluralize;
 use etcd_syncer_base::text::{Command, Message, message};
@@ -93,7 +94,11 @@ pub(crate) async fn recover_entries(
         );
         return Ok(missing);
     }
-    let from = files::ReplayFrom::Snapshot { file: fetched.path().to_owned(), wal: None };
+    let from = files::ReplayFrom::Snapshot {
+        file: fetched.path().to_owned(),
+        key: SnapshotKey::NotSet,
+        wal: None,
+    };
     let report = replay(clusters, from, &checkpoint, steps).await?;
     steps.progress("recovered-from-member", describe(endpoint, &checkpoint, &report));
     Ok(recovered + entries(&checkpoint, &report))

@@ -3,6 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
+use etcd_syncer_archive::{SnapshotKey, open_snapshot};
 use etcd_syncer_base::etcd::ids::{ClusterId, MemberId, RaftIndex};
 use etcd_syncer_base::etcd::version::Version;
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
@@ -38,8 +39,8 @@ impl ReplayFiles {
     pub(super) fn open(options: &ReplayOptions) -> Result<Self, Fatal> {
         let (saved, dirs) = match &options.from {
             ReplayFrom::DataDirs(paths) => (None, paths.as_slice()),
-            ReplayFrom::Snapshot { file, wal } => {
-                (Some(SavedSnapshot::read(file)?), wal.as_slice())
+            ReplayFrom::Snapshot { file, key, wal } => {
+                (Some(SavedSnapshot::read(file, key)?), wal.as_slice())
             }
         };
         let mut source = Self {
@@ -160,8 +161,8 @@ impl ReplayFiles {
 }
 
 impl SavedSnapshot {
-    fn read(path: &Path) -> Result<Self, Fatal> {
-        let file = DbFile::open(path).map_err(RecoveryError::from)?;
+    fn read(path: &Path, key: &SnapshotKey) -> Result<Self, Fatal> {
+        let file = open_snapshot(path, key).map_err(|why| Fatal::new(Cause::DataDir, why))?;
         // Check the structure first: its error for a truncated file is more useful.
         let contents = snapshot::read(&file).map_err(|error| unreadable(path, &error))?;
         snapshot::check_hash(&file).map_err(|error| unreadable(path, &error))?;

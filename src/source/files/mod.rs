@@ -24,6 +24,7 @@ mod report;
 
 use std::path::PathBuf;
 
+use etcd_syncer_archive::SnapshotKey;
 use etcd_syncer_base::etcd::ids::{ClusterId, RaftIndex, Revision};
 use etcd_syncer_base::etcd::version::Version;
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
@@ -41,7 +42,7 @@ use crate::blocking::block_in_place;
 use check_history::HistoryCheck;
 use feed::FileFeed;
 use input::ReplayFiles;
-use plan::ReplayPlan;
+use plan::{Installation, ReplayPlan};
 
 pub use input::{check_data_dirs, have_entries_after};
 pub use report::{ReplayReport, Tail, TailEntry};
@@ -52,7 +53,7 @@ pub enum ReplayFrom {
     /// Data directories of stopped members of one primary, and captured logs.
     DataDirs(Vec<PathBuf>),
     /// A saved snapshot, and the log after it.
-    Snapshot { file: PathBuf, wal: Option<PathBuf> },
+    Snapshot { file: PathBuf, key: SnapshotKey, wal: Option<PathBuf> },
 }
 
 #[derive(Clone, Debug)]
@@ -106,7 +107,7 @@ pub async fn run(
         checkpoint: found.checkpoint(),
         state: found.state(),
         settings: ResolverSettings { rules, ..found.state().settings().clone() },
-        installed: plan.install.as_ref().map(|target| target.path.as_path()),
+        installed: plan.install.as_ref().map(|install| install.name.as_path()),
     };
     for warning in block_in_place(|| check.run())? {
         warn(warning);
@@ -121,9 +122,9 @@ pub async fn run(
     let from = found.checkpoint().index;
     let status = ReplicaStatus::default();
     let mut replica = found.take(status.clone(), &stop).await?.ok_or_else(stopped)?;
-    let installed = plan.install.as_ref().map(|target| target.index);
-    if let Some(target) = plan.install {
-        tracing::info!(index = %target.index, "installing {}", target.path.display());
+    let installed = plan.install.as_ref().map(|install| install.target.index);
+    if let Some(Installation { name, target }) = plan.install {
+        tracing::info!(index = %target.index, "installing {}", name.display());
         let is_watched = replica.checkpoint().source.is_watch();
         let installation = replica.install(target, rules);
         let done = stop.run_until_cancelled(installation).await;

@@ -18,14 +18,22 @@ use crate::files::offline::{LocatedDatabase, MemberDir, RecoveryError};
 #[derive(Debug)]
 pub(super) struct ReplayPlan {
     /// A database to install first.
-    pub(super) install: Option<SnapshotFile>,
+    pub(super) install: Option<Installation>,
     /// The checkpoint after that installation.
     pub(super) checkpoint: Checkpoint,
+}
+
+#[derive(Debug)]
+pub(super) struct Installation {
+    /// The file as the user knows it. `target` has the path of the unpacked copy, if there is one.
+    pub(super) name: PathBuf,
+    pub(super) target: SnapshotFile,
 }
 
 /// A database that may be installed.
 struct Installable<'a> {
     path: PathBuf,
+    file: &'a DbFile,
     contents: Contents,
     /// The data directory that contains the database.
     dir: Option<&'a MemberDir>,
@@ -92,7 +100,8 @@ impl ReplayPlan {
             return Err(older_database_error(&database.path, &installed, stored));
         }
         drop(source.entries(&installed)?);
-        Ok(Self { install: Some(target), checkpoint: installed })
+        let install = Installation { name: database.path.clone(), target };
+        Ok(Self { install: Some(install), checkpoint: installed })
     }
 
     fn continuing(source: &ReplayFiles, stored: &Checkpoint) -> Result<Self, Fatal> {
@@ -211,6 +220,7 @@ impl ReplayFiles {
             }
             return Ok(Some(Installable {
                 path: saved.path.clone(),
+                file: &saved.file,
                 contents: saved.contents.clone(),
                 dir: None,
             }));
@@ -226,6 +236,7 @@ impl ReplayFiles {
         // If the database is too new, the log alone may still reach back far enough.
         Ok((!is_beyond(&contents)).then(|| Installable {
             path: database.path.clone(),
+            file: &database.file,
             contents,
             dir: Some(dir),
         }))
@@ -252,11 +263,12 @@ impl ReplayFiles {
         database: &Installable<'_>,
         primary: ClusterId,
     ) -> Result<SnapshotFile, Fatal> {
-        let Installable { path, contents, dir } = database;
+        let Installable { path, file, contents, dir } = database;
         let index = contents.raft.index;
         let MemberIds { voters, learners } = self.members_at(database, index)?;
+        let readable_path = file.reopen_path();
         // The file may have been deleted or locked meanwhile.
-        DbFile::open(path).map_err(RecoveryError::from)?;
+        DbFile::open(&readable_path).map_err(RecoveryError::from)?;
         let mut dirs = dir.iter().copied().chain(self.dirs());
         let term = contents
             .raft
@@ -274,7 +286,7 @@ impl ReplayFiles {
                 hint = "use --wal to pass the WAL of a member that has this entry"
             ]
         })?;
-        Ok(SnapshotFile { path: path.clone(), index, term, voters, learners })
+        Ok(SnapshotFile { path: readable_path, index, term, voters, learners })
     }
 
     /// Returns the voters and learners at a database's index.

@@ -28,6 +28,7 @@ mod member_changes;
 mod mvcc_history;
 mod old_primary;
 mod ordered_writes;
+mod packed_snapshots;
 mod peer_port;
 mod primary_impact;
 mod primary_in_doubt;

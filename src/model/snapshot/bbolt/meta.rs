@@ -131,6 +131,11 @@ const HEAD_BYTES: usize = 80;
 const META: u64 = 4;
 const MAGIC: u32 = 0xed0c_daed;
 const BIG_ENDIAN_MAGIC: [u8; 4] = [0xed, 0x0c, 0xda, 0xed];
+
+/// True if a file with these first bytes claims to be a database.
+pub fn has_magic(start: &[u8]) -> bool {
+    start.get(16..20) == Some(&MAGIC.to_le_bytes())
+}
 const VERSION: u32 = 2;
 const PAGE_BYTES_MIN: u64 = 1024;
 /// Pages have up to 16 MiB.

@@ -33,7 +33,7 @@ use std::io;
 
 pub use error::{BboltError, PageCorruption};
 pub use limits::PAGE_BYTES_MAX;
-pub use meta::Meta;
+pub use meta::{Meta, has_magic};
 pub use tree::{Bucket, Database, Element, NamedBucket, Order, Walker};
 pub use writer::{BboltWriter, BucketWriter};
 

@@ -77,7 +77,7 @@ async fn a_damaged_file_writes_nothing_and_another_cluster_is_noticed() -> Resul
         (&intact[..intact.len() - 1], "snapshot-unusable", "truncated"),
         (&intact[..8192], "snapshot-unusable", "truncated"),
         (&flipped, "snapshot-unusable", "hash"),
-        (&gzip.stdout, "database-compressed", "decompress it with gzip"),
+        (&gzip.stdout[..gzip.stdout.len() - 1], "snapshot-unpacking-failed", "truncated"),
     ] {
         std::fs::write(&path, content)?;
         let output = scene.run_on(&scene.primary, UNDO).await?;

@@ -48,15 +48,16 @@ async fn no_output_replaces_an_input() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn compressed_snapshots_pipes_and_padded_logs_are_named_as_such() -> Result<()> {
+    etcd_syncer_harness::tools::require(&["lz4"])?;
     let (mut primary, standby) = clusters(Version::V3_6, Version::V3_6).await?;
     let directory = tempfile::tempdir()?;
     let [backup, compressed, pipe] =
-        ["backup", "backup.gz", "pipe"].map(|name| directory.path().join(name));
+        ["backup", "backup.lz4", "pipe"].map(|name| directory.path().join(name));
     primary.save(0, &backup).await?;
-    ensure!(Command::new("gzip").arg(&backup).status()?.success());
+    ensure!(Command::new("lz4").arg("-q").args([&backup, &compressed]).status()?.success());
     let args = ["--snapshot", path(&compressed)?];
-    assert_replay_refused(&standby, &args, (21, "database-compressed"), &["gzip"]).await?;
-    let dumped = run(directory.path(), &["dump", "snapshot", "backup.gz"], &[]).await?;
+    assert_replay_refused(&standby, &args, (21, "database-compressed"), &["lz4"]).await?;
+    let dumped = run(directory.path(), &["dump", "snapshot", "backup.lz4"], &[]).await?;
     dumped.assert_error(1, "database-compressed")?;
 
     ensure!(Command::new("mkfifo").arg(&pipe).status()?.success());

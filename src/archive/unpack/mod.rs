@@ -1,0 +1,69 @@
+//! Opens a snapshot file as its owner keeps it: plain, compressed, encrypted with age, or several
+//! of these. Every command that takes such a file calls [`open_snapshot`]. IO.
+//!
+//! A database is read at random offsets, so each layer is unpacked into a temporary file. Those
+//! files have no name, and the system deletes them however the process ends.
+
+mod decode;
+mod error;
+mod temporary_copy;
+#[cfg(test)]
+mod tests;
+mod zip_entry;
+
+use std::fs::File;
+use std::path::Path;
+
+use etcd_syncer_base::text::{Message, ToMessage as _};
+use etcd_syncer_model::snapshot::{DbFile, FileError, Packing};
+
+use self::error::UnpackError;
+use self::temporary_copy::Destination;
+use crate::KeyFile;
+use crate::scratch::Scratch;
+
+/// Four times the largest database that etcd recommends.
+const UNPACKED_BYTES_MAX: u64 = 32 << 30;
+/// Enough for an encrypted, compressed snapshot that was downloaded as a zip file.
+const LAYERS_MAX: usize = 3;
+
+/// The keys for a snapshot that is encrypted with age.
+#[derive(Clone, Debug, Default)]
+pub enum SnapshotKey {
+    #[default]
+    NotSet,
+    File(KeyFile),
+    /// Why the key file cannot be used. That matters only if the snapshot is encrypted.
+    Unusable(Message),
+}
+
+/// Opens a plain file in place, and unpacks any other. Blocks until that is done. Does not check
+/// the database itself.
+pub fn open_snapshot(path: &Path, key: &SnapshotKey) -> Result<DbFile, Message> {
+    let packing = match DbFile::open(path) {
+        Err(FileError::Compressed { packing, .. }) => packing,
+        plain => return plain.map_err(|error| error.to_message()),
+    };
+    tracing::info!("unpacking {}", path.display());
+    let destination = Destination { scratch: Scratch::of_command(), bytes_max: UNPACKED_BYTES_MAX };
+    let file = File::open(path)
+        .map_err(|why| FileError::Open { path: path.to_owned(), why }.to_message())?;
+    unpack(file, packing, key, &destination).map_err(|error| error.describe(path))
+}
+
+fn unpack(
+    mut file: File,
+    mut packing: Packing,
+    key: &SnapshotKey,
+    destination: &Destination,
+) -> Result<DbFile, UnpackError> {
+    for _ in 0..LAYERS_MAX {
+        let content = decode::remove_layer(file, packing, key, destination)?;
+        let Some(inner) = content.packing else {
+            return DbFile::of(content.file).map_err(|error| destination.failed(&error));
+        };
+        file = content.file;
+        packing = inner;
+    }
+    Err(UnpackError::TooManyLayers)
+}

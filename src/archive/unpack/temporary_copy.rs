@@ -1,0 +1,85 @@
+//! Copies a decoder's output into a temporary file, within the limit and the disk's free space. IO.
+
+use std::fs::File;
+use std::io::{self, Read};
+use std::os::unix::fs::FileExt as _;
+
+use etcd_syncer_model::snapshot::Packing;
+
+use super::error::UnpackError;
+use crate::scratch::{Scratch, check_space};
+
+const BLOCK_BYTES: usize = 1 << 20;
+
+pub(super) struct Destination {
+    pub(super) scratch: Scratch,
+    pub(super) bytes_max: u64,
+}
+
+pub(super) struct TemporaryCopy {
+    /// Positioned at its start.
+    pub(super) file: File,
+    /// The next layer, if there is one.
+    pub(super) packing: Option<Packing>,
+}
+
+impl Destination {
+    /// `decoder` removes the layer `outer`. The size that a format declares is optional and may be
+    /// wrong, so only the real output counts.
+    pub(super) fn copy(
+        &self,
+        decoder: &mut dyn Read,
+        outer: Packing,
+    ) -> Result<TemporaryCopy, UnpackError> {
+        let failed = |error| self.failed(&error);
+        let file = tempfile::tempfile_in(&self.scratch.directory).map_err(failed)?;
+        let zeros = vec![0; BLOCK_BYTES];
+        let mut buffer = vec![0; BLOCK_BYTES];
+        let mut packing = None;
+        let mut offset = 0;
+        loop {
+            let block = read_block(decoder, &mut buffer)
+                .map_err(|why| UnpackError::Undecodable { packing: outer, why })?;
+            if block.is_empty() {
+                break;
+            }
+            if offset == 0 {
+                packing = Packing::of(block);
+            }
+            // Refuse a compressed tar file before it is unpacked in vain.
+            if let Some(inner @ (Packing::Bzip2 | Packing::Lz4 | Packing::Tar | Packing::Xz)) =
+                packing
+            {
+                return Err(UnpackError::UnsupportedInside { outer, inner });
+            }
+            let bytes = block.len() as u64;
+            if offset + bytes > self.bytes_max {
+                return Err(UnpackError::TooLarge { bytes_max: self.bytes_max });
+            }
+            // Zeros become a hole, which needs no space. A member's database ends with many.
+            if block != zeros {
+                check_space(&file, bytes).map_err(failed)?;
+                file.write_all_at(block, offset).map_err(failed)?;
+            }
+            offset += bytes;
+        }
+        file.set_len(offset).map_err(failed)?;
+        Ok(TemporaryCopy { file, packing })
+    }
+
+    pub(super) fn failed(&self, error: &io::Error) -> UnpackError {
+        UnpackError::Scratch(self.scratch.failed(error).message)
+    }
+}
+
+/// Fills `buffer`, unless the input ends first.
+fn read_block<'b>(input: &mut dyn Read, buffer: &'b mut [u8]) -> io::Result<&'b [u8]> {
+    let mut filled = 0;
+    while filled < buffer.len() {
+        match input.read(&mut buffer[filled..])? {
+            0 => break,
+            bytes => filled += bytes,
+        }
+    }
+    Ok(&buffer[..filled])
+}
