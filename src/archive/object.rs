@@ -52,6 +52,9 @@ const WATCH_MARK: &str = "w";
 impl Timeline {
     pub(super) const LEAST: Self = Self { cluster: ClusterId(0), feed: Feed::Log, id: 0 };
 
+    /// Stands for the history within a snapshot file, which names no cluster and has no times.
+    pub const OF_SNAPSHOT: Self = Self { cluster: ClusterId(0), feed: Feed::Events, id: 0 };
+
     /// A restored cluster may keep its ID, and even its learner. `history` must be random bytes
     /// that are replaced whenever replication starts over.
     pub fn new(cluster: ClusterId, learner: MemberId, history: &[u8]) -> Self {
@@ -76,6 +79,10 @@ impl Timeline {
             })
         });
         parsed.ok_or("expected a timeline as `etcd-syncer archive` lists it")
+    }
+
+    pub fn has_times(self) -> bool {
+        self != Self::OF_SNAPSHOT
     }
 
     pub fn is_watch(self) -> bool {

@@ -1,17 +1,19 @@
 //! The commands that use an archive: `archive` lists it, `restore` writes a past state to a
-//! snapshot file, `show` prints one of its values, `undo` writes a part of it to a running cluster,
-//! and `history` finds the deletions to undo.
+//! snapshot file, `show` prints its values, `undo` writes a part of it to a running cluster,
+//! and `history` finds the deletions to undo. The last three also read a snapshot file.
 
 pub mod cli;
 pub mod history;
 mod key_path;
 mod past_position;
 mod restore;
+mod snapshot_source;
 pub mod undo;
 
 pub use key_path::directory;
 pub use past_position::PastPosition;
 pub use restore::{Restored, restore};
+pub use snapshot_source::SnapshotSource;
 
 #[cfg(test)]
 mod tests;

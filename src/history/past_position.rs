@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use etcd_syncer_archive::read::{PastState, Reached};
+use etcd_syncer_archive::read::Reached;
 use etcd_syncer_base::etcd::ids::Revision;
 
 #[derive(Clone, Debug, serde::Serialize)]
@@ -17,11 +17,8 @@ pub enum PastPosition {
 }
 
 impl PastPosition {
-    pub fn of_snapshot(file: &Path, past: &PastState) -> Self {
-        Self::Snapshot {
-            snapshot: file.display().to_string(),
-            revision: past.state.position().revision,
-        }
+    pub fn of_snapshot(file: &Path, revision: Revision) -> Self {
+        Self::Snapshot { snapshot: file.display().to_string(), revision }
     }
 
     pub fn revision(&self) -> Revision {

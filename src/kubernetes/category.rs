@@ -11,6 +11,9 @@ pub enum Category {
     /// A controller creates the object again from its owner. A restored pod would run beside its
     /// replacement, because a kubelet starts every pod that is bound to its node.
     Rebuilt,
+    /// A workload's record of a template or of a finished run. The controller would rebuild at most
+    /// the newest, so the object returns with its owner, and only then.
+    History,
     /// Events, heartbeats and leader elections, whose past values are of no use.
     Transient,
     /// A Job that is not known to have finished. It runs again if it is restored.
@@ -30,6 +33,8 @@ enum Condition {
     HasController,
     /// Other controllers may keep data in such objects.
     ControlledBy(&'static [&'static str]),
+    /// A pod controls the claim. That is rare, so an encrypted claim counts as data.
+    BelongsToPod,
     /// Has one of these labels or annotations.
     MarkedWith(&'static [&'static str]),
     IsUnfinished,
@@ -45,6 +50,7 @@ struct Rule {
     category: Category,
 }
 
+/// The first rule that applies decides.
 const RULES: &[Rule] = &[
     Rule {
         resource: "events",
@@ -68,6 +74,27 @@ const RULES: &[Rule] = &[
         category: Category::Transient,
     },
     Rule {
+        resource: "peerserverleases",
+        group: "",
+        scope: Scope::Cluster,
+        condition: Condition::Always,
+        category: Category::Transient,
+    },
+    Rule {
+        resource: "persistentvolumeclaims",
+        group: "",
+        scope: Scope::Namespaced,
+        condition: Condition::BelongsToPod,
+        category: Category::Rebuilt,
+    },
+    Rule {
+        resource: "resourceclaims",
+        group: "resource.k8s.io",
+        scope: Scope::Namespaced,
+        condition: Condition::BelongsToPod,
+        category: Category::Rebuilt,
+    },
+    Rule {
         resource: "pods",
         group: "",
         scope: Scope::Namespaced,
@@ -79,14 +106,14 @@ const RULES: &[Rule] = &[
         group: "apps",
         scope: Scope::Namespaced,
         condition: Condition::ControlledBy(&["Deployment"]),
-        category: Category::Rebuilt,
+        category: Category::History,
     },
     Rule {
         resource: "controllerrevisions",
         group: "apps",
         scope: Scope::Namespaced,
         condition: Condition::ControlledBy(&["DaemonSet", "StatefulSet"]),
-        category: Category::Rebuilt,
+        category: Category::History,
     },
     Rule {
         resource: "endpointslices",
@@ -147,6 +174,13 @@ const RULES: &[Rule] = &[
         condition: Condition::IsUnfinished,
         category: Category::UnfinishedJob,
     },
+    Rule {
+        resource: "jobs",
+        group: "batch",
+        scope: Scope::Namespaced,
+        condition: Condition::ControlledBy(&["CronJob"]),
+        category: Category::History,
+    },
 ];
 
 impl Category {
@@ -158,7 +192,7 @@ impl Category {
 
     /// True if the object changes and disappears in the normal course of a cluster.
     pub fn is_background(self) -> bool {
-        matches!(self, Self::Rebuilt | Self::Transient)
+        matches!(self, Self::Rebuilt | Self::History | Self::Transient)
     }
 }
 
@@ -191,6 +225,7 @@ impl Rule {
             Condition::ControlledBy(kinds) => {
                 object.controller_kind().is_some_and(|kind| kinds.contains(&kind))
             }
+            Condition::BelongsToPod => object.controller_kind() == Some("Pod"),
             Condition::MarkedWith(names) => {
                 names.iter().any(|name| object.has_label_or_annotation(name))
             }
@@ -211,6 +246,7 @@ impl Rule {
             Condition::HasController | Condition::ControlledBy(_) | Condition::MarkedWith(_) => {
                 Some(Category::Hidden)
             }
+            Condition::BelongsToPod => None,
         }
     }
 }
@@ -219,7 +255,7 @@ impl Rule {
 mod tests {
     use serde_json::{Value, json};
 
-    use super::Category::{self, Data, Hidden, Rebuilt, Transient, UnfinishedJob};
+    use super::Category::{self, Data, Hidden, History, Rebuilt, Transient, UnfinishedJob};
 
     fn category(path: &str, api_version: &str, metadata: &Value, status: &Value) -> Category {
         let object =
@@ -242,7 +278,13 @@ mod tests {
             ("pods/n/a", "v1", &owned("Cluster", true), Rebuilt),
             ("pods/n/a", "v1", &owned("ConfigMap", false), Data),
             ("pods/n/a", "v1", &plain, Data),
-            ("replicasets/n/a", "apps/v1", &owned("Deployment", true), Rebuilt),
+            ("replicasets/n/a", "apps/v1", &owned("Deployment", true), History),
+            ("controllerrevisions/n/a", "apps/v1", &owned("StatefulSet", true), History),
+            ("persistentvolumeclaims/n/a", "v1", &owned("Pod", true), Rebuilt),
+            ("persistentvolumeclaims/n/a", "v1", &owned("StatefulSet", true), Data),
+            ("resourceclaims/n/a", "resource.k8s.io/v1", &owned("Pod", true), Rebuilt),
+            ("jobs/n/a", "batch/v1", &owned("CronJob", true), UnfinishedJob),
+            ("peerserverleases/a", "v1", &json!({}), Transient),
             ("controllerrevisions/n/a", "apps/v1", &owned("Machine", true), Data),
             ("services/endpoints/n/a", "v1", &managed, Rebuilt),
             ("services/endpoints/n/a", "v1", &plain, Data),
@@ -274,12 +316,23 @@ mod tests {
     }
 
     #[test]
+    fn a_finished_job_of_a_cron_job_is_history() {
+        let owner = json!({
+            "apiVersion": "batch/v1", "kind": "CronJob", "name": "a", "uid": "1", "controller": true
+        });
+        let status = json!({"conditions": [{"type": "Complete", "status": "True"}]});
+        let metadata = json!({"ownerReferences": [owner]});
+        assert_eq!(category("jobs/n/a-1", "batch/v1", &metadata, &status), History);
+    }
+
+    #[test]
     fn an_encrypted_object_is_judged_by_its_key() {
         for (key, expected) in [
             ("/registry/pods/n/a", Hidden),
             ("/registry/jobs/n/a", UnfinishedJob),
             ("/registry/leases/n/a", Transient),
             ("/registry/secrets/n/a", Data),
+            ("/registry/persistentvolumeclaims/n/a", Data),
             ("/registry/secrets/ranges/a", Data),
         ] {
             let found = Category::of(key.as_bytes(), b"k8s:enc:aescbc:v1:key:");

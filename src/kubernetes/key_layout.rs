@@ -9,6 +9,34 @@ pub(crate) fn part_from_end(key: &[u8], place: usize) -> Option<&[u8]> {
     key.rsplit(|byte| *byte == b'/').nth(place)
 }
 
+/// The key without its last `levels` parts, up to and including a slash.
+pub fn ancestor(key: &[u8], levels: usize) -> Option<&[u8]> {
+    let mut slashes = (0..key.len()).rev().filter(|place| key[*place] == b'/');
+    Some(&key[..=slashes.nth(levels.checked_sub(1)?)?])
+}
+
+/// Such an object has no controller and no pods of its own, and is referred to by its name.
+pub fn is_secret_or_config_map(key: &[u8]) -> bool {
+    matches!(part_from_end(key, 2), Some(b"secrets" | b"configmaps"))
+}
+
+/// The keys at which the owner of a ReplicaSet, a ControllerRevision or a Job would be. A
+/// controller names those after their owner, with a suffix.
+pub fn history_owners_of(key: &[u8]) -> Vec<Vec<u8>> {
+    let resources: &[&[u8]] = match part_from_end(key, 2) {
+        Some(b"replicasets") => &[b"deployments"],
+        Some(b"controllerrevisions") => &[b"daemonsets", b"statefulsets"],
+        Some(b"jobs") => &[b"cronjobs"],
+        _ => &[],
+    };
+    let owner_in = |resource: &&[u8]| {
+        let name = part_from_end(key, 0)?;
+        let owner = &name[..name.iter().rposition(|byte| *byte == b'-')?];
+        Some([ancestor(key, 3)?, resource, b"/", part_from_end(key, 1)?, b"/", owner].concat())
+    };
+    resources.iter().filter_map(owner_in).collect()
+}
+
 pub fn is_namespace(key: &[u8]) -> bool {
     part_from_end(key, 1) == Some(b"namespaces")
 }

@@ -1,26 +1,31 @@
 //! The keys and values of a Kubernetes API server, as a recovery needs to know them. Pure.
 //!
-//! Decisions read only a few fields of an object, by their numbers. `display` decodes whole
-//! objects by a generated table, and no value that is written comes from it.
+//! `display` decodes whole objects by a generated table, for people and for decisions. No value
+//! that is written comes from that table: `update` combines the stored bytes of two objects.
 
 mod category;
+mod content;
+mod controller_manager;
 mod deletion_mark;
 mod display;
+mod editable;
+mod effects;
 mod formats;
 mod key_layout;
-mod live_object;
 mod namespace;
 mod object;
+mod update;
 
 pub use category::Category;
+pub use controller_manager::{is_controller_manager_lease, renewal_time};
 pub use deletion_mark::DeletionMark;
 pub use display::{Decoded, differs_only_in_status};
+pub use effects::{ActiveCronJob, Deployment, ObjectName, Pod, Service, StatefulSet, pods_beside};
 pub use formats::{as_json, as_protobuf, encryption_key_of, may_be_object};
 pub use key_layout::{
-    containers_of, definitions_of, helm_release_of, is_namespace, is_volume, namespaces_of,
-};
-pub use live_object::{
-    has_other_claim, is_controller_manager_lease, renewal_time, with_live_schedule,
+    ancestor, containers_of, definitions_of, helm_release_of, history_owners_of, is_namespace,
+    is_secret_or_config_map, is_volume, namespaces_of,
 };
 pub use namespace::Namespace;
-pub use object::{Object, defined_versions, without_owner};
+pub use object::{Object, claim_key_of, defined_versions, has_other_claim, without_owner};
+pub use update::{Obstacle, Update, Versions};

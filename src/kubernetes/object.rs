@@ -12,6 +12,10 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use crate::formats::{as_json, as_protobuf};
+use crate::key_layout::{ancestor, is_volume};
+
+/// Helm annotates each object of a release with the release's namespace.
+const RELEASE_NAMESPACE: &str = "meta.helm.sh/release-namespace";
 
 #[derive(prost::Message)]
 pub(crate) struct Envelope {
@@ -132,6 +136,18 @@ pub(crate) fn claim_of(volume: &[u8]) -> Option<ClaimReference> {
     read::<Volume>(volume)?.spec.claim_ref
 }
 
+/// The key of the claim to which the PersistentVolume at `key` is bound.
+pub fn claim_key_of(key: &[u8], value: &[u8]) -> Option<Vec<u8>> {
+    let prefix = ancestor(key, 2).filter(|_| is_volume(key))?;
+    let ClaimReference { namespace, name } = claim_of(value)?;
+    Some([prefix, format!("persistentvolumeclaims/{namespace}/{name}").as_bytes()].concat())
+}
+
+/// True for a PersistentVolume that now belongs to a claim of another name or namespace.
+pub fn has_other_claim(key: &[u8], past: &[u8], live: &[u8]) -> bool {
+    is_volume(key) && claim_of(live).is_some_and(|claim| Some(claim) != claim_of(past))
+}
+
 pub struct Object {
     pub key: Bytes,
     type_meta: TypeMeta,
@@ -174,6 +190,19 @@ impl Object {
     pub fn version(&self) -> &str {
         let api_version = &self.type_meta.api_version;
         api_version.split_once('/').map_or(api_version, |(_, version)| version)
+    }
+
+    pub fn uid(&self) -> &str {
+        &self.metadata.uid
+    }
+
+    pub fn owner_uids(&self) -> impl Iterator<Item = &str> {
+        self.metadata.owner_references.iter().map(|owner| &*owner.uid)
+    }
+
+    /// The namespace of the Helm release to which the object belongs.
+    pub fn release_namespace(&self) -> Option<&str> {
+        self.metadata.annotations.get(RELEASE_NAMESPACE).map(String::as_str)
     }
 
     pub fn owner_names(&self) -> impl Iterator<Item = &[u8]> {

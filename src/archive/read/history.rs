@@ -8,6 +8,7 @@ use etcd_syncer_base::etcd::revision_range::RevisionRange;
 use etcd_syncer_base::exit::{Cause, Fatal};
 use etcd_syncer_base::text::{Message, message};
 use etcd_syncer_base::time::Timestamp;
+use etcd_syncer_kubernetes::Category;
 use itertools::Itertools as _;
 
 use super::key_changes::{KeyChange, KeyChanges, KeyVersions, RequestKind, Resumption, Vanished};
@@ -90,6 +91,8 @@ pub struct Aftermath {
     /// Has only the values that the selected keys had during the revisions, or just before them.
     pub past: PastState,
     pub before: Reached,
+    /// The selected keys of the category `History` just before the revisions.
+    pub history_objects: KeyVersions,
     /// Each hides some of the changes after the revisions.
     pub problems: Vec<Message>,
     /// False if a watch or a gap may hide a request that has changed nothing.
@@ -115,7 +118,9 @@ pub async fn aftermath(
     let ranges = catalog.ranges();
     let mut walk = Walk::new(reader, selection, observer);
     replay.past.pin_values(selection, last);
-    let followed = walk.follow_through(&mut replay, &ranges, last).await;
+    let keys = replay.past.versions(selection)?;
+    let history_objects = history_objects(&keys);
+    let followed = walk.follow_through(&mut replay, keys, &ranges, last).await;
     replay.past.keep_only_pinned_values()?;
     walk.failure = followed.as_ref().err().map(|error| error.message.clone());
     let mut span = Span {
@@ -152,9 +157,16 @@ pub async fn aftermath(
     Ok(Aftermath {
         past: span.past,
         before,
+        history_objects,
         shows_all_requests: !has_watch && !walk.has_resumed && walk.problems.is_empty(),
         problems: walk.problems,
     })
+}
+
+/// The garbage collector deletes these keys after their owner, and so perhaps after the revisions.
+pub(super) fn history_objects(keys: &KeyVersions) -> KeyVersions {
+    let objects = keys.iter().filter(|(_, version)| version.category == Category::History);
+    objects.map(|(key, version)| (key.clone(), *version)).collect()
 }
 
 /// True if `later` records the same history as `earlier`, or the cluster that has taken over.
@@ -401,6 +413,7 @@ impl<'a> Walk<'a> {
     async fn follow_through(
         &mut self,
         replay: &mut Replay,
+        keys: KeyVersions,
         ranges: &[Range<'_>],
         last: Revision,
     ) -> Result<(), Fatal> {
@@ -414,7 +427,6 @@ impl<'a> Walk<'a> {
             base: range.first,
             next: bases.find(|next| next.content.revision > last),
         };
-        let keys = replay.past.versions(self.selection)?;
         self.follow(replay, keys, stretch).await
     }
 

@@ -107,6 +107,7 @@ impl RequestKind {
 pub struct KeyChanges {
     pub timeline: Timeline,
     pub revision: Revision,
+    /// Meaningless unless the timeline has times.
     pub time: Timestamp,
     /// The change may have happened long before `time`.
     pub is_late: bool,

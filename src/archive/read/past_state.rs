@@ -15,7 +15,7 @@ use etcd_syncer_model::pipeline::resolve::{
     AuthState, Change, Digest, KeyMeta, Password, Position, PrimaryState, Resolution, ResolveError,
     Value, Values,
 };
-use etcd_syncer_model::snapshot;
+use etcd_syncer_model::snapshot::{self, ValueAt};
 use itertools::Itertools as _;
 use prost::Message as _;
 
@@ -93,8 +93,29 @@ impl PastState {
         self.keep_values(change)
     }
 
+    /// Applies a revision whose values are at `places` in the file of this state.
+    pub(super) fn apply_stored_revision(
+        &mut self,
+        revision: Revision,
+        change: &Change,
+        places: &BTreeMap<Bytes, ValueAt>,
+    ) -> Result<(), Fatal> {
+        self.begin_change()?;
+        self.state.apply(change);
+        self.index_by_revision(revision);
+        if let Some(file) = &mut self.values {
+            for (key, place) in places {
+                if let Some(row) = change.puts.get(key) {
+                    file.locate(row.meta.digest, *place);
+                }
+            }
+        }
+        self.pin_new_values(change);
+        Ok(())
+    }
+
     /// Sets the position as the timeline of a watch counts it.
-    fn index_by_revision(&mut self, revision: Revision) {
+    pub(super) fn index_by_revision(&mut self, revision: Revision) {
         self.state.restore_position(Position {
             index: RaftIndex(revision.0.unsigned_abs()),
             revision,
@@ -116,18 +137,26 @@ impl PastState {
         let Some(file) = &mut self.values else {
             return Ok(());
         };
-        let failed = |error| self.scratch.failed(&error);
+        for row in change.puts.values() {
+            if let Some(Value::Given(value)) = &row.value {
+                file.insert(row.meta.digest, value).map_err(|error| self.scratch.failed(&error))?;
+            }
+        }
+        self.pin_new_values(change);
+        Ok(())
+    }
+
+    fn pin_new_values(&mut self, change: &Change) {
         let revision = self.state.position().revision;
         let pinned = self.pinned.as_ref().filter(|pinned| revision <= pinned.last);
+        let Some((file, pinned)) = self.values.as_mut().zip(pinned) else {
+            return;
+        };
         for (key, row) in &change.puts {
-            if let Some(Value::Given(value)) = &row.value {
-                file.insert(row.meta.digest, value).map_err(failed)?;
-            }
-            if pinned.is_some_and(|pinned| pinned.selection.may_contain(key)) {
+            if pinned.selection.may_contain(key) {
                 file.pin(row.meta.digest);
             }
         }
-        Ok(())
     }
 
     /// Keeps every value readable that a selected key has from now on, up to revision `last`.

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use etcd_syncer_base::text::{Message, message, unescape};
-use etcd_syncer_kubernetes::Namespace;
+use etcd_syncer_kubernetes::{Category, Namespace, history_owners_of};
 use etcd_syncer_model::pipeline::reserved;
 use etcd_syncer_model::pipeline::scope::parse_prefix;
 use wildcard::Wildcard;
@@ -13,6 +13,8 @@ pub struct Selection {
     prefixes: Vec<Bytes>,
     patterns: Vec<Pattern>,
     namespaces: Vec<Namespace>,
+    /// A selected workload also selects its objects of the category `History`.
+    includes_history: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -41,7 +43,7 @@ impl Selection {
         Ok(Self {
             prefixes: prefixes.collect::<Result<_, _>>()?,
             patterns: patterns.collect::<Result<_, _>>()?,
-            namespaces: Vec::new(),
+            ..Self::default()
         })
     }
 
@@ -52,6 +54,15 @@ impl Selection {
     #[must_use]
     pub fn with_namespaces(self, namespaces: Vec<Namespace>) -> Self {
         Self { namespaces, ..self }
+    }
+
+    #[must_use]
+    pub fn with_history_of_workloads(self) -> Self {
+        Self { includes_history: true, ..self }
+    }
+
+    pub(super) fn has_namespaces(&self) -> bool {
+        !self.namespaces.is_empty()
     }
 
     pub fn is_everything(&self) -> bool {
@@ -72,12 +83,18 @@ impl Selection {
         let mut namespaces = self.namespaces.iter();
         self.contains(key)
             || !is_reserved(key) && namespaces.any(|namespace| namespace.may_contain(key))
+            || self.has_owner_of(key)
     }
 
     pub(super) fn contains_with(&self, key: &[u8], value: &[u8]) -> bool {
         let mut namespaces = self.namespaces.iter();
         self.contains(key)
             || !is_reserved(key) && namespaces.any(|namespace| namespace.contains(key, value))
+            || self.has_owner_of(key) && Category::of(key, value) == Category::History
+    }
+
+    fn has_owner_of(&self, key: &[u8]) -> bool {
+        self.includes_history && history_owners_of(key).iter().any(|owner| self.contains(owner))
     }
 
     /// True if a prefix or a pattern is this very key.

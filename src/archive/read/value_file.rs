@@ -57,6 +57,11 @@ impl ValueFile {
         Ok(())
     }
 
+    /// Adds a value that the file already contains.
+    pub(super) fn locate(&mut self, digest: Digest, place: ValueAt) {
+        self.places.insert(digest, place);
+    }
+
     pub(super) fn pin(&mut self, digest: Digest) {
         self.pinned.insert(digest);
     }

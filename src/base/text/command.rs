@@ -56,6 +56,10 @@ impl Command {
         Self::new("etcdutl", words, None)
     }
 
+    pub fn kubectl(words: &'static str) -> Self {
+        Self::new("kubectl", words, None)
+    }
+
     /// The same command of etcdutl for etcd 3.4, where it is a part of etcdctl.
     #[must_use]
     pub fn without_etcdutl(self) -> Self {

@@ -263,6 +263,7 @@ const SUBCOMMANDS: &[Summary] = &[
             NAMESPACE,
             ("since", "Start at this time or age"),
             ("until", "End at this time or age"),
+            SNAPSHOT,
             SHOW_VALUES,
             TIMELINE,
             JSON,
@@ -271,8 +272,16 @@ const SUBCOMMANDS: &[Summary] = &[
     },
     Summary {
         command: "show",
-        about: "Print a past value, and a Kubernetes object as YAML",
-        options: &[UNTIL_TIME, UNTIL_REVISION, SNAPSHOT, ("raw", "Write the stored bytes"), JSON],
+        about: "Print past values, and Kubernetes objects as YAML",
+        options: &[
+            PREFIX,
+            NAMESPACE,
+            UNTIL_TIME,
+            UNTIL_REVISION,
+            SNAPSHOT,
+            ("raw", "Write the stored bytes"),
+            JSON,
+        ],
         example: "etcd-syncer show /app/a --until-time=10m",
     },
     Summary {

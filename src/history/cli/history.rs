@@ -4,33 +4,38 @@
 use std::time::Duration;
 
 use etcd_syncer_archive::Target;
-use etcd_syncer_archive::read::{LOOK_BACK, Reader, history};
+use etcd_syncer_archive::read::{LOOK_BACK, Reader, Selection, history};
 use etcd_syncer_base::command_hints::{ConfigFile, Connections};
 use etcd_syncer_base::exit::{Cause, Exit, Fatal, fatal};
 use etcd_syncer_base::text::Message;
 use etcd_syncer_base::time::Timestamp;
 use etcd_syncer_command::output::print_wrapped;
-use etcd_syncer_config::{PrimaryArgs, TlsArgs};
+use etcd_syncer_config::{ClusterConfig, PrimaryArgs, TlsArgs};
 use etcd_syncer_net::client::Role;
 
 use super::catch_up::{self, Opened};
 use super::history_advice::Advice;
-use super::history_listing::{Format, Listing, end_of};
-use super::options::{KeyArgs, ReaderArgs};
-use super::progress::with_progress;
+use super::history_listing::{Format, Listing};
+use super::history_source::HistorySource;
+use super::options::{KeyArgs, ReaderArgs, SnapshotArgs};
+use super::progress::{while_reading_snapshot, with_progress};
+use crate::SnapshotSource;
 
 /// Options of `history`.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Start at this time or age.
     #[arg(long, value_name = "TIME", default_value = "24h", value_parser = Timestamp::parse)]
+    #[arg(conflicts_with = "snapshot")]
     since: Timestamp,
     /// End at this time or age.
-    #[arg(long, value_name = "TIME", value_parser = Timestamp::parse)]
+    #[arg(long, value_name = "TIME", value_parser = Timestamp::parse, conflicts_with = "snapshot")]
     until: Option<Timestamp>,
     /// Print the values: as a diff below each change, and as base64 in JSON.
     #[arg(long)]
     show_values: bool,
+    #[command(flatten)]
+    file: SnapshotArgs,
     #[command(flatten)]
     keys: KeyArgs,
     #[command(flatten)]
@@ -52,52 +57,84 @@ pub fn main(args: &Args, file: Option<ConfigFile>) -> Result<Exit, Fatal> {
         ]);
     }
     let primary = args.primary.clone().check(args.tls.min_version)?;
-    let runtime = etcd_syncer_command::runtime()?;
-    let Opened { reader, coverage, .. } = runtime.block_on(async {
-        let cluster =
-            primary.as_ref().map(|primary| primary.cluster(Role::PRIMARY, Duration::ZERO));
-        let since = Target::Time(args.since.minus(LOOK_BACK));
-        catch_up::open(&args.reader, since, cluster.as_ref()).await
-    })?;
-    let format = Format { as_json: args.reader.json, shows_values: args.show_values };
-    let mut listing = Listing::new(args.since, args.until, format);
-    let scan = history(&reader, &selection, args.since, &mut listing);
-    let problems = runtime.block_on(with_progress(&reader, scan))?;
-    if !args.reader.json {
+    let connections = Connections {
+        config: file,
+        ..primary.as_ref().map(ClusterConfig::primary_connections).unwrap_or_default()
+    };
+    let command = History { args, selection, connections };
+    match args.file.source(&args.reader) {
+        Some(snapshot) => command.of_snapshot(&snapshot),
+        None => command.of_archive(primary.as_ref()),
+    }
+}
+
+struct History<'a> {
+    args: &'a Args,
+    selection: Selection,
+    connections: Connections,
+}
+
+impl History<'_> {
+    fn format(&self) -> Format {
+        Format { as_json: self.args.reader.json, shows_values: self.args.show_values }
+    }
+
+    fn of_snapshot(self, file: &SnapshotSource) -> Result<Exit, Fatal> {
+        let mut listing = Listing::new(Timestamp::default(), None, self.format());
+        let read = while_reading_snapshot(|| {
+            let snapshot = file.open()?;
+            let states = snapshot.states();
+            snapshot.history(&self.selection, &mut listing).map(|()| states)
+        });
+        let states = etcd_syncer_command::runtime()?.block_on(read)?;
+        self.print(listing, HistorySource::Snapshot { file, states })?;
+        Ok(Exit::Ok)
+    }
+
+    fn of_archive(self, primary: Option<&ClusterConfig>) -> Result<Exit, Fatal> {
+        let args = self.args;
+        let runtime = etcd_syncer_command::runtime()?;
+        let Opened { reader, coverage, .. } = runtime.block_on(async {
+            let cluster = primary.map(|primary| primary.cluster(Role::PRIMARY, Duration::ZERO));
+            let since = Target::Time(args.since.minus(LOOK_BACK));
+            catch_up::open(&args.reader, since, cluster.as_ref()).await
+        })?;
+        let mut listing = Listing::new(args.since, args.until, self.format());
+        let scan = history(&reader, &self.selection, args.since, &mut listing);
+        let problems = runtime.block_on(with_progress(&reader, scan))?;
+        let is_behind = coverage.doubt().is_some();
+        self.print(listing, HistorySource::Archive { reader: &reader, is_behind })?;
+        if let Some(doubt) = coverage.doubt() {
+            tracing::warn!("WARNING: the latest changes may not be listed, because {doubt}");
+        }
+        Ok(report_unlisted(&reader, args.since, &problems))
+    }
+
+    /// The rows of JSON have been printed already.
+    fn print(self, mut listing: Listing, source: HistorySource<'_>) -> Result<(), Fatal> {
+        let Self { args, selection, connections } = self;
+        if args.reader.json {
+            return Ok(());
+        }
         let deletions = listing.deletions();
         let is_empty = listing.is_empty();
-        listing.print(&reader, &deletions)?;
+        listing.print(source, &deletions)?;
         if is_empty && args.keys.prefix.iter().any(|prefix| prefix.contains('*')) {
             print_wrapped(
                 "In --prefix, * is an ordinary character. For a wildcard, use --pattern.",
             )?;
         }
-        let connections = Connections {
-            config: file,
-            ..primary.map(|primary| primary.primary_connections()).unwrap_or_default()
-        };
         if selection.is_everything() {
-            print_wrapped(
+            return print_wrapped(
                 "With --prefix, --pattern or --namespace, this command also prints how to undo a \
                  deletion.",
-            )?
-        } else {
-            Advice {
-                keys: &args.keys,
-                args: &args.reader,
-                reader: &reader,
-                connections,
-                unselected: &listing.unselected,
-                archive_ends: end_of(&reader),
-                is_archive_behind: coverage.doubt().is_some(),
-            }
-            .print(&deletions, &listing.vanished)?
+            );
         }
+        let unselected = &listing.unselected;
+        let advice =
+            Advice { keys: &args.keys, args: &args.reader, source, connections, unselected };
+        advice.print(&deletions, &listing.vanished)
     }
-    if let Some(doubt) = coverage.doubt() {
-        tracing::warn!("WARNING: the latest changes may not be listed, because {doubt}");
-    }
-    Ok(report_unlisted(&reader, args.since, &problems))
 }
 
 fn report_unlisted(reader: &Reader, since: Timestamp, problems: &[Message]) -> Exit {

@@ -1,17 +1,17 @@
 //! Prints the `undo` commands with which `history` ends, and what is uncertain about each.
 
-use etcd_syncer_archive::read::{Reader, Vanished};
-use etcd_syncer_archive::{Target, Timeline};
+use etcd_syncer_archive::Timeline;
+use etcd_syncer_archive::read::Vanished;
 use etcd_syncer_base::command_hints::Connections;
 use etcd_syncer_base::etcd::ids::Revision;
 use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_base::text::plural::pluralize;
 use etcd_syncer_base::text::{Command, Escape as _};
-use etcd_syncer_base::time::Timestamp;
 use etcd_syncer_command::output::print_wrapped;
 use itertools::Itertools as _;
 
 use super::history_rows::most_important;
+use super::history_source::HistorySource;
 use super::options::{KeyArgs, ReaderArgs};
 use crate::history::{Activity, Deletion, Deletions, Outside, Unselected};
 
@@ -21,20 +21,9 @@ const KEYS_IN_COMMAND_MAX: usize = 20;
 pub(super) struct Advice<'a> {
     pub(super) keys: &'a KeyArgs,
     pub(super) args: &'a ReaderArgs,
-    pub(super) reader: &'a Reader,
+    pub(super) source: HistorySource<'a>,
     pub(super) connections: Connections,
     pub(super) unselected: &'a Unselected,
-    pub(super) archive_ends: Timestamp,
-    /// The primary may have writes that the archive lacks.
-    pub(super) is_archive_behind: bool,
-}
-
-fn select_exactly(keys: &[impl AsRef<[u8]>]) -> KeyArgs {
-    let printed = keys.iter().map(|key| key.as_ref().escaped());
-    KeyArgs {
-        pattern: printed.map(|key| key.replace('*', r"\x2a").replace('?', r"\x3f")).collect(),
-        ..KeyArgs::default()
-    }
 }
 
 /// The narrowest selection of these keys that still makes a short command.
@@ -61,16 +50,18 @@ impl Advice<'_> {
             self.print_vanished(vanished)?;
         }
         if deletions.marked_earlier > 0 {
-            print_wrapped(&format!(
-                "\nThe deletion of {} began earlier, or during a gap. Try an earlier --since.",
-                pluralize(deletions.marked_earlier, "key")
-            ))?;
+            let keys = pluralize(deletions.marked_earlier, "key");
+            let when = match self.source {
+                HistorySource::Archive { .. } => "earlier, or during a gap. Try an earlier --since",
+                HistorySource::Snapshot { .. } => "before the compaction. Use an earlier snapshot",
+            };
+            print_wrapped(&format!("\nThe deletion of {keys} began {when}."))?;
         }
         for backlog in &deletions.backlogs {
             print_wrapped(&format!(
                 "\nAt {}, {} under {} left as a queue's backlog does. Only if that was an \
                  accident, undo the revisions {}.",
-                backlog.from,
+                backlog.describe_start(),
                 pluralize(backlog.keys, "key"),
                 backlog.prefix.in_quotes(),
                 backlog.revisions
@@ -81,7 +72,7 @@ impl Advice<'_> {
 
     fn print_vanished(&self, vanished: &Vanished) -> Result<(), Fatal> {
         let revision = vanished.revision;
-        let timeline = self.if_ambiguous(vanished.timeline, revision);
+        let timeline = self.source.if_ambiguous(vanished.timeline, revision);
         let remedy = if let Some(revisions) = vanished.revisions {
             let undo = self.undo_command("deletions", &revisions.to_string(), timeline);
             format!("To undo that: `{undo}`")
@@ -136,22 +127,23 @@ impl Advice<'_> {
             self.print_deletion(deletion)?;
         }
         if last.activity.missing > 0
-            && last.may_continue_after(self.archive_ends, self.is_archive_behind)
+            && let Some(when) = self.source.continuation_of(last)
         {
-            self.print_continuation(&last.activity)?;
+            self.print_continuation(&last.activity, &when)?;
         }
         Ok(())
     }
 
-    fn print_continuation(&self, activity: &Activity) -> Result<(), Fatal> {
+    fn print_continuation(&self, activity: &Activity, when: &str) -> Result<(), Fatal> {
         let before = Revision(activity.revisions.first.0 - 1);
-        let timeline = self.if_ambiguous(activity.timeline, before);
+        let timeline = self.source.if_ambiguous(activity.timeline, before);
         let undo = self.undo_command("until-revision", &before.to_string(), timeline);
+        // A snapshot's default overwrites nothing either, and also removes marks.
+        let option = if activity.time().is_some() { " --missing-only" } else { "" };
         print_wrapped(&format!(
-            "\nThis deletion may have continued after {}, where the archive ends. The command \
-             above LEAVES OUT such keys. If any are still missing afterwards, get back every \
-             missing key, even one that was deleted on purpose since: `{undo} --missing-only`",
-            self.archive_ends
+            "\nThis deletion may have continued {when}. The command above LEAVES OUT such keys. If \
+             any are still missing afterwards, get back every missing key, even one that was \
+             deleted on purpose since: `{undo}{option}`"
         ))
     }
 
@@ -173,7 +165,7 @@ impl Advice<'_> {
             1 => activity.prefix.in_quotes(),
             count => format!("{count} keys under {}", activity.prefix.in_quotes()),
         };
-        let what = format!("the deletion of {keys} at {}", activity.from);
+        let what = format!("the deletion of {keys} at {}", activity.describe_start());
         let purpose = match activity.missing {
             0 => format!("After {what}, every key was created again. To compare the values"),
             missing if missing == activity.keys => format!("To undo {what}"),
@@ -185,7 +177,7 @@ impl Advice<'_> {
         self.print_outside(deletion)?;
         if !deletion.replaced.is_empty() {
             let remedy = if deletion.replaced.len() <= KEYS_IN_COMMAND_MAX {
-                let keys = select_exactly(&deletion.replaced);
+                let keys = KeyArgs::of_keys(&deletion.replaced);
                 let undo = self.undo_of_activity("deletions", activity, &keys);
                 format!("get the real values back with `{undo} --overwrite`")
             } else {
@@ -207,7 +199,8 @@ impl Advice<'_> {
             ))?;
         }
         for record in &deletion.uninstalled {
-            let undo = self.undo_of_activity("changes", record, &select_exactly(&[&record.prefix]));
+            let undo =
+                self.undo_of_activity("changes", record, &KeyArgs::of_keys(&[&record.prefix]));
             print_wrapped(&format!("\nTo mark its Helm release as deployed again:\n\n    {undo}"))?;
         }
         Self::print_doubts(deletion)
@@ -220,7 +213,15 @@ impl Advice<'_> {
                  keys. Undo it only if you know that it was an accident.",
             )?;
         }
-        if deletion.activity.is_late {
+        let activity = &deletion.activity;
+        if activity.time().is_none() {
+            if activity.revisions.first < activity.revisions.last {
+                print_wrapped(
+                    "\nA snapshot has no times, so this may be several separate deletions. Check \
+                     the preview, and narrow the range if necessary.",
+                )?;
+            }
+        } else if activity.is_late {
             print_wrapped(
                 "\nThe instance was stopped or behind, so this happened earlier, and may be several \
                  separate deletions. Check the preview.",
@@ -257,15 +258,6 @@ impl Advice<'_> {
         Ok(())
     }
 
-    /// The timeline, unless the revision leads to it anyway.
-    fn if_ambiguous(&self, timeline: Timeline, revision: Revision) -> Option<Timeline> {
-        let catalog = &self.reader.catalog;
-        let choice = catalog.choose(Target::Revision(revision));
-        let is_implied =
-            choice.is_ok_and(|choice| catalog.are_joined(choice.range.timeline(), timeline));
-        (!is_implied).then_some(timeline)
-    }
-
     fn undo_of_activity(
         &self,
         option: &'static str,
@@ -277,7 +269,7 @@ impl Advice<'_> {
         advice.undo_command(
             option,
             &activity.revisions.to_string(),
-            self.if_ambiguous(activity.timeline, before),
+            self.source.if_ambiguous(activity.timeline, before),
         )
     }
 
@@ -287,12 +279,12 @@ impl Advice<'_> {
         revisions: &str,
         timeline: Option<Timeline>,
     ) -> Command {
-        let Self { keys, args, reader, connections, .. } = self;
+        let Self { keys, args, source, connections, .. } = self;
         let mut undo = keys.repeat_in(Command::syncer("undo").option(option, revisions));
         if let Some(timeline) = args.timeline.or(timeline) {
             undo = undo.option("timeline", timeline);
         }
-        let undo = args.repeat_in(undo, reader, connections.config.as_ref());
+        let undo = source.repeat_in(undo, args, connections.config.as_ref());
         if connections.primary.endpoints.is_empty() {
             connections.connect(undo).option("primary-endpoints", "PRIMARY")
         } else {

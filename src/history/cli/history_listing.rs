@@ -2,9 +2,7 @@
 
 use std::io::{self, Write as _};
 
-use etcd_syncer_archive::read::{
-    KeyChange, KeyChanges, Observer, PastState, Reader, Resumption, Vanished,
-};
+use etcd_syncer_archive::read::{KeyChange, KeyChanges, Observer, PastState, Resumption, Vanished};
 use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_base::text::plural::pluralize;
 use etcd_syncer_base::time::Timestamp;
@@ -13,6 +11,7 @@ use etcd_syncer_kubernetes::differs_only_in_status;
 use itertools::Itertools as _;
 
 use super::history_rows::{dropped_updates, entries, json_rows, table};
+use super::history_source::HistorySource;
 use crate::history::{Deletions, Removals, Unselected, Updates};
 
 /// A longer history is summarised.
@@ -53,7 +52,7 @@ struct Changes {
 impl Changes {
     fn note(&mut self, changes: &KeyChanges, values: Option<&PastState>) -> Result<(), Fatal> {
         self.revisions += 1;
-        self.watched += u64::from(changes.timeline.is_watch());
+        self.watched += u64::from(changes.timeline.is_watch() && changes.timeline.has_times());
         self.updates.note(changes);
         if self.entries.len() <= ENTRIES_MAX {
             self.entries.extend(entries(changes, values)?);
@@ -139,7 +138,11 @@ impl Listing {
         deletions
     }
 
-    pub(super) fn print(&mut self, reader: &Reader, deletions: &Deletions) -> Result<(), Fatal> {
+    pub(super) fn print(
+        &mut self,
+        source: HistorySource<'_>,
+        deletions: &Deletions,
+    ) -> Result<(), Fatal> {
         let listed = std::mem::take(if self.foreground.revisions > 0 {
             &mut self.foreground
         } else {
@@ -159,18 +162,13 @@ impl Listing {
         for notice in &self.dropped_updates {
             print_wrapped(notice)?;
         }
-        let starts = reader.catalog.ranges().into_iter().map(|range| range.from());
-        let from = starts.min().unwrap_or_default().max(self.since);
-        let end = end_of(reader);
-        let until = self.until.map_or(end, |until| until.min(end));
+        let span = source.describe_span(self.since, self.until);
         let count = pluralize(listed.revisions, "revision");
         print_wrapped(&if is_summary {
-            format!(
-                "Summarised {count} from {from} to {until}. To list each change, select fewer \
-                 keys, or a shorter time with --since and --until, or pass --json."
-            )
+            let ways = source.ways_to_list_less();
+            format!("Summarised {count} {span}. To list each change, {ways}.")
         } else {
-            format!("Listed {count} from {from} to {until}.")
+            format!("Listed {count} {span}.")
         })?;
         if !self.has_keys {
             print_wrapped("No selected key existed in that time. Check the selection.")?;
@@ -182,7 +180,7 @@ impl Listing {
                 pluralize(self.background.revisions, "revision")
             ))?;
         }
-        print_wrapped(&describe_reach(reader, self.since))?;
+        print_wrapped(&source.describe_reach(self.since))?;
         if listed.watched == 0 {
             return Ok(());
         }
@@ -190,22 +188,5 @@ impl Listing {
             "A watch has recorded {} of the listed revisions. It does not show the writing user.",
             listed.watched
         ))
-    }
-}
-
-pub(super) fn end_of(reader: &Reader) -> Timestamp {
-    let ranges = reader.catalog.ranges();
-    let ends = reader.catalog.ends(&ranges);
-    ends.last().map(|range| range.until).unwrap_or_default()
-}
-
-fn describe_reach(reader: &Reader, since: Timestamp) -> String {
-    let begins = reader.log_begins.unwrap_or_default();
-    if begins < since {
-        format!("The archive's log reaches back to {begins}. For earlier changes, pass --since.")
-    } else if reader.catalog.long_term.iter().any(|base| base.content.time < begins) {
-        "The archive has no earlier changes, only the states of its long-term bases.".to_owned()
-    } else {
-        "The archive has no earlier changes.".to_owned()
     }
 }

@@ -46,6 +46,11 @@ pub(super) fn json_rows(
             "feed": changes.timeline.feed, "revision": changes.revision, "user": changes.user,
             "action": action(change, changes.request), "key": change.key.escaped(),
         });
+        if !changes.timeline.has_times() {
+            for unknown in ["time", "is_late", "timeline", "feed", "user"] {
+                row[unknown] = serde_json::Value::Null;
+            }
+        }
         if let Some(past) = values {
             for (name, version) in [("old_value", change.before), ("new_value", change.after)] {
                 row[name] = value(past, version)?.map(|value| base64::encode(&value)).into();
@@ -62,7 +67,8 @@ pub(super) fn entries(
     values: Option<&PastState>,
 ) -> Result<Vec<String>, Fatal> {
     let late = if changes.is_late { " or earlier" } else { "" };
-    let start = format!("{}{late}  revision {}", changes.time, changes.revision);
+    let time = changes.timeline.has_times().then(|| format!("{}{late}  ", changes.time));
+    let start = format!("{}revision {}", time.unwrap_or_default(), changes.revision);
     let by = if changes.user.is_empty() {
         String::new()
     } else {
@@ -121,7 +127,7 @@ pub(super) fn table(title: &str, rows: &[Activity]) -> Vec<String> {
     let shown = most_important(rows, ROWS_SHOWN, |row| row.missing);
     cells.extend(shown.iter().map(|row| {
         [
-            row.from.to_string(),
+            row.time().map_or_else(|| "-".to_owned(), |time| time.to_string()),
             row.revisions.to_string(),
             if row.user.is_empty() { "-".to_owned() } else { row.user.in_quotes() },
             row.keys.to_string(),

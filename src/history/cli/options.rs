@@ -4,17 +4,19 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 
 use etcd_syncer_archive::read::{Reached, Reader, Selection};
-use etcd_syncer_archive::{SnapshotKey, Target, Timeline};
+use etcd_syncer_archive::{Target, Timeline};
 use etcd_syncer_base::command_hints::ConfigFile;
 use etcd_syncer_base::etcd::ids::Revision;
 use etcd_syncer_base::etcd::version::Version;
 use etcd_syncer_base::exit::{Cause, Fatal};
-use etcd_syncer_base::text::Command;
 use etcd_syncer_base::text::plural::pluralize;
+use etcd_syncer_base::text::{Command, Escape as _};
 use etcd_syncer_base::time::Timestamp;
 use etcd_syncer_config::{ArchiveUrl, StreamName};
 use etcd_syncer_kubernetes::Namespace;
 use etcd_syncer_net::client::log_if_slow;
+
+use crate::SnapshotSource;
 
 #[derive(Debug, clap::Args)]
 pub struct ReaderArgs {
@@ -71,10 +73,6 @@ impl ReaderArgs {
             .await
     }
 
-    pub(super) fn snapshot_key(&self) -> SnapshotKey {
-        self.url.snapshot_key()
-    }
-
     /// Adds the options with which another command reads the same archive, unless `file` has them.
     pub(super) fn repeat_in(
         &self,
@@ -109,8 +107,15 @@ impl ReaderArgs {
 pub struct SnapshotArgs {
     /// Read this file from `etcdctl snapshot save`, in place of an archive.
     #[arg(long, value_name = "FILE")]
-    #[arg(conflicts_with_all = ["until_time", "until_revision", "timeline"])]
+    #[arg(conflicts_with = "timeline")]
     pub(super) snapshot: Option<PathBuf>,
+}
+
+impl SnapshotArgs {
+    pub(super) fn source(&self, reader: &ReaderArgs) -> Option<SnapshotSource> {
+        let path = self.snapshot.clone()?;
+        Some(SnapshotSource { path, key: reader.url.snapshot_key() })
+    }
 }
 
 #[derive(Debug, clap::Args)]
@@ -196,6 +201,13 @@ pub struct KeyArgs {
 }
 
 impl KeyArgs {
+    /// Selects exactly these keys.
+    pub(super) fn of_keys(keys: &[impl AsRef<[u8]>]) -> Self {
+        let printed = keys.iter().map(|key| key.as_ref().escaped());
+        let pattern = printed.map(|key| key.replace('*', r"\x2a").replace('?', r"\x3f")).collect();
+        Self { pattern, ..Self::default() }
+    }
+
     pub(super) fn selection(&self) -> Result<Selection, Fatal> {
         let selection = Selection::new(&self.prefix, &self.pattern);
         let selection = selection.map_err(|why| Fatal::new(Cause::Usage, why))?;

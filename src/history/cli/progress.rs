@@ -1,12 +1,12 @@
 //! Shows the progress of a long read: as a bar on a terminal, and otherwise in the log.
 
+use std::future::pending;
 use std::io::{IsTerminal as _, stderr};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use etcd_syncer_archive::read::{ReadProgress, Reader};
-use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_net::client::log_if_slow;
 use indicatif::{HumanBytes, ProgressBar, ProgressFinish, ProgressStyle};
 use tokio::time::sleep;
@@ -26,12 +26,12 @@ pub(super) async fn with_progress<T>(reader: &Reader, work: impl Future<Output =
     result
 }
 
-/// Runs `read` on another thread, so that this one can report that it takes long.
-pub(super) async fn while_reading_snapshot<T: Send + 'static>(
-    read: impl FnOnce() -> Result<T, Fatal> + Send + 'static,
-) -> Result<T, Fatal> {
-    let reading = log_if_slow("reading the snapshot", tokio::task::spawn_blocking(read));
-    reading.await.map_err(|_| Fatal::panicked())?
+/// Reports from another task, because `read` blocks this one.
+pub(super) async fn while_reading_snapshot<T>(read: impl FnOnce() -> T) -> T {
+    let reporter = tokio::spawn(log_if_slow("reading the snapshot", pending::<()>()));
+    let result = read();
+    reporter.abort();
+    result
 }
 
 async fn report(progress: Arc<ReadProgress>) {

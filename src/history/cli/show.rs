@@ -1,50 +1,46 @@
-//! The arguments and output of `etcd-syncer show`, which prints one past value.
+//! The arguments and output of `etcd-syncer show`, which prints past values.
 
 use std::io::{self, IsTerminal as _, Write as _};
 
 use bytes::Bytes;
 use etcd_syncer_archive::Target;
-use etcd_syncer_archive::read::{ArchivedState, PastState, Selection, parse_key, read_snapshot};
-use etcd_syncer_base::etcd::base64;
-use etcd_syncer_base::etcd::ids::Revision;
+use etcd_syncer_archive::read::{ArchivedState, PastState, Selection, parse_key};
 use etcd_syncer_base::exit::{Cause, Exit, Fatal, fatal};
-use etcd_syncer_base::text::{Escape as _, message};
+use etcd_syncer_base::text::plural::pluralize;
+use etcd_syncer_base::text::{Escape as _, Message, message};
 use etcd_syncer_command::output::{ignore_broken_pipe, output_error, print_json};
 use itertools::Itertools as _;
 
-use super::options::{ReaderArgs, SnapshotArgs, TargetArgs, warn_if_incomplete, warn_if_old};
+use super::options::{
+    KeyArgs, ReaderArgs, SnapshotArgs, TargetArgs, warn_if_incomplete, warn_if_old,
+};
 use super::progress::{while_reading_snapshot, with_progress};
+use super::show_output::{self, Json};
 use super::value_text;
 use crate::PastPosition;
 use crate::key_path::name;
 
 const SIMILAR_KEYS_SHOWN: usize = 5;
+const SELECTION: [&str; 3] = ["prefix", "pattern", "namespace"];
 
 /// Options of `show`.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// The key, as history prints it.
+    /// The key, as history prints it. Without it, the selected keys are printed as one YAML stream.
     #[arg(value_name = "KEY", value_parser = parse_key)]
-    key: Bytes,
+    #[arg(required_unless_present_any = SELECTION, conflicts_with_all = SELECTION)]
+    key: Option<Bytes>,
     /// Write the stored bytes, to a file or a pipe.
-    #[arg(long, conflicts_with = "json")]
+    #[arg(long, conflicts_with = "json", conflicts_with_all = SELECTION)]
     raw: bool,
+    #[command(flatten)]
+    keys: KeyArgs,
     #[command(flatten)]
     target: TargetArgs,
     #[command(flatten)]
     file: SnapshotArgs,
     #[command(flatten)]
     reader: ReaderArgs,
-}
-
-#[derive(serde::Serialize)]
-struct Json {
-    #[serde(flatten)]
-    at: PastPosition,
-    key: String,
-    mod_revision: Revision,
-    /// In base64.
-    value: String,
 }
 
 struct Source {
@@ -60,21 +56,47 @@ pub fn main(args: &Args) -> Result<Exit, Fatal> {
             hint = "redirect the output to a file or a pipe"
         ]);
     }
-    let source = etcd_syncer_command::runtime()?.block_on(read(args))?;
-    let Some(meta) = source.past.state.key(&args.key) else {
-        return Err(not_found(&args.key, &source));
+    let selection = match &args.key {
+        Some(key) => Selection::of_prefix(key.clone()),
+        None => args.keys.selection()?,
+    };
+    let source = etcd_syncer_command::runtime()?.block_on(read(args, &selection))?;
+    match &args.key {
+        Some(key) => print_one(args, key, &source),
+        None => print_selected(args, &selection, &source),
+    }
+}
+
+fn print_selected(args: &Args, selection: &Selection, source: &Source) -> Result<Exit, Fatal> {
+    let keys = source.past.versions(selection)?;
+    let position = source.at.describe();
+    if keys.is_empty() {
+        let text = message!["no selected key existed {position}", hint = "check the selection"];
+        return Err(Fatal::new(Cause::Failed, with_earlier_states(text, source))
+            .with_id("nothing-selected"));
+    }
+    if args.reader.json {
+        show_output::print_json_lines(&source.past, &keys, &source.at)?;
+    } else {
+        let heading = format!("The {} {position}.", pluralize(keys.len(), "selected key"));
+        print_heading(args, &source.at, &heading).map_err(output_error)?;
+        show_output::print_yaml(&source.past, &keys)?;
+    }
+    Ok(Exit::Ok)
+}
+
+fn print_one(args: &Args, key: &[u8], source: &Source) -> Result<Exit, Fatal> {
+    let Some(meta) = source.past.state.key(key) else {
+        return Err(not_found(key, source));
     };
     let value = source.past.value(meta)?;
     if args.reader.json {
-        print_json(&Json {
-            at: source.at,
-            key: args.key.escaped(),
-            mod_revision: meta.modified,
-            value: base64::encode(&value),
-        })?;
+        print_json(&Json::new(&source.at, key, meta.modified, &value))?;
         return Ok(Exit::Ok);
     }
-    print_heading(args, &source.at, meta.modified).map_err(output_error)?;
+    let position = source.at.describe();
+    let heading = format!("The value {position}. It was written at revision {}.", meta.modified);
+    print_heading(args, &source.at, &heading).map_err(output_error)?;
     let mut out = io::stdout();
     ignore_broken_pipe(if args.raw {
         out.write_all(&value).and_then(|()| out.flush())
@@ -85,18 +107,13 @@ pub fn main(args: &Args) -> Result<Exit, Fatal> {
     Ok(Exit::Ok)
 }
 
-async fn read(args: &Args) -> Result<Source, Fatal> {
-    if let Some(file) = args.file.snapshot.clone() {
-        let selection = Selection::of_prefix(args.key.clone());
-        let key = args.reader.snapshot_key();
-        let read = move || {
-            let past = read_snapshot(&file, &key, &selection)?;
-            let at = PastPosition::of_snapshot(&file, &past);
-            Ok(Source { past, at })
-        };
-        return while_reading_snapshot(read).await;
-    }
+async fn read(args: &Args, selection: &Selection) -> Result<Source, Fatal> {
     let target = args.target.target().unwrap_or(Target::Latest);
+    if let Some(snapshot) = args.file.source(&args.reader) {
+        let past = while_reading_snapshot(|| snapshot.state_at(target, selection)).await?;
+        let at = snapshot.position(past.state.position().revision);
+        return Ok(Source { past, at });
+    }
     let reader = args.reader.open_history_of(target).await?;
     let ArchivedState { past, reached, .. } =
         with_progress(&reader, reader.state_at(target)).await?;
@@ -105,10 +122,9 @@ async fn read(args: &Args) -> Result<Source, Fatal> {
 }
 
 /// Standard output has only the value.
-fn print_heading(args: &Args, at: &PastPosition, modified: Revision) -> io::Result<()> {
+fn print_heading(args: &Args, at: &PastPosition, heading: &str) -> io::Result<()> {
     let out = &mut io::stderr();
-    let position = at.describe();
-    writeln!(out, "The value {position}. It was written at revision {modified}.")?;
+    writeln!(out, "{heading}")?;
     if let PastPosition::Archive(reached) = at {
         if args.target.target().is_none() {
             warn_if_old(reached.time, out)?;
@@ -126,9 +142,14 @@ fn not_found(key: &[u8], source: &Source) -> Fatal {
     if !similar.is_empty() {
         text = text.with_hint(format!("similar keys include {similar}"));
     }
-    if let PastPosition::Archive(_) = source.at {
-        text =
-            text.with_hint("for a deleted key, pass an earlier --until-time or --until-revision");
-    }
-    Fatal::new(Cause::Failed, text).with_id("key-not-found")
+    Fatal::new(Cause::Failed, with_earlier_states(text, source)).with_id("key-not-found")
+}
+
+fn with_earlier_states(text: Message, source: &Source) -> Message {
+    text.with_hint(match source.at {
+        PastPosition::Archive(_) => {
+            "for a deleted key, pass an earlier --until-time or --until-revision"
+        }
+        PastPosition::Snapshot { .. } => "for a deleted key, pass an earlier --until-revision",
+    })
 }

@@ -17,11 +17,13 @@ use itertools::Itertools as _;
 use super::options::{KeyArgs, ReaderArgs, SnapshotArgs, TargetArgs};
 use super::undo_plan::{self, Plan};
 use super::undo_report::{CurrentValues, Report};
+use super::undo_steps::warn_of_steps;
+use super::undo_warnings::{warn_of_missing_related, warn_of_single_keys};
 use crate::PastPosition;
 use crate::undo::{
     Extent, Overwrite, Reverted, Undo, UndoState, check_containers, check_decodable,
-    check_is_not_replaced, check_is_primary, check_owners, check_space, descends,
-    warn_of_running_controllers,
+    check_encryption_keys, check_is_not_replaced, check_is_primary, check_owners, check_space,
+    descends, missing_objects_of_releases, remaining_steps, warn_of_running_controllers,
 };
 
 /// Options of `undo`.
@@ -29,11 +31,11 @@ use crate::undo::{
 pub struct Args {
     /// Give each key that was deleted in these revisions its last good value.
     #[arg(long, value_name = "FIRST-LAST", value_parser = RevisionRange::parse)]
-    #[arg(conflicts_with_all = ["changes", "until_time", "until_revision", "snapshot"])]
+    #[arg(conflicts_with_all = ["changes", "until_time", "until_revision"])]
     deletions: Option<RevisionRange>,
     /// Give each key that was updated or deleted in these revisions the value from before them.
     #[arg(long, value_name = "FIRST-LAST", value_parser = RevisionRange::parse)]
-    #[arg(conflicts_with_all = ["until_time", "until_revision", "snapshot"])]
+    #[arg(conflicts_with_all = ["until_time", "until_revision"])]
     changes: Option<RevisionRange>,
     /// Print the values: as a diff in the preview, and as base64 in JSON.
     #[arg(long)]
@@ -82,8 +84,10 @@ impl Args {
     fn overwrite(&self) -> Overwrite {
         if self.overwrite {
             Overwrite::All
-        } else if self.missing_only || self.file.snapshot.is_some() {
+        } else if self.missing_only {
             Overwrite::None
+        } else if self.file.snapshot.is_some() && self.deletions.or(self.changes).is_none() {
+            Overwrite::Marks
         } else {
             Overwrite::Damaged
         }
@@ -103,10 +107,8 @@ impl Args {
         selection: &Selection,
         extent: Extent,
     ) -> Result<Plan, Fatal> {
-        let mut plan = match &self.file.snapshot {
-            Some(file) => {
-                undo_plan::of_snapshot(file, self.reader.snapshot_key(), selection).await?
-            }
+        let mut plan = match self.file.source(&self.reader) {
+            Some(source) => undo_plan::of_snapshot(&source, selection, extent).await?,
             None => undo_plan::of_archive(&self.reader, cluster, selection, extent).await?,
         };
         for namespace in &self.keys.namespace {
@@ -123,7 +125,7 @@ impl Args {
 }
 
 pub fn main(args: &Args, connections: &mut Connections) -> Result<Exit, Fatal> {
-    let selection = args.keys.selection()?;
+    let selection = args.keys.selection()?.with_history_of_workloads();
     let extent = args
         .extent()
         .filter(|_| !selection.is_everything())
@@ -168,14 +170,19 @@ async fn run(
         descends(&undo, reader.as_ref(), &cluster, id, stream).await
     };
     let is_related = log_if_slow("reading the keys", preview).await?;
+    let steps = log_if_slow("reading related objects", remaining_steps(&undo, &cluster)).await?;
     let report = Report { extent, values, as_json: args.reader.json };
     let pending = undo.pending().count();
     let is_final = args.dry_run || pending == 0;
     if is_final || !report.as_json {
-        report.print_preview(&undo)?;
+        report.print_preview(&undo, &steps)?;
     }
-    warn_of_later_deletions(&undo);
-    Box::pin(check_objects(&undo, &cluster, args.force)).await?;
+    warn_of_single_keys(&undo, args.overwrite());
+    if pending > 0 {
+        warn_of_steps(&steps, matches!(extent, Extent::Range(Reverted::Deletions, _)));
+    }
+    let checks = Box::pin(check_objects(args, extent, &undo, &cluster));
+    log_if_slow("checking the objects", checks).await?;
     check_later_changes(&undo, args, !args.yes || args.dry_run)?;
     if !is_related {
         check_unrelated(&undo, &name, args.force)?;
@@ -184,7 +191,7 @@ async fn run(
         tracing::warn!("WARNING: the free space is unknown, because no member reports a quota");
     }
     if !is_final {
-        undo.items.retain(|item| report.as_json || item.state.is_pending());
+        let previewed = undo.items.iter().map(|item| item.state).collect_vec();
         if !args.yes {
             let question = format!("\nWrite {} to {name}?", pluralize(pending, "key"));
             confirm(&question, "undo cancelled: nothing was changed")?;
@@ -203,27 +210,45 @@ async fn run(
             }
             check_space(&undo, &cluster).await?;
         }
-        write(&mut undo, &cluster, &report).await?;
+        write(&mut undo, &cluster, &report, &previewed).await?;
     }
     let is_complete = undo.count(UndoState::Conflict) == 0 && undo.errors.is_empty();
     Ok(if is_complete { Exit::Ok } else { Exit::Negative })
 }
 
 /// Whether Kubernetes would keep the objects, and could read them.
-async fn check_objects(undo: &Undo, cluster: &Cluster, is_forced: bool) -> Result<(), Fatal> {
+async fn check_objects(
+    args: &Args,
+    extent: Extent,
+    undo: &Undo,
+    cluster: &Cluster,
+) -> Result<(), Fatal> {
     check_start(undo)?;
-    warn_of_skipped_updates(undo);
+    if matches!(extent, Extent::Until(_)) {
+        let missing = missing_objects_of_releases(undo, &args.keys.namespace, cluster).await?;
+        warn_of_missing_related(&missing);
+    }
     warn_of_running_controllers(undo, cluster).await?;
-    check_containers(undo, cluster, is_forced).await?;
-    check_decodable(undo, cluster, is_forced).await?;
-    check_owners(undo, cluster, is_forced).await
+    check_containers(undo, cluster, args.force).await?;
+    check_decodable(undo, cluster, args.force).await?;
+    check_encryption_keys(undo, cluster, args.force).await?;
+    check_owners(undo, cluster, args.force).await
 }
 
-async fn write(undo: &mut Undo, cluster: &Cluster, report: &Report) -> Result<(), Fatal> {
-    let applied = log_if_slow("writing the keys", undo.apply(cluster)).await;
-    undo.items.retain(|item| report.as_json || !item.state.is_pending());
-    report.print_result(undo)?;
-    applied
+/// `previewed` has the state of each item in the preview.
+async fn write(
+    undo: &mut Undo,
+    cluster: &Cluster,
+    report: &Report,
+    previewed: &[UndoState],
+) -> Result<(), Fatal> {
+    let applied = log_if_slow("writing the keys", Box::pin(undo.apply(cluster))).await;
+    let steps = match applied {
+        Ok(()) => log_if_slow("reading related objects", remaining_steps(undo, cluster)).await,
+        Err(error) => Err(error),
+    };
+    report.print_result(undo, previewed, steps.as_deref().unwrap_or_default())?;
+    steps.map(drop)
 }
 
 /// This host need not have the standby's certificates. The archive may then show the promotion.
@@ -308,33 +333,6 @@ fn check_later_changes(undo: &Undo, args: &Args, is_reviewed: bool) -> Result<()
     .with_id("later-changes-unknown"))
 }
 
-fn warn_of_later_deletions(undo: &Undo) {
-    for key in undo.possibly_unwanted() {
-        tracing::warn!(
-            "WARNING: a client tried to delete {} after the accident; if that was deliberate, \
-             leave the key out, or delete it after the undo",
-            key.in_quotes()
-        );
-    }
-}
-
-fn warn_of_skipped_updates(undo: &Undo) {
-    for item in undo.pending() {
-        let Some(update) = item.skipped_update else {
-            continue;
-        };
-        let warning = message![
-            format!(
-                "WARNING: {} gets its value from before its update at revision {update}, because \
-                 encryption hides whether that update marked it for deletion",
-                item.key.in_quotes()
-            ),
-            hint = format!("if you changed it yourself, start the range at {}", update.0 + 1)
-        ];
-        tracing::warn!("{warning}");
-    }
-}
-
 fn check_start(undo: &Undo) -> Result<(), Fatal> {
     let Some(key) = undo.starts_too_late_for() else {
         return Ok(());
@@ -351,7 +349,10 @@ fn check_start(undo: &Undo) -> Result<(), Fatal> {
             PastPosition::Archive(_) => {
                 "start earlier: `etcd-syncer history --prefix=P` prints the range"
             }
-            PastPosition::Snapshot { .. } => "use an earlier snapshot",
+            PastPosition::Snapshot { .. } => {
+                "start earlier: `etcd-syncer history --snapshot=FILE --prefix=P` prints the range, \
+                 unless it was compacted. Otherwise use an earlier snapshot"
+            }
         }
     ]
     .with_id("marked-for-deletion"))
@@ -367,7 +368,7 @@ fn check_unrelated(undo: &Undo, name: &str, is_forced: bool) -> Result<(), Fatal
              has its history"
         ),
     };
-    let overwritten = undo.count(UndoState::Differs);
+    let overwritten = undo.count(UndoState::Differs) + undo.count(UndoState::Terminating);
     if overwritten == 0 || is_forced {
         tracing::warn!("WARNING: {finding}");
         return Ok(());

@@ -1,8 +1,5 @@
 //! Reads what `undo` is to write, from an archive or from a snapshot file.
 
-use std::path::Path;
-
-use etcd_syncer_archive::SnapshotKey;
 use etcd_syncer_archive::Target;
 use etcd_syncer_archive::read::{Reader, Selection};
 use etcd_syncer_base::exit::Fatal;
@@ -12,6 +9,7 @@ use etcd_syncer_net::client::Cluster;
 use super::catch_up::{self, Coverage, Opened};
 use super::options::ReaderArgs;
 use super::progress::{while_reading_snapshot, with_progress};
+use crate::SnapshotSource;
 use crate::undo::{Extent, Undo, UndoItem};
 
 pub(super) struct Plan {
@@ -23,14 +21,12 @@ pub(super) struct Plan {
 }
 
 pub(super) async fn of_snapshot(
-    file: &Path,
-    key: SnapshotKey,
+    source: &SnapshotSource,
     selection: &Selection,
+    extent: Extent,
 ) -> Result<Plan, Fatal> {
-    let file = file.to_owned();
-    let selection = selection.clone();
     Ok(Plan {
-        undo: while_reading_snapshot(move || Undo::of_snapshot(&file, &key, &selection)).await?,
+        undo: while_reading_snapshot(|| Undo::of_snapshot(source, selection, extent)).await?,
         reader: None,
         coverage: None,
     })

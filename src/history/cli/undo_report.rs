@@ -15,8 +15,9 @@ use itertools::Itertools as _;
 use serde::Serialize;
 
 use super::options::warn_if_incomplete;
+use super::undo_steps::{Instruction, instruction, print_steps};
 use super::value_text::diff;
-use crate::undo::{Extent, Reverted, Undo, UndoItem, UndoState};
+use crate::undo::{Extent, Reverted, Step, Undo, UndoItem, UndoState};
 use crate::{PastPosition, directory};
 
 /// The limit for each list. JSON has all keys, and whole values.
@@ -40,6 +41,7 @@ struct Json<'a> {
     keys: BTreeMap<UndoState, Vec<String>>,
     errors: BTreeMap<String, &'a String>,
     written: Option<RevisionRange>,
+    steps: Vec<Instruction>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     values: BTreeMap<String, JsonValues>,
 }
@@ -53,9 +55,9 @@ struct JsonValues {
 }
 
 impl Report {
-    pub(super) fn print_preview(&self, undo: &Undo) -> Result<(), Fatal> {
+    pub(super) fn print_preview(&self, undo: &Undo, steps: &[Step]) -> Result<(), Fatal> {
         if self.as_json {
-            return self.print_json(undo);
+            return self.print_json(undo, steps);
         }
         let mut heading = Vec::from(match self.extent {
             Extent::Until(_) => {
@@ -72,11 +74,17 @@ impl Report {
                 )
             }
         });
-        if let PastPosition::Archive(reached) = &undo.at {
-            warn_if_incomplete(reached, &mut heading).map_err(output_error)?;
+        match &undo.at {
+            PastPosition::Archive(reached) => warn_if_incomplete(reached, &mut heading),
+            PastPosition::Snapshot { .. } if undo.count(UndoState::Missing) == 0 => Ok(()),
+            PastPosition::Snapshot { .. } => writeln!(
+                heading,
+                "A snapshot does not show whether a missing key was later deleted on purpose."
+            ),
         }
+        .map_err(output_error)?;
         print_wrapped(String::from_utf8_lossy(&heading).trim_end())?;
-        print_keys(undo, self.values.as_ref())?;
+        print_keys(undo, undo.items.iter(), self.values.as_ref())?;
         let kept = [UndoState::Kept, UndoState::DeletedLater, UndoState::Lock];
         if undo.items.iter().any(|item| kept.contains(&item.state)) {
             print_wrapped(
@@ -99,19 +107,44 @@ impl Report {
                  yourself, unless it is a lock: --show-values shows the old values.",
             )?;
         }
+        if undo.count(UndoState::NotUpdatable) > 0 {
+            print_wrapped(
+                "\nTo replace an object that no update can revert, delete it with `kubectl delete \
+                 --cascade=foreground` while the controllers run, and then run this command again, \
+                 with --overwrite. That also deletes whatever the object owns. If that is a claim, \
+                 or the object is one, first set the reclaim policy of its volume to Retain.",
+            )?;
+        }
+        if undo.pending().next().is_none() {
+            print_steps(steps)?;
+        }
         Ok(())
     }
 
-    pub(super) fn print_result(&self, undo: &Undo) -> Result<(), Fatal> {
-        if self.as_json { self.print_json(undo) } else { print_keys(undo, None) }
+    /// The text has only the keys that were pending in the preview, and those that still matter.
+    pub(super) fn print_result(
+        &self,
+        undo: &Undo,
+        previewed: &[UndoState],
+        steps: &[Step],
+    ) -> Result<(), Fatal> {
+        if self.as_json {
+            return self.print_json(undo, steps);
+        }
+        let items = undo.items.iter().zip(previewed).filter(|(item, previewed)| {
+            previewed.is_pending() && !item.state.is_pending() || item.state.is_failure()
+        });
+        print_keys(undo, items.map(|(item, _)| item), None)?;
+        print_steps(steps)
     }
 
-    fn print_json(&self, undo: &Undo) -> Result<(), Fatal> {
+    fn print_json(&self, undo: &Undo, steps: &[Step]) -> Result<(), Fatal> {
         let mut json = Json {
             at: &undo.at,
             keys: BTreeMap::new(),
             errors: undo.errors.iter().map(|(key, reason)| (key.escaped(), reason)).collect(),
             written: undo.written,
+            steps: steps.iter().map(instruction).collect(),
             values: BTreeMap::new(),
         };
         for item in &undo.items {
@@ -136,6 +169,7 @@ fn title(state: UndoState) -> &'static str {
     match state {
         UndoState::Missing => "To create",
         UndoState::Differs => "To OVERWRITE, unless you pass --missing-only",
+        UndoState::Terminating => "Marked for deletion, to keep with their present content",
         UndoState::Restored => "Restored",
         UndoState::Unchanged => "Already as they were",
         UndoState::Kept => "Kept with a later value",
@@ -146,19 +180,24 @@ fn title(state: UndoState) -> &'static str {
         UndoState::Lock => "Skipped, because the key may be a lock that its owner has released",
         UndoState::LeaseExpired => "Skipped, because the lease has expired",
         UndoState::Claimed => "Kept, because the volume now belongs to another claim",
-        UndoState::StatusOnly => "Kept, because only the status differs",
+        UndoState::StatusOnly => "Kept, because only the status or an assigned field differs",
         UndoState::UnfinishedJob => "Skipped, because the Job may have finished since",
         UndoState::Hidden => "Skipped, because encryption hides whether a controller rebuilds it",
-        UndoState::Rebuilt => "Left to the controllers that rebuild them",
+        UndoState::Rebuilt => "Left to their controllers",
         UndoState::Transient => "Events and Leases, left to Kubernetes",
+        UndoState::NotUpdatable => "NOT RESTORED, because no update can revert the live object",
         UndoState::Conflict => "NOT RESTORED, because changed since the preview",
         UndoState::Failed => "NOT RESTORED, because the primary refuses",
     }
 }
 
-fn print_keys(undo: &Undo, values: Option<&CurrentValues>) -> Result<(), Fatal> {
+fn print_keys<'a>(
+    undo: &Undo,
+    items: impl Iterator<Item = &'a UndoItem>,
+    values: Option<&CurrentValues>,
+) -> Result<(), Fatal> {
     let mut lists = BTreeMap::<_, Vec<_>>::new();
-    for item in &undo.items {
+    for item in items {
         lists.entry(item.state).or_default().push(item);
     }
     let mut lines = Vec::new();
@@ -180,9 +219,9 @@ fn print_keys(undo: &Undo, values: Option<&CurrentValues>) -> Result<(), Fatal> 
             continue;
         }
         let total = items.len();
-        items.retain(|item| !item.wanted.category.is_background());
-        let is_failure = matches!(state, UndoState::Conflict | UndoState::Failed);
-        let shown = if is_failure { items.len() } else { KEYS_SHOWN };
+        let is_written = state.is_pending() || state.is_failure();
+        items.retain(|item| is_written || !item.wanted.category.is_background());
+        let shown = if state.is_failure() { items.len() } else { KEYS_SHOWN };
         for item in items.iter().take(shown) {
             let reason =
                 undo.errors.get(&item.key).map(|reason| format!(": {}", printable(reason)));

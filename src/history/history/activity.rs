@@ -79,6 +79,19 @@ impl Activity {
         }
     }
 
+    /// The start, unless the changes are those of a snapshot.
+    pub fn time(&self) -> Option<Timestamp> {
+        self.timeline.has_times().then_some(self.from)
+    }
+
+    /// The time of the start, or else its revision.
+    pub fn describe_start(&self) -> String {
+        match self.time() {
+            Some(time) => time.to_string(),
+            None => format!("revision {}", self.revisions.first),
+        }
+    }
+
     pub(super) fn extend(&mut self, request: &Request, key: &[u8]) {
         self.revisions = self.revisions.including(request.revision);
         self.until = request.time;

@@ -176,7 +176,10 @@ impl Removals {
         if let Some(index) = self.missing.remove(&change.key) {
             self.all[index].is_missing = false;
             self.all[index].ended.get_or_insert(request.revision);
-            self.note_value(index, after.digest, Replacement::Created);
+            // An object that has only lost its mark has a new generation, but no other content.
+            if change.before.is_none() {
+                self.note_value(index, after.digest, Replacement::Created);
+            }
         } else if let Some(&index) = self.replaced.get(&change.key)
             && change.before.is_none_or(|before| before.digest != after.digest)
         {

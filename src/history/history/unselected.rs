@@ -78,11 +78,15 @@ impl Unselected {
     }
 
     /// The keys that the same user deleted without a long pause, or while a marked key existed.
+    /// Without times, only the deletion's own revisions are close.
     pub fn around(&self, deletion: &Deletion) -> Option<Outside> {
         let own = &deletion.activity;
         let is_close = |loss: &&Loss| {
             let request = &loss.request;
             let is_open = deletion.ended.is_none_or(|end| request.revision <= end);
+            if own.time().is_none() {
+                return is_open && request.revision >= own.revisions.first;
+            }
             let pause_max = if is_open { FINALIZED_WITHIN } else { PAUSE_MAX };
             request.user == own.user
                 && own.from.since(request.time) < PAUSE_MAX

@@ -45,7 +45,7 @@ impl Updates {
     pub fn largest(mut self) -> Vec<Activity> {
         self.largest.extend(self.open.into_values());
         keep_largest(&mut self.largest);
-        self.largest.sort_by_key(|burst| burst.from);
+        self.largest.sort_by_key(|burst| (burst.from, burst.revisions.first));
         self.largest
     }
 }

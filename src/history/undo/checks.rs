@@ -23,7 +23,7 @@ use indicatif::HumanBytes;
 use itertools::Itertools as _;
 use tokio::time::timeout;
 
-use super::live_keys::look_up;
+use super::live_keys::{OBJECTS_PER_READ, look_up};
 use super::read_archive::Undo;
 use super::restore_or_skip::{UndoItem, UndoState};
 use crate::key_path::name;
@@ -31,8 +31,6 @@ use crate::key_path::name;
 /// What etcd stores with a key and its value.
 const RECORD_BYTES: u64 = 64;
 const PAGE_BYTES: u64 = 4096;
-/// A CustomResourceDefinition can have a megabyte.
-const OBJECTS_PER_READ: usize = 16;
 /// A controller manager renews its lease every 2 s.
 const RENEWED_WITHIN_SECONDS: f64 = 10.0;
 const STATUS_WITHIN: Duration = Duration::from_secs(3);
@@ -118,6 +116,7 @@ pub async fn check_containers(
     let keys = containers.iter().map(Vec::as_slice).collect_vec();
     for batch in keys.chunks(OBJECTS_PER_READ) {
         for (key, found) in batch.iter().zip(look_up(cluster, batch).await?) {
+            let is_selected = || undo.items.iter().any(|item| item.key == key);
             let key = key.in_quotes();
             match found {
                 Ok(Some(live)) if DeletionMark::of(live.value()) == DeletionMark::Present => {
@@ -125,11 +124,16 @@ pub async fn check_containers(
                         "{key} is marked for deletion, so Kubernetes would delete its objects again"
                     );
                     if !is_forced {
+                        let remedy = if is_selected() {
+                            "first run this command with that key as its only --pattern, and with \
+                             --overwrite in place of any --missing-only"
+                        } else {
+                            "select that key too, from before its deletion"
+                        };
                         return Err(fatal![
                             Cause::Failed,
                             finding,
-                            hint = "select that key too, from before its deletion, or wait until \
-                                    Kubernetes has deleted it",
+                            hint = "{remedy}, or wait until Kubernetes has deleted it",
                             hint = "if that deletion is intended, pass --force"
                         ]
                         .with_id("marked-for-deletion"));
@@ -150,7 +154,8 @@ pub async fn check_containers(
 /// A running controller manager remembers the deletion of a namespace or of a workload, and may
 /// then delete the restored objects again, or create no pods for them.
 pub async fn warn_of_running_controllers(undo: &Undo, cluster: &Cluster) -> Result<(), Fatal> {
-    let has_workload = undo.count(UndoState::Rebuilt) > 0 && undo.count(UndoState::Missing) > 0;
+    let has_workload = undo.count(UndoState::Rebuilt) > 0 && undo.count(UndoState::Missing) > 0
+        || undo.pending().any(|item| item.returns_with.is_some());
     if !has_workload && !undo.pending().any(|item| is_namespace(&item.key)) {
         return Ok(());
     }
@@ -178,14 +183,18 @@ pub async fn warn_of_running_controllers(undo: &Undo, cluster: &Cluster) -> Resu
 pub async fn check_owners(undo: &Undo, cluster: &Cluster, is_forced: bool) -> Result<(), Fatal> {
     let mut restored = Vec::new();
     for item in undo.pending() {
-        restored.extend(Object::parse(&item.key, &undo.past.value_of(&item.wanted)?));
+        restored.extend(Object::parse(&item.key, &undo.value_to_write(item)?));
     }
-    let dependents = without_owner(&restored, &restored);
+    let adopted = undo.pending().filter(|item| item.has_live_owners);
+    let adopted: HashSet<_> = adopted.map(|item| &item.key).collect();
+    let with_past_owners = restored.iter().filter(|object| !adopted.contains(&object.key));
+    let dependents = without_owner(with_past_owners, &restored);
     if dependents.is_empty() {
         return Ok(());
     }
     let live = read_possible_owners(undo, cluster, &dependents).await?;
-    let by_name = live.iter().into_group_map_by(|object| name(&object.key));
+    // An owner that is overwritten keeps its new UID.
+    let by_name = live.iter().chain(&restored).into_group_map_by(|object| name(&object.key));
     let mut doomed = 0_usize;
     for dependent in without_owner(dependents, &live) {
         let key = dependent.key.in_quotes();
@@ -211,7 +220,7 @@ pub async fn check_owners(undo: &Undo, cluster: &Cluster, is_forced: bool) -> Re
         "Kubernetes would delete {objects} again, whose owner was recreated",
         hint = "pass --force, and remove the ownerReferences of the objects that you need before \
                 you start the controller managers",
-        hint = "or first restore the old owner: select only its key, and pass --overwrite"
+        hint = "or delete the new owner with kubectl, and then select it too, with --overwrite"
     ]
     .with_id("owner-recreated"))
 }

@@ -8,7 +8,6 @@ use etcd_syncer_base::text::Escape as _;
 use etcd_syncer_base::text::plural::pluralize;
 use etcd_syncer_kubernetes::{Object, defined_versions, definitions_of, encryption_key_of};
 use etcd_syncer_net::client::Cluster;
-use itertools::Itertools as _;
 
 use super::live_keys::look_up;
 use super::read_archive::Undo;
@@ -16,7 +15,7 @@ use super::read_archive::Undo;
 pub async fn check_decodable(undo: &Undo, cluster: &Cluster, is_forced: bool) -> Result<(), Fatal> {
     let containers = undo.other_containers();
     let mut versions_by_definition: BTreeMap<Vec<u8>, BTreeSet<String>> = BTreeMap::new();
-    let mut encryption_keys = BTreeSet::new();
+    let mut encrypted_resources = BTreeSet::new();
     let mut unreadable = 0_usize;
     for item in undo.pending().filter(|item| item.wanted.is_kubernetes) {
         let value = undo.past.value_of(&item.wanted)?;
@@ -25,17 +24,18 @@ pub async fn check_decodable(undo: &Undo, cluster: &Cluster, is_forced: bool) ->
                 let versions = versions_by_definition.entry(definition).or_default();
                 versions.insert(object.version().to_owned());
             }
-        } else if let Some(name) = encryption_key_of(&value) {
-            encryption_keys.insert(name);
+        } else if encryption_key_of(&value).is_some() {
+            let definitions = definitions_of(&item.key);
+            encrypted_resources.extend(definitions.filter(|key| containers.contains(key)));
         } else {
             unreadable += 1;
         }
     }
-    if !encryption_keys.is_empty() {
-        let names = encryption_keys.iter().map(|name| name.in_quotes()).join(", ");
+    for definition in encrypted_resources {
         tracing::warn!(
-            "WARNING: encrypted objects cannot be checked. The API server can list their resources \
-             only if it still has their API versions, and the encryption keys {names}"
+            "WARNING: encryption hides whether {} still has the API versions of the objects. If \
+             not, the API server cannot list that resource",
+            definition.in_quotes()
         );
     }
     if unreadable > 0 {

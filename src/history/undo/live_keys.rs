@@ -1,34 +1,40 @@
-//! Compares an undo's keys with a running cluster, and writes them. IO.
+//! Compares an undo's keys with a running cluster. IO.
 //!
-//! Each put is conditional on the key's mod revision at the preview, so a retry or a late copy
-//! overwrites nothing. Requests name their keys, because a range would block the cluster's writes.
-//! A batch that the cluster refuses is halved until the key that causes the refusal is alone.
+//! Requests name their keys, or one directory of Kubernetes objects, because a larger range would
+//! block the cluster's writes. A batch that the cluster refuses is halved until the key that causes
+//! the refusal is alone.
 
 use std::collections::BTreeSet;
+use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use etcd_client::{Compare, CompareOp, KeyValue, PutOptions, Txn, TxnOp, TxnOpResponse};
+use etcd_client::{GetOptions, KeyValue, Txn, TxnOp, TxnOpResponse};
 use etcd_syncer_archive::read::PastState;
 use etcd_syncer_base::etcd::ids::{LeaseId, Revision};
-use etcd_syncer_base::etcd::revision_range::RevisionRange;
+use etcd_syncer_base::etcd::pager::{Landmarks, PageSize, PageSummary, Pager};
+use etcd_syncer_base::etcd::range::KeyRange;
 use etcd_syncer_base::exit::Fatal;
-use etcd_syncer_kubernetes::DeletionMark;
-use etcd_syncer_net::client::{Cluster, Failure};
+use etcd_syncer_base::text::Escape as _;
+use etcd_syncer_kubernetes::{Category, DeletionMark, Object};
+use etcd_syncer_net::client::{Cluster, Failure, over};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use itertools::Itertools as _;
 
+use super::live_object::{ReturningOwners, Values};
 use super::read_archive::Undo;
-use super::restore_or_skip::{LiveKey, Overwrite, UndoItem, UndoState};
+use super::restore_or_skip::{LiveKey, Overwrite, Replaces, UndoItem, UndoState};
 
 /// etcd's default for `--max-txn-ops`, and a third of that for `--max-request-bytes`.
 const BATCH_KEYS_MAX: usize = 128;
 const BATCH_BYTES_MAX: usize = 512 << 10;
 const CONCURRENT_READS: usize = 4;
+/// An object can have a megabyte.
+pub(super) const OBJECTS_PER_READ: usize = 16;
 
 /// A key, its absence, or the cluster's reason for refusing to read it.
 pub(super) type Lookup = Result<Option<KeyValue>, String>;
 
-fn may_concern_one_key(failure: &Failure) -> bool {
+pub(super) fn may_concern_one_key(failure: &Failure) -> bool {
     failure.is_permission_denied()
         || matches!(
             failure,
@@ -37,7 +43,7 @@ fn may_concern_one_key(failure: &Failure) -> bool {
 }
 
 /// The client's own advice after a denial is for replication, which needs all keys.
-fn reason(failure: &Failure) -> String {
+pub(super) fn reason(failure: &Failure) -> String {
     if failure.is_permission_denied() {
         "the user has no permission for this key".to_owned()
     } else {
@@ -68,13 +74,49 @@ pub(super) async fn look_up(cluster: &Cluster, keys: &[&[u8]]) -> Result<Vec<Loo
     Ok(found)
 }
 
+/// Visits the live keys with a prefix, in pages that end at keys of `past`. Only warns if the user
+/// may not read them.
+pub(super) async fn visit_directory(
+    cluster: &Cluster,
+    past: &PastState,
+    prefix: &[u8],
+    mut visit: impl FnMut(&KeyValue) -> ControlFlow<()>,
+) -> Result<(), Fatal> {
+    let range = KeyRange::prefix(&Bytes::copy_from_slice(prefix));
+    let landmarks = Landmarks::of(past.state.keys_in(&range).map(|(key, _)| key));
+    let mut pager = Pager::new(range, PageSize::adaptive(OBJECTS_PER_READ), landmarks);
+    while let Some(request) = pager.request() {
+        let options = over(&request.range, GetOptions::new()).with_limit(request.api_limit());
+        let page = match cluster.get_large(request.range.start(), options).await {
+            Ok(page) => page,
+            Err(Failure::TooLarge(_)) if pager.shrink() => continue,
+            Err(failure) if failure.is_permission_denied() => {
+                let directory = prefix.in_quotes();
+                tracing::warn!("WARNING: cannot check {directory}: {}", reason(&failure));
+                break;
+            }
+            Err(failure) => return Err(cluster.fatal("read", &failure)),
+        };
+        if page.kvs().iter().try_for_each(&mut visit).is_break() {
+            break;
+        }
+        let summary = PageSummary {
+            keys: page.kvs().len(),
+            bytes: page.kvs().iter().map(|live| live.key().len() + live.value().len()).sum(),
+            continues_after: page.kvs().last().filter(|_| page.more()).map(KeyValue::key),
+        };
+        pager.advance(&request, summary);
+    }
+    Ok(())
+}
+
 /// Splits a batch. The first half comes last, so that a stack yields it first.
-fn halves<T>(batch: &[T]) -> [&[T]; 2] {
+pub(super) fn halves<T>(batch: &[T]) -> [&[T]; 2] {
     let (first, second) = batch.split_at(batch.len() / 2);
     [second, first]
 }
 
-fn describe(past: &PastState, live: &KeyValue) -> LiveKey {
+pub(super) fn describe(past: &PastState, live: &KeyValue) -> LiveKey {
     LiveKey {
         created: Revision(live.create_revision()),
         modified: Revision(live.mod_revision()),
@@ -84,8 +126,14 @@ fn describe(past: &PastState, live: &KeyValue) -> LiveKey {
     }
 }
 
+/// The value that a range has left, unless the key was repaired since.
+fn bad_value(past: &PastState, item: &UndoItem) -> Result<Option<Bytes>, Fatal> {
+    let bad = item.bad_write.filter(|_| matches!(item.replaces, Replaces::Value(_)));
+    bad.map(|bad| past.value_of(&bad)).transpose()
+}
+
 /// Says for each item after the first whether it fits into the batch of the previous one.
-fn batching() -> impl FnMut(&UndoItem, &UndoItem) -> bool {
+pub(super) fn batching() -> impl FnMut(&UndoItem, &UndoItem) -> bool {
     let size = |item: &UndoItem| 2 * item.key.len() + item.wanted.value_bytes;
     let mut keys = 0;
     let mut bytes = 0;
@@ -124,11 +172,16 @@ impl Undo {
                 match found {
                     Ok(None) => item.state = item.decide(None, overwrite),
                     Ok(Some(live)) => {
-                        item.state = item.decide(Some(describe(&self.past, &live)), overwrite);
-                        item.seen = live.mod_revision();
-                        if item.state == UndoState::Differs && item.wanted.is_kubernetes {
+                        item.live = Some(describe(&self.past, &live));
+                        item.state = item.decide(item.live, overwrite);
+                        if item.depends_on_content() {
                             let past = self.past.value_of(&item.wanted)?;
-                            item.spare_live_object(&past, live.value(), overwrite);
+                            let bad = bad_value(&self.past, item)?;
+                            let values =
+                                Values { past: &past, bad: bad.as_ref(), live: live.value() };
+                            if let Some(obstacle) = item.decide_for_object(&values, overwrite) {
+                                self.errors.insert(item.key.clone(), obstacle.to_string());
+                            }
                         }
                         visit(item, live.value());
                     }
@@ -140,7 +193,31 @@ impl Undo {
             }
         }
         drop(reads);
+        self.decide_for_history(overwrite)?;
         self.skip_expired_leases(cluster).await
+    }
+
+    fn decide_for_history(&mut self, overwrite: Overwrite) -> Result<(), Fatal> {
+        let is_open = |item: &UndoItem| {
+            item.wanted.category == Category::History && item.state == UndoState::Rebuilt
+        };
+        let records = self.items.iter().positions(is_open).collect_vec();
+        let mut owners = Vec::new();
+        if !records.is_empty() {
+            for item in self.items.iter().filter(|item| item.is_returning()) {
+                owners.extend(Object::parse(&item.key, &self.value_to_write(item)?));
+            }
+        }
+        let owners = ReturningOwners::of(owners);
+        for index in records {
+            let value = self.value_to_write(&self.items[index])?;
+            let item = &mut self.items[index];
+            if let Some(record) = Object::parse(&item.key, &value) {
+                owners.decide(item, &record, overwrite);
+            }
+        }
+        self.items.retain(|item| item.state.is_pending() || !item.is_outside_of_range());
+        Ok(())
     }
 
     /// A registration must not outlive its owner.
@@ -163,90 +240,5 @@ impl Undo {
             }
         }
         Ok(())
-    }
-
-    /// Writes the pending keys. After an error, the items still show what was written.
-    pub async fn apply(&mut self, cluster: &Cluster) -> Result<(), Fatal> {
-        let pending = self.items.iter().positions(|item| item.state.is_pending()).collect_vec();
-        let mut batches = self.write_batches(&pending)?;
-        batches.reverse();
-        while let Some(batch) = batches.pop() {
-            match cluster.txn(&self.transaction(batch)?).await {
-                Ok(response) if response.succeeded() => {
-                    self.note_restored(
-                        batch,
-                        response.header().map_or(0, |header| header.revision()),
-                    );
-                }
-                Err(failure) if !may_concern_one_key(&failure) => {
-                    let hint = "fix the cause, and run the command again";
-                    return Err(cluster.fatal("write to", &failure).with_hint(hint));
-                }
-                _ if batch.len() > 1 => batches.extend(halves(batch)),
-                Ok(_) => self.settle(cluster, batch[0]).await?,
-                Err(Failure::LeaseNotFound(_)) => {
-                    self.items[batch[0]].state = UndoState::LeaseExpired
-                }
-                Err(failure) => {
-                    let item = &mut self.items[batch[0]];
-                    item.state = UndoState::Failed;
-                    self.errors.insert(item.key.clone(), reason(&failure));
-                }
-            }
-        }
-        Ok(())
-    }
-
-    /// No two Kubernetes objects may share a revision: an informer whose watch is closed between
-    /// them resumes after that revision, and never sees the second one.
-    fn write_batches<'a>(&self, pending: &'a [usize]) -> Result<Vec<&'a [usize]>, Fatal> {
-        let mut objects = BTreeSet::new();
-        for index in pending {
-            if self.items[*index].wanted.is_kubernetes {
-                objects.insert(*index);
-            }
-        }
-        let mut fits = batching();
-        Ok(pending
-            .chunk_by(|previous, next| fits(&self.items[*previous], &self.items[*next]))
-            .flat_map(|batch| batch.chunk_by(|_, next| !objects.contains(next)))
-            .collect())
-    }
-
-    fn transaction(&self, batch: &[usize]) -> Result<Txn, Fatal> {
-        let mut comparisons = Vec::new();
-        let mut puts = Vec::new();
-        for item in batch.iter().map(|index| &self.items[*index]) {
-            let lease = PutOptions::new().with_lease(item.wanted.lease.0);
-            comparisons.push(Compare::mod_revision(&*item.key, CompareOp::Equal, item.seen));
-            puts.push(TxnOp::put(&*item.key, self.value_to_write(item)?, Some(lease)));
-        }
-        Ok(Txn::new().when(comparisons).and_then(puts))
-    }
-
-    /// A comparison also fails if an earlier attempt, whose response was lost, has written the key.
-    async fn settle(&mut self, cluster: &Cluster, index: usize) -> Result<(), Fatal> {
-        let key: Bytes = self.items[index].key.clone();
-        let item = &self.items[index];
-        let is_written = |live: &KeyValue| {
-            item.is_wanted(describe(&self.past, live))
-                || item.merged.as_deref() == Some(live.value())
-        };
-        match look_up(cluster, &[&key]).await?.pop() {
-            Some(Ok(Some(live))) if is_written(&live) => {
-                self.note_restored(&[index], live.mod_revision());
-            }
-            Some(_) | None => self.items[index].state = UndoState::Conflict,
-        }
-        Ok(())
-    }
-
-    fn note_restored(&mut self, batch: &[usize], revision: i64) {
-        for index in batch {
-            self.items[*index].state = UndoState::Restored;
-        }
-        let revision = Revision(revision);
-        self.written =
-            Some(self.written.unwrap_or(RevisionRange::single(revision)).including(revision));
     }
 }

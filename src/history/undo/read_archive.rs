@@ -1,25 +1,24 @@
 //! Reads the keys that an undo concerns from the archive, or from a snapshot file. IO.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
-use std::path::Path;
 
 use bytes::Bytes;
-use etcd_syncer_archive::SnapshotKey;
 use etcd_syncer_archive::read::{
-    ArchivedState, KeyChanges, Observer, PastState, Reader, Resumption, Selection, aftermath,
-    read_snapshot,
+    ArchivedState, KeyChanges, KeyVersions, Observer, PastState, Reader, Resumption, Selection,
+    aftermath,
 };
 use etcd_syncer_archive::{Target, Timeline};
 use etcd_syncer_base::etcd::ids::Revision;
 use etcd_syncer_base::etcd::revision_range::RevisionRange;
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::Message;
-use etcd_syncer_kubernetes::containers_of;
+use etcd_syncer_kubernetes::{Category, containers_of};
 
 use super::last_good_value::{Revert, Reverted};
 use super::restore_or_skip::{Overwrite, Replaces, UndoItem, UndoState};
 use crate::key_path::{directory_name, name};
 use crate::past_position::PastPosition;
+use crate::snapshot_source::SnapshotSource;
 
 #[derive(Clone, Copy, Debug)]
 pub enum Extent {
@@ -42,9 +41,9 @@ pub struct Undo {
     pub past: PastState,
     /// The past state, or the one just before the range.
     pub at: PastPosition,
-    /// In the order of their creation, so that a controller finds an owner before its dependents.
+    /// In the order of their creation.
     pub items: Vec<UndoItem>,
-    /// The cluster's reason for each key in the state `Failed`.
+    /// The reason for each key in the state `Failed` or `NotUpdatable`.
     pub errors: BTreeMap<Bytes, String>,
     pub written: Option<RevisionRange>,
     /// Why some of the changes after a range are unknown.
@@ -102,7 +101,7 @@ impl Undo {
                 let read =
                     aftermath(reader, selection, start, revisions.last, live, &mut revert).await?;
                 let before = PastPosition::Archive(read.before);
-                let mut undo = Self::new(read.past, before, revert.into_items());
+                let mut undo = Self::of_range(read.past, before, revert, read.history_objects);
                 undo.unseen = read.problems;
                 if !read.shows_all_requests {
                     undo.assume_releases();
@@ -113,17 +112,43 @@ impl Undo {
         undo.unless_empty(extent)
     }
 
-    /// A snapshot shows no later request, so any lock in it may have been released.
+    /// A snapshot shows no request, so any lock in it may have been released. Blocks.
     pub fn of_snapshot(
-        file: &Path,
-        key: &SnapshotKey,
+        source: &SnapshotSource,
         selection: &Selection,
+        extent: Extent,
     ) -> Result<Self, Fatal> {
-        let past = read_snapshot(file, key, selection)?;
-        let at = PastPosition::of_snapshot(file, &past);
-        let mut undo = Self::of_state(past, at, selection)?;
+        let mut undo = match extent {
+            Extent::Until(target) => {
+                let past = source.state_at(target, selection)?;
+                let at = source.position(past.state.position().revision);
+                Self::of_state(past, at, selection)?
+            }
+            Extent::Range(reverted, revisions) => {
+                let mut revert = Revert::new(reverted, revisions.last);
+                let read = source.open()?.aftermath(selection, revisions, &mut revert)?;
+                let before = source.position(Revision(revisions.first.0 - 1));
+                Self::of_range(read.past, before, revert, read.history_objects)
+            }
+        };
         undo.assume_releases();
-        undo.unless_empty(Extent::Until(Target::Latest))
+        undo.unless_empty(extent)
+    }
+
+    fn of_range(
+        past: PastState,
+        before: PastPosition,
+        revert: Revert,
+        mut history_objects: KeyVersions,
+    ) -> Self {
+        let mut items = revert.into_items();
+        for item in &items {
+            history_objects.remove(&item.key);
+        }
+        let untouched = history_objects.into_iter();
+        items
+            .extend(untouched.map(|(key, wanted)| UndoItem::new(key, wanted, Replaces::WithOwner)));
+        Self::new(past, before, items)
     }
 
     fn of_state(past: PastState, at: PastPosition, selection: &Selection) -> Result<Self, Fatal> {
@@ -133,7 +158,7 @@ impl Undo {
     }
 
     fn unless_empty(self, extent: Extent) -> Result<Self, Fatal> {
-        if !self.items.is_empty() {
+        if !self.items.iter().all(UndoItem::is_outside_of_range) {
             return Ok(self);
         }
         let what = match extent {
@@ -222,6 +247,7 @@ impl Undo {
         let skipped: HashMap<_, _> = later
             .items
             .iter()
+            .filter(|item| item.wanted.category != Category::History)
             .map(|item| (&item.key, item.decide(None, overwrite)))
             .filter(|(_, state)| !state.is_pending())
             .collect();

@@ -4,9 +4,7 @@ use bytes::Bytes;
 use etcd_syncer_archive::read::{KeyChange, KeyVersion};
 use etcd_syncer_base::etcd::ids::{LeaseId, Revision};
 use etcd_syncer_base::etcd::lock_key::is_lock_key;
-use etcd_syncer_kubernetes::{
-    Category, differs_only_in_status, has_other_claim, with_live_schedule,
-};
+use etcd_syncer_kubernetes::{Category, DeletionMark};
 use etcd_syncer_model::pipeline::resolve::Digest;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]
@@ -16,6 +14,8 @@ pub enum UndoState {
     Missing,
     /// The key has another value or lease, and is to be overwritten.
     Differs,
+    /// The object is marked for deletion. It is to lose that mark, and keeps its content.
+    Terminating,
     Restored,
     Unchanged,
     /// The key has a later value.
@@ -33,13 +33,16 @@ pub enum UndoState {
     LeaseExpired,
     /// The PersistentVolume now belongs to another claim.
     Claimed,
-    /// The object differs only in its status, which its controller owns.
+    /// The object differs only in its status, or in other fields that its controller owns.
     StatusOnly,
-    /// These four are the Kubernetes objects of the [`Category`] with that name.
+    /// These four are the Kubernetes objects of the [`Category`] with that name. `Rebuilt` also has
+    /// those of `History` whose owner does not return.
     UnfinishedJob,
     Hidden,
     Rebuilt,
     Transient,
+    /// No update through the API server could give the live object its past content.
+    NotUpdatable,
     /// A client has changed the key since the preview.
     Conflict,
     /// The cluster refuses this key.
@@ -48,7 +51,11 @@ pub enum UndoState {
 
 impl UndoState {
     pub fn is_pending(self) -> bool {
-        matches!(self, Self::Missing | Self::Differs)
+        matches!(self, Self::Missing | Self::Differs | Self::Terminating)
+    }
+
+    pub fn is_failure(self) -> bool {
+        matches!(self, Self::NotUpdatable | Self::Conflict | Self::Failed)
     }
 }
 
@@ -56,6 +63,8 @@ impl UndoState {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Overwrite {
     None,
+    /// No value, but an object's mark for deletion.
+    Marks,
     /// For a range, the keys that are as it has left them.
     Damaged,
     /// Still none under another lease, unless the range has attached it to a permanent key.
@@ -72,6 +81,8 @@ pub(super) enum Replaces {
     MarkedValue(Digest),
     /// The key has changed after the accident.
     Nothing,
+    /// The range has not touched the object, which is of interest only if its owner returns.
+    WithOwner,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -98,10 +109,16 @@ pub struct UndoItem {
     pub(super) has_futile_deletion: bool,
     /// The deleted key exists again at the end of the archive.
     pub(super) was_recreated: bool,
-    /// The mod revision at the preview; 0 for a missing key.
-    pub(super) seen: i64,
+    /// The key at the preview.
+    pub(super) live: Option<LiveKey>,
     /// The value to write, if it has a part of the live one.
     pub(super) merged: Option<Bytes>,
+    /// The value to write has the owners of the live object.
+    pub(super) has_live_owners: bool,
+    /// The value to write has another spec than the past one.
+    pub(super) has_later_spec: bool,
+    /// The workload with which an object of the category `History` returns.
+    pub(super) returns_with: Option<Bytes>,
     /// The update of an encrypted object that is reverted too, because it may have been a mark.
     pub skipped_update: Option<Revision>,
 }
@@ -117,8 +134,11 @@ impl UndoItem {
             may_be_released: false,
             has_futile_deletion: false,
             was_recreated: false,
-            seen: 0,
+            live: None,
             merged: None,
+            has_live_owners: false,
+            has_later_spec: false,
+            returns_with: None,
             skipped_update: None,
         }
     }
@@ -147,7 +167,7 @@ impl UndoItem {
             Category::Data => self.decide_for_data(live, overwrite),
             Category::UnfinishedJob => UndoState::UnfinishedJob,
             Category::Hidden => UndoState::Hidden,
-            Category::Rebuilt => UndoState::Rebuilt,
+            Category::Rebuilt | Category::History => UndoState::Rebuilt,
             Category::Transient => UndoState::Transient,
         }
     }
@@ -156,7 +176,8 @@ impl UndoItem {
         let is_forced = overwrite == Overwrite::All;
         match live {
             _ if self.wanted.is_marked() => UndoState::Marked,
-            Some(_) if overwrite == Overwrite::None => UndoState::Kept,
+            Some(live) if overwrite == Overwrite::Marks && live.is_marked => UndoState::Terminating,
+            Some(_) if matches!(overwrite, Overwrite::None | Overwrite::Marks) => UndoState::Kept,
             Some(live) if is_forced && self.has_lease_by_accident(live) => UndoState::Differs,
             Some(live) if self.has_other_holder(live) => UndoState::Leased,
             Some(_) if is_forced => UndoState::Differs,
@@ -172,18 +193,27 @@ impl UndoItem {
         }
     }
 
-    /// Spares what the cluster has done with an object that is to be overwritten.
-    pub(super) fn spare_live_object(&mut self, past: &[u8], live: &[u8], overwrite: Overwrite) {
-        // A terminating namespace fails its Jobs, which shows only in their status.
-        let is_being_deleted = matches!(self.replaces, Replaces::MarkedValue(_));
-        let keeps_status = overwrite != Overwrite::All && !is_being_deleted;
-        if has_other_claim(&self.key, past, live) {
-            self.state = UndoState::Claimed;
-        } else if keeps_status && differs_only_in_status(past, live) {
-            self.state = UndoState::StatusOnly;
-        } else {
-            self.merged = with_live_schedule(past, live);
-        }
+    /// True for a record of a workload that the reverted range has not touched.
+    pub(super) fn is_outside_of_range(&self) -> bool {
+        self.replaces == Replaces::WithOwner
+    }
+
+    /// True for an existing key that a client has deleted and created again.
+    pub(super) fn is_recreated(&self) -> bool {
+        self.live.is_some_and(|live| live.created != self.wanted.created)
+    }
+
+    /// True for an object that was created again, and is written whole.
+    pub fn may_get_old_uid(&self) -> bool {
+        self.wanted.mark == DeletionMark::Hidden && self.is_recreated()
+    }
+
+    /// True for an object that the undo should bring back, but leaves marked for deletion.
+    pub fn stays_marked(&self) -> bool {
+        self.live.is_some_and(|live| live.is_marked)
+            && self.wanted.category == Category::Data
+            && !self.wanted.is_marked()
+            && !self.state.is_pending()
     }
 
     fn has_other_holder(&self, live: LiveKey) -> bool {
@@ -202,7 +232,7 @@ impl UndoItem {
 
     /// True if the key exists, and only a lease keeps it from getting its old value.
     pub fn is_kept_for_lease(&self) -> bool {
-        self.seen != 0 && matches!(self.state, UndoState::Leased | UndoState::LeaseExpired)
+        self.live.is_some() && matches!(self.state, UndoState::Leased | UndoState::LeaseExpired)
     }
 
     fn may_overwrite(&self, live: LiveKey) -> bool {
@@ -213,7 +243,7 @@ impl UndoItem {
                 live.digest == digest || live.is_marked && live.created == self.wanted.created
             }
             Replaces::Nothing => self.is_bad_write(live),
-            Replaces::Absence => false,
+            Replaces::Absence | Replaces::WithOwner => false,
         }
     }
 

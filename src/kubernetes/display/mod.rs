@@ -78,6 +78,14 @@ impl Decoded {
         })
     }
 
+    pub fn is_readable(&self) -> bool {
+        self.object.is_some()
+    }
+
+    pub(crate) fn into_object(self) -> Option<Map<String, Value>> {
+        self.object
+    }
+
     fn metadata(&mut self) -> Option<&mut Map<String, Value>> {
         self.object.as_mut()?.get_mut("metadata")?.as_object_mut()
     }

@@ -1,5 +1,5 @@
 //! Reads a database's MVCC history revision by revision from a [`PageSource`], so that a snapshot
-//! installation can replay it in order.
+//! installation or an undo can replay it in order.
 
 use std::collections::BTreeMap;
 
@@ -8,6 +8,7 @@ use etcd_syncer_base::etcd::ids::{LeaseId, Revision};
 
 use super::bbolt::{Database, Order, PageSource};
 use super::error::DatabaseError;
+use super::keys::ValueAt;
 use super::read::Buckets;
 use super::store::{KeyRecord, RecordKey};
 
@@ -28,6 +29,13 @@ pub struct KeyVersion {
     pub value: Bytes,
 }
 
+/// The changes of one revision, with the location of each value in the file.
+#[derive(Clone, Debug)]
+pub struct LocatedChanges {
+    pub changes: RevisionChanges,
+    pub values: BTreeMap<Bytes, ValueAt>,
+}
+
 /// Visits each revision above `held`, in order. The history is complete unless the database is
 /// compacted above `held`.
 pub fn revisions<S: PageSource>(
@@ -35,19 +43,38 @@ pub fn revisions<S: PageSource>(
     held: Revision,
     mut visit: impl FnMut(RevisionChanges),
 ) -> Result<(), DatabaseError> {
+    located_revisions(source, held, Revision(i64::MAX), |located| visit(located.changes))
+}
+
+/// Like [`revisions`], up to `last`, and with the locations of the values.
+pub fn located_revisions<S: PageSource>(
+    source: S,
+    held: Revision,
+    last: Revision,
+    mut visit: impl FnMut(LocatedChanges),
+) -> Result<(), DatabaseError> {
     let database = Database::open(source)?;
-    let mut open: Option<RevisionChanges> = None;
+    let mut open: Option<LocatedChanges> = None;
     Buckets::of(&database)?.each("key", Order::Key, |element| {
         let at = RecordKey::parse(element.key)?;
         // The empty record that `snapshot restore --bump-revision` writes changes no key.
-        if at.main <= held || (element.value.is_empty() && !at.is_tombstone) {
+        if at.main <= held || at.main > last || (element.value.is_empty() && !at.is_tombstone) {
             return Ok(());
         }
         let record = KeyRecord::decode(element.value)?;
+        if let Some(made) = open.take_if(|made| made.changes.revision != at.main) {
+            visit(made);
+        }
+        let made = open.get_or_insert_with(|| LocatedChanges {
+            changes: RevisionChanges { revision: at.main, keys: BTreeMap::new() },
+            values: BTreeMap::new(),
+        });
+        let key = Bytes::copy_from_slice(record.key);
         let kept = if at.is_tombstone {
             None
         } else {
             record.check_put(at.main)?;
+            made.values.insert(key.clone(), ValueAt::of(&record, element.value_at)?);
             let value = element.value.get(record.value_at..).unwrap_or_default();
             Some(KeyVersion {
                 created: record.created,
@@ -57,12 +84,7 @@ pub fn revisions<S: PageSource>(
                 value: Bytes::copy_from_slice(value.get(..record.value_bytes).unwrap_or_default()),
             })
         };
-        if let Some(made) = open.take_if(|made| made.revision != at.main) {
-            visit(made);
-        }
-        let made = open
-            .get_or_insert_with(|| RevisionChanges { revision: at.main, keys: BTreeMap::new() });
-        made.keys.insert(Bytes::copy_from_slice(record.key), kept);
+        made.changes.keys.insert(key, kept);
         Ok(())
     })?;
     open.into_iter().for_each(visit);

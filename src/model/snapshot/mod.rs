@@ -38,7 +38,7 @@ pub use contents::{ClusterInfo, Compaction, Contents, RaftPosition};
 pub use db_file::{DbFile, FileError};
 pub use error::DatabaseError;
 pub use hash_trailer::{FileForm, check_hash, hash};
-pub use history::{KeyVersion, RevisionChanges, revisions};
+pub use history::{KeyVersion, LocatedChanges, RevisionChanges, located_revisions, revisions};
 pub use keys::{LiveKey, LiveKeys, Reputs, ValueAt};
 pub use packing::Packing;
 pub use read::{auth, cluster, position, read};

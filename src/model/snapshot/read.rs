@@ -216,11 +216,7 @@ impl<'a, S: PageSource> Buckets<'a, S> {
                 return Ok(());
             }
             let record = KeyRecord::decode(element.value)?;
-            let value = ValueAt {
-                offset: element.value_at + record.value_at as u64,
-                bytes: record.value_bytes.try_into().map_err(|_| LONG_VALUE)?,
-            };
-            collector.take(at, &record, value)
+            collector.take(at, &record, ValueAt::of(&record, element.value_at)?)
         })?;
         let (keys, reputs) = collector.finish();
         Ok(Keyspace { keys, reputs, records, last })
@@ -229,4 +225,3 @@ impl<'a, S: PageSource> Buckets<'a, S> {
 
 const UNKNOWN_RECORD: RecordDecodeError =
     RecordDecodeError::Unknown("no supported etcd version writes this record");
-const LONG_VALUE: RecordDecodeError = RecordDecodeError::Range("the length of a value");

@@ -36,6 +36,16 @@ const ELSEWHERE: &[(&str, &str, &[&str])] = &[
         &["history --prefix", "undo --prefix --until-time"],
     ),
     (
+        "e2e/archive/snapshot_file.rs",
+        "three_commands_bring_a_prefix_back_without_any_backup",
+        &["history --snapshot --prefix"],
+    ),
+    (
+        "e2e/archive/snapshot_file.rs",
+        "a_snapshot_has_each_revision_since_the_compaction_and_no_earlier_one",
+        &["history --snapshot"],
+    ),
+    (
         "e2e/archive/kubernetes_objects.rs",
         "a_bad_release_is_readable_and_its_undo_starts_no_replaced_pod",
         &[

@@ -22,6 +22,8 @@ pub(super) use collect::Collector;
 pub use collect::Reputs;
 use rows::Rows;
 
+use super::store::{KeyRecord, RecordDecodeError};
+
 /// All live keys, in ascending order.
 #[derive(Clone, Debug, Default)]
 pub struct LiveKeys {
@@ -47,6 +49,17 @@ pub struct LiveKey<'a> {
 pub struct ValueAt {
     pub offset: u64,
     pub bytes: u32,
+}
+
+impl ValueAt {
+    /// `record_at` is the offset of the record in the file.
+    pub(super) fn of(record: &KeyRecord<'_>, record_at: u64) -> Result<Self, RecordDecodeError> {
+        let too_long = |_| RecordDecodeError::Range("the length of a value");
+        Ok(Self {
+            offset: record_at + record.value_at as u64,
+            bytes: record.value_bytes.try_into().map_err(too_long)?,
+        })
+    }
 }
 
 impl LiveKeys {

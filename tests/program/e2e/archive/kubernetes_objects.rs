@@ -109,7 +109,7 @@ async fn a_bad_release_is_readable_and_its_undo_starts_no_replaced_pod() -> Resu
     let undo = "undo --namespace=shop --until-revision=7 --show-values --yes";
     assert_contains_all(
         &scene.text(undo).await?,
-        &["+         image: web:good", "rebuild them: 1 key", "Restored: 1 key"],
+        &["+         image: web:good", "Left to their controllers: 1 key", "Restored: 1 key"],
     )?;
     ensure!(!scene.exists(POD).await? && !scene.exists(OTHER_VOLUME).await?);
     scene.text(&format!("{undo} --pattern={POD}")).await?;

@@ -1,9 +1,12 @@
-//! `undo` and `show` read a file from `etcdctl snapshot save`, without an instance or an archive.
+//! `history`, `show` and `undo` read a file from `etcdctl snapshot save`, without an instance or an
+//! archive.
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use etcd_client::DeleteOptions;
 use etcd_syncer_harness::program::{self, assert_contains_all};
-use etcd_syncer_harness::{Cluster, CommandOutput, Version, read_keys};
+use etcd_syncer_harness::{Cluster, CommandOutput, Terminal, Version, read_keys};
+use itertools::Itertools as _;
+use serde_json::json;
 use tempfile::TempDir;
 
 const UNDO: &str = "undo --snapshot=saved.db --prefix=/app/ --yes";
@@ -22,15 +25,20 @@ impl Scene {
         for key in ["/app/a", "/app/b", "/app/rewritten", "/changed", "/deleted", "/same"] {
             client.put(key, "saved\x1b", None).await?;
         }
-        let file = directory.path().join("saved.db").display().to_string();
-        primary.etcdctl(&["snapshot", "save", &file]).await?;
+        let scene = Self { primary, directory };
+        scene.save("saved.db").await?;
         let prefix = DeleteOptions::new().with_prefix();
         client.delete("/app/", Some(prefix)).await?;
         client.delete("/deleted", None).await?;
         for key in ["/app/new", "/app/rewritten", "/changed"] {
             client.put(key, "later", None).await?;
         }
-        Ok(Self { primary, directory })
+        Ok(scene)
+    }
+
+    async fn save(&self, name: &str) -> Result<()> {
+        let file = self.directory.path().join(name).display().to_string();
+        self.primary.etcdctl(&["snapshot", "save", &file]).await.map(drop)
     }
 
     async fn run(&self, line: &str) -> Result<CommandOutput> {
@@ -103,4 +111,131 @@ async fn a_damaged_file_writes_nothing_and_another_cluster_is_noticed() -> Resul
     let absent = scene.run("show --snapshot=saved.db /app/").await?;
     absent.assert_error(1, "key-not-found")?;
     assert_contains_all(&absent.stderr, &["/app/rewritten"])
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn three_commands_bring_a_prefix_back_without_any_backup() -> Result<()> {
+    for version in Version::ALL {
+        let scene = Scene::after_accident(version).await?;
+        let client = scene.primary.client().await?;
+        let (_, before) = read_keys(&client).await?;
+        let terminal = Terminal::new(scene.primary.binaries()?)?;
+        let endpoints = scene.primary.endpoints();
+        let script = format!(
+            "etcdctl --endpoints={endpoints} snapshot save now.db
+             etcd-syncer history --snapshot now.db --prefix /app/ --primary-endpoints {endpoints}"
+        );
+        let history = terminal.run(&script, "").await?;
+        assert_contains_all(&history, &["revision 8  deleted  \"/app/a\"", "no times"])?;
+        terminal.paste(&history, &["undo", "--deletions=8"]).await?;
+        let (_, mut after) = read_keys(&client).await?;
+        for key in ["/app/a", "/app/b"] {
+            let restored = after.remove(key.as_bytes());
+            ensure!(restored.is_some_and(|key| key.value == b"saved\x1b"), "{version:?}: {key}");
+        }
+        ensure!(after == before, "{version:?}");
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_snapshot_has_each_revision_since_the_compaction_and_no_earlier_one() -> Result<()> {
+    let scene = Scene::after_accident(Version::V3_6).await?;
+    let mut client = scene.primary.client().await?;
+    client.compact(9, Some(etcd_client::CompactionOptions::new().with_physical())).await?;
+    scene.save("now.db").await?;
+
+    let history = scene.run("history --snapshot=now.db").await?.into_stdout()?;
+    assert_contains_all(&history, &["COMPACTED", "revision 9", "/changed"])?;
+    ensure!(!history.contains("/app/a"), "{history}");
+    let changes = scene.run("history --snapshot=now.db --json").await?.into_stdout()?;
+    let first: serde_json::Value = changes.lines().next().context("no change")?.parse()?;
+    ensure!(first["revision"] == 10 && first["time"].is_null(), "{first}");
+    let show = "show --snapshot=now.db /changed --raw";
+    ensure!(scene.run(&format!("{show} --until-revision=9")).await?.stdout == "saved\x1b");
+    ensure!(scene.run(show).await?.stdout == "later");
+
+    let (revision, _) = read_keys(&client).await?;
+    let undo = "undo --snapshot=now.db --prefix=/ --yes";
+    for option in ["--deletions=8", "--deletions=9", "--until-revision=8"] {
+        let output = scene.run_on(&scene.primary, &format!("{undo} {option}")).await?;
+        output.assert_error(1, "not-restorable")?;
+    }
+    scene.run_on(&scene.primary, &format!("{undo} --until-time=1h")).await?.assert_code(64)?;
+    ensure!(read_keys(&client).await?.0 == revision);
+    scene.run_on(&scene.primary, &format!("{undo} --changes=12")).await?.assert_success()?;
+    let (_, keys) = read_keys(&client).await?;
+    let changed = keys.iter().filter(|(_, key)| key.mod_revision > revision);
+    ensure!(changed.map(|(_, key)| &key.value).eq([b"saved\x1b"]), "{keys:?}");
+    Ok(())
+}
+
+fn object(uid: &str, metadata: serde_json::Value) -> String {
+    let mut object = json!({"apiVersion": "v1", "kind": "Any", "metadata": metadata});
+    object["metadata"]["uid"] = json!(uid);
+    object.to_string()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn each_object_gets_its_own_revision_after_its_namespace_and_its_owner() -> Result<()> {
+    let scene = Scene::after_accident(Version::V3_6).await?;
+    let mut client = scene.primary.client().await?;
+    let owned = |number: usize| format!("/registry/configmaps/shop/{number}");
+    let owner = |number: usize| format!("/registry/deployments/shop/{number}");
+    let namespace = "/registry/namespaces/shop";
+    for number in 0..100 {
+        let uid = format!("owner-{number}");
+        let reference = json!({"apiVersion": "v1", "kind": "Any", "name": "a", "uid": uid});
+        let metadata = json!({"namespace": "shop", "ownerReferences": [reference]});
+        client.put(owned(number), object(&format!("owned-{number}"), metadata), None).await?;
+        client.put(owner(number), object(&uid, json!({"namespace": "shop"})), None).await?;
+    }
+    client.put(namespace, object("shop", json!({})), None).await?;
+    scene.save("saved.db").await?;
+    client.delete("/registry/", Some(DeleteOptions::new().with_prefix())).await?;
+
+    let undo = "undo --snapshot=saved.db --namespace=shop --yes";
+    scene.run_on(&scene.primary, undo).await?.assert_success()?;
+    let (_, mut keys) = read_keys(&client).await?;
+    keys.retain(|key, _| key.starts_with(b"/registry/"));
+    ensure!(keys.len() == 201 && keys.values().map(|key| key.mod_revision).all_unique());
+    let revision = |key: &str| keys[key.as_bytes()].mod_revision;
+    for number in 0..100 {
+        let order = [namespace, &owner(number), &owned(number)].map(revision);
+        ensure!(order.is_sorted(), "{number}: {order:?}");
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn undo_names_a_releases_other_objects_and_refuses_an_unused_encryption_key() -> Result<()> {
+    let scene = Scene::after_accident(Version::V3_6).await?;
+    let mut client = scene.primary.client().await?;
+    let role = "/registry/clusterroles/web";
+    let annotations = json!({"meta.helm.sh/release-namespace": "shop"});
+    let record = "/registry/secrets/shop/sh.helm.release.v1.web.v1";
+    client.put("/registry/namespaces/shop", object("shop", json!({})), None).await?;
+    client.put(role, object("role", json!({"annotations": annotations})), None).await?;
+    client.put(record, "k8s:enc:aescbc:v1:old:x", None).await?;
+    scene.save("saved.db").await?;
+    client.delete("/registry/", Some(DeleteOptions::new().with_prefix())).await?;
+    let other = "/registry/secrets/default/other";
+    let undo = "undo --snapshot=saved.db --namespace=shop";
+
+    client.put(other, "k8s:enc:aescbc:v1:old:y", None).await?;
+    let preview = scene.run_on(&scene.primary, &format!("{undo} --dry-run")).await?;
+    preview.assert_success()?;
+    ensure!(!preview.stderr.contains("encryption key"), "{preview:?}");
+    let (_, advice) = preview.stderr.split_once("add --pattern").context("no advice")?;
+    let pattern = advice.split_whitespace().next().context("no pattern")?;
+
+    client.put(other, "k8s:enc:aescbc:v1:new:y", None).await?;
+    let before = read_keys(&client).await?;
+    let undo = format!("{undo} --pattern{pattern} --yes");
+    scene.run_on(&scene.primary, &undo).await?.assert_error(1, "encryption-key-unused")?;
+    ensure!(read_keys(&client).await? == before);
+    scene.run_on(&scene.primary, &format!("{undo} --force")).await?.assert_success()?;
+    let (_, keys) = read_keys(&client).await?;
+    ensure!([role, record].iter().all(|key| keys.contains_key(key.as_bytes())), "{keys:?}");
+    Ok(())
 }

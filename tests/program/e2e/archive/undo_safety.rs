@@ -177,6 +177,7 @@ async fn neither_the_quota_nor_the_largest_value_defeats_an_undo() -> Result<()>
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stuck_namespace_returns_whole_and_no_lock_is_revived() -> Result<()> {
+    const TOKEN: &str = "k8s:enc:aescbc:v1:key:good";
     let mut scene = Scene::start(Version::V3_7, &[]).await?;
     let lease = scene.client.lease_grant(600, None).await?.id();
     let locks = [format!("/app/locks/{lease:x}"), "/app/locks/named".to_owned()];
@@ -186,9 +187,9 @@ async fn a_stuck_namespace_returns_whole_and_no_lock_is_revived() -> Result<()> 
     for (key, value) in [
         ("/registry/leases/system/manager", "k8s:enc:a"),
         ("/app/namespaces/shop", "{}"),
-        ("/app/secrets/shop/token", "k8s:enc:good"),
+        ("/app/secrets/shop/token", TOKEN),
         ("/app/namespaces/shop", r#"{"metadata":{"deletionTimestamp":"2026"}}"#),
-        ("/app/secrets/shop/token", "k8s:enc:marked"),
+        ("/app/secrets/shop/token", "k8s:enc:aescbc:v1:key:marked"),
         ("/registry/leases/system/manager", "k8s:enc:b"),
     ] {
         scene.client.put(key, value, None).await?;
@@ -204,9 +205,9 @@ async fn a_stuck_namespace_returns_whole_and_no_lock_is_revived() -> Result<()> 
     assert_contains_all(&undo, &["--deletions=11 "])?;
     scene.text("undo --deletions=7-11 --yes").await?;
     scene.text("undo --until-revision=2 --yes").await?;
-    ensure!(scene.values().await? == ["{}", "k8s:enc:good", "k8s:enc:b"]);
+    ensure!(scene.values().await? == ["{}", TOKEN, "k8s:enc:b"]);
     scene.text("undo --changes=7-11 --prefix=/registry/ --overwrite --yes").await?;
-    ensure!(scene.values().await? == ["", "", "{}", "k8s:enc:good", "k8s:enc:b"]);
+    ensure!(scene.values().await? == ["", "", "{}", TOKEN, "k8s:enc:b"]);
 
     // This time, the release follows the accident, and deletes nothing.
     scene.delete_all().await?;
@@ -214,7 +215,7 @@ async fn a_stuck_namespace_returns_whole_and_no_lock_is_revived() -> Result<()> 
     scene.flush().await?;
     let (last, _) = read_keys(&scene.client).await?;
     scene.text(&format!("undo --deletions={last} --yes")).await?;
-    ensure!(scene.values().await? == ["{}", "k8s:enc:good", "k8s:enc:b"]);
+    ensure!(scene.values().await? == ["{}", TOKEN, "k8s:enc:b"]);
     Ok(())
 }
 
@@ -459,10 +460,11 @@ async fn an_object_that_the_api_server_could_not_decode_does_not_return_silently
     let undo = "undo --deletions=4-8 --yes";
     let refused = scene.run(undo).await?;
     refused.assert_error(1, "api-version-removed")?;
-    let facts = ["v1beta1", "aescbc:v1:retired", "1 Kubernetes object"];
-    assert_contains_all(&refused.stderr, &facts)?;
+    assert_contains_all(&refused.stderr, &["v1beta1", "1 Kubernetes object"])?;
     scene.client.put(definition, defining(&["v1", "v1beta1"]), None).await?;
-    scene.text(undo).await?;
+    let accepted = scene.run(undo).await?;
+    accepted.assert_success()?;
+    assert_contains_all(&accepted.stderr, &["aescbc:v1:retired"])?;
     ensure!(scene.values().await?.len() == 4);
     Ok(())
 }

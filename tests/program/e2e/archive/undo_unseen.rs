@@ -304,11 +304,16 @@ async fn a_dependent_of_a_recreated_owner_is_not_restored_unasked() -> Result<()
 
     let endpoints = format!("--primary-endpoints={}", primary.endpoints());
     for prefix in ["--prefix=/app/", "--prefix=/app/secrets/"] {
-        let args = ["undo", prefix, "--deletions=4", "--yes", &endpoints];
+        // The live owner keeps its UID even if it is overwritten.
+        let args = ["undo", prefix, "--deletions=4", "--overwrite", "--yes", &endpoints];
         archive.run(&args).await?.assert_error(1, "owner-recreated")?;
     }
-    undo(&archive, &primary, &["--deletions=4", "--dry-run", "--overwrite"]).await?;
     let keys = undo(&archive, &primary, &["--deletions=4", "--yes", "--force"]).await?;
-    ensure!(keys == json!({"restored": [SECRET], "kept": [OWNER]}), "{keys}");
+    ensure!(keys == json!({"restored": [SECRET], "unchanged": [OWNER]}), "{keys}");
+
+    // The other advice is to delete the new owner.
+    delete_all(client).await?;
+    let keys = undo(&archive, &primary, &["--deletions=4", "--yes", "--overwrite"]).await?;
+    ensure!(keys == json!({"restored": [OWNER, SECRET]}), "{keys}");
     Ok(())
 }

@@ -94,6 +94,7 @@ impl Backup {
             ),
             reader(1, "seed --from=file --primary-cluster-id=1 seed.db"),
             reader(21, &format!("replay --snapshot=file --standby-endpoints={standby}")),
+            reader(1, "history --snapshot=file --prefix=/app/"),
             reader(1, "dump snapshot file"),
             reader(2, "dump diff saved.db file"),
         ]
