@@ -55,7 +55,7 @@ pub(crate) struct Args {
     #[arg(long, value_name = "FILE")]
     pub(crate) etcdbrctl: Option<PathBuf>,
     /// The absolute path of another etcd-syncer, for `follow`, `registrations`, `restore`,
-    /// `restore-day` and `archive-costs`.
+    /// `restore-day`, `archive-costs` and `undo`.
     #[arg(long, value_name = "FILE")]
     pub(crate) baseline: Option<String>,
     /// Write all figures to this file as JSON.

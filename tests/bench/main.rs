@@ -137,7 +137,7 @@ async fn run(args: &Args) -> Result<()> {
     }
     let mut undo = Vec::new();
     if args.parts.contains(&Part::Undo) {
-        undo = Box::pin(undo::run(&setup)).await?;
+        undo = Box::pin(undo::run(&setup, args.baseline.as_deref())).await?;
     }
     let mut feed_change = None;
     if args.parts.contains(&Part::FeedChange) {
