@@ -53,7 +53,7 @@ jobs:
         uses: actions/cache@v4
         with:
           path: ~/.cache/etcd-syncer
-          key: tools-${{ runner.arch }}-${{ hashFiles('tests/tools/tool.sh', 'tests/tools/*/install.sh', 'tests/kubernetes/install.sh', 'tests/kubernetes/tools.sh') }}
+          key: tools-${{ runner.arch }}-${{ hashFiles('tests/tools/tool.sh', 'tests/tools/*/install.sh', 'tests/kubernetes/install.sh', 'tests/kubernetes/control-plane.sh', 'tests/kubernetes/tools.sh') }}
       - run: xargs make <<< "$ARGUMENTS"
         shell: bash
         env:

@@ -22,6 +22,7 @@
 
 mod aged_archive;
 mod aligned;
+mod api_server;
 mod archive;
 mod auth_load;
 mod azurite;
@@ -83,6 +84,7 @@ pub mod zookeeper;
 
 pub use aged_archive::{SEGMENTS_PER_DAY, add_past};
 pub use aligned::{assert_aligned, at_one_revision, merged};
+pub use api_server::ApiServer;
 pub use archive::{Archive, NEW_KEY, OLD_KEY, assert_identical, flush_archive};
 pub use auth_load::Load;
 pub use azurite::{AZURE_KEY, Azurite};

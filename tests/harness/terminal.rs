@@ -41,6 +41,13 @@ impl Terminal {
         self.variables.push((name.to_owned(), value.into()));
     }
 
+    /// Lets subsequent commands find the programs in this directory.
+    pub fn prepend_to_path(&mut self, directory: &Path) -> Result<()> {
+        let others = std::env::split_paths(&self.path);
+        self.path = std::env::join_paths([directory.to_owned()].into_iter().chain(others))?;
+        Ok(())
+    }
+
     /// The working directory of the commands.
     pub fn directory(&self) -> &Path {
         self.directory.path()

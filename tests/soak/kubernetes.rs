@@ -1,8 +1,7 @@
 //! Moves a real Kubernetes API server to the standby, and checks its clients (informers, a
 //! controller and a leader election), which are the Go program in `kubernetes/clients/`. The
-//! submodules provide the API server, and test the Kubernetes guide and manifests.
+//! submodules test the Kubernetes guide and manifests.
 
-pub(crate) mod api_server;
 mod guide;
 mod machine;
 mod manifests;
@@ -11,11 +10,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use etcd_syncer_harness::{
-    Pair, TcpProxy, Version, attach_seeded, clusters, eventually, read_keys, report,
+    ApiServer, Pair, TcpProxy, Version, attach_seeded, clusters, eventually, read_keys, report,
 };
 use serde_json::{Map, Value, json};
 
-use self::api_server::ApiServer;
 use etcd_syncer_harness::go_client::{GoClient, RESPONSE_TIMEOUT};
 
 const BURST: &str = "burst 3000";

@@ -9,13 +9,12 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use etcd_syncer_harness::{
-    Archive, Capture as _, Cluster, PATIENCE, Process, Source, Terminal, Version, eventually,
-    read_keys,
+    ApiServer, Archive, Capture as _, Cluster, PATIENCE, Process, Source, Terminal, Version,
+    eventually, read_keys,
 };
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use crate::kubernetes::api_server::ApiServer;
 use etcd_syncer_harness::go_client::install;
 
 const OBSERVED: Duration = Duration::from_secs(60);

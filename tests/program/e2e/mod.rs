@@ -18,6 +18,7 @@ mod halts;
 mod haproxy;
 mod in_sync;
 mod interrupted_moves;
+mod kubernetes_undo;
 mod large_databases;
 mod largest_requests;
 mod leases;

@@ -8,10 +8,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use etcd_syncer_harness::{Version, binary, eventually};
+use etcd_syncer_harness::{ApiServer, Version, binary, eventually};
 use serde_json::Value;
 
-use super::api_server::binaries;
 use super::machine::{Machine, pair};
 
 const SOON: Duration = Duration::from_secs(120);
@@ -57,7 +56,7 @@ fn blocks(machine: &str) -> Vec<String> {
 async fn fill(work: &Path) -> Result<()> {
     let bin = work.join("bin");
     std::fs::create_dir(&bin)?;
-    let kubernetes = binaries().await?;
+    let kubernetes = ApiServer::binaries().await?;
     for program in ["kube-apiserver", "kubeadm", "kubectl"] {
         symlink(kubernetes.join(program), bin.join(program))?;
     }

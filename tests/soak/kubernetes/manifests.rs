@@ -5,10 +5,8 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use etcd_syncer_harness::{Cluster, Version};
+use etcd_syncer_harness::{ApiServer, Cluster, Version};
 use serde_json::{Value, json};
-
-use super::api_server::ApiServer;
 
 const DEPLOY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/deploy/kubernetes");
 /// Minimal versions of the Prometheus operator's custom resource definitions.

@@ -8,12 +8,13 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use etcd_syncer_harness::Site::Paris;
-use etcd_syncer_harness::{CertificateSpec, Haproxy, NamedSites, Process, Version, eventually};
+use etcd_syncer_harness::{
+    ApiServer, CertificateSpec, Haproxy, NamedSites, Process, Version, eventually,
+};
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
 use super::{Move, SOON, TOUR, Writer, perform, tour_length};
-use crate::kubernetes::api_server::ApiServer;
 use etcd_syncer_harness::go_client::install;
 
 /// Longer than the 15 s lease of a leader election, so that a second leader would have time to
