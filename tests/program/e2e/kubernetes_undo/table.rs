@@ -73,6 +73,9 @@ async fn run_table(plane: &ControlPlane, kubelet: &Kubelet) -> Result<()> {
         refused.extend(attempt.is_refused.then_some(case));
         transcripts.insert(&case.namespace, attempt.transcript);
     }
+    for step in ["kubectl wait", "kubectl delete --namespace", "kubectl patch"] {
+        ensure!(transcripts.values().any(|text| text.contains(step)), "no case needs {step}");
+    }
     let controllers = resume(plane, "first").await?;
     kubelet.slow_namespaces.take();
 
