@@ -49,7 +49,9 @@ fn warn_of_remaining_marks(undo: &Undo, overwrite: Overwrite) {
     let is_kept = |item: &&UndoItem| item.state == UndoState::Kept;
     let remedy = match overwrite {
         Overwrite::None => "run the command without --missing-only",
-        _ => "select only those keys, and pass --overwrite",
+        Overwrite::Marks | Overwrite::Damaged | Overwrite::All => {
+            "select only those keys, and pass --overwrite"
+        }
     };
     if let Some(keys) = list(undo.items.iter().filter(is_kept).filter(|item| item.stays_marked())) {
         let warning = message![

@@ -22,14 +22,11 @@ pub(super) struct Values<'a> {
 impl UndoItem {
     /// True if the state of an existing key may still change with [`Self::decide_for_object`].
     pub(super) fn depends_on_content(&self) -> bool {
-        let is_open = match self.state {
-            UndoState::Differs | UndoState::Terminating | UndoState::Kept => true,
-            UndoState::Rebuilt => {
-                self.wanted.category == Category::History
-                    && self.live.is_some_and(|live| live.is_marked)
-            }
-            _ => false,
-        };
+        use UndoState::{Differs, Kept, Rebuilt, Terminating};
+        let is_marked_record = self.state == Rebuilt
+            && self.wanted.category == Category::History
+            && self.live.is_some_and(|live| live.is_marked);
+        let is_open = matches!(self.state, Differs | Terminating | Kept) || is_marked_record;
         is_open && self.wanted.is_kubernetes
     }
 

@@ -80,9 +80,11 @@ impl Undo {
             .collect_vec();
         batches.reverse();
         while let Some(batch) = batches.pop() {
-            match self.write_batch(cluster, batch).await? {
-                Outcome::Divisible => batches.extend(halves(batch)),
-                outcome => self.note(batch, &outcome),
+            let outcome = self.write_batch(cluster, batch).await?;
+            if matches!(outcome, Outcome::Divisible) {
+                batches.extend(halves(batch));
+            } else {
+                self.note(batch, &outcome);
             }
         }
         Ok(())
@@ -101,7 +103,7 @@ impl Undo {
             outcome.map(|outcome| (batch, outcome))
         };
         let batches = stream::iter(indexes.chunks(1)).take_while(|_| ready(!has_failed.get()));
-        let writes = batches.map(|batch| write(batch)).buffer_unordered(CONCURRENT_WRITES);
+        let writes = batches.map(&write).buffer_unordered(CONCURRENT_WRITES);
         let results: Vec<_> = writes.collect().await;
         for (batch, outcome) in results.iter().flatten() {
             self.note(batch, outcome);

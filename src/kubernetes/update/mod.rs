@@ -134,13 +134,13 @@ impl Versions {
 
     /// Cancels the deletion of the live object, and keeps its content.
     pub fn unmark(&self) -> Update {
-        match self.finish(self.without_mark()) {
-            Update::Write(value) if DeletionMark::of(&value) == DeletionMark::Absent => {
-                Update::Write(value)
-            }
-            // Helm's mark is a part of the content.
-            _ => self.revert(),
+        if let Update::Write(value) = self.finish(self.without_mark())
+            && DeletionMark::of(&value) == DeletionMark::Absent
+        {
+            return Update::Write(value);
         }
+        // Helm's mark is a part of the content.
+        self.revert()
     }
 
     /// Gives the live object its past status, as a write to that subresource would. A CronJob would

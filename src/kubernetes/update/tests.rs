@@ -28,10 +28,10 @@ fn versions(past: &Bytes, live: &Bytes) -> Versions {
 }
 
 fn written(update: Update) -> Content {
-    match update {
-        Update::Write(value) => Content::of(&value).unwrap(),
-        other => panic!("{other:?}"),
-    }
+    let Update::Write(value) = update else {
+        panic!("{update:?}");
+    };
+    Content::of(&value).unwrap()
 }
 
 #[test]

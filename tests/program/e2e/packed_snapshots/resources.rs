@@ -99,7 +99,7 @@ async fn unpacking_does_not_use_the_last_free_space() -> Result<()> {
     let disk_bytes = fs::metadata(backup.path("saved.db"))?.len() + (64 << 10);
     let script = format!("mount -t tmpfs -o size={disk_bytes} tmpfs tmp && exec \"$@\"");
     let mut command = Command::new("unshare");
-    command.args(["-rm", "sh", "-c", &script, "-", &binary(), "dump", "snapshot", "saved.zst"]);
+    command.args(["-rm", "sh", "-c", &script, "-", binary(), "dump", "snapshot", "saved.zst"]);
     let output = command.current_dir(&backup.directory).env("TMPDIR", "tmp").capture_blocking()?;
     output.assert_error(1, "archive-scratch-unusable")?;
     assert_wording_and_numbers("packed-snapshot-no-space", &output.stderr);
