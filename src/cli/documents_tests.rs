@@ -99,7 +99,7 @@ fn paths_in_pages_and_comments_exist() {
 
 /// Options of etcd and other programs whose first word matches that of an etcd-syncer option.
 const OTHER_OPTIONS: &str = "\
-    --advertise-client-urls --etcd --etcd-prefix --exclude --force-new-cluster --from-key \
+    --advertise-client-urls --all --etcd --etcd-prefix --exclude --force-new-cluster --from-key \
     --initial-advertise-peer-urls --initial-cluster-state --initial-cluster-token \
     --listen-client-urls --listen-peer-urls --max-learners --max-request-bytes --max-txn-ops \
     --peer-auto-tls --peer-client-cert-auth --peer-urls --snapshot-catchup-entries --enable-v2 \

@@ -112,9 +112,9 @@ enum Command {
     ConfirmRetention(archive::confirm_retention::Args),
     /// Write a snapshot file from an archive, by default of the latest state.
     Restore(archive::restore::Args),
-    /// Show from an archive when and by whom keys were changed.
+    /// List the changes of keys from an archive, with times and users, or from a snapshot file.
     History(Box<archive::history::Args>),
-    /// Print a past value from an archive or a snapshot file, and a Kubernetes object as YAML.
+    /// Print past values from an archive or a snapshot file, and Kubernetes objects as YAML.
     Show(Box<archive::show::Args>),
     /// Put keys from an archive or a snapshot file back on the primary, after a preview.
     Undo(Box<archive::undo::Args>),

@@ -69,9 +69,10 @@ fn footer(command: &Command, has_index: bool) -> String {
     if command.get_name() == "run" {
         lines.push(SAMPLE_FILE.to_owned());
     }
-    // Every command accepts --config, but those that inspect files ignore it.
-    let mut own_options = command.get_arguments().filter(|option| !option.is_global_set());
-    if own_options.any(|option| option.get_env().is_some()) {
+    // Every command accepts --config, but those that inspect files take at most a key from it.
+    let own_options = command.get_arguments().filter(|option| !option.is_global_set());
+    let mut settings = own_options.filter(|option| option.get_env().is_some());
+    if settings.any(|option| option.get_long() != Some("archive-key-file")) {
         let path = default_file::PATH;
         lines.push(format!("Settings come from {path} or --config. More: --help-all."));
     }
