@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use crate::content::Content;
-use crate::key_layout::{ancestor, part_from_end};
+use crate::key_layout::{ancestor, is_volume, part_from_end};
+use crate::object::claim_key_of;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ObjectName {
@@ -144,5 +145,25 @@ impl Service {
         let ports = ports.chain([service.at("/spec/healthCheckNodePort")]);
         let ports = ports.filter_map(|port| Some(format!("node port {}", port.as_i64()?)));
         Some(Self { name: ObjectName::of(&service), addresses: ips.chain(ports).collect() })
+    }
+}
+
+pub(crate) fn is_retained_volume(object: &Content) -> bool {
+    object.kind() == "PersistentVolume"
+        && object.text("/spec/persistentVolumeReclaimPolicy") == "Retain"
+}
+
+/// A PersistentVolume whose disk Kubernetes deletes unless this very claim exists.
+pub struct ReclaimableVolume {
+    pub claim_key: Vec<u8>,
+    pub claim_uid: String,
+}
+
+impl ReclaimableVolume {
+    pub fn parse(key: &[u8], value: &[u8]) -> Option<Self> {
+        let volume = is_volume(key).then(|| Content::of(value))??;
+        let claim_uid = volume.at("/spec/claimRef/uid").as_str()?.to_owned();
+        let claim_key = claim_key_of(key, value)?;
+        (!is_retained_volume(&volume)).then_some(Self { claim_key, claim_uid })
     }
 }

@@ -20,7 +20,10 @@ pub use category::Category;
 pub use controller_manager::{is_controller_manager_lease, renewal_time};
 pub use deletion_mark::DeletionMark;
 pub use display::{Decoded, differs_only_in_status};
-pub use effects::{ActiveCronJob, Deployment, ObjectName, Pod, Service, StatefulSet, pods_beside};
+pub use effects::{
+    ActiveCronJob, Deployment, ObjectName, Pod, ReclaimableVolume, Service, StatefulSet,
+    pods_beside,
+};
 pub use formats::{as_json, as_protobuf, encryption_key_of, may_be_object};
 pub use key_layout::{
     ancestor, containers_of, definitions_of, helm_release_of, history_owners_of, is_namespace,

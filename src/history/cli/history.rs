@@ -56,6 +56,7 @@ pub fn main(args: &Args, file: Option<ConfigFile>) -> Result<Exit, Fatal> {
             hint = "pass an earlier --since"
         ]);
     }
+    args.file.require_source(&args.reader)?;
     let primary = args.primary.clone().check(args.tls.min_version)?;
     let connections = Connections {
         config: file,

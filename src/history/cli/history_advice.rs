@@ -46,6 +46,12 @@ impl Advice<'_> {
     pub(super) fn print(&self, deletions: &Deletions, vanished: &[Vanished]) -> Result<(), Fatal> {
         let undo = self.undo_command("changes", "FIRST-LAST", self.args.timeline);
         print_wrapped(&format!("To undo bad writes or any other revisions: `{undo}`"))?;
+        if let HistorySource::Snapshot { states, .. } = self.source
+            && deletions.unusual.is_empty()
+        {
+            let undo = self.undo_command("until-revision", &states.last.to_string(), None);
+            print_wrapped(&format!("If the snapshot is from before the accident: `{undo}`"))?;
+        }
         for vanished in vanished {
             self.print_vanished(vanished)?;
         }
@@ -103,8 +109,13 @@ impl Advice<'_> {
         if open.len() > 1 {
             let one_range = if earlier.iter().any(Deletion::has_other_values) {
                 ". One range for all would give a key that was deleted twice only its later value"
+                    .to_owned()
+            } else if last.activity.time().is_some() {
+                ", or pass one range that covers them".to_owned()
             } else {
-                ", or pass one range that covers them"
+                let all = open[0].activity.revisions.including(last.activity.revisions.last);
+                let undo = self.undo_command("deletions", &all.to_string(), None);
+                format!(". A snapshot does not show which belong together. If all do, run `{undo}`")
             };
             print_wrapped(&format!(
                 "\nThere are {} separate deletions. Undo each one that belongs to the accident, \
@@ -252,7 +263,8 @@ impl Advice<'_> {
         if let Some(revision) = deletion.earlier_start {
             print_wrapped(&format!(
                 "\nAn encrypted object was updated at revision {revision}. Start the range there \
-                 only if that update began its deletion, which then waited for a finalizer."
+                 only if that update began its deletion, which then waited for Helm or for a \
+                 finalizer."
             ))?;
         }
         Ok(())

@@ -112,6 +112,20 @@ pub struct SnapshotArgs {
 }
 
 impl SnapshotArgs {
+    /// Fails if there is neither a snapshot nor an archive.
+    pub(super) fn require_source(&self, reader: &ReaderArgs) -> Result<(), Fatal> {
+        if self.snapshot.is_some() || reader.url.is_given() {
+            return Ok(());
+        }
+        let opened = reader.url.clone().open(&reader.stream.name);
+        opened.map(drop).map_err(|error| {
+            Fatal::from(error).with_hint(
+                "without an archive, pass a snapshot as --snapshot. A new one from `etcdctl \
+                 snapshot save` has the deleted keys too, until etcd's next compaction",
+            )
+        })
+    }
+
     pub(super) fn source(&self, reader: &ReaderArgs) -> Option<SnapshotSource> {
         let path = self.snapshot.clone()?;
         Some(SnapshotSource { path, key: reader.url.snapshot_key() })

@@ -56,6 +56,7 @@ pub fn main(args: &Args) -> Result<Exit, Fatal> {
             hint = "redirect the output to a file or a pipe"
         ]);
     }
+    args.file.require_source(&args.reader)?;
     let selection = match &args.key {
         Some(key) => Selection::of_prefix(key.clone()),
         None => args.keys.selection()?,

@@ -10,11 +10,12 @@ use etcd_syncer_base::text::plural::pluralize;
 use etcd_syncer_base::text::{Escape as _, Message, message};
 use etcd_syncer_command::confirm::confirm;
 use etcd_syncer_config::{ClusterConfig, PrimaryArgs, StandbyArgs};
-use etcd_syncer_kubernetes::Namespace;
+use etcd_syncer_kubernetes::{DeletionMark, Namespace};
 use etcd_syncer_net::client::{Cluster, Role, log_if_slow};
 use itertools::Itertools as _;
 
 use super::options::{KeyArgs, ReaderArgs, SnapshotArgs, TargetArgs};
+use super::progress::while_reading_snapshot;
 use super::undo_plan::{self, Plan};
 use super::undo_report::{CurrentValues, Report};
 use super::undo_steps::warn_of_steps;
@@ -107,8 +108,9 @@ impl Args {
         selection: &Selection,
         extent: Extent,
     ) -> Result<Plan, Fatal> {
-        let mut plan = match self.file.source(&self.reader) {
-            Some(source) => undo_plan::of_snapshot(&source, selection, extent).await?,
+        let snapshot = self.file.source(&self.reader);
+        let mut plan = match &snapshot {
+            Some(source) => undo_plan::of_snapshot(source, selection, extent).await?,
             None => undo_plan::of_archive(&self.reader, cluster, selection, extent).await?,
         };
         for namespace in &self.keys.namespace {
@@ -117,8 +119,15 @@ impl Args {
         // What a bad release has added can keep the earlier one from working.
         let is_reset = matches!(extent, Extent::Until(_)) && self.overwrite() != Overwrite::None;
         let has_objects = plan.undo.items.iter().any(|item| item.wanted.is_kubernetes);
-        if is_reset && has_objects && plan.reader.is_some() {
-            undo_plan::add_created_keys(&mut plan.undo, &self.reader, cluster, selection).await;
+        let undo = &mut plan.undo;
+        match snapshot {
+            _ if !is_reset || !has_objects => {}
+            None => undo_plan::add_created_keys(undo, &self.reader, cluster, selection).await,
+            Some(_) if matches!(extent, Extent::Until(Target::Latest)) => {}
+            Some(source) => {
+                let read = || source.state_at(Target::Latest, selection);
+                undo.add_created_keys(&while_reading_snapshot(read).await?, selection)?;
+            }
         }
         Ok(plan)
     }
@@ -135,6 +144,7 @@ pub fn main(args: &Args, connections: &mut Connections) -> Result<Exit, Fatal> {
         .clone()
         .required(args.standby.min_version(), "--primary-endpoints is missing")?;
     *connections = primary.primary_connections();
+    args.file.require_source(&args.reader)?;
     etcd_syncer_command::runtime()?.block_on(run(args, &primary, &selection, extent))
 }
 
@@ -167,6 +177,7 @@ async fn run(
             }
         })
         .await?;
+        undo.skip_unclaimed_volumes(&cluster).await?;
         descends(&undo, reader.as_ref(), &cluster, id, stream).await
     };
     let is_related = log_if_slow("reading the keys", preview).await?;
@@ -369,9 +380,23 @@ fn check_unrelated(undo: &Undo, name: &str, is_forced: bool) -> Result<(), Fatal
         ),
     };
     let overwritten = undo.count(UndoState::Differs) + undo.count(UndoState::Terminating);
-    if overwritten == 0 || is_forced {
+    let encrypted = undo.pending().filter(|item| item.wanted.mark == DeletionMark::Hidden).count();
+    if overwritten + encrypted == 0 || is_forced {
         tracing::warn!("WARNING: {finding}");
         return Ok(());
+    }
+    if encrypted > 0 {
+        return Err(fatal![
+            Cause::Failed,
+            format!(
+                "{finding}, so it may lack the encryption key of {}, even if it has a key of the \
+                 same name. The API server could then not list that resource",
+                pluralize(encrypted, "object")
+            ),
+            hint = "check --primary-endpoints, and --archive or --snapshot",
+            hint = "if this cluster's API servers have the same encryption keys, pass --force"
+        ]
+        .with_id("unrelated-cluster"));
     }
     Err(fatal![
         Cause::Failed,

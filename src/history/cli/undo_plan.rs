@@ -94,7 +94,8 @@ pub(super) async fn add_created_keys(
         if let Some(doubt) = latest.coverage.doubt() {
             tracing::warn!("WARNING: the latest created keys may not be listed, because {doubt}");
         }
-        with_progress(&latest.reader, undo.add_created_keys(&latest.reader, selection)).await
+        let state = with_progress(&latest.reader, latest.reader.state_at(Target::Latest)).await?;
+        undo.add_created_keys(&state.past, selection)
     };
     if let Err(error) = Box::pin(adding).await {
         let why = error.message.cause();

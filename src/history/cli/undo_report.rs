@@ -89,7 +89,7 @@ impl Report {
         if undo.items.iter().any(|item| kept.contains(&item.state)) {
             print_wrapped(
                 "\n--show-values shows the old values. To restore a key that has changed since, \
-                 or that is not a lock, select that key, and pass --overwrite.",
+                 or that is not a lock, select only that key, and pass --overwrite.",
             )?;
         }
         if undo.items.iter().any(|item| LEFT_TO_KUBERNETES.contains(&item.state)) {
@@ -180,6 +180,9 @@ fn title(state: UndoState) -> &'static str {
         UndoState::Lock => "Skipped, because the key may be a lock that its owner has released",
         UndoState::LeaseExpired => "Skipped, because the lease has expired",
         UndoState::Claimed => "Kept, because the volume now belongs to another claim",
+        UndoState::Unclaimed => {
+            "Skipped, because without its claim Kubernetes would delete the volume's disk"
+        }
         UndoState::StatusOnly => "Kept, because only the status or an assigned field differs",
         UndoState::UnfinishedJob => "Skipped, because the Job may have finished since",
         UndoState::Hidden => "Skipped, because encryption hides whether a controller rebuilds it",

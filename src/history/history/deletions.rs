@@ -74,7 +74,11 @@ impl Deletions {
         let all = &removals.all[..];
         let mut verdicts = classify(all);
         let groups = group(all, &mut verdicts);
-        let groups = join_possible_marks(all, join_steps(all, &groups));
+        let mut groups = join_steps(all, &groups);
+        // Only its time tells an encrypted object's mark from an ordinary update.
+        if all.iter().all(|removal| removal.request.timeline.has_times()) {
+            groups = join_possible_marks(all, groups);
+        }
         let recent = groups.iter().filter(|group| group.last.request.time >= since);
         let unusual = recent.filter_map(|group| group.describe(removals, &verdicts)).collect();
         for group in &groups {
@@ -121,6 +125,9 @@ impl Group<'_> {
     }
 
     fn is_near(&self, update: &Request) -> bool {
+        if !update.timeline.has_times() {
+            return (self.start.revision..=self.last.request.revision).contains(&update.revision);
+        }
         self.start.time.since(update.time) < MARKS_WITHIN && self.pause_before(update) < PAUSE_MAX
     }
 

@@ -115,6 +115,15 @@ impl Clock {
         }
     }
 
+    /// Ages are only compared with each other, so without times each revision counts as a second.
+    fn age_of(&self, created: Revision, now: &Request) -> Duration {
+        if now.timeline.has_times() {
+            now.time.since(self.time_of(created))
+        } else {
+            Duration::from_secs(now.revision.0.abs_diff(created.0))
+        }
+    }
+
     fn time_of(&self, revision: Revision) -> Timestamp {
         let earlier = self.samples.partition_point(|sample| sample.revision <= revision);
         self.samples[..earlier].last().map_or(self.resumed, |sample| sample.time)
@@ -217,7 +226,7 @@ impl Removals {
             ended: change.after.is_none().then_some(request.revision),
             stretch: self.earlier_updates.len(),
             created: before.created,
-            age: request.time.since(self.clock.time_of(before.created)),
+            age: self.clock.age_of(before.created, request),
             last_creation: last_creation.copied().unwrap_or_default(),
             possible_marks,
             value: (before.lease.0 == 0).then_some(before.digest),

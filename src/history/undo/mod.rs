@@ -24,6 +24,7 @@ mod read_archive;
 mod related_objects;
 mod remaining_steps;
 mod restore_or_skip;
+mod volumes;
 mod write_keys;
 mod write_order;
 

@@ -168,12 +168,18 @@ impl Undo {
                 format!("was deleted at revision {range}, other than with its lease")
             }
         };
-        Err(fatal![
+        let mut error = fatal![
             Cause::Failed,
             "no selected key {what}",
             hint = "check the selection and the revision"
-        ]
-        .with_id("nothing-selected"))
+        ];
+        if matches!(self.at, PastPosition::Snapshot { .. }) {
+            error = error.with_hint(
+                "if the snapshot is from after the accident, `etcd-syncer history --snapshot=FILE \
+                 --prefix=P` prints the command",
+            );
+        }
+        Err(error.with_id("nothing-selected"))
     }
 
     fn new(past: PastState, at: PastPosition, mut items: Vec<UndoItem>) -> Self {
@@ -200,12 +206,12 @@ impl Undo {
     }
 
     /// Adds the selected keys that the latest state has in addition, which an undo only lists.
-    pub async fn add_created_keys(
+    pub fn add_created_keys(
         &mut self,
-        latest: &Reader,
+        latest: &PastState,
         selection: &Selection,
     ) -> Result<(), Fatal> {
-        let mut versions = latest.state_at(Target::Latest).await?.past.versions(selection)?;
+        let mut versions = latest.versions(selection)?;
         for item in &self.items {
             versions.remove(&item.key);
         }

@@ -33,6 +33,8 @@ pub enum UndoState {
     LeaseExpired,
     /// The PersistentVolume now belongs to another claim.
     Claimed,
+    /// The PersistentVolume's claim is gone, so Kubernetes would delete its disk.
+    Unclaimed,
     /// The object differs only in its status, or in other fields that its controller owns.
     StatusOnly,
     /// These four are the Kubernetes objects of the [`Category`] with that name. `Rebuilt` also has
@@ -117,7 +119,8 @@ pub struct UndoItem {
     pub(super) has_live_owners: bool,
     /// The value to write has another spec than the past one.
     pub(super) has_later_spec: bool,
-    /// The workload with which an object of the category `History` returns.
+    /// The object without which this one must not be written: the workload of an object of the
+    /// category `History`, or the claim of a volume.
     pub(super) returns_with: Option<Bytes>,
     /// The update of an encrypted object that is reverted too, because it may have been a mark.
     pub skipped_update: Option<Revision>,

@@ -42,7 +42,7 @@ impl Undo {
         let rounds = self.rounds_of(&objects)?;
         self.write_in_order(cluster, &others).await?;
         for mut round in rounds {
-            self.skip_records_without_owner(&round);
+            self.skip_dependents_of_failures(&round);
             round.retain(|index| self.items[*index].state.is_pending());
             self.write_concurrently(cluster, &round).await?;
         }
@@ -58,8 +58,9 @@ impl Undo {
         Ok(rounds(&dependencies).into_iter().map(indexes).collect())
     }
 
-    /// A client has created the workload meanwhile, so its old ReplicaSets must not start pods.
-    fn skip_records_without_owner(&mut self, round: &[usize]) {
+    /// A client may have created a workload or a claim meanwhile. The old ReplicaSets would then
+    /// start pods beside the new ones, and the old volume would be released.
+    fn skip_dependents_of_failures(&mut self, round: &[usize]) {
         if round.iter().all(|index| self.items[*index].returns_with.is_none()) {
             return;
         }

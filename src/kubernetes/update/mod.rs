@@ -20,6 +20,7 @@ use itertools::Itertools as _;
 use crate::content::Content;
 use crate::deletion_mark::DeletionMark;
 use crate::editable::{Editable, Field, Fields};
+use crate::effects::is_retained_volume;
 pub use obstacle::Obstacle;
 
 const METADATA: Field = Field::new(1, "metadata");
@@ -44,6 +45,7 @@ const SERVICE_ADDRESSES: [Field; 4] = [
     Field::new(19, "ipFamilies"),
 ];
 const VOLUME_BINDING: [Field; 1] = [Field::new(4, "claimRef")];
+const RECLAIM_POLICY: [Field; 1] = [Field::new(5, "persistentVolumeReclaimPolicy")];
 const POD_BINDING: [Field; 1] = [Field::new(10, "nodeName")];
 const NODE_ADDRESSES: [Field; 3] =
     [Field::new(1, "podCIDR"), Field::new(3, "providerID"), Field::new(7, "podCIDRs")];
@@ -239,9 +241,13 @@ impl Versions {
         annotations
     }
 
-    /// Keeps the addresses and the bindings that Kubernetes has given to the live object.
+    /// Keeps the addresses and the bindings that Kubernetes has given to the live object, and the
+    /// policy with which an administrator protects a volume's disk.
     fn keep_assigned_fields(&self, body: &mut Fields) -> Option<()> {
         let [past, live] = [&self.past.content, &self.live.content];
+        if is_retained_volume(live) {
+            body.copy_within(SPEC, &RECLAIM_POLICY, &self.live.editable.body)?;
+        }
         let assigned: &[Field] = match &*past.kind() {
             // An update can only enlarge a claim.
             "PersistentVolumeClaim" => return body.copy(SPEC, &self.live.editable.body),

@@ -201,3 +201,16 @@ fn a_stateful_set_resumes_the_staged_update_that_its_deletion_has_ended() {
         assert_eq!(written(update).text("/status/currentRevision"), "15");
     }
 }
+
+#[test]
+fn no_update_removes_the_protection_of_a_volume() {
+    let volume = |policy: &str, class: &str| {
+        let spec = json!({"persistentVolumeReclaimPolicy": policy, "storageClassName": class});
+        object("PersistentVolume", "1", json!({"spec": spec}))
+    };
+    for [past, live] in [["Delete", "Retain"], ["Retain", "Delete"]] {
+        let reverted = written(versions(&volume(past, "good"), &volume(live, "bad")).revert());
+        assert_eq!(reverted.text("/spec/persistentVolumeReclaimPolicy"), "Retain");
+        assert_eq!(reverted.text("/spec/storageClassName"), "good");
+    }
+}

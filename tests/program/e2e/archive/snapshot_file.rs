@@ -237,5 +237,84 @@ async fn undo_names_a_releases_other_objects_and_refuses_an_unused_encryption_ke
     scene.run_on(&scene.primary, &format!("{undo} --force")).await?.assert_success()?;
     let (_, keys) = read_keys(&client).await?;
     ensure!([role, record].iter().all(|key| keys.contains_key(key.as_bytes())), "{keys:?}");
+
+    // A rebuilt cluster may have another key under the same name.
+    let rebuilt = Cluster::builder(Version::V3_6).start().await?;
+    rebuilt.client().await?.put(other, "k8s:enc:aescbc:v1:old:z", None).await?;
+    scene.run_on(&rebuilt, &undo).await?.assert_error(1, "unrelated-cluster")?;
+    scene.run_on(&rebuilt, &format!("{undo} --force")).await?.assert_success()?;
+    Ok(())
+}
+
+impl Scene {
+    /// Takes a snapshot, and returns the output of `history` for this selection.
+    async fn history_of_now(&self, selection: &str) -> Result<String> {
+        self.save("now.db").await?;
+        let file = self.directory.path().join("now.db");
+        let history = format!("history --snapshot={} {selection}", file.display());
+        self.run_on(&self.primary, &history).await?.into_stdout()
+    }
+
+    async fn paste(&self, printed: &str, word: &str) -> Result<String> {
+        Terminal::new(self.primary.binaries()?)?.paste(printed, &["undo", word]).await
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn without_times_no_earlier_update_of_a_secret_counts_as_its_deletion() -> Result<()> {
+    let scene = Scene::after_accident(Version::V3_6).await?;
+    let mut client = scene.primary.client().await?;
+    let namespace = "/registry/namespaces/shop";
+    let secret = "/registry/secrets/shop/password";
+    let revoked = "/registry/rolebindings/shop/intern";
+    let rotated = "k8s:enc:aescbc:v1:key:new";
+    client.put(namespace, object("shop", json!({})), None).await?;
+    client.put(secret, "k8s:enc:aescbc:v1:key:old", None).await?;
+    client.put(revoked, object("intern", json!({"namespace": "shop"})), None).await?;
+    client.put(secret, rotated, None).await?;
+    client.delete(revoked, None).await?;
+    let marked = object("shop", json!({"deletionTimestamp": "2026-01-01T00:00:00Z"}));
+    client.put(namespace, marked, None).await?;
+    let (mark, _) = read_keys(&client).await?;
+    client.delete(secret, None).await?;
+    client.delete(namespace, None).await?;
+
+    let history = scene.history_of_now("--namespace=shop").await?;
+    scene.paste(&history, &format!("--deletions={mark}-{}", mark + 1)).await?;
+    let (_, keys) = read_keys(&client).await?;
+    ensure!(keys[secret.as_bytes()].value == rotated.as_bytes(), "{history}");
+    ensure!(!keys.contains_key(revoked.as_bytes()), "{history}");
+
+    // The operator may also decide that both deletions were one accident.
+    scene.paste(&history, &format!("--deletions={}-{}", mark - 1, mark + 1)).await?;
+    ensure!(read_keys(&client).await?.1.contains_key(revoked.as_bytes()));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn old_keys_are_not_routine_and_a_reset_lists_the_new_objects() -> Result<()> {
+    let scene = Scene::after_accident(Version::V3_6).await?;
+    let mut client = scene.primary.client().await?;
+    let old = "/registry/configmaps/shop/settings";
+    let new = "/registry/networkpolicies/shop/deny";
+    client.put(old, object("settings", json!({"namespace": "shop"})), None).await?;
+    let (good, _) = read_keys(&client).await?;
+    let quiet = scene.history_of_now("--namespace=shop").await?;
+    client.delete(old, None).await?;
+    scene.paste(&quiet, &format!("--until-revision={good}")).await?;
+    for number in 0..10 {
+        let key = format!("/registry/configmaps/shop/job-{number}");
+        client.put(&*key, object("job", json!({"namespace": "shop"})), None).await?;
+        client.delete(key, None).await?;
+    }
+    client.put(new, object("deny", json!({"namespace": "shop"})), None).await?;
+    ensure!(client.delete(old, None).await?.deleted() == 1);
+    let (last, _) = read_keys(&client).await?;
+
+    let history = scene.history_of_now("--namespace=shop").await?;
+    assert_contains_all(&history, &[&format!("undo --deletions={last} ")])?;
+    let reset = format!("undo --snapshot=now.db --namespace=shop --until-revision={good} --json");
+    let preview = scene.run_on(&scene.primary, &format!("{reset} --dry-run")).await?.json()?;
+    ensure!(preview["keys"] == json!({"missing": [old], "created": [new]}), "{preview}");
     Ok(())
 }
