@@ -193,6 +193,11 @@ fn leases_are_renewed_during_a_slow_step_and_during_a_hold() {
             Scenario { holds_leases: true, streams, ..switchover() },
             &[Ending::Moved],
         );
+        let moves = vec![Move::plain(Situation::FAILOVER)];
+        assert_begins_with(
+            Scenario { holds_leases: true, streams, moves, ..switchover() },
+            &[Ending::Moved],
+        );
     }
 }
 

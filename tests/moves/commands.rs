@@ -137,7 +137,7 @@ async fn move_clients(
     let signal = plan.announce().await;
     let moving = async {
         let reports = Box::pin(plan.execute(|_, step| show(process, step))).await?;
-        if scenario.holds_leases && kind == MoveKind::Switchover {
+        if scenario.holds_leases {
             plan.streams.check(async |clusters| hold_leases(clusters, HOLD).await).await?;
         }
         Ok(Outcome::Moved(reports))

@@ -26,7 +26,7 @@ pub(crate) struct Scenario {
     /// Whether the operator forces a failback, instead of stopping the clients that prevent it.
     pub(crate) forces_failback: bool,
     pub(crate) hook: Option<Hook>,
-    /// `switch --hold`.
+    /// `--hold`.
     pub(crate) holds_leases: bool,
     /// The direction reverses with each failback. A finished move without one ends the run.
     pub(crate) moves: Vec<Move>,

@@ -50,6 +50,10 @@ struct Common {
     /// opened for clients.
     #[arg(long, conflicts_with = "dry_run")]
     abort: bool,
+    /// Keep renewing the clients' leases for this long after the move, for clients that take longer
+    /// than their lease's TTL to reconnect. The keys and locks of dead clients also last that long.
+    #[arg(long, value_name = "TIME", value_parser = etcd_syncer_config::period)]
+    hold: Option<Duration>,
     #[command(flatten)]
     dialogue: Dialogue,
     #[command(flatten)]
@@ -87,11 +91,11 @@ pub struct Promote {
     accept_loss: bool,
     /// Remove the stream's keys from a promoted cluster, and etcd-syncer's user if no other stream
     /// is left. Failback with `switch --back` is then no longer possible.
-    #[arg(long, conflicts_with = "abort")]
+    #[arg(long, conflicts_with_all = ["abort", "hold"])]
     forget: bool,
     /// Make a cluster the primary with its current data, and copy nothing: when the roles are
     /// undecided, or the new primary was lost before the old one rejoined.
-    #[arg(long, conflicts_with_all = ["abort", "forget", "all_streams", "data_dir"])]
+    #[arg(long, conflicts_with_all = ["abort", "forget", "all_streams", "data_dir", "hold"])]
     as_is: bool,
     #[command(flatten)]
     common: Common,
@@ -118,10 +122,6 @@ pub struct Switch {
     /// old primary if it has unreplicated writes.
     #[arg(long, value_name = "DIR", default_value = ".")]
     dir: PathBuf,
-    /// Keep renewing the clients' leases for this long after the switchover, for clients that take
-    /// longer than their lease's TTL to move.
-    #[arg(long, value_name = "TIME", value_parser = etcd_syncer_config::period)]
-    hold: Option<Duration>,
     #[command(flatten)]
     common: Common,
 }
@@ -227,7 +227,7 @@ pub fn promote(
     if args.as_is {
         return as_is::main(&args.common.dialogue, options, connections);
     }
-    run(&args.common, options, connections, MoveKind::Failover, None)
+    run(&args.common, options, connections, MoveKind::Failover)
 }
 
 pub fn switch(
@@ -242,7 +242,7 @@ pub fn switch(
     options.handover.accepts_any_version = args.force;
     options.handover.abandons_v2_keys = args.force;
     *connections = args.common.connections(&options, sources.config_file.clone());
-    run(&args.common, options, connections, MoveKind::Switchover, args.hold)
+    run(&args.common, options, connections, MoveKind::Switchover)
 }
 
 fn options(args: &Common) -> Result<Clusters, Fatal> {

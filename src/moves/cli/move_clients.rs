@@ -58,13 +58,11 @@ fn allow_many_connections() {
     }
 }
 
-/// `hold` is the value of `switch --hold`.
 pub(super) fn run(
     args: &Common,
     options: Clusters,
     connections: &Connections,
     kind: MoveKind,
-    hold: Option<Duration>,
 ) -> Result<Exit, Fatal> {
     let runtime = etcd_syncer_command::runtime()?;
     if args.all_streams {
@@ -101,7 +99,7 @@ pub(super) fn run(
         confirm(&format!("{verb} to the standby at {host}?"), &refusal)?;
     }
     let signal = runtime.block_on(plan.announce());
-    let result = runtime.block_on(execute(args, connections, &plan, hold));
+    let result = runtime.block_on(execute(args, connections, &plan));
     runtime.block_on(signal.end());
     result
 }
@@ -191,12 +189,7 @@ fn finish_dry_run(args: &Common, streams: &Streams, checks: &[Preflight]) -> Res
     Ok(Exit::Ok)
 }
 
-async fn execute(
-    args: &Common,
-    connections: &Connections,
-    plan: &Move,
-    hold_for: Option<Duration>,
-) -> Result<Exit, Fatal> {
+async fn execute(args: &Common, connections: &Connections, plan: &Move) -> Result<Exit, Fatal> {
     let failback = connections.failback();
     let progress =
         RefCell::new(SharedProgress::new(args.dialogue.verbose, args.all_streams, connections));
@@ -207,7 +200,7 @@ async fn execute(
         print_result(args, failback.as_ref(), streams, &reports, out)
     });
     // The leases must be renewed even if the terminal is closed.
-    if let Some(time) = hold_for {
+    if let Some(time) = args.hold {
         hold(streams, time).await?;
     }
     printed?;

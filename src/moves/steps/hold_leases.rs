@@ -1,5 +1,5 @@
 //! Renews leases in the standby for clients that have not moved yet: during a promotion, until an
-//! instance guards them, and for `switch --hold`.
+//! instance guards them, and for `--hold`.
 
 use etcd_syncer_command::freeze_alarms::frozen_by;
 use std::time::Duration;

@@ -120,14 +120,14 @@ impl Subject<'_> {
         let scenario = &world.scenario;
         let round_trip = Duration::from_millis(2 * scenario.delay);
         let calls = round_trip * 100 * scenario.streams as u32;
+        let has_held = !scenario.holds_leases || opening.at.elapsed() >= HOLD;
+        require!(world, has_held, "--hold ended early");
         if opening.verb == Verb::Switch {
             let is_lossless =
                 report.data_loss() == DataLoss::None || scenario.has_tenant_without_stream;
             require!(world, is_lossless, "a switchover reports {:?}", report.data_loss());
             let pause = world.history().pause.unwrap_or_default();
             require!(world, pause <= calls + Duration::from_secs(2), "writes paused for {pause:?}");
-            let has_held = !scenario.holds_leases || opening.at.elapsed() >= HOLD;
-            require!(world, has_held, "--hold ended early");
         } else if !world.primary().is_running {
             let time = opening.at - process.started;
             require!(world, time <= calls + Duration::from_secs(10), "a failover took {time:?}");
