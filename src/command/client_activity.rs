@@ -8,10 +8,14 @@
 //! etcd 3.4 to 3.7, `server/etcdserver/api/v3rpc/grpc.go` and `storage/mvcc/metrics.go`.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use etcd_syncer_base::etcd::ids::MemberId;
 use etcd_syncer_net::client::{Failure, FromMember, MemberClients, MemberSurvey, member_names};
 use etcd_syncer_replica::standby::member_metrics;
+
+/// The metrics of five members take about 15 s over an idle line of 512 kbit/s.
+const DOWNLOAD_MAX: Duration = Duration::from_secs(30);
 
 const REQUESTS: &str = "grpc_server_handled_total";
 const WATCHES: &str = "etcd_debugging_mvcc_watcher_total";
@@ -59,7 +63,8 @@ impl ClientActivity {
     pub async fn read(members: &MemberClients) -> Self {
         let survey = members.survey(|client| {
             Box::pin(async {
-                let metrics = member_metrics(client).await.map_err(Failure::Refused)?;
+                let metrics =
+                    member_metrics(client, DOWNLOAD_MAX).await.map_err(Failure::Refused)?;
                 MemberActivity::parse(&metrics)
             })
         });

@@ -80,8 +80,8 @@ impl RemainingWriters {
             }),
             watches: watches.map(|count| {
                 format!(
-                    "open watches on the old primary: {count}. Their clients have not moved, and \
-                     must not write there after the rejoin"
+                    "open watches on the old primary: {count}. Their clients may keep reading \
+                     there, but must not write there after the rejoin"
                 )
             }),
         }

@@ -12,6 +12,7 @@ use etcd_syncer_command::temporary_database::TemporaryDatabase;
 use etcd_syncer_net::client::log_if_slow;
 use etcd_syncer_replica::standby::{Space, lock_lease_id};
 use futures_util::future::{self, OptionFuture};
+use itertools::Itertools as _;
 
 use super::compare::{Comparison, OldCluster};
 use super::database;
@@ -93,10 +94,8 @@ impl Rejoin {
         let checking = Box::pin(plan.check_request_limit(None));
         log_if_slow("checking the old primary's request limit", checking).await?;
         plan.warn_of_own_revisions();
-        for stream in &plan.streams {
-            let replaced = stream.records.replaced_streams.iter();
-            plan.warnings.extend(replaced.map(|name| replaced_streams::warning(name)));
-        }
+        let replaced = plan.streams.iter().flat_map(|stream| &stream.records.replaced_streams);
+        plan.warnings.extend(replaced.unique().map(|name| replaced_streams::warning(name)));
         log_if_slow("looking for clients of the old primary", plan.check_clients()).await?;
         if let Some(learner) = plan.options.learner.as_ref().filter(|_| plan.has_work()) {
             log_if_slow("checking the primary for the learner", learner.check()).await?;
@@ -254,12 +253,18 @@ impl Rejoin {
     fn warn_of_own_revisions(&mut self) {
         let records = &self.streams[0].records;
         let is_aligned = records.can_align(self.old.revision, self.new_revision);
-        if let Some(site) =
-            self.options.standby.site().filter(|_| records.needs_ledger() && !is_aligned)
-        {
+        let site = self.options.standby.site();
+        let Some(site) = site.filter(|_| records.needs_ledger() && !is_aligned) else {
+            return;
+        };
+        self.warnings.push(format!(
+            "{site} gets its own revisions, so clients lose their watches and locks when they move \
+             there. To avoid that, restore it from a seed first (runbook rebuild-site.md)"
+        ));
+        if !records.proves_history_intact(self.old.revision) {
             self.warnings.push(format!(
-                "{site} gets its own revisions, so clients lose their watches and locks when they \
-                 move there. To avoid that, restore it from a seed first (runbook rebuild-site.md)"
+                "RESTART THE CLIENTS THAT READ FROM {site} after the rejoin. If its revision is \
+                 lower than one that they have seen, their watches miss changes without an error"
             ));
         }
     }

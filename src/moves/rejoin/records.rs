@@ -70,6 +70,13 @@ impl Records {
             && self.promoted_at.revision.0 != 1
     }
 
+    /// True if the old primary was replaced in a move, and has kept its revision since.
+    pub(super) fn proves_history_intact(&self, old_revision: i64) -> bool {
+        self.survey.contents(End::Target) != Some(Contents::Empty)
+            && self.promoted_at.index > RaftIndex(0)
+            && old_revision >= self.promoted_at.revision.0
+    }
+
     /// True if the old primary can get the new primary's revisions. It cannot be promoted until it
     /// has written each revision in between, and a restore skips a billion of them.
     pub(super) fn can_align(&self, old_revision: i64, new_revision: i64) -> bool {

@@ -10,8 +10,8 @@ use etcd_syncer_replica::read_valid_record;
 use etcd_syncer_replica::standby::EtcdStandby;
 use etcd_syncer_replica::standby::shared::stream_names;
 
-/// Returns the shared streams whose keys all lie in `scope`. They belong to the primary, so the
-/// rejoin deletes their records. Fails if any other stream writes to `scope`.
+/// Returns the shared streams that write to `scope`. They belong to the primary, so the rejoin
+/// deletes their records. Fails if any other stream writes to `scope`.
 pub(super) async fn find(
     own_stream: &str,
     scope: &Scope,
@@ -27,9 +27,10 @@ pub(super) async fn find(
             continue;
         };
         let theirs = checkpoint.checked_scope()?;
-        if theirs.is_shared() && scope.covers(&theirs) {
-            replaced.push(name);
-        } else if scope.overlap(&theirs).is_some() {
+        if scope.overlap(&theirs).is_none() {
+            continue;
+        }
+        if !theirs.is_shared() {
             return Err(fatal![
                 Cause::StandbyNotEmpty,
                 format!(
@@ -39,6 +40,7 @@ pub(super) async fn find(
                 hint = "start a new stream into an empty cluster"
             ]);
         }
+        replaced.push(name);
     }
     Ok(replaced)
 }

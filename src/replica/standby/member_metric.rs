@@ -4,21 +4,25 @@ use std::time::Duration;
 
 use etcd_syncer_base::text::{Message, ToMessage as _, message};
 use etcd_syncer_net::client::Cluster;
-use etcd_syncer_net::tls::http_client::HttpCall;
+use etcd_syncer_net::tls::http_client::{HttpCall, HttpError};
+use tokio::time::timeout;
 
-const TIMEOUT: Duration = Duration::from_secs(3);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 const BYTES_MAX: usize = 16 << 20;
 
-/// The metrics of the current member of `cluster`, in Prometheus' text format.
-pub async fn member_metrics(cluster: &Cluster) -> Result<String, Message> {
+/// The metrics of the current member of `cluster`, in Prometheus' text format. A member that has
+/// begun to respond gets `download_max` to finish.
+pub async fn member_metrics(cluster: &Cluster, download_max: Duration) -> Result<String, Message> {
     if let Some(network) = cluster.session().network() {
         let metrics = network.metrics(cluster.endpoint());
         return metrics.ok_or_else(|| message!["the network carries no HTTP"]);
     }
     let tls = cluster.session().tls();
-    let reply = HttpCall::get("/metrics")
-        .send(tls, cluster.endpoint(), TIMEOUT, BYTES_MAX)
+    let opening = HttpCall::get("/metrics").open(tls, cluster.endpoint(), RESPONSE_TIMEOUT);
+    let exchange = opening.await.map_err(|error| error.to_message())?;
+    let reply = timeout(download_max, exchange.read(BYTES_MAX))
         .await
+        .unwrap_or(Err(HttpError::Timeout { waited: download_max }))
         .map_err(|error| error.to_message())?;
     if !reply.status.is_success() {
         return Err(message![format!("HTTP status {}", reply.status)]);
@@ -29,7 +33,7 @@ pub async fn member_metrics(cluster: &Cluster) -> Result<String, Message> {
 /// A metric of the current member of `cluster`. `None` unless it is a positive whole number.
 pub(super) async fn member_metric(cluster: &Cluster, name: &str) -> Option<u64> {
     let log = |error: &_| tracing::debug!(%error, "cannot read the member's metrics");
-    let metrics = member_metrics(cluster).await.inspect_err(log).ok()?;
+    let metrics = member_metrics(cluster, RESPONSE_TIMEOUT).await.inspect_err(log).ok()?;
     parse(&metrics, name)
 }
 

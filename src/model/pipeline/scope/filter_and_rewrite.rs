@@ -139,13 +139,6 @@ impl Scope {
         })
     }
 
-    /// True if this scope has all standby keys of `other`.
-    pub fn covers(&self, other: &Self) -> bool {
-        let mut outside = RangeSet::from_iter(other.standby.iter().cloned());
-        self.standby.iter().for_each(|ours| outside.remove(ours));
-        outside.is_empty()
-    }
-
     /// Pairs of a primary range and its standby range. Keys keep their order within a pair.
     pub fn parts(&self) -> impl Iterator<Item = (&KeyRange, &KeyRange)> {
         self.parts.iter().map(|part| (&part.primary, &part.standby))

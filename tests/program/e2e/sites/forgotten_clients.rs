@@ -3,14 +3,14 @@
 use std::convert::Infallible;
 use std::process::Command;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use etcd_client::Client;
+use etcd_client::{Client, PutOptions};
 use etcd_syncer_harness::Site::{Berlin, Paris};
 use etcd_syncer_harness::{
-    Authority, Capture as _, Cluster, Login, NamedSites, PATIENCE, Process, SMALL_MARGIN, Source,
-    Version, clusters, eventually, free_port, http_get, on, tools,
+    Authority, Capture as _, Cluster, Link, Login, NamedSites, PATIENCE, Process, SMALL_MARGIN,
+    Source, Version, clusters, eventually, free_port, http_get, on, tools,
 };
 use serde_json::{Value, json};
 
@@ -83,6 +83,44 @@ async fn a_hold_ends_with_the_next_move() -> Result<()> {
     sites.report("switch --to paris").await?;
     ensure!(tokio::time::timeout(PATIENCE, holding.wait()).await??.success());
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_failover_holds_the_leases_of_clients_that_reconnect_late() -> Result<()> {
+    let mut sites = configured(Version::V3_6, Source::Raft).await?;
+    sites.protect_paris().await?;
+    let mut client = sites[Paris].client().await?;
+    let lease = client.lease_grant(5, None).await?.id();
+    client.put("provider", "", Some(PutOptions::new().with_lease(lease))).await?;
+    eventually("the provider is replicated", PATIENCE, async || {
+        client.lease_keep_alive(lease).await?;
+        ensure!(sites.has(Berlin, "provider").await?);
+        Ok(())
+    })
+    .await?;
+    sites[Paris].kill(0)?;
+    let began = Instant::now();
+    sites.run("promote --to berlin --yes --hold 12s").await?;
+    ensure!(began.elapsed() >= Duration::from_secs(12) && sites.has(Berlin, "provider").await?);
+    eventually("the lease expires after the hold", PATIENCE, async || {
+        ensure!(!sites.has(Berlin, "provider").await?);
+        Ok(())
+    })
+    .await
+}
+
+/// Three members share a line of 512 kbit/s, on which their metrics take several seconds.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_rejoin_reads_the_metrics_over_a_slow_line() -> Result<()> {
+    let mut sites = configured(Version::V3_6, Source::Watch).await?;
+    sites.protect_paris().await?;
+    sites.report("switch --to berlin").await?;
+    sites.kill_instance(0);
+    let direct = sites[Paris].endpoints();
+    let line = Link::slow(&direct, 64_000 / 3).await?;
+    let file = sites.path("instance-0.yaml");
+    std::fs::write(&file, std::fs::read_to_string(&file)?.replace(&direct, &line.url))?;
+    sites.report("rejoin paris").await.map(drop)
 }
 
 /// Starts Prometheus, and waits until it has scraped every member of `cluster`.

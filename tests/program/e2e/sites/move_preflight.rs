@@ -157,7 +157,12 @@ async fn a_rebuilt_site_has_deleted_nothing_and_its_writes_can_be_replayed() -> 
     let mut sites = protected().await?;
     sites.report("switch --to berlin").await?;
     sites.kill_instance(0);
+    let asks_for_restart = |forecast: &Value| {
+        forecast["warnings"].to_string().contains("RESTART THE CLIENTS THAT READ FROM paris")
+    };
+    ensure!(!asks_for_restart(&sites.report("rejoin paris --dry-run").await?));
     sites.empty(Paris).await?;
+    ensure!(asks_for_restart(&sites.report("rejoin paris --dry-run").await?));
     sites.put(Paris, "probe").await?;
     let lost = &sites.report("rejoin paris --dry-run").await?["lost_writes"];
     ensure!(lost["written"] == serde_json::json!(["probe"]), "{lost}");
