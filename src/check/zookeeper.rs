@@ -9,11 +9,11 @@ use etcd_syncer_base::text::plural::pluralize;
 use etcd_syncer_base::text::{Escape as _, Message, message};
 use etcd_syncer_command::output;
 use etcd_syncer_config::ClusterConfig;
-use etcd_syncer_model::ledger::OwnershipRecord;
 use etcd_syncer_model::pipeline::scope::Scope;
 use etcd_syncer_net::client::Role;
 use etcd_syncer_net::zookeeper::Ensemble;
-use etcd_syncer_replica::StoredOwnership;
+use etcd_syncer_replica::OwnerlessKeys;
+use etcd_syncer_replica::standby::EtcdStandby;
 use etcd_syncer_source::zookeeper::check::{Finding, compare};
 use etcd_syncer_source::zookeeper::operator_requests::{Request, describe, no_stream, scope_of};
 use tokio::time::Instant;
@@ -34,7 +34,7 @@ struct Report {
     seconds: f64,
     /// True if the stream does not exist yet.
     is_preview: bool,
-    /// True while the stream does not know which keys are its own after a move.
+    /// True while keys in the stream's scope have no owner.
     is_undecided: bool,
     /// The state of the running instance, if keys differ.
     process: Option<Message>,
@@ -67,10 +67,7 @@ impl Report {
                 hint = "run `etcd-syncer status`, and if the stream is in sync, use --repair"
             ]
         } else if self.is_undecided {
-            message![
-                "THE OWNER OF SOME KEYS IS UNKNOWN after a move",
-                hint = "see `etcd-syncer status`"
-            ]
+            message!["SOME KEYS HAVE NO OWNER", hint = "see `etcd-syncer status`"]
         } else if self.keys.contains_key(&Finding::Unreadable) {
             message![
                 "NOT ALL NODES WERE COMPARED",
@@ -112,9 +109,11 @@ pub(super) async fn check(
     }
     let lag_max = if requests.is_empty() { LAG_MAX } else { REPAIR_LAG_MAX };
     let found = compare(ensemble, &standby, existing_stream, &scope, lag_max).await?;
-    let ownership = StoredOwnership::read(&standby, stream).await?;
+    let mut records = EtcdStandby::new(standby.another_connection());
+    let ownerless = OwnerlessKeys::read(&mut records, stream, &scope).await?;
     let mut report = Report {
-        is_undecided: ownership.is_some_and(|stored| stored.record != OwnershipRecord::Settled),
+        is_undecided: existing_stream.is_some()
+            && (ownerless.count() > 0 || ownerless.is_incomplete()),
         scope: scope.prefixes().to_string(),
         nodes: found.nodes,
         zxid: found.zxid,

@@ -1,5 +1,4 @@
-//! `etcd-syncer adopt-keys`: decides who owns the keys in a shared stream's scope, if that is
-//! unknown after a move.
+//! `etcd-syncer adopt-keys`: decides about the keys without an owner in a shared stream's scope.
 
 use std::io::{self, Write};
 use std::time::Duration;
@@ -10,12 +9,10 @@ use etcd_syncer_base::text::plural::pluralize;
 use etcd_syncer_base::text::{Escape as _, message};
 use etcd_syncer_command::{confirm, output};
 use etcd_syncer_config::{StandbyArgs, StreamName};
-use etcd_syncer_model::ledger::OwnershipRecord;
-use etcd_syncer_net::client::{Cluster, RetryTimer, Role, log_if_slow};
-use etcd_syncer_replica::standby::lock_lease_id;
-use etcd_syncer_replica::{
-    StoredOwnership, UnclaimedKey, decide_ownership, find_checkpoint, unclaimed_keys,
-};
+use etcd_syncer_model::pipeline::scope::Scope;
+use etcd_syncer_net::client::{RetryTimer, Role, log_if_slow};
+use etcd_syncer_replica::standby::{EtcdStandby, lock_lease_id};
+use etcd_syncer_replica::{Decision, OwnerlessKeys, UnclaimedKey, find_checkpoint};
 
 const ADOPTED_WITHIN: Duration = Duration::from_secs(60);
 
@@ -25,19 +22,12 @@ pub(super) struct Args {
     standby: StandbyArgs,
     #[command(flatten)]
     stream: StreamName,
-    /// Adopt no key: they all belong to applications, and the stream leaves them unchanged.
+    /// Adopt no key: the stream leaves them all unchanged.
     #[arg(long)]
     none: bool,
     /// Do not prompt for confirmation.
     #[arg(long)]
     yes: bool,
-}
-
-/// The keys about which the operator decides.
-struct Undecided {
-    stored: StoredOwnership,
-    until: i64,
-    keys: Vec<UnclaimedKey>,
 }
 
 pub(super) fn main(args: Args, connections: &mut Connections) -> Result<Exit, Fatal> {
@@ -46,35 +36,36 @@ pub(super) fn main(args: Args, connections: &mut Connections) -> Result<Exit, Fa
     *connections = config.connections(None, stream);
     let runtime = etcd_syncer_command::runtime()?;
     let cluster = runtime.block_on(log_if_slow("connecting", config.connect(Role::STANDBY)))?;
-    let reading = log_if_slow("listing the keys", read_undecided(&cluster, stream));
-    let Some(undecided) = runtime.block_on(reading)? else {
+    let mut standby = EtcdStandby::new(cluster);
+    let scope = runtime.block_on(read_scope(&standby, stream))?;
+    let reading = log_if_slow("listing the keys", read_ownerless(&mut standby, stream, &scope));
+    let Some(ownerless) = runtime.block_on(reading)? else {
         output::print_wrapped(&message!["stream {stream:?} has no keys left to decide about"])?;
         return Ok(Exit::Ok);
     };
-    output::ignore_broken_pipe(print_keys(&undecided.keys, args.none, &mut io::stdout()))?;
-    let keys = pluralize(undecided.keys.len(), "key");
+    output::ignore_broken_pipe(print_ownerless(&ownerless, args.none, &mut io::stdout()))?;
+    let keys = pluralize(ownerless.count(), "key");
     let (question, decision) = if args.none {
-        (format!("Leave {keys} to applications?"), OwnershipRecord::Settled)
+        (format!("Leave {keys} unchanged?"), Decision::Leave)
     } else {
-        let until = undecided.until;
-        (format!("Give {keys} to stream {stream:?}?"), OwnershipRecord::Adopting { until })
+        (format!("Give {keys} to stream {stream:?}?"), Decision::Adopt)
     };
     if !args.yes {
         confirm::confirm(&question, "nothing was changed")?;
     }
     // An instance that has seen the decision releases its lock for a moment.
-    let lock = runtime.block_on(cluster.describe_leases(&[lock_lease_id(stream)]))?;
-    if !runtime.block_on(decide_ownership(&cluster, stream, undecided.stored, decision))? {
+    let lock = runtime.block_on(standby.cluster().describe_leases(&[lock_lease_id(stream)]))?;
+    if !runtime.block_on(ownerless.decide(standby.cluster(), stream, decision))? {
         return Err(fatal![
             Cause::Failed,
-            "the stream's ownership record has changed since the keys were listed",
+            "the streams' records have changed since the keys were listed",
             hint = "run this command again"
         ]);
     }
     let result = if args.none {
-        message!["left {keys} to applications"]
+        message!["left {keys} unchanged"]
     } else if lock.iter().any(Option::is_some) {
-        runtime.block_on(wait_for_adoption(&cluster, stream))?;
+        runtime.block_on(wait_for_adoption(&mut standby, stream, &scope))?;
         message!["stream {stream:?} has adopted the keys"]
     } else {
         message!["no instance is running: stream {stream:?} adopts the keys at its next start"]
@@ -83,34 +74,54 @@ pub(super) fn main(args: Args, connections: &mut Connections) -> Result<Exit, Fa
     Ok(Exit::Ok)
 }
 
-async fn read_undecided(cluster: &Cluster, stream: &str) -> Result<Option<Undecided>, Fatal> {
-    let Some(checkpoint) = find_checkpoint(cluster, stream).await? else {
+async fn read_scope(standby: &EtcdStandby, stream: &str) -> Result<Scope, Fatal> {
+    let Some(checkpoint) = find_checkpoint(standby.cluster(), stream).await? else {
         return Err(fatal![
             Cause::Failed,
             "the cluster has no stream {stream:?}",
             hint = "start the stream there first, or specify it with --stream"
         ]);
     };
-    let Some(stored) = StoredOwnership::read(cluster, stream).await? else {
+    checkpoint.checked_scope()
+}
+
+/// `None` if there is nothing to decide.
+async fn read_ownerless(
+    standby: &mut EtcdStandby,
+    stream: &str,
+    scope: &Scope,
+) -> Result<Option<OwnerlessKeys>, Fatal> {
+    if !scope.is_shared() {
         return Ok(None);
-    };
-    let until = match stored.record {
-        OwnershipRecord::Undecided { until } => until,
-        OwnershipRecord::Adopting { .. } | OwnershipRecord::Settled => return Ok(None),
-        OwnershipRecord::Inheriting { .. } => {
-            return Err(fatal![
-                Cause::Failed,
-                "stream {stream:?} has not finished taking over the keys that it owned before",
-                hint = "start it, and see whether its status asks for this command"
-            ]);
-        }
-    };
-    let keys = unclaimed_keys(cluster, stream, &checkpoint.checked_scope()?, until).await?;
-    Ok(Some(Undecided { stored, until, keys }))
+    }
+    let ownerless = OwnerlessKeys::read(standby, stream, scope).await?;
+    if ownerless.is_incomplete() {
+        return Err(fatal![
+            Cause::Failed,
+            "stream {stream:?} has not established yet which keys have no owner",
+            hint = "start it, and see whether its status asks for this command"
+        ]);
+    }
+    Ok((ownerless.count() > 0 && !ownerless.is_adopting()).then_some(ownerless))
+}
+
+fn print_ownerless(
+    ownerless: &OwnerlessKeys,
+    keeps_all: bool,
+    out: &mut impl Write,
+) -> io::Result<()> {
+    let mut keys = Vec::from_iter(&ownerless.unrecorded);
+    for stopped in &ownerless.stopped {
+        let count = pluralize(stopped.keys.len(), "key");
+        let name = stopped.name.in_quotes();
+        writeln!(out, "Stream {name} has no running instance for its {count}.")?;
+        keys.extend(&stopped.keys);
+    }
+    print_keys(&keys, keeps_all, out)
 }
 
 /// Lists the keys that the stream would delete last, where the prompt follows.
-fn print_keys(keys: &[UnclaimedKey], keeps_all: bool, out: &mut impl Write) -> io::Result<()> {
+fn print_keys(keys: &[&UnclaimedKey], keeps_all: bool, out: &mut impl Write) -> io::Result<()> {
     for is_in_source in [true, false] {
         let group = Vec::from_iter(keys.iter().filter(|key| key.is_in_source == is_in_source));
         if group.is_empty() {
@@ -137,11 +148,14 @@ fn print_keys(keys: &[UnclaimedKey], keeps_all: bool, out: &mut impl Write) -> i
     Ok(())
 }
 
-async fn wait_for_adoption(cluster: &Cluster, stream: &str) -> Result<(), Fatal> {
+async fn wait_for_adoption(
+    standby: &mut EtcdStandby,
+    stream: &str,
+    scope: &Scope,
+) -> Result<(), Fatal> {
     let mut wait = RetryTimer::new(ADOPTED_WITHIN);
     loop {
-        let stored = StoredOwnership::read(cluster, stream).await?;
-        if stored.is_some_and(|stored| stored.record == OwnershipRecord::Settled) {
+        if !OwnerlessKeys::read(standby, stream, scope).await?.is_adopting() {
             return Ok(());
         }
         let why = "it has not adopted the keys yet";

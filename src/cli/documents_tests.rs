@@ -103,7 +103,8 @@ const OTHER_OPTIONS: &str = "\
     --initial-advertise-peer-urls --initial-cluster-state --initial-cluster-token \
     --listen-client-urls --listen-peer-urls --max-learners --max-request-bytes --max-txn-ops \
     --peer-auto-tls --peer-client-cert-auth --peer-urls --snapshot-catchup-entries --enable-v2 \
-    --listen-addr --listen-client-http-urls --snapshot-count --values --cert-file --key-file";
+    --listen-addr --listen-client-http-urls --snapshot-count --values --cert-file --key-file \
+    --advertise-client-url";
 
 #[test]
 fn options_and_variables_exist() {

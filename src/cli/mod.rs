@@ -100,8 +100,8 @@ enum Command {
     Check(Box<check::Args>),
     /// Allow the deletions that a ZooKeeper stream is holding back, accepting the current tree.
     AllowDeletions(allow_deletions::Args),
-    /// List the keys whose owner a ZooKeeper stream or a shared stream does not know after a move,
-    /// and give them to the stream. It then updates or deletes them as its source does.
+    /// List the keys without an owner in the scope of a ZooKeeper stream or a shared stream, and
+    /// give them to the stream. It then updates or deletes them as its source does.
     AdoptKeys(adopt_keys::Args),
     /// Restart a stream from a new snapshot of the primary.
     Resync(resync::Args),

@@ -18,7 +18,7 @@ use etcd_syncer_status::{InstanceFacts, Phase};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use super::await_ownership::until_decided;
+use super::await_ownership::until_claim_is_needed;
 use super::instance::Instance;
 use super::instance_signals::InstanceSignals;
 
@@ -124,7 +124,7 @@ impl Instance {
                 interrupted = Some(Outcome::LockLost);
                 None
             }
-            () = Box::pin(until_decided(standby, &self.context)) => {
+            () = Box::pin(until_claim_is_needed(standby, &self.context)) => {
                 interrupted = Some(Outcome::Yielded);
                 None
             }

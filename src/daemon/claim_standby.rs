@@ -25,7 +25,7 @@ const RESUME_TIMEOUT: Duration = Duration::from_millis(500);
 const READ_ROLES_EVERY: Duration = Duration::from_secs(1);
 
 impl ActiveInstance {
-    /// Claims the standby. After a move, a shared stream also takes over its keys.
+    /// Claims the standby. A shared stream also takes over the keys that have become its own.
     pub(super) async fn claim(&self, session: &dyn Session) -> Result<Replica<EtcdStandby>, Stop> {
         let replica = loop {
             let mut replica = self.claim_from_any_writer(session).await?;

@@ -61,7 +61,13 @@ impl Instance {
             let found = survey.archived(before);
             match found {
                 None => {
-                    let why = message!["no site is known to be the primary: ", survey.summary()];
+                    let why = message![
+                        "no site is known to be the primary: ",
+                        survey.summary(),
+                        hint = "see the status of the replication between the sites. If that uses \
+                                flat files, replace `sites` in this stream's file with \
+                                `standby-endpoints`"
+                    ];
                     self.context.control.report(Event::WaitsForStandby(why));
                 }
                 Some(end) if found != before => {

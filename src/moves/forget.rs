@@ -16,8 +16,8 @@ use etcd_syncer_net::client::{Cluster, Failure, Role};
 use etcd_syncer_replica::standby::shared::stream_names;
 use etcd_syncer_replica::standby::{Auth as _, EtcdStandby, Guard};
 use etcd_syncer_replica::{
-    LeaseSignal, LedgerParts, Promoting, StoredRecord, is_replaceable, promoted_user,
-    read_guard_policy, state_at, update_owners,
+    LeaseSignal, LedgerParts, Promoting, StoredRecord, is_replaceable,
+    mark_streams_of_former_primary, promoted_user, read_guard_policy, state_at, update_owners,
 };
 use etcd_syncer_roles::{End, Roles};
 use itertools::Itertools as _;
@@ -53,6 +53,7 @@ pub async fn forget(
         if let Some(StoredRecord { record, .. }) = &stored {
             let primary = record.checkpoint.primary;
             let stream = &clusters.stream;
+            mark_streams_of_former_primary(&mut standby, stream, &record.checkpoint).await?;
             update_owners(&cluster, |owners| owners.release(primary, stream)).await?;
             // The promotion has kept the stream's user if other streams still needed it.
             let is_own = !record.checkpoint.scope.mode.is_shared();

@@ -308,8 +308,8 @@ async fn prepare<S: Standby + Leases>(
 struct TenantSetup {
     /// `None` if the stream owns the whole standby.
     tenancy: Option<Box<Tenancy>>,
-    /// An instance's options if they differ from the stored ones, and the ownership record of a
-    /// shared stream that starts after a move.
+    /// An instance's options if they differ from the stored ones. For a shared stream also its
+    /// mark, and its ownership record if its scope may have keys without an owner.
     records: Vec<Write>,
 }
 
@@ -343,6 +343,9 @@ async fn read_tenancy(
             }
             let mut records =
                 Vec::from_iter(changed_options.map(|own| own.to_write(&options.stream)));
+            if options.scope.is_shared() {
+                records.push(inherit::next_mark(cluster, &options.stream, &options.scope).await?);
+            }
             if is_first && options.scope.is_shared() {
                 records.extend(inherit::first_record(cluster, options).await?);
             }

@@ -85,7 +85,10 @@ pub use control::ReplicaControl;
 pub use exactly_once_writer::{StreamWriter, Written};
 pub use follow::Input;
 pub use follow_end::FollowEnd;
-pub use inherit::{Inheritance, StoredOwnership, UnclaimedKey, decide_ownership, unclaimed_keys};
+pub use inherit::{
+    Decision, Inheritance, OwnerlessKeys, StoppedStream, StoredOwnership, UnclaimedKey,
+    decide_ownership, mark_streams_of_former_primary, unclaimed_keys,
+};
 pub use inspect::ledger_cache::LedgerCache;
 pub use inspect::read_checkpoint::{
     StoredRecord, decode_active_checkpoint, find_checkpoint, read_guard_policy, read_record,

@@ -66,7 +66,7 @@ impl ReplicaStatus {
             *view = StrayStatus { total: view.total, ..StrayStatus::default() };
         });
         self.other_writers.counted.send_replace(None);
-        self.other_writers.undecided.send_replace(None);
+        self.other_writers.ownerless.send_replace(None);
     }
 }
 

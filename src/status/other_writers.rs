@@ -1,7 +1,7 @@
 //! Reports the keys that other writers have in a shared scope. Pure.
 
 use etcd_syncer_base::text::{Command, Escape as _, message};
-use etcd_syncer_replica::standby::shared::SurveyCounts;
+use etcd_syncer_replica::standby::shared::{OwnerlessSample, SurveyCounts};
 
 use super::readings::Readings;
 use super::source::{SourcePage, SourceRow};
@@ -23,29 +23,23 @@ impl SourcePage {
     }
 }
 
-pub(super) fn why_undecided(readings: &Readings) -> Option<Finding> {
-    let keys = readings.undecided_keys.as_ref()?;
-    let why = message![
-        "a move has left no record of whether this stream or an application wrote {keys}, so they \
-         do not follow the source",
-        hint = "list them and decide with ",
-        Command::syncer("adopt-keys")
-    ];
-    Some(State::Differs.because(why.with_id("ownership-unknown")))
-}
-
-/// Finds a stopped stream whose keys keep this stream from writing its own.
-pub(super) fn why_shadowed(readings: &Readings) -> Option<Finding> {
-    let counts = readings.other_writers.as_ref()?;
-    let stream = counts.stopped_owner.as_ref()?.in_quotes();
-    let remedy = if readings.traits.can_take_keys {
-        "take them over with `etcd-syncer check --repair --take`"
-    } else {
-        "delete them, so that this stream writes its own"
+pub(super) fn why_ownerless(readings: &Readings) -> Option<Finding> {
+    let OwnerlessSample { keys, stopped_stream } =
+        readings.ownerless.as_ref().filter(|sample| sample.keys.count > 0)?;
+    let why = match stopped_stream {
+        Some(stream) => message![
+            format!("stream {} has no running instance for its {keys}", stream.in_quotes()),
+            hint = "let that stream replicate them again, or list them and decide with ",
+            Command::syncer("adopt-keys")
+        ]
+        .with_id("keys-shadowed-by-stopped-stream"),
+        None => message![
+            "no record shows whether a stream or an application wrote {keys}, so they do not \
+             follow the source",
+            hint = "list them and decide with ",
+            Command::syncer("adopt-keys")
+        ]
+        .with_id("ownership-unknown"),
     };
-    let why = message![
-        "stream {stream} has no running instance, and its keys shadow keys of this stream",
-        hint = "start that stream, or {remedy}"
-    ];
-    Some(State::Differs.because(why.with_id("keys-shadowed-by-stopped-stream")))
+    Some(State::Differs.because(why))
 }

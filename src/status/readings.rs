@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use etcd_syncer_base::etcd::ids::ClusterId;
 use etcd_syncer_base::text::Message;
-use etcd_syncer_replica::standby::shared::{KeySample, SurveyCounts};
+use etcd_syncer_replica::standby::shared::{OwnerlessSample, SurveyCounts};
 use etcd_syncer_replica::{ReplicationProgress, RevisionVerifier, StrayStatus, WriteFailure};
 use etcd_syncer_roles::Survey;
 use tokio::time::Instant;
@@ -46,8 +46,8 @@ pub(super) struct Readings {
     pub(super) write_error: Option<WriteFailure>,
     pub(super) strays: StrayStatus,
     pub(super) other_writers: Option<SurveyCounts>,
-    /// The keys of a shared scope whose owner is unknown after a move.
-    pub(super) undecided_keys: Option<KeySample>,
+    /// The keys of a shared scope that have no owner.
+    pub(super) ownerless: Option<OwnerlessSample>,
     pub(super) snapshot: Option<SnapshotPage>,
     pub(super) archive: Option<ArchivePage>,
     /// Set in the phases `promoting` and `promoted`.
@@ -82,7 +82,7 @@ impl Readings {
             promotion: has_promotion.then(|| latest(&facts.promotion)),
             committed: facts.committed(),
             other_writers: latest(&facts.replica.other_writers.counted),
-            undecided_keys: latest(&facts.replica.other_writers.undecided),
+            ownerless: latest(&facts.replica.other_writers.ownerless),
             stream: facts.stream.clone(),
             standby: latest(&facts.standby),
             checks: latest(&facts.checks),

@@ -5,31 +5,23 @@
 pub(super) const DEFAULT_SOURCE: &str = "raft";
 
 #[derive(Clone, Copy, Debug)]
-#[allow(clippy::struct_excessive_bools, reason = "a row of a table")]
 pub struct StatusTraits {
     /// The page describes a learner, and health is derived from its log. Otherwise health is
     /// derived from the [`super::SourceView`].
     pub has_learner: bool,
     /// The primary has revisions and leases to report.
     pub has_revisions: bool,
-    /// `check --repair --take` can take over the keys of another stream.
-    pub can_take_keys: bool,
     /// The source's figures are exported as the `watch_*` metrics.
     pub has_watch_metrics: bool,
 }
 
 impl StatusTraits {
     pub(super) fn of(source: &str) -> Self {
-        let unknown = Self {
-            has_learner: false,
-            has_revisions: true,
-            can_take_keys: false,
-            has_watch_metrics: false,
-        };
+        let unknown = Self { has_learner: false, has_revisions: true, has_watch_metrics: false };
         match source {
             "raft" => Self { has_learner: true, ..unknown },
             "watch" => Self { has_watch_metrics: true, ..unknown },
-            "zookeeper" => Self { has_revisions: false, can_take_keys: true, ..unknown },
+            "zookeeper" => Self { has_revisions: false, ..unknown },
             _ => unknown,
         }
     }

@@ -136,6 +136,7 @@ fn reads_span_few_keys() {
         ("moves/context/clusters", "the stream is promoted"),
         ("replica/audit/auditor", "each page ends at a known key"),
         ("replica/bulk_delete", "the deletion walks these keys too"),
+        ("replica/inherit/marks", "one key for each shared stream"),
         ("replica/inherit/unclaimed", "the keys' owners are unknown"),
         ("replica/inspect/overlap", "the streams are unknown"),
         ("replica/install/standby_keys", "there is no ledger"),

@@ -26,6 +26,7 @@ impl Summary {
 const DRY_RUN: Brief = ("dry-run", "Run the checks, but change nothing");
 const YES: Brief = ("yes", "Do not prompt for confirmation");
 const VERBOSE: Brief = ("verbose", "Print every step");
+const HOLD: Brief = ("hold", "Renew the clients' leases for this long");
 const ON_OPEN: Brief = ("on-open", "Your command that moves the clients");
 const ABORT: Brief = ("abort", "Abort an unfinished attempt");
 const TO_STANDBY: Brief = ("to", "Site that becomes the standby");
@@ -151,6 +152,7 @@ const SUBCOMMANDS: &[Summary] = &[
             ("force", "Promote despite a risk of split brain"),
             ("as-is", "Choose a primary, and copy nothing"),
             ON_OPEN,
+            HOLD,
             ABORT,
             ("forget", "Remove replication metadata afterwards"),
             VERBOSE,
@@ -161,16 +163,7 @@ const SUBCOMMANDS: &[Summary] = &[
     Summary {
         command: "switch",
         about: "Switchover: promote the standby without data loss",
-        options: &[
-            TO_PRIMARY,
-            DRY_RUN,
-            YES,
-            ON_OPEN,
-            ("hold", "Renew the clients' leases for this long"),
-            ABORT,
-            VERBOSE,
-            JSON,
-        ],
+        options: &[TO_PRIMARY, DRY_RUN, YES, ON_OPEN, HOLD, ABORT, VERBOSE, JSON],
         example: "etcd-syncer switch --to=berlin --dry-run",
     },
     Summary {
@@ -217,8 +210,8 @@ const SUBCOMMANDS: &[Summary] = &[
     },
     Summary {
         command: "adopt-keys",
-        about: "Decide who owns a shared stream's keys after a move",
-        options: &[("none", "Leave all of the keys to applications"), YES, STANDBY, STREAM],
+        about: "Decide about shared keys that have no owner",
+        options: &[("none", "Leave all of the keys unchanged"), YES, STANDBY, STREAM],
         example: "etcd-syncer adopt-keys --standby-endpoints=http://10.1.0.1:2379",
     },
     Summary {

@@ -4,12 +4,12 @@
 //! The records of those streams are not replicated. But the ledger has the name, the mod revision
 //! and a digest of every key of the primary, so it still describes them after the primary is lost.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use itertools::Itertools as _;
 
-use super::OwnershipRecord;
+use super::{KeyDecision, OwnershipRecord};
 use crate::pipeline::reserved;
 use crate::pipeline::resolve::{Digest, PrimaryState};
 
@@ -28,8 +28,12 @@ pub struct IncomingStream {
 pub struct RecordedOwnership {
     /// The digest of each key's value.
     pub keys: BTreeMap<Bytes, Digest>,
-    /// True if none of the other keys belongs to the stream.
+    /// The keys of the other shared streams, unless an operator has decided to leave them.
+    pub of_other_streams: BTreeSet<Bytes>,
+    /// True if all remaining keys belong to applications.
     pub is_complete: bool,
+    /// True if the stream held back all deletions, because ZooKeeper had another tree.
+    pub had_other_tree: bool,
 }
 
 impl IncomingStream {
@@ -56,23 +60,42 @@ impl IncomingStream {
 }
 
 impl RecordedOwnership {
-    /// As in the primary, `stream` owns each key that has the same mod revision as its copy.
     pub fn of(primary: &PrimaryState, stream: &str) -> Self {
-        let copies = reserved::copies(stream);
-        let owned = primary.keys_in(&copies).filter_map(|(name, copy)| {
-            let key = name.strip_prefix(copies.start().as_ref())?;
-            let public = primary.key(key)?;
-            (public.modified == copy.modified).then(|| (Bytes::copy_from_slice(key), public.digest))
-        });
         let settled = primary.digest_key().digest(&OwnershipRecord::Settled.encode());
         let is_settled = primary
             .key(&reserved::ownership_key(stream))
             .is_none_or(|record| record.digest == settled);
+        let others = IncomingStream::all(primary)
+            .into_iter()
+            .filter(|other| other.name != stream && !has_settled(primary, stream, &other.name));
         Self {
-            keys: owned.collect(),
+            keys: owned_keys(primary, stream),
+            of_other_streams: others
+                .flat_map(|other| owned_keys(primary, &other.name).into_keys())
+                .collect(),
             is_complete: is_settled && primary.key(&reserved::checkpoint_key(stream)).is_some(),
+            had_other_tree: primary.key(&reserved::other_tree_key(stream)).is_some(),
         }
     }
+}
+
+/// As in the primary, `stream` owns each key that has the same mod revision as its copy.
+fn owned_keys(primary: &PrimaryState, stream: &str) -> BTreeMap<Bytes, Digest> {
+    let copies = reserved::copies(stream);
+    let owned = primary.keys_in(&copies).filter_map(|(name, copy)| {
+        let key = name.strip_prefix(copies.start().as_ref())?;
+        let public = primary.key(key)?;
+        (public.modified == copy.modified).then(|| (Bytes::copy_from_slice(key), public.digest))
+    });
+    owned.collect()
+}
+
+fn has_settled(primary: &PrimaryState, stream: &str, other: &str) -> bool {
+    let settled = primary.digest_key().digest(&KeyDecision::Settled.encode());
+    let decision = primary.key(&reserved::decision_key(stream, other));
+    decision.zip(primary.key(&reserved::shared_mark_key(other))).is_some_and(|(decision, mark)| {
+        decision.digest == settled && decision.modified > mark.modified
+    })
 }
 
 #[cfg(test)]
@@ -149,7 +172,26 @@ mod tests {
         let recorded = RecordedOwnership::of(&state, "zk");
         assert_eq!(Vec::from_iter(recorded.keys.into_keys()), ["owned"]);
         assert!(recorded.is_complete);
-        assert_eq!(RecordedOwnership::of(&state, "other"), RecordedOwnership::default());
+        let unknown = RecordedOwnership::of(&state, "other");
+        assert!(unknown.keys.is_empty() && !unknown.is_complete);
+    }
+
+    #[test]
+    fn a_decision_about_another_stream_holds_until_that_runs_again() {
+        for (decision, marked_at, keys) in [
+            (KeyDecision::Settled, 4, 0),
+            (KeyDecision::Settled, 6, 1),
+            (KeyDecision::Adopting, 4, 1),
+        ] {
+            let state = primary([
+                Key { value: decision.encode(), ..key("@new/decision/old", 5) },
+                key("@old/checkpoint", 3),
+                key("@old/copy/owned", 3),
+                key("@shared=old", marked_at),
+                key("owned", 3),
+            ]);
+            assert_eq!(RecordedOwnership::of(&state, "new").of_other_streams.len(), keys);
+        }
     }
 
     #[test]

@@ -34,6 +34,7 @@ mod key_columns;
 mod load;
 mod manifest;
 mod ownership_record;
+mod shared_streams;
 
 #[cfg(test)]
 mod tests;
@@ -49,3 +50,4 @@ pub use initial::initial_ledger;
 pub use load::{LedgerDamage, Loaded, Loader, deletes_of};
 pub use manifest::{Ledger, LedgerSizes, LedgerWrites};
 pub use ownership_record::OwnershipRecord;
+pub use shared_streams::{KeyDecision, SharedMark};

@@ -1,16 +1,15 @@
-//! The record of how far a shared stream has determined which keys are its own, in a cluster that a
-//! move has opened. Pure.
+//! The record of how far a shared stream has determined which keys are its own, after a move or
+//! the deletion of a stream's records. Pure.
 //!
 //! ```text
-//! Inheriting --+--------------------------------------+--> Settled
-//!              +--> Undecided --+--> Adopting --------+
-//!                               +--(`--none`)---------+
+//! Inheriting --> Undecided --+--> Adopting -------------------+--> Settled
+//!                            +--(`--none`, or no key is left)-+
 //! ```
 
 use bytes::Bytes;
 
-/// `until` is the cluster's revision at the stream's first start. Keys that were written later
-/// cannot have come with the move.
+/// `until` is the cluster's revision when the stream first started, or noticed the deletion. Keys
+/// that were written later are not in doubt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OwnershipRecord {
     /// The stream is taking over the keys that it owned in the former primary.
@@ -29,6 +28,15 @@ pub enum OwnershipRecord {
 }
 
 impl OwnershipRecord {
+    pub fn until(self) -> Option<i64> {
+        match self {
+            Self::Inheriting { until } | Self::Undecided { until } | Self::Adopting { until } => {
+                Some(until)
+            }
+            Self::Settled => None,
+        }
+    }
+
     pub fn encode(self) -> Bytes {
         match self {
             Self::Inheriting { until } => format!("inheriting {until}").into(),

@@ -75,9 +75,32 @@ pub fn copies(stream: &str) -> KeyRange {
     KeyRange::prefix(&format!("{PREFIX}{stream}/copy/").into())
 }
 
-/// Stores the `OwnershipRecord` of a shared stream that has started in this cluster after a move.
+/// Stores the `OwnershipRecord` of a shared stream whose scope has had keys of an unknown owner.
 pub fn ownership_key(stream: &str) -> Bytes {
     format!("{PREFIX}{stream}/ownership").into()
+}
+
+/// Stores the `SharedMark` of a stream. It lies outside the stream's records, and outlasts them.
+pub fn shared_mark_key(stream: &str) -> Bytes {
+    format!("{PREFIX}shared={stream}").into()
+}
+
+pub fn shared_marks() -> KeyRange {
+    KeyRange::prefix(&shared_mark_key(""))
+}
+
+/// Exists while a ZooKeeper stream doubts that the servers have the tree that it has replicated.
+/// After a move, the name of this key shows that, although the checkpoint's value is lost.
+pub fn other_tree_key(stream: &str) -> Bytes {
+    format!("{PREFIX}{stream}/other-tree").into()
+}
+
+/// The value of [`other_tree_key`] if the doubt has come with a move. Otherwise it is empty.
+pub const OTHER_TREE_BEFORE_MOVE: Bytes = Bytes::from_static(b"moved");
+
+/// Stores the `KeyDecision` of a shared stream about the keys of the stream `other`.
+pub fn decision_key(stream: &str, other: &str) -> Bytes {
+    format!("{PREFIX}{stream}/decision/{other}").into()
 }
 
 /// Exists once the shared stream `heir` has taken over the keys that the ledger of the stream

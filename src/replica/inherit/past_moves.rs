@@ -35,9 +35,22 @@ pub(super) struct Evidence {
 }
 
 impl Evidence {
-    /// True if no key belongs to the stream besides those that [`Self::proves_owned`] accepts.
-    pub(super) fn is_complete(&self) -> bool {
-        self.recorded.is_complete
+    /// True if the key belongs to an application.
+    pub(super) fn proves_foreign(&self, found: &UnclaimedKey) -> bool {
+        let Some(name) = self.promoted_scope.to_primary(&found.key) else {
+            return false;
+        };
+        let is_of_other_stream =
+            found.modified <= self.opened_at && self.recorded.of_other_streams.contains(&name);
+        self.recorded.is_complete && !is_of_other_stream && !self.proves_owned(found)
+    }
+
+    pub(super) fn had_other_tree(&self) -> bool {
+        self.recorded.had_other_tree
+    }
+
+    pub(super) fn is_after(&self, revision: i64) -> bool {
+        self.opened_at > revision
     }
 
     /// True if the stream owned the key in the former primary, and no client has written it since.
@@ -55,12 +68,13 @@ impl Evidence {
 }
 
 /// The ownership record to write with a shared stream's first checkpoint, if keys in its scope can
-/// have come with a move.
+/// have come with a move, or from an earlier stream of the same name.
 pub(crate) async fn first_record(
     cluster: &Cluster,
     options: &ReplicaOptions,
 ) -> Result<Option<Write>, Failure> {
-    if past_moves(cluster, options).await?.is_empty() {
+    let was_ended = cluster.read(&reserved::shared_mark_key(&options.stream)).await?.is_some();
+    if !was_ended && !has_past_move(cluster, &options.scope).await? {
         return Ok(None);
     }
     let until = cluster.read_header().await?.revision;
@@ -69,22 +83,35 @@ pub(crate) async fn first_record(
     Ok(Some(Write::put(key, record.encode())))
 }
 
-/// Loads the ledgers of the moves that have one.
+pub(super) async fn has_past_move(cluster: &Cluster, scope: &Scope) -> Result<bool, Failure> {
+    Ok(!past_moves(cluster, scope).await?.is_empty())
+}
+
+/// Loads the ledgers that still show who owns the keys which `record` has in doubt.
 pub(super) async fn evidence(
     standby: &mut EtcdStandby,
-    options: &ReplicaOptions,
+    stream: &str,
+    scope: &Scope,
+    record: OwnershipRecord,
 ) -> Result<Vec<Evidence>, Failure> {
     let mut found = Vec::new();
-    for past in past_moves(standby.cluster(), options).await? {
-        let used = reserved::inherited_key(&past.stream, &options.stream);
-        let is_used = standby.cluster().read(&used).await?.is_some();
+    let Some(until) = record.until() else {
+        return Ok(found);
+    };
+    for past in past_moves(standby.cluster(), scope).await? {
+        // If the doubt has arisen after a ledger was used, keys may have changed their owner since.
+        let is_current =
+            match standby.cluster().read(&reserved::inherited_key(&past.stream, stream)).await? {
+                Some(used) => used.mod_revision > until,
+                None => matches!(record, OwnershipRecord::Inheriting { .. }),
+            };
         let Some(Promotion { checkpoint, .. }) = past.promotion else {
             continue;
         };
         let Ok(promoted_scope) = checkpoint.checked_scope() else {
             continue;
         };
-        if is_used || !checkpoint.is_consistent() {
+        if !is_current || !checkpoint.is_consistent() {
             continue;
         }
         let loading = state_at(standby, &past.stream, &checkpoint, LedgerParts::Everything);
@@ -94,7 +121,7 @@ pub(super) async fn evidence(
                 promoted_scope,
                 opened_at: past.opened_at,
                 digest_key: former_primary.digest_key().clone(),
-                recorded: RecordedOwnership::of(&former_primary, &options.stream),
+                recorded: RecordedOwnership::of(&former_primary, stream),
             }),
             Err(error) if error.cause == Cause::LedgerDamaged => {
                 tracing::warn!(%error, "cannot read which keys the stream owned before the move");
@@ -105,7 +132,7 @@ pub(super) async fn evidence(
     Ok(found)
 }
 
-async fn past_moves(cluster: &Cluster, options: &ReplicaOptions) -> Result<Vec<PastMove>, Failure> {
+async fn past_moves(cluster: &Cluster, scope: &Scope) -> Result<Vec<PastMove>, Failure> {
     let mut moves = Vec::new();
     for stream in stream_names(cluster).await? {
         let Some(open) = cluster.read(&reserved::open_key(&stream)).await? else {
@@ -118,7 +145,7 @@ async fn past_moves(cluster: &Cluster, options: &ReplicaOptions) -> Result<Vec<P
             .and_then(StreamRecord::promotion);
         let promoted_scope =
             promotion.as_ref().and_then(|promotion| promotion.checkpoint.checked_scope().ok());
-        if promoted_scope.is_some_and(|scope| scope.overlap(&options.scope).is_none()) {
+        if promoted_scope.is_some_and(|promoted| promoted.overlap(scope).is_none()) {
             continue;
         }
         // The opening writes both keys, but a rejoin of the other site writes `open` again.

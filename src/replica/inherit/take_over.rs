@@ -1,16 +1,19 @@
-//! Takes over the keys that belong to a shared stream after a move, and advances its ownership
-//! record. Every step is safe to repeat. IO.
+//! Takes over the keys that a move or an operator has given to a shared stream, and advances its
+//! records. Every step is safe to repeat. IO.
 
-use etcd_syncer_model::ledger::OwnershipRecord;
+use bytes::Bytes;
 use etcd_syncer_model::ledger::checkpoint::Phase;
+use etcd_syncer_model::ledger::{KeyDecision, OwnershipRecord};
 use etcd_syncer_model::pipeline::plan::Write;
 use etcd_syncer_model::pipeline::reserved;
 use etcd_syncer_net::client::Failure;
 
-use super::past_moves::{Evidence, evidence};
-use super::unclaimed::{StoredOwnership, UnclaimedKey, unclaimed_keys};
+use super::marks::missing_marks;
+use super::ownerless::OwnerlessKeys;
+use super::past_moves::{Evidence, has_past_move};
+use super::unclaimed::UnclaimedKey;
 use crate::standby::EtcdStandby;
-use crate::standby::shared::{Adoption, KeySample};
+use crate::standby::shared::{Adoption, OwnerlessSample};
 use crate::{CommitError, Replica};
 
 const KEYS_AT_ONCE: usize = 500;
@@ -24,19 +27,20 @@ pub enum Inheritance {
     Keys,
 }
 
-#[derive(Default)]
-struct Plan {
-    own: Vec<UnclaimedKey>,
-    /// The revision after which none of `own` was written.
-    until: i64,
-    /// The keys about which an operator must decide.
-    unknown: Option<KeySample>,
-    /// The writes that end the step.
-    records: Vec<Write>,
+enum Step {
+    /// Takes over `keys`, unless another client has written them since, and then writes `records`.
+    TakeOver {
+        keys: Vec<UnclaimedKey>,
+        adoption: Adoption,
+        records: Vec<Write>,
+    },
+    Record(Vec<Write>),
+    /// Only an operator can decide about the remaining keys, if there are any.
+    Publish(OwnerlessSample),
 }
 
 impl Replica<EtcdStandby> {
-    /// Call this after each claim. Publishes the keys whose owner remains unknown.
+    /// Call this after each claim. Publishes the keys that remain without an owner.
     ///
     /// # Cancel safety
     /// Not cancel safe.
@@ -44,79 +48,72 @@ impl Replica<EtcdStandby> {
         if !self.options.scope.is_shared() {
             return Ok(Inheritance::Nothing);
         }
-        let plan = loop {
-            match self.plan_inheritance().await {
-                Ok(plan) => break plan,
+        loop {
+            let step = match self.read_next_step().await {
+                Ok(step) => step,
+                Err(failure) => {
+                    self.writer.retry_or_fail(failure).await?;
+                    continue;
+                }
+            };
+            self.writer.recovered();
+            match step {
+                Step::TakeOver { keys, adoption, records } => {
+                    self.take_over(&keys, adoption).await?;
+                    self.repair(records).await?;
+                    if !keys.is_empty() {
+                        let keys = keys.len();
+                        tracing::info!(event = "keys-inherited", keys, "took over existing keys");
+                        return Ok(Inheritance::Keys);
+                    }
+                }
+                Step::Record(records) => self.repair(records).await?,
+                Step::Publish(sample) => {
+                    self.status.other_writers.ownerless.send_replace(Some(sample));
+                    return Ok(Inheritance::Nothing);
+                }
+            }
+        }
+    }
+
+    /// True if keys in the stream's scope can have come with a move.
+    pub async fn is_after_move(&mut self) -> Result<bool, CommitError> {
+        loop {
+            match has_past_move(self.writer.standby().cluster(), &self.options.scope).await {
+                Ok(found) => {
+                    self.writer.recovered();
+                    return Ok(found);
+                }
                 Err(failure) => self.writer.retry_or_fail(failure).await?,
             }
-        };
-        self.writer.recovered();
-        self.take_over(&plan.own, plan.until).await?;
-        if !plan.records.is_empty() {
-            self.repair(plan.records).await?;
         }
-        let undecided = &self.status.other_writers.undecided;
-        undecided.send_replace(plan.unknown);
-        if plan.own.is_empty() {
-            return Ok(Inheritance::Nothing);
-        }
-        tracing::info!(
-            event = "keys-inherited",
-            keys = plan.own.len(),
-            "took over the stream's keys that came with a move"
-        );
-        Ok(Inheritance::Keys)
     }
 
-    /// True if a move preceded the stream's first start in this cluster.
-    pub async fn has_started_after_move(&mut self) -> Result<bool, CommitError> {
-        let key = reserved::ownership_key(&self.options.stream);
-        Ok(self.writer.read(&key).await?.is_some())
+    /// The value of the stream's [`reserved::other_tree_key`].
+    pub async fn read_other_tree(&mut self) -> Result<Option<Bytes>, CommitError> {
+        let key = reserved::other_tree_key(&self.options.stream);
+        Ok(self.writer.read(&key).await?.map(|stored| stored.value))
     }
 
-    async fn plan_inheritance(&mut self) -> Result<Plan, Failure> {
+    async fn read_next_step(&mut self) -> Result<Step, Failure> {
         let options = &self.options;
-        let stream = &options.stream;
         let standby = self.writer.standby();
-        let stored = StoredOwnership::read(standby.cluster(), stream).await?;
-        let record = stored.map_or(OwnershipRecord::Settled, |stored| stored.record);
-        let (OwnershipRecord::Inheriting { until }
-        | OwnershipRecord::Undecided { until }
-        | OwnershipRecord::Adopting { until }) = record
-        else {
-            return Ok(Plan::default());
-        };
-        let evidence = if matches!(record, OwnershipRecord::Inheriting { .. }) {
-            evidence(standby, options).await?
-        } else {
-            Vec::new()
-        };
-        let unclaimed = unclaimed_keys(standby.cluster(), stream, &options.scope, until).await?;
-        let is_adopting = matches!(record, OwnershipRecord::Adopting { .. });
-        let (own, others): (Vec<_>, Vec<_>) = unclaimed
-            .into_iter()
-            .partition(|key| is_adopting || evidence.iter().any(|past| past.proves_owned(key)));
-        let is_settled = others.is_empty() || evidence.iter().any(Evidence::is_complete);
-        let next = if is_settled {
-            OwnershipRecord::Settled
-        } else {
-            OwnershipRecord::Undecided { until }
-        };
-        let mut records = Vec::from_iter(evidence.iter().map(|past| past.mark_as_used(stream)));
-        if next != record {
-            records.push(Write::put(reserved::ownership_key(stream), next.encode()));
+        let marks = missing_marks(standby.cluster(), &options.scope).await?;
+        if !marks.is_empty() {
+            return Ok(Step::Record(marks));
         }
-        Ok(Plan {
-            own,
-            until,
-            unknown: (!is_settled).then(|| KeySample::of(others.iter().map(|other| &other.key))),
-            records,
-        })
+        let found = OwnerlessKeys::read(standby, &options.stream, &options.scope).await?;
+        let revision = standby.cluster().read_header().await?.revision;
+        Ok(next_step(found, &options.stream, revision))
     }
 
     /// Writes each key again with its value, which gives it the mod revision of a new private copy.
-    async fn take_over(&mut self, keys: &[UnclaimedKey], until: i64) -> Result<(), CommitError> {
-        self.standby().adopt(Adoption::Unchanged { until });
+    async fn take_over(
+        &mut self,
+        keys: &[UnclaimedKey],
+        adoption: Adoption,
+    ) -> Result<(), CommitError> {
+        self.standby().adopt(adoption);
         for chunk in keys.chunks(KEYS_AT_ONCE) {
             let put = |found: &UnclaimedKey| Write::put(found.key.clone(), found.value.clone());
             self.checkpoint.phase = Phase::BY_CONTENT;
@@ -124,5 +121,56 @@ impl Replica<EtcdStandby> {
         }
         self.standby().adopt(Adoption::Never);
         Ok(())
+    }
+}
+
+/// `revision` is the cluster's current one.
+fn next_step(found: OwnerlessKeys, stream: &str, revision: i64) -> Step {
+    let sample = found.sample();
+    let record = found.record();
+    let OwnerlessKeys { mut unrecorded, stopped, ended, evidence, .. } = found;
+    let advance = |to: OwnershipRecord| Write::put(reserved::ownership_key(stream), to.encode());
+    let settle = |other: &str| {
+        Write::put(reserved::decision_key(stream, other), KeyDecision::Settled.encode())
+    };
+    match record {
+        OwnershipRecord::Inheriting { until } => {
+            unrecorded.retain(|key| evidence.iter().any(|past| past.proves_owned(key)));
+            let mut records = vec![advance(OwnershipRecord::Undecided { until })];
+            records.extend(evidence.iter().map(|past| past.mark_as_used(stream)));
+            if evidence.iter().any(Evidence::had_other_tree) {
+                let key = reserved::other_tree_key(stream);
+                records.push(Write::put(key, reserved::OTHER_TREE_BEFORE_MOVE));
+            }
+            // A rejoin has ended those streams, and has overwritten their keys.
+            let overwritten = ended
+                .iter()
+                .filter(|other| evidence.iter().any(|past| past.is_after(other.marked_at)));
+            records.extend(overwritten.map(|other| settle(&other.name)));
+            Step::TakeOver { keys: unrecorded, adoption: Adoption::Unchanged { until }, records }
+        }
+        OwnershipRecord::Adopting { until } => Step::TakeOver {
+            keys: unrecorded,
+            adoption: Adoption::Unchanged { until },
+            records: vec![advance(OwnershipRecord::Settled)],
+        },
+        _ if !ended.is_empty() => {
+            let mut records = Vec::from_iter(ended.iter().map(|other| settle(&other.name)));
+            records.push(advance(OwnershipRecord::Undecided { until: revision }));
+            Step::Record(records)
+        }
+        OwnershipRecord::Undecided { .. } if unrecorded.is_empty() => {
+            Step::Record(vec![advance(OwnershipRecord::Settled)])
+        }
+        OwnershipRecord::Undecided { .. } | OwnershipRecord::Settled => {
+            match stopped.into_iter().find(|other| other.is_replaced) {
+                Some(other) => Step::TakeOver {
+                    records: vec![settle(&other.name)],
+                    keys: other.keys,
+                    adoption: Adoption::FromStoppedStreams,
+                },
+                None => Step::Publish(sample),
+            }
+        }
     }
 }

@@ -1,5 +1,5 @@
-//! Reads a shared stream's ownership record and the keys without an owner, and stores an operator's
-//! decision about them. IO.
+//! Reads and replaces a shared stream's ownership record, and lists the keys that no running stream
+//! owns. IO.
 
 use bytes::Bytes;
 use etcd_client::{Compare, CompareOp, Txn, TxnOp};
@@ -18,7 +18,7 @@ pub struct StoredOwnership {
     written_at: i64,
 }
 
-/// A key that no lease and no stream will ever delete.
+/// A key that no lease and no running stream will ever delete.
 pub struct UnclaimedKey {
     pub key: Bytes,
     /// The stream has received a key of this name from its source.
@@ -28,7 +28,7 @@ pub struct UnclaimedKey {
 }
 
 impl StoredOwnership {
-    /// `None` if no move preceded the stream's first start in this cluster.
+    /// `None` if no key has ever been in doubt.
     pub async fn read(cluster: &Cluster, stream: &str) -> Result<Option<Self>, Failure> {
         let Some(stored) = cluster.read(&reserved::ownership_key(stream)).await? else {
             return Ok(None);
@@ -57,33 +57,67 @@ pub async fn decide_ownership(
     Ok(cluster.txn(&txn).await?.succeeded())
 }
 
-/// The unclaimed keys in `scope` that were last written at revision `until` or earlier.
+/// The keys in `scope` without a lease and without a record in any stream, which were last written
+/// at revision `until` or earlier.
 pub async fn unclaimed_keys(
     cluster: &Cluster,
     stream: &str,
     scope: &Scope,
     until: i64,
 ) -> Result<Vec<UnclaimedKey>, Failure> {
-    let copies = Copies::of(stream);
-    let mut candidates = Vec::new();
-    let collect = |key: Bytes, pair: KeyAndCopy| {
-        if pair.public.is_some_and(|public| public.modified <= until) {
-            candidates.push(key);
-        }
+    let is_candidate = |pair: &KeyAndCopy| {
+        pair.ownership() != Ownership::Owned
+            && pair.public.as_ref().is_some_and(|public| public.modified <= until)
     };
+    let candidates = select(cluster, stream, scope, is_candidate).await?;
+    let mut keys = with_owner(cluster, stream, &candidates, &Owner::Unknown).await?;
+    keys.retain(|key| key.modified <= until);
+    Ok(keys)
+}
+
+/// The keys in the scope of `stream` that the stream `stopped` owns.
+pub(super) async fn keys_of_stopped_stream(
+    cluster: &Cluster,
+    stream: &str,
+    scope: &Scope,
+    stopped: &str,
+) -> Result<Vec<UnclaimedKey>, Failure> {
+    let is_owned = |pair: &KeyAndCopy| pair.ownership() == Ownership::Owned;
+    let candidates = select(cluster, stopped, scope, is_owned).await?;
+    with_owner(cluster, stream, &candidates, &Owner::StoppedStream(stopped.to_owned())).await
+}
+
+/// The keys in `scope` that are wanted, judging by the copies of `stream`.
+async fn select(
+    cluster: &Cluster,
+    stream: &str,
+    scope: &Scope,
+    is_wanted: impl Fn(&KeyAndCopy) -> bool,
+) -> Result<Vec<Bytes>, Failure> {
+    let mut keys = Vec::new();
+    let collect = |key: Bytes, pair: KeyAndCopy| keys.extend(is_wanted(&pair).then_some(key));
     let ranges = scope.standby_ranges();
     let landmarks = Landmarks::unavailable();
-    copies.scan(cluster, ranges, &landmarks, Detail::Revisions, collect).await?;
-    let existing = copies.owned(cluster, &candidates).await?.into_iter();
-    let unclaimed = existing.filter_map(|(key, OwnedKey { pair, owner })| {
+    Copies::of(stream).scan(cluster, ranges, &landmarks, Detail::Revisions, collect).await?;
+    Ok(keys)
+}
+
+async fn with_owner(
+    cluster: &Cluster,
+    stream: &str,
+    candidates: &[Bytes],
+    wanted: &Owner,
+) -> Result<Vec<UnclaimedKey>, Failure> {
+    let existing = Copies::of(stream).owned(cluster, candidates).await?.into_iter();
+    let keys = existing.filter_map(|(key, OwnedKey { pair, owner })| {
         let is_in_source = pair.ownership() == Ownership::Shadowed;
         let public = pair.public?;
-        (owner == Owner::Unknown && public.modified <= until).then_some(UnclaimedKey {
+        (owner == *wanted).then_some(UnclaimedKey {
             key,
             is_in_source,
             modified: public.modified,
             value: public.value,
         })
     });
-    Ok(unclaimed.collect())
+    Ok(keys.collect())
 }

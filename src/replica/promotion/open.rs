@@ -1,6 +1,7 @@
 //! Writes the records that open a promoted standby, including the policy for the old primary.
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::range::KeyRange;
 use etcd_syncer_model::ledger::HistorySample;
 use etcd_syncer_model::ledger::checkpoint::PromotionStep;
 use etcd_syncer_model::pipeline::freeze::GuardPolicy;
@@ -61,9 +62,10 @@ impl<S: Standby> Promoting<S> {
             Write::put(reserved::sample_key(&self.stream), sample),
         ];
         writes.extend(site_write(&self.stream, self.site.as_deref()));
-        // Shared keys now belong to the clients, so the private copies are deleted.
+        // Shared keys now belong to the clients, so the private copies and the mark are deleted.
         if self.scope.is_shared() {
             writes.push(Write::Delete(reserved::copies(&self.stream)));
+            writes.push(Write::Delete(KeyRange::single(&reserved::shared_mark_key(&self.stream))));
         }
         self.write_step(PromotionStep::Open, writes).await
     }

@@ -10,6 +10,8 @@ use etcd_syncer_base::etcd::range::KeyRange;
 use etcd_syncer_base::text::plural::pluralize;
 use etcd_syncer_base::text::{Message, ToMessage as _, message};
 use etcd_syncer_config::ZooKeeperSettings;
+use etcd_syncer_model::pipeline::plan::Write;
+use etcd_syncer_model::pipeline::reserved;
 use etcd_syncer_model::pipeline::resolve::Change;
 use etcd_syncer_net::backoff::Backoff;
 use etcd_syncer_net::client::Failure;
@@ -23,6 +25,7 @@ use tokio_util::sync::CancellationToken;
 use super::ZooKeeperView;
 use super::mirror::Mirror;
 use super::operator_requests::{PendingRequest, Request};
+use super::tree_identity::TreeMismatch;
 use super::write::{SkippedKey, recover, stored_mark, write};
 
 /// The longest wait for an event: holds expire, and deleted keys are restored, without any event.
@@ -58,15 +61,21 @@ pub(super) async fn follow(
     let mut mark = stored_mark(replica);
     if mark.began_at == 0 {
         // After a move, an equal value is no evidence that a key belongs to the stream.
-        mark.began_at = if replica.has_started_after_move().await? {
+        mark.began_at = if replica.is_after_move().await? {
             BEFORE_ALL_KEYS
         } else {
             replica.standby_revision()
         };
     }
     let outside = replica.state().keys().filter(|(key, _)| !scope.contains(key)).count();
+    let mut mirror = Mirror::new(scope, settings.hold_deletions, &mark, replica.state());
+    let other_tree = replica.read_other_tree().await?;
+    if other_tree == Some(reserved::OTHER_TREE_BEFORE_MOVE) {
+        mirror.identity.inherited = Some(TreeMismatch::BeforeMove);
+    }
     let mut follower = Follower {
-        mirror: Mirror::new(scope, settings.hold_deletions, &mark, replica.state()),
+        mirror,
+        has_recorded_mismatch: other_tree.is_some(),
         started: Instant::now(),
         started_since_epoch: SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default(),
         fence_checked_at: Instant::now(),
@@ -98,6 +107,7 @@ struct Follower<'a> {
     settings: &'a ZooKeeperSettings,
     replica: &'a mut Replica<EtcdStandby>,
     mirror: Mirror,
+    has_recorded_mismatch: bool,
     started: Instant,
     /// The system clock is read only once, because a jump of it must not end a hold.
     started_since_epoch: Duration,
@@ -228,6 +238,7 @@ impl Follower<'_> {
         if self.settings.logs_events {
             log_events(&change);
         }
+        self.record_mismatch().await?;
         self.replica.standby().adopt(if is_first_copy {
             Adoption::SameValue { before: self.mirror.mark().began_at }
         } else {
@@ -243,6 +254,23 @@ impl Follower<'_> {
         if is_first_copy && self.view.is_copied {
             self.replica.request_survey();
         }
+        Ok(())
+    }
+
+    /// Lets a hold for another tree continue after a move.
+    async fn record_mismatch(&mut self) -> Result<(), etcd_syncer_replica::CommitError> {
+        let has_mismatch = self.mirror.identity.mismatch().is_some();
+        if has_mismatch == self.has_recorded_mismatch || !self.mirror.is_settled() {
+            return Ok(());
+        }
+        let key = reserved::other_tree_key(&self.replica.options().stream);
+        let write = if has_mismatch {
+            Write::put(key, Bytes::new())
+        } else {
+            Write::Delete(KeyRange::single(&key))
+        };
+        self.replica.repair(vec![write]).await?;
+        self.has_recorded_mismatch = has_mismatch;
         Ok(())
     }
 

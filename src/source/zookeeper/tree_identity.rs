@@ -31,6 +31,8 @@ pub(super) enum TreeMismatch {
     Replaced(Bytes),
     #[error("ZooKeeper went back to an earlier zxid, as after a restore from a backup")]
     Rewound,
+    #[error("ZooKeeper had an emptied, replaced or restored tree before the move")]
+    BeforeMove,
 }
 
 impl TreeMismatch {
@@ -39,6 +41,7 @@ impl TreeMismatch {
             Self::Emptied(_) => "zookeeper-tree-emptied",
             Self::Replaced(_) => "zookeeper-tree-recreated",
             Self::Rewound => "zookeeper-tree-rewound",
+            Self::BeforeMove => "zookeeper-tree-differed-before-move",
         }
     }
 }
@@ -51,6 +54,9 @@ pub(super) struct TreeIdentity {
     /// The ensemble went back to an earlier zxid. Persisted, because a restored ensemble soon
     /// passes the old zxid again.
     pub(super) is_rewound: bool,
+    /// A mismatch that was found with anchors which a move has lost. Only the return of the missing
+    /// nodes can refute it.
+    pub(super) inherited: Option<TreeMismatch>,
     /// This session started below `zxid`.
     is_behind: bool,
     /// This session is known to be connected to the replicated ensemble.
@@ -68,6 +74,7 @@ impl TreeIdentity {
             anchors: mark.anchors.clone(),
             zxid: mark.zxid,
             is_rewound: mark.is_rewound,
+            inherited: None,
             is_behind: false,
             is_verified: mark.anchors.is_empty(),
             lost_anchor: false,
@@ -135,6 +142,7 @@ impl TreeIdentity {
     pub(super) fn finish_scan(&mut self, zxid: i64, has_missing_nodes: bool) {
         if self.mismatches.is_empty() {
             self.is_rewound = (self.is_rewound || self.is_behind) && has_missing_nodes;
+            self.inherited.take_if(|_| !has_missing_nodes);
             self.is_behind = false;
             self.zxid = zxid;
             self.verify();
@@ -142,7 +150,7 @@ impl TreeIdentity {
     }
 
     pub(super) fn mismatch(&self) -> Option<TreeMismatch> {
-        let first = self.mismatches.values().next().cloned();
+        let first = self.mismatches.values().next().or(self.inherited.as_ref()).cloned();
         first.or(self.is_rewound.then_some(TreeMismatch::Rewound))
     }
 }

@@ -12,7 +12,7 @@ use etcd_syncer_replica::{AuditResult, StrayStatus};
 use super::in_sync_limits::CONTACT_LOST_AFTER;
 use super::source_facts::{SourceFacts, Wording};
 use crate::json_schema::LagPage;
-use crate::other_writers::{why_shadowed, why_undecided};
+use crate::other_writers::why_ownerless;
 use crate::phase::Phase;
 use crate::promotion::{OldPrimaryState, PromotionPage};
 use crate::readings::Readings;
@@ -42,8 +42,7 @@ impl Replication {
         };
         Self {
             not_in_sync: why_not_in_sync(readings, source)
-                .or_else(|| why_undecided(readings))
-                .or_else(|| why_shadowed(readings))
+                .or_else(|| why_ownerless(readings))
                 .or_else(|| why_upstream_stopped(readings)),
             not_ready: why_not_ready(readings, source).map(|finding| finding.why),
             lag,

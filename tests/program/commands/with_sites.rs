@@ -44,7 +44,6 @@ const OTHERS: &[(&str, &str)] = &[
     ("src/moves/context/streams.rs", "switch --back"),
     ("src/moves/context/streams.rs", "replay"),
     ("src/source/zookeeper/session.rs", "check"),
-    ("src/status/other_writers.rs", "check --repair --take"),
     // This one needs a third cluster: see `e2e::sites::move_preflight`.
     ("src/moves/rejoin/run_rejoin.rs", "replay"),
 ];

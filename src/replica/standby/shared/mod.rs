@@ -21,8 +21,9 @@ mod read;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 
-pub use other_writers::{KeySample, OtherWriters, Survey, SurveyCounts};
+pub use other_writers::{KeySample, OtherWriters, OwnerlessSample, Survey, SurveyCounts};
 pub use ownership::{Adoption, Copies, KeyAndCopy, KeyState, Owner, Ownership};
+pub(crate) use read::read_mark;
 pub use read::{Detail, OwnedKey, Pairs, first_key, more_stream_names, stream_names};
 
 use etcd_syncer_base::etcd::pager::Landmarks;

@@ -18,7 +18,7 @@ use futures_util::future::{BoxFuture, try_join_all};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{Copies, Detail, Owner, Ownership};
+use super::{Copies, Detail, Ownership};
 
 const SURVEY_PAUSE_MIN: Duration = Duration::from_secs(5);
 const SURVEY_PAUSE_MAX: Duration = Duration::from_secs(120);
@@ -27,8 +27,6 @@ const SURVEY_PAUSE_FACTOR: u32 = 100;
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 /// Bounds the deleted keys that accumulate while the stream is halted. A survey finds the rest.
 const DELETED_MAX: usize = 200_000;
-/// Owners are looked up for a sample of about this many shadowed keys.
-const OWNER_LOOKUPS_MAX: usize = 1_000;
 const NAMES_SHOWN: usize = 3;
 const NAME_CHARS_SHOWN: usize = 100;
 
@@ -112,16 +110,22 @@ impl Copies {
 pub struct SurveyCounts {
     pub foreign: KeySample,
     pub shadowed: KeySample,
-    /// A stream that owns some of the shadowed keys and has no running instance.
-    pub stopped_owner: Option<String>,
+}
+
+/// Keys about which an operator must decide, for the status page.
+#[derive(Clone, Debug)]
+pub struct OwnerlessSample {
+    pub keys: KeySample,
+    /// The stream that owns them, unless its record is gone.
+    pub stopped_stream: Option<String>,
 }
 
 /// The results of [`Self::observe`]. Clones share them.
 #[derive(Clone, Debug, Default)]
 pub struct OtherWriters {
     pub counted: watch::Sender<Option<SurveyCounts>>,
-    /// The keys whose owner is unknown after a move, until an operator decides.
-    pub undecided: watch::Sender<Option<KeySample>>,
+    /// `None` until a shared stream has claimed the cluster.
+    pub ownerless: watch::Sender<Option<OwnerlessSample>>,
     /// Requests an immediate survey.
     pub outdated: Arc<Notify>,
     /// Keys deleted by any writer. The replica drains this set and restores its own keys.
@@ -199,16 +203,9 @@ impl OtherWriters {
         let Survey { vacated, shadowed, foreign, sample } =
             copies.survey(cluster, scope, landmarks).await?;
         self.deleted.send_modify(|keys| keys.extend(vacated));
-        let lookups: Vec<Bytes> =
-            shadowed.iter().step_by(shadowed.len() / OWNER_LOOKUPS_MAX + 1).cloned().collect();
-        let mut owners = copies.owned(cluster, &lookups).await?.into_values();
         self.counted.send_replace(Some(SurveyCounts {
             foreign: KeySample::of(foreign.iter()),
             shadowed: KeySample::of(shadowed.iter()),
-            stopped_owner: owners.find_map(|key| match key.owner {
-                Owner::StoppedStream(name) => Some(name),
-                Owner::Unknown | Owner::Lease | Owner::RunningStream => None,
-            }),
         }));
         Ok(sample.into_iter().collect())
     }

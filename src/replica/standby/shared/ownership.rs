@@ -93,6 +93,7 @@ pub enum Owner {
     Unknown,
     Lease,
     RunningStream,
+    /// A stream that has no instance, or no longer has the key in its scope.
     StoppedStream(String),
 }
 
@@ -111,12 +112,15 @@ pub enum Adoption {
     SameValue {
         before: i64,
     },
-    /// After a move: keys without an owner that were last written at this revision or earlier.
+    /// After a move or a decision: keys without an owner that were last written at this revision
+    /// or earlier.
     Unchanged {
         until: i64,
     },
     /// At an operator's request: keys without an owner, and keys of stopped streams.
     Orphans,
+    /// At an operator's request: only keys of stopped streams.
+    FromStoppedStreams,
     /// For a promotion: keys of other streams, which could otherwise delete keys that clients of
     /// the promoted stream use.
     FromStreams,
@@ -137,6 +141,7 @@ impl Adoption {
                     && pair.public.as_ref().is_some_and(|key| key.modified <= until)
             }
             Self::Orphans => matches!(owner, Owner::Unknown | Owner::StoppedStream(_)),
+            Self::FromStoppedStreams => matches!(owner, Owner::StoppedStream(_)),
             Self::FromStreams => owner.is_stream(),
         }
     }

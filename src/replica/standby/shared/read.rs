@@ -9,6 +9,7 @@ use etcd_syncer_base::etcd::ids::LeaseId;
 use etcd_syncer_base::etcd::pager::{BoundedRange, Landmarks, PageSize, PageSummary, Pager};
 use etcd_syncer_base::etcd::range::KeyRange;
 use etcd_syncer_base::etcd::range_set::RangeSet;
+use etcd_syncer_model::ledger::SharedMark;
 use etcd_syncer_model::pipeline::reserved;
 use etcd_syncer_net::client::{Cluster, Failure, over};
 use futures_util::future::{BoxFuture, try_join_all};
@@ -177,12 +178,14 @@ impl Copies {
             }
             for name in stream_names(cluster).await? {
                 let lock = cluster.describe_leases(&[lock_lease_id(&name)]).await?;
+                let is_running = lock.iter().any(Option::is_some);
+                let mark = read_mark(cluster, &name).await?;
                 for (key, theirs) in Self::of(&name).pairs(cluster, keys, Detail::Revisions).await?
                 {
                     if theirs.ownership() == Ownership::Owned
                         && let Some(OwnedKey { owner, .. }) = owned.get_mut(&key)
                     {
-                        *owner = if lock.iter().any(Option::is_some) {
+                        *owner = if is_running && !mark.former.contains(&key) {
                             Owner::RunningStream
                         } else {
                             Owner::StoppedStream(name.clone())
@@ -204,6 +207,12 @@ impl Copies {
         owned.retain(|_, OwnedKey { owner, .. }| *owner == Owner::Unknown);
         Ok(owned.into_keys().collect())
     }
+}
+
+/// The mark of a stream that has none is empty.
+pub(crate) async fn read_mark(cluster: &Cluster, stream: &str) -> Result<SharedMark, Failure> {
+    let stored = cluster.read(&reserved::shared_mark_key(stream)).await?;
+    Ok(stored.map(|stored| SharedMark::decode(stored.value)).unwrap_or_default())
 }
 
 /// Lists the streams that have records in a standby.

@@ -1,10 +1,12 @@
 //! Tests replication from real ZooKeeper servers: copying nodes, holding back mass deletions,
 //! unusual server settings and migrating from zk2etcd. `shared` tests keys that several writers
-//! share, and `moves` a stream that writes into a primary with a standby.
+//! share, `owners` keys without an owner, and `moves` a stream that writes into a primary with a
+//! standby.
 
 mod copy;
 mod deletion_guard;
 mod moves;
+mod owners;
 mod servers;
 mod shared;
 mod zk2etcd;

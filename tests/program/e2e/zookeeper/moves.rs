@@ -9,10 +9,11 @@ use etcd_syncer_harness::zookeeper::{
 };
 use etcd_syncer_harness::{
     Cluster, NamedSites, PATIENCE, Site::Berlin, Site::Paris, Source, Syncer, TcpProxy, Version,
-    attach_within, clusters, command_without_stream,
+    attach, attach_within, clusters, command, command_without_stream, eventually, free_port,
+    report,
 };
 
-use super::wait_not_in_sync;
+use super::{wait_figures, wait_not_in_sync};
 
 const RECORDS: &str = "-etcd-syncer-meta-/in/";
 
@@ -164,6 +165,86 @@ async fn keys_of_unknown_ownership_can_be_left_to_applications() -> Result<()> {
 }
 
 #[tokio::test]
+async fn a_hold_for_another_tree_outlasts_a_move() -> Result<()> {
+    let (mut registry, other) =
+        tokio::try_join!(Registry::start(Source::Watch), ZooKeeper::start("3.9"))?;
+    let mut other_nodes = other.client().await?;
+    other_nodes.add(&["/dubbo"]).await?;
+    let tree = registry.nodes.tree("/dubbo").await?;
+    let servers = other.connect_string();
+    registry.feed = feed(&servers, &registry.sites[Paris])?;
+    wait_not_in_sync(&mut registry.feed, "zookeeper-tree-recreated").await?;
+    let record = format!("{RECORDS}other-tree");
+    eventually("the hold is recorded", PATIENCE, async || {
+        ensure!(registry.sites.has(Paris, &record).await?);
+        Ok(())
+    })
+    .await?;
+    registry.sites.report("switch --to berlin").await?;
+    let berlin = &registry.sites[Berlin];
+    registry.feed = feed(&servers, berlin)?;
+    for _ in 0..2 {
+        registry.feed.wait_logged("zookeeper-compared").await?;
+        wait_not_in_sync(&mut registry.feed, "zookeeper-tree-differed-before-move").await?;
+        ensure!(keys(&berlin.client().await?, "/").await? == tree);
+        registry.feed.respawn()?;
+    }
+    wait_figures(&mut registry.feed, &[("held_keys", 3)]).await?;
+    let words = ["allow-deletions", "--stream=in", "--yes"];
+    command_without_stream(berlin, &words).await?.assert_success()?;
+    wait_keys(berlin, &other_nodes.tree("/dubbo").await?).await?;
+    wait_in_sync(&mut registry.feed).await?;
+    ensure!(!registry.sites.has(Berlin, &record).await?);
+    Ok(())
+}
+
+/// A second ensemble has its own providers under the same prefix.
+#[tokio::test]
+async fn the_keys_of_a_stream_that_has_not_followed_a_move_have_no_owner() -> Result<()> {
+    let (mut registry, other) =
+        tokio::try_join!(Registry::start(Source::Watch), ZooKeeper::start("3.9"))?;
+    other.client().await?.add(&["/dubbo", "/dubbo/of-other"]).await?;
+    let run_other = |site: &Cluster| stream(&other.connect_string(), site)?.stream("other").spawn();
+    let mut second = run_other(&registry.sites[Paris])?;
+    wait_in_sync(&mut second).await?;
+    registry.sites.put(Paris, "/dubbo/of-application").await?;
+    registry.sites.report("switch --to berlin").await?;
+    let berlin = &registry.sites[Berlin];
+    registry.feed = feed(&registry.zookeeper.connect_string(), berlin)?;
+    let status = wait_not_in_sync(&mut registry.feed, "ownership-unknown").await?;
+    let reason = status["not_in_sync"].as_str().context("no reason")?;
+    assert_contains_all(reason, &["1 key (/dubbo/of-other)"])?;
+
+    second = run_other(berlin)?;
+    wait_in_sync(&mut second).await?;
+    wait_in_sync(&mut registry.feed).await.map(drop)
+}
+
+/// With flat options, `promote --forget` deletes every record of the move.
+#[tokio::test]
+async fn a_stream_asks_after_a_move_that_was_forgotten() -> Result<()> {
+    let (zookeeper, (old, new)) =
+        tokio::try_join!(ZooKeeper::start("3.9"), clusters(Version::V3_6, Version::V3_6))?;
+    let mut nodes = zookeeper.client().await?;
+    nodes.add(&["/dubbo", "/dubbo/dies"]).await?;
+    let mut before = feed(&zookeeper.connect_string(), &old)?;
+    wait_in_sync(&mut before).await?;
+    before.kill()?;
+    let syncer = attach(&old, &new, &[]).await?;
+    report("switch", &new, &["--yes", &format!("--primary-endpoints={}", old.endpoints())]).await?;
+    drop(syncer);
+    command("promote", &new, &["--forget", "--yes"]).await?.assert_success()?;
+    nodes.send([delete("/dubbo/dies")]).await?;
+    let mut after = feed(&zookeeper.connect_string(), &new)?;
+    wait_not_in_sync(&mut after, "ownership-unknown").await?;
+    command_without_stream(&new, &["adopt-keys", "--stream=in", "--yes"])
+        .await?
+        .assert_success()?;
+    wait_keys(&new, &nodes.tree("/dubbo").await?).await?;
+    wait_in_sync(&mut after).await.map(drop)
+}
+
+#[tokio::test]
 async fn a_stream_behind_a_load_balancer_follows_a_switchover() -> Result<()> {
     let mut registry = Registry::start(Source::Watch).await?;
     let balancer = TcpProxy::to(&registry.sites[Paris].client_address(0)?).await?;
@@ -238,4 +319,30 @@ async fn the_file_with_sites_finds_the_primary_and_serves_no_move() -> Result<()
     let refused = sites.try_run(&same_name).await?;
     assert_contains_all(&refused.stderr, &["another name"])?;
     sites.wait_protected(Paris).await
+}
+
+#[tokio::test]
+async fn a_stream_with_sites_explains_why_it_waits_beside_flat_streams() -> Result<()> {
+    let both = clusters(Version::V3_6, Version::V3_6).await?;
+    let sites = NamedSites::configure(both, Source::Watch, "")?;
+    sites.put(Paris, "/dubbo/provider").await?;
+    let _flat = attach(&sites[Paris], &sites[Berlin], &["--include-prefix=/dubbo/"]).await?;
+    let file = sites.path("zookeeper.yaml");
+    let text = format!(
+        "zookeeper-servers: 127.0.0.1:{}\nlisten-status: 127.0.0.1:{}\ndata-dir: {}\nsites:\n  \
+         berlin:\n    endpoints: {}\n  paris:\n    endpoints: {}\n",
+        free_port()?,
+        free_port()?,
+        sites.path("zookeeper").display(),
+        sites[Berlin].endpoints(),
+        sites[Paris].endpoints()
+    );
+    std::fs::write(&file, text)?;
+    let config = format!("--config={}", file.display());
+    let _waiting = sites.subcommand(&format!("run {config}")).kill_on_drop(true).spawn()?;
+    eventually("the status has the hint", PATIENCE, async || {
+        let status = sites.try_run(&format!("status {config}")).await?;
+        assert_contains_all(&status.stdout, &["`standby-endpoints`"])
+    })
+    .await
 }

@@ -8,7 +8,9 @@ use etcd_client::{DeleteOptions, PutOptions, Txn, TxnOp, UserAddOptions};
 use etcd_syncer_harness::zookeeper::{
     Tree, ZooKeeper, delete, etcd, keys, provider, stream, three_writers, wait_in_sync, wait_keys,
 };
-use etcd_syncer_harness::{PATIENCE, Version, attach, clusters, command, free_port, on, report};
+use etcd_syncer_harness::{
+    Cluster, PATIENCE, Version, attach, clusters, command, free_port, on, report,
+};
 
 use super::{outcome, wait_not_in_sync};
 
@@ -75,6 +77,7 @@ async fn large_deletions_repairs_and_a_promotion_spare_foreign_keys() -> Result<
     report("promote", &standby, &["--yes"]).await?;
     wait_keys(&standby, &all).await?;
     ensure!(keys(&other_client, "-etcd-syncer-meta-/test/copy/").await?.is_empty());
+    ensure!(keys(&other_client, "-etcd-syncer-meta-/shared=").await?.is_empty());
     ensure!(other_client.user_list().await?.users() == ["app"]);
     other_client.lease_revoke(lease).await?;
     wait_keys(&standby, &expected).await
@@ -120,17 +123,28 @@ async fn failback_is_refused_into_a_cluster_that_another_stream_writes() -> Resu
     Ok(())
 }
 
-/// The other stream's records must stay for its keys outside of the replicated prefix.
+/// The other stream's key `/dubbo` is outside the replicated prefix, and loses its record.
 #[tokio::test]
-async fn failback_is_refused_into_a_part_of_another_streams_keys() -> Result<()> {
-    let (old, new) = clusters(Version::V3_6, Version::V3_6).await?;
-    let mut other = stream(&format!("127.0.0.1:{}", free_port()?), &old)?.stream("zk").spawn()?;
-    wait_not_in_sync(&mut other, "zookeeper-unreachable").await?;
-    let _syncer = attach(&old, &new, &["--include-prefix=/dubbo/one/"]).await?;
+async fn a_failback_replaces_a_shared_stream_that_has_more_keys() -> Result<()> {
+    let (zookeeper, (old, new)) =
+        tokio::try_join!(ZooKeeper::start("3.9"), clusters(Version::V3_6, Version::V3_6))?;
+    let mut nodes = zookeeper.client().await?;
+    nodes.add(&["/dubbo", "/dubbo/before"]).await?;
+    let run_feed = |site: &Cluster| stream(&zookeeper.connect_string(), site)?.stream("zk").spawn();
+    let mut feed = run_feed(&old)?;
+    wait_in_sync(&mut feed).await?;
+    let syncer = attach(&old, &new, &["--include-prefix=/dubbo/"]).await?;
     let [from_old, from_new] =
         [&old, &new].map(|cluster| format!("--primary-endpoints={}", cluster.endpoints()));
     report("switch", &new, &["--yes", "--force", &from_old]).await?;
+    drop(syncer);
+    feed = run_feed(&new)?;
+    nodes.add(&["/dubbo/after"]).await?;
+    let tree = nodes.tree("/dubbo").await?;
+    wait_keys(&new, &tree).await?;
+    wait_in_sync(&mut feed).await?;
     let (code, text) = outcome("switch", &old, &["--back", "--yes", &from_new]).await?;
-    ensure!(code == Some(14) && text.contains("stream \"zk\" writes"), "{text}");
-    Ok(())
+    ensure!(code == Some(0) && text.contains("stream \"zk\" has written"), "{text}");
+    ensure!(keys(&old.client().await?, "-etcd-syncer-meta-/zk/").await?.is_empty());
+    wait_keys(&old, &tree).await
 }
