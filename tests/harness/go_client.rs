@@ -32,6 +32,23 @@ pub async fn go(directory: &str, args: &[&str]) -> Result<()> {
     Ok(())
 }
 
+pub struct Built {
+    pub program: PathBuf,
+    /// A binary cannot be started while another test's build writes it.
+    lock: std::fs::File,
+}
+
+/// Builds the Go module in this directory below `tests/soak`, unless its binary is up to date.
+pub async fn build(module: &str) -> Result<Built> {
+    let program = repository().join("target/go").join(module.replace('/', "-"));
+    std::fs::create_dir_all(program.parent().context("no directory")?)?;
+    let lock = std::fs::File::create(program.with_extension("lock"))?;
+    let lock = tokio::task::spawn_blocking(|| lock.lock().map(|()| lock)).await??;
+    let output = program.to_str().context("a path in UTF-8")?;
+    go(module, &["build", "-trimpath", "-o", output]).await?;
+    Ok(Built { program, lock })
+}
+
 #[derive(Debug)]
 pub struct GoClient {
     _child: Child,
@@ -43,21 +60,12 @@ impl GoClient {
     /// Builds the Go module in this directory below `tests/soak`, starts it, and waits until it is
     /// ready.
     pub async fn start(module: &str, args: &[String]) -> Result<Self> {
-        // Go skips the build if the binary is up to date.
-        let program = repository().join("target/go").join(module.replace('/', "-"));
-        std::fs::create_dir_all(program.parent().context("no directory")?)?;
-        let output = program.to_str().context("a path in UTF-8")?;
-        // A binary cannot be started while another test's build writes it.
-        let build_lock = std::fs::File::create(program.with_extension("lock"))?;
-        let locking = tokio::task::spawn_blocking(|| build_lock.lock().map(|()| build_lock));
-        let build_lock = locking.await??;
-        go(module, &["build", "-trimpath", "-o", output]).await?;
-
+        let Built { program, lock } = build(module).await?;
         let mut command = Command::new(program);
         command.args(args).kill_on_drop(true);
         command.stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut child = command.spawn()?;
-        drop(build_lock);
+        drop(lock);
         let stdin = child.stdin.take().context("stdin")?;
         let stdout = BufReader::new(child.stdout.take().context("stdout")?).lines();
         let mut program = Self { _child: child, stdin, stdout };

@@ -5,6 +5,7 @@ use std::fmt::Write as _;
 use std::fs;
 use std::path::Path;
 use std::process::Stdio;
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 
@@ -59,6 +60,11 @@ impl Scenario {
 
     /// Runs the script, and reports every step whose output is not the one that its page shows.
     pub async fn follow(&self) -> Result<()> {
+        self.follow_with_pauses(Duration::ZERO).await
+    }
+
+    /// Like [`Self::follow`], for a script that deliberately waits for `pauses` in total.
+    pub async fn follow_with_pauses(&self, pauses: Duration) -> Result<()> {
         ensure!(!self.steps.is_empty(), "the scenario runs no step");
         let directory = tempfile::tempdir()?;
         let files = directory.path().join(".steps");
@@ -66,7 +72,7 @@ impl Scenario {
         for (number, step) in self.steps.iter().enumerate() {
             fs::write(files.join(format!("{number}.sh")), &step.commands)?;
         }
-        let outcome = run_script(&self.script, directory.path()).await;
+        let outcome = run_script(&self.script, directory.path(), 5 * PATIENCE + pauses).await;
         let mut report = String::new();
         for (number, step) in self.steps.iter().enumerate() {
             let Ok(printed) = fs::read_to_string(files.join(format!("{number}.out"))) else {
@@ -87,7 +93,7 @@ impl Scenario {
     }
 }
 
-async fn run_script(script: &str, directory: &Path) -> Result<()> {
+async fn run_script(script: &str, directory: &Path, limit: Duration) -> Result<()> {
     tools::require(&[
         "root", "age", "curl", "haproxy", "ip", "lz4", "openssl", "python3", "socat",
     ])?;
@@ -110,7 +116,7 @@ async fn run_script(script: &str, directory: &Path) -> Result<()> {
         .stdout(Stdio::null())
         .stderr(fs::File::create(&log)?)
         .kill_on_drop(true);
-    let exited = tokio::time::timeout(5 * PATIENCE, command.status()).await;
+    let exited = tokio::time::timeout(limit, command.status()).await;
     let errors = fs::read_to_string(log)?;
     let status = exited.with_context(|| format!("the script timed out: {errors}"))??;
     ensure!(status.success(), "the script failed with {status}: {errors}");

@@ -83,6 +83,11 @@ const ELSEWHERE: &[(&str, &str, &[&str])] = &[
         &["promote --force --accept-loss"],
     ),
     (
+        "e2e/sites/forgotten_clients.rs",
+        "a_failover_holds_the_leases_of_clients_that_reconnect_late",
+        &["promote --hold"],
+    ),
+    (
         "e2e/tenants.rs",
         "one_tenant_moves_into_a_cluster_whose_residents_keep_working",
         &["promote --force"],

@@ -32,6 +32,7 @@ systemctl() {
     cat) cat "/etc/systemd/system/$2.service" ;;
     enable) start_service berlin "$3" ;;
     restart)
+      [ "$2" != haproxy ] || { restart_haproxy && return; }
       for unit in "${@:2}"; do
         kill "${service_pids[berlin-$unit]}"
         wait "${service_pids[berlin-$unit]}"
@@ -53,11 +54,22 @@ kill_host() {
   kill -9 "${service_pids[$1-etcd-syncer]}" "${service_pids[$1-etcd-syncer-zookeeper]}"
 }
 
+restart_haproxy() {
+  if [ -n "${haproxy_pid-}" ]; then
+    kill -9 "$haproxy_pid"
+    wait "$haproxy_pid" 2> /dev/null || true
+  fi
+  haproxy -db -f /etc/haproxy/haproxy.cfg >> haproxy.log 2>&1 &
+  haproxy_pid=$!
+}
+
 start_haproxy() {
-  printf '%s\n' global "  stats socket $top/haproxy.sock level admin" "  nbthread 1" "  maxconn 200" > haproxy.cfg
+  mkdir -p /etc/haproxy
+  printf '%s\n' global "  stats socket $top/haproxy.sock level admin" "  nbthread 1" "  maxconn 200" \
+    "  user etcd-syncer" > /etc/haproxy/haproxy.cfg
   sed -n '/^frontend etcd-route/,$p' "$REPOSITORY/deploy/haproxy/haproxy.cfg" |
-    sed '/server [ab][23] /d; s/bind :/bind 10.1.0.8:/' >> haproxy.cfg
-  haproxy -db -f haproxy.cfg > haproxy.log 2>&1 &
+    sed '/server [ab][23] /d; s/bind :/bind 10.1.0.8:/' >> /etc/haproxy/haproxy.cfg
+  restart_haproxy
   env -u ETCDCTL_ENDPOINTS ETCDCTL_USER=root:secret "$REPOSITORY/deploy/haproxy/etcd-route.sh" \
     "$top/haproxy.sock" "$top/active" default >> haproxy.log 2>&1 &
 }
@@ -230,7 +242,7 @@ check_registry paris berlin
 eventually lists_living_providers http://127.0.0.1:23791
 resume_providers
 
-run_section "Moving the primary"
+run_block "switch --to berlin --dry-run"
 move switch --to berlin
 churn_and_check berlin
 eventually etcd-syncer rejoin paris --yes
@@ -269,11 +281,13 @@ move switch --to paris
 eventually etcd-syncer rejoin berlin --yes
 churn_and_check paris berlin
 
-# Only the host in berlin remains, and it loses its route to the private address of paris.
+# Only the host in berlin remains. It and HAProxy lose their route to the private address of paris.
 kill_host paris
 ip rule add priority 2 lookup local
 ip rule delete priority 0
 ip rule add priority 1 to 10.0.0.1 uidrange "$(id -u etcd-syncer)-$(id -u etcd-syncer)" unreachable
 eventually prints '"state": *"primary_unreachable"' etcd-syncer status --json
+eventually prints "Server etcd/a1 is DOWN" cat haproxy.log
 run_section "If the private line fails"
+eventually as_provider put /dubbo/moved ""
 churn_and_check paris berlin

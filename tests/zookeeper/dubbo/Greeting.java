@@ -1,12 +1,23 @@
+import java.util.List;
+import java.util.Map;
+import java.util.Set;
+import java.util.TreeSet;
+import org.apache.dubbo.common.URL;
 import org.apache.dubbo.config.ApplicationConfig;
 import org.apache.dubbo.config.ProtocolConfig;
 import org.apache.dubbo.config.ReferenceConfig;
 import org.apache.dubbo.config.RegistryConfig;
 import org.apache.dubbo.config.ServiceConfig;
 import org.apache.dubbo.config.bootstrap.DubboBootstrap;
+import org.apache.dubbo.registry.Registry;
+import org.apache.dubbo.registry.support.AbstractRegistry;
+import org.apache.dubbo.registry.support.AbstractRegistryFactory;
 import org.apache.dubbo.rpc.RpcException;
 
-/** A Dubbo provider ({@code REGISTRY PORT}) or consumer ({@code REGISTRY}) for five minutes. */
+/**
+ * A Dubbo provider ({@code REGISTRY PORT}) or consumer ({@code REGISTRY}) for {@code -Dseconds}, or
+ * five minutes. With {@code -Dlist=true}, a consumer also prints the hosts of its providers.
+ */
 public final class Greeting {
   /** The service. */
   public interface Greeter {
@@ -27,7 +38,7 @@ public final class Greeting {
     }
   }
 
-  private static final int SECONDS = 300;
+  private static final int SECONDS = Integer.getInteger("seconds", 300);
 
   private Greeting() {}
 
@@ -66,7 +77,25 @@ public final class Greeting {
       } catch (RpcException error) {
         System.out.println(error.isForbidden() ? "no provider" : error.getMessage());
       }
+      if (Boolean.getBoolean("list")) {
+        System.out.println("providers " + String.join(" ", providerHosts()));
+      }
       Thread.sleep(1000);
     }
+  }
+
+  /** The hosts in the last list that the consumer has received from its registry. */
+  private static Set<String> providerHosts() {
+    Set<String> hosts = new TreeSet<>();
+    for (Registry registry : AbstractRegistryFactory.getRegistries()) {
+      for (Map<String, List<URL>> lists : ((AbstractRegistry) registry).getNotified().values()) {
+        for (URL url : lists.getOrDefault("providers", List.of())) {
+          if (!url.getProtocol().equals("empty")) {
+            hosts.add(url.getHost());
+          }
+        }
+      }
+    }
+    return hosts;
   }
 }
