@@ -4,6 +4,7 @@
 pub(super) mod limits;
 mod moves;
 mod ordered_writes;
+mod primary_flags;
 mod users_and_history;
 
 use etcd_client::AlarmType;
@@ -21,7 +22,7 @@ use etcd_syncer_replica::{Claim, Contact, ContactError, RevisionMode, first_cont
 use itertools::Itertools as _;
 
 use self::limits::{ClusterLimits, RequestLimits};
-use super::check_rules::{self, Fit, QUOTA_BYTES, TXN_OPS};
+use super::check_rules::{self, Fit, QUOTA_BYTES};
 use super::checklist::Checklist;
 use super::learner_checks::check_acknowledged;
 use super::learner_use::resume_index;
@@ -254,13 +255,9 @@ async fn check_limits(
         .max()
         .unwrap_or_else(|| primary.request_bytes_max());
     check_requests(config, primary_limit, &limits.members, has_ordered_writes, report);
-    if contact.txn_ops_max < TXN_OPS {
-        let found = format!("--max-txn-ops of the standby is {}", contact.txn_ops_max);
-        let remedy = format!(
-            "start the standby's members with the primary's value, which is {TXN_OPS} by default"
-        );
-        report.warning("limits", found, Some(remedy.into()));
-    }
+    let (of_primary, of_standby) = (&primary_limits.members, &limits.members);
+    primary_flags::check_txn_ops(of_primary, of_standby, contact.txn_ops_max, report);
+    primary_flags::check_compaction(of_primary, of_standby, report);
     // The checks above record only warnings and errors.
     if report.count() == earlier_checks && !limits.members.is_empty() {
         report.ok(
@@ -409,7 +406,7 @@ mod tests {
         let mut show = |_: &Check| ();
         let mut report = Checklist::new(Connections::default(), &mut show);
         warn_unreachable("standby", std::slice::from_ref(&name), &mut report);
-        let member = RequestLimits { name, request_bytes: 1, quota_bytes: Some(1) };
+        let member = RequestLimits { name, quota_bytes: Some(1), ..RequestLimits::default() };
         check_quota(&[member], Some(2), &mut report);
         let checks = report.into_checks();
         assert_eq!(checks.len(), 2);

@@ -29,13 +29,15 @@ const OVERHEAD_BYTES: u64 = 512 << 10;
 /// The largest probe. No member should have to allocate more for a single request.
 const PROBE_BYTES_MAX: u64 = 1 << 30;
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct RequestLimits {
     pub(super) name: String,
     /// The member's `--max-request-bytes`.
     pub(super) request_bytes: u64,
     /// The member's `--quota-backend-bytes`, unless the quota is disabled or cannot be read.
     pub(super) quota_bytes: Option<u64>,
+    /// Empty if the member does not show them.
+    pub(super) flags: Flags,
 }
 
 pub(super) struct ClusterLimits {
@@ -110,6 +112,7 @@ async fn query_limits(reachable: &ReachableMember, name: &str) -> Option<Request
         name: name.to_owned(),
         request_bytes: probe_request_limit(member, flag_bytes).await?,
         quota_bytes: reachable.quota_bytes,
+        flags,
     })
 }
 

@@ -261,6 +261,28 @@ async fn a_smaller_quota_than_the_primarys_gets_a_warning() -> Result<()> {
 }
 
 #[tokio::test]
+async fn settings_that_the_standby_needs_as_a_primary_get_a_warning() -> Result<()> {
+    let flags = [
+        "--auto-compaction-mode=revision",
+        "--auto-compaction-retention=900",
+        "--max-txn-ops=5000",
+    ];
+    let tuned = || single_member().extra_args(flags);
+    let ((primary, plain), tuned) =
+        tokio::try_join!(clusters(tuned(), single_member()), tuned().start())?;
+    let directory = tempfile::tempdir()?;
+    for (standby, expects_warning) in [(&plain, true), (&tuned, false)] {
+        let (checks, has_passed) = checks(&valid_options(&primary, standby, &directory)?).await?;
+        for flag in flags {
+            let mut remedies = checks.iter().filter_map(|check| check["remedy"].as_str());
+            let has_warning = remedies.any(|remedy| remedy.contains(flag));
+            ensure!(has_passed && has_warning == expects_warning, "{flag}: {checks:#?}");
+        }
+    }
+    Ok(())
+}
+
+#[tokio::test]
 async fn mistakes_are_found_before_anything_is_changed() -> Result<()> {
     let (primary, standby) = clusters(single_member(), single_member()).await?;
     let directory = tempfile::tempdir()?;
