@@ -40,6 +40,12 @@ impl Usage {
         let promotion = 2 * self.leased_bytes;
         (keys + metadata + promotion).next_multiple_of(GIB)
     }
+
+    /// The quota for both of two sites. The primary's may already include a standby's needs, so
+    /// adding to it would raise the quota with every rebuild.
+    pub(super) fn site_quota(self, primary_quota: Option<u64>) -> u64 {
+        self.standby_quota(None).max(primary_quota.unwrap_or_default())
+    }
 }
 
 #[cfg(test)]
@@ -55,6 +61,16 @@ mod tests {
         assert_eq!(busy.standby_quota(Some(2 * GIB)), 5 * GIB);
         let leased = Usage { leased_bytes: GIB / 2, ..idle };
         assert_eq!(leased.standby_quota(Some(2 * GIB)), 4 * GIB);
+    }
+
+    #[test]
+    fn rebuilding_a_site_does_not_raise_the_quota() {
+        let idle = Usage::default();
+        let large = Usage { database_bytes: 3 * GIB, leased_bytes: GIB, ..idle };
+        for (usage, primary, expected) in [(idle, 2, 3), (idle, 8, 8), (large, 8, 9)] {
+            assert_eq!(usage.site_quota(Some(primary * GIB)), expected * GIB);
+            assert_eq!(usage.site_quota(Some(expected * GIB)), expected * GIB);
+        }
     }
 
     #[test]

@@ -124,6 +124,13 @@ impl SeedOptions {
         Some(Space::of(&cluster, &status).await?.quota)
     }
 
+    fn quota(&self, usage: Usage, primary_quota: Option<u64>) -> u64 {
+        match self.site {
+            Some(_) => usage.site_quota(primary_quota),
+            None => usage.standby_quota(primary_quota),
+        }
+    }
+
     /// A source without a learner keeps the configured endpoints, because a managed service may
     /// advertise others.
     fn endpoints(&self, advertised: Vec<String>) -> Vec<String> {
@@ -193,7 +200,7 @@ impl SeedOptions {
             keys: contents.keys.iter().filter(is_copied).count(),
             leases: contents.leases.len(),
             users,
-            quota_bytes: Usage::of(&contents, bytes).standby_quota(primary_quota),
+            quota_bytes: self.quota(Usage::of(&contents, bytes), primary_quota),
             primary_peer_urls: voters().flat_map(|voter| voter.peer_urls.clone()).collect(),
             primary_endpoints: self
                 .endpoints(voters().flat_map(|voter| voter.client_urls.clone()).collect()),
