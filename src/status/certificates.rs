@@ -15,6 +15,9 @@ pub struct CertificatesPage {
     pub is_verified: bool,
     /// The earliest expiry of the connection's certificates, in seconds since the Unix epoch.
     pub expires: Option<u64>,
+    /// Describes the certificate that expires then.
+    #[serde(default)]
+    pub first_to_expire: Option<String>,
     /// The action that an operator must take on the certificates.
     pub alarm: Option<Message>,
     /// True if the changed files are unusable, or the other side will reject them.
@@ -30,6 +33,7 @@ impl CertificatesPage {
             link: view.link.name().to_owned(),
             is_verified: view.is_verified,
             expires: view.expires.and_then(since_1970).map(|time| time.as_secs()),
+            first_to_expire: view.first_to_expire,
             alarm: view.alarm.map(|alarm| alarm.text),
             is_renewal_faulty: view.is_renewal_faulty,
         }

@@ -160,6 +160,7 @@ mod tests {
                 link: "peer".to_owned(),
                 is_verified: true,
                 expires: Some(u64::MAX),
+                first_to_expire: None,
                 alarm: Some("an alarm".into()),
                 is_renewal_faulty,
             }];

@@ -371,7 +371,10 @@ fn certificates(page: &Page) -> Option<String> {
     }
     let dates =
         by_date.iter().map(|(date, links)| format!("{date} ({})", links.join(", "))).join(", ");
-    (!dates.is_empty()).then(|| format!("certificate expiry: {dates}"))
+    let dated = page.certificates.iter().filter(|connection| connection.expires.is_some());
+    let first = dated.min_by_key(|connection| connection.expires)?.first_to_expire.as_ref();
+    let whose = first.map(|name| format!("; the first to expire is {name}"));
+    Some(format!("certificate expiry: {dates}{}", whose.unwrap_or_default()))
 }
 
 /// True for the event that logged the problem which the verdict reports.

@@ -49,6 +49,8 @@ pub struct CertificateStatus {
     pub is_verified: bool,
     /// The earliest expiry among the local certificates and those that servers have presented.
     pub expires: Option<SystemTime>,
+    /// Describes the certificate that expires then.
+    pub first_to_expire: Option<String>,
     pub alarm: Option<CertificateAlarm>,
     /// True if the changed files are unusable, or the remote end will reject them.
     pub is_renewal_faulty: bool,
@@ -194,6 +196,7 @@ impl Tls {
             link: self.settings.link,
             is_verified: state.material.trust.is_some(),
             expires: first.map(|(_, certificate)| certificate.not_after),
+            first_to_expire: first.map(|(name, _)| name.clone()),
             is_renewal_faulty: renewal.is_some(),
             alarm: match first.and_then(|(name, certificate)| expiry_alarm(name, certificate, now))
             {

@@ -5,6 +5,7 @@ use etcd_syncer_base::exit::{Cause, Halt};
 use etcd_syncer_harness::report_wording::Cases;
 use etcd_syncer_source::zookeeper::ZooKeeperView;
 use etcd_syncer_status::{Board, HeadroomPage, OldPrimaryState, Phase, SourceRow, SourceView};
+use itertools::Itertools as _;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
@@ -271,7 +272,10 @@ fn an_instance_of_an_earlier_version_gets_a_headline() {
 
 #[test]
 fn an_archive_shows_its_range_and_certificates_their_expiry() {
-    let link = |name, expires: u64| json!({"link": name, "is_verified": true, "expires": expires});
+    let link = |name, expires: u64| {
+        let whose = format!("{name}.crt");
+        json!({"link": name, "is_verified": true, "expires": expires, "first_to_expire": whose})
+    };
     let fields = json!({
         "/verdict/headline": "Archiving",
         "/archive": {"url": "s3://b", "has_standby": false, "summary": "range", "spool_bytes": 0},
@@ -280,7 +284,9 @@ fn an_archive_shows_its_range_and_certificates_their_expiry() {
     let text = text(page("raft", Phase::Streaming, 0), fields);
     assert!(text.starts_with("Archiving: paris → s3://b\n"), "{text}");
     assert!(text.contains("\narchive     range\n"), "{text}");
-    assert!(text.contains("expiry: 1970-01-02 (peer, primary), 9999-12-31 (status)\n"), "{text}");
+    let words = text.split_whitespace().join(" ");
+    let dates = "expiry: 1970-01-02 (peer, primary), 9999-12-31 (status)";
+    assert!(words.contains(&format!("{dates}; the first to expire is peer.crt ")), "{text}");
 }
 
 #[test]
