@@ -11,13 +11,14 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+use etcd_syncer_base::etcd::version::Version;
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
-use etcd_syncer_base::text::message;
+use etcd_syncer_base::text::{Escape as _, message};
 use etcd_syncer_config::ClusterConfig;
 use etcd_syncer_model::ledger::checkpoint::StreamRecord;
 use etcd_syncer_model::pipeline::plan::CompactionPolicy;
 use etcd_syncer_model::pipeline::plan::auth::StandbyLogin;
-use etcd_syncer_net::client::Role;
+use etcd_syncer_net::client::{MemberStatus, Role};
 use etcd_syncer_net::tls::{KeyPairPaths, Link, Tls, TlsSettings};
 use etcd_syncer_replica::StoredOptions;
 use rcgen::{CertificateParams, DnType, KeyPair};
@@ -108,12 +109,9 @@ pub async fn drill(
     };
     // The drill rehearses a loss of the primary at this moment.
     assessment.lost_contact = LostContact::default();
-    show(&FinishedStep {
-        id: "standby-copied",
-        what: message!["copied the standby ({bytes} bytes)"],
-        seconds: began.elapsed().as_secs_f64(),
-        kind: StepKind::Progress,
-    });
+    let of_standby = original.cluster().status().await?;
+    let of_host = rehearsal.standby().await?.cluster().status().await?;
+    show(&copy_step(bytes, &of_standby, &of_host, began.elapsed()));
     let mut show = |step: &FinishedStep| show(&of_copy(step));
     // The copy has neither the raft index nor the flags of the real standby.
     let goal = IndexGoal::after(&assessment, &assessment.checkpoint, false);
@@ -128,6 +126,28 @@ pub async fn drill(
     )
     .await
     .map(|report| PromotionReport { tokens_hang, ..report })
+}
+
+/// Reports the copy with both versions of etcd. It warns if their minor versions differ.
+fn copy_step(
+    bytes: u64,
+    standby: &MemberStatus,
+    copy: &MemberStatus,
+    took: Duration,
+) -> FinishedStep {
+    let minor = |status: &MemberStatus| status.parsed_version().map(Version::major_minor);
+    let (theirs, ours) = (standby.version.escaped(), copy.version.escaped());
+    let mut what = message!["copied the standby ({bytes} bytes) from etcd {theirs} to etcd {ours}"];
+    let mut kind = StepKind::Progress;
+    if minor(standby) != minor(copy) {
+        kind = StepKind::Warning;
+        what = message![
+            what,
+            ", so a real failover may behave differently",
+            hint = "install the standby's version on this host, or select it with --etcd-dir"
+        ];
+    }
+    FinishedStep { id: "standby-copied", what, seconds: took.as_secs_f64(), kind }
 }
 
 fn require_standby(record: StreamRecord) -> Result<(), Fatal> {

@@ -166,6 +166,22 @@ async fn assert_drill_enables_auth(standby: ClusterBuilder) -> Result<()> {
     Ok(())
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn drill_warns_of_another_version_than_the_standbys() -> Result<()> {
+    let pair = Pair::start(Version::V3_6, Version::V3_5).await?;
+    pair.wait_same().await?;
+    for (host, expects_warning) in [(&pair.primary, true), (&pair.standby, false)] {
+        let directory = host.binaries()?.etcd.parent().context("no directory")?;
+        let directory = format!("--etcd-dir={}", directory.display());
+        let output = command("drill", &pair.standby, &[&directory]).await?;
+        output.assert_success()?;
+        let printed = output.stderr;
+        ensure!(printed.contains("from etcd 3.5."), "{printed}");
+        ensure!(printed.contains("--etcd-dir") == expects_warning, "{printed}");
+    }
+    Ok(())
+}
+
 /// Only the promotion enables auth on this standby, so etcd-syncer has no login there.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn drill_needs_no_password_without_auth() -> Result<()> {
