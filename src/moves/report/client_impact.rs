@@ -65,7 +65,7 @@ const RECONNECTION: &str = "as after any reconnection, a watch or a waiter gets 
                             primary has compacted the last revision that it saw";
 const ONLY_COMPACTED: &str = "revisions were merged and compacted: only a watch that has seen a \
                               later revision continues";
-const SOME_LOCKS: &str = "some locks and elections are lost: restart the clients that hold them";
+const SOME_LOCKS: &str = "some locks and elections may be lost: restart the clients that hold them";
 const TWO_OWNERS: &str = "a lock that changed owner during the lost writes may have two owners: \
                           make both acquire it again";
 const ALL_LOCKS: &str = "locks and elections may be lost: their holders must acquire them again";
@@ -81,11 +81,11 @@ pub(crate) fn lost_locks(keys: &[Bytes]) -> Option<Message> {
     (!keys.is_empty()).then(|| {
         message![
             format!(
-                "locks and elections on {} are lost, because their create revision differs in the \
-                 standby",
+                "the standby has another create revision for {}: any locks and elections among \
+                 these leased keys are lost",
                 KeySample::naming(LOCKS_NAMED, keys.iter())
             ),
-            hint = "restart the clients that hold them"
+            hint = "restart the clients that hold them; service registrations are not affected"
         ]
     })
 }
@@ -143,7 +143,7 @@ impl ClientImpact {
         match self.outcome() {
             ClientOutcome::Continue => "everything continues",
             ClientOutcome::CancelWatches if self.lets_watches_resume() => {
-                "idle watches are cancelled, so clients list again and waiters retry"
+                "some or all watches are cancelled, so clients list again and waiters retry"
             }
             ClientOutcome::CancelWatches => {
                 "watches are cancelled, so clients list again and waiters retry"

@@ -133,7 +133,7 @@ impl Application {
         let may_lose_locks = printed.contains("locks and elections");
         ensure!(seen["lock"] == "works" || seen["lock"] == "lost" && may_lose_locks);
         if seen["watch"] == "works" {
-            ensure!(outcome.contains("everything continues") || outcome.contains("idle watches"));
+            ensure!(outcome.contains("everything continues") || outcome.contains("some or all"));
         } else {
             ensure!(outcome.contains("watches are cancelled"));
             ensure!(seen["watch"].to_string().contains("has been compacted"));
