@@ -56,6 +56,14 @@ impl Catalog {
         }
     }
 
+    /// The time of the latest promotion by which another cluster has replaced that of `earlier`.
+    pub(super) fn promoted_over(&self, later: Timeline, earlier: Timeline) -> Option<Timestamp> {
+        let promotion =
+            self.links_before(later).find(|link| link.relation == Relation::Promoted)?;
+        (later.cluster != earlier.cluster && self.replaces(later, earlier))
+            .then_some(promotion.time)
+    }
+
     /// For a primary that had returned without its data, the time at which its successor took over.
     /// `None` if that primary has continued, so that the successor may be only a copy for a test.
     pub(super) fn abandoned_at(&self, timeline: Timeline) -> Option<Timestamp> {

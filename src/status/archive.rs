@@ -2,6 +2,7 @@
 
 use etcd_syncer_archive::write::{ArchiveStatus, Concern, Restorable};
 use etcd_syncer_archive::{Feed, Policy};
+use etcd_syncer_base::etcd::ids::ClusterId;
 use etcd_syncer_base::text::{Command, Message, message};
 use etcd_syncer_base::time::Timestamp;
 use indicatif::HumanBytes;
@@ -50,6 +51,16 @@ pub struct ArchivePage {
     /// The IDs of the instance's keys. The first one encrypts. Empty without encryption.
     #[serde(default)]
     pub keys: Vec<String>,
+    /// For the verdict. Other readers have `warning`.
+    #[serde(skip)]
+    pub(super) replacement: Option<Replacement>,
+}
+
+/// The archive's evidence that a promotion has replaced the cluster that this instance archives.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Replacement {
+    pub(super) replaced: ClusterId,
+    pub(super) at: Timestamp,
 }
 
 /// The configured archive of an instance.
@@ -138,6 +149,10 @@ impl ArchivePage {
             problem: failure.or(unverified),
             is_starting,
             warning: restorable.and_then(|_| warn_of_rivals(status)),
+            replacement: restorable.and_then(|own| {
+                let at = status.rivals.iter().filter_map(|rival| rival.promoted_at).max()?;
+                Some(Replacement { replaced: own.timeline.cluster, at })
+            }),
         }
     }
 }
@@ -160,6 +175,15 @@ fn why_not_current(status: &ArchiveStatus, now: f64) -> Option<Message> {
 
 /// The primary's own timeline gets no command: after a loss, it has only an empty cluster.
 fn warn_of_rivals(status: &ArchiveStatus) -> Option<Message> {
+    if let Some(successor) = status.rivals.iter().find(|rival| rival.promoted_at.is_some()) {
+        let (timeline, until) = (successor.timeline, successor.until);
+        let warning = message![
+            "the archived cluster was replaced: a promoted standby has continued the archive in \
+             timeline {timeline}, up to {until}",
+            hint = "keep clients away from the replaced cluster (runbook split-brain.md)"
+        ];
+        return Some(warning.with_id("archive-other-history"));
+    }
     let rivals = status.rivals.iter().map(|rival| rival.timeline).join(", ");
     let mut warning = message![
         "the primary does not continue the archive's timeline {rivals}, which is kept, so a restore \

@@ -31,6 +31,7 @@ use super::members::{MemberPage, members};
 use super::phase::Phase;
 use super::promotion::PromotionPage;
 use super::readings::Readings;
+use super::role_verdict::replaced_by_archive;
 use super::scope_keys::KeysPage;
 use super::sites::SitePage;
 use super::source::{SourcePage, SourceRow, SourceView};
@@ -226,6 +227,9 @@ impl Page {
         self.not_in_sync = health.finding().map(|finding| finding.why.clone());
         self.not_in_sync_id = self.not_in_sync.as_ref().and_then(id_of);
         self.lag = Some(health.lag.clone());
+        if let (Some(survey), Some(end)) = (&readings.sites, replaced_by_archive(readings)) {
+            self.sites.iter_mut().for_each(|site| site.note_replaced(&survey[end].name));
+        }
         let route = readings.checks.application_route.as_ref();
         self.application_endpoint =
             route.map(|route| ApplicationEndpointPage::of(route, &self.sites, &self.phase));

@@ -10,6 +10,16 @@ use super::verdict::Finding;
 /// The records of both sites outrank `own`, which is what this instance's direction shows.
 pub(super) fn finding_by_roles(readings: &Readings, own: State) -> Option<Finding> {
     let survey = readings.sites.as_ref()?;
+    if let Some(end) = replaced_by_archive(readings) {
+        let (old, new) = (&survey[end].name, &survey[end.other()].name);
+        let why = message![
+            "{old} accepts writes, but was replaced: the archive shows that {new} was promoted",
+            hint = "stop the members of {old}, which no instance can freeze while {new} cannot be \
+                    read, and move its clients",
+            hint = "if {new} is permanently lost, see the runbook split-brain.md"
+        ];
+        return Some(State::SplitBrain.because(why.with_id("primary-replaced")));
+    }
     let state = state_by_roles(survey, own, readings.promotion.is_some())?;
     let why = if state == State::SplitBrain {
         message!["both clusters accept writes, and ", survey.advice()]
@@ -17,6 +27,19 @@ pub(super) fn finding_by_roles(readings: &Readings, own: State) -> Option<Findin
         survey.advice()
     };
     Some(state.because(why))
+}
+
+/// The site that is only presumed to be the primary, if the archive shows that the unreadable site
+/// was promoted after this one was last chosen.
+pub(super) fn replaced_by_archive(readings: &Readings) -> Option<End> {
+    let survey = readings.sites.as_ref().filter(|survey| survey.topology.follows_roles)?;
+    let replacement = readings.archive.as_ref()?.replacement?;
+    let end = survey.end_of(replacement.replaced)?;
+    let state = survey.state(end)?;
+    let is_chosen_since =
+        state.chosen_at.is_some_and(|chosen| chosen as f64 >= replacement.at.unix_seconds());
+    let is_presumed = survey.roles() == Roles::Presumed(end) && !state.claims();
+    (is_presumed && !is_chosen_since).then_some(end)
 }
 
 fn state_by_roles(survey: &Survey, own: State, has_promotion: bool) -> Option<State> {

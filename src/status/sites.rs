@@ -21,6 +21,13 @@ impl SitePage {
         vec![Self::of(survey, first), Self::of(survey, first.other())]
     }
 
+    /// Records that other evidence shows the site `name` to be replaced.
+    pub(super) fn note_replaced(&mut self, name: &str) {
+        if self.name == name {
+            "replaced".clone_into(&mut self.role);
+        }
+    }
+
     /// The sites are read only every few seconds, so a stream that is in sync has later revisions.
     pub(super) fn advance_to(&mut self, primary: i64, standby: i64) {
         let latest = match self.role.as_str() {

@@ -72,6 +72,8 @@ pub struct Restorable {
 pub struct Rival {
     pub timeline: Timeline,
     pub until: Timestamp,
+    /// Set if that history's cluster was promoted in place of this instance's primary.
+    pub promoted_at: Option<Timestamp>,
 }
 
 /// The archive's state, from which the instance's status and metrics are derived.

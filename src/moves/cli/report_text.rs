@@ -21,6 +21,8 @@ const CLIENTS_LEFT: &str = "check with `etcd-syncer status` that no client renew
                             or watches on the old primary";
 const NOT_FENCED: &str = "keep the old primary stopped: it accepts writes whenever it runs (split \
                           brain), unless you run this command again with --fence-primary";
+const NOT_FROZEN: &str =
+    "this command has NOT FROZEN the old primary: if it runs, stop its members";
 const STILL_WRITABLE: &str = "keep clients from writing the moved keys in the old primary, which \
                               still accepts writes";
 const KEEP_RUNNING: &str = "keep etcd-syncer running, which keeps the old primary frozen; a \
@@ -69,6 +71,9 @@ pub(super) fn print_outcome(
     print_hook(report.on_open.as_ref(), out)?;
     print_route(report.application_endpoint.as_ref(), out)?;
     writeln!(out, "Next steps:")?;
+    if report.steps.iter().any(|step| step.id == "primary-not-frozen") {
+        writeln!(out, "- {NOT_FROZEN}")?;
+    }
     let have_moved = match &report.application_endpoint {
         Some(route) => route.error.is_none(),
         None => report.on_open.iter().any(|hook| hook.error.is_none()),

@@ -141,6 +141,15 @@ pub(crate) async fn secure_primary(
                 "primary-not-frozen",
                 message!["DID NOT FREEZE THE PRIMARY: ", why, hint = "stop its members"],
             );
+        } else if assessment.is_open() && assessment.primary.writability() != Writability::FROZEN {
+            // A first failover expects a lost primary, but a repetition may be meant to freeze it.
+            steps.warning(
+                "primary-not-frozen",
+                message![
+                    "DID NOT FREEZE THE PRIMARY: no quorum of its members was reached",
+                    hint = "if they are running, stop them"
+                ],
+            );
         }
     }
     if promoting.record().is_open() {

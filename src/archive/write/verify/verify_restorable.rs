@@ -151,10 +151,11 @@ impl Verifier {
         });
         // Until its link is stored, `restore` cannot tell that this timeline is the latest.
         let is_linked = catalog.origin(timeline) != Some(Origin::Pending);
-        let ends = catalog
-            .ends(&ranges)
-            .into_iter()
-            .map(|end| Rival { timeline: end.timeline(), until: end.until });
+        let ends = catalog.ends(&ranges).into_iter().map(|end| Rival {
+            timeline: end.timeline(),
+            until: end.until,
+            promoted_at: catalog.promoted_over(end.timeline(), timeline),
+        });
         let rivals = ends.filter(|end| {
             !catalog.are_joined(end.timeline, timeline) && is_linked && !own.is_empty()
         });
