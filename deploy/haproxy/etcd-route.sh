@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # Enables, in HAProxy's backend "etcd", the servers of the cluster that is open for clients, and
 # disables those of the other cluster. It also takes clients off a member that has lost its leader,
-# and reports its own health in HAProxy's table "etcd-route". haproxy.cfg or etcd-route.service
-# starts it. Needs etcdctl and socat.
+# and reports its own health in HAProxy's table "etcd-route". etcd-route.service starts it. Needs
+# etcdctl and socat, and openssl to watch its certificate.
 #
 #   etcd-route.sh SOCKET STATE_FILE STREAM
 #
@@ -23,7 +23,7 @@ scheme=http
 readonly STANDBY=-1 UNKNOWN=-2
 declare -A other=([a]=b [b]=a) role=([a]=$UNKNOWN [b]=$UNKNOWN) endpoints=() error=() failures=()
 active='' latest=0 servers='' enabled='' logged='' stored='' is_stream_missing='' report_due=0
-report_error=''
+report_error='' certificate_warning=''
 
 log() {
   [[ $1 == "$logged" ]] || echo "etcd-route: $1" >&2
@@ -191,10 +191,10 @@ follow() {
   fi
 }
 
-# Renews a check in the metrics. An earlier haproxy.cfg has no such table.
+# Renews a check in the metrics, or sets the number $1 to $2. An earlier haproxy.cfg has no such table.
 report() {
   local response
-  response=$(haproxy "set table etcd-route key $1 data.gpc0 1")
+  response=$(haproxy "set table etcd-route key $1 data.gpc0 ${2:-1}")
   [[ $response == "$report_error" || -z $response ]] ||
     echo "etcd-route: cannot publish metrics; update haproxy.cfg: $response" >&2
   report_error=$response
@@ -236,10 +236,32 @@ check_members() {
   done
 }
 
+# Publishes when the certificate expires, and logs that from 14 days before. Some versions of etcdctl
+# report a rejected certificate only as a timeout.
+check_certificate() {
+  local date expiry left warning=''
+  [[ -n ${ETCDCTL_CERT:-} ]] || return 0
+  if date=$(openssl x509 -in "$ETCDCTL_CERT" -noout -enddate 2>&1); then
+    date=${date##*notAfter=}
+    expiry=$(date --date "$date" +%s)
+    # The table stores 32 bits.
+    report expiry $((expiry < 2 ** 32 ? expiry : 2 ** 32 - 1))
+    left=$((expiry - $(date +%s)))
+    ((left >= 14 * 86400)) || warning="expires at $date; renew it"
+    ((left > 0)) || warning="HAS EXPIRED at $date; renew it, and until then do not restart HAProxy"
+  else
+    warning="cannot be checked: ${date%%$'\n'*}"
+  fi
+  [[ -z $warning || $warning == "$certificate_warning" ]] ||
+    echo "etcd-route: the certificate $ETCDCTL_CERT $warning" >&2
+  certificate_warning=$warning
+}
+
 # Runs beside the main loop, so that a member that hangs does not delay a move.
 watch_members() {
   while sleep 4 && kill -0 $$ 2> /dev/null; do
     read_servers || continue
+    check_certificate
     check_members a
     check_members b
   done
@@ -248,6 +270,8 @@ watch_members() {
 for program in etcdctl socat; do
   command -v "$program" > /dev/null || { log "$program is not installed"; exit 1; }
 done
+# Before 3.4, etcdctl defaults to the v2 API, which has no such command.
+etcdctl version &> /dev/null || export ETCDCTL_API=3
 [[ -w $(dirname "$state_file") ]] || { log "cannot write $state_file"; exit 1; }
 
 watch_members &

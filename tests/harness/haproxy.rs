@@ -23,6 +23,9 @@ const USER: &str = "haproxy";
 #[derive(Debug)]
 pub struct Haproxy {
     process: Option<Process>,
+    script: Option<Process>,
+    /// The script's credentials, as `etcd-route.service` sets them.
+    environment: Vec<(&'static str, String)>,
     directory: TestDir,
     etcdctl: PathBuf,
     address: String,
@@ -31,10 +34,12 @@ pub struct Haproxy {
 
 impl Haproxy {
     /// Configures HAProxy for `a` and `b`, which must have three members each and share a CA.
-    /// Creates HAProxy's user in `a` with the permissions that the guide lists.
+    /// Creates HAProxy's user in `a` with the permissions of `create-user.sh`.
     pub async fn configure(a: &Cluster, b: &Cluster) -> Result<Self> {
-        let haproxy = Self {
+        let mut haproxy = Self {
             process: None,
+            script: None,
+            environment: Vec::new(),
             directory: TestDir::new("haproxy")?,
             etcdctl: a.binaries()?.etcdctl.clone(),
             address: format!("127.0.0.1:{}", free_port()?),
@@ -47,16 +52,13 @@ impl Haproxy {
         let files = security.issue(USER)?;
 
         let path = |path: &Path| path.display().to_string();
+        haproxy.environment = vec![
+            ("ETCDCTL_CACERT", security.ca_file()),
+            ("ETCDCTL_CERT", path(&files.cert)),
+            ("ETCDCTL_KEY", path(&files.key)),
+        ];
         let mut changes = vec![
-            ("/etc/haproxy/etcd/ca.crt", security.ca_file()),
-            ("/etc/haproxy/etcd/haproxy.crt", path(&files.cert)),
-            ("/etc/haproxy/etcd/haproxy.key", path(&files.key)),
-            ("/etc/haproxy", SHIPPED.to_owned()),
             ("/run/haproxy", path(haproxy.directory.path())),
-            (
-                "/var/lib/etcd-route/active default",
-                format!("{} {STREAM}", path(&haproxy.state_file())),
-            ),
             ("bind :2379", format!("bind {}", haproxy.address)),
             ("bind :2389", format!("bind {}", haproxy.metrics_address)),
             // Run as the test's user.
@@ -80,25 +82,40 @@ impl Haproxy {
         Ok(haproxy)
     }
 
-    /// Starts or restarts HAProxy, without waiting until it is ready.
+    /// Starts or restarts HAProxy and its routing script, without waiting until they are ready.
     pub fn restart(&mut self) -> Result<()> {
-        crate::tools::require(&["haproxy", "socat"])?;
-        self.stop();
-        let inherited = std::env::var_os("PATH").unwrap_or_default();
-        let path = self.etcdctl.parent().map(Path::to_owned).into_iter();
-        let path = path.chain(std::env::split_paths(&inherited));
-        let mut command = Command::new("haproxy");
+        self.restart_without_script()?;
+        let mut command = Command::new(Path::new(SHIPPED).join("etcd-route.sh"));
         command
-            .arg("-f")
-            .arg(self.config_file())
-            .env("PATH", std::env::join_paths(path.chain(["/usr/sbin".into()]))?);
-        let process = Process::spawn("haproxy", command, &self.directory.path().join("log"));
-        self.process = Some(process?);
+            .arg(self.directory.path().join("etcd.sock"))
+            .arg(self.state_file())
+            .arg(STREAM)
+            .envs(self.environment.iter().cloned());
+        self.script = Some(self.spawn("etcd-route", command)?);
         Ok(())
     }
 
-    /// Stops HAProxy with SIGTERM. SIGKILL would leave its routing script running.
+    pub fn restart_without_script(&mut self) -> Result<()> {
+        crate::tools::require(&["haproxy", "openssl", "socat"])?;
+        self.stop();
+        let mut command = Command::new("haproxy");
+        // The distributions' units start HAProxy in master-worker mode.
+        command.args(["-W", "-f"]).arg(self.config_file());
+        self.process = Some(self.spawn("haproxy", command)?);
+        Ok(())
+    }
+
+    fn spawn(&self, name: &str, mut command: Command) -> Result<Process> {
+        let inherited = std::env::var_os("PATH").unwrap_or_default();
+        let path = self.etcdctl.parent().map(Path::to_owned).into_iter();
+        let path = path.chain(std::env::split_paths(&inherited));
+        command.env("PATH", std::env::join_paths(path.chain(["/usr/sbin".into()]))?);
+        Process::spawn(name, command, &self.directory.path().join("log"))
+    }
+
+    /// Stops the script, and HAProxy with SIGTERM. SIGKILL would leave its worker running.
     pub fn stop(&mut self) {
+        self.script = None;
         let Some(mut process) = self.process.take() else {
             return;
         };
@@ -154,7 +171,7 @@ impl Haproxy {
         let expected = [line("a", a), line("b", b), line("stream", stream)].concat();
         let waiting = eventually(&expected, PATIENCE, async || {
             let found = super::http::get(&self.metrics_address, "/metrics").await?.body;
-            ensure!(found == expected, "{found}");
+            ensure!(found.contains(&expected), "{found}");
             Ok(())
         });
         waiting.await.with_context(|| self.log())

@@ -13,8 +13,9 @@ require root debootstrap
 
 install_debian() {
   # In a namespace, so that an interruption leaves no mount in the cache.
+  # All releases share the script "sid", and an older debootstrap lacks the names of the newer ones.
   unshare --mount debootstrap --variant=minbase --include="$packages" "$suite" "$prefix/root" \
-    ${DEBIAN_MIRROR:+"$DEBIAN_MIRROR"} | sed '/^I: /d'
+    "${DEBIAN_MIRROR:-}" sid | sed '/^I: /d'
   rm "$prefix"/root/var/cache/apt/archives/*.deb
 }
 

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# For the scripts that tests/gate/hosts.sh runs in its containers. They overwrite files in /etc.
+# For the scripts that tests/gate runs in its containers. They overwrite files in /etc.
 set -euo pipefail
 
 fail() {
@@ -7,7 +7,7 @@ fail() {
   exit 1
 }
 
-[[ $(systemd-detect-virt --container) == systemd-nspawn ]] || fail "run tests/gate/hosts.sh instead"
+[[ $(systemd-detect-virt --container) == systemd-nspawn ]] || fail "run the script of tests/gate instead"
 cd "$(mktemp -d)"
 trap '(($? == 0)) || tail -n 15 ./*.log >&2' EXIT
 

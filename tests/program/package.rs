@@ -144,7 +144,12 @@ async fn the_image_that_a_released_chart_names_is_pushed_for_both_architectures(
 
 /// Fails unless the packaged scripts are executable, and the pages' relative links lead to files.
 fn check_manual(manual: &Path) -> Result<()> {
-    for script in ["deploy/helm/job.sh", "deploy/haproxy/etcd-route.sh", "haproxy/etcd-route.sh"] {
+    for script in [
+        "deploy/helm/job.sh",
+        "deploy/haproxy/install.sh",
+        "deploy/haproxy/etcd-route.sh",
+        "haproxy/etcd-route.sh",
+    ] {
         run(manual, &format!("test -x {script}"))?;
     }
     for page in run(manual, "find . -name '*.md'")?.lines() {

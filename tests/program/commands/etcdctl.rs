@@ -203,11 +203,6 @@ impl Scene<'_> {
             "etcdctl --user root role grant-permission syncer read \"\" --from-key",
             "etcdctl --user root user add syncer",
             "etcdctl --user root user grant-role syncer syncer",
-            "etcdctl --user root role add haproxy",
-            "etcdctl --user root role grant-permission haproxy read -- \
-             -etcd-syncer-meta-/default/open",
-            "etcdctl --user root user add haproxy --no-password",
-            "etcdctl --user root user grant-role haproxy haproxy",
             "etcdctl --user root role grant-permission blue read /blue/ --prefix",
         ] {
             self.run(command, &[]).await?;
@@ -218,6 +213,7 @@ impl Scene<'_> {
         let remove = format!("remove {id}");
         self.run("etcdctl member remove", &[("remove", &remove)]).await?;
         self.clear_alarm().await?;
+        self.run("etcdctl user add --no-password", &[("user add", "user add host")]).await?;
         let grant = ("grant-role", "grant-role syncer root");
         self.run("etcdctl user grant-role", &[grant]).await?;
         let syncer = self.client.user_get("syncer").await?;

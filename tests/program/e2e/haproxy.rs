@@ -40,6 +40,10 @@ impl Session {
 async fn restart_reaches(haproxy: &mut Haproxy, cluster: &Cluster) -> Result<()> {
     let id = cluster.cluster_id().await?;
     haproxy.restart()?;
+    first_reaches(haproxy, id).await
+}
+
+async fn first_reaches(haproxy: &Haproxy, id: u64) -> Result<()> {
     let started = Instant::now();
     while started.elapsed() < PATIENCE {
         if let Ok(reached) = haproxy.reached().await {
@@ -313,9 +317,6 @@ async fn clients_do_not_follow_a_standby_that_has_a_copy_of_the_opening() -> Res
 /// Edits the configuration as `deploy/runbooks/remove.md` says, with cluster `a` as the primary.
 fn fix_route(haproxy: &Haproxy) -> Result<()> {
     let config = std::fs::read_to_string(haproxy.config_file())?;
-    let (before, program) = config.split_once("program etcd-route").context("no program")?;
-    let section_end = program.find(".endif").context("the section has no end")?;
-    let config = [before, &program[section_end..]].concat();
     let config = config.replace("default-server disabled", "default-server");
     let lines = config.split_inclusive('\n');
     let kept: String = lines.filter(|line| !line.trim_start().starts_with("server b")).collect();
@@ -325,15 +326,18 @@ fn fix_route(haproxy: &Haproxy) -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_fixed_route_needs_nothing_of_etcd_syncer() -> Result<()> {
     let (mut sites, mut haproxy) = NamedSites::production(Version::V3_6).await?;
+    let paris = sites[Paris].cluster_id().await?;
     fix_route(&haproxy)?;
-    restart_reaches(&mut haproxy, &sites[Paris]).await?;
+    haproxy.restart_without_script()?;
+    first_reaches(&haproxy, paris).await?;
 
     sites.kill_instance(0);
     let mut root = sites[Paris].client_of(0).await?;
     let records = DeleteOptions::new().with_prefix();
     root.delete(META_PREFIX, Some(records)).await?;
     root.user_delete("haproxy").await?;
-    restart_reaches(&mut haproxy, &sites[Paris]).await?;
+    haproxy.restart_without_script()?;
+    first_reaches(&haproxy, paris).await?;
 
     let logged = haproxy.log().len();
     sites[Paris].kill_all()?;

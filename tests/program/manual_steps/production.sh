@@ -6,29 +6,9 @@ has_old_primary=yes
 # shellcheck source=/dev/null
 . "$REPOSITORY/tests/program/manual_steps/production_hosts.sh"
 
-in_paris() {
-  as_root 10.0.0.1 "$@"
-}
-
 application() {
   etcdctl --endpoints https://etcd.example.com:2379 --cacert ca.crt \
     --cert app.crt --key members/app.key "$@"
-}
-
-apt-get() {
-  command -v haproxy socat
-}
-
-journalctl() {
-  cat haproxy.log
-}
-
-# HAProxy shares this host with the members, so it needs an address of its own.
-start_haproxy() {
-  sed -i 's/bind :/bind 10.1.0.8:/' /etc/haproxy/haproxy.cfg
-  echo "10.1.0.8 etcd.example.com" >> /etc/hosts
-  mkdir /run/haproxy
-  PATH=/var/lib/programs:/usr/bin:/usr/sbin haproxy -f /etc/haproxy/haproxy.cfg > haproxy.log 2>&1 &
 }
 
 # The page's round trip calls this after each rejoin. The application must write to the new primary.
@@ -52,16 +32,10 @@ grep -e "--quota-backend-bytes=3221225472 " hosts/10.1.0.3/etc/systemd/system/et
 grep -x "    systemctl enable --now etcd-syncer" seed.txt
 run_section "7. Verify"
 
+# shellcheck source=/dev/null
+. "$REPOSITORY/tests/program/manual_steps/router_hosts.sh"
 page docs/guides/moving-clients.md
-issue_client haproxy
-cp "$REPOSITORY"/deploy/haproxy/{haproxy.cfg,etcd-route.sh} .
-replace "etcdctl --user root" in_paris
-run_block "role add haproxy"
-run_block "apt-get"
-run_block "install -o haproxy"
-start_haproxy
-run_block "journalctl" until_prints "routing to a"
-run_block "2389" until_prints '"b"} 1'
+run_section "HAProxy"
 run_block "application-endpoint"
 run_block "grep ^clients" until_prints "leads to paris"
 revision=$(application get greeting --write-out json | jq .header.revision)
@@ -69,6 +43,8 @@ application watch greeting --rev "$revision" >> watched &
 check_application paris 10.0.0
 
 page docs/start/production.md
+run_section "8. Route the clients"
+test -z "$(find . -maxdepth 1 -name '*.key')"
 replace "rejoin paris --yes" "rejoin paris --yes; check_application berlin 10.1.0 > /dev/null"
 run_section "9. Rehearse a round trip"
 grep "^Route: .* https://etcd.example.com:2379 leads to this cluster" .steps/*.out
@@ -79,7 +55,7 @@ page docs/guides/replace-member.md
 run_section "Replacing a member of the primary"
 
 # paris is the primary again, and berlin has its revisions and users.
-in_paris put greeting again
+as_root 10.0.0.1 put greeting again
 eventually prints again as_root 10.1.0.1 get greeting
 status=$(etcd-syncer status --wait)
 echo "$status" >&2
@@ -90,7 +66,7 @@ if grep -ri "with a password" .steps --include='*.out' - <<< "$status" >&2; then
 etcd-syncer check >&2
 if grep -r 'cannot log in' .steps --include='*.out' >&2; then exit 1; fi
 test "$(stat -c %a /etc/etcd-syncer/host.key hosts/*/etc/etcd/*.key | uniq)" = 600
-test -z "$(find hosts/*/home -type f)"
+test -z "$(find hosts/*/home -maxdepth 1 -type f)"
 
 # The checklist's file is valid, and the instance reports that it has not read that file.
 sed -n '/^advertise-peer-url/,/^```/p' "$REPOSITORY/docs/start/checklist.md" | sed '$d' \

@@ -98,8 +98,8 @@ has_old_index() {
   false
 }
 
-# Each host in berlin has its own home, /etc/etcd, units and /var/lib/etcd under hosts/ADDRESS.
-mkdir -p {/,hosts/10.1.0.{1,2,3,4}/}{etc/etcd,etc/systemd/system,var/lib/etcd} hosts/10.1.0.{1,2,3,4}/home
+# Each member's host has its own home, /etc/etcd, units and /var/lib/etcd under hosts/ADDRESS.
+mkdir -p {/,hosts/10.{0,1}.0.{1,2,3,4}/}{etc/etcd,etc/systemd/system,var/lib/etcd} hosts/10.{0,1}.0.{1,2,3,4}/home
 cat > hosts/enter << 'END'
 cd "$1"
 for path in etc/etcd etc/systemd/system var/lib/etcd; do mount --bind "$path" "/$path"; done
@@ -109,27 +109,47 @@ export -f systemctl
 exec "${@:2}"
 END
 
+# HOST: is that host's home, and HOST:/PATH is one of its files.
 scp() {
-  local host=${*: -1}
-  cp "${@:1:$#-1}" "$top/hosts/${host%:}/home"
+  local arguments=() argument
+  for argument; do
+    case $argument in
+      10.1.0.9:/*) arguments+=("${argument#*:}") ;;
+      *:) arguments+=("$top/hosts/${argument%:}/home") ;;
+      *:/*) arguments+=("$top/hosts/${argument/:/}") ;;
+      *) arguments+=("$argument") ;;
+    esac
+  done
+  cp "${arguments[@]}"
 }
 
 ssh() {
   unshare --mount bash -e "$top/hosts/enter" "$top/hosts/$1" "${@:2}" || return
   rm "$top/hosts/$1/start" || return
-  start_in_berlin "${1##*.}"
+  start_unit "$([[ $1 == 10.0.* ]] && echo paris || echo berlin)${1##*.}" "$1"
   # A person takes longer to type the next command than the members take to start.
-  [ "$1" != 10.1.0.3 ] || eventually admin "$1" endpoint health --cluster
+  [ "${1##*.}" != 3 ] || eventually admin "$1" endpoint health --cluster
 }
 
-# Starts member $1 of berlin as its unit would. Further arguments go to etcd.
-start_in_berlin() {
-  local host=$top/hosts/10.1.0.$1 prefix command
+# Starts the member $1 on the host $2 as its unit would. Further arguments go to etcd.
+start_unit() {
+  local host=$top/hosts/$2 prefix command
   read -ra prefix < <(as_user etcd)
   read -ra command < <(sed -n 's/^ExecStart=//p' "$host/etc/systemd/system/etcd.service")
   unshare --mount bash -e "$top/hosts/enter" "$host" "${prefix[@]}" "${command[@]}" \
-    --unsafe-no-fsync --bcrypt-cost 4 "${@:2}" >> "$top/berlin$1.log" 2>&1 &
-  pids[berlin$1]=$!
+    --unsafe-no-fsync --bcrypt-cost 4 "${@:3}" >> "$top/$1.log" 2>&1 &
+  pids[$1]=$!
+}
+
+start_in_berlin() {
+  start_unit "berlin$1" "10.1.0.$1" "${@:2}"
+}
+
+# Runs the command in the manual's table of certificates that contains $1.
+renew_as_listed() {
+  local command
+  command=$(grep -o "\`renew [^\`]*$1[^\`]*" "$REPOSITORY/docs/guides/rotate.md")
+  eval "${command#\`}"
 }
 
 start_service() {

@@ -1,0 +1,147 @@
+#!/usr/bin/env bash
+# Makes this host a router, or updates it: installs the files of this directory, restarts HAProxy,
+# and waits until it routes to the primary. Run it as root.
+#
+#   install.sh STREAM ENDPOINTS_OF_A ENDPOINTS_OF_B
+#
+# The endpoints are each site's client URLs, separated by commas. The credentials are the files
+# ca.crt, haproxy.crt, haproxy.key and haproxy.env, which are all optional. One in the current
+# directory replaces the installed one.
+set -euo pipefail
+
+if (($# != 3)); then
+  echo "usage: $0 STREAM ENDPOINTS_OF_A ENDPOINTS_OF_B" >&2
+  exit 64
+fi
+stream=$1 shipped=$(realpath "$(dirname "$0")")
+readonly CONFIG=/etc/haproxy/haproxy.cfg CREDENTIALS=/etc/haproxy/etcd
+declare -A endpoints=([a]=$2 [b]=$3)
+declare -A tls_files=([ETCDCTL_CACERT]=ca.crt [ETCDCTL_CERT]=haproxy.crt [ETCDCTL_KEY]=haproxy.key)
+staged=$(mktemp -d)
+trap 'rm -r "$staged"' EXIT
+
+fail() {
+  echo "install.sh: $*" >&2
+  exit 1
+}
+
+# Collects the credentials in the staging directory, and changes to it.
+stage_credentials() {
+  local file
+  for file in "${tls_files[@]}" haproxy.env; do
+    if [[ -e $file ]]; then
+      cp "$file" "$staged"
+    elif [[ -e $CREDENTIALS/$file ]]; then
+      cp "$CREDENTIALS/$file" "$staged"
+    fi
+  done
+  cd "$staged"
+}
+
+# Prints a server line for each endpoint.
+list_servers() {
+  local cluster urls url number scheme=http
+  [[ ! -e ca.crt && ! -e haproxy.crt ]] || scheme=https
+  local pattern="^$scheme://([][A-Za-z0-9._:-]+:[0-9]+)/?\$"
+  for cluster in a b; do
+    IFS=, read -ra urls <<< "${endpoints[$cluster]}"
+    number=0
+    for url in "${urls[@]:-}"; do
+      [[ $url =~ $pattern ]] || fail "expected $scheme://HOST:PORT, but got '$url';" \
+        "TLS is used if ca.crt or haproxy.crt is in the current directory or in $CREDENTIALS"
+      echo "    server $cluster$((++number)) ${BASH_REMATCH[1]}"
+    done
+  done
+}
+
+stage_files() {
+  local variable
+  list_servers > servers
+  sed -E -e "/^ +server a1 /r servers" -e '/^ +server [ab][0-9]+ /d' \
+    "$shipped/haproxy.cfg" > haproxy.cfg
+  haproxy -c -q -f haproxy.cfg || fail "HAProxy rejects the configuration"
+  sed "/^ExecStart=/s/ default\$/ $stream/" "$shipped/etcd-route.service" > etcd-route.service
+  for variable in "${!tls_files[@]}"; do
+    [[ -e ${tls_files[$variable]} ]] || sed -i "/^Environment=$variable=/d" etcd-route.service
+  done
+}
+
+proxies_of() {
+  awk '$1 ~ /^(listen|frontend|backend)$/ { print $1, $2 }' "$1" | sort
+}
+
+check_installed_config() {
+  local lost swapped
+  [[ -e $CONFIG ]] || return 0
+  lost=$(comm -23 <(proxies_of "$CONFIG") <(proxies_of haproxy.cfg))
+  [[ -z $lost ]] || fail "$CONFIG has other work (${lost//$'\n'/, });" \
+    "copy those sections to $shipped/haproxy.cfg, or delete them"
+  # The state file knows the primary only by its letter.
+  swapped=$(awk '$1 == "server" && $2 ~ /^[ab][0-9]+$/ {
+      letter = substr($2, 1, 1)
+      if ($3 in known && known[$3] != letter) print $3
+      known[$3] = letter
+    }' "$CONFIG" servers)
+  [[ -z $swapped ]] || fail "${swapped//$'\n'/, } would change sides; keep the order of the sites in $CONFIG"
+}
+
+# A restart with unusable credentials would end a route that still works. One site may be down.
+check_credentials() {
+  local variable cluster errors='' environment=(ETCDCTL_API=3)
+  for variable in "${!tls_files[@]}"; do
+    [[ ! -e ${tls_files[$variable]} ]] || environment+=("$variable=${tls_files[$variable]}")
+  done
+  [[ ! -e haproxy.env ]] || mapfile -t -O "${#environment[@]}" environment < <(grep ^ETCDCTL_ haproxy.env)
+  [[ ! -e haproxy.crt ]] || openssl x509 -in haproxy.crt -noout -checkend 0 > /dev/null ||
+    fail "haproxy.crt has expired, or is not a certificate"
+  for cluster in a b; do
+    errors+=$'\n'$(export "${environment[@]}" && etcdctl --endpoints "${endpoints[$cluster]}" \
+      get --keys-only -- "-etcd-syncer-meta-/$stream/open" 2>&1) && return
+  done
+  fail "cannot read stream $stream in either site; check the endpoints, the credentials, and" \
+    "that create-user.sh has run for this stream:$errors"
+}
+
+install_files() {
+  local file
+  install -d -o haproxy -m 700 "$CREDENTIALS"
+  for file in "${tls_files[@]}" haproxy.env; do
+    [[ ! -e $file ]] || install -o haproxy -m 600 "$file" "$CREDENTIALS"
+  done
+  install -m 755 "$shipped/etcd-route.sh" /etc/haproxy
+  install -m 644 etcd-route.service /etc/systemd/system
+  install -m 644 --compare --backup=numbered haproxy.cfg "$CONFIG"
+}
+
+# Prints the cluster that has enabled servers, if the script's checks have passed too.
+find_route() {
+  local state check
+  state=$(socat - UNIX-CONNECT:/run/haproxy/etcd.sock 2> /dev/null \
+    <<< 'show table etcd-route;show servers state etcd') || return
+  for check in a b stream; do
+    [[ $state == *" key=$check "* ]] || return
+  done
+  awk '$2 == "etcd" && $7 % 2 == 0 { print substr($4, 1, 1); found = 1; exit } END { exit !found }' <<< "$state"
+}
+
+[[ $stream =~ ^[A-Za-z0-9._-]+$ ]] || fail "'$stream' is not the name of a stream"
+hash haproxy socat etcdctl openssl || fail "install the packages haproxy, socat, etcd-client and openssl"
+stage_credentials
+stage_files
+check_installed_config
+check_credentials
+
+install_files
+systemctl daemon-reload
+systemctl enable --quiet haproxy etcd-route
+systemctl restart haproxy etcd-route
+
+deadline=$((SECONDS + 30))
+until cluster=$(find_route); do
+  if ((SECONDS >= deadline)); then
+    journalctl --unit etcd-route --lines 10 --output cat --no-pager >&2
+    fail "the router is installed, but cannot follow the roles of both sites; see its log above"
+  fi
+  sleep 0.5
+done
+echo "This router leads to cluster $cluster (${endpoints[$cluster]}), and will follow a move."
