@@ -1314,6 +1314,72 @@ tests:
         exp_samples:
           - {labels: '{alertname="EtcdSyncerNotInSync"}', value: 1}
 
+  - name: a move soon after that rejoin does not raise the alert again
+    interval: 1m
+    input_series:
+      - series: etcd_syncer_old_primary_freezes_total{job="orders"}
+        values: 0 1 1 0x10
+      - series: etcd_syncer_in_sync{job="orders"}
+        values: 0 0 0 1 1 0x8
+    alert_rule_test:
+      - eval_time: 7m
+        alertname: EtcdSyncerSplitBrain
+
+  - name: a site whose routers have no server pages, and a router's certificate warns
+    interval: 1m
+    input_series:
+      - series: etcd_route_servers{job="one-site", instance="a", site="paris"}
+        values: 3x9
+      - series: etcd_route_servers{job="one-site", instance="b", site="berlin"}
+        values: 0x9
+      - series: etcd_route_servers{job="one-site", instance="c", site="berlin"}
+        values: 3 stale
+      - series: up{job="one-site", instance="c", site="berlin"}
+        values: 1 0x9
+      - series: etcd_route_servers{job="one-router", instance="a", site="paris"}
+        values: 3x9
+      - series: etcd_route_servers{job="one-router", instance="b", site="paris"}
+        values: 0x9
+      - series: etcd_route_servers{job="unlabelled", instance="a"}
+        values: 3x9
+      - series: etcd_route_servers{job="unlabelled", instance="b"}
+        values: 3 stale
+      - series: up{job="unlabelled", instance="b"}
+        values: 1 0x9
+      - series: etcd_route_servers{job="lost-site", instance="a", site="paris"}
+        values: 3 stale
+      - series: up{job="lost-site", instance="a", site="paris"}
+        values: 1 0x9
+      - series: etcd_syncer_site_info{job="lost-site", instance="s", site="paris", role="replaced", state="unreachable"}
+        values: 1x9
+      - series: etcd_route_servers{job="lost-primary", instance="b", site="berlin"}
+        values: 0x9
+      - series: etcd_syncer_state{job="lost-primary", state="primary_unreachable"}
+        values: 1x9
+      - series: etcd_route_certificate_expiry_timestamp_seconds{job="expiring", instance="a"}
+        values: 86880x9
+      - series: etcd_route_certificate_expiry_timestamp_seconds{job="valid", instance="a"}
+        values: 2000000x9
+      - series: etcd_route_certificate_expiry_timestamp_seconds{job="no-tls", instance="a"}
+        values: 0x9
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: EtcdSyncerSiteWithoutRoute
+      - eval_time: 8m
+        alertname: EtcdSyncerRouterCertificateExpires
+        exp_alerts:
+          - exp_labels: {severity: warning, job: expiring, instance: a}
+            exp_annotations:
+              summary: The certificate of the router at a expires in 1d 0h 0m 0s.
+              runbook: certificate-expires.md
+              runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/failover-at-risk.md#a-certificate-expires
+    promql_expr_test:
+      - expr: count by (job, site) (ALERTS{alertstate="firing", alertname="EtcdSyncerSiteWithoutRoute"})
+        eval_time: 8m
+        exp_samples:
+          - {labels: '{job="one-site", site="berlin"}', value: 1}
+          - {labels: '{job="unlabelled", site="b"}', value: 1}
+
   - name: a detached learner warns, and pages only if it is forgotten
     interval: 1m
     input_series:

@@ -35,6 +35,11 @@ run_section "6. Attach and start"
 run_section "7. Verify"
 test "$(stat -c %a /etc/etcd-syncer/berlin-password)" = 600
 
+page docs/guides/rotate.md
+run_block "renew()"
+if renew 10.1.0.9:/etc/etcd-syncer/berlin-host.crt; then exit 1; fi
+renew_as_listed berlin-host.crt
+
 etcd-syncer switch --to berlin --yes &> etcd-syncer-moves.log
 application 10.1.0.1 put greeting "from berlin"
 etcd-syncer rejoin paris --yes &>> etcd-syncer-moves.log

@@ -33,8 +33,8 @@ spec:
             runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/promote.md'
 
         # The second term combines instances that each reach only one site. In the third, `offset`
-        # catches a freeze before the instance's first scrape, which `increase` cannot see, and a
-        # rejoin ends the alert.
+        # catches a freeze before the instance's first scrape, which `increase` cannot see. A rejoin
+        # ends the alert, and resets the counter, so that the next move does not raise it again.
         - alert: EtcdSyncerSplitBrain
           expr: |
             max by (namespace, job, stream) (etcd_syncer_split_brain) == 1
@@ -50,6 +50,7 @@ spec:
                 unless etcd_syncer_old_primary_freezes_total offset 15m
               )
               or increase(etcd_syncer_old_primary_freezes_total[15m])
+              and etcd_syncer_old_primary_freezes_total > 0
             ) > 0
             unless on (namespace, job, stream) (
               etcd_syncer_in_sync == 1 or etcd_syncer_site_info{role="standby"}
@@ -266,6 +267,45 @@ spec:
               could leave its clients without a cluster.
             runbook: failover-at-risk.md
             runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/failover-at-risk.md#the-route-of-the-applications-fails'
+
+        # Fires if no router with the same `site` label has a server. A router without that label
+        # counts as a site of its own. One that was lost with its site's members is left out. The
+        # wait is longer than those of the alerts that report a cause.
+        - alert: EtcdSyncerSiteWithoutRoute
+          expr: |
+            max by (namespace, job, stream, site) (
+              label_replace(
+                label_join(
+                  etcd_route_servers
+                  or up == 0 and on (namespace, job, instance) present_over_time(etcd_route_servers[1d])
+                  unless on (namespace, job, stream, site) etcd_syncer_site_info{state="unreachable"},
+                  "place", ";", "site", "instance"
+                ),
+                "site", "$1", "place", ";(.*)"
+              )
+            ) == 0
+            unless on (namespace, job, stream) ALERTS{
+              alertstate="firing", alertname=~"EtcdSyncer(PrimaryDown|LinkDown|RolesUndecided|ApplicationEndpointDown)"
+            }
+          for: 3m
+          labels:
+            severity: critical
+          annotations:
+            summary: No router at {{ $labels.site }} leads to a cluster, so its clients cannot connect.
+            runbook: failover-at-risk.md
+            runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/failover-at-risk.md#the-route-of-the-applications-fails'
+
+        - alert: EtcdSyncerRouterCertificateExpires
+          expr: (etcd_route_certificate_expiry_timestamp_seconds > 0) - time() < 14 * 86400
+          for: 5m
+          labels:
+            severity: warning
+          annotations:
+            summary: >-
+              The certificate of the router at {{ $labels.instance }} expires in
+              {{ $value | humanizeDuration }}.
+            runbook: certificate-expires.md
+            runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/failover-at-risk.md#a-certificate-expires'
 
         - alert: EtcdSyncerClientsLeftBehind
           expr: >-
