@@ -29,6 +29,7 @@ scenarios! {
     production,
     production_alternatives,
     production_backup,
+    router needs "tests/tools/monitoring/install.sh",
     backup,
     add_learner,
     operations,
@@ -41,6 +42,8 @@ scenarios! {
     damaged_member,
     damaged_member_with_standby,
     runbooks_link needs "tests/tools/monitoring/install.sh",
+    returned_primary needs "tests/tools/monitoring/install.sh",
+    rebuild_site,
     runbooks_zookeeper needs "tests/tools/zookeeper/install.sh 3.9",
 }
 
