@@ -6,7 +6,7 @@ use std::fmt;
 
 use crate::content::Content;
 use crate::key_layout::{ancestor, is_volume, part_from_end};
-use crate::object::claim_key_of;
+use crate::object::{Object, claim_key_of};
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ObjectName {
@@ -73,19 +73,24 @@ impl Pod {
     }
 }
 
-pub struct Deployment(ObjectName);
+pub struct Deployment {
+    name: Vec<u8>,
+}
 
 impl Deployment {
+    /// Decodes only the metadata, which is much faster.
     pub fn parse(key: &[u8], value: &[u8]) -> Option<Self> {
-        parse(key, value, "deployments", "apps/Deployment")
-            .map(|found| Self(ObjectName::of(&found)))
+        let is_deployment = part_from_end(key, 2)? == b"deployments"
+            && Object::parse(key, value)?.group() == "apps";
+        let name = part_from_end(key, 0).filter(|_| is_deployment)?;
+        Some(Self { name: name.to_vec() })
     }
 
     /// True for a pod that may still write to its volume. A ReplicaSet replaces a terminating pod
     /// at once, even under the strategy `Recreate`.
     pub fn would_run_beside(&self, pod: &Pod) -> bool {
         let owner = pod.controller("ReplicaSet").and_then(|name| name.rsplit_once('-'));
-        owner.is_some_and(|(deployment, _)| deployment == self.0.name)
+        owner.is_some_and(|(deployment, _)| deployment.as_bytes() == self.name)
             && pod.is_terminating()
             && pod.mounts_volume()
     }
