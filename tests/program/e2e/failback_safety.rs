@@ -146,6 +146,12 @@ async fn only_what_fits_is_copied_to_the_old_primary() -> Result<()> {
             new.put(key.to_string(), vec![round; 400_000], None).await?;
         }
     }
+    // A member reports its size only as of its last commit to the database.
+    eventually("the size includes the writes", PATIENCE, async || {
+        ensure!(new.clone().status().await?.raft_used_db_size() >= 64 * 400_000);
+        Ok(())
+    })
+    .await?;
     let printed = moved.refusal("standby-too-small").await?;
     let advised = printed.split_whitespace().last().context("no advice")?;
     for (quota, warnings) in [(advised, 0), ("--quota-backend-bytes=40000000", 1)] {
