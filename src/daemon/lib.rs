@@ -43,6 +43,7 @@ mod old_primary_guard;
 mod return_memory;
 mod sigterm;
 mod snapshot_progress;
+mod systemd;
 mod tasks;
 mod wait_for_access;
 mod watch_config_file;
@@ -104,7 +105,7 @@ pub async fn run(
         scope = %config.replica.scope.prefixes(),
         "started"
     );
-    report_start_to_systemd();
+    systemd::report_start();
     for warning in config.replica.scope.prefixes().warnings() {
         tracing::warn!("{warning}");
     }
@@ -131,14 +132,6 @@ pub async fn run(
         }
     }
     result.map_err(|fatal| fatal.completed(&instance.context.facts().connections))
-}
-
-/// Completes `systemctl start`, which fails if the process exits earlier. The start does not wait
-/// for a cluster, because the service must also run while a site is lost.
-fn report_start_to_systemd() {
-    if let Err(error) = sd_notify::notify(&[sd_notify::NotifyState::Ready]) {
-        tracing::warn!(%error, "cannot report the start to systemd at NOTIFY_SOCKET");
-    }
 }
 
 /// The life cycle in one direction, with the tasks that accompany it.

@@ -53,7 +53,7 @@ impl ApiServer {
         let user = format!("{TOKEN},admin,admin,system:masters\n");
         std::fs::write(directory.path().join("tokens"), user)?;
         let port = free_port()?;
-        let _is_first = rustls::crypto::ring::default_provider().install_default();
+        etcd_syncer_net::tls::install_default_provider();
         let ca = reqwest::Certificate::from_pem(&std::fs::read(directory.path().join("ca.crt"))?)?;
         let mut server = Self {
             process: run(&binaries, directory.path(), port, &etcd)?,

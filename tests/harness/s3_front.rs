@@ -52,7 +52,7 @@ struct TcpProxy {
 
 impl S3Front {
     pub async fn start(s3: &S3, quirks: Quirks) -> Result<Self> {
-        let _is_first = rustls::crypto::ring::default_provider().install_default();
+        etcd_syncer_net::tls::install_default_provider();
         let relay = Arc::new(TcpProxy {
             upstream: s3.endpoint(),
             client: reqwest::Client::builder().no_proxy().tls_certs_only([]).build()?,

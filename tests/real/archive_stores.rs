@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use etcd_syncer_archive::{Location, Store};
 use etcd_syncer_harness::program::{self, assert_contains_all};
 use etcd_syncer_harness::{
@@ -105,7 +105,10 @@ impl TlsRelay {
         parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let certificate = parameters.self_signed(&key)?;
         let key = PrivatePkcs8KeyDer::from(key.serialize_der());
-        let config = rustls::ServerConfig::builder()
+        etcd_syncer_net::tls::install_default_provider();
+        let provider = rustls::crypto::CryptoProvider::get_default().context("no provider")?;
+        let config = rustls::ServerConfig::builder_with_provider(provider.clone())
+            .with_safe_default_protocol_versions()?
             .with_no_client_auth()
             .with_single_cert(vec![certificate.der().clone()], key.into())?;
         let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(config));

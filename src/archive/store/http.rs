@@ -81,7 +81,7 @@ pub(super) fn endpoint_url(text: &str) -> Result<Url, &'static str> {
 /// With a `ca_file`, certificates are verified as etcd's are, so a self-signed one can be trusted.
 pub(super) fn client(is_http: bool, ca_file: Option<&String>) -> Result<HttpClient, Message> {
     // Fails only if the provider is installed already.
-    let _is_first = rustls::crypto::ring::default_provider().install_default();
+    etcd_syncer_net::tls::install_default_provider();
     let builder = reqwest::Client::builder()
         .user_agent(concat!("etcd-syncer/", env!("CARGO_PKG_VERSION")))
         .http1_only()

@@ -46,6 +46,12 @@ use std::sync::Arc;
 
 use rustls::crypto::{CryptoProvider, ring};
 
+#[expect(deprecated, reason = "ring has no post-quantum key exchange, which no etcd requires")]
 fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
+}
+
+/// Selects the same cryptography for libraries that configure TLS themselves, such as reqwest.
+pub fn install_default_provider() {
+    let _is_first = Arc::unwrap_or_clone(provider()).install_default();
 }

@@ -4,6 +4,7 @@
 use std::fs;
 use std::sync::Arc;
 
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
@@ -79,14 +80,20 @@ async fn a_valid_certificate_without_its_key_is_refused() {
     let target = Target::parse(&format!("https://{address}")).unwrap();
     let accept = async || listener.accept().await.unwrap().0;
     let mut errors = String::new();
+    etcd_syncer_net::tls::install_default_provider();
+    let provider = CryptoProvider::get_default().unwrap();
     for version in rustls::ALL_VERSIONS {
-        let server = ServerConfig::builder_with_protocol_versions(&[version])
+        let server = ServerConfig::builder_with_provider(provider.clone())
+            .with_protocol_versions(&[version])
+            .unwrap()
             .with_no_client_auth()
             .with_cert_resolver(copied.clone());
         let server = async { TlsAcceptor::from(Arc::new(server)).accept(accept().await).await };
         let (connected, _) = tokio::join!(Stream::connect(&target, Some(&ours), None), server);
 
-        let client = ClientConfig::builder_with_protocol_versions(&[version])
+        let client = ClientConfig::builder_with_provider(provider.clone())
+            .with_protocol_versions(&[version])
+            .unwrap()
             .with_root_certificates(roots.clone())
             .with_client_cert_resolver(copied.clone());
         let tcp = TcpStream::connect(address).await.unwrap();
