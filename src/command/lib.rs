@@ -18,6 +18,7 @@ pub mod old_primary;
 pub mod option_sources;
 pub mod output;
 pub mod output_file;
+pub mod partial_file;
 pub mod primary_status;
 pub mod proxy_leases;
 mod runtime;

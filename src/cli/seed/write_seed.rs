@@ -16,8 +16,8 @@ use bytes::Bytes;
 use etcd_syncer_archive::{SnapshotKey, open_snapshot};
 use etcd_syncer_base::etcd::ids::{ClusterId, RaftIndex, Revision, Term, as_text};
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
-use etcd_syncer_command::output_file;
 use etcd_syncer_command::primary_status::require_one_cluster;
+use etcd_syncer_command::{output_file, partial_file};
 use etcd_syncer_config::{ClusterConfig, SourceKind};
 use etcd_syncer_model::ledger;
 use etcd_syncer_model::ledger::checkpoint::{Checkpoint, Numbering};
@@ -96,7 +96,7 @@ impl SeedOptions {
             SeedSource::Primary(primary) => {
                 require_one_cluster(primary, None).await?;
                 let file = output_file::unnamed(&self.output)?;
-                let temp_dir = output_file::directory(&self.output);
+                let temp_dir = partial_file::directory(&self.output);
                 let origin = seed::fetch(self.source, primary, &file, temp_dir).await?;
                 let source =
                     DbFile::of(file).map_err(|error| output_file::failed(&self.output, &error))?;

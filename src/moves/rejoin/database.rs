@@ -1,18 +1,17 @@
 //! Downloads, reads and saves the copies of both clusters' databases for `switch --back`.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, Seek as _};
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use etcd_syncer_base::etcd::ids::ClusterId;
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::ToMessage;
+use etcd_syncer_command::partial_file::PartialFile;
 use etcd_syncer_command::temporary_database::TemporaryDatabase;
 use etcd_syncer_model::pipeline::resolve::{Digest, PrimaryState, ResolverSettings};
 use etcd_syncer_model::snapshot::{self, DatabaseError, DbFile};
 use etcd_syncer_net::client::Cluster;
-use etcd_syncer_net::service_files::remove_if_present;
 
 pub(super) fn create(directory: &Path) -> Result<TemporaryDatabase, Fatal> {
     TemporaryDatabase::create_in(directory).map_err(|error| unwritable(directory, &error))
@@ -61,16 +60,9 @@ pub(super) async fn save(
     revision: i64,
 ) -> Result<PathBuf, Fatal> {
     let path = directory.join(format!("old-primary-{cluster}-{revision}.db"));
-    // A repeated command replaces the partial file of an interrupted one.
-    let partial = directory.join(format!("old-primary-{cluster}.partial"));
     let source = database.as_file().try_clone();
-    let parent = File::open(directory);
     tokio::task::spawn_blocking(move || {
-        remove_if_present(&partial)?;
-        copy(source?, &partial)
-            .and_then(|()| fs::rename(&partial, &path))
-            .and(remove_if_present(&partial))?;
-        parent?.sync_all()?;
+        copy(source?, &path)?;
         Ok(path)
     })
     .await
@@ -79,10 +71,10 @@ pub(super) async fn save(
 }
 
 fn copy(mut source: File, path: &Path) -> io::Result<()> {
-    let mut copy = File::options().write(true).create_new(true).mode(0o600).open(path)?;
+    let copy = PartialFile::create(path)?;
     source.rewind()?;
-    io::copy(&mut source, &mut copy)?;
-    copy.sync_all()
+    io::copy(&mut source, &mut copy.as_file())?;
+    copy.persist(true)
 }
 
 fn unwritable(directory: &Path, error: &io::Error) -> Fatal {
