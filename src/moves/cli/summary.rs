@@ -59,7 +59,8 @@ impl Summary<'_> {
         }
         self.print_clients(out)?;
         if let Some(seconds) = self.forecast.pause_seconds {
-            let text = format!("roughly {seconds:.1} s without writes, judging by the leased keys");
+            let text =
+                format!("up to about {seconds:.1} s without writes, judging by the leased keys");
             row(out, "Pause", text)?;
         }
         let incoming = self.forecast.incoming_streams.iter();

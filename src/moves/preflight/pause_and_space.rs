@@ -21,11 +21,11 @@ pub(crate) const SAMPLE_KEYS: usize = 256;
 /// What etcd stores with a key and its value.
 const RECORD_BYTES: u64 = 64;
 
-/// The pause without leased keys, and what each key and each KiB add. The costs lie between those
-/// on a fast and a slow host: see docs/development/benchmarks.md.
-const PAUSE_MIN: Duration = Duration::from_millis(100);
-const MICROS_PER_KEY: u64 = 45;
-const MICROS_PER_KIB: u64 = 12;
+/// The pause without leased keys, and what each key and each KiB add. The costs exceed those on the
+/// slowest host that was measured: see docs/development/benchmarks.md.
+const PAUSE_MIN: Duration = Duration::from_millis(500);
+const MICROS_PER_KEY: u64 = 90;
+const MICROS_PER_KIB: u64 = 24;
 /// A transaction that waits for the previous one.
 const ROUND_DURATION: Duration = Duration::from_millis(1);
 
@@ -73,7 +73,7 @@ impl RewrittenSize {
         Ok(puts)
     }
 
-    /// For how long a switchover will probably pause writes.
+    /// An upper estimate of how long a switchover pauses writes.
     pub(crate) fn pause(self) -> Duration {
         let micros = self.keys * MICROS_PER_KEY + (self.bytes >> 10) * MICROS_PER_KIB;
         PAUSE_MIN + Duration::from_micros(micros)
@@ -154,13 +154,13 @@ mod tests {
 
     /// The measurements come from the benchmark and from tests/soak/switchovers.rs.
     #[test]
-    fn the_forecast_is_within_half_of_the_pauses_on_fast_and_slow_hosts() {
+    fn the_forecast_is_an_upper_bound_of_the_pauses_on_fast_and_slow_hosts() {
         let pauses =
             [(50_000, 100, 1.8), (50_000, 100, 3.6), (15_000, 5_100, 1.3), (30_000, 5_100, 4.0)];
         for (keys, bytes_per_key, measured) in pauses {
             let bytes = keys * bytes_per_key;
             let ratio = RewrittenSize { keys, bytes }.pause().as_secs_f64() / measured;
-            assert!((0.66..1.5).contains(&ratio), "{keys} keys: {ratio}");
+            assert!((1.25..3.25).contains(&ratio), "{keys} keys: {ratio}");
         }
     }
 
