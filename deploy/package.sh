@@ -45,6 +45,18 @@ cp -r "$tree/$doc"/deploy/{monitoring,kubernetes,haproxy,etcd-syncer.yaml,etcd-s
 cp -r "$tree/$doc/deploy/runbooks" "$tree/$doc/"
 sed -i -e 's|](\.\./\([^.]\)|](../deploy/\1|g' -e 's|](\.\./\.\./|](../|g' \
   "$tree/$doc"/runbooks/*.md
+# The alert rules of earlier versions name these runbooks, which are now parts of others.
+for runbooks in "$tree/$doc"/{deploy/,}runbooks; do
+  for page in absent deletions-held halted headroom-low no-progress; do
+    ln -s not-in-sync.md "$runbooks/$page.md"
+  done
+  for page in certificate-expires check-old database-nearly-full ordered-writes-fallback replicas-together; do
+    ln -s failover-at-risk.md "$runbooks/$page.md"
+  done
+  for page in clients-left-behind standby-changed; do
+    ln -s split-brain.md "$runbooks/$page.md"
+  done
+done
 "$native" man-pages "$tree/share/man/man1"
 gzip -9n "$tree"/share/man/man1/*
 mkdir -p "$tree"/share/{bash-completion/completions,zsh/site-functions,fish/vendor_completions.d}
@@ -59,11 +71,14 @@ if ! command -v dpkg-deb > /dev/null; then
 fi
 root=$scratch/root
 install -D -t "$root/DEBIAN" "$deploy"/debian/{postinst,prerm,postrm}
-install -D -m 644 -t "$root/etc" "$deploy/etcd-syncer.yaml"
-echo /etc/etcd-syncer.yaml > "$root/DEBIAN/conffiles"
+# The package has no file in /etc, so dpkg never prompts. It keeps the file of an earlier version.
 mv "$tree" "$root/usr"
-mv "$root/usr/$doc"/{LICENSE,copyright}
+rm "$root/usr/$doc/LICENSE"
+install -m 644 "$deploy/debian/copyright" "$root/usr/$doc/"
 sed -i 's|](LICENSE)|](copyright)|' "$root/usr/$doc/README.md"
+sed -e "s/@VERSION@/$version/" -e "s/@DATE@/$(LC_ALL=C date -uR -r "$binary")/" "$deploy/debian/changelog" |
+  gzip -9n > "$root/usr/$doc/changelog.gz"
+install -D -m 644 "$deploy/debian/lintian-overrides" "$root/usr/share/lintian/overrides/etcd-syncer"
 mv "$root"/usr/share/zsh/{site-functions,vendor-completions}
 # The comment above [Unit] explains how to create the user, which postinst does here.
 sed -i -e 's|/usr/local/bin/|/usr/bin/|' -e '/^\[Unit\]/,$!d' "$root/usr/$units"/*.service

@@ -3,6 +3,8 @@
 
 tests/tools/prerequisites.sh root debootstrap ip systemd-nspawn
 etcd=$(tests/tools/etcd/install.sh 3.6 | cut -d' ' -f2-)
+# shellcheck disable=SC2034 # The parts that use the same packages share one cached container.
+HOST_PACKAGES=dbus,dnsmasq-base,libnss-myhostname,libnss-resolve,libnss-systemd,systemd
 work=$(mktemp -d)
 trap 'rm -rf --one-file-system "$work"' EXIT
 
@@ -14,7 +16,7 @@ create_host() {
   root=$work/$1
   cp -a "$debian" "$root"
   install "${binary:?}" "$root/usr/local/bin/etcd-syncer"
-  install "$etcd"/etcd{,ctl,utl} tests/hosts/{names,router,service,shared}.sh "$root/usr/local/bin"
+  install "$etcd"/etcd{,ctl,utl} tests/hosts/{names,router,service,shared,upgrade}.sh "$root/usr/local/bin"
 }
 
 # The container's own network has 10.0.0.0/24, because `attach` refuses a learner on 127.0.0.1.

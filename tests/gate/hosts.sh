@@ -11,7 +11,7 @@ cd "$(dirname "$0")/../.."
 source tests/gate/containers.sh
 
 for suite in trixie bullseye; do
-  create_host "$suite" dbus,dnsmasq-base,libnss-myhostname,libnss-resolve,libnss-systemd,systemd
+  create_host "$suite" "$HOST_PACKAGES"
   echo "Debian $suite, with RHEL's nsswitch.conf"
   in_container names.sh "files dns myhostname"
   echo "Debian $suite, with Fedora's nsswitch.conf"

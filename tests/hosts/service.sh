@@ -8,6 +8,11 @@ journal() {
   journalctl --identifier etcd-syncer --output cat --priority "$1"
 }
 
+# The filter of systemd 239, as in RHEL 8, does not allow these calls.
+mkdir /etc/systemd/system/etcd-syncer.service.d
+printf '[Service]\nSystemCallFilter=~rseq clone3 faccessat2\n' > /etc/systemd/system/etcd-syncer.service.d/old-filter.conf
+systemctl daemon-reload
+
 useradd --system --no-create-home --shell /usr/sbin/nologin etcd-syncer
 install -d -o etcd-syncer -g etcd-syncer -m 0700 /var/backups/etcd
 cat > /etc/etcd-syncer.yaml << 'END'
@@ -28,7 +33,6 @@ eventually prints ReadWritePaths journal warning
 prints INFO journal info
 [[ $(journal warning) != *INFO* ]] || fail "the journal lists an ordinary line as a warning"
 
-mkdir /etc/systemd/system/etcd-syncer.service.d
 printf '[Service]\nReadWritePaths=/var/backups/etcd\n' > /etc/systemd/system/etcd-syncer.service.d/archive.conf
 systemctl daemon-reload
 systemctl restart etcd-syncer

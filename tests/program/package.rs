@@ -32,7 +32,9 @@ fn packages_contain_all_files_of_an_installation() -> Result<()> {
         run(directory, "dpkg-deb -x out/*.deb .; dpkg-deb -f out/*.deb Version Architecture")?;
     let version = env!("CARGO_PKG_VERSION");
     assert_eq!(fields, format!("Version: {version}\nArchitecture: arm64\n"));
-    run(directory, r#"cmp etc/etcd-syncer.yaml "$SOURCE/deploy/etcd-syncer.yaml""#)?;
+    ensure!(!directory.join("etc").exists(), "a configuration file makes an upgrade prompt");
+    let changelog = run(directory, "gzip -dc usr/share/doc/etcd-syncer/changelog.gz")?;
+    ensure!(changelog.starts_with(&format!("etcd-syncer ({version})")), "{changelog}");
     for (prefix, licence) in [("usr", "copyright"), ("usr/local", "LICENSE")] {
         let start =
             format!("ExecStart=/{prefix}/bin/etcd-syncer run --config /etc/etcd-syncer.yaml");
@@ -53,11 +55,13 @@ fn packages_contain_all_files_of_an_installation() -> Result<()> {
             ("share/doc/etcd-syncer/docs/reference/guarantees.md", "RPO"),
             ("share/doc/etcd-syncer/deploy/runbooks/promote.md", "](../../docs/"),
             ("share/doc/etcd-syncer/runbooks/promote.md", "](../docs/"),
+            ("share/doc/etcd-syncer/deploy/runbooks/halted.md", "## Replication has halted"),
+            ("share/doc/etcd-syncer/runbooks/halted.md", "## Replication has halted"),
             ("share/doc/etcd-syncer/deploy/helm/etcd-syncer/Chart.yaml", "name:"),
             ("share/man/man1/etcd-syncer-promote.1.gz", ".SH OPTIONS"),
             ("share/bash-completion/completions/etcd-syncer", "promote"),
         ] {
-            let content = run(directory, &format!("gzip -dcf {prefix}/{file}"))?;
+            let content = run(directory, &format!("gzip -dcf < {prefix}/{file}"))?;
             ensure!(content.contains(text), "{prefix}/{file} lacks {text:?}");
         }
         check_manual(&directory.join(prefix).join("share/doc/etcd-syncer"))?;

@@ -1,0 +1,49 @@
+#!/usr/bin/env bash
+# Installs /new.deb on a host without a configuration. Then upgrades /old.deb, whose configuration
+# was edited, without a terminal, and rolls back.
+# shellcheck source=shared.sh
+source "$(dirname "$0")/shared.sh"
+
+install_package() {
+  apt-get install --yes --allow-downgrades "$1" < /dev/null > apt.log 2>&1 || fail "cannot install $1"
+}
+
+# Argument: VALUE. Fails unless a new write reaches the archive.
+archives() {
+  etcdctl put /app/color "$1"
+  eventually prints "$1" etcd-syncer show /app/color
+}
+
+rm /usr/local/bin/etcd-syncer
+start_etcd localhost 127.0.0.1
+etcdctl put /app/color saved
+etcdctl snapshot save nightly.db
+gzip nightly.db
+etcdctl del /app/color
+
+install_package /new.deb
+ETCDCTL_ENDPOINTS=http://127.0.0.1:2379 etcd-syncer undo --snapshot nightly.db.gz --prefix /app/ --yes
+prints saved etcdctl get /app/color
+apt-get purge --yes etcd-syncer > apt.log
+
+install_package /old.deb
+tee /etc/etcd-syncer.yaml > edited.yaml << 'END'
+source: watch
+primary-endpoints: http://127.0.0.1:2379
+data-dir: /var/lib/etcd-syncer
+archive: file:///var/lib/etcd-syncer/archive
+END
+systemctl enable --now etcd-syncer
+archives installed
+
+for package in /new.deb /old.deb /new.deb; do
+  process=$(systemctl show --property MainPID --value etcd-syncer)
+  install_package "$package"
+  cmp edited.yaml /etc/etcd-syncer.yaml
+  [[ $(systemctl show --property MainPID --value etcd-syncer) == "$process" ]] || fail "the service has not continued"
+  archives "before-restart-$process"
+  systemctl restart etcd-syncer
+  archives "after-restart-$process"
+  echo "$(etcd-syncer --version) archives with the edited file"
+done
+echo "ok: a new host reads etcdctl's variables, and an upgrade and a rollback keep the file and the service"
