@@ -30,6 +30,10 @@ pub const SITE_PEER_OPTIONS: [&str; 5] = [
     "peer-insecure-skip-tls-verify",
 ];
 
+/// The options that have the same name and meaning in etcdctl, apart from the role.
+pub const ETCDCTL_OPTIONS: [&str; 6] =
+    ["endpoints", "cacert", "cert", "key", "insecure-skip-tls-verify", "user"];
+
 /// The configured connection options of one cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ConnectionFlags {
@@ -43,7 +47,13 @@ pub struct ConnectionFlags {
     /// Options that only etcd-syncer has, each complete with its name and value.
     pub extra_options: Vec<String>,
     pub site: Option<NamedSite>,
+    /// Set if the operator has named the cluster as for etcdctl, so that its variables apply.
+    pub etcdctl_variables: Option<EtcdctlVariables>,
 }
+
+/// The names of the options whose values came from etcdctl's environment variables.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct EtcdctlVariables(pub Vec<&'static str>);
 
 /// A cluster whose options belong to its name, whatever its role.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -79,21 +89,28 @@ pub struct ConfigFile {
     pub decides_fencing: bool,
 }
 
+/// `stream` for `--stream=green`.
+fn option_name(option: &str) -> &str {
+    let name = option.trim_start_matches('-');
+    name.split_once('=').map_or(name, |(name, _)| name)
+}
+
 impl ConfigFile {
     /// Adds this file to the command, and those of `options` that the file does not supply.
     pub fn complete(&self, mut command: Command, mut options: Vec<String>) -> Command {
-        let name =
-            |option: &str| option.trim_start_matches('-').split('=').next().map(str::to_owned);
-        let names: Vec<String> = options.iter().filter_map(|option| name(option)).collect();
+        let names: Vec<String> =
+            options.iter().map(|option| option_name(option).to_owned()).collect();
         // A user without a password file shows that the command needs the password's variable.
         let needs_variable = |name: &str| {
             let side = name.strip_suffix("user");
             side.is_some_and(|side| !names.contains(&format!("{side}password-file")))
         };
         options.retain(|option| {
-            name(option).is_some_and(|name| {
-                name == "all-streams" || self.overridden.contains(&name) || needs_variable(&name)
-            })
+            let name = option_name(option);
+            let is_overridden = self.overridden.iter().any(|overridden| overridden == name);
+            // A file has none of etcdctl's names.
+            let is_of_etcdctl = ETCDCTL_OPTIONS.contains(&name);
+            name == "all-streams" || is_overridden || is_of_etcdctl || needs_variable(name)
         });
         options.push(format!("--config={}", self.path.display()));
         options.extend(self.is_reversed.then(|| "--reverse".to_owned()));
@@ -190,7 +207,28 @@ impl ConnectionFlags {
         let mut options = self.options("");
         let user = user.filter(|_| self.user.is_some() || etcdctl.needs_root());
         options.extend(user.map(|user| format!("--user={user}")));
-        etcdctl.connected(options)
+        etcdctl.connected(self.without_variables(options))
+    }
+
+    /// Removes the options that the operator's shell supplies. etcdctl rejects an option whose
+    /// variable is set too.
+    fn without_variables(&self, mut options: Vec<String>) -> Vec<String> {
+        if let Some(EtcdctlVariables(names)) = &self.etcdctl_variables {
+            options.retain(|option| !names.contains(&option_name(option)));
+        }
+        options
+    }
+
+    /// The options for an etcd-syncer command that connects to this cluster alone. If the operator
+    /// has used etcdctl's names, only those names make the command read the same variables.
+    fn for_single_cluster(&self, side: &str) -> Vec<String> {
+        if self.etcdctl_variables.is_none() {
+            return [self.options(side), self.login(side)].concat();
+        }
+        let mut options = self.options("");
+        options.extend(self.user.iter().map(|user| format!("--user={user}")));
+        options.extend(Self { user: None, ..self.clone() }.login(side));
+        self.without_variables(options)
     }
 
     /// etcd-syncer's login options and other options that follow those for endpoints and TLS.
@@ -294,7 +332,14 @@ impl Connections {
                 self.connect(attach)
             }
             Some(Target::NewLearner) => self.primary.add_learner(&self.stream, &self.peer_urls),
-            Some(Target::Primary) => self.with_options(command, primary()),
+            Some(Target::Primary) => {
+                self.with_options(command, self.primary.for_single_cluster("primary-"))
+            }
+            Some(Target::Stream) if self.standby.etcdctl_variables.is_some() => {
+                let mut options = self.standby.for_single_cluster("standby-");
+                options.push(format!("--stream={}", self.stream));
+                self.with_options(command, options)
+            }
             Some(Target::Stream) => self.with_options(command, stream()),
             Some(Target::StreamAndPrimary) => {
                 let mut options = stream();
@@ -357,6 +402,7 @@ mod tests {
         Connections {
             standby: ConnectionFlags {
                 site: None,
+                etcdctl_variables: None,
                 endpoints: vec!["https://a:2379".to_owned(), "https://b:2379".to_owned()],
                 files: vec![("cacert", "/etc/my ca".into())],
                 skips_verify: false,
@@ -448,6 +494,20 @@ mod tests {
             "set sites.paris.user (sites.berlin.peer-urls=auto), sites.paris.* and \
              --standby-timeout; run `replay --standby-endpoints=URL` with sites.berlin.cert."
         );
+    }
+
+    #[test]
+    fn a_command_does_not_repeat_what_etcdctl_variables_supply() {
+        let mut primary = connections().standby;
+        primary.password_file = None;
+        primary.extra_options.clear();
+        primary.etcdctl_variables = Some(EtcdctlVariables(vec!["cacert", "user"]));
+        let connections = Connections { primary, ..Connections::default() };
+        let endpoints = "--endpoints=https://a:2379,https://b:2379";
+        let undo = connections.connect(Command::syncer("undo"));
+        assert_eq!(undo.to_string(), format!("etcd-syncer undo {endpoints}"));
+        let disarm = connections.connect(Command::etcdctl(Side::Primary, "alarm disarm"));
+        assert_eq!(disarm.to_string(), format!("etcdctl {endpoints} alarm disarm"));
     }
 
     #[test]

@@ -7,20 +7,23 @@ use etcd_syncer_config::variable;
 
 pub(super) const PATH: &str = "/etc/etcd-syncer.yaml";
 
-/// The options that select what a command works on.
-const SELECTORS: [&str; 8] = [
-    "config",
+/// The options that select a cluster, or something in its place.
+pub(super) const CLUSTER_SELECTORS: [&str; 6] = [
     "primary-endpoints",
     "primary-peer-urls",
     "standby-endpoints",
     "standby-peer-urls",
     "zookeeper-servers",
-    "archive",
     "from",
 ];
 
+/// The options that select what a command works on.
+fn selectors() -> impl Iterator<Item = &'static str> {
+    CLUSTER_SELECTORS.into_iter().chain(["config", "archive"])
+}
+
 fn is_selector(option: &Arg) -> bool {
-    option.get_long().is_some_and(|name| SELECTORS.contains(&name))
+    selectors().any(|name| option.get_long() == Some(name))
 }
 
 /// True for a plain `status`, which can query the local instance without any file.
@@ -49,7 +52,7 @@ pub(super) fn is_needed(
     if name == "show" && given.contains_id("snapshot") {
         return false;
     }
-    let selectors: Vec<&Arg> = program
+    let options: Vec<&Arg> = program
         .find_subcommand(name)
         .into_iter()
         .flat_map(Command::get_arguments)
@@ -58,9 +61,9 @@ pub(super) fn is_needed(
     let is_passed = |option: &&Arg| {
         given.value_source(option.get_id().as_str()) == Some(ValueSource::CommandLine)
     };
-    !selectors.is_empty()
-        && !selectors.iter().any(is_passed)
-        && !SELECTORS.iter().any(|name| has_variable(&variable(name)))
+    !options.is_empty()
+        && !options.iter().any(is_passed)
+        && !selectors().any(|name| has_variable(&variable(name)))
 }
 
 #[cfg(test)]

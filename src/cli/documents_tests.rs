@@ -104,7 +104,7 @@ const OTHER_OPTIONS: &str = "\
     --listen-client-urls --listen-peer-urls --max-learners --max-request-bytes --max-txn-ops \
     --peer-auto-tls --peer-client-cert-auth --peer-urls --snapshot-catchup-entries --enable-v2 \
     --listen-addr --listen-client-http-urls --snapshot-count --values --cert-file --key-file \
-    --advertise-client-url";
+    --advertise-client-url --force-confold";
 
 #[test]
 fn options_and_variables_exist() {
@@ -132,7 +132,7 @@ fn options_and_variables_exist() {
 /// A test in `status::metrics` verifies the tables of the metrics page against the code.
 #[test]
 fn metrics_exist() {
-    let listed = read("docs/reference/metrics.md");
+    let listed = read("docs/reference/metrics.md") + &read("docs/guides/upgrading.md");
     for metric in named("etcd_syncer_") {
         let is_listed = ["`", "{"].iter().any(|end| listed.contains(&format!("| `{metric}{end}")));
         assert!(is_listed, "{metric}");

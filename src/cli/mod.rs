@@ -8,6 +8,8 @@ mod default_file;
 #[cfg(test)]
 mod documents_tests;
 mod dump;
+mod etcdctl_names;
+mod etcdctl_variables;
 mod help;
 mod man_pages;
 #[cfg(test)]
@@ -31,7 +33,7 @@ use etcd_syncer_check::cli as check;
 use etcd_syncer_command::logging;
 use etcd_syncer_command::option_sources::Sources;
 use etcd_syncer_command::sites::direction::{self, Wanted};
-use etcd_syncer_config::{Retired, lenient};
+use etcd_syncer_config::{OnlyCluster, Retired, lenient};
 use etcd_syncer_daemon::cli as run;
 use etcd_syncer_history::cli as archive;
 use etcd_syncer_moves::cli as moves;
@@ -133,7 +135,8 @@ const PROCESS: &str = "Process";
 
 /// The complete definition of the command line, used for both parsing and documentation.
 fn command() -> Definition {
-    help::added_to(lenient(Retired::added_to(Cli::command())))
+    let program = OnlyCluster::add_aliases(Retired::added_to(Cli::command()));
+    help::added_to(lenient(program))
 }
 
 /// Parses the arguments and runs the command.

@@ -18,7 +18,13 @@ const HEAD: &str = "\
 Each command's own options, followed by those that several commands share. An option marked * exists
 only as a flag. Every other can also be [set in the file or the environment](configuration.md). The
 page is generated from `--help-all`.
+
+Wherever a command has them, `--dry-run` runs the checks but changes nothing, `--yes` or `-y` skips
+the prompt for confirmation, and `--json` prints the result as JSON. A command with one cluster also
+accepts [etcdctl's options](configuration.md#etcdctls-options-and-variables).
 ";
+/// The options that `HEAD` describes.
+const COMMON: [&str; 3] = ["dry-run", "yes", "json"];
 
 /// Options that several commands share, and that the page lists once.
 struct Group {
@@ -28,8 +34,9 @@ struct Group {
 
 impl Group {
     fn is_taken_by(&self, command: &Command) -> bool {
-        let is_taken = |option| command.get_arguments().any(|own| is_same(own, option));
-        self.options.iter().all(is_taken)
+        let shown = || command.get_arguments().filter(|own| !own.is_hide_set());
+        let mut options = self.options.iter().filter(|option| !option.is_hide_set());
+        options.all(|option| shown().any(|own| is_same(own, option)))
     }
 
     fn contains(&self, option: &Arg) -> bool {
@@ -125,16 +132,30 @@ fn is_retired(option: &Arg) -> bool {
     option.get_help_heading() == Some("Retired")
 }
 
+/// An option whose row the page already has is only named.
 fn table<'a>(text: &mut String, options: impl Iterator<Item = &'a Arg>) {
     let is_listed = |option: &&Arg| {
         !option.is_hide_set()
             && !matches!(option.get_long(), Some("help" | "help-all"))
             && !is_retired(option)
     };
-    let mut options = options.filter(is_listed).peekable();
-    if options.peek().is_some() {
-        *text += "\n| option | meaning |\n| --- | --- |\n";
-        options.for_each(|option| row(text, option));
+    let mut rows = String::new();
+    let mut repeated = Vec::new();
+    for option in options.filter(is_listed) {
+        let mut line = String::new();
+        row(&mut line, option);
+        let is_common = option.get_long().is_some_and(|name| COMMON.contains(&name));
+        if is_common || text.contains(&line) {
+            repeated.extend(line.split(' ').nth(1).map(str::to_owned));
+        } else {
+            rows += &line;
+        }
+    }
+    if !rows.is_empty() {
+        write!(text, "\n| option | meaning |\n| --- | --- |\n{rows}").unwrap();
+    }
+    if !repeated.is_empty() {
+        writeln!(text, "\nAs above: {}.", repeated.join(", ")).unwrap();
     }
 }
 
@@ -165,6 +186,12 @@ fn page() -> String {
         writeln!(text, "\n### {}", group.title).unwrap();
         table(&mut text, group.options.iter());
     }
+    text
+}
+
+#[test]
+fn the_manual_lists_the_retired_options() {
+    let program = super::command();
     let options = program.get_subcommands().flat_map(Command::get_arguments);
     let retired: BTreeSet<String> = options
         .filter(|option| is_retired(option) && !option.is_hide_set())
@@ -172,8 +199,8 @@ fn page() -> String {
         .map(|name| format!("`--{name}`"))
         .collect();
     let retired = Vec::from_iter(retired).join(", ");
-    writeln!(text, "\n## Retired options\n\nAccepted and ignored: {retired}.").unwrap();
-    text
+    let page = std::fs::read_to_string(PAGE.replace("reference/options", "guides/upgrading"));
+    assert!(page.unwrap().contains(&retired), "{retired}");
 }
 
 #[test]

@@ -2,19 +2,20 @@
 //! configuration file.
 
 use std::ffi::OsString;
-use std::io::{self, IsTerminal as _, Write as _};
+use std::io::{self, IsTerminal as _};
 use std::path::{Path, PathBuf};
 
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command, Parser};
 use etcd_syncer_base::command_hints::ConfigFile;
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
-use etcd_syncer_command::option_sources::{
-    Sources, file_error, usage_error, with_file, without_empty_variables,
-};
+use etcd_syncer_base::text::message;
+use etcd_syncer_command::option_sources::{Sources, file_error, usage_error, with_file};
 use etcd_syncer_command::output;
-use etcd_syncer_config::{File, Retired, is_unset};
+use etcd_syncer_config::{ENDPOINTS_VARIABLE, File, OnlyCluster, Retired, is_unset};
 
+use super::etcdctl_names::{self, Invocation};
+use super::etcdctl_variables::{self, notify};
 use super::{default_file, help};
 
 /// The options from the command line, the environment and the file.
@@ -33,31 +34,44 @@ pub(super) fn parse<P: Parser>(
     let typed: Vec<OsString> = arguments.collect();
     let arguments = without_empty_options(&command, typed.iter().cloned());
     let command = help::as_requested(command, &arguments, io::stdout().is_terminal());
-    let read = |command| without_empty_variables(command).try_get_matches_from(&arguments);
-    let matches = match read(command.clone()) {
+    let has_empty_options = arguments.len() < typed.len();
+    let variable = &|name: &str| std::env::var_os(name);
+    let invocation = Invocation { arguments: &arguments, has_empty_options, variable };
+    let matches = match invocation.read(command.clone()) {
         Ok(matches) => matches,
-        Err(error) if error.use_stderr() => return Err(usage_error(&error)),
+        Err(error) if error.use_stderr() => {
+            let explained = etcdctl_names::explain(&error, &command, &arguments);
+            return Err(explained.unwrap_or_else(|| usage_error(&error)));
+        }
         Err(help) => return output::ignore_broken_pipe(help.print()).map(|()| Vec::new()),
     };
     etcd_syncer_config::check_variables(&command, &matches)?;
     let is_reversed = matches.get_flag("reverse");
-    let has_empty_options = arguments.len() < typed.len();
     if let Some(path) = matches.get_one::<PathBuf>("config") {
-        return with_options_of(path, &command, &matches, read);
+        return with_options_of(path, &command, &matches, &invocation);
     }
-    if reads_default_file(&command, &matches, has_empty_options) {
-        let path = default_file::PATH;
-        let parsed = with_options_of(Path::new(path), &command, &matches, read);
+    let mut sources =
+        Sources { data_dir: data_dir_variable().map(PathBuf::from), ..Sources::default() };
+    let path = default_file::PATH;
+    let has_variable = |name: &str| variable(name).is_some();
+    let needs_file =
+        !has_empty_options && default_file::is_needed(&command, &matches, has_variable);
+    if needs_file && Path::new(path).exists() {
+        let parsed = with_options_of(Path::new(path), &command, &matches, &invocation);
         match parsed {
             Err(error) if default_file::is_optional(&matches) && !is_reversed => {
-                let cause = error.message.cause();
-                let _ignored = writeln!(io::stderr(), "Not using {path}: {cause}");
+                notify(&format!("Not using {path}: {}", error.message.cause()));
             }
             parsed => {
-                let _ignored = writeln!(io::stderr(), "Using {path}.");
+                notify(&format!("Using {path}."));
+                let verb = matches.subcommand_name().unwrap_or_default();
+                note_unread_variable(parsed.as_deref().unwrap_or_default(), verb, &invocation);
                 return parsed;
             }
         }
+    } else if needs_file {
+        let hint = message!["{path} does not exist, so pass your configuration file with --config"];
+        sources.hints_if_missing.push(hint);
     }
     if is_reversed {
         return Err(fatal![
@@ -66,9 +80,18 @@ pub(super) fn parse<P: Parser>(
             hint = "without a file, exchange the values of the --primary-* and --standby-* options"
         ]);
     }
-    let sources =
-        Sources { data_dir: data_dir_variable().map(PathBuf::from), ..Sources::default() };
-    Ok(vec![Parsed::new(matches, sources)?])
+    Ok(vec![Parsed::new(&command, matches, sources, &invocation)?])
+}
+
+/// A host with a configuration file may still have etcdctl's variables for another cluster.
+fn note_unread_variable<P>(parsed: &[Parsed<P>], verb: &str, invocation: &Invocation<'_>) {
+    let is_read = parsed.iter().any(|parsed| parsed.sources.named_as_for_etcdctl.is_some());
+    if invocation.has_endpoints_variable() && OnlyCluster::of(verb).is_some() && !is_read {
+        notify(&format!(
+            "{ENDPOINTS_VARIABLE} is not read. To use that cluster instead of the file, pass \
+             --endpoints."
+        ));
+    }
 }
 
 fn data_dir_variable() -> Option<OsString> {
@@ -80,12 +103,12 @@ pub(super) fn file_options(program: &Command) -> Command {
     program.find_subcommand("config").cloned().unwrap_or_default()
 }
 
-/// Parses the arguments again with `read`, with the file's values as defaults.
+/// Parses the arguments again, with the file's values as defaults.
 fn with_options_of<P: Parser>(
     path: &Path,
     command: &Command,
     matches: &ArgMatches,
-    read: impl Fn(Command) -> Result<ArgMatches, clap::Error>,
+    invocation: &Invocation<'_>,
 ) -> Result<Vec<Parsed<P>>, Fatal> {
     let Some((verb, given)) = matches.subcommand() else {
         return Err(fatal![Cause::Usage, "a command is missing"]);
@@ -110,7 +133,7 @@ fn with_options_of<P: Parser>(
             .clone()
             .mut_subcommand(verb, |subcommand| with_file(subcommand, &file, &config_file));
         // The flags and variables were valid, so any error now comes from the file.
-        let matches = read(command).map_err(|error| file_error(&file, error))?;
+        let matches = invocation.read(command.clone()).map_err(|error| file_error(&file, error))?;
         let sources = Sources {
             file,
             whole_file,
@@ -119,22 +142,25 @@ fn with_options_of<P: Parser>(
             data_dir: data_dir.clone().map(PathBuf::from),
             ..Sources::default()
         };
-        Parsed::new(matches, sources)
+        Parsed::new(&command, matches, sources, invocation)
     });
     directions.collect()
 }
 
-/// An empty option, as in `--standby-endpoints=$UNSET`, was meant for some cluster, so the default
-/// file must not select another.
-fn reads_default_file(program: &Command, matches: &ArgMatches, has_empty_options: bool) -> bool {
-    let has_variable = |name: &str| std::env::var_os(name).is_some();
-    !has_empty_options
-        && default_file::is_needed(program, matches, has_variable)
-        && Path::new(default_file::PATH).exists()
-}
-
 impl<P: Parser> Parsed<P> {
-    fn new(mut matches: ArgMatches, sources: Sources) -> Result<Self, Fatal> {
+    /// `matches` is the result of `program`, and still lacks etcdctl's variables.
+    fn new(
+        program: &Command,
+        mut matches: ArgMatches,
+        mut sources: Sources,
+        invocation: &Invocation<'_>,
+    ) -> Result<Self, Fatal> {
+        let verb = matches.subcommand_name().unwrap_or_default();
+        sources.hints_if_missing.extend(invocation.hint_if_missing(verb));
+        if let Some(extended) = etcdctl_variables::add(program, &matches, invocation)? {
+            sources.named_as_for_etcdctl = OnlyCluster::of(verb);
+            matches = extended;
+        }
         let options = P::from_arg_matches(&matches).map_err(|error| usage_error(&error))?;
         let retired = Retired::given(&matches).collect();
         let (_, matches) = matches.remove_subcommand().unwrap_or_default();
@@ -180,7 +206,8 @@ fn without_empty_options(
             None => (text, None),
         };
         let has_name = |option: &&Arg| {
-            option.get_long().is_some_and(|long| name.strip_prefix("--") == Some(long))
+            let names = option.get_long_and_visible_aliases().unwrap_or_default();
+            name.strip_prefix("--").is_some_and(|name| names.contains(&name))
         };
         let option = command
             .get_arguments()
@@ -205,6 +232,8 @@ fn without_empty_options(
 
 #[cfg(test)]
 mod tests {
+    use std::io::Write as _;
+
     use super::*;
 
     fn parsed(line: &str) -> Result<Vec<Parsed<crate::cli::Cli>>, Fatal> {
@@ -241,6 +270,7 @@ mod tests {
         let command = crate::cli::command();
         for (given, expected) in [
             (&["run", "--stream=", "--capture", "", "--json"][..], &["run", "--json"][..]),
+            (&["undo", "--endpoints="], &["undo"]),
             (&["run", "--stream", "x"], &["run", "--stream", "x"]),
             (&["run", "--include-prefix="], &["run", "--include-prefix="]),
             // These options specify the data to write to the standby, so they are kept.

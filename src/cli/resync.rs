@@ -37,7 +37,9 @@ pub(super) fn main(
         let stream = &args.stream.name;
         let host = standby.connection_flags.host();
         let question = format!(
-            "Overwrite stream {stream:?} of the standby at {} with a snapshot of the primary?",
+            "A resync leaves a gap in the archive, if there is one, and the next switchover may \
+             cancel idle watches.\nOverwrite stream {stream:?} of the standby at {} with a \
+             snapshot of the primary?",
             host.unwrap_or_default()
         );
         confirm(&question, "resync cancelled: nothing was changed")?;

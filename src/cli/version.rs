@@ -3,6 +3,7 @@
 
 use std::io::{self, Write};
 
+use clap::Command;
 use clap_complete::Shell;
 use etcd_syncer_base::etcd::version::Version;
 use etcd_syncer_base::exit::{Exit, Fatal};
@@ -19,6 +20,7 @@ pub(super) struct Args {
 /// Options of `completions`.
 #[derive(Debug, clap::Args)]
 pub(super) struct Completions {
+    /// The shell that is to read the script.
     shell: Shell,
 }
 
@@ -67,10 +69,29 @@ pub(super) fn completions(args: &Completions) -> Result<Exit, Fatal> {
     Ok(Exit::Ok)
 }
 
+/// `clap_complete` would offer hidden options too.
+fn without_hidden_options(command: &Command) -> Command {
+    let copy = Command::new(command.get_name().to_owned())
+        .about(command.get_about().cloned().unwrap_or_default())
+        .visible_aliases(command.get_visible_aliases().map(str::to_owned))
+        .disable_help_flag(true)
+        .args(command.get_arguments().filter(|option| !option.is_hide_set()))
+        .subcommands(command.get_subcommands().map(without_hidden_options));
+    match command.get_version() {
+        Some(version) => copy.version(version.to_owned()),
+        None => copy,
+    }
+}
+
 fn completion_script(shell: Shell) -> String {
     // Generate into a buffer, because `clap_complete` panics on a write error.
     let mut script = Vec::new();
-    clap_complete::generate(shell, &mut super::command(), "etcd-syncer", &mut script);
+    clap_complete::generate(
+        shell,
+        &mut without_hidden_options(&super::command()),
+        "etcd-syncer",
+        &mut script,
+    );
     // For bash, `clap_complete` escapes the dash in the program name in two different ways, so that
     // no subcommand would match.
     String::from_utf8_lossy(&script).replace("etcd__subcmd__syncer", "etcd__syncer")
@@ -88,6 +109,8 @@ mod tests {
             ("promote --acc", "--accept-loss"),
             ("allow-deletions --ye", "--yes"),
             ("dump snapshot --js", "--json"),
+            ("undo --endp", "--endpoints"),
+            ("promote --primary-s", "--primary-server-name"),
         ] {
             let script = format!(
                 "source \"$0\"; COMP_WORDS=(etcd-syncer {typed}); COMP_CWORD=$((${{#COMP_WORDS[@]}} - 1))

@@ -1,9 +1,10 @@
-//! Prompts the operator for confirmation on the terminal, for the subcommands that change a
-//! cluster.
+//! Prompts the operator on the terminal: for confirmation before a subcommand changes a cluster,
+//! and for a password.
 
 use std::io::{self, BufRead, IsTerminal, Write};
 
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::etcd::secret::Secret;
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::{ToMessage, message};
 
 use super::output::output_error;
@@ -16,6 +17,16 @@ pub fn is_confirmed(question: &str) -> Result<bool, Fatal> {
 /// Fails with the message `refusal` unless the operator types `yes`.
 pub fn confirm(question: &str, refusal: impl ToMessage) -> Result<(), Fatal> {
     if is_confirmed(question)? { Ok(()) } else { Err(Fatal::new(Cause::Failed, refusal)) }
+}
+
+/// Prompts for a password as etcdctl does. `None` if standard input is not a terminal.
+pub fn prompt_for_password() -> Result<Option<Secret>, Fatal> {
+    if !io::stdin().is_terminal() {
+        return Ok(None);
+    }
+    let password = rpassword::prompt_password("Password: ")
+        .map_err(|error| fatal![Cause::Failed, "cannot read the password: {error}"])?;
+    Ok(Some(Secret::new(password)))
 }
 
 fn prompt(question: &str) -> io::Result<bool> {

@@ -12,7 +12,7 @@ use clap::{Arg, ArgMatches, Command};
 use etcd_syncer_base::command_hints::ConfigFile;
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::{Message, message};
-use etcd_syncer_config::{Direction, File, is_unset, lenient};
+use etcd_syncer_config::{Direction, File, NOTHING_SELECTED, OnlyCluster, is_unset, lenient};
 
 /// Where the options of the subcommand came from.
 #[derive(Default)]
@@ -28,6 +28,10 @@ pub struct Sources {
     pub config_file: Option<ConfigFile>,
     /// The data directory of `run`, according to the environment or the file.
     pub data_dir: Option<PathBuf>,
+    /// Set if the operator has named the subcommand's cluster as for etcdctl.
+    pub named_as_for_etcdctl: Option<OnlyCluster>,
+    /// What the operator should know if an option that selects a cluster or an archive is missing.
+    pub hints_if_missing: Vec<Message>,
 }
 
 impl Sources {
@@ -79,8 +83,19 @@ impl Sources {
         A::from_arg_matches(&self.matches).map_err(|error| usage_error(&error))
     }
 
-    /// Adds to a usage error where the file sets the option.
+    /// Relates an error to the place where the operator has set its option, or could set it.
     pub fn locate(&self, error: Fatal) -> Fatal {
+        let mut error = self.locate_in_file(error);
+        if let Some(cluster) = self.named_as_for_etcdctl {
+            error.message = cluster.with_etcdctl_names(&error.message);
+        }
+        if error.message.id() == Some(NOTHING_SELECTED) {
+            error = self.hints_if_missing.iter().cloned().fold(error, Fatal::with_hint);
+        }
+        error
+    }
+
+    fn locate_in_file(&self, error: Fatal) -> Fatal {
         let Some(option) = error.option.as_deref() else {
             return error;
         };

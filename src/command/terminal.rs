@@ -25,7 +25,8 @@ impl Screen {
     }
 
     fn of(stream: impl IsTerminal + AsFd) -> Self {
-        let is_off = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
+        let is_off = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty())
+            || std::env::var_os("TERM").is_some_and(|name| name == "dumb");
         let size = terminal_size::terminal_size_of(&stream);
         Self {
             has_colours: stream.is_terminal() && !is_off,

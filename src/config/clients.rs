@@ -17,13 +17,14 @@ use etcd_syncer_net::tls::{Link, MinVersion, Tls, TlsSettings};
 use etcd_syncer_replica::promoted_user;
 use etcd_syncer_replica::standby::{EtcdStandby, PeerPort};
 
+use super::etcdctl::{self, EtcdctlLogin};
 use super::login::{self, PRIMARY_PASSWORD, Password, STANDBY_PASSWORD};
 use super::standby_peers::StandbyPeerArgs;
 use super::tls_options::TlsOptions;
 use super::units::timeout;
 use super::url::{self, Urls};
 use super::values::{absolute, min_version, required_list};
-use super::{ConfigError, sites};
+use super::{ConfigError, NOTHING_SELECTED, sites};
 
 /// The options for connecting to the standby.
 #[derive(Clone, Debug, clap::Args)]
@@ -85,6 +86,9 @@ pub struct StandbyArgs {
 
     #[arg(long, hide = true, value_parser = sites::only_from_file)]
     standby_site: Option<NamedSite>,
+
+    #[arg(long, hide = true, value_parser = etcdctl::only_from_environment)]
+    standby_etcdctl: Option<EtcdctlLogin>,
 
     #[command(flatten)]
     peers: StandbyPeerArgs,
@@ -155,6 +159,9 @@ pub struct PrimaryArgs {
 
     #[arg(long, hide = true, value_parser = sites::only_from_file)]
     primary_site: Option<NamedSite>,
+
+    #[arg(long, hide = true, value_parser = etcdctl::only_from_environment)]
+    primary_etcdctl: Option<EtcdctlLogin>,
 }
 
 /// The validated settings for connecting and logging in to a cluster's client API.
@@ -308,6 +315,7 @@ impl StandbyArgs {
             },
             server_name: self.standby_server_name,
             user: self.standby_user,
+            etcdctl: self.standby_etcdctl,
             password_file: self.standby_password_file.clone(),
             password: login::password(self.standby_password_file, STANDBY_PASSWORD)?,
             timeout: self.standby_timeout,
@@ -354,6 +362,7 @@ impl PrimaryArgs {
             },
             server_name: self.primary_server_name,
             user: self.primary_user,
+            etcdctl: self.primary_etcdctl,
             password_file: self.primary_password_file.clone(),
             password: login::password(self.primary_password_file, PRIMARY_PASSWORD)?,
             timeout: PRIMARY_TIMEOUT,
@@ -371,7 +380,7 @@ impl PrimaryArgs {
         missing: impl ToMessage,
     ) -> Result<ClusterConfig, Fatal> {
         let client = self.check(min_version)?;
-        client.ok_or_else(|| Fatal::new(Cause::Usage, missing))
+        client.ok_or_else(|| Fatal::new(Cause::Usage, missing).with_id(NOTHING_SELECTED))
     }
 }
 
@@ -388,6 +397,7 @@ struct ClientOptions {
     tls_options: TlsOptions,
     server_name: Option<String>,
     user: Option<String>,
+    etcdctl: Option<EtcdctlLogin>,
     password_file: Option<PathBuf>,
     password: Option<Password>,
     timeout: Duration,
@@ -412,19 +422,25 @@ impl ClientOptions {
             password_file: self.password_file.as_deref().map(absolute),
             extra_options: self.extra_options,
             site: None,
+            etcdctl_variables: self.etcdctl.as_ref().map(|login| login.variables.clone()),
         };
         let tls_url = endpoints.iter().find(|url| url.starts_with("https:"));
         let tls = self
             .tls_options
             .load(tls_url, |settings| TlsSettings { server_name: self.server_name, ..settings })?;
         let certified = tls.as_ref().and_then(Tls::common_name);
-        let login::User { name: user, access } =
-            login::user(self.user, self.password.is_some(), certified)?;
-        connection_flags.user = self.password.is_some().then(|| user.clone());
-        let former_password = self.password.as_ref().and_then(|password| password.with_bom.clone());
-        let credentials = self
-            .password
-            .map(|password| Credentials { name: user.clone(), password: password.secret });
+        let of_etcdctl = self.etcdctl.and_then(|login| login.password);
+        let mut user = self.user;
+        let password =
+            match self.password.or(of_etcdctl.map(|secret| Password { secret, with_bom: None })) {
+                Some(password) => Some(password),
+                None => login::split_off_password(&mut user, certified.as_deref())?,
+            };
+        let login::User { name: user, access } = login::user(user, password.is_some(), certified)?;
+        connection_flags.user = password.is_some().then(|| user.clone());
+        let former_password = password.as_ref().and_then(|password| password.with_bom.clone());
+        let credentials =
+            password.map(|password| Credentials { name: user.clone(), password: password.secret });
         Ok(ClusterConfig {
             endpoints,
             user,

@@ -117,6 +117,11 @@ fn parsed(option: &Arg, matches: &ArgMatches) -> Option<String> {
     if id.starts_with("redis") || id == "zookeeper_servers" && matches.get_raw(id)?.any(has_login) {
         return None;
     }
+    // The form NAME:PASSWORD.
+    if id.ends_with("user") && matches.get_raw(id)?.any(|text| text.to_string_lossy().contains(':'))
+    {
+        return None;
+    }
     let typed = matches.get_raw(id)?.map(|text| {
         let text = text.display().to_string();
         let mut choices = option.get_possible_values().into_iter();

@@ -8,6 +8,9 @@ use etcd_syncer_base::text::{Message, ToMessage, message};
 use etcd_syncer_model::pipeline::scope;
 use etcd_syncer_net::tls;
 
+/// The identifier of the error for a command that was given no cluster, or no archive.
+pub const NOTHING_SELECTED: &str = "nothing-selected";
+
 /// An invalid configuration.
 #[derive(Debug, thiserror::Error)]
 #[error("{}", self.to_message())]
@@ -195,7 +198,14 @@ impl ToMessage for ConfigError {
 
 impl From<ConfigError> for Fatal {
     fn from(error: ConfigError) -> Self {
-        let fatal = Self::new(Cause::Usage, &error);
+        let mut fatal = Self::new(Cause::Usage, &error);
+        if let ConfigError::Missing {
+            option: "primary-endpoints" | "standby-endpoints" | "archive",
+            ..
+        } = error
+        {
+            fatal = fatal.with_id(NOTHING_SELECTED);
+        }
         match error.option() {
             Some(option) => fatal.about_option(option),
             None => fatal,

@@ -7,6 +7,7 @@ use std::fmt;
 
 use clap::{Arg, Command};
 use etcd_syncer_base::text::{Message, message};
+use itertools::Itertools as _;
 use serde::de::{self, DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde_saphyr::Spanned;
 
@@ -229,7 +230,9 @@ fn no_option(options: &Command, name: &str) -> Message {
         let settable = options.get_arguments().filter(|option| option.get_env().is_some());
         settable.filter_map(Arg::get_long).chain([sites::KEY])
     };
-    if let Some(meant) = nearest(name, known_names()) {
+    let suffix = format!("-{name}");
+    let longer_name = || known_names().filter(|known| known.ends_with(&suffix)).exactly_one().ok();
+    if let Some(meant) = nearest(name, known_names()).or_else(longer_name) {
         return message!["unknown option {name}", hint = "did you mean {meant}?"];
     }
     let resembles_option = known_names()

@@ -1,6 +1,5 @@
 //! Determines the user and the password with which etcd-syncer logs in to a cluster. A password
-//! comes from a file or the environment, never from an argument, which every user of the host could
-//! see.
+//! comes from a file or the environment, or as in etcdctl from the form `NAME:PASSWORD`.
 
 use std::fs::File;
 use std::io::Read as _;
@@ -80,6 +79,21 @@ pub(super) fn user(
     }
 }
 
+/// Takes the password out of a user of the form `NAME:PASSWORD`. A certificate's common name may
+/// contain a colon too, so a user that equals `certified` stays as it is.
+pub(super) fn split_off_password(
+    user: &mut Option<String>,
+    certified: Option<&str>,
+) -> Result<Option<Password>, ConfigError> {
+    let text = user.as_deref().filter(|text| Some(*text) != certified);
+    let Some((name, password)) = text.and_then(|text| text.split_once(':')) else {
+        return Ok(None);
+    };
+    let password = checked(password, false, "NAME:PASSWORD")?;
+    *user = Some(name.to_owned());
+    Ok(Some(password))
+}
+
 /// Reads the password from `file` if that is set, and otherwise from the environment.
 pub(super) fn password(
     file: Option<PathBuf>,
@@ -98,7 +112,7 @@ pub(super) fn rereadable(path: PathBuf) -> Option<PasswordFile> {
         .then(|| PasswordFile::new(move || Some(from_file(&path, "password").ok()?.secret)))
 }
 
-fn from_environment(variable: &'static str) -> Result<Option<Password>, ConfigError> {
+pub(super) fn from_environment(variable: &'static str) -> Result<Option<Password>, ConfigError> {
     let Some(value) = std::env::var_os(variable) else {
         return Ok(None);
     };

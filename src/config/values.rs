@@ -78,7 +78,7 @@ pub(super) fn min_version() -> impl TypedValueParser<Value = MinVersion> {
 }
 
 /// Makes all options of a command accept common variations: `~/` in a path, `yes` or `True` for a
-/// boolean, and a choice in upper case.
+/// boolean, a choice in upper case, and `-y`.
 pub fn lenient(command: Command) -> Command {
     let command = command.mut_args(|option| {
         if option.get_value_parser().type_id() == TypeId::of::<PathBuf>() {
@@ -86,6 +86,8 @@ pub fn lenient(command: Command) -> Command {
         } else if option.get_env().is_some() && !option.get_action().takes_values() {
             let option = option.num_args(0..=1).require_equals(true);
             option.value_name("BOOL").value_parser(switch)
+        } else if option.get_long() == Some("yes") {
+            option.short_alias('y')
         } else {
             let has_choices = option.get_action().takes_values()
                 && option.get_value_parser().possible_values().is_some();

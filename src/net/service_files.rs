@@ -9,6 +9,8 @@ use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, lchown};
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
+use etcd_syncer_base::text::{Message, message};
+
 /// Set only if this process runs as root, and the service as another user.
 static SERVICE_USER: OnceLock<u32> = OnceLock::new();
 
@@ -16,6 +18,15 @@ static SERVICE_USER: OnceLock<u32> = OnceLock::new();
 /// directory that is writable in the operator's shell.
 pub const READ_ONLY_HINT: &str = "under systemd, add the directory to the unit's ReadWritePaths, \
     and restart the service. Otherwise, mount the file system read-write";
+
+/// Describes a failed write, with the remedy if the file system is read-only.
+pub fn write_error(error: &io::Error) -> Message {
+    let message = message!["{error}"];
+    if error.kind() == io::ErrorKind::ReadOnlyFilesystem {
+        return message.with_hint(READ_ONLY_HINT);
+    }
+    message
+}
 
 const SEARCH: u32 = 0o1;
 const WRITE: u32 = 0o2;

@@ -16,6 +16,7 @@ use std::path::Path;
 
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_model::pipeline::resolve::PrimaryState;
+use etcd_syncer_net::service_files::write_error;
 use itertools::Itertools as _;
 use serde_json::json;
 
@@ -69,8 +70,7 @@ pub fn write(path: &Path, state: &PrimaryState) -> Result<(), Fatal> {
 }
 
 fn failed(path: &Path, error: &io::Error) -> Fatal {
-    let message = format!("--dump-state {}: {error}", path.display());
-    Fatal::new(Cause::Failed, message)
+    fatal![Cause::Failed, format!("--dump-state {}: ", path.display()), write_error(error)]
 }
 
 fn lines(out: &mut impl Write, state: &PrimaryState) -> io::Result<()> {

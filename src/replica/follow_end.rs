@@ -42,7 +42,7 @@ impl ToMessage for FollowEnd {
             Self::Version(error) => error.to_message(),
             Self::Write(error) => error.to_message(),
             Self::TooLarge { index, failure } => {
-                message!["entry {index} is too large for one request to the standby: ", failure]
+                message!["entry {index} exceeds the standby's request limit: ", failure.detail()]
                     .with_id("entry-too-large")
             }
         }

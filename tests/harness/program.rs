@@ -23,7 +23,10 @@ pub(super) fn command(directory: &Path, args: &[&str], envs: &[(&str, &str)]) ->
     let mut command = Command::new(binary());
     command.current_dir(directory).args(args);
     for (name, _) in std::env::vars_os() {
-        if name.to_string_lossy().starts_with("ETCD_SYNCER_") {
+        if ["ETCD_SYNCER_", "ETCDCTL_"]
+            .iter()
+            .any(|start| name.to_string_lossy().starts_with(start))
+        {
             command.env_remove(name);
         }
     }

@@ -32,7 +32,8 @@ impl Terminal {
         Ok(Self {
             directory: TestDir::new("terminal")?,
             path: std::env::join_paths(directories)?,
-            variables: Vec::new(),
+            // The terminal of the test run may be one without colours.
+            variables: vec![("TERM".to_owned(), "xterm".to_owned())],
         })
     }
 

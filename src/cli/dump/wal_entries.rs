@@ -23,8 +23,8 @@ pub(in crate::cli) struct Listing {
     #[arg(long, value_name = "INDEX", default_value_t = 0)]
     from: u64,
     /// Index of the last entry to show.
-    #[arg(long, value_name = "INDEX", default_value_t = u64::MAX)]
-    to: u64,
+    #[arg(long, value_name = "INDEX")]
+    to: Option<u64>,
     #[command(flatten)]
     show: Show,
 }
@@ -101,7 +101,7 @@ impl<'a, W: Write> Lines<'a, W> {
             line.insert("undetermined".to_owned(), true.into());
         }
         let index = committed.index.0;
-        if index < self.options.from || index > self.options.to {
+        if index < self.options.from || self.options.to.is_some_and(|last| index > last) {
             return Ok(());
         }
         self.print(&committed, kind, line)

@@ -2,6 +2,7 @@
 //! accepted, and `--help-all` describes them. Pure.
 
 use clap::{Arg, Command};
+use etcd_syncer_config::OnlyCluster;
 use itertools::Itertools as _;
 
 use super::groups;
@@ -31,6 +32,7 @@ pub(super) fn long(mut program: Command, is_terminal: bool) -> Command {
     ]
     .join("\n\n");
     program
+        .mut_args(|option| if option.get_id() == "reverse" { option.hide(true) } else { option })
         .help_template(sections)
         .after_help("Each command has its own --help. For the exit codes, use --help-all.")
         .mut_subcommands(|command| summarised(command, !is_terminal))
@@ -40,12 +42,17 @@ pub(super) fn long(mut program: Command, is_terminal: bool) -> Command {
 fn summarised(command: Command, has_index: bool) -> Command {
     let summary = Summary::of(&command);
     let footer = footer(&command, has_index);
+    let cluster = OnlyCluster::of(command.get_name());
+    if command.get_name() == "help" {
+        return command.hide(true);
+    }
     command
         .mut_args(|option| {
+            let etcdctl_name = cluster.and_then(|cluster| cluster.etcdctl_name(&option));
             let has_value = option.get_action().takes_values() || option.get_env().is_some();
             let mut listed = summary.options.iter().enumerate();
             match listed.find(|(_, (name, _))| option.get_long() == Some(name)) {
-                Some((place, (_, help))) => option
+                Some((place, (_, help))) => with_name(option, etcdctl_name)
                     .help(help)
                     .long_help(None)
                     .help_heading(None)
@@ -64,6 +71,14 @@ fn summarised(command: Command, has_index: bool) -> Command {
         .mut_subcommands(|command| summarised(command, has_index))
 }
 
+/// Shows an option under another of its names, and still accepts the usual one.
+fn with_name(option: Arg, name: Option<&'static str>) -> Arg {
+    match name.zip(option.get_long().map(str::to_owned)) {
+        Some((name, usual)) => option.visible_alias(None).long(name).alias(usual),
+        None => option,
+    }
+}
+
 fn footer(command: &Command, has_index: bool) -> String {
     let mut lines = vec![format!("Example:\n  {}", Summary::of(command).example)];
     if command.get_name() == "run" {
@@ -76,6 +91,9 @@ fn footer(command: &Command, has_index: bool) -> String {
         let path = default_file::PATH;
         lines.push(format!("Settings come from {path} or --config. More: --help-all."));
     }
+    if OnlyCluster::of(command.get_name()).is_some() {
+        lines.push("Without a file, connect with etcdctl's options or variables.".to_owned());
+    }
     if has_index {
         let index = command
             .get_arguments()
@@ -87,9 +105,10 @@ fn footer(command: &Command, has_index: bool) -> String {
     lines.join("\n")
 }
 
-/// An option's name and its variables. A password has a variable beside that of its file.
+/// An option's names and its variables. A password has a variable beside that of its file.
 fn index_line(option: &Arg) -> String {
-    let mut line = format!("  --{}", option.get_long().unwrap_or_default());
+    let names = option.get_long_and_visible_aliases().unwrap_or_default();
+    let mut line = format!("  --{}", names.join(", --"));
     if let Some(variable) = option.get_env().and_then(|name| name.to_str()) {
         line += &format!(", {variable}");
         if let Some(prefix) = variable.strip_suffix("PASSWORD_FILE") {

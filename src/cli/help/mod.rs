@@ -14,7 +14,7 @@ use summaries::Summary;
 
 /// `docs/reference/errors.md` has the same table.
 pub(super) const EXIT_CODES: [(u8, &str); 17] = [
-    (0, "success, or stopped by SIGTERM or SIGINT"),
+    (0, "success; or `run` was stopped by SIGTERM or SIGINT"),
     (1, "failure; not in sync; or the comparison found a difference"),
     (2, "unknown result: no response, or the data to compare cannot be read"),
     (10, "the primary's peer URLs respond, but not as etcd peers"),
@@ -57,10 +57,18 @@ pub(super) fn example(command: &Command) -> &'static str {
     Summary::of(command).example
 }
 
+/// `rejoin` accepts every option of `run`, but needs a file with sites, which has their settings.
+fn applies_to_rejoin(option: &Arg) -> bool {
+    let name = option.get_long().unwrap_or_default();
+    option.get_env().is_none()
+        || ["stream", "advertise-peer-url", "replica-peer-urls"].contains(&name)
+}
+
 /// Orders the help: a command's own options first, then those shared with `run`, and `--help` last.
 fn full(command: Command) -> Command {
     let summary = Summary::of(&command);
     let has_optional_standby = ["status", "undo"].contains(&command.get_name());
+    let is_rejoin = command.get_name() == "rejoin";
     let heading = command
         .get_arguments()
         .filter_map(Arg::get_help_heading)
@@ -82,6 +90,8 @@ fn full(command: Command) -> Command {
             let is_own = option.get_env().is_none() && !option.is_global_set()
                 || has_optional_standby && option.get_id() == "standby_endpoints";
             let option = if is_own { option.help_heading(None) } else { option };
+            let is_hidden = option.is_hide_set() || is_rejoin && !applies_to_rejoin(&option);
+            let option = option.hide(is_hidden);
             // An environment variable may contain a password by mistake.
             option.hide_env_values(true)
         })
@@ -104,7 +114,8 @@ mod tests {
         assert!(text.lines().all(|line| line.len() <= 80), "{text}");
         assert!(text.contains(summary.example), "{text}");
         for (option, _) in summary.options {
-            assert!(text.contains(&format!("  --{option}")), "{name} --{option}");
+            let etcdctl_name = option.replace("primary-", "").replace("standby-", "");
+            assert!(text.contains(&format!("  --{etcdctl_name}")), "{name} --{option}");
         }
         command.get_subcommands_mut().for_each(check);
     }
@@ -147,7 +158,7 @@ mod tests {
             ("attach", "--to=berlin", "--standby-endpoints"),
             ("replay", "--snapshot", "--dump-state"),
             ("attach", "--dry-run", "--log-level"),
-            ("rejoin", "--config", "--primary-endpoints"),
+            ("undo", " --endpoints", "--primary-endpoints"),
             ("status", "--json", "--standby-peer-urls"),
             ("dump wal", "--json", "--config"),
         ] {
@@ -155,6 +166,17 @@ mod tests {
             assert!(text.contains(shown) && !text.contains(left_out), "{text}");
             assert!(printed(&format!("{command} --help-all"), true).contains(left_out));
         }
+    }
+
+    #[test]
+    fn no_help_shows_what_does_not_apply() {
+        assert!(!printed("--help", true).contains("--reverse"));
+        assert!(!printed("dump --help", true).contains("Replicates"));
+        let rejoin = printed("rejoin --help-all", true);
+        assert!(
+            !rejoin.contains("--zookeeper") && !rejoin.contains("--primary-cacert"),
+            "{rejoin}"
+        );
     }
 
     #[test]

@@ -33,6 +33,8 @@ const TO_STANDBY: Brief = ("to", "Site that becomes the standby");
 const TO_PRIMARY: Brief = ("to", "Site that becomes the primary");
 const JSON: Brief = ("json", "Print JSON");
 const STANDBY: Brief = ("standby-endpoints", "Client URLs of the cluster");
+const PRIMARY: Brief = ("primary-endpoints", "Client URLs of the cluster");
+const PRINT_VALUES: Brief = ("show-values", "Print the values of keys");
 const ARCHIVE: Brief = ("archive", "Read this archive, not the file's");
 const KEY_FILE: Brief = ("archive-key-file", "Key of that archive");
 const UNTIL_TIME: Brief = ("until-time", "Use the state at this time or age");
@@ -126,7 +128,7 @@ const SUBCOMMANDS: &[Summary] = &[
             STREAM,
         ],
         example: "etcd-syncer replay --data-dir=/var/lib/etcd \\
-    --standby-endpoints=http://10.1.0.1:2379",
+    --endpoints=http://10.1.0.1:2379",
     },
     Summary {
         command: "seed",
@@ -206,13 +208,13 @@ const SUBCOMMANDS: &[Summary] = &[
         command: "allow-deletions",
         about: "Allow the deletions that a ZooKeeper stream holds back",
         options: &[YES, STANDBY, STREAM],
-        example: "etcd-syncer allow-deletions --standby-endpoints=http://10.1.0.1:2379",
+        example: "etcd-syncer allow-deletions --endpoints=http://10.1.0.1:2379",
     },
     Summary {
         command: "adopt-keys",
         about: "Decide about shared keys that have no owner",
         options: &[("none", "Leave all of the keys unchanged"), YES, STANDBY, STREAM],
-        example: "etcd-syncer adopt-keys --standby-endpoints=http://10.1.0.1:2379",
+        example: "etcd-syncer adopt-keys --endpoints=http://10.1.0.1:2379",
     },
     Summary {
         command: "confirm-retention",
@@ -223,7 +225,7 @@ const SUBCOMMANDS: &[Summary] = &[
     Summary {
         command: "resync",
         about: "Rebuild the standby from a new snapshot",
-        options: &[YES],
+        options: &[("yes", "Do not prompt. Without a terminal, there is no prompt")],
         example: "etcd-syncer resync",
     },
     Summary {
@@ -291,10 +293,10 @@ const SUBCOMMANDS: &[Summary] = &[
             SNAPSHOT,
             ("overwrite", "Also restore keys that changed later"),
             ("missing-only", "Overwrite no existing key"),
+            PRIMARY,
             SHOW_VALUES,
             DRY_RUN,
             YES,
-            JSON,
         ],
         example: "etcd-syncer undo --prefix=/app/ --deletions=7-9",
     },
@@ -307,13 +309,13 @@ const SUBCOMMANDS: &[Summary] = &[
     Summary {
         command: "snapshot",
         about: "Show the contents of a database",
-        options: &[JSON],
+        options: &[PRINT_VALUES, JSON],
         example: "etcd-syncer dump snapshot saved.db",
     },
     Summary {
         command: "diff",
         about: "Show the differences between two databases",
-        options: &[JSON],
+        options: &[("values-only", "Compare only keys and values"), PRINT_VALUES, JSON],
         example: "etcd-syncer dump diff old.db new.db",
     },
     Summary {

@@ -30,6 +30,7 @@ pub struct Args {
     since: Timestamp,
     /// End at this time or age.
     #[arg(long, value_name = "TIME", value_parser = Timestamp::parse, conflicts_with = "snapshot")]
+    #[arg(alias = "until-time")]
     until: Option<Timestamp>,
     /// Print the values: as a diff below each change, and as base64 in JSON.
     #[arg(long)]

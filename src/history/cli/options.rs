@@ -135,7 +135,7 @@ impl SnapshotArgs {
 #[derive(Debug, clap::Args)]
 pub struct TargetArgs {
     /// Use the state at this time (2026-03-01T14:05:00Z) or age (10m).
-    #[arg(long, value_name = "TIME", value_parser = Timestamp::parse)]
+    #[arg(long, alias = "until", value_name = "TIME", value_parser = Timestamp::parse)]
     until_time: Option<Timestamp>,
     /// Use the state at this revision.
     #[arg(long, value_name = "N", value_parser = 1.., conflicts_with = "until_time")]

@@ -17,7 +17,7 @@ use itertools::Itertools as _;
 use super::options::{KeyArgs, ReaderArgs, SnapshotArgs, TargetArgs};
 use super::progress::while_reading_snapshot;
 use super::undo_plan::{self, Plan};
-use super::undo_report::{CurrentValues, Report};
+use super::undo_report::{CurrentValues, Destination, Report};
 use super::undo_steps::warn_of_steps;
 use super::undo_warnings::{warn_of_missing_related, warn_of_single_keys};
 use crate::PastPosition;
@@ -182,7 +182,8 @@ async fn run(
     };
     let is_related = log_if_slow("reading the keys", preview).await?;
     let steps = log_if_slow("reading related objects", remaining_steps(&undo, &cluster)).await?;
-    let report = Report { extent, values, as_json: args.reader.json };
+    let destination = Destination::of(primary, id);
+    let report = Report { destination, extent, values, as_json: args.reader.json };
     let pending = undo.pending().count();
     let is_final = args.dry_run || pending == 0;
     if is_final || !report.as_json {

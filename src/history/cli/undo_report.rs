@@ -6,11 +6,13 @@ use std::io::{self, Write};
 
 use bytes::Bytes;
 use etcd_syncer_base::etcd::base64;
+use etcd_syncer_base::etcd::ids::ClusterId;
 use etcd_syncer_base::etcd::revision_range::RevisionRange;
 use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_base::text::plural::pluralize;
 use etcd_syncer_base::text::{Escape as _, printable};
 use etcd_syncer_command::output::{ignore_broken_pipe, output_error, print_json, print_wrapped};
+use etcd_syncer_config::ClusterConfig;
 use itertools::Itertools as _;
 use serde::Serialize;
 
@@ -27,7 +29,24 @@ const LEFT_TO_KUBERNETES: [UndoState; 4] =
 
 pub(super) type CurrentValues = HashMap<Bytes, Vec<u8>>;
 
+/// The cluster to which `undo` writes.
+#[derive(Serialize)]
+pub(super) struct Destination {
+    cluster: ClusterId,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    site: Option<String>,
+    endpoints: Vec<String>,
+}
+
+impl Destination {
+    pub(super) fn of(primary: &ClusterConfig, cluster: ClusterId) -> Self {
+        let site = primary.site().map(str::to_owned);
+        Self { cluster, site, endpoints: primary.endpoints.clone() }
+    }
+}
+
 pub(super) struct Report {
+    pub(super) destination: Destination,
     pub(super) extent: Extent,
     /// `None` unless values are to be shown.
     pub(super) values: Option<CurrentValues>,
@@ -38,6 +57,7 @@ pub(super) struct Report {
 struct Json<'a> {
     #[serde(flatten)]
     at: &'a PastPosition,
+    destination: &'a Destination,
     keys: BTreeMap<UndoState, Vec<String>>,
     errors: BTreeMap<String, &'a String>,
     written: Option<RevisionRange>,
@@ -59,6 +79,12 @@ impl Report {
         if self.as_json {
             return self.print_json(undo, steps);
         }
+        let Destination { cluster, site, endpoints } = &self.destination;
+        let site = site.as_ref().map(|site| format!(" ({site})")).unwrap_or_default();
+        print_wrapped(&format!(
+            "Destination: cluster {cluster}{site} at {}",
+            endpoints.join(", ")
+        ))?;
         let mut heading = Vec::from(match self.extent {
             Extent::Until(_) => {
                 format!("The keys {}. Keys created later are kept.\n", undo.at.describe())
@@ -141,6 +167,7 @@ impl Report {
     fn print_json(&self, undo: &Undo, steps: &[Step]) -> Result<(), Fatal> {
         let mut json = Json {
             at: &undo.at,
+            destination: &self.destination,
             keys: BTreeMap::new(),
             errors: undo.errors.iter().map(|(key, reason)| (key.escaped(), reason)).collect(),
             written: undo.written,

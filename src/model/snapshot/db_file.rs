@@ -32,10 +32,16 @@ pub enum FileError {
     Lock { path: PathBuf, why: io::Error },
 }
 
+const MEMBER_DATABASE: &str = "member/snap/db";
+
 impl ToMessage for FileError {
     fn to_message(&self) -> Message {
         match self {
             Self::Open { path, why } => message![format!("cannot open {}: {why}", path.display())],
+            Self::NoFile(path) if path.join(MEMBER_DATABASE).is_file() => message![
+                format!("{} is a data directory", path.display()),
+                hint = format!("pass its database, {}", path.join(MEMBER_DATABASE).display())
+            ],
             Self::NoFile(path) => message![format!("{} is not a regular file", path.display())],
             Self::Compressed { path, packing } => message![
                 format!("{} is packed with {}", path.display(), packing.name()),

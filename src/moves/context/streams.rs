@@ -6,7 +6,7 @@ use std::sync::Arc;
 use etcd_syncer_base::etcd::ids::ClusterId;
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::plural::pluralize;
-use etcd_syncer_base::text::{Escape as _, Message, message};
+use etcd_syncer_base::text::{Command, Escape as _, Message, message};
 use etcd_syncer_command::primary_status::PrimaryStatus;
 use etcd_syncer_command::standby_login::StandbyConnection;
 use etcd_syncer_command::wait_for_stream::with_direction_hint;
@@ -242,11 +242,20 @@ pub fn list_of_streams(names: &[impl AsRef<str>]) -> String {
 
 /// After an earlier move, the cluster that the options call the standby may be the lost primary.
 fn connection_error(base: &Clusters, failure: Failure) -> Fatal {
-    if failure.is_retryable() {
-        with_direction_hint(failure.into(), &base.standby)
-    } else {
-        failure.into()
+    if !failure.is_retryable() {
+        return failure.into();
     }
+    let other_site = base.primary.as_ref().and_then(|primary| primary.site());
+    let (Some(site), Some(other_site)) = (base.standby.site(), other_site) else {
+        return with_direction_hint(failure.into(), &base.standby);
+    };
+    let failover = Command::syncer("promote").option("to", other_site);
+    fatal![
+        Cause::CannotTell,
+        "{site}, the site that is to get the clients, does not respond: ",
+        failure.detail(),
+        hint = message!["if {site} is the lost primary, fail over to {other_site} with ", failover]
+    ]
 }
 
 /// Names the stream in an error, and in the commands for one stream that the error suggests.
@@ -317,7 +326,6 @@ impl Streams {
 #[cfg(test)]
 mod tests {
     use clap::{Args as _, FromArgMatches as _};
-    use etcd_syncer_base::text::Command;
     use etcd_syncer_config::StandbyArgs;
 
     use super::*;

@@ -131,7 +131,12 @@ pub(crate) async fn ready_to_switch(
 }
 
 async fn require_root(clusters: &Clusters) -> Result<Cluster, Fatal> {
-    let primary = clusters.connect_primary().await?;
+    let primary = clusters.connect_primary().await.map_err(|error| {
+        error.with_hint(message![
+            "if the primary is lost, fail over with ",
+            Command::syncer("promote")
+        ])
+    })?;
     primary.require_root().await.map_err(|error| {
         error.with_hint("--primary-user must have role root to freeze the primary")
     })?;

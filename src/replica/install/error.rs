@@ -76,8 +76,8 @@ impl ToMessage for InstallError {
             ],
             Self::Write(error) => error.to_message(),
             Self::TooLarge(failure) => message![
-                "a key in the snapshot is too large for one request to the standby: ",
-                failure.to_message().without_id()
+                "a key in the snapshot exceeds the standby's request limit: ",
+                failure.detail()
             ],
             Self::Panicked => {
                 message!["the snapshot reader panicked", hint = "see the log for details"]

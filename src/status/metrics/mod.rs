@@ -125,7 +125,11 @@ mod tests {
     use super::*;
     use crate::metrics::row::Samples;
 
-    const GUIDE: &str = include_str!("../../../docs/reference/metrics.md");
+    /// The second page has the older names.
+    const GUIDE: &str = concat!(
+        include_str!("../../../docs/reference/metrics.md"),
+        include_str!("../../../docs/guides/upgrading.md")
+    );
 
     /// Generates the guide's tables from the metric definitions.
     fn tables(all: &[(&str, &[Family])]) -> String {
@@ -147,12 +151,9 @@ mod tests {
 
     #[test]
     fn the_guide_lists_every_metric() {
-        for all in [table::ALL, &[("Older names", legacy::ALL)]] {
+        for all in [table::ALL, &[("Deprecated names", legacy::ALL)]] {
             let tables = tables(all);
-            assert!(
-                GUIDE.contains(&tables),
-                "docs/reference/metrics.md must have these tables:\n\n{tables}"
-            );
+            assert!(GUIDE.contains(&tables), "the manual must have these tables:\n\n{tables}");
         }
     }
 

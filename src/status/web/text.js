@@ -61,13 +61,14 @@ function withDetail(text, detail) {
   return [cause + detail, ...hints].join(HINT);
 }
 
+// All times are in UTC, like those in the messages and in the log.
 function clock(unixSeconds, withSeconds) {
   const second = withSeconds ? "2-digit" : undefined;
-  const parts = { hour: "2-digit", minute: "2-digit", second, hourCycle: "h23" };
-  return new Date(unixSeconds * 1000).toLocaleTimeString("en", parts);
+  const parts = { hour: "2-digit", minute: "2-digit", second, hourCycle: "h23", timeZone: "UTC" };
+  return `${new Date(unixSeconds * 1000).toLocaleTimeString("en", parts)} UTC`;
 }
 
 function day(unixSeconds, year) {
-  const parts = { day: "numeric", month: "short", year };
+  const parts = { day: "numeric", month: "short", year, timeZone: "UTC" };
   return new Date(unixSeconds * 1000).toLocaleDateString("en-GB", parts);
 }

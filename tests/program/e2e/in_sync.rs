@@ -29,7 +29,10 @@ async fn miscount(standby: &mut Client) -> Result<()> {
 /// Asserts that the served metrics are those in the guide, except for the metrics of TLS
 /// connections.
 async fn metrics_are_listed(syncer: &Syncer) -> Result<()> {
-    let guide = include_str!("../../../docs/reference/metrics.md");
+    let guide = concat!(
+        include_str!("../../../docs/reference/metrics.md"),
+        include_str!("../../../docs/guides/upgrading.md")
+    );
     let metrics = syncer.metrics().await?;
     let served = metrics.lines().filter_map(|line| {
         let name = line.strip_prefix("# TYPE ")?.split(' ').next()?;

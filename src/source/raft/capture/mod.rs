@@ -18,10 +18,11 @@ use etcd_syncer_base::etcd::pb::raftpb;
 use etcd_syncer_base::etcd::version::Version;
 use etcd_syncer_base::etcd::wal::{Metadata, Snapshot};
 use etcd_syncer_model::pipeline::CommittedEntry;
+use etcd_syncer_net::service_files::write_error;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::timeout;
 
-use segments::CaptureFiles;
+use segments::{CaptureError, CaptureFiles};
 
 #[derive(Debug)]
 pub struct Capture {
@@ -164,7 +165,7 @@ impl CaptureThread<'_> {
     fn write_all(
         mut self,
         mut batches: mpsc::UnboundedReceiver<CaptureBatch>,
-    ) -> Result<(), segments::CaptureError> {
+    ) -> Result<(), CaptureError> {
         let mut is_running = self.persist(None);
         while is_running && let Some(batch) = batches.blocking_recv() {
             is_running = self.persist(Some(&batch));
@@ -177,7 +178,11 @@ impl CaptureThread<'_> {
     fn persist(&mut self, batch: Option<&CaptureBatch>) -> bool {
         while let Err(error) = self.attempt(batch) {
             self.files = None;
-            let error = error.to_string();
+            let error = if let CaptureError::Io(error) = &error {
+                write_error(error).to_string()
+            } else {
+                error.to_string()
+            };
             if error != self.last_error {
                 tracing::error!(
                     "capture to {} failed, retrying every {RETRY_EVERY:?} (replication \
@@ -195,7 +200,7 @@ impl CaptureThread<'_> {
         true
     }
 
-    fn attempt(&mut self, batch: Option<&CaptureBatch>) -> Result<(), segments::CaptureError> {
+    fn attempt(&mut self, batch: Option<&CaptureBatch>) -> Result<(), CaptureError> {
         let files = match &mut self.files {
             Some(files) => files,
             None => self.files.insert(CaptureFiles::open(self.path, self.member)?),

@@ -1,0 +1,180 @@
+//! Decides when a command reads etcdctl's environment variables, and answers those options of
+//! etcdctl that a command does not have.
+
+use std::ffi::OsString;
+
+use clap::error::{ContextKind, ErrorKind};
+use clap::{Arg, ArgMatches, Command};
+use etcd_syncer_base::command_hints::ETCDCTL_OPTIONS;
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
+use etcd_syncer_base::text::{Message, message};
+use etcd_syncer_command::option_sources::without_empty_variables;
+use etcd_syncer_config::{ENDPOINTS_VARIABLE, OnlyCluster, variable};
+
+use super::default_file;
+
+/// How the operator has named the only cluster of a command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Naming {
+    /// With `--endpoints`. The other variables of etcdctl apply.
+    Flag,
+    /// With `ETCDCTL_ENDPOINTS`.
+    Variable,
+    /// With etcd-syncer's own options, or not at all. No variable of etcdctl applies.
+    Other,
+}
+
+/// The arguments as they were typed, and what the environment has.
+pub(super) struct Invocation<'a> {
+    pub(super) arguments: &'a [OsString],
+    /// An empty option, as in `--standby-endpoints=$UNSET`, was meant for some cluster, so neither
+    /// the default file nor a variable of etcdctl may select another.
+    pub(super) has_empty_options: bool,
+    pub(super) variable: &'a dyn Fn(&str) -> Option<OsString>,
+}
+
+impl Invocation<'_> {
+    pub(super) fn read(&self, program: Command) -> Result<ArgMatches, clap::Error> {
+        without_empty_variables(program).try_get_matches_from(self.arguments)
+    }
+
+    pub(super) fn has_endpoints_variable(&self) -> bool {
+        (self.variable)(ENDPOINTS_VARIABLE).is_some_and(|value| !value.is_empty())
+    }
+
+    /// `given` has the options of `command` from the arguments, the environment and the file.
+    pub(super) fn naming(&self, command: &Command, given: &ArgMatches) -> Naming {
+        let mut names = self.arguments.iter().filter_map(|word| word.to_str()?.split('=').next());
+        if names.any(|name| name == "--endpoints") {
+            return Naming::Flag;
+        }
+        let names_cluster = |option: &Arg| {
+            let name = option.get_long().unwrap_or_default();
+            default_file::CLUSTER_SELECTORS.contains(&name)
+                && (given.contains_id(option.get_id().as_str())
+                    || (self.variable)(&variable(name)).is_some())
+        };
+        let has_cluster = command.get_arguments().any(names_cluster);
+        if self.has_endpoints_variable() && !has_cluster && !self.has_empty_options {
+            Naming::Variable
+        } else {
+            Naming::Other
+        }
+    }
+
+    /// The hint about etcdctl's names for a command that was given no cluster.
+    pub(super) fn hint_if_missing(&self, subcommand: &str) -> Option<Message> {
+        match (OnlyCluster::of(subcommand), self.has_endpoints_variable()) {
+            (Some(_), false) => {
+                Some(message!["as for etcdctl, --endpoints and {ENDPOINTS_VARIABLE} work too"])
+            }
+            (None, true) => Some(message!["this command does not read {ENDPOINTS_VARIABLE}"]),
+            (Some(_), true) | (None, false) => None,
+        }
+    }
+}
+
+/// Replaces clap's tip for an unknown option of etcdctl, which would name any similar option.
+pub(super) fn explain(
+    error: &clap::Error,
+    program: &Command,
+    arguments: &[OsString],
+) -> Option<Fatal> {
+    if error.kind() != ErrorKind::UnknownArgument {
+        return None;
+    }
+    let typed = error.get(ContextKind::InvalidArg)?.to_string();
+    let command = arguments.iter().skip(1).find_map(|word| program.find_subcommand(word))?;
+    let hint = right_name(typed.strip_prefix("--")?, command)?;
+    let name = command.get_name();
+    Some(fatal![Cause::Usage, "{name} has no option {typed}", hint = hint])
+}
+
+fn right_name(typed: &str, command: &Command) -> Option<Message> {
+    let has = |name: &str| command.get_arguments().any(|option| option.get_long() == Some(name));
+    let has_cluster = has("primary-endpoints") || has("standby-endpoints");
+    let is_login = typed == "password";
+    if typed == "rev" {
+        return Some(if has("until-revision") {
+            "pass the revision as --until-revision".into()
+        } else {
+            "show, undo, restore and replay take a revision, as --until-revision".into()
+        });
+    }
+    if !ETCDCTL_OPTIONS.contains(&typed) && !is_login {
+        return None;
+    }
+    let name = if is_login { "password-file" } else { typed };
+    Some(match command.get_name() {
+        _ if !has_cluster => "this command does not connect to a cluster".into(),
+        "rejoin" => message!["set {name} below the site's name, in the file of --config"],
+        subcommand if OnlyCluster::of(subcommand).is_some() => {
+            "set ETCDCTL_PASSWORD, or pass only --user to be prompted for the password".into()
+        }
+        _ => message![
+            "this command has two clusters, so pass --primary-{name} or --standby-{name}. With \
+             sites, set {name} below the site's name, in the file of --config"
+        ],
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn words(line: &str) -> Vec<OsString> {
+        ["program"].into_iter().chain(line.split(' ')).map(OsString::from).collect()
+    }
+
+    fn naming(line: &str, variables: &[&str], has_empty_options: bool) -> Naming {
+        let program = crate::cli::command();
+        let arguments = &words(line);
+        let matches = program.clone().try_get_matches_from(arguments).unwrap();
+        let (name, given) = matches.subcommand().unwrap();
+        let variable = &|name: &str| variables.contains(&name).then(|| "host:1".into());
+        let invocation = Invocation { arguments, has_empty_options, variable };
+        invocation.naming(program.find_subcommand(name).unwrap(), given)
+    }
+
+    #[test]
+    fn the_variables_apply_only_if_nothing_else_names_a_cluster() {
+        let set = [ENDPOINTS_VARIABLE];
+        for (line, expected) in [
+            ("undo", Naming::Variable),
+            ("undo --cacert=ca.crt --archive=file:///a", Naming::Variable),
+            ("replay --snapshot=a.db", Naming::Variable),
+            ("undo --endpoints=host:2", Naming::Flag),
+            ("resync --endpoints host:2", Naming::Flag),
+            ("undo --primary-endpoints=host:2", Naming::Other),
+            ("undo --standby-endpoints=host:2", Naming::Other),
+            ("seed --from=a.db out.db", Naming::Other),
+        ] {
+            assert_eq!(naming(line, &set, false), expected, "{line}");
+        }
+        assert_eq!(naming("undo", &[], false), Naming::Other);
+        assert_eq!(naming("replay --snapshot=a.db", &set, true), Naming::Other);
+        let both = [ENDPOINTS_VARIABLE, "ETCD_SYNCER_STANDBY_ENDPOINTS"];
+        assert_eq!(naming("replay --snapshot=a.db", &both, false), Naming::Other);
+    }
+
+    #[test]
+    fn every_command_accepts_etcdctl_names_or_gives_the_right_ones() {
+        let program = crate::cli::command();
+        for command in program.get_subcommands() {
+            let name = command.get_name();
+            for option in ETCDCTL_OPTIONS.into_iter().chain(["password", "rev"]) {
+                let arguments = words(&format!("{name} --{option}=1"));
+                let error = program.clone().try_get_matches_from(&arguments).err();
+                let Some(error) = error.filter(|error| error.kind() == ErrorKind::UnknownArgument)
+                else {
+                    assert!(OnlyCluster::of(name).is_some() || name == "status", "{name} {option}");
+                    continue;
+                };
+                let is_accepted =
+                    OnlyCluster::of(name).is_some() && ETCDCTL_OPTIONS.contains(&option);
+                assert!(!is_accepted, "{name} --{option}");
+                assert!(explain(&error, &program, &arguments).is_some(), "{name} --{option}");
+            }
+        }
+    }
+}
