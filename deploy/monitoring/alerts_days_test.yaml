@@ -16,5 +16,5 @@ tests:
           - exp_labels: {severity: critical, job: orders}
             exp_annotations:
               summary: Stream orders has no running instance that Prometheus can scrape.
-              runbook: absent.md
+              runbook: not-in-sync.md
               runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/not-in-sync.md#no-instance-responds

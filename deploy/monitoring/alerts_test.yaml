@@ -73,12 +73,12 @@ tests:
           - exp_labels: {severity: warning, job: orders}
             exp_annotations:
               summary: Clients use a cluster that is not the primary of stream orders.
-              runbook: clients-left-behind.md
+              runbook: split-brain.md
               runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/split-brain.md#clients-still-use-the-old-primary
           - exp_labels: {severity: warning, job: billing}
             exp_annotations:
               summary: Clients use a cluster that is not the primary of stream billing.
-              runbook: clients-left-behind.md
+              runbook: split-brain.md
               runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/split-brain.md#clients-still-use-the-old-primary
       - alertname: EtcdSyncerClientsLeftBehind
         eval_time: 8m
@@ -127,7 +127,7 @@ tests:
           - exp_labels: {severity: critical, job: orders}
             exp_annotations:
               summary: Stream orders has halted. Replication is stopped until an operator acts.
-              runbook: halted.md
+              runbook: not-in-sync.md
               runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/not-in-sync.md#replication-has-halted
 
   - name: a snapshot of half an hour is progress, and an idle primary needs none
@@ -159,7 +159,7 @@ tests:
             exp_annotations:
               summary: >-
                 Stream installs is behind the primary and has made no progress for 10 minutes.
-              runbook: no-progress.md
+              runbook: not-in-sync.md
               runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/not-in-sync.md
 
   - name: one instance is gone, then both
@@ -178,7 +178,7 @@ tests:
           - exp_labels: {severity: critical, job: orders}
             exp_annotations:
               summary: Stream orders has no running instance that Prometheus can scrape.
-              runbook: absent.md
+              runbook: not-in-sync.md
               runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/not-in-sync.md#no-instance-responds
 
   - name: the active instance has enough headroom, then too little
@@ -199,7 +199,7 @@ tests:
               summary: >-
                 Stream orders is close to the end of the primary's retained raft log and may need a
                 snapshot. The standby may be inconsistent while a snapshot is being installed.
-              runbook: headroom-low.md
+              runbook: not-in-sync.md
               runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/not-in-sync.md#the-lag-is-growing
 
   - name: a learner, then a voter
@@ -236,7 +236,7 @@ tests:
             exp_annotations:
               summary: >-
                 A certificate for the peer connection of stream orders expires in 10d 0h 0m 0s.
-              runbook: certificate-expires.md
+              runbook: failover-at-risk.md
               runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/failover-at-risk.md#a-certificate-expires
 
   - name: one member of the standby has room, the other hardly any
@@ -259,7 +259,7 @@ tests:
               summary: >-
                 The database of etcd member b:2379 is at 90% of its quota. etcd rejects writes when
                 it is full.
-              runbook: database-nearly-full.md
+              runbook: failover-at-risk.md
               runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/failover-at-risk.md#a-database-is-nearly-full
 
   - name: all keys match, then a check finds three changed keys
@@ -278,7 +278,7 @@ tests:
               summary: >-
                 The last check of stream orders found 3 keys that another client changed in the
                 standby.
-              runbook: standby-changed.md
+              runbook: split-brain.md
               runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/split-brain.md#a-client-writes-to-the-standby
 
   - name: stray writes while an instance runs, and before the first scrape of another
@@ -299,7 +299,7 @@ tests:
               summary: >-
                 Another client writes to the standby of stream orders. The stray writes are saved to
                 a file and reverted.
-              runbook: standby-changed.md
+              runbook: split-brain.md
               runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/split-brain.md#a-client-writes-to-the-standby
       - alertname: EtcdSyncerStrayWrites
         eval_time: 45m
@@ -311,7 +311,7 @@ tests:
               summary: >-
                 Another client writes to the standby of stream started. The stray writes are saved
                 to a file and reverted.
-              runbook: standby-changed.md
+              runbook: split-brain.md
               runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/split-brain.md#a-client-writes-to-the-standby
       - alertname: EtcdSyncerStrayWrites
         eval_time: 75m
@@ -338,7 +338,7 @@ tests:
               summary: >-
                 The periodic check of stream orders is overdue, so changes to the standby may go
                 undetected.
-              runbook: check-old.md
+              runbook: failover-at-risk.md
               runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/failover-at-risk.md#the-automatic-check-is-overdue
 
   - name: instances on separate and shared hosts, by pod and by address
@@ -371,12 +371,12 @@ tests:
           - exp_labels: {severity: warning, namespace: together, job: orders, node: n1}
             exp_annotations:
               summary: The instances of stream orders share n1. Losing that host stops replication.
-              runbook: replicas-together.md
+              runbook: failover-at-risk.md
               runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/failover-at-risk.md#both-instances-share-a-host
           - exp_labels: {severity: warning, job: orders, node: db1}
             exp_annotations:
               summary: The instances of stream orders share db1. Losing that host stops replication.
-              runbook: replicas-together.md
+              runbook: failover-at-risk.md
               runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/failover-at-risk.md#both-instances-share-a-host
 
   - name: an archive stops, never starts, or cannot store a base
@@ -507,7 +507,7 @@ tests:
               summary: >-
                 Stream firewall cannot use the standby's peer port, so revisions are merged under
                 load.
-              runbook: ordered-writes-fallback.md
+              runbook: failover-at-risk.md
               runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/failover-at-risk.md#ordered-writes-are-unavailable
 
   - name: one instance finds a failover at risk
@@ -556,8 +556,8 @@ tests:
               summary: >-
                 Most ZooKeeper nodes of stream vanished have disappeared. Their keys will be deleted
                 unless the nodes return in time.
-              runbook: deletions-held.md
-              runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/deletions-held.md
+              runbook: not-in-sync.md
+              runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/not-in-sync.md#zookeepers-deletions-are-held-back
       - alertname: EtcdSyncerOtherZooKeeperTree
         eval_time: 1m
         exp_alerts:
@@ -566,8 +566,8 @@ tests:
               summary: >-
                 The ZooKeeper tree of stream other was emptied or restored, or belongs to another
                 ensemble. No keys are deleted.
-              runbook: deletions-held.md
-              runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/deletions-held.md
+              runbook: not-in-sync.md
+              runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/not-in-sync.md#zookeepers-deletions-are-held-back
 
   # Several streams in one job.
   - name: one labelled stream of a job breaks, and all are named "default"
@@ -661,7 +661,7 @@ tests:
           - exp_labels: {severity: critical, job: fleet, stream: search}
             exp_annotations:
               summary: Stream search has no running instance that Prometheus can scrape.
-              runbook: absent.md
+              runbook: not-in-sync.md
               runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/not-in-sync.md#no-instance-responds
       - alertname: EtcdSyncerStreamLabelMissing
         eval_time: 10m
@@ -671,7 +671,7 @@ tests:
               summary: >-
                 Job fleet has several streams that no target label tells apart, so a healthy stream
                 can hide a broken one. Give the targets of each stream a unique "stream" label.
-              runbook: absent.md
+              runbook: not-in-sync.md
               runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/not-in-sync.md#no-instance-responds
 
   - name: a promoted stream does not hide a broken one in a job without target labels
@@ -737,14 +737,14 @@ tests:
               summary: >-
                 Job fleet has several streams that no target label tells apart, so a healthy stream
                 can hide a broken one. Give the targets of each stream a unique "stream" label.
-              runbook: absent.md
+              runbook: not-in-sync.md
               runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/not-in-sync.md#no-instance-responds
           - exp_labels: {severity: warning, job: copied, stream: x}
             exp_annotations:
               summary: >-
                 Job copied has several streams that no target label tells apart, so a healthy stream
                 can hide a broken one. Give the targets of each stream a unique "stream" label.
-              runbook: absent.md
+              runbook: not-in-sync.md
               runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/not-in-sync.md#no-instance-responds
 
   - name: one job for a stream needs no label, and each outage fires one alert
@@ -781,7 +781,7 @@ tests:
           - exp_labels: {severity: critical, job: orders}
             exp_annotations:
               summary: Stream orders has no running instance that Prometheus can scrape.
-              runbook: absent.md
+              runbook: not-in-sync.md
               runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/not-in-sync.md#no-instance-responds
 
   - name: adding the target label does not make a stream absent
@@ -849,7 +849,7 @@ tests:
               summary: >-
                 Stream new is expected, but never started or has no instance that Prometheus can
                 scrape.
-              runbook: absent.md
+              runbook: not-in-sync.md
               runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/not-in-sync.md#no-instance-responds
       - alertname: EtcdSyncerExpectedStreamAbsent
         eval_time: 20m
@@ -859,14 +859,14 @@ tests:
               summary: >-
                 Stream new is expected, but never started or has no instance that Prometheus can
                 scrape.
-              runbook: absent.md
+              runbook: not-in-sync.md
               runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/not-in-sync.md#no-instance-responds
           - exp_labels: {severity: critical, job: fleet, stream: lost}
             exp_annotations:
               summary: >-
                 Stream lost is expected, but never started or has no instance that Prometheus can
                 scrape.
-              runbook: absent.md
+              runbook: not-in-sync.md
               runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/not-in-sync.md#no-instance-responds
       - alertname: EtcdSyncerAbsent
         eval_time: 20m
@@ -874,7 +874,7 @@ tests:
           - exp_labels: {severity: critical, job: fleet, stream: undeclared}
             exp_annotations:
               summary: Stream undeclared has no running instance that Prometheus can scrape.
-              runbook: absent.md
+              runbook: not-in-sync.md
               runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/not-in-sync.md#no-instance-responds
 
   - name: an expected stream is matched by its own name or by its job without a target label
@@ -901,7 +901,7 @@ tests:
               summary: >-
                 Stream new is expected, but never started or has no instance that Prometheus can
                 scrape.
-              runbook: absent.md
+              runbook: not-in-sync.md
               runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/not-in-sync.md#no-instance-responds
 
   - name: a busy stream hides neither a stalled one nor its overdue check
@@ -942,7 +942,7 @@ tests:
           - exp_labels: {severity: critical, job: fleet, stream: stalled}
             exp_annotations:
               summary: Stream stalled is behind the primary and has made no progress for 10 minutes.
-              runbook: no-progress.md
+              runbook: not-in-sync.md
               runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/not-in-sync.md
       - alertname: EtcdSyncerHeadroomLow
         eval_time: 20m
@@ -952,7 +952,7 @@ tests:
               summary: >-
                 Stream stalled is close to the end of the primary's retained raft log and may need a
                 snapshot. The standby may be inconsistent while a snapshot is being installed.
-              runbook: headroom-low.md
+              runbook: not-in-sync.md
               runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/not-in-sync.md#the-lag-is-growing
       - alertname: EtcdSyncerCheckOld
         eval_time: 6h
@@ -962,7 +962,7 @@ tests:
               summary: >-
                 The periodic check of stream stalled is overdue, so changes to the standby may go
                 undetected.
-              runbook: check-old.md
+              runbook: failover-at-risk.md
               runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/failover-at-risk.md#the-automatic-check-is-overdue
 
   - name: a site rejoins late, and its first rejoin is interrupted
@@ -1371,7 +1371,7 @@ tests:
           - exp_labels: {severity: warning, job: expiring, instance: a}
             exp_annotations:
               summary: The certificate of the router at a expires in 1d 0h 0m 0s.
-              runbook: certificate-expires.md
+              runbook: failover-at-risk.md
               runbook_url: file:///usr/share/doc/etcd-syncer/deploy/runbooks/failover-at-risk.md#a-certificate-expires
     promql_expr_test:
       - expr: count by (job, site) (ALERTS{alertstate="firing", alertname="EtcdSyncerSiteWithoutRoute"})

@@ -5,28 +5,28 @@ start_site paris
 start_site berlin
 at_site paris put /app/color blue
 
-page docs/guides/add-learner.md
+page docs/guides/replace-member.md
 run_block "member add"
 prints "^warning +quorum" etcd-syncer attach --to berlin --dry-run
 prints "attach --to=berlin" etcd-syncer status
 members=$(at_site paris member list)
-run_block "etcd-syncer attach"
+run_block "etcd-syncer attach --to berlin"
 test "$(at_site paris member list)" = "$members"
 prints blue at_site berlin get /app/color
 
 # The harness runs in the same shell, on a value that only just fits into a request.
 head -c 1572800 /dev/zero | tr '\0' x | at_site paris put /large
 at_site paris snapshot save backup.db
-page docs/guides/replay-harness.md
+page docs/guides/rehearse.md
 run_block "replay_into_scratch()"
 run_section "A snapshot alone"
 
-page docs/guides/add-learner.md
+page docs/guides/replace-member.md
 at_site paris member add paris2 --peer-urls http://10.0.0.2:2380
 prints "member count is unequal" etcd --name paris2 --initial-cluster-state existing \
   --initial-cluster paris1=http://10.0.0.1:2380,paris2=http://10.0.0.2:2380 \
   --listen-peer-urls http://10.0.0.2:2380 --initial-advertise-peer-urls http://10.0.0.2:2380
 prints "deadline exceeded" at_site paris put /app/size large --command-timeout 2s
-run_page
+run_section "Adding a voter while the learner is attached"
 eventually at_site paris put /app/color red
 eventually prints red at_site berlin get /app/color

@@ -31,6 +31,7 @@ scenarios! {
     production_backup,
     router needs "tests/tools/monitoring/install.sh",
     backup,
+    etcdctl_names,
     add_learner,
     operations,
     streams,

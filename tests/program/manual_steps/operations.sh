@@ -13,6 +13,12 @@ start_pair "listen-peer-url: http://10.1.0.9:2390"
 
 page docs/guides/monitoring.md
 run_block "etcd-syncer status" until_prints "^in sync +yes"
+touch heartbeat
+python3 -m http.server --bind 127.0.0.1 8080 > heartbeats.log 2>&1 &
+eventually curl --silent --fail http://127.0.0.1:8080/
+replace https://heartbeat.example.com/etcd http://127.0.0.1:8080/heartbeat
+run_section "Without Prometheus"
+eventually grep "GET /heartbeat" heartbeats.log
 
 page docs/guides/rehearse.md
 run_section "Rehearsing a failover"
@@ -61,7 +67,10 @@ rm -r rome.etcd
 start_site rome
 run_page
 
-page docs/guides/replay-harness.md
-run_page
+page docs/guides/rehearse.md
+run_section "Snapshot-replay harness"
+run_section "A snapshot alone"
+run_section "A snapshot and a log"
+run_section "Inspecting files"
 if etcd-syncer dump diff --values-only backup.db scratch.etcd > differences; then exit 1; fi
 prints "^! key +.?/app/color" cat differences

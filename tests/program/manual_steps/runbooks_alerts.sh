@@ -65,8 +65,8 @@ openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=s
   -addext basicConstraints=CA:FALSE -addext subjectAltName=IP:127.0.0.1 \
   -keyout status.key -out status.crt
 start_syncer --status-cert-file status.crt --status-key-file status.key
-replace http://127.0.0.1:2391/metrics "--cacert status.crt https://127.0.0.1:2391/metrics"
-run_block "curl" until_prints "^etcd_syncer_certificate"
+eventually prints '^etcd_syncer_certificate_expiry_timestamp_seconds\{link="status"\} [0-9]+' \
+  curl -sS --cacert status.crt https://127.0.0.1:2391/metrics
 
 stop_syncer
 sed '/10.1.0.1:2379/a\    peer-urls: http://10.1.0.1:2381' /etc/etcd-syncer.yaml > faulty.yaml

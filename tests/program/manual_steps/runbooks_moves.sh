@@ -39,6 +39,11 @@ replicates paris berlin
 seen=$(at_site paris get /probe --write-out json | jq .header.revision)
 kill_site paris
 run_block "status" until_prints "^paris +primary +unreachable"
+# Each wrong command leads to the right one.
+for wrong in "promote --to paris" "switch --to paris" "switch --to berlin"; do
+  # shellcheck disable=SC2086 # The words are the arguments.
+  prints "etcd-syncer promote .*--to=berlin" etcd-syncer $wrong
+done
 run_block "promote --to berlin"
 hook_has_moved paris berlin
 has_lease berlin

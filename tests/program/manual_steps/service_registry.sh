@@ -1,5 +1,5 @@
 # shellcheck shell=bash disable=SC2154 # shared.sh sets the variables.
-# Follows docs/guides/service-registry.md. Providers come and go in both registries during a
+# Follows docs/guides/zookeeper.md. Providers come and go in both registries during a
 # switchover, a rejoin, the loss of a site with its instances, a failback and a failed private line.
 
 providers=/dubbo/com.example.Orders/providers
@@ -212,7 +212,7 @@ for site in paris berlin; do echo "only-for-$site" > "/etc/etcd-syncer/$site.pas
   at_site paris auth enable
 } 2> auth.log
 
-page docs/guides/service-registry.md
+page docs/guides/zookeeper.md
 run_section "1. Replicate between the sites"
 etcd-syncer seed --to berlin seed.db
 restore_site berlin seed.db "${etcd_flags[@]}"
@@ -229,7 +229,7 @@ run_section "2. Replicate ZooKeeper into the primary"
 start_host paris
 run_section "3. Connect the clients"
 proxy_pid=$!
-read -ra proxy_command < <(grep -m 1 '^etcd grpc-proxy' "$REPOSITORY/docs/guides/service-registry.md" | sed 's/ >.*//')
+read -ra proxy_command < <(grep -m 1 '^etcd grpc-proxy' "$REPOSITORY/docs/guides/zookeeper.md" | sed 's/ >.*//')
 replace "--user root" "--user root:secret"
 replace "user add consumer" "user add consumer:secret"
 run_section "Reading from the nearby standby"

@@ -18,6 +18,8 @@ EOF
 page docs/guides/watch.md
 replace "systemctl enable --now etcd-syncer" start_syncer
 run_page
+wait_in_sync
+prints "^equal" etcd-syncer check
 stop_syncer
 rm /etc/etcd-syncer.yaml
 kill_site paris

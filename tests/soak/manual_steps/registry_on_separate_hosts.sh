@@ -1,5 +1,5 @@
 # shellcheck shell=bash disable=SC2154 # shared.sh sets the variables.
-# Follows docs/guides/service-registry.md with real clients, each host in its own network namespace.
+# Follows docs/guides/zookeeper.md with real clients, each host in its own network namespace.
 # paris is lost, and the operator fails over two minutes later. No consumer may lose a provider.
 # The registry has no auth, because Dubbo's client cannot log in.
 
@@ -121,7 +121,7 @@ start_site paris
 mkdir /etc/etcd-syncer
 for site in paris berlin; do echo unused > "/etc/etcd-syncer/$site.password"; done
 
-page docs/guides/service-registry.md
+page docs/guides/zookeeper.md
 run_section "1. Replicate between the sites"
 etcd-syncer seed --to berlin seed.db
 restore_site berlin seed.db
@@ -130,7 +130,7 @@ systemctl enable --now etcd-syncer
 wait_in_sync
 start_router
 start_dubbo $older_provider zookeeper://zk1:2181 20880
-run_block "zookeeper-servers"
+run_block "zookeeper-servers: "
 eventually prints "/providers/.*$older_provider" at_site berlin get --prefix --keys-only /dubbo/
 run_section "2. Replicate ZooKeeper into the primary"
 for host in "${newer_providers[@]}"; do start_newer_provider "$host"; done
@@ -139,7 +139,7 @@ replace "etcd grpc-proxy" "on_host $remote_proxy etcd grpc-proxy"
 run_section "3. Connect the clients"
 replace "etcd grpc-proxy" "on_host $local_proxy etcd grpc-proxy"
 run_block "local-proxy.log"
-mapfile -t registries < <(grep -o 'etcd3://[^`]*' "$REPOSITORY/docs/guides/service-registry.md")
+mapfile -t registries < <(grep -o 'etcd3://[^`]*' "$REPOSITORY/docs/guides/zookeeper.md")
 start_dubbo $remote_consumer "${registries[0]}"
 start_dubbo $local_consumer "${registries[1]}"
 living=("$older_provider" "${newer_providers[@]}")

@@ -304,7 +304,7 @@ spec:
             summary: >-
               The certificate of the router at {{ $labels.instance }} expires in
               {{ $value | humanizeDuration }}.
-            runbook: certificate-expires.md
+            runbook: failover-at-risk.md
             runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/failover-at-risk.md#a-certificate-expires'
 
         - alert: EtcdSyncerClientsLeftBehind
@@ -319,7 +319,7 @@ spec:
             summary: >-
               Clients use a cluster that is not the primary of stream
               {{ or $labels.stream $labels.job }}.
-            runbook: clients-left-behind.md
+            runbook: split-brain.md
             runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/split-brain.md#clients-still-use-the-old-primary'
 
         - alert: EtcdSyncerHalted
@@ -335,7 +335,7 @@ spec:
             summary: >-
               Stream {{ or $labels.stream $labels.job }} has halted. Replication is stopped until an
               operator acts.
-            runbook: halted.md
+            runbook: not-in-sync.md
             runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/not-in-sync.md#replication-has-halted'
 
         - alert: EtcdSyncerNoProgress
@@ -357,7 +357,7 @@ spec:
             summary: >-
               Stream {{ or $labels.stream $labels.job }} is behind the primary and has made no
               progress for 10 minutes.
-            runbook: no-progress.md
+            runbook: not-in-sync.md
             runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/not-in-sync.md'
 
         # `etcd_syncer:stream_expected` is recorded by the Helm chart or by your own rules.
@@ -373,7 +373,7 @@ spec:
             summary: >-
               Stream {{ or $labels.stream $labels.job }} is expected, but never started or has no
               instance that Prometheus can scrape.
-            runbook: absent.md
+            runbook: not-in-sync.md
             runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/not-in-sync.md#no-instance-responds'
 
         # Detects different stream names among unlabelled targets, and different names or standbys
@@ -398,7 +398,7 @@ spec:
             summary: >-
               Job {{ $labels.job }} has several streams that no target label tells apart, so a healthy
               stream can hide a broken one. Give the targets of each stream a unique "stream" label.
-            runbook: absent.md
+            runbook: not-in-sync.md
             runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/not-in-sync.md#no-instance-responds'
 
         - alert: EtcdSyncerFailoverAtRisk
@@ -423,7 +423,7 @@ spec:
               Stream {{ or $labels.stream $labels.job }} is close to the end of the primary's retained
               raft log and may need a snapshot. The standby may be inconsistent while a snapshot is
               being installed.
-            runbook: headroom-low.md
+            runbook: not-in-sync.md
             runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/not-in-sync.md#the-lag-is-growing'
 
         - alert: EtcdSyncerPromotedToVoter
@@ -448,7 +448,7 @@ spec:
             summary: >-
               A certificate for the {{ $labels.link }} connection of stream
               {{ or $labels.stream $labels.job }} expires in {{ $value | humanizeDuration }}.
-            runbook: certificate-expires.md
+            runbook: failover-at-risk.md
             runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/failover-at-risk.md#a-certificate-expires'
 
         # Covers every etcd member that this Prometheus scrapes, which should include the standby.
@@ -463,7 +463,7 @@ spec:
             summary: >-
               The database of etcd member {{ $labels.instance }} is at
               {{ $value | humanizePercentage }} of its quota. etcd rejects writes when it is full.
-            runbook: database-nearly-full.md
+            runbook: failover-at-risk.md
             runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/failover-at-risk.md#a-database-is-nearly-full'
 
         - alert: EtcdSyncerStandbyChanged
@@ -474,7 +474,7 @@ spec:
             summary: >-
               The last check of stream {{ or $labels.stream $labels.job }} found {{ $value }} keys
               that another client changed in the standby.
-            runbook: standby-changed.md
+            runbook: split-brain.md
             runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/split-brain.md#a-client-writes-to-the-standby'
 
         - alert: EtcdSyncerStrayWrites
@@ -490,7 +490,7 @@ spec:
             summary: >-
               Another client writes to the standby of stream {{ or $labels.stream $labels.job }}. The
               stray writes are saved to a file and reverted.
-            runbook: standby-changed.md
+            runbook: split-brain.md
             runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/split-brain.md#a-client-writes-to-the-standby'
 
         # While the link is down, the instance beside the primary may keep the archive current.
@@ -564,7 +564,7 @@ spec:
             summary: >-
               The periodic check of stream {{ or $labels.stream $labels.job }} is overdue, so changes
               to the standby may go undetected.
-            runbook: check-old.md
+            runbook: failover-at-risk.md
             runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/failover-at-risk.md#the-automatic-check-is-overdue'
 
         # The host comes from kube-state-metrics in Kubernetes, otherwise from the target's address.
@@ -584,7 +584,7 @@ spec:
             summary: >-
               The instances of stream {{ or $labels.stream $labels.job }} share {{ $labels.node }}.
               Losing that host stops replication.
-            runbook: replicas-together.md
+            runbook: failover-at-risk.md
             runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/failover-at-risk.md#both-instances-share-a-host'
 
         - alert: EtcdSyncerOrderedWritesFallback
@@ -596,7 +596,7 @@ spec:
             summary: >-
               Stream {{ or $labels.stream $labels.job }} cannot use the standby's peer port, so
               revisions are merged under load.
-            runbook: ordered-writes-fallback.md
+            runbook: failover-at-risk.md
             runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/failover-at-risk.md#ordered-writes-are-unavailable'
 
         - alert: EtcdSyncerDeletionsHeld
@@ -610,8 +610,8 @@ spec:
             summary: >-
               Most ZooKeeper nodes of stream {{ or $labels.stream $labels.job }} have disappeared.
               Their keys will be deleted unless the nodes return in time.
-            runbook: deletions-held.md
-            runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/deletions-held.md'
+            runbook: not-in-sync.md
+            runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/not-in-sync.md#zookeepers-deletions-are-held-back'
 
         - alert: EtcdSyncerOtherZooKeeperTree
           expr: max by (namespace, job, stream) (etcd_syncer_zookeeper_other_tree) == 1
@@ -621,8 +621,8 @@ spec:
             summary: >-
               The ZooKeeper tree of stream {{ or $labels.stream $labels.job }} was emptied or
               restored, or belongs to another ensemble. No keys are deleted.
-            runbook: deletions-held.md
-            runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/deletions-held.md'
+            runbook: not-in-sync.md
+            runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/not-in-sync.md#zookeepers-deletions-are-held-back'
 
     # A separate group, so that reading a week of samples does not delay the other alerts.
     - name: etcd-syncer-history
@@ -658,5 +658,5 @@ spec:
             summary: >-
               Stream {{ or $labels.stream $labels.job }} has no running instance that Prometheus can
               scrape.
-            runbook: absent.md
+            runbook: not-in-sync.md
             runbook_url: '{{ or $externalLabels.etcd_runbooks_url "file:///usr/share/doc/etcd-syncer/deploy/runbooks" }}/not-in-sync.md#no-instance-responds'
