@@ -111,7 +111,7 @@ schema_lists_every_option() {
       grep -vxE "$set_by_chart|$unsupported") >&2 ||
     fail "definitions.config in $chart/values.schema.json (<) differs from the options in src (>)"
   diff <(jq -r '.definitions.siteConfig.properties | keys[]' "$chart/values.schema.json" | sort) \
-    <(awk '/const ([A-Z_]+_OPTIONS|HOOK):/, /;$/' src/config/sites.rs src/base/command_hints.rs |
+    <(awk '/const ((SITE_[A-Z]+|LEARNER)_OPTIONS|HOOK):/, /;$/' src/config/sites.rs src/base/command_hints.rs |
       grep -oE '"[-a-z]+"' | tr -d '"' | sort) >&2 ||
     fail "definitions.siteConfig in $chart/values.schema.json (<) differs from the options in src (>)"
 }

@@ -123,7 +123,7 @@ async fn a_switchover_reads_little_while_clients_wait() -> Result<()> {
     let at_freeze = sent().await?;
     let output = switch.finish().await?;
     let stderr = &output.stderr;
-    ensure!(output.is_success() && stderr.contains("roughly 0.1 s"), "{stderr}");
+    ensure!(output.is_success() && stderr.contains("up to about 0.5 s"), "{stderr}");
     let before = at_freeze - at_start;
     let during = sent().await? - at_freeze;
     ensure!(during < before / 4.0, "{before} bytes, then {during}");

@@ -404,7 +404,7 @@ async fn fail_over_after_an_oversized_put(raises_limit: bool) -> Result<()> {
     primary.kill(0)?;
     let stderr = stopped_failover(&standby, &archive).await?;
     let warning = missing_writes(&stderr)?;
-    ensure!(warning.contains("too large") && !warning.contains("gap"), "{warning}");
+    ensure!(warning.contains("request limit") && !warning.contains("gap"), "{warning}");
     if !raises_limit {
         let report = accept_loss(&standby, &archive).await?;
         return step(&report, "archived-writes-missing").map(drop);
