@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Installs /new.deb on a host without a configuration. Then upgrades /old.deb, whose configuration
-# was edited, without a terminal, and rolls back.
+# Installs /new.deb on a new host, and over /old.deb with its unedited sample. Then upgrades /old.deb
+# with an edited configuration, without a terminal, and rolls back.
 # shellcheck source=shared.sh
 source "$(dirname "$0")/shared.sh"
 
@@ -19,12 +19,16 @@ start_etcd localhost 127.0.0.1
 etcdctl put /app/color saved
 etcdctl snapshot save nightly.db
 gzip nightly.db
-etcdctl del /app/color
 
-install_package /new.deb
-ETCDCTL_ENDPOINTS=http://127.0.0.1:2379 etcd-syncer undo --snapshot nightly.db.gz --prefix /app/ --yes
-prints saved etcdctl get /app/color
-apt-get purge --yes etcd-syncer > apt.log
+for packages in /new.deb "/old.deb /new.deb"; do
+  for package in $packages; do
+    install_package "$package"
+  done
+  etcdctl del /app/color
+  ETCDCTL_ENDPOINTS=http://127.0.0.1:2379 etcd-syncer undo --snapshot nightly.db.gz --prefix /app/ --yes
+  prints saved etcdctl get /app/color
+  apt-get purge --yes etcd-syncer > apt.log
+done
 
 install_package /old.deb
 tee /etc/etcd-syncer.yaml > edited.yaml << 'END'
@@ -46,4 +50,4 @@ for package in /new.deb /old.deb /new.deb; do
   archives "after-restart-$process"
   echo "$(etcd-syncer --version) archives with the edited file"
 done
-echo "ok: a new host reads etcdctl's variables, and an upgrade and a rollback keep the file and the service"
+echo "ok: an unconfigured host reads etcdctl's variables, and an upgrade and a rollback keep the file and the service"
