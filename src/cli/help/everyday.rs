@@ -95,14 +95,28 @@ fn footer(command: &Command, has_index: bool) -> String {
         lines.push("Without a file, connect with etcdctl's options or variables.".to_owned());
     }
     if has_index {
-        let index = command
-            .get_arguments()
-            .filter(|option| !option.is_hide_set() && !option.is_positional())
-            .map(index_line)
-            .join("\n");
-        lines.push(format!("\nAll options and variables:\n{index}"));
+        lines.push(index(command));
     }
     lines.join("\n")
+}
+
+/// Ends a complete help with the index if it omits an option of the file, for the same scripts.
+pub(super) fn with_index_of_omitted(command: Command) -> Command {
+    if !command.get_arguments().any(|option| option.is_hide_set() && is_indexed(option)) {
+        return command;
+    }
+    let footer = command.get_after_help().map(ToString::to_string).unwrap_or_default();
+    let index = index(&command);
+    command.after_help(format!("{footer}\n{index}"))
+}
+
+fn is_indexed(option: &Arg) -> bool {
+    !option.is_positional() && (!option.is_hide_set() || option.get_env().is_some())
+}
+
+fn index(command: &Command) -> String {
+    let lines = command.get_arguments().filter(|option| is_indexed(option)).map(index_line);
+    format!("\nAll options and variables:\n{}", lines.format("\n"))
 }
 
 /// An option's names and its variables. A password has a variable beside that of its file.

@@ -49,6 +49,9 @@ pub(super) fn as_requested(program: Command, arguments: &[OsString], is_terminal
     if asks_for_help && !has("--help-all") {
         return everyday::long(program, is_terminal);
     }
+    if has("--help-all") && !is_terminal {
+        return program.mut_subcommands(everyday::with_index_of_omitted);
+    }
     program
 }
 
@@ -194,12 +197,13 @@ mod tests {
             let text = printed(&format!("{name} --help"), false);
             let options = command
                 .get_arguments()
-                .filter(|option| !option.is_hide_set())
+                .filter(|option| !option.is_hide_set() || option.get_env().is_some())
                 .filter_map(Arg::get_long);
-            for option in options {
-                assert!(text.contains(&format!(" --{option}")), "{name} --{option}");
-            }
             let complete = printed(&format!("{name} --help-all"), false);
+            for option in options {
+                let flag = format!(" --{option}");
+                assert!(text.contains(&flag) && complete.contains(&flag), "{name} --{option}");
+            }
             let words = |text: &str| {
                 Vec::from_iter(
                     text.split(|letter: char| !letter.is_ascii_uppercase() && letter != '_')
