@@ -48,7 +48,10 @@ impl Haproxy {
         let security = a.security().context("the cluster is not secured")?;
         remember_access(haproxy.url(), security.access(true)?);
         // A member that lacks the previous change of auth would have the next one rejected.
-        create_user(a.client_of(0).await?).await?;
+        // Another member may have made that change, so a linearizable read first waits for it.
+        let mut client = a.client_of(0).await?;
+        client.get("any", None).await?;
+        create_user(client).await?;
         let files = security.issue(USER)?;
 
         let path = |path: &Path| path.display().to_string();
