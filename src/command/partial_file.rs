@@ -20,15 +20,18 @@ pub struct PartialFile {
 
 impl PartialFile {
     pub fn create(destination: &Path) -> io::Result<Self> {
-        let destination = destination.to_owned();
-        if let Some(file) = open_unnamed(directory(&destination)) {
-            return Ok(Self { file, destination, temporary_name: None });
-        }
+        let Some(file) = open_unnamed(directory(destination)) else {
+            return Self::with_temporary_name(destination);
+        };
+        Ok(Self { file, destination: destination.to_owned(), temporary_name: None })
+    }
+
+    fn with_temporary_name(destination: &Path) -> io::Result<Self> {
         let name = destination.file_name().unwrap_or_default();
         let mut builder = Builder::new();
         builder.prefix(name).suffix(".partial");
-        let (file, path) = builder.tempfile_in(directory(&destination))?.into_parts();
-        Ok(Self { file, destination, temporary_name: Some(path) })
+        let (file, path) = builder.tempfile_in(directory(destination))?.into_parts();
+        Ok(Self { file, destination: destination.to_owned(), temporary_name: Some(path) })
     }
 
     pub fn as_file(&self) -> &File {
@@ -106,5 +109,27 @@ mod tests {
         written(&path, "third").persist(true).unwrap();
         assert_eq!(std::fs::read_to_string(&path).unwrap(), "third");
         assert_eq!(files(), 1);
+    }
+
+    #[test]
+    fn a_temporary_name_is_private_and_removed_afterwards() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("out.db");
+        let files = || -> Vec<PathBuf> {
+            directory.path().read_dir().unwrap().map(|entry| entry.unwrap().path()).collect()
+        };
+        let abandoned = PartialFile::with_temporary_name(&path).unwrap();
+        let [temporary] = <[PathBuf; 1]>::try_from(files()).unwrap();
+        let name = temporary.file_name().unwrap().to_str().unwrap();
+        assert!(name.starts_with("out.db") && name.ends_with(".partial"), "{name}");
+        assert_eq!(temporary.metadata().unwrap().permissions().mode() & 0o777, 0o600);
+        drop(abandoned);
+        assert!(files().is_empty());
+
+        let partial = PartialFile::with_temporary_name(&path).unwrap();
+        partial.as_file().write_all(b"complete").unwrap();
+        partial.persist(false).unwrap();
+        assert_eq!(std::fs::read_to_string(&path).unwrap(), "complete");
+        assert_eq!(files(), [path]);
     }
 }

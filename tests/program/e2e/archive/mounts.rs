@@ -1,4 +1,4 @@
-//! Archives into a directory whose mount is read-only, or refuses chmod.
+//! Writes an archive or another output to a mount that is read-only, or refuses chmod.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -6,8 +6,8 @@ use std::os::unix::fs::PermissionsExt as _;
 use anyhow::{Result, ensure};
 use etcd_syncer_harness::program::assert_contains_all;
 use etcd_syncer_harness::{
-    Archive, Capture as _, Cluster, CommandOutput, PATIENCE, Source, SyncerBuilder, Version,
-    binary, read_keys, tools,
+    Archive, Capture as _, Cluster, CommandOutput, PATIENCE, Source, Syncer, SyncerBuilder,
+    Version, attach_within, binary, clusters, eventually, read_keys, tools,
 };
 use serde_json::Value;
 
@@ -59,6 +59,29 @@ async fn a_read_only_directory_gets_the_remedy_for_the_units_sandbox() -> Result
     let mut syncer = builder.data_dir(&archive.path("store/data")).spawn()?;
     syncer.wait_exit(PATIENCE).await?;
     assert_contains_all(&syncer.log()?, &["--data-dir", "ReadWritePaths"])
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_read_only_capture_or_dump_gets_the_same_remedy() -> Result<()> {
+    tools::require(&["root"])?;
+    let (primary, standby) = clusters(Version::V3_6, Version::V3_6).await?;
+    let scratch = Cluster::builder(Version::V3_6).start().await?;
+    let archive = Archive::in_directory()?;
+    let program = program_after(&archive, "mount --bind -o ro store store")?;
+    primary.save(0, &archive.path("backup.db")).await?;
+    let mut replay = tokio::process::Command::new(&program);
+    replay.args(["replay", "--snapshot=backup.db", "--primary-cluster-id=1"]);
+    replay.args(["--dump-state=store/state", "--standby-endpoints", &scratch.endpoints()]);
+    let refused = replay.capture().await?;
+    refused.assert_failure()?;
+    assert_contains_all(&refused.printed(), &["--dump-state", "ReadWritePaths"])?;
+
+    let builder = Syncer::builder(&primary, &standby)?.program(program);
+    let builder = builder.args(["--capture=store/log"]);
+    let (syncer, _) = Box::pin(attach_within(&primary, builder, PATIENCE)).await?;
+    let has_remedy =
+        async || assert_contains_all(&syncer.log()?, &["capture to", "ReadWritePaths"]);
+    eventually("the log has the remedy", PATIENCE, has_remedy).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

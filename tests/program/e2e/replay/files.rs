@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use etcd_syncer_harness::program::run;
+use etcd_syncer_harness::program::{assert_contains_all, run};
 use etcd_syncer_harness::{Cluster, PATIENCE, Process, Version, binary, clusters, eventually};
 
 use super::{assert_mentions, assert_replay_refused, path, replay_report, replay_without_effect};
@@ -73,6 +73,24 @@ async fn compressed_snapshots_pipes_and_padded_logs_are_named_as_such() -> Resul
     File::options().write(true).open(log)?.set_len(8 << 40)?;
     let output = replay_without_effect(&standby, &["--data-dir", path(disk)?]).await?;
     assert_mentions(&output, 1, &["the log is unreadable beyond this point"])
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_data_directory_in_place_of_a_snapshot_gets_the_path_of_its_database() -> Result<()> {
+    let mut primary = Cluster::builder(Version::V3_6).start().await?;
+    primary.client().await?.put("/app/key", "the-value", None).await?;
+    primary.stop(0).await?;
+    let disk = primary.data_dir(0)?;
+    let show =
+        async |snapshot: &str| run(disk, &["show", "/app/key", "--snapshot", snapshot], &[]).await;
+    let refused = show(path(disk)?).await?;
+    refused.assert_failure()?;
+    let database = disk.join("member/snap/db");
+    assert_contains_all(&refused.printed(), &["is a data directory", path(&database)?])?;
+
+    let shown = show(path(&database)?).await?;
+    shown.assert_success()?;
+    assert_contains_all(&shown.printed(), &["the-value"])
 }
 
 /// A `.snap` file that is a pipe blocks like a file on an unresponsive network mount.
