@@ -22,6 +22,7 @@ use etcd_syncer_replica::{
 };
 use tokio::time::Instant;
 
+use super::catch_up_policy::{CatchUpPolicy, Decision, Probe};
 use super::pacer::Pacer;
 use super::raise_index::IndexGoal;
 use super::refuse_chain::refuse_chain;
@@ -32,19 +33,7 @@ use crate::context::clusters::Clusters;
 use crate::report::client_impact::ClientImpact;
 use crate::report::step_timings::{Outcome, StepLog};
 
-/// The maximum lag of the standby at the freeze. `CATCH_UP_TIMEOUT` is the time allowed to get
-/// there.
-const LAG_MAX: Duration = Duration::from_secs(2);
-/// While the lag is above this and still falling fast, the freeze is delayed to shorten the
-/// downtime.
-const LAG_GOAL: Duration = Duration::from_millis(100);
-const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
 const PROBE_EVERY: Duration = Duration::from_secs(1);
-/// The most padding revisions that may be left to write during the freeze: one or two seconds.
-const PADDING_MAX: i64 = 5_000;
-/// The looser limits for a standby that stops catching up. Clients then wait about ten seconds.
-const LAG_HARD_MAX: Duration = Duration::from_secs(5);
-const PADDING_HARD_MAX: i64 = 50_000;
 /// An aligned standby starts merging if it is more than this many revisions behind, and the gap has
 /// not shrunk since the previous comparison or persists after `EXACT_WITHIN`.
 const GAP_MIN: i64 = 500;
@@ -199,8 +188,7 @@ async fn falls_behind(
 async fn wait_for_low_lag(clusters: &Clusters, primary: &Cluster) -> Result<(), Fatal> {
     let mut standby = clusters.standby().await?;
     let began = Instant::now();
-    let mut previous_padding = i64::MAX;
-    let mut previous_lag = 2 * LAG_MAX;
+    let mut policy = CatchUpPolicy::new();
     loop {
         let probed_at = Instant::now();
         // The alarm query is itself a log entry, so it marks the point that the standby must reach.
@@ -225,41 +213,29 @@ async fn wait_for_low_lag(clusters: &Clusters, primary: &Cluster) -> Result<(), 
         let gap = checkpoint.revision.0 - standby.about().await?.revision;
         // Clients would have to wait until an aligned standby has written these padding revisions.
         let padding = if checkpoint.is_aligned() { gap } else { 0 };
-        let is_late = began.elapsed() > CATCH_UP_TIMEOUT;
-        // Waiting longer does not help. The standby catches up once the primary is frozen.
-        let is_closest = is_late || padding > PADDING_MAX && padding >= previous_padding;
-        let is_close_enough = if is_closest {
-            lag <= LAG_HARD_MAX && padding <= PADDING_HARD_MAX
-        } else {
-            lag <= LAG_MAX && padding <= PADDING_MAX
-        };
-        if is_close_enough {
-            if lag > LAG_GOAL && lag < previous_lag * 9 / 10 {
-                previous_lag = lag;
-                continue;
-            }
-            return Ok(());
+        match policy.decide(Probe { elapsed: began.elapsed(), lag, padding }) {
+            Decision::Ready => return Ok(()),
+            Decision::ProbeNow => {}
+            Decision::ProbeLater => tokio::time::sleep(PROBE_EVERY).await,
+            Decision::Refuse => return Err(too_far_behind(lag, padding)),
         }
-        if (is_late || padding > RAISED_MAX)
-            && let Some(warning) = padding_warning(padding)
-        {
-            return Err(Fatal::new(Cause::Failed, warning));
-        }
-        if is_late {
-            let missing = (padding > 0)
-                .then(|| format!(" and is missing {}", pluralize(padding, "revision")));
-            return Err(fatal![
-                Cause::Failed,
-                format!(
-                    "the standby is {lag:.0?} behind{}, and is not catching up",
-                    missing.unwrap_or_default()
-                ),
-                hint = "switch over when the primary is less busy"
-            ]);
-        }
-        previous_padding = padding;
-        tokio::time::sleep(PROBE_EVERY).await;
     }
+}
+
+fn too_far_behind(lag: Duration, padding: i64) -> Fatal {
+    if let Some(warning) = padding_warning(padding) {
+        return Fatal::new(Cause::Failed, warning);
+    }
+    let missing =
+        (padding > 0).then(|| format!(" and is missing {}", pluralize(padding, "revision")));
+    fatal![
+        Cause::Failed,
+        format!(
+            "the standby is {lag:.0?} behind{}, and is not catching up fast enough",
+            missing.unwrap_or_default()
+        ),
+        hint = "switch over when the primary is less busy"
+    ]
 }
 
 /// Like `wait_for_standby`, but switches `mode` to merging if necessary, and waits again.
