@@ -5,12 +5,13 @@ pub(super) mod limits;
 mod moves;
 mod ordered_writes;
 mod primary_flags;
+mod revisions;
 mod users_and_history;
 
 use etcd_client::AlarmType;
-use etcd_syncer_base::etcd::ids::{ClusterId, MemberId, RaftIndex};
+use etcd_syncer_base::etcd::ids::{ClusterId, MemberId};
 use etcd_syncer_base::exit::Fatal;
-use etcd_syncer_base::text::{Command, Escape as _, message};
+use etcd_syncer_base::text::{Escape as _, message};
 use etcd_syncer_command::freeze_alarms::Freezing as _;
 use etcd_syncer_command::standby_members::{find_divergence, find_missing};
 use etcd_syncer_command::standby_version::find_unsupported_version;
@@ -18,7 +19,7 @@ use etcd_syncer_config::{ClusterConfig, Config};
 use etcd_syncer_net::client::Role;
 use etcd_syncer_net::client::auth_session::AuthSession;
 use etcd_syncer_replica::standby::Space;
-use etcd_syncer_replica::{Claim, Contact, ContactError, RevisionMode, first_contact};
+use etcd_syncer_replica::{Claim, Contact, ContactError, first_contact};
 use itertools::Itertools as _;
 
 use self::limits::{ClusterLimits, RequestLimits};
@@ -76,8 +77,7 @@ pub(super) async fn check(
     if let (Some(learner), Some(index)) = (learner, resume_index(checkpoint)) {
         check_acknowledged(config, primary, learner, index, report);
     }
-    let is_far_below = moves::is_far_below(config, client).await;
-    check_seed(config, &contact, is_far_below, report);
+    revisions::check(config, &contact, report).await;
     Box::pin(moves::check(config, client, report)).await;
     if let Some(found) = find_unsupported_version(&client.members()).await {
         report.warning("standby", found, None);
@@ -164,51 +164,6 @@ async fn check_endpoints(
         report.warning("standby", found, None);
     }
     true
-}
-
-/// Reports whether the standby is aligned, so that clients can move to it without noticing.
-fn check_seed(config: &Config, contact: &Contact, is_far_below: bool, report: &mut Checklist<'_>) {
-    let restart = "the standby has its own revisions, far below the primary's: after a failover, \
-                   ALL CLIENTS MUST BE RESTARTED";
-    let mut report_own_revisions = |found: &str| {
-        if is_far_below {
-            report.warning("revisions", restart, None);
-        } else {
-            report.ok("revisions", found);
-        }
-    };
-    if config.replica.scope.is_shared() || config.replica.revisions != RevisionMode::Same {
-        let found = "the standby has its own revisions: clients must re-list after a move";
-        return report_own_revisions(found);
-    }
-    // A standby that has replicated nothing yet has no revision in common with the primary.
-    let checkpoint = contact.checkpoint.as_ref();
-    if let Some(checkpoint) =
-        checkpoint.filter(|checkpoint| checkpoint.is_aligned() && checkpoint.index > RaftIndex(0))
-    {
-        let found = match checkpoint.merged() {
-            Some(_) => "aligned with the primary; some revisions were merged",
-            None => "aligned with the primary: clients can be moved without noticing",
-        };
-        return report.ok("revisions", found);
-    }
-    if !config.replica.scope.is_whole() {
-        let found = "a part of the keys is replicated: expect clients to re-list after a move";
-        return report_own_revisions(found);
-    }
-    let found = "the standby is not seeded: clients may lose their watches and locks when they \
-                 move to it";
-    let found = if is_far_below { restart } else { found };
-    let seed = match config.source.learner() {
-        Some(_) => Command::syncer("seed seed.db"),
-        None => Command::syncer("seed seed.db").option("source", config.source.name()),
-    };
-    let remedy = message![
-        "to preserve the primary's revisions, seed the standby: ",
-        seed,
-        " writes a copy of the primary and prints the next steps"
-    ];
-    report.warning("revisions", found, Some(remedy));
 }
 
 /// Checks that every member of the standby can store the primary's data, and accepts every request

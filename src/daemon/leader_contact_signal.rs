@@ -1,12 +1,12 @@
 //! Signals in the standby that the primary is alive, so that `promote` refuses even if it does not
-//! know the primary's current URLs; or that the primary is lost and nothing is left to write, so
-//! that `promote` need not wait. IO.
+//! know the primary's current URLs. Once the primary is lost, signals how far it may have got, and
+//! that nothing is left to write, so that `promote` need not wait. IO.
 
 use std::convert::Infallible;
 use std::time::Duration;
 
+use etcd_syncer_replica::LeaseSignal;
 use etcd_syncer_replica::standby::Standby as _;
-use etcd_syncer_replica::{LeaseSignal, unix_now};
 
 use super::instance::ActiveInstance;
 
@@ -23,7 +23,7 @@ impl ActiveInstance {
         let mut renewed = tokio::time::Instant::now();
         loop {
             tokio::time::sleep(CHECK_EVERY).await;
-            let wanted = self.leader_signals(silence_max, &raised);
+            let wanted = self.leader_signals(silence_max);
             if wanted == raised && renewed.elapsed() < RENEW_EVERY {
                 continue;
             }
@@ -36,8 +36,8 @@ impl ActiveInstance {
             // A command that sees any other signal disappear also finds those that replace it.
             let kept = async {
                 for signal in &wanted {
-                    // A promotion revokes `Drained`, which must not reappear among clients' leases.
-                    if raised == wanted && wanted.contains(&LeaseSignal::Drained) {
+                    // A promotion revokes the signals, which must not reappear among clients' leases.
+                    if raised == wanted && !wanted.contains(&LeaseSignal::LeaderContact) {
                         signal.renew(&mut standby, stream).await?;
                     } else {
                         signal.keep(&mut standby, stream).await?;
@@ -63,21 +63,13 @@ impl ActiveInstance {
         }
     }
 
-    fn leader_signals(&self, silence_max: Duration, raised: &[LeaseSignal]) -> Vec<LeaseSignal> {
+    fn leader_signals(&self, silence_max: Duration) -> Vec<LeaseSignal> {
         let facts = self.context.facts();
         let Some(heard) = facts.last_heard() else {
             return Vec::new();
         };
         if heard.elapsed() > silence_max {
-            return if !facts.is_drained() {
-                Vec::new()
-            } else if raised.contains(&LeaseSignal::Drained) {
-                raised.to_vec()
-            } else {
-                let time = unix_now().saturating_sub(heard.elapsed().as_secs());
-                let time = u32::try_from(time).unwrap_or_default();
-                vec![LeaseSignal::LastContact(time), LeaseSignal::Drained]
-            };
+            return self.signals_of_lost_primary();
         }
         if facts.replica.follow.borrow().frozen_by.is_some()
             || facts.source.borrow().frozen_by.is_some()
@@ -89,5 +81,21 @@ impl ActiveInstance {
         let learner = identity.map(|identity| LeaseSignal::Learner(identity.us));
         // A command that sees the contact also finds the learner.
         learner.into_iter().chain([LeaseSignal::LeaderContact]).collect()
+    }
+
+    /// A command that sees `Drained` also finds the other signals.
+    #[allow(clippy::cast_possible_truncation, reason = "a signal has room for the lower half")]
+    fn signals_of_lost_primary(&self) -> Vec<LeaseSignal> {
+        let facts = self.context.facts();
+        let control = &self.context.control.replica;
+        let in_sync_at = control.in_sync_at.borrow().and_then(|time| u32::try_from(time).ok());
+        let revision = *control.primary_revision.borrow();
+        let is_missing = revision > facts.replica.follow.borrow().primary_revision;
+        let signals = [
+            in_sync_at.map(LeaseSignal::LastInSync),
+            is_missing.then(|| LeaseSignal::PrimaryRevision(revision.0.cast_unsigned() as u32)),
+            facts.is_drained().then_some(LeaseSignal::Drained),
+        ];
+        signals.into_iter().flatten().collect()
     }
 }

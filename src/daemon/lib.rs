@@ -39,6 +39,7 @@ mod instance_signals;
 mod known_members;
 mod leader_contact_signal;
 mod lifecycle;
+mod note_in_sync;
 mod old_primary_guard;
 mod return_memory;
 mod sigterm;

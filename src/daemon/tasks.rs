@@ -16,7 +16,7 @@ use tracing::Instrument as _;
 
 use super::{
     check_application_endpoint, check_clusters, check_members, check_v2_keys, flush_standby_log,
-    known_members, return_memory,
+    known_members, note_in_sync, return_memory,
 };
 
 /// Runs all tasks until the future is dropped.
@@ -35,6 +35,7 @@ pub(super) async fn run(context: &Context) -> Infallible {
         tasks.add("primary-access", check_clusters::primary_access(primary, config, control));
     }
     if let Some(standby) = &config.standby {
+        tasks.add("in-sync", note_in_sync::run(facts, &control.replica));
         tasks.add("standby-reach", check_clusters::standby_reach(standby, facts));
         tasks.add("standby-access", check_clusters::standby_access(standby, config, facts));
         tasks.add("standby-members", check_members::standby_members(standby, config, facts));

@@ -5,17 +5,17 @@ use std::time::Duration;
 
 use etcd_syncer_base::etcd::ids::Revision;
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
-use etcd_syncer_base::text::plural::pluralize;
 use etcd_syncer_base::text::{Message, message};
 use etcd_syncer_base::time::Timestamp;
 use etcd_syncer_command::freeze_alarms::Freezing as _;
 use etcd_syncer_command::held_lease_signals::HeldLeaseSignals;
 use etcd_syncer_command::sites::{Choice, Surveyor, lock_choice, lower_guard, release_guard};
-use etcd_syncer_model::ledger::checkpoint::{Checkpoint, Promotion, PromotionStep, StreamRecord};
+use etcd_syncer_model::ledger::checkpoint::Checkpoint;
 use etcd_syncer_model::pipeline::freeze;
 use etcd_syncer_model::pipeline::scope::Prefixes;
 use etcd_syncer_net::client::log_if_slow;
-use etcd_syncer_replica::StoredRecord;
+use etcd_syncer_replica::SeenRevisions;
+use etcd_syncer_replica::standby::Standby as _;
 use etcd_syncer_roles::{Contents, End, Roles, SiteState, Survey};
 
 use super::context::clusters::Clusters;
@@ -23,7 +23,10 @@ use super::report::promotion::{HookReport, RouteReport};
 use super::report::step_timings::{FinishedStep, StepLog};
 use super::steps::borrowed_login::BorrowedLogin;
 use super::steps::promote::mark_if_diverged;
-use super::steps::take_over;
+use super::steps::raise_chosen_site::{
+    promote_backup, raise_site, seen_in_both_sites, unfinished_promotion,
+};
+use super::steps::target_revision::require_reach;
 use super::steps::wait_for_route::move_clients;
 
 /// The time limit for each response of the archive. It is short, because clients are waiting.
@@ -37,6 +40,8 @@ pub struct AsIs {
     borrowed_login: Option<Box<BorrowedLogin>>,
     /// False if the choice can be made without a new user, if only with the client certificate.
     is_refused: bool,
+    /// The highest revision that the archive shows for a state that the chosen site may lack.
+    archived_revision: i64,
 }
 
 #[derive(Debug, serde::Serialize)]
@@ -82,11 +87,11 @@ impl AsIs {
             log_if_slow("checking the site's login", reading).await;
         }
         survey.permit_choice()?;
-        Ok(Self { clusters, survey, borrowed_login, is_refused })
+        Ok(Self { clusters, survey, borrowed_login, is_refused, archived_revision: 0 })
     }
 
     /// When the archive last had a state that the chosen site may lack.
-    pub async fn later_state_in_archive(&self) -> Result<Option<LaterState>, Fatal> {
+    pub async fn later_state_in_archive(&mut self) -> Result<Option<LaterState>, Fatal> {
         let Some(url) = self.clusters.recovery.archive.clone() else {
             return Ok(None);
         };
@@ -102,13 +107,28 @@ impl AsIs {
             end.timeline().cluster != chosen.cluster || end.certain_revision().0 > chosen.revision
         });
         let latest = later.max_by_key(|end| end.until);
+        self.archived_revision = latest.as_ref().map_or(0, |end| end.certain_revision().0);
         Ok(latest.map(|end| LaterState {
             until: end.until,
             has_higher_revision: end.certain_revision().0 > chosen.revision,
         }))
     }
 
+    /// Fails if the chosen site cannot be raised above a revision that its clients have seen.
+    pub fn require_reach(&self) -> Result<(), Fatal> {
+        let current = self.survey.state(End::Target).map_or(0, |state| state.revision);
+        self.seen().map_or(Ok(()), |seen| require_reach(seen, current).map(drop))
+    }
+
+    /// The revisions that clients have seen. `None` if the chosen site has been their primary.
+    fn seen(&self) -> Option<SeenRevisions> {
+        let Self { clusters, survey, .. } = self;
+        let is_primary = self.has_standby() || keeps_promotion(survey);
+        (!is_primary).then(|| seen_in_both_sites(clusters, survey, self.archived_revision))
+    }
+
     pub async fn execute(self, mut show: impl FnMut(&FinishedStep)) -> Result<AsIsReport, Fatal> {
+        self.require_reach()?;
         let mut steps = StepLog::new(&mut show);
         let current = log_if_slow("recording the choice", self.record(&mut steps)).await?;
         let has_standby = current.has_standby();
@@ -132,7 +152,7 @@ impl AsIs {
         let moved = move_clients(&current.clusters, chosen.cluster, &last).await;
         Ok(AsIsReport {
             primary: current.survey.target.name.clone(),
-            revision: chosen.revision,
+            revision: current.clusters.standby().await?.about().await?.revision,
             has_standby,
             on_open: moved.on_open,
             application_endpoint: moved.route,
@@ -183,7 +203,7 @@ impl AsIs {
                 hint = "run this command again"
             ]);
         }
-        Ok(current)
+        Ok(Self { archived_revision: self.archived_revision, ..current })
     }
 
     fn has_standby(&self) -> bool {
@@ -236,45 +256,34 @@ impl AsIs {
         let standby = clusters.standby().await?;
         let chosen = standby.cluster();
         chosen.unfreeze(&chosen.half_frozen_by().await?).await?;
-        let survey = &self.restore_leases(steps).await?;
+        let survey = &self.prepare_for_clients(steps).await?;
         let choice = Choice {
             survey,
             chosen: End::Target,
             time: survey.next_choice(clusters.clock.unix_seconds()),
             policy: clusters.handover.guard_policy(),
-            keeps_promotion: survey.contents(End::Target) == Some(Contents::Promoted)
-                && survey.unprotected() == Some(End::Target),
+            keeps_promotion: keeps_promotion(survey),
         };
         choice.write(chosen).await.map_err(|error| error.with_hint("run this command again"))?;
         steps.progress("site-chosen", format!("recorded {} as the primary", survey.target.name));
         Ok(())
     }
 
-    /// A backup of a standby has its leases only in the ledger, which the choice deletes. Returns
-    /// the records as they are afterwards.
-    async fn restore_leases(&self, steps: &mut StepLog<'_>) -> Result<Survey, Fatal> {
+    /// Raises the site above the revisions that clients have seen. Returns the records as they are
+    /// afterwards.
+    async fn prepare_for_clients(&self, steps: &mut StepLog<'_>) -> Result<Survey, Fatal> {
         let clusters = &self.clusters;
-        let mut standby = clusters.standby().await?;
-        let Some(StoredRecord { record, guard }) = clusters.stored_record(&mut standby).await?
-        else {
+        let Some(seen) = self.seen() else {
             return Ok(self.survey.clone());
         };
-        let record = match record {
-            StreamRecord::Following(checkpoint) if !checkpoint.is_by_content() => {
-                let as_is = Promotion::as_is(checkpoint.primary, [0; 32], checkpoint.time);
-                Promotion { checkpoint, step: PromotionStep::Fenced, ..as_is }
-            }
-            StreamRecord::Promoted(promotion) if !promotion.is_open() => promotion,
-            StreamRecord::Following(_) | StreamRecord::Promoted(_) => {
-                return Ok(self.survey.clone());
-            }
-        };
+        let mut standby = clusters.standby().await?;
+        let stored = clusters.stored_record(&mut standby).await?;
         // The record may also be that of a rejoin that has just begun.
         clusters.surveyor().read_target().await.permit_choice()?;
-        let mut promoting = take_over::resume(clusters, StoredRecord { record, guard }).await?;
-        let leases = pluralize(promoting.grant_leases().await?, "lease");
-        promoting.attach_keys().await?;
-        steps.progress("leases-granted", format!("restored {leases} of the standby's backup"));
+        match stored.and_then(unfinished_promotion) {
+            Some(record) => promote_backup(clusters, record, seen, steps).await?,
+            None => raise_site(clusters, seen, steps).await?,
+        }
         let current = Survey {
             source: self.survey.source.clone(),
             ..clusters.surveyor().read_target().await
@@ -317,6 +326,12 @@ impl AsIs {
         );
         Ok(())
     }
+}
+
+/// True if a move has made the chosen site the primary, and the records still show that.
+fn keeps_promotion(survey: &Survey) -> bool {
+    survey.contents(End::Target) == Some(Contents::Promoted)
+        && survey.unprotected() == Some(End::Target)
 }
 
 /// The usual hints would make the replaced site writable: clearing NOSPACE also clears a freeze.

@@ -27,7 +27,7 @@ use tokio::time::Instant;
 
 use super::context::clusters::Clusters;
 use super::context::lost_contact::LostContact;
-use super::context::options::Sharing;
+use super::context::options::{Handover, Sharing};
 use super::preflight::assess::assess;
 use super::report::promotion::PromotionReport;
 use super::report::step_timings::{FinishedStep, StepKind, StepLog};
@@ -94,6 +94,8 @@ pub async fn drill(
     let stored = StoredOptions::read(original.cluster(), &clusters.stream).await?;
     let rehearsal = Clusters {
         force: true,
+        // The copy has no clients.
+        handover: Handover { are_clients_stopped: true, ..Handover::default() },
         sharing: Sharing {
             keeps_history: stored.compaction == CompactionPolicy::None,
             ..Sharing::default()
@@ -122,6 +124,7 @@ pub async fn drill(
         MoveKind::Failover,
         CatchUpMode::Exact,
         None,
+        &[],
         StepLog::new(&mut show),
     )
     .await

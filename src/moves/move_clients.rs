@@ -1,8 +1,6 @@
 //! `Move`, the entry point of `promote` and `switch`: selects the streams, runs their preflight
 //! checks, and promotes them. The command line adds only the output and the prompt.
 
-use std::collections::BTreeSet;
-
 use bytes::Bytes;
 use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_base::text::{Command, message};
@@ -28,7 +26,7 @@ use super::preflight::stranded_clients::{
 use super::preflight::{other_tenants, unreplicated_keys};
 use super::report::advice::with_advice_of_move;
 use super::report::caveat::Caveat;
-use super::report::client_impact::{ClientImpact, lost_locks};
+use super::report::client_impact::{ClientImpact, RepeatedPuts, lost_locks};
 use super::report::promotion::{Forecast, PromotionReport};
 use super::report::step_timings::{FinishedStep, StepLog};
 use super::rollback::abort::abort_promotion;
@@ -37,6 +35,7 @@ use super::run_move::run_move;
 use super::step_order_and_deadlines::MoveKind;
 use super::steps::prepare_switch::{CatchUpMode, ready_to_switch, switchover_impact};
 use super::steps::raise_index::IndexGoal;
+use super::steps::refuse_lock_waiters;
 use super::steps::take_over::preload_ledger;
 use super::steps::target_revision::failover_impact;
 
@@ -60,14 +59,10 @@ pub struct Preflight {
     pub assessment: Assessment,
     mode: CatchUpMode,
     pub forecast: Forecast,
-    /// The users whose password was not replicated.
-    pub locked_out: BTreeSet<String>,
-    /// The keys from merged revisions that a switchover rewrites while clients wait.
-    rewritten_keys: Vec<Bytes>,
-    /// The keys from merged revisions whose version or create revision no write can correct.
-    keys_with_other_history: u64,
-    /// The transactions with which a switchover restores the order of locks while clients wait.
-    lock_rounds: usize,
+    /// The facts behind the impact on clients. Only a new switchover has any.
+    pub findings: etcd_syncer_replica::ClientImpact,
+    /// The locks to which a failover would give a second holder, as its summary warns.
+    named_locks: Vec<Bytes>,
 }
 
 impl Preflight {
@@ -122,6 +117,7 @@ impl Move {
                 self.kind,
                 check.mode,
                 check.forecast.archive,
+                &check.named_locks,
                 steps,
             )
             .await
@@ -228,7 +224,7 @@ async fn preflight(streams: &Streams, kind: MoveKind) -> Result<Vec<Preflight>, 
             }
             let prediction =
                 forecast(clusters, &assessment, archive, is_switchover.then_some(mode));
-            let Prediction { mut forecast, findings } =
+            let Prediction { mut forecast, findings, named_locks } =
                 log_if_slow("checking the effect on clients", prediction)
                     .await
                     .map_err(|error| offer_abort(clusters, &assessment, error))?;
@@ -237,15 +233,7 @@ async fn preflight(streams: &Streams, kind: MoveKind) -> Result<Vec<Preflight>, 
             if assessment.repeats_blindly {
                 forecast.caveats.push(Caveat::new("roles", NEW_FAILOVER));
             }
-            Ok(Preflight {
-                assessment,
-                mode,
-                forecast,
-                locked_out: findings.locked_out,
-                rewritten_keys: findings.rewritten_keys,
-                keys_with_other_history: findings.keys_with_other_history,
-                lock_rounds: findings.lock_rounds,
-            })
+            Ok(Preflight { assessment, mode, forecast, findings, named_locks })
         })
         .await?;
     let representative = streams.representative();
@@ -351,9 +339,12 @@ async fn check_leased_keys(
             (MoveKind::Failover, true) | (MoveKind::Switchover, false) => SAMPLE_KEYS,
         };
         for (clusters, check) in &new {
-            let mut repeated = size.add(clusters, &check.rewritten_keys, reads_max).await?;
-            repeated.merged_keys += check.keys_with_other_history;
-            puts.push(repeated);
+            let findings = &check.findings;
+            puts.push(RepeatedPuts {
+                leased_keys: size.add(clusters, &findings.rewritten_keys, reads_max).await?,
+                merged_keys: findings.merged_keys,
+                differences: findings.differences,
+            });
         }
         Ok::<_, Fatal>(space.map_or(Ok(()), |space| size.require_fit(space)))
     };
@@ -363,7 +354,8 @@ async fn check_leased_keys(
         (MoveKind::Failover, Err(why)) => Some(message!["could not check for free space: ", why]),
     };
     let mut puts = puts.into_iter();
-    let pause = size.pause() + pause_for_locks(checks.iter().map(|check| check.lock_rounds).sum());
+    let rounds = checks.iter().map(|check| check.findings.lock_rounds).sum();
+    let pause = size.pause() + pause_for_locks(rounds);
     for Preflight { forecast, .. } in checks.iter_mut().filter(|check| check.is_new()) {
         let caveat = warning.clone().map(|text| Caveat::new("space", text));
         forecast.caveats.extend(caveat);
@@ -382,8 +374,8 @@ async fn check_leased_keys(
 
 struct Prediction {
     forecast: Forecast,
-    /// The facts behind the impact on clients. Only a new switchover has any.
     findings: etcd_syncer_replica::ClientImpact,
+    named_locks: Vec<Bytes>,
 }
 
 /// Determines the caveats, the missing entries and the impact on clients. `mode` is set only for a
@@ -404,10 +396,16 @@ async fn forecast(
     caveats.extend(warnings.map(|text| Caveat::new("archive", text)));
     let mut findings = etcd_syncer_replica::ClientImpact::default();
     let mut goal = IndexGoal::after(assessment, &assessment.checkpoint, false);
+    let mut named_locks = Vec::new();
     let clients = match mode {
-        _ if assessment.promotion.is_some() => None,
+        _ if assessment.is_open() => None,
+        _ if assessment.promotion.is_some() => {
+            failover_impact(clusters, assessment, None).await?;
+            None
+        }
         Some(mode) => {
-            let impact = switchover_impact(clusters, assessment, mode).await?;
+            refuse_lock_waiters::wait_for_none(clusters).await?;
+            let impact = switchover_impact(clusters, mode).await?;
             findings = impact.findings;
             goal.is_planned = true;
             goal.enables_auth = impact.has_auth;
@@ -417,6 +415,9 @@ async fn forecast(
             let impact = failover_impact(clusters, assessment, archive.end).await?;
             let warning = etcd_syncer_replica::padding_warning(impact.missing_revisions);
             caveats.extend(warning.map(|text| Caveat::new("history", text)));
+            named_locks = locks_to_name(clusters, assessment).await?;
+            let warning = refuse_lock_waiters::warning(&named_locks);
+            caveats.extend(warning.map(|text| Caveat::new("locks", text)));
             Some(impact.clients)
         }
     };
@@ -436,5 +437,22 @@ async fn forecast(
         pause_seconds: None,
         archive: archive.end,
     };
-    Ok(Prediction { forecast, findings })
+    Ok(Prediction { forecast, findings, named_locks })
+}
+
+/// The locks to which a failover would give a second holder. Fails if there is no prompt at which
+/// the operator could accept that.
+async fn locks_to_name(clusters: &Clusters, assessment: &Assessment) -> Result<Vec<Bytes>, Fatal> {
+    if assessment.checkpoint.is_by_content() {
+        return Ok(Vec::new());
+    }
+    // The failover checks again once it has taken over the stream, and reports a damaged ledger.
+    let locks = refuse_lock_waiters::find(clusters).await.unwrap_or_else(|error| {
+        tracing::warn!(%error, "cannot look for locks that have waiters");
+        Vec::new()
+    });
+    if !clusters.handover.is_attended {
+        refuse_lock_waiters::require_none(&locks, MoveKind::Failover)?;
+    }
+    Ok(locks)
 }

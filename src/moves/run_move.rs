@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_base::text::{Command, Message, message};
 use etcd_syncer_command::freeze_alarms::Freezing as _;
@@ -28,6 +29,7 @@ use super::steps::open_standby::{self, Opening, OutgoingPrimary};
 use super::steps::pacer::Pacer;
 use super::steps::prepare_switch::CatchUpMode;
 use super::steps::raise_index::{IndexGoal, RaisedIndex};
+use super::steps::refuse_lock_waiters::check_final_state;
 use super::steps::switch::Switchover;
 use super::steps::target_revision::outgoing_primary;
 use super::steps::unfreeze_lock::wait_for_unfreeze;
@@ -40,6 +42,8 @@ struct Run<'a> {
     mode: CatchUpMode,
     /// What the operator was told that the archive has.
     archive_end: Option<ArchiveEnd>,
+    /// The locks whose second holders the operator has accepted.
+    named_locks: &'a [Bytes],
     steps: StepLog<'a>,
     keeper: LeaseKeeper,
     /// `None` in a failover, and if the standby is already open.
@@ -62,6 +66,7 @@ pub(super) async fn run_move<'a>(
     kind: MoveKind,
     mode: CatchUpMode,
     archive_end: Option<ArchiveEnd>,
+    named_locks: &'a [Bytes],
     mut steps: StepLog<'a>,
 ) -> Result<PromotionReport, Fatal> {
     if assessment.is_open() {
@@ -71,7 +76,7 @@ pub(super) async fn run_move<'a>(
         log_if_slow("unfreezing the standby", unfreeze_standby(clusters, assessment)).await?;
         steps.progress("standby-unfrozen", "cleared the standby's alarms from an earlier move");
     }
-    let mut run = Run::new(clusters, assessment, kind, mode, archive_end, steps);
+    let mut run = Run::new(clusters, assessment, kind, mode, archive_end, named_locks, steps);
     let _renewing = renew_in_background(clusters, &run.keeper);
     for step in Step::sequence(kind, assessment.start()) {
         run_step(clusters, step, run.perform(step)).await?;
@@ -123,6 +128,7 @@ impl<'a> Run<'a> {
         kind: MoveKind,
         mode: CatchUpMode,
         archive_end: Option<ArchiveEnd>,
+        named_locks: &'a [Bytes],
         steps: StepLog<'a>,
     ) -> Self {
         let lost_primary = if kind == MoveKind::Failover && !assessment.is_open() {
@@ -135,6 +141,7 @@ impl<'a> Run<'a> {
             assessment,
             mode,
             archive_end,
+            named_locks,
             steps,
             keeper: LeaseKeeper::default(),
             switchover: None,
@@ -211,6 +218,11 @@ impl<'a> Run<'a> {
             None => promote::take_stream(self.clusters, &self.recovered, &mut self.steps).await?,
         };
         self.clusters.group.note_writer(replica.checkpoint().writer);
+        // The freeze or the recovery may have brought more waiters than the preflight checks saw.
+        let kind =
+            if self.switchover.is_some() { MoveKind::Switchover } else { MoveKind::Failover };
+        let scope = &replica.options().scope;
+        check_final_state(self.clusters, replica.state(), scope, self.named_locks, kind)?;
         self.replica = Some(Box::new(replica));
         Ok(())
     }

@@ -19,6 +19,7 @@ use etcd_syncer_model::pipeline::resolve::{PrimaryState, Rules};
 use tokio_util::sync::CancellationToken;
 
 use super::align::aligner::Aligner;
+use super::align::keys_behind::KeysBehind;
 use super::audit::Auditor;
 use super::bulk_delete::BulkDelete;
 use super::compactor::Compactor;
@@ -252,6 +253,7 @@ impl<S: Standby + Leases> Claimable<S> {
             stray_repair: Box::new(StrayRepair::new(client, &options, verified, strays)),
             writer,
             aligner: Aligner::new(standby_revision, options.exact_replay_max),
+            keys_behind: KeysBehind::default(),
             compactor: Compactor::new(options.compaction, &checkpoint, standby_revision),
             checkpoint,
             is_halted: false,

@@ -8,6 +8,7 @@ use etcd_syncer_model::ledger::{Group, Ledger};
 use etcd_syncer_model::pipeline::plan::{
     Batch, Nested, Update, Write, capacity, enough_txn_ops, list_max, nest,
 };
+use etcd_syncer_model::pipeline::reserved;
 
 use super::align::aligner::Aligner;
 use super::align::chain::{PreparedTxn, TxnEffect};
@@ -170,6 +171,13 @@ impl<S: Standby + Leases> Replica<S> {
         {
             writes.push(verified.to_write(&self.options.stream));
         }
+        let in_sync_at = self.control.in_sync_at.borrow().filter(|_| checkpoint.time > before.time);
+        if let Some(time) = in_sync_at
+            && writes.len() < capacity(list_max(self.txn_ops_max))
+        {
+            let key = reserved::in_sync_key(&self.options.stream);
+            writes.push(Write::put(key, time.to_string().into()));
+        }
         if before.batch == 0 && writes.len() < capacity(list_max(self.txn_ops_max)) {
             writes.extend(self.status.addresses_write(&self.options.stream));
         }
@@ -218,6 +226,10 @@ impl<S: Standby + Leases> Replica<S> {
         self.checkpoint.note_committed_at(standby_revision);
         self.aligner.note_commit(&before, &mut self.checkpoint, standby_revision);
         self.stray_repair.note_stored();
+        if self.aligner.needs_padding(&self.checkpoint) {
+            self.keys_behind.note_merged(batch, &self.options.scope);
+        }
+        self.forget_keys_unless_owing();
     }
 
     /// Replicates a compaction of the primary. A failed one is retried after the next batch.

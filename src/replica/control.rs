@@ -14,6 +14,9 @@ pub struct ReplicaControl {
     pub current_from: watch::Sender<RaftIndex>,
     /// The deadline until which the default policy replays the backlog of an outage exactly.
     pub replay_deadline: watch::Sender<Option<Instant>>,
+    /// The Unix time up to which the standby was last verified to have the primary's writes. The
+    /// first batch of each second stores it, as the start of a failover's margin.
+    pub in_sync_at: watch::Sender<Option<u64>>,
     /// The peer URLs of the stream's other instances, which the checkpoint lists.
     pub other_instances: watch::Sender<Vec<String>>,
     /// The instance is shutting down, and has the only copy of its backlog.

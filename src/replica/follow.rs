@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use etcd_syncer_base::etcd::ids::RaftIndex;
+use etcd_syncer_base::etcd::ids::{RaftIndex, Revision};
 use etcd_syncer_model::pipeline::plan::Batch;
 use etcd_syncer_model::pipeline::resolve::UnknownVersion;
 use etcd_syncer_model::pipeline::{
@@ -246,6 +246,10 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         self.publish_progress();
         let history = RevisionHistory::beginning(self.checkpoint.index, self.checkpoint.revision);
         self.status.history.send_replace(history);
+        if let Some(merged) = self.checkpoint.merged() {
+            self.keys_behind.review(Revision(merged.first.0 - 1));
+            self.forget_keys_unless_owing();
+        }
         self.begin_auth(stop).await?;
         let state = self.pipeline.state();
         self.ttl_checks.add(state.leases().map(|(id, lease)| (id, lease.ttl())));

@@ -1,4 +1,4 @@
-//! The writes of the replication loop: batches, chains, padding and the recorded backlog. After a
+//! The writes of the replication loop: batches, chains and the recorded backlog. After a
 //! stop request, a write in flight gets [`SHUTDOWN_TIMEOUT`] to finish.
 
 use std::time::Duration;
@@ -136,16 +136,6 @@ impl<S: Standby + Auth + Leases> Replica<S> {
             return Err(FollowEnd::TooLarge { index, failure });
         }
         Ok(written?)
-    }
-
-    /// Writes one round of padding. Safe to cancel: each write is guarded by the checkpoint.
-    pub(super) async fn pad_or_stop(&mut self, stop: &CancellationToken) -> Result<(), FollowEnd> {
-        let writer = &mut self.writer;
-        let stream = &self.options.stream;
-        let padding = self.aligner.pad_owed(writer, stream, &self.checkpoint);
-        let padded = stop.run_until_cancelled(padding).await;
-        self.publish_progress();
-        Ok(padded.transpose().map(drop)?)
     }
 
     pub(super) async fn revoke_legacy_lease_or_stop(

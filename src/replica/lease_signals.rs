@@ -34,9 +34,12 @@ pub enum LeaseSignal {
     Learner(MemberId),
     /// From an instance that has lost the leader, and has written every committed entry.
     Drained,
-    /// Accompanies `Drained`, with the Unix time of the last contact. The checkpoint of an idle
-    /// primary is much older.
-    LastContact(u32),
+    /// From an instance that has lost the leader, with the Unix time at which the standby was last
+    /// in sync. The stored time of an idle primary is much older.
+    LastInSync(u32),
+    /// From such an instance, with the lower half of a revision of the primary that the standby
+    /// lacks.
+    PrimaryRevision(u32),
     /// From `promote` or `switch` while the command is running. `run` must not exit meanwhile.
     Promoting,
     /// From the single process that may freeze or unfreeze the old primary.
@@ -64,7 +67,8 @@ impl LeaseSignal {
             Self::Busy => format!("{stream}\0busy"),
             Self::LeaderContact => format!("{stream}\0leader-contact"),
             Self::Learner(member) => return with_value(stream, "learner", member.0),
-            Self::LastContact(time) => return with_value(stream, "last-contact", time.into()),
+            Self::LastInSync(time) => return with_value(stream, "last-in-sync", time.into()),
+            Self::PrimaryRevision(low) => return with_value(stream, "revision", low.into()),
             Self::Drained => format!("{stream}\0drained"),
             Self::Promoting => format!("{stream}\0promoting"),
             Self::Freezing => format!("{stream}\0freezing"),
@@ -76,11 +80,11 @@ impl LeaseSignal {
         })
     }
 
-    /// The time in the latest `LastContact` among the standby's `leases`.
-    pub fn last_contact(leases: &[LeaseId], stream: &str) -> Option<u32> {
-        let base = Self::LastContact(0).lease(stream);
-        let times = leases.iter().map(|lease| u32::try_from(lease.0 ^ base.0));
-        times.flatten().max()
+    /// The highest value of this `signal` among the standby's `leases`.
+    pub fn value_of(signal: fn(u32) -> Self, leases: &[LeaseId], stream: &str) -> Option<u32> {
+        let base = signal(0).lease(stream);
+        let values = leases.iter().map(|lease| u32::try_from(lease.0 ^ base.0));
+        values.flatten().max()
     }
 
     /// Renews the signal. False if it is not raised.
@@ -100,9 +104,11 @@ impl LeaseSignal {
     /// Raises the signal unless it is already raised. True if this call raised it.
     pub async fn claim(self, standby: &mut impl Leases, stream: &str) -> Result<bool, Failure> {
         let ttl = match self {
-            Self::LeaderContact | Self::Learner(_) | Self::Drained | Self::LastContact(_) => {
-                CONTACT_TTL
-            }
+            Self::LeaderContact
+            | Self::Learner(_)
+            | Self::Drained
+            | Self::LastInSync(_)
+            | Self::PrimaryRevision(_) => CONTACT_TTL,
             Self::Hurry
             | Self::Busy
             | Self::Watching
@@ -155,10 +161,13 @@ mod tests {
         let mut leases = vec![
             LeaseId(7),
             LeaseSignal::Drained.lease("s"),
-            LeaseSignal::LastContact(1_900_000_000).lease("another stream"),
+            LeaseSignal::LastInSync(1_900_000_000).lease("another stream"),
         ];
-        assert_eq!(LeaseSignal::last_contact(&leases, "s"), None);
-        leases.push(LeaseSignal::LastContact(1_800_000_000).lease("s"));
-        assert_eq!(LeaseSignal::last_contact(&leases, "s"), Some(1_800_000_000));
+        assert_eq!(LeaseSignal::value_of(LeaseSignal::LastInSync, &leases, "s"), None);
+        leases.push(LeaseSignal::LastInSync(1_800_000_000).lease("s"));
+        assert_eq!(
+            LeaseSignal::value_of(LeaseSignal::LastInSync, &leases, "s"),
+            Some(1_800_000_000)
+        );
     }
 }

@@ -74,7 +74,10 @@ use std::time::{Duration, SystemTime};
 pub use align::RevisionMode;
 pub use align::aligner::HURRIED_REPLAY_MAX;
 pub use align::merge_policy::ReplayLimit;
-pub use align::missing_revisions::{RAISED_MAX, padding_warning};
+pub use align::missing_revisions::{
+    FIRST_GAP_MAX, OUT_OF_REACH, RAISED_MAX, padding_time, padding_warning, seed_command,
+    seed_needed,
+};
 pub use align::record_backlog::FILES_REPLAY_LIMIT;
 pub use audit::AuditResult;
 pub use auth_reconciler::{AuthReconciler, AuthSyncStatus};
@@ -106,10 +109,12 @@ pub use promoted_login::{locked_out_users, promoted_user};
 pub use promotion::grant_and_attach_leases::moved_leases;
 pub use promotion::lease_keeper::LeaseKeeper;
 pub use promotion::rejoin::Rejoining;
+pub use promotion::revision_diff::KeyDifferences;
 pub use promotion::revision_scan::RevisionScan;
+pub use promotion::seen_revisions::{Reach, SeenRevisions};
 pub use promotion::switchover_precheck::{ClientImpact, client_impact, scan_revisions};
 pub use promotion::users::{is_replaceable, restore_stream_user};
-pub use promotion::{Attached, PADDING_MAX, Promoting, UNSEEN_REVISIONS, is_beyond_padding};
+pub use promotion::{Attached, Promoting};
 pub use revision_verifier::{Agreement, RevisionHistory, RevisionMismatch, RevisionVerifier};
 pub use status::{BatchStats, ReplicaStatus, ReplicationProgress};
 pub use stray::{
@@ -177,6 +182,7 @@ pub struct Replica<S> {
     /// Owns the primary state, which is ahead of the checkpoint by the unwritten updates.
     pipeline: Pipeline,
     aligner: align::aligner::Aligner,
+    keys_behind: align::keys_behind::KeysBehind,
     compactor: Compactor,
     auth: AuthReconciler,
     auditor: audit::Auditor,

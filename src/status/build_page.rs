@@ -9,7 +9,7 @@ use etcd_syncer_base::text::message;
 use etcd_syncer_model::pipeline::Tally;
 use etcd_syncer_net::peer::stats::Channel;
 use etcd_syncer_net::peer::{Stats, Transport};
-use etcd_syncer_replica::is_beyond_padding;
+use etcd_syncer_replica::RAISED_MAX;
 use etcd_syncer_replica::standby::PeerPort;
 use etcd_syncer_replica::{AuditResult, BatchStats, ReplicationProgress, RevisionVerifier};
 use etcd_syncer_roles::{Roles, Survey};
@@ -70,7 +70,7 @@ impl RevisionPage {
             is_aligned: view.is_aligned && view.durable > RaftIndex(0),
             is_too_far_below: !view.is_aligned
                 && view.standby_revision > 0
-                && is_beyond_padding(view.primary_revision.0 - view.standby_revision),
+                && view.primary_revision.0 - view.standby_revision > RAISED_MAX,
             strayed_keys: view.misaligned_leased_keys,
             merged: view.merged.map(|merged| [merged.first.0, merged.last.0]),
             standby_compact: view.compacted,
@@ -120,7 +120,7 @@ impl Page {
         let health = Health::decide(&readings);
         let mut page = Self::of_figures(board, &readings);
         page.add_health(&health, &readings);
-        page.estimate_loss_and_headroom(&readings, &board.write_rate());
+        page.estimate_loss_and_headroom(&readings, &health, &board.write_rate());
         if let Some(promotion) = &readings.promotion {
             page.add_promotion(promotion);
         } else if !readings.traits.has_learner {

@@ -62,6 +62,8 @@ pub struct InstanceFacts {
     /// The comparison of the primary's revisions with the replicated ones. `None` if the primary's
     /// client URLs are unknown, or its status is denied.
     pub proof: watch::Sender<Option<RevisionVerifier>>,
+    /// Up to this time, the standby was last verified to have the primary's writes.
+    pub last_in_sync: watch::Sender<Option<Instant>>,
     /// The primary's error message, while it rejects the login of the revision check.
     pub primary_login_error: watch::Sender<Option<Message>>,
     /// The status of the guard of the old primary.
@@ -94,6 +96,7 @@ impl InstanceFacts {
             learner: watch::Sender::default(),
             replica: ReplicaStatus::default(),
             proof: watch::Sender::new(None),
+            last_in_sync: watch::Sender::default(),
             primary_login_error: watch::Sender::default(),
             promotion: watch::Sender::default(),
             sites: watch::Sender::default(),

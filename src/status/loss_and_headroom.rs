@@ -6,6 +6,7 @@ use std::time::Duration;
 use etcd_syncer_base::text::{Command, Message, message};
 use etcd_syncer_net::peer::member_flags::Flags;
 
+use super::health::Health;
 use super::json_schema::{HeadroomPage, LossPage, Page};
 use super::phase::PhaseName;
 use super::readings::Readings;
@@ -17,8 +18,15 @@ const REPORT_AGE_MAX: Duration = Duration::from_secs(11);
 
 impl Page {
     /// Sets `loss` and `headroom`, once `lag` is set.
-    pub(super) fn estimate_loss_and_headroom(&mut self, readings: &Readings, rate: &WriteRate) {
-        self.loss = self.estimate_loss(readings, rate);
+    pub(super) fn estimate_loss_and_headroom(
+        &mut self,
+        readings: &Readings,
+        health: &Health,
+        rate: &WriteRate,
+    ) {
+        let in_sync = health.current_until.or(readings.last_in_sync);
+        let seconds = in_sync.map(|time| readings.age(time).as_secs_f64());
+        self.loss = self.estimate_loss(readings, seconds, rate);
         if readings.traits.has_learner && readings.promotion.is_none() && readings.durable > 0 {
             self.headroom = self
                 .unreplicated_entries(readings)
@@ -26,7 +34,13 @@ impl Page {
         }
     }
 
-    fn estimate_loss(&self, readings: &Readings, rate: &WriteRate) -> LossPage {
+    /// `seconds` is the time since the standby was in sync.
+    fn estimate_loss(
+        &self,
+        readings: &Readings,
+        seconds: Option<f64>,
+        rate: &WriteRate,
+    ) -> LossPage {
         let mut loss = LossPage::default();
         let lag = self.lag.as_ref();
         if readings.phase.is_passive()
@@ -39,17 +53,22 @@ impl Page {
         } else if readings.promotion.is_some() {
             loss.unknown = lag.and_then(|lag| lag.unknown.clone());
         } else if readings.traits.has_learner {
-            return self.loss_of_learner(readings, rate);
+            return self.loss_of_learner(readings, seconds, rate);
         } else if matches!(self.phase, PhaseName::Streaming | PhaseName::Halted) {
             loss.entries = self.known_lag().map(|lag| lag.entries);
-            loss.seconds = lag.map(|lag| lag.seconds);
+            loss.seconds = if loss.entries == Some(0) { Some(0.0) } else { seconds };
         } else {
             loss.unknown = Some("unknown until replication resumes".into());
         }
         loss
     }
 
-    fn loss_of_learner(&self, readings: &Readings, rate: &WriteRate) -> LossPage {
+    fn loss_of_learner(
+        &self,
+        readings: &Readings,
+        seconds: Option<f64>,
+        rate: &WriteRate,
+    ) -> LossPage {
         if let Some(why) = self.why_loss_unknown() {
             return LossPage {
                 unknown: Some(why),
@@ -61,12 +80,10 @@ impl Page {
         if entries == Some(0) {
             return LossPage { entries, bytes: Some(0), seconds: Some(0.0), ..LossPage::default() };
         }
-        let learner = &readings.learner;
-        let since = learner.behind_since.or(learner.last_heard);
         LossPage {
             entries,
             bytes: entries.and_then(|entries| Some(entries.saturating_mul(rate.entry_bytes()?))),
-            seconds: since.map(|since| readings.age(since).as_secs_f64()),
+            seconds,
             ..LossPage::default()
         }
     }

@@ -41,6 +41,7 @@ pub(super) struct Readings {
     /// The primary's commit index, if the source has a learner.
     pub(super) committed: u64,
     pub(super) last_heard: Option<Instant>,
+    pub(super) last_in_sync: Option<Instant>,
     pub(super) takeover_blocker: Option<Message>,
     pub(super) primary_login_error: Option<Message>,
     pub(super) write_error: Option<WriteFailure>,
@@ -73,6 +74,7 @@ impl Readings {
             primary_login_error: latest(&facts.primary_login_error),
             covered: durable.max(facts.covered().0),
             last_heard: facts.last_heard(),
+            last_in_sync: latest(&facts.last_in_sync),
             strays: latest(&facts.replica.strays),
             snapshot: SnapshotPage::of(transport, &facts.replica, now),
             write_error: latest(&facts.replica.write_error),

@@ -117,7 +117,8 @@ pub fn is_leader_signal(lease: i64) -> bool {
     let id = |signal: LeaseSignal| signal.lease("test").0;
     [LeaseSignal::LeaderContact, LeaseSignal::Drained].map(id).contains(&lease)
         || lease >> 32 == id(LeaseSignal::Learner(MemberId(0))) >> 32
-        || lease >> 32 == id(LeaseSignal::LastContact(0)) >> 32
+        || lease >> 32 == id(LeaseSignal::LastInSync(0)) >> 32
+        || lease >> 32 == id(LeaseSignal::PrimaryRevision(0)) >> 32
 }
 
 /// Like [`read_leases`], but omits the leases that etcd-syncer uses for stream `test`: the lock,

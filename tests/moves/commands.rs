@@ -171,6 +171,7 @@ fn options(process: &Process) -> Clusters {
     options.primary = Some(primary);
     options.clock = crate::clock::time_of_day(process.world.started, Duration::ZERO);
     options.handover.on_open = hook::option(process);
-    options.margins = Margins { entries: 1, unseen_revisions: 5, later_revisions: 1 };
+    options.margins =
+        Margins { entries: 1, unseen_revisions: 5, unseen_max: 200, later_revisions: 1 };
     options
 }

@@ -1,8 +1,6 @@
 //! The checks of `attach` for what would surprise an operator only during a move: the consequences
 //! of the primary's age, and of the endpoints through which each cluster is reached.
 
-use std::time::Duration;
-
 use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_base::text::{Message, message};
 use etcd_syncer_command::client_activity::ClientActivity;
@@ -11,7 +9,6 @@ use etcd_syncer_command::proxy_leases::find_blocked_renewals;
 use etcd_syncer_config::{ClusterConfig, Config};
 use etcd_syncer_net::client::Role;
 use etcd_syncer_net::peer::member_flags::Flags;
-use etcd_syncer_replica::is_beyond_padding;
 use futures_util::future::join_all;
 
 use crate::checklist::Checklist;
@@ -38,17 +35,6 @@ pub(super) async fn check(config: &Config, standby: &ClusterConfig, report: &mut
             report.warning("tokens", found, None);
         }
     }
-}
-
-/// True if a failover could not raise the standby's own revision to the primary's. The other checks
-/// report a cluster that does not respond.
-pub(super) async fn is_far_below(config: &Config, standby: &ClusterConfig) -> bool {
-    let revision = async |cluster: &ClusterConfig| {
-        let client = cluster.cluster(Role::PRIMARY, Duration::ZERO);
-        Some(client.find_reachable_endpoint().await.ok()?.revision)
-    };
-    let gap = async { Some(revision(config.primary.as_ref()?).await? - revision(standby).await?) };
-    gap.await.is_some_and(is_beyond_padding)
 }
 
 /// Checks a cluster that is the primary or may become it, and that may later have to rejoin.

@@ -26,6 +26,7 @@ impl Summary {
 const DRY_RUN: Brief = ("dry-run", "Run the checks, but change nothing");
 const YES: Brief = ("yes", "Do not prompt for confirmation");
 const VERBOSE: Brief = ("verbose", "Print every step");
+const CLIENTS_STOPPED: Brief = ("clients-stopped", "Confirm that no client runs");
 const HOLD: Brief = ("hold", "Renew the clients' leases for this long");
 const ON_OPEN: Brief = ("on-open", "Your command that moves the clients");
 const ABORT: Brief = ("abort", "Abort an unfinished attempt");
@@ -153,6 +154,7 @@ const SUBCOMMANDS: &[Summary] = &[
             ("accept-loss", "Accept the loss of recoverable writes"),
             ("force", "Promote despite a risk of split brain"),
             ("as-is", "Choose a primary, and copy nothing"),
+            CLIENTS_STOPPED,
             ON_OPEN,
             HOLD,
             ABORT,
@@ -165,7 +167,7 @@ const SUBCOMMANDS: &[Summary] = &[
     Summary {
         command: "switch",
         about: "Switchover: promote the standby without data loss",
-        options: &[TO_PRIMARY, DRY_RUN, YES, ON_OPEN, HOLD, ABORT, VERBOSE, JSON],
+        options: &[TO_PRIMARY, DRY_RUN, YES, CLIENTS_STOPPED, ON_OPEN, HOLD, ABORT, VERBOSE, JSON],
         example: "etcd-syncer switch --to=berlin --dry-run",
     },
     Summary {

@@ -9,6 +9,7 @@ use etcd_syncer_base::text::plural::pluralize;
 use etcd_syncer_base::text::{Escape as _, Message, message};
 use etcd_syncer_command::sites::table::site_table;
 use etcd_syncer_command::terminal::Screen;
+use etcd_syncer_replica::OUT_OF_REACH;
 use etcd_syncer_status::{CheckPage, EventPage, Page, PhaseName, SnapshotPage, State};
 use indicatif::{HumanBytes, HumanCount};
 use itertools::Itertools as _;
@@ -281,9 +282,7 @@ fn revisions(page: &Page) -> Option<String> {
         return None;
     }
     if revision.is_too_far_below {
-        let text = "not aligned, and far below the primary's: after a failover, ALL CLIENTS MUST BE \
-                    RESTARTED";
-        return Some(text.to_owned());
+        return Some(format!("not aligned, and far below the primary's: {OUT_OF_REACH}"));
     }
     if !revision.is_aligned {
         return Some("not aligned: after a move, clients must re-list and watch again".to_owned());

@@ -135,6 +135,12 @@ pub fn verified_key(stream: &str) -> Bytes {
     format!("{PREFIX}{stream}/ledger/verified").into()
 }
 
+/// Stores the Unix time, in decimal, up to which the standby was last verified to have the
+/// primary's writes. Deleted with the ledger.
+pub fn in_sync_key(stream: &str) -> Bytes {
+    format!("{PREFIX}{stream}/ledger/in-sync").into()
+}
+
 /// Stores the `HistorySample` of the primary that a promotion replaced. Deleted with the ledger.
 pub fn sample_key(stream: &str) -> Bytes {
     format!("{PREFIX}{stream}/ledger/sample").into()

@@ -23,9 +23,9 @@ pub(super) fn main(
     connections: &Connections,
 ) -> Result<Exit, Fatal> {
     let runtime = etcd_syncer_command::runtime()?;
-    let plan = runtime.block_on(AsIs::check(clusters))?;
+    let mut plan = runtime.block_on(AsIs::check(clusters))?;
     let chosen = plan.survey.target.name.clone();
-    let other = &plan.survey.source.name;
+    let other = plan.survey.source.name.clone();
     let sites = SitePage::both(&plan.survey);
     let effect = if plan.survey.roles() == Roles::Protected(End::Target) {
         format!("{chosen} is already the primary, so only its on-open command is run.")
@@ -36,6 +36,7 @@ pub(super) fn main(
             describe_archive(runtime.block_on(plan.later_state_in_archive()), &chosen)
         )
     };
+    plan.require_reach()?;
     writeln!(io::stderr(), "{}\n\n{effect}", site_table(&sites)).map_err(output_error)?;
     if args.dry_run {
         if args.json {

@@ -54,6 +54,10 @@ struct Common {
     /// than their lease's TTL to reconnect. The keys and locks of dead clients also last that long.
     #[arg(long, value_name = "TIME", value_parser = etcd_syncer_config::period)]
     hold: Option<Duration>,
+    /// Confirm that all clients are stopped until the move is complete. Needed if the new primary
+    /// cannot reach the revisions that they have seen, or if a waiter would take a lock that is held.
+    #[arg(long, conflicts_with = "abort")]
+    clients_stopped: bool,
     #[command(flatten)]
     dialogue: Dialogue,
     #[command(flatten)]
@@ -255,6 +259,8 @@ fn options(args: &Common) -> Result<Clusters, Fatal> {
             fences_primary: false,
             accepts_any_version: false,
             abandons_v2_keys: false,
+            are_clients_stopped: args.clients_stopped,
+            is_attended: !args.dialogue.yes,
         },
         ..Clusters::of_standby(standby, args.stream.name.clone())
     })

@@ -145,7 +145,7 @@ fn print_summary(
         let summary = Summary {
             assessment: &check.assessment,
             forecast: &check.forecast,
-            locked_out: &check.locked_out,
+            locked_out: &check.findings.locked_out,
             recovery: &clusters.recovery,
             handover: &clusters.handover,
             connections: &clusters.connections(),

@@ -251,8 +251,8 @@ fn print_clients(
         }
         Some(_) | None => {}
     }
-    if let Some(puts) = report.repeated_puts.describe() {
-        writeln!(out, "- {puts}")?;
+    for line in report.repeated_puts.describe() {
+        writeln!(out, "- {line}")?;
     }
     let advice = report.clients.advice();
     for line in advice.into_iter().filter(|_| is_verbose) {

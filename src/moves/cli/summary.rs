@@ -268,14 +268,10 @@ impl Summary<'_> {
         };
         row(out, "Clients", clients.summary_with_logins(self.forecast.tokens_hang))?;
         let mut lines = Vec::from_iter(clients.exceptions().iter().map(ToString::to_string));
-        let lost = self.assessment.lost_contact;
-        if lost.seconds > 0 {
-            lines.push(format!(
-                "the primary may have accepted writes for {} since its last known contact",
-                lost.duration()
-            ));
-        }
-        lines.extend(self.forecast.repeated_puts.and_then(RepeatedPuts::describe));
+        lines.extend(self.assessment.lost_contact.duration().map(|time| {
+            format!("the primary may have accepted writes for {time} since the standby was in sync")
+        }));
+        lines.extend(self.forecast.repeated_puts.into_iter().flat_map(RepeatedPuts::describe));
         if self.is_detailed {
             lines.extend(clients.advice().into_iter().map(str::to_owned));
         }

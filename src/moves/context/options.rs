@@ -26,6 +26,10 @@ pub struct Handover {
     pub accepts_any_version: bool,
     /// Switch over even if the primary has keys in the v2 API.
     pub abandons_v2_keys: bool,
+    /// The operator has confirmed that no client runs, so the move cannot mislead any.
+    pub are_clients_stopped: bool,
+    /// The operator reads the summary before anything is changed.
+    pub is_attended: bool,
 }
 
 impl Handover {

@@ -1,7 +1,10 @@
 //! The margins by which a promotion raises the standby's revision and raft index.
 
 use etcd_syncer_command::login_tokens::UNSEEN_ENTRIES;
-use etcd_syncer_replica::UNSEEN_REVISIONS;
+
+const UNSEEN_REVISIONS: u32 = 5_000;
+/// More than any standby pads within the time limit of a margin.
+const UNSEEN_MAX: u32 = 2_000_000;
 
 /// A smaller margin for tests. A release build ignores the variable.
 pub(crate) fn test_margin() -> Option<u32> {
@@ -18,6 +21,8 @@ pub struct Margins {
     /// Revisions that clients of a lost primary may have seen beyond the last known revision. More
     /// are added for the time without contact.
     pub unseen_revisions: u32,
+    /// The limit of that sum, and the margin if the time is unknown.
+    pub unseen_max: u32,
     /// Revisions that clients may write between the preparation of a switchover and its freeze.
     pub later_revisions: u32,
 }
@@ -28,6 +33,7 @@ impl Default for Margins {
         Self {
             entries: margin.unwrap_or(UNSEEN_ENTRIES),
             unseen_revisions: margin.unwrap_or(UNSEEN_REVISIONS),
+            unseen_max: margin.map_or(UNSEEN_MAX, |margin| margin.saturating_mul(50)),
             later_revisions: 20_000,
         }
     }

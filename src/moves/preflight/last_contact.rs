@@ -1,11 +1,11 @@
-//! Reads from the standby since when it has had no contact with the primary, and how fast the
-//! primary wrote until then. Earlier versions of the checkpoint record both.
+//! Reads from the standby when it was last in sync, and how fast the primary wrote until then.
+//! Earlier versions of the checkpoint show the rate.
 
 use etcd_syncer_model::ledger::checkpoint::{Checkpoint, StreamRecord};
 use etcd_syncer_model::pipeline::reserved;
 use etcd_syncer_net::client::{Cluster, Failure};
 use etcd_syncer_replica::{LeaseSignal, unix_now};
-use futures_util::future::try_join_all;
+use futures_util::future::{try_join, try_join_all};
 
 use crate::context::assessment::Assessment;
 use crate::context::lost_contact::LostContact;
@@ -31,11 +31,18 @@ pub(super) async fn find_lost_contact(
     if assessment.is_open() || assessment.knows_last_revision() {
         return Ok(LostContact::default());
     }
+    if assessment.checkpoint.is_rejoining() {
+        return Ok(LostContact::UNKNOWN);
+    }
     let Some(last) = last_replicated(standby, stream, assessment).await? else {
-        return Ok(LostContact::default());
+        return Ok(LostContact::UNKNOWN);
     };
-    let signalled = LeaseSignal::last_contact(&standby.leases().await?, stream);
-    let contact = last.checkpoint.time.max(signalled.map_or(0, u64::from));
+    let key = reserved::in_sync_key(stream);
+    let (leases, stored) = try_join(standby.leases(), standby.read(&key)).await?;
+    let signalled = |signal| LeaseSignal::value_of(signal, &leases, stream);
+    let stored = stored.and_then(|stored| str::from_utf8(&stored.value).ok()?.parse().ok());
+    let in_sync_at = stored.max(signalled(LeaseSignal::LastInSync).map(u64::from));
+    let contact = last.checkpoint.time.max(in_sync_at.unwrap_or(0));
     let revisions = DISTANCES.map(|distance| last.written_at - distance);
     let reads = revisions.iter().filter(|revision| **revision > 0);
     let earlier =
@@ -45,9 +52,18 @@ pub(super) async fn find_lost_contact(
         earlier.checkpoint.distance_to(last.checkpoint.revision) / seconds.max(SPAN_SECONDS_MIN)
     });
     Ok(LostContact {
-        seconds: unix_now().saturating_sub(contact),
+        seconds: unix_now().saturating_sub(in_sync_at.unwrap_or(last.checkpoint.time)),
+        is_verified: in_sync_at.is_some(),
         revisions_per_second: rates.max().unwrap_or_default(),
+        primary_revision: signalled(LeaseSignal::PrimaryRevision)
+            .map_or(0, |low| with_lower_half(last.checkpoint.revision.0, low)),
     })
+}
+
+/// The revision with these lower 32 bits that is closest to `near`.
+#[allow(clippy::cast_possible_truncation, reason = "only the lower half is compared")]
+fn with_lower_half(near: i64, low: u32) -> i64 {
+    near + i64::from(low.cast_signed().wrapping_sub(near as i32))
 }
 
 /// The version that first had the standby's present position, as far as the history reaches.

@@ -14,7 +14,6 @@ use etcd_syncer_replica::standby::Space;
 use indicatif::HumanBytes;
 
 use crate::context::clusters::Clusters;
-use crate::report::client_impact::RepeatedPuts;
 
 /// The ledger has no sizes, so values are read. This many are enough for a rough estimate.
 pub(crate) const SAMPLE_KEYS: usize = 256;
@@ -42,13 +41,13 @@ pub(crate) struct RewrittenSize {
 
 impl RewrittenSize {
     /// Adds the leased and the `merged` keys of a stream that still replicates, and reads
-    /// `reads_max` of each kind at most.
+    /// `reads_max` of each kind at most. Returns the number of leased keys.
     pub(crate) async fn add(
         &mut self,
         clusters: &Clusters,
         merged: &[Bytes],
         reads_max: usize,
-    ) -> Result<RepeatedPuts, Fatal> {
+    ) -> Result<u64, Fatal> {
         let mut standby = clusters.standby().await?;
         let leased = {
             let ledger = clusters.ledger();
@@ -60,7 +59,7 @@ impl RewrittenSize {
             count: merged.len() as u64,
             sample: evenly(merged, reads_max).cloned().collect(),
         };
-        let puts = RepeatedPuts { leased_keys: leased.count, merged_keys: merged.count };
+        let leased_keys = leased.count;
         for SampledKeys { count, sample } in [leased, merged] {
             let mut bytes = 0;
             let sampled = sample.len().max(1) as u64;
@@ -70,7 +69,7 @@ impl RewrittenSize {
             self.keys += count;
             self.bytes += bytes.saturating_mul(count) / sampled;
         }
-        Ok(puts)
+        Ok(leased_keys)
     }
 
     /// An upper estimate of how long a switchover pauses writes.

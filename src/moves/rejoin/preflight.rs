@@ -254,13 +254,15 @@ impl Rejoin {
         let records = &self.streams[0].records;
         let is_aligned = records.can_align(self.old.revision, self.new_revision);
         let site = self.options.standby.site();
-        let Some(site) = site.filter(|_| records.needs_ledger() && !is_aligned) else {
+        let Some(site) = site.filter(|_| records.needs_ledger()) else {
             return;
         };
-        self.warnings.push(format!(
-            "{site} gets its own revisions, so clients lose their watches and locks when they move \
-             there. To avoid that, restore it from a seed first (runbook rebuild-site.md)"
-        ));
+        if !is_aligned {
+            self.warnings.push(format!(
+                "{site} gets its own revisions, so clients lose their watches and locks when they \
+                 move there. To avoid that, restore it from a seed first (runbook rebuild-site.md)"
+            ));
+        }
         if !records.proves_history_intact(self.old.revision) {
             self.warnings.push(format!(
                 "RESTART THE CLIENTS THAT READ FROM {site} after the rejoin. If its revision is \

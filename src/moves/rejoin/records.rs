@@ -6,13 +6,11 @@ use etcd_syncer_base::etcd::ids::{ClusterId, MemberId, RaftIndex};
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::{Message, message};
 use etcd_syncer_command::freeze_alarms::Freezing as _;
-use etcd_syncer_model::ledger::checkpoint::{
-    Checkpoint, Numbering, Phase, Promotion, StreamRecord,
-};
+use etcd_syncer_model::ledger::checkpoint::{Checkpoint, Phase, Promotion, StreamRecord};
 use etcd_syncer_model::pipeline::freeze;
 use etcd_syncer_model::pipeline::scope::Scope;
 use etcd_syncer_net::client::{Cluster, Role};
-use etcd_syncer_replica::RAISED_MAX;
+use etcd_syncer_replica::FIRST_GAP_MAX;
 use etcd_syncer_replica::standby::{EtcdStandby, Space};
 use etcd_syncer_roles::{Contents, End, SiteState, Survey};
 
@@ -77,10 +75,12 @@ impl Records {
             && old_revision >= self.promoted_at.revision.0
     }
 
-    /// True if the old primary can get the new primary's revisions. It cannot be promoted until it
-    /// has written each revision in between, and a restore skips a billion of them.
+    /// True if the old primary can get the new primary's revisions. It must write each revision in
+    /// between, and a restore skips a billion of them.
     pub(super) fn can_align(&self, old_revision: i64, new_revision: i64) -> bool {
-        self.promoted_at.is_aligned() && (0..=RAISED_MAX).contains(&(new_revision - old_revision))
+        let is_empty = self.survey.contents(End::Target) == Some(Contents::Empty);
+        (self.promoted_at.is_aligned() || is_empty)
+            && (0..=FIRST_GAP_MAX).contains(&(new_revision - old_revision))
     }
 
     /// True if even the old primary's leases without keys belong to the stream's clients. Otherwise
@@ -201,9 +201,6 @@ impl RejoinOptions {
         });
         if last.index == RaftIndex(0) {
             last.scope = self.scope.clone();
-        }
-        if survey.contents(End::Target) == Some(Contents::Empty) {
-            last.numbering = Numbering::Own;
         }
         Ok(last)
     }

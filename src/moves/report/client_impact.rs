@@ -4,6 +4,7 @@
 use bytes::Bytes;
 use etcd_syncer_base::text::plural::pluralize;
 use etcd_syncer_base::text::{Message, message};
+use etcd_syncer_replica::KeyDifferences;
 use etcd_syncer_replica::standby::shared::KeySample;
 
 const LOCKS_NAMED: usize = 10;
@@ -17,7 +18,7 @@ pub enum ClientImpact {
     /// Like `Same`, but some leased keys have a different create revision. Locks and elections of
     /// etcd's concurrency package depend on the create revision.
     SameButLocks,
-    /// Like `Same`, but keys from merged revisions that the primary has since compacted have other
+    /// Like `Same`, but keys from merged revisions that the primary has since compacted have higher
     /// revisions or versions.
     SameButKeys,
     /// Both `SameButKeys` and `SameButLocks`.
@@ -31,8 +32,8 @@ pub enum ClientImpact {
     /// The standby is compacted past every revision that clients have seen: watches are cancelled,
     /// and clients must restart them.
     Ahead,
-    /// The standby's revision is below what clients have seen: a resumed watch hangs without an
-    /// error.
+    /// The standby's revision may be below what clients have seen: they are stopped, or the time
+    /// for a failover's margin has ended.
     Below,
     /// Like `Merged` or `Ahead`, but the standby is not compacted: a resumed watch misses events
     /// without an error.
@@ -56,10 +57,12 @@ pub struct RepeatedPuts {
     pub leased_keys: u64,
     /// An upper bound for the keys that were written in a merged revision.
     pub merged_keys: u64,
+    #[serde(flatten)]
+    pub differences: KeyDifferences,
 }
 
-const KUBERNETES: &str = "Kubernetes controllers and kubelets recover by themselves once the API \
-                          servers use the new cluster";
+const KUBERNETES: &str = "Kubernetes lists again by itself. etcd's gRPC resolver, its package \
+                          leasing, and the elections of Node's etcd3 do not";
 const COMPACTED: &str = "the error is \"required revision has been compacted\"";
 const RECONNECTION: &str = "as after any reconnection, a watch or a waiter gets an error if the \
                             primary has compacted the last revision that it saw";
@@ -69,10 +72,7 @@ const SOME_LOCKS: &str = "some locks and elections may be lost: restart the clie
 const TWO_OWNERS: &str = "a lock that changed owner during the lost writes may have two owners: \
                           make both acquire it again";
 const ALL_LOCKS: &str = "locks and elections may be lost: their holders must acquire them again";
-const OTHER_REVISIONS: &str = "a comparison with a revision from before the move can fail, or succeed \
-                               by coincidence: clients must read their keys again";
-const TOO_LOW: &str = "the new cluster's revision cannot be raised above those that clients may \
-                       have seen";
+const TOO_LOW: &str = "the new cluster's revision may be below those that clients have seen";
 const NOT_CANCELLED: &str = "--compaction=none keeps the history, so no watch is cancelled";
 const TOKENS_HANG: &str = "RESTART THE CLIENTS THAT LOG IN WITH A PASSWORD, or their requests hang";
 
@@ -143,10 +143,10 @@ impl ClientImpact {
         match self.outcome() {
             ClientOutcome::Continue => "everything continues",
             ClientOutcome::CancelWatches if self.lets_watches_resume() => {
-                "some or all watches are cancelled, so clients list again and waiters retry"
+                "some or all watches are cancelled: restart every client that does not list again"
             }
             ClientOutcome::CancelWatches => {
-                "watches are cancelled, so clients list again and waiters retry"
+                "watches are cancelled: restart every client that does not list again"
             }
             ClientOutcome::Restart => "RESTART ALL CLIENTS, or their watches miss changes",
         }
@@ -170,7 +170,7 @@ impl ClientImpact {
             Self::Merged => &[ONLY_COMPACTED],
             Self::MergedButLocks => &[ONLY_COMPACTED, SOME_LOCKS],
             Self::Beyond => &[TWO_OWNERS],
-            Self::Ahead => &[ALL_LOCKS, OTHER_REVISIONS],
+            Self::Ahead => &[ALL_LOCKS],
             Self::Below => &[TOO_LOW],
             Self::Uncompacted => &[NOT_CANCELLED],
         }
@@ -187,24 +187,35 @@ impl ClientImpact {
 }
 
 impl RepeatedPuts {
-    /// `None` if there are none.
-    pub fn describe(self) -> Option<String> {
+    /// The lines that describe the puts, and what they leave different.
+    pub fn describe(self) -> Vec<String> {
         let leased = pluralize(self.leased_keys, "leased key");
         let merged = format!("up to {}", pluralize(self.merged_keys, "merged key"));
         let keys = match (self.leased_keys, self.merged_keys) {
-            (0, 0) => return None,
-            (_, 0) => leased,
-            (0, _) => merged,
-            _ => format!("{leased} and {merged}"),
+            (0, 0) => None,
+            (_, 0) => Some(leased),
+            (0, _) => Some(merged),
+            _ => Some(format!("{leased} and {merged}")),
         };
-        let mut text = format!(
-            "one more put for {keys}: the version and mod revision change, and watches receive the \
-             value again"
-        );
-        if self.merged_keys > 0 {
-            text +=
-                "; a merged key can have a LOWER VERSION than before, and another create revision";
+        let mut lines = Vec::from_iter(keys.map(|keys| {
+            format!(
+                "one more put for {keys}: the version and mod revision change, and watches receive \
+                 the value again"
+            )
+        }));
+        let KeyDifferences { lower_versions, reordered_keys } = self.differences;
+        if lower_versions > 0 {
+            lines.push(format!(
+                "the version is LOWER than before for {}: restart the clients that compare versions",
+                pluralize(lower_versions, "key")
+            ));
         }
-        Some(text)
+        if reordered_keys > 0 {
+            lines.push(format!(
+                "the order by mod revision, in which a queue serves its keys, can change for {}",
+                pluralize(reordered_keys, "key")
+            ));
+        }
+        lines
     }
 }

@@ -69,6 +69,7 @@ pub(crate) async fn report(
         repeated_puts: RepeatedPuts {
             leased_keys: promoting.attached().keys as u64,
             merged_keys: record.rewritten_keys,
+            differences: promoting.key_differences(),
         },
         told_up_to: record.watches_cancelled_up_to().filter(|_| !promoting.keeps_history()),
         is_planned: checkpoint.frozen.is_some(),

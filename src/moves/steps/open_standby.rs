@@ -9,7 +9,7 @@ use etcd_syncer_model::ledger::checkpoint::Promotion;
 use etcd_syncer_net::client::log_if_slow;
 use etcd_syncer_replica::standby::shared::KeySample;
 use etcd_syncer_replica::standby::{Leases, Standby};
-use etcd_syncer_replica::{Attached, Promoting, WatermarkReading};
+use etcd_syncer_replica::{Attached, Promoting, SeenRevisions, WatermarkReading};
 
 use super::refuse_stray_writes;
 use crate::report::client_impact::ClientImpact;
@@ -29,8 +29,7 @@ pub struct Opened {
 /// The primary that clients are leaving.
 #[derive(Clone, Copy, Debug)]
 pub struct OutgoingPrimary {
-    /// The highest revision that clients may have seen on the primary.
-    pub seen_revision: i64,
+    pub seen: SeenRevisions,
     /// True if the primary is frozen with all its data, so that clients can return to it. In that
     /// case no key may be missing in the standby.
     pub can_resume: bool,
@@ -45,19 +44,22 @@ pub struct Opening {
     until: Option<WatermarkReading>,
 }
 
-/// Orders the locks, raises the revision, grants the leases and attaches their keys.
+/// Raises the revision above those that clients have seen, corrects the keys' revisions, orders the
+/// locks, grants the leases and attaches their keys.
 pub async fn attach<S: Standby + Leases>(
     promoting: &mut Promoting<S>,
     primary: OutgoingPrimary,
     steps: &mut StepLog<'_>,
 ) -> Result<(), Fatal> {
-    let seen = primary.seen_revision;
-    let checkpoint = &promoting.record().checkpoint;
-    let is_aligned = checkpoint.is_aligned();
-    let is_whole = checkpoint.revision.0 == seen;
+    let seen = primary.seen;
     // The slow steps come before the grants, because a lease's TTL runs from its grant.
-    if is_aligned {
-        pad_and_rewrite_merged(promoting, seen, steps).await?;
+    let padding = format!("raising the revision to {}", seen.highest());
+    let reached = log_if_slow(&padding, promoting.pad_to(seen)).await?;
+    if reached < seen.highest() {
+        steps.detail("revision-not-raised", below(seen, reached));
+    }
+    if reached >= seen.known {
+        rewrite_keys(promoting, reached, steps).await?;
     }
     let count = log_if_slow("ordering locks", promoting.restore_lock_order()).await?;
     if count > 0 {
@@ -65,8 +67,8 @@ pub async fn attach<S: Standby + Leases>(
         let what = format!("created {keys} of locks and elections again, in the primary's order");
         steps.progress("lock-order-restored", what);
     }
-    if !(is_aligned && is_whole) {
-        raise_revision(promoting, seen, steps).await?;
+    if !has_same_revisions(promoting.record(), seen) {
+        cancel_watches(promoting, seen, reached, steps).await?;
     }
     let count = log_if_slow("granting leases", promoting.grant_leases()).await?;
     let count = pluralize(count, "lease");
@@ -145,69 +147,63 @@ impl Opening {
             steps.record(late);
         }
         let record = promoting.record();
-        let is_whole = record.checkpoint.revision.0 == primary.seen_revision;
         let may_lose_keys =
             promoting.state().leases().len() > 0 || record.checkpoint.scope.mode.is_shared();
         Ok(Opened {
             leases,
-            clients: client_impact(record, is_whole).unless_compacted(promoting.keeps_history()),
+            clients: client_impact(record, primary.seen)
+                .unless_compacted(promoting.keeps_history()),
             are_keys_checked: self.is_own || !may_lose_keys,
         })
     }
 }
 
-/// Raises the standby's revision beyond `seen` and compacts there, which cancels clients' watches.
-async fn raise_revision<S: Standby>(
+/// Describes a cluster that was raised only to `reached`.
+pub(crate) fn below(seen: SeenRevisions, reached: i64) -> String {
+    format!("the revision stays at {reached}, but clients may have seen {}", seen.highest())
+}
+
+async fn cancel_watches<S: Standby>(
     promoting: &mut Promoting<S>,
-    seen: i64,
+    seen: SeenRevisions,
+    reached: i64,
     steps: &mut StepLog<'_>,
 ) -> Result<(), Fatal> {
-    let raised = log_if_slow("raising the revision", promoting.raise_revision(seen)).await?;
-    match raised {
-        Some(revision) if promoting.keeps_history() => {
-            steps.detail("revision-raised", format!("raised the revision to {revision}"));
-        }
-        Some(revision) => steps.detail(
-            "revision-raised",
-            format!("raised the revision to {revision} and compacted there"),
-        ),
-        None => steps.detail(
-            "revision-not-raised",
-            format!("did not raise the revision, which is too far below the primary's {seen}"),
-        ),
-    }
+    let revision = log_if_slow("compacting", promoting.cancel_watches(seen, reached)).await?;
+    let compacted = if promoting.keeps_history() { "" } else { " and compacted there" };
+    steps.detail("revision-raised", format!("raised the revision to {revision}{compacted}"));
     Ok(())
 }
 
-/// Pads an aligned standby to the primary's revision, and rewrites the keys that were last written
-/// in merged revisions.
-async fn pad_and_rewrite_merged<S: Standby>(
+async fn rewrite_keys<S: Standby>(
     promoting: &mut Promoting<S>,
     seen: i64,
     steps: &mut StepLog<'_>,
 ) -> Result<(), Fatal> {
-    let count = log_if_slow("padding the revision", promoting.rewrite_merged_keys(seen)).await?;
+    let count = log_if_slow("correcting the keys' revisions", promoting.rewrite_keys(seen)).await?;
     let what = format!(
-        "padded the revision and rewrote {} from merged revisions; leased keys with a different \
-         create revision: {}",
-        pluralize(count, "key"),
+        "padded the revision, and corrected keys with {}; leased keys with a different create \
+         revision: {}",
+        pluralize(count, "put"),
         promoting.record().strayed_keys
     );
     steps.detail("revision-padded", what);
     Ok(())
 }
 
-/// How the promotion affects clients. `is_whole` is true if the standby has every revision that
-/// clients have seen.
-fn client_impact(record: &Promotion, is_whole: bool) -> ClientImpact {
-    let is_aligned = record.checkpoint.is_aligned();
+/// True if the standby is aligned, and has every revision that clients have seen.
+fn has_same_revisions(record: &Promotion, seen: SeenRevisions) -> bool {
+    record.checkpoint.is_aligned() && record.checkpoint.revision.0 == seen.highest()
+}
+
+fn client_impact(record: &Promotion, seen: SeenRevisions) -> ClientImpact {
     let is_merged = record.checkpoint.has_uncompacted_merges();
     match (record.raised_to, record.strayed_keys) {
-        (0, strayed) if is_aligned && is_whole => {
+        (0, strayed) if has_same_revisions(record, seen) => {
             ClientImpact::for_lossless(is_merged, record.rewritten_keys, strayed)
         }
         (0, _) => ClientImpact::Below,
-        (_, 0) if is_aligned => ClientImpact::Beyond,
+        (_, 0) if record.checkpoint.is_aligned() => ClientImpact::Beyond,
         _ => ClientImpact::Ahead,
     }
 }

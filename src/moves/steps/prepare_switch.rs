@@ -17,8 +17,7 @@ use etcd_syncer_model::pipeline::{freeze, liveness_probe, reserved};
 use etcd_syncer_net::client::{Cluster, MemberClients, log_if_slow};
 use etcd_syncer_replica::standby::{EtcdStandby, Standby as _};
 use etcd_syncer_replica::{
-    LeaseKeeper, RAISED_MAX, Watermark, client_impact, moved_leases, padding_warning,
-    scan_revisions,
+    LeaseKeeper, Reach, Watermark, client_impact, moved_leases, padding_warning, scan_revisions,
 };
 use tokio::time::Instant;
 
@@ -27,7 +26,8 @@ use super::pacer::Pacer;
 use super::raise_index::IndexGoal;
 use super::refuse_chain::refuse_chain;
 use super::revoke_ended_leases::revoke_ended_leases;
-use super::{refuse_stray_writes, wait_for_instance};
+use super::target_revision::{require_reach, seen_up_to};
+use super::{refuse_lock_waiters, refuse_stray_writes, wait_for_instance};
 use crate::context::assessment::Assessment;
 use crate::context::clusters::Clusters;
 use crate::report::client_impact::ClientImpact;
@@ -210,9 +210,11 @@ async fn wait_for_low_lag(clusters: &Clusters, primary: &Cluster) -> Result<(), 
         }
         let lag = probed_at.elapsed();
         let checkpoint = clusters.checkpoint(&mut standby).await?;
-        let gap = checkpoint.revision.0 - standby.about().await?.revision;
+        let current = standby.about().await?.revision;
+        let reach = seen_up_to(clusters, checkpoint.revision.0).reach_from(current);
         // Clients would have to wait until an aligned standby has written these padding revisions.
-        let padding = if checkpoint.is_aligned() { gap } else { 0 };
+        let is_padded = checkpoint.is_aligned() && reach != Reach::Skipped;
+        let padding = if is_padded { checkpoint.revision.0 - current } else { 0 };
         match policy.decide(Probe { elapsed: began.elapsed(), lag, padding }) {
             Decision::Ready => return Ok(()),
             Decision::ProbeNow => {}
@@ -267,25 +269,29 @@ pub(crate) struct SwitchoverImpact {
 /// How a switchover would affect clients now.
 pub(crate) async fn switchover_impact(
     clusters: &Clusters,
-    assessment: &Assessment,
     mode: CatchUpMode,
 ) -> Result<SwitchoverImpact, Fatal> {
     let mut standby = clusters.standby().await?;
     let ledger = clusters.ledger();
     let stream = &clusters.stream;
     let recorded = ledger.read(&mut standby, stream).await?;
-    let findings =
+    let mut findings =
         client_impact(&mut standby, stream, &recorded, &clusters.revision_scan()).await?;
-    let gap = assessment.checkpoint.revision.0 - standby.about().await?.revision;
+    let seen = seen_up_to(clusters, recorded.checkpoint.revision.0);
+    let reach = require_reach(seen, standby.about().await?.revision)?;
     let clients = match &findings.misaligned_leased_keys {
-        Some(keys) => {
-            let strayed = keys.len() as u64;
-            let is_merged = findings.is_merged || mode == CatchUpMode::Merging;
-            let merged_keys =
-                findings.rewritten_keys.len() as u64 + findings.keys_with_other_history;
-            ClientImpact::for_lossless(is_merged, merged_keys, strayed)
+        _ if reach == Reach::Skipped => {
+            findings = etcd_syncer_replica::ClientImpact {
+                lock_rounds: findings.lock_rounds,
+                locked_out: findings.locked_out,
+                ..Default::default()
+            };
+            ClientImpact::Below
         }
-        None if gap > RAISED_MAX => ClientImpact::Below,
+        Some(keys) => {
+            let is_merged = findings.is_merged || mode == CatchUpMode::Merging;
+            ClientImpact::for_lossless(is_merged, findings.merged_keys, keys.len() as u64)
+        }
         None => ClientImpact::Ahead,
     };
     Ok(SwitchoverImpact { clients, has_auth: recorded.state.auth().is_enabled(), findings })
@@ -324,6 +330,7 @@ pub(crate) async fn prepare(
             let what = format!("revoked {}", pluralize(revoked, "ended lease"));
             steps.detail("ended-leases-revoked", what);
         }
+        refuse_lock_waiters::wait_for_none(clusters).await?;
         catch_up(clusters, primary, &mut mode).await?;
         let now = primary.index().await?;
         if now.0.saturating_sub(began_at.0) <= FRESH_ENTRIES {
@@ -411,7 +418,7 @@ async fn raise_revision(
     let revision = primary.revision().await?;
     let padding = reserved::padding_key(&clusters.stream);
     let now = standby.about().await?.revision;
-    if revision - now > RAISED_MAX {
+    if require_reach(seen_up_to(clusters, revision), now)? == Reach::Skipped {
         let what = format!("left the standby's revision at {now}, far below {revision}");
         return Ok(Some(Outcome::detail("revision-not-raised-early", what)));
     }

@@ -12,7 +12,7 @@ use etcd_syncer_model::pipeline::scope::Scope;
 use tokio::time::Instant;
 
 use super::merge_policy::{BacklogSample, Decision, MergePolicy, ReplayLimit};
-use super::missing_revisions::{ALIGNED_GAP_MAX, RAISED_MAX};
+use super::missing_revisions::{ALIGNED_GAP_MAX, OUT_OF_REACH};
 use super::padding::Padding;
 use crate::exactly_once_writer::StreamWriter;
 use crate::standby::Standby;
@@ -21,7 +21,7 @@ use crate::write_error::WriteError;
 /// The most padding (about half a second) that is written so that a leased key gets the primary's
 /// create revision. If more is owed, the key gets a different one, and a lock based on that key
 /// would be lost in a switchover.
-const PADDED_FOR_LEASE_MAX: i64 = 5_000;
+pub(super) const PADDED_FOR_LEASE_MAX: i64 = 5_000;
 
 /// A standby that other clients' writes put further ahead than this stops being aligned.
 pub(crate) const AHEAD_MAX: i64 = 1_000;
@@ -86,14 +86,6 @@ impl Aligner {
     pub(crate) fn limit_gap(checkpoint: &mut Checkpoint, standby_revision: i64) {
         if checkpoint.revision.0 - standby_revision > ALIGNED_GAP_MAX {
             checkpoint.numbering = Numbering::Own;
-        }
-    }
-
-    /// Ends the alignment of a standby that owes more padding than a move can write.
-    pub(crate) fn limit_gap_for_move(&self, checkpoint: &mut Checkpoint) {
-        if self.owed_revisions(checkpoint) > Some(RAISED_MAX) {
-            checkpoint.numbering = Numbering::Own;
-            log_too_far_below(checkpoint, self.standby_revision);
         }
     }
 
@@ -275,19 +267,27 @@ impl Aligner {
         }
     }
 
-    /// Writes one round of padding revisions, if any are owed.
-    pub(crate) async fn pad_owed(
+    /// Writes one round of padding revisions, but none of the last `reserve` that are owed.
+    pub(super) async fn pad_owed(
         &mut self,
         writer: &mut StreamWriter<impl Standby>,
         stream: &str,
         checkpoint: &Checkpoint,
+        reserve: i64,
     ) -> Result<(), WriteError> {
         let began = Instant::now();
-        let owed = self.owed_revisions(checkpoint).unwrap_or(0).max(0);
+        let owed = (self.owed_revisions(checkpoint).unwrap_or(0) - reserve).max(0);
         let count = self.padding.next_round(checkpoint.revision, owed);
         self.pad(writer, stream, self.standby_revision + count).await?;
         self.padding.record_duration(began.elapsed());
         Ok(())
+    }
+
+    /// The revision at which to compact the standby, if much padding has accumulated. Only merged
+    /// revisions are compacted, which no client will read.
+    pub(super) fn take_padding_to_compact(&mut self, checkpoint: &Checkpoint) -> Option<i64> {
+        let is_merged = checkpoint.merged()?.last.0 >= self.standby_revision;
+        (is_merged && self.padding.take_compaction_due()).then_some(self.standby_revision)
     }
 
     pub(crate) async fn pad(
@@ -327,6 +327,6 @@ fn log_too_far_below(checkpoint: &Checkpoint, standby_revision: i64) {
         standby = standby_revision,
         primary = %checkpoint.revision,
         "the standby is too far below the primary's revision to stay aligned: unless you seed it \
-         again, all clients must be restarted after a move"
+         again, {OUT_OF_REACH}"
     );
 }

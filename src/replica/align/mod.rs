@@ -1,6 +1,7 @@
 //! Keeps an aligned standby at the primary's revision numbers. `aligner` has the state. The
 //! directory also contains the decision between exact replay and merging, chains of transactions,
-//! padding, and deferred entries. The replication loop and snapshot installation call it.
+//! padding, the keys that a merge leaves behind, and deferred entries. The replication loop and
+//! snapshot installation call it.
 //!
 //! ```text
 //!   primary  .. 7  8  9  10 11 12 13     one transaction per revision; as a last resort,
@@ -15,11 +16,13 @@ pub(super) mod aligner;
 pub(super) mod chain;
 pub(super) mod deferred_entries;
 pub(super) mod detect_inexact_batch;
+pub(super) mod keys_behind;
 pub(super) mod merge_policy;
 pub(super) mod missing_revisions;
 mod padding;
 pub(super) mod record_backlog;
 pub(super) mod replay_rate;
+mod write_padding;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RevisionMode {

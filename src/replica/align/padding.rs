@@ -13,6 +13,8 @@ const EXTRA: i64 = 64;
 /// A large deficit would delay a promotion, so each round also pads the deficit divided by this.
 const DEBT_SHARE: i64 = 32;
 const ROUND_MAX: Duration = Duration::from_millis(250);
+/// This much padding takes about 30 MB in the standby until it is compacted.
+const UNCOMPACTED_MAX: i64 = 250_000;
 
 #[derive(Debug)]
 pub(super) struct Padding {
@@ -21,11 +23,12 @@ pub(super) struct Padding {
     /// The maximum size of a round, adjusted so that a round takes about [`ROUND_MAX`].
     limit: i64,
     last: i64,
+    uncompacted: i64,
 }
 
 impl Default for Padding {
     fn default() -> Self {
-        Self { revision: Revision(0), limit: 4 * EXTRA, last: EXTRA }
+        Self { revision: Revision(0), limit: 4 * EXTRA, last: EXTRA, uncompacted: 0 }
     }
 }
 
@@ -36,7 +39,17 @@ impl Padding {
         let wanted =
             if added > 0 { added + owed / DEBT_SHARE + EXTRA } else { 2 * self.last + EXTRA };
         self.last = wanted.min(self.limit).min(owed);
+        self.uncompacted += self.last;
         self.last
+    }
+
+    /// True once for every [`UNCOMPACTED_MAX`] revisions.
+    pub(super) fn take_compaction_due(&mut self) -> bool {
+        let is_due = self.uncompacted >= UNCOMPACTED_MAX;
+        if is_due {
+            self.uncompacted = 0;
+        }
+        is_due
     }
 
     pub(super) fn record_duration(&mut self, took: Duration) {

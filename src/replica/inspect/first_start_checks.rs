@@ -8,6 +8,7 @@ use etcd_syncer_model::pipeline::scope::Scope;
 use super::error::{Claim, ContactError, contact_error};
 use super::overlap;
 use super::read_checkpoint::{StoredRecord, read_record};
+use crate::align::aligner::AHEAD_MAX;
 use crate::standby::{ClusterHeader, Guard, Standby};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,6 +21,14 @@ pub struct Contact {
     pub revision: i64,
     /// The standby's `--max-txn-ops`.
     pub txn_ops_max: usize,
+}
+
+impl Contact {
+    /// True if a new stream can keep the primary's revisions. An unused cluster is at revision 1.
+    /// Merging absorbs a few earlier writes, unless they may be those of other tenants.
+    pub fn can_start_aligned(&self, scope: &Scope) -> bool {
+        self.revision <= if scope.is_whole() { AHEAD_MAX } else { 1 }
+    }
 }
 
 const KEYS_SHOWN: usize = 3;

@@ -159,9 +159,7 @@ fn new_stream(claim: &Claim<'_>, contact: &Contact, rules: Rules) -> StreamState
     let digest_key = new_digest_key();
     let scope = claim.scope.prefixes().clone();
     let checkpoint = Checkpoint {
-        // An empty standby is at revision 1, like the primary before its first entry. So it is
-        // aligned if the log is replayed from the start.
-        numbering: Numbering::new(contact.revision == 1),
+        numbering: Numbering::new(contact.can_start_aligned(claim.scope)),
         ..Checkpoint::initial(claim.primary, *digest_key.random(), scope)
     };
     let ledger = Ledger::new(claim.stream, None, &digest_key);

@@ -74,11 +74,9 @@ impl<S: PageSource> Diff<'_, S> {
         mut send: impl FnMut(Change, Revision, InstallCounts),
     ) -> Result<PrimaryState, bbolt::BboltError> {
         let locks = self.new_locks();
-        // The standby is padded to a part's revision, and must not pass those of the locks.
-        let first_revision = if locks.is_empty() { self.contents.revision } else { ANY_REVISION };
         let leases = new_leases(self.contents, self.before);
         for part in leases.split_until(&|part| part.leases.len() <= LEASES_MAX) {
-            send(part, first_revision, *tally);
+            send(part, ANY_REVISION, *tally);
         }
         let mut digests = vec![Digest::from_bytes(UNREAD); self.contents.keys.len()];
         self.send_locks(&locks, &mut digests, tally, &mut send)?;
@@ -114,7 +112,7 @@ impl<S: PageSource> Diff<'_, S> {
             }
             tally.compared = position;
             self.read(wanted, &mut change, &mut digests, tally)?;
-            send(change, self.contents.revision, *tally);
+            send(change, ANY_REVISION, *tally);
         }
         let unread = Digest::from_bytes(UNREAD);
         Ok(self.contents.primary_state(settings, |position, _| {

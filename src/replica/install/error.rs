@@ -38,6 +38,8 @@ pub enum InstallError {
         replicated: Revision,
     },
     OlderUsers,
+    /// The primary is too old for an empty standby.
+    NeedsSeed(Message),
     Write(CommitError),
     TooLarge(Failure),
     Panicked,
@@ -74,6 +76,7 @@ impl ToMessage for InstallError {
                  lagging",
                 hint = "use another member's database, or continue without one"
             ],
+            Self::NeedsSeed(why) => why.clone(),
             Self::Write(error) => error.to_message(),
             Self::TooLarge(failure) => message![
                 "a key in the snapshot exceeds the standby's request limit: ",
@@ -102,6 +105,7 @@ impl InstallError {
             | Self::Older { .. }
             | Self::Rewritten { .. }
             | Self::OlderUsers
+            | Self::NeedsSeed(_)
             | Self::TooLarge(_)
             | Self::Panicked => Cause::Halted,
         };

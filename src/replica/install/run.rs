@@ -19,6 +19,7 @@ use super::reader::{Baseline, FinalUpdate, ReaderEvent, SnapshotFile, start};
 use super::standby_keys::state_from_keys;
 use crate::align::chain::Chain;
 use crate::align::merge_policy::Decision;
+use crate::align::missing_revisions::{FIRST_GAP_MAX, seed_needed};
 use crate::standby::{Auth, Leases, Standby};
 use crate::{CommitError, Replica};
 
@@ -86,10 +87,9 @@ impl<S: Standby + Auth + Leases> Replica<S> {
             Phase::Installing { basis, .. } => basis,
         };
         let had_auth = self.state().auth().is_used();
-        // An empty standby cannot stay aligned: all its keys would get different revisions.
-        if self.checkpoint.index == RaftIndex(0) {
-            self.checkpoint.numbering = Numbering::Own;
-        }
+        // The keys in the ledger describe nothing if the standby is compared by content.
+        let replicated =
+            if basis == Basis::Content { Revision(0) } else { self.checkpoint.revision };
         let baseline = self.load_baseline(basis, &settings).await?;
         let mut pending = Pending { replays: Arc::clone(&baseline.replays), ..Pending::default() };
         let bytes_max = self.options.batch_bytes_max;
@@ -99,6 +99,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
             match event {
                 ReaderEvent::Contents { keys, revision } => {
                     pending.revision = revision;
+                    self.check_first_copy(revision)?;
                     self.begin_writing(&target, basis, revision, keys);
                 }
                 ReaderEvent::Update(update, tally) => {
@@ -127,7 +128,24 @@ impl<S: Standby + Auth + Leases> Replica<S> {
             return Err(InstallError::Panicked);
         }
         self.aligner.end_backlog();
+        self.keys_behind.review(replicated);
         self.publish_installed();
+        Ok(())
+    }
+
+    /// Refuses a first copy at `revision` whose padding would take too long. A command, and a stream
+    /// with a scope, continue with their own revisions, because a seed is no way out for them.
+    fn check_first_copy(&mut self, revision: Revision) -> Result<(), InstallError> {
+        let missing = revision.0 - self.aligner.standby_revision();
+        let is_first = self.checkpoint.index == RaftIndex(0) && self.checkpoint.is_aligned();
+        if !is_first || missing <= FIRST_GAP_MAX {
+            return Ok(());
+        }
+        if self.checkpoint.holder.is_some() && self.options.scope.is_whole() {
+            let source = self.checkpoint.source.is_watch().then_some("watch");
+            return Err(InstallError::NeedsSeed(seed_needed(missing, source)));
+        }
+        self.checkpoint.numbering = Numbering::Own;
         Ok(())
     }
 
@@ -182,8 +200,10 @@ impl<S: Standby + Auth + Leases> Replica<S> {
                 is_aligned: self.checkpoint.is_aligned(),
                 // Do not replay history over a half-written diff, where it would overwrite later
                 // states, or while much padding is owed, when it would get the wrong revisions.
+                // A part of a first copy's history must not count as a state to fail over to.
                 replays: Arc::new(AtomicBool::new(
                     self.checkpoint.is_consistent()
+                        && self.checkpoint.index > RaftIndex(0)
                         && matches!(
                             self.aligner.alignment(&self.checkpoint),
                             Some(Alignment::Next(_) | Alignment::Behind)

@@ -1,27 +1,18 @@
-//! The steps of a promotion that keep merged revisions from misleading the clients of an aligned
-//! standby.
+//! The steps of a promotion that keep the standby's own history from misleading clients.
 //!
 //! The standby is compacted past the merged revisions, so that reads and watches at them fail with
-//! "compacted".
-//!
-//! A key that the primary wrote at revision 11 may have mod revision 12 in the standby. A client
-//! that resumes from a later revision would never learn that, and its compare-and-swap would fail
-//! forever. So each such key is rewritten with its current value. Each gets its own revision,
-//! because Kubernetes expects one object per revision.
+//! "compacted". The keys that `revision_diff` selects are put again with their current values.
 
 use bytes::Bytes;
-use etcd_syncer_base::etcd::ids::LeaseId;
+use etcd_syncer_base::etcd::ids::{LeaseId, Revision};
+use etcd_syncer_base::etcd::lock_key::{in_rounds, split_key};
 
-use super::{PADDING_MAX, Promoting};
+use super::Promoting;
 use crate::WriteError;
 use crate::lease_attach::LeaseAttacher;
-use crate::promotion::revision_diff::RevisionDiff;
+use crate::promotion::revision_diff::{KeyDifferences, RevisionDiff, Rewrite};
 use crate::promotion::revision_scan::{Expected, RevisionScan};
 use crate::standby::{Standby, compact_within_quota};
-
-/// Up to this many keys get one revision each, which takes about a second. More keys are written
-/// together and compacted with the merged revisions, which cancels every watch.
-pub(super) const ONE_BY_ONE_MAX: usize = 1_000;
 
 impl<S: Standby> Promoting<S> {
     /// The leased keys that have another create revision in an aligned standby.
@@ -29,25 +20,21 @@ impl<S: Standby> Promoting<S> {
         &self.lost_locks
     }
 
+    /// What [`Self::rewrite_keys`] could not correct.
+    pub fn key_differences(&self) -> KeyDifferences {
+        self.key_differences
+    }
+
     /// Takes over a scan from before the promotion.
     pub fn set_revision_scan(&mut self, scan: RevisionScan) {
         self.scan = scan;
     }
 
-    /// Pads an aligned standby to the primary's revision, and rewrites each key whose mod revision
-    /// differs from the primary's. Returns their number. Leased keys are skipped, because attaching
-    /// rewrites them. If clients may have `seen` a revision that was not replicated, no watch can
-    /// resume.
-    pub async fn rewrite_merged_keys(&mut self, seen: i64) -> Result<usize, WriteError> {
+    /// Puts the keys again whose revisions could mislead a client, and returns the number of puts.
+    /// The standby must have reached `seen`, the highest revision that clients have seen.
+    pub async fn rewrite_keys(&mut self, seen: i64) -> Result<usize, WriteError> {
         let last = self.record.checkpoint.revision;
-        let can_watches_resume = seen == last.0;
-        // Pad past `seen`, so that no key gets a mod revision that a client associates with a lost
-        // value.
-        let to = if seen - last.0 <= PADDING_MAX { seen } else { last.0 };
-        let at = self.writer.raise_revision(&self.stream, to).await?;
-        if self.record.checkpoint.merged().is_none() {
-            return Ok(0);
-        }
+        let is_aligned = self.record.checkpoint.is_aligned();
         let scan = self.retry(async |this| {
             let expected = Expected {
                 stream: &this.stream,
@@ -55,43 +42,52 @@ impl<S: Standby> Promoting<S> {
                 checkpoint: &this.record.checkpoint,
                 state: &this.state,
             };
-            this.scan.update(this.writer.standby(), expected, last).await
+            this.scan.update(this.writer.standby(), expected, last, Revision(seen)).await
         });
-        let RevisionDiff { keys, with_other_history, misaligned_leased_keys } = scan.await?;
-        let count = keys.len();
-        self.record.strayed_keys = misaligned_leased_keys.len() as u64;
-        self.lost_locks = misaligned_leased_keys;
-        let differing = count as u64 + with_other_history;
-        self.record.rewritten_keys = self.record.rewritten_keys.max(differing);
-        let keys = keys.into_iter().map(|key| (key, LeaseId(0)));
-        if can_watches_resume && count <= ONE_BY_ONE_MAX {
-            for key in keys {
-                self.put_leases(vec![key]).await?;
+        let RevisionDiff { puts, rewrite, merged_keys, differences, misaligned_leased_keys } =
+            scan.await?;
+        if is_aligned {
+            self.record.strayed_keys = misaligned_leased_keys.len() as u64;
+            self.lost_locks = misaligned_leased_keys;
+        }
+        self.record.rewritten_keys = self.record.rewritten_keys.max(merged_keys);
+        self.key_differences = differences;
+        let count = puts.len();
+        match rewrite {
+            // Kubernetes expects one object for each revision of a watch.
+            Rewrite::InOrder if is_aligned && seen == last.0 => {
+                for key in puts {
+                    self.put_leases(vec![(key, LeaseId(0))]).await?;
+                }
             }
-        } else {
-            self.rewrite_in_bulk(keys.collect(), at).await?;
+            Rewrite::InOrder => {
+                for round in in_rounds(puts, queue_of) {
+                    self.put_together(round, seen).await?;
+                }
+            }
+            Rewrite::InBulk => {
+                self.record.checkpoint.note_merged(last, seen + 1);
+                self.put_together(puts, seen).await?;
+            }
         }
         Ok(count)
     }
 
-    /// Rewrites keys in as few transactions as possible. `at` is the standby's revision beforehand.
-    async fn rewrite_in_bulk(
-        &mut self,
-        keys: Vec<(Bytes, LeaseId)>,
-        at: i64,
-    ) -> Result<(), WriteError> {
+    /// Puts keys in as few transactions as possible, whose revisions count as merged.
+    async fn put_together(&mut self, keys: Vec<Bytes>, seen: i64) -> Result<(), WriteError> {
         let step = self.record.step;
         let last = self.record.checkpoint.revision;
-        let mut attacher = LeaseAttacher::new(keys);
+        let mut attacher =
+            LeaseAttacher::new(keys.into_iter().map(|key| (key, LeaseId(0))).collect());
         while let Some(puts) = attacher.next_puts() {
-            let next = at.max(self.writer.written_at().unwrap_or_default()) + 1;
+            let next = seen.max(self.writer.written_at().unwrap_or_default()) + 1;
             self.record.checkpoint.note_merged(last, next);
             attacher.handle_result(self.write_step(step, puts).await)?;
         }
         Ok(())
     }
 
-    /// Compacts the standby past its merged revisions, unless `raise_revision` has done so. Returns
+    /// Compacts the standby past its merged revisions, unless `cancel_watches` has done so. Returns
     /// the compact revision.
     pub async fn compact_merged(&mut self) -> Result<Option<i64>, WriteError> {
         let merged = self.record.checkpoint.merged().filter(|_| !self.keeps_history);
@@ -104,4 +100,10 @@ impl<S: Standby> Promoting<S> {
             .await?;
         Ok(Some(revision))
     }
+}
+
+/// What the keys share whose puts must not be in one transaction.
+fn queue_of(key: &Bytes) -> Bytes {
+    let (directory, _) = split_key(key);
+    if directory.is_empty() { key.clone() } else { key.slice_ref(directory) }
 }

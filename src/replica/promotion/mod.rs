@@ -20,8 +20,9 @@ mod raise_revision;
 pub(super) mod rejoin;
 mod repair_stray_writes;
 mod restore_lock_order;
-mod revision_diff;
+pub(super) mod revision_diff;
 pub(super) mod revision_scan;
+pub(super) mod seen_revisions;
 pub(super) mod switchover_precheck;
 pub(super) mod users;
 
@@ -50,9 +51,8 @@ use super::{Replica, unix_now};
 use crate::WriteError;
 use crate::standby::{Failure, Standby};
 use lease_keeper::LeaseKeeper;
+use revision_diff::KeyDifferences;
 use revision_scan::RevisionScan;
-
-pub use raise_revision::{PADDING_MAX, UNSEEN_REVISIONS, is_beyond_padding};
 
 /// A promotion in progress: the stream is fenced, and the standby is not yet open for clients.
 #[derive(Debug)]
@@ -69,6 +69,7 @@ pub struct Promoting<S> {
     /// The leased keys that were absent when they were to be attached.
     missing: BTreeSet<Bytes>,
     lost_locks: Vec<Bytes>,
+    key_differences: KeyDifferences,
     /// Set by `promote --fence-primary`.
     fences_primary: bool,
     /// The time of the opening is at least this.
@@ -103,9 +104,7 @@ impl<S: Standby> Replica<S> {
     /// already in flight.
     ///
     /// The record keeps `last_holder`, whose list of instances a rebuilt site needs for its rejoin.
-    /// A standby that owes more padding than a move can write is promoted with its own revisions.
-    pub async fn fence(mut self, last_holder: Option<Holder>) -> Result<Promoting<S>, WriteError> {
-        self.aligner.limit_gap_for_move(&mut self.checkpoint);
+    pub async fn fence(self, last_holder: Option<Holder>) -> Result<Promoting<S>, WriteError> {
         let record = Promotion {
             checkpoint: Checkpoint { holder: last_holder, ..self.checkpoint },
             time: unix_now(),
@@ -152,6 +151,7 @@ impl<S: Standby> Promoting<S> {
             scan: RevisionScan::default(),
             missing: BTreeSet::new(),
             lost_locks: Vec::new(),
+            key_differences: KeyDifferences::default(),
             fences_primary: false,
             chosen_at: 0,
             site: None,

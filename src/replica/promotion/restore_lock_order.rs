@@ -46,7 +46,7 @@ pub(super) async fn read_lock_order(
 
 impl<S: Standby + Leases> Promoting<S> {
     /// Creates misplaced candidates again, in the primary's order, and returns their number. Must
-    /// follow [`Self::rewrite_merged_keys`], and precede the compaction.
+    /// follow [`Self::rewrite_keys`], and precede the compaction.
     pub async fn restore_lock_order(&mut self) -> Result<usize, WriteError> {
         let is_aligned = self.record.checkpoint.is_aligned();
         if self.is_resumed {

@@ -1,48 +1,194 @@
-//! Classifies the keys whose revisions in an aligned standby differ from the primary's. Pure.
+//! Decides which keys a promotion puts again, because their revisions in the standby differ from
+//! the primary's. Pure.
+//!
+//! With a lower mod revision or version, a stale comparison could succeed. With a higher mod
+//! revision that clients have already passed, a resumed watch never reports the key, and the
+//! comparison of its client fails forever. A put above all that clients have seen cures both.
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use etcd_syncer_base::etcd::ids::Revision;
-use etcd_syncer_model::pipeline::resolve::PrimaryState;
+use etcd_syncer_base::etcd::lock_key::split_key;
+use etcd_syncer_base::etcd::range::KeyRange;
+use etcd_syncer_model::pipeline::resolve::{KeyMeta, PrimaryState};
 use etcd_syncer_model::pipeline::scope::Scope;
 
 use crate::standby::KeyRevisions;
 
+/// Up to this many puts are written in order, which takes about a second.
+pub(crate) const IN_ORDER_MAX: usize = 1_000;
+
+/// The standby's copies that differ from the primary's keys, by their names on the primary. `None`
+/// if the standby lacks the key.
+pub(super) type Copies = BTreeMap<Bytes, Option<KeyRevisions>>;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Rewrite {
+    /// Every key is corrected, and the keys of each directory keep their order by mod revision.
+    #[default]
+    InOrder,
+    /// Every watch is cancelled, so only mod revisions that would match a stale comparison matter.
+    InBulk,
+}
+
+/// What still differs from the primary after a promotion's puts.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize)]
+pub struct KeyDifferences {
+    /// The keys with a lower version.
+    pub lower_versions: u64,
+    /// The keys that may have another place in the order by mod revision.
+    pub reordered_keys: u64,
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct RevisionDiff {
-    /// The standby names of unleased keys with a different mod revision.
-    pub(crate) keys: Vec<Bytes>,
-    /// The number of unleased keys that have the primary's mod revision, but another create
-    /// revision or version. No write can correct those.
-    pub(crate) with_other_history: u64,
+    /// The standby name of the key of each put, in order.
+    pub(crate) puts: Vec<Bytes>,
+    pub(crate) rewrite: Rewrite,
+    /// The keys that are put again, or that have another create revision or version.
+    pub(crate) merged_keys: u64,
+    pub(crate) differences: KeyDifferences,
     /// The leased keys with a different create revision. etcd's locks and elections are ordered by
     /// create revision.
     pub(crate) misaligned_leased_keys: Vec<Bytes>,
 }
 
-impl RevisionDiff {
-    /// Compares `copies`, under their names on the primary, with `state`. A mod revision above
-    /// `last` is ignored, because no client has seen it.
-    pub(super) fn of<'a>(
-        copies: impl Iterator<Item = (&'a Bytes, KeyRevisions)>,
-        scope: &Scope,
-        state: &PrimaryState,
-        last: Revision,
-    ) -> Self {
-        let mut diff = Self::default();
-        for (key, copy) in copies {
-            let Some(known) = state.key(key) else {
+/// A stream's keys on both sides.
+#[derive(Clone, Copy)]
+pub(super) struct Comparison<'a> {
+    pub(super) copies: &'a Copies,
+    pub(super) scope: &'a Scope,
+    pub(super) state: &'a PrimaryState,
+    /// The last revision that the standby has replicated.
+    pub(super) last: Revision,
+    /// The highest revision that clients have seen.
+    pub(super) seen: Revision,
+}
+
+/// A key that exists on both sides.
+struct Key<'a> {
+    name: &'a Bytes,
+    on_primary: &'a KeyMeta,
+    copy: KeyRevisions,
+    /// Attaching the key to its lease is a put too.
+    is_leased: bool,
+}
+
+/// The number of puts for each key, in the order of the mod revisions on the primary.
+type OrderedPuts<'a> = BTreeMap<(Revision, &'a [u8]), usize>;
+
+impl Key<'_> {
+    fn owed_versions(&self) -> usize {
+        let owed = self.on_primary.version - self.copy.version - i64::from(self.is_leased);
+        usize::try_from(owed).unwrap_or(0)
+    }
+
+    fn has_other_mod_revision(&self) -> bool {
+        !self.is_leased && self.copy.modified != self.on_primary.modified
+    }
+}
+
+impl<'a> Comparison<'a> {
+    pub(super) fn diff(self) -> RevisionDiff {
+        let mut diff = self.in_order().unwrap_or_else(|| self.in_bulk());
+        let misaligned =
+            |key: &Key<'_>| key.is_leased && key.copy.created != key.on_primary.created;
+        diff.misaligned_leased_keys =
+            self.keys().filter(misaligned).map(|key| key.name.clone()).collect();
+        diff
+    }
+
+    fn keys(self) -> impl Iterator<Item = Key<'a>> {
+        self.copies.iter().filter_map(move |(name, copy)| {
+            let on_primary = self.state.key(name)?;
+            Some(Key { name, on_primary, copy: (*copy)?, is_leased: self.is_leased(on_primary) })
+        })
+    }
+
+    fn is_leased(self, meta: &KeyMeta) -> bool {
+        self.state.lease(meta.lease).is_some()
+    }
+
+    /// `None` if that takes too many puts.
+    fn in_order(self) -> Option<RevisionDiff> {
+        let mut puts = OrderedPuts::new();
+        let mut directories = BTreeSet::new();
+        let mut with_other_history = 0;
+        let mut work = 0;
+        for key in self.keys() {
+            let is_stale = key.has_other_mod_revision() && key.copy.modified <= self.seen;
+            let count = key.owed_versions().max(is_stale.into());
+            if count > 0 {
+                puts.insert((key.on_primary.modified, key.name), count);
+            } else if !key.has_other_mod_revision() {
+                with_other_history += usize::from(!key.is_leased);
                 continue;
-            };
-            if state.lease(known.lease).is_some() {
-                let is_misaligned = copy.created != known.created;
-                diff.misaligned_leased_keys.extend(is_misaligned.then(|| key.clone()));
-            } else if copy.modified <= last && copy.modified != known.modified {
-                diff.keys.extend(scope.to_standby(key));
-            } else if copy.modified <= last {
-                let is_same = (copy.created, copy.version) == (known.created, known.version);
-                diff.with_other_history += u64::from(!is_same);
+            }
+            work += count.max(1);
+            if work > IN_ORDER_MAX {
+                return None;
+            }
+            if !key.is_leased {
+                directories.insert(key.name.slice_ref(split_key(key.name).0));
             }
         }
+        for directory in directories.iter().filter(|directory| !directory.is_empty()) {
+            self.keep_order(directory, &mut puts);
+            if puts.values().sum::<usize>() > IN_ORDER_MAX {
+                return None;
+            }
+        }
+        let merged_keys = (puts.len() + with_other_history) as u64;
+        let repeated =
+            puts.into_iter().flat_map(|((_, key), count)| std::iter::repeat_n(key, count));
+        let names = repeated.filter_map(|key| self.scope.to_standby(&Bytes::copy_from_slice(key)));
+        Some(RevisionDiff { puts: names.collect(), merged_keys, ..RevisionDiff::default() })
+    }
+
+    /// Adds the keys of a directory that an older one would overtake. A queue serves the key with
+    /// the lowest mod revision first.
+    fn keep_order(self, directory: &Bytes, puts: &mut OrderedPuts<'a>) {
+        let range = KeyRange::prefix(directory);
+        let keys = self.state.keys_in(&range).filter(|(key, meta)| {
+            split_key(key).0 == directory && !self.is_leased(meta) && self.scope.contains(key)
+        });
+        let mut queue = Vec::from_iter(keys.map(|(key, meta)| (meta.modified, key)));
+        queue.sort_unstable();
+        // The highest mod revision in the standby among the older keys.
+        let mut latest = Revision(0);
+        for peers in queue.chunk_by(|(one, _), (next, _)| one == next) {
+            let earlier = latest;
+            for &(on_primary, key) in peers {
+                let copy = self.copies.get(key).copied().flatten();
+                let in_standby = copy.map_or(on_primary, |copy| copy.modified);
+                if in_standby <= earlier || puts.contains_key(&(on_primary, key)) {
+                    puts.entry((on_primary, key)).or_insert(1);
+                    latest = Revision(i64::MAX);
+                }
+                latest = latest.max(in_standby);
+            }
+        }
+    }
+
+    fn in_bulk(self) -> RevisionDiff {
+        let mut diff = RevisionDiff { rewrite: Rewrite::InBulk, ..RevisionDiff::default() };
+        for key in self.keys() {
+            let modified = key.copy.modified;
+            // A client may associate a lost revision with a lost value of this key.
+            let is_lost_revision = self.last < modified && modified <= self.seen;
+            let needs_put =
+                !key.is_leased && (modified < key.on_primary.modified || is_lost_revision);
+            if needs_put {
+                diff.puts.extend(self.scope.to_standby(key.name));
+            }
+            diff.differences.lower_versions += u64::from(key.owed_versions() > needs_put.into());
+            diff.differences.reordered_keys += u64::from(key.has_other_mod_revision());
+        }
+        diff.merged_keys = diff.puts.len() as u64;
         diff
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -1,10 +1,9 @@
-//! Tracks the keys whose revisions in an aligned standby differ from the primary's. Only the first
-//! update reads all keys, so a switchover does that before it pauses the clients.
+//! Tracks the keys whose revisions in the standby differ from the primary's. Only the first update
+//! reads all keys, so a switchover does that before it pauses the clients.
 //!
-//! A key's revisions in the standby change only if the ledger's do, or if another client writes the
-//! key. The ledger shows the former, and the watermark the latter.
+//! A key's revisions in the standby change only if the ledger's do, if the padding puts the key, or
+//! if another client writes it. The ledger shows the first, and the watermark the others.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -14,7 +13,7 @@ use etcd_syncer_model::pipeline::resolve::{KeyMeta, PrimaryState};
 use etcd_syncer_model::pipeline::scope::Scope;
 use tokio::sync::Mutex;
 
-use super::revision_diff::RevisionDiff;
+use super::revision_diff::{Comparison, Copies, RevisionDiff};
 use crate::standby::{Failure, KeyRevisions, Standby, read_all_revisions};
 use crate::stray::History;
 use crate::{Watermark, key_diff};
@@ -43,25 +42,28 @@ struct Scanned {
     merged: Option<Merged>,
     /// The standby's watermark before the keys were read.
     watermark: Option<Watermark>,
-    /// The keys that differed, by their names on the primary; `None` if the standby lacked one.
-    differing: BTreeMap<Bytes, Option<KeyRevisions>>,
+    differing: Copies,
 }
 
 impl RevisionScan {
-    /// Compares the standby with the ledger. See [`RevisionDiff::of`] for `last`.
+    /// Compares the standby with the ledger. See [`Comparison`] for `last` and `seen`.
     pub(super) async fn update<S: Standby>(
         &self,
         standby: &mut S,
         expected: Expected<'_>,
         last: Revision,
+        seen: Revision,
     ) -> Result<RevisionDiff, Failure> {
+        if expected.checkpoint.is_aligned() && expected.checkpoint.merged().is_none() {
+            return Ok(RevisionDiff::default());
+        }
         let mut kept = self.0.lock().await;
         let mut scanned = Scanned {
             digest_key: expected.checkpoint.ledger.digest_key,
             revision: expected.checkpoint.revision,
             merged: expected.checkpoint.merged(),
             watermark: None,
-            differing: BTreeMap::new(),
+            differing: Copies::new(),
         };
         let earlier = kept.take();
         if let Some(history) = History::of(standby.client(), expected.stream, expected.scope) {
@@ -76,9 +78,9 @@ impl RevisionScan {
         } else {
             scanned.read_all(standby, expected).await?;
         }
-        let copies =
-            kept.insert(scanned).differing.iter().filter_map(|(key, copy)| Some((key, (*copy)?)));
-        Ok(RevisionDiff::of(copies, expected.scope, expected.state, last))
+        let copies = &kept.insert(scanned).differing;
+        let Expected { scope, state, .. } = expected;
+        Ok(Comparison { copies, scope, state, last, seen }.diff())
     }
 }
 
@@ -94,11 +96,18 @@ impl Scanned {
     /// The keys that may have changed since this scan. `None` if reading all keys is faster.
     fn keys_to_read(&self, expected: Expected<'_>) -> Option<Vec<Bytes>> {
         let state = expected.state;
-        let has_merged = self.merged != expected.checkpoint.merged();
+        let has_merged =
+            !expected.checkpoint.is_aligned() || self.merged != expected.checkpoint.merged();
         let is_changed = |meta: &KeyMeta| meta.modified > self.revision;
+        let may_have_padded = expected.checkpoint.is_aligned()
+            && (has_merged || self.watermark.is_some_and(|then| then.revision < self.revision.0));
+        let is_outdated = |meta: &KeyMeta, copy: &KeyRevisions| {
+            let is_behind = copy.version < meta.version || copy.modified < meta.modified;
+            is_changed(meta) || may_have_padded && is_behind
+        };
         // A repair counts as a merge, and can restore a missing key.
         let known = self.differing.iter().filter(|(key, copy)| {
-            state.key(key).is_some_and(|meta| copy.is_none() || is_changed(meta))
+            state.key(key).is_some_and(|meta| copy.is_none_or(|copy| is_outdated(meta, &copy)))
         });
         let mut keys: Vec<_> = known.map(|(key, _)| key.clone()).collect();
         // Without another merge, a key that was equal has stayed equal.

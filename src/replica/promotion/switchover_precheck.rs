@@ -13,9 +13,8 @@ use etcd_syncer_model::pipeline::scope::Scope;
 use etcd_syncer_net::client::over;
 
 use super::lock_order::LockOrder;
-use super::merged_revisions::ONE_BY_ONE_MAX;
 use super::restore_lock_order::read_lock_order;
-use super::revision_diff::RevisionDiff;
+use super::revision_diff::{KeyDifferences, RevisionDiff, Rewrite};
 use super::revision_scan::{Expected, RevisionScan};
 use crate::inspect::read_ledger_unclaimed::RecordedState;
 use crate::promoted_login::locked_out_users;
@@ -29,10 +28,11 @@ pub struct ClientImpact {
     pub misaligned_leased_keys: Option<Vec<Bytes>>,
     /// True if the promotion would compact merged revisions that the primary still serves.
     pub is_merged: bool,
-    /// The keys that the promotion would rewrite, because their revisions were merged.
+    /// The key of each put with which the promotion would correct revisions.
     pub rewritten_keys: Vec<Bytes>,
-    /// How many further keys have another version or create revision than on the primary.
-    pub keys_with_other_history: u64,
+    /// The keys that are put again, or that have another create revision or version.
+    pub merged_keys: u64,
+    pub differences: KeyDifferences,
     /// The transactions with which the promotion would restore the order of locks.
     pub lock_rounds: usize,
     /// Users whose passwords could not be replicated.
@@ -56,14 +56,15 @@ pub async fn client_impact(
         locks = read_lock_order(standby, &recorded.state, &scope).await?;
     }
     let is_merged = recorded.checkpoint.has_uncompacted_merges()
-        || diff.keys.len() > ONE_BY_ONE_MAX
+        || diff.rewrite == Rewrite::InBulk
         || locks.misleads_waiters;
     let lock_rounds = locks.misplaced.len();
     Ok(ClientImpact {
         misaligned_leased_keys: is_aligned.then(|| locks.lost_with(diff.misaligned_leased_keys)),
         is_merged: is_aligned && is_merged,
-        keys_with_other_history: diff.with_other_history,
-        rewritten_keys: diff.keys,
+        rewritten_keys: diff.puts,
+        merged_keys: diff.merged_keys,
+        differences: diff.differences,
         lock_rounds,
         locked_out,
     })
@@ -86,17 +87,15 @@ async fn revision_diff(
     scan: &RevisionScan,
 ) -> Result<RevisionDiff, Fatal> {
     let checkpoint = &recorded.checkpoint;
-    // Revisions can only differ after a merge.
-    if !checkpoint.is_aligned() || checkpoint.merged().is_none() {
-        return Ok(RevisionDiff::default());
-    }
     let expected = Expected {
         stream,
         scope: &checkpoint.checked_scope()?,
         checkpoint,
         state: &recorded.state,
     };
-    Ok(scan.update(standby, expected, Revision(recorded.written_at)).await?)
+    // The primary may pass the standby's revision before it is frozen.
+    let last = checkpoint.revision.max(Revision(recorded.written_at));
+    Ok(scan.update(standby, expected, last, last).await?)
 }
 
 /// Fails if keys have vanished from the standby since the last audit.

@@ -36,6 +36,9 @@ pub struct Health {
     pub(super) by_roles: Option<Finding>,
     pub(super) not_ready: Option<Message>,
     pub(super) lag: LagPage,
+    /// While replication is in sync, the time up to which the standby has the primary's writes. A
+    /// heartbeat alone does not show that, because its commit index is capped at the learner's.
+    pub current_until: Option<Instant>,
 }
 
 impl Health {
@@ -63,6 +66,9 @@ impl Health {
             SourceFacts::of_client(readings)
         };
         let own = Replication::of(readings, &source);
+        let behind_since = source.behind.and_then(|behind| readings.now.checked_sub(behind));
+        let current_until =
+            behind_since.or(readings.last_heard).filter(|_| own.not_in_sync.is_none());
         let finding = Facts::of(readings, own.not_in_sync).decide();
         let state = State::of(finding.as_ref());
         let is_outage = state.is_without_primary()
@@ -79,6 +85,7 @@ impl Health {
             by_roles: finding_by_roles(readings, state),
             not_ready,
             lag: own.lag,
+            current_until,
         }
     }
 }

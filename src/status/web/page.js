@@ -131,7 +131,7 @@ function details(status) {
       : "aligned: watches survive a move; keys of merged revisions get a new revision";
     const aligned = revision.merged ? merged : `aligned${later}: a switchover keeps watches and locks`;
     const own = revision.is_too_far_below
-      ? "not aligned, and far below the primary's: after a failover, ALL CLIENTS MUST BE RESTARTED"
+      ? "not aligned, and far below the primary's: a move refuses until ALL CLIENTS ARE STOPPED"
       : "not aligned: after a move, clients must re-list and watch again";
     rows.push(["Revisions", revision.is_aligned ? aligned : own]);
   }

@@ -11,7 +11,7 @@ use etcd_syncer_model::ledger::LedgerSizes;
 use etcd_syncer_model::ledger::checkpoint::Checkpoint;
 use etcd_syncer_model::pipeline::reserved;
 use etcd_syncer_moves::{ClientImpact, open_standby};
-use etcd_syncer_replica::{LeaseSignal, RevisionMode};
+use etcd_syncer_replica::{LeaseSignal, RevisionMode, SeenRevisions};
 
 use super::connection::{Counted, EVENTS, Event, FaultyConnection};
 use super::instance::{Process, STREAM, Setup};
@@ -101,7 +101,7 @@ async fn catch_up(process: &mut Process, (primary, last): &(Primary, u64), by_sn
 
 async fn switch(connection: &FaultyConnection, primary: &Primary) -> ClientImpact {
     let frozen = open_standby::OutgoingPrimary {
-        seen_revision: primary.last().state.position().revision.0,
+        seen: SeenRevisions::up_to(primary.last().state.position().revision.0),
         can_resume: true,
     };
     promote_after(connection, frozen).await.unwrap().clients
@@ -199,7 +199,10 @@ async fn no_watch_sees_two_rewritten_keys_in_one_revision() {
         let mut process = Process::begin_merging(connection.clone(), setup(), Duration::ZERO).await;
         process.stream_last(log(puts(keys, keys))).await;
         let seen_revision = process.checkpoint().revision.0;
-        let frozen = open_standby::OutgoingPrimary { seen_revision, can_resume: true };
+        let frozen = open_standby::OutgoingPrimary {
+            seen: SeenRevisions::up_to(seen_revision),
+            can_resume: true,
+        };
         assert_eq!(promote_after(&connection, frozen).await.unwrap().clients, ClientImpact::Merged);
         let standby = connection.keys.state();
         assert_eq!(standby.compacted > seen_revision + 1, is_compacted);

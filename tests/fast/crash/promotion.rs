@@ -15,7 +15,7 @@ use etcd_syncer_moves::ClientImpact;
 use etcd_syncer_moves::open_standby::{self, Opened, OutgoingPrimary};
 use etcd_syncer_moves::step_timings::StepLog;
 use etcd_syncer_replica::standby::{Auth as _, Leases as _};
-use etcd_syncer_replica::{Promoting, RevisionMode, promoted_user, read_record};
+use etcd_syncer_replica::{Promoting, RevisionMode, SeenRevisions, promoted_user, read_record};
 
 use super::connection::{Counted, EVENTS, Event, FaultyConnection};
 use super::instance::{self, Process, STREAM, Setup};
@@ -25,7 +25,8 @@ use crate::requests::{
 };
 
 /// A primary that is lost, as in a failover.
-const PRIMARY: OutgoingPrimary = OutgoingPrimary { seen_revision: 100, can_resume: false };
+const PRIMARY: OutgoingPrimary =
+    OutgoingPrimary { seen: SeenRevisions::up_to(100), can_resume: false };
 
 /// A standby whose ledger has users, and leases with and without keys.
 async fn standby() -> FaultyConnection {
@@ -139,7 +140,7 @@ async fn run(events: &[(usize, Event)]) -> Vec<&'static str> {
     assert_eq!((leases.as_slice(), step), (&expected[..], PromotionStep::Open), "{name}");
     let state = connection.keys.state();
     assert_eq!(state.leases.len(), 3, "{name}: {:?}", state.leases);
-    assert!(state.compacted > PRIMARY.seen_revision + 1, "{name}");
+    assert!(state.compacted > PRIMARY.seen.known + 1, "{name}");
     let users = &connection.users.state().model.users;
     assert!(!users.contains_key(SYNCER_USER), "{name}");
     connection.call_names()

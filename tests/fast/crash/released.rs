@@ -16,6 +16,7 @@ use etcd_syncer_model::pipeline::reserved;
 use etcd_syncer_model::pipeline::resolve::PrimaryState;
 use etcd_syncer_model::pipeline::scope::Prefixes;
 use etcd_syncer_moves::open_standby;
+use etcd_syncer_replica::SeenRevisions;
 use etcd_syncer_replica::{LedgerParts, RevisionMode, read_recorded_state, resync};
 use etcd_syncer_source::files::offline::{MemberDir, Recovery};
 use tokio::time::sleep;
@@ -237,7 +238,8 @@ async fn recorded_merges_mean_the_same_as_when_they_were_stored() {
         Setup { sizes: LedgerSizes::default(), at_a_time: 4, revisions: RevisionMode::Same };
     let mut process = Process::begin_merging(connection.clone(), setup, Duration::ZERO).await;
     process.stream_last(log((0..510).map(|number| put(&(number % 30).to_string(), "v", 0)))).await;
-    let frozen = open_standby::OutgoingPrimary { seen_revision: 511, can_resume: true };
+    let frozen =
+        open_standby::OutgoingPrimary { seen: SeenRevisions::up_to(511), can_resume: true };
     for phase in ["merged", "promotion-open"] {
         if let Some(directory) = std::env::var_os("ETCD_SYNCER_TEST_STORE") {
             let file = Path::new(&directory).join(format!("{phase}.txt"));

@@ -162,7 +162,8 @@ impl Order {
             command: format!(": > '{}'", self.hook_file(world).display()),
             timeout: Duration::from_secs(10),
         });
-        clusters.margins = Margins { entries: 1, unseen_revisions: 5, later_revisions: 1 };
+        clusters.margins =
+            Margins { entries: 1, unseen_revisions: 5, unseen_max: 200, later_revisions: 1 };
         clusters
     }
 }

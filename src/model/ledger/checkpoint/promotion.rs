@@ -25,7 +25,7 @@ pub struct Promotion {
     /// The user as whom etcd-syncer logs in since the promotion; empty without auth.
     pub user: String,
     /// The revision to which the standby was bumped, above any that clients can have seen; 0 if it
-    /// was not bumped.
+    /// was not bumped that far.
     pub raised_to: i64,
     /// The number of leased keys whose create revision in an aligned standby differs from the
     /// primary's. Locks and elections are ordered by create revision, so this matters for keys that

@@ -108,8 +108,8 @@ pub enum Basis {
 pub enum Numbering {
     /// The standby has its own revisions, as few as possible. It never becomes aligned again.
     Own,
-    /// The standby was restored from a database of the primary, or both clusters started empty. It
-    /// gets one transaction per revision.
+    /// The standby was restored from a database of the primary, or started empty. It gets one
+    /// transaction per revision.
     Aligned {
         /// The revisions in which the standby's history differs from the primary's.
         merged: Option<Merged>,

@@ -105,10 +105,12 @@ impl Batch {
 
     /// The revision at which an aligned standby must write the batch, if that matters. For log
     /// entries it matters if the last revision created a key with a lease, because locks are
-    /// ordered by create revision.
+    /// ordered by create revision. A snapshot's difference precedes its padding, which can then
+    /// raise the versions of its keys.
     pub fn needs_revision(&self) -> Option<Revision> {
-        let last = self.revision()?;
-        let is_needed = match self.updates.last()?.origin {
+        let update = self.updates.last()?;
+        let last = update.position.revision;
+        let is_needed = match update.origin {
             UpdateOrigin::Entry(..) if !self.merges_leased => {
                 let updates = self.updates.iter().rev();
                 let maker = updates.take_while(|update| update.position.revision == last);
@@ -116,7 +118,8 @@ impl Batch {
                 rows.any(|row| row.meta.created == last && row.meta.lease != LeaseId(0))
             }
             UpdateOrigin::Entry(..) | UpdateOrigin::Correction => false,
-            UpdateOrigin::History | UpdateOrigin::Difference | UpdateOrigin::Installed(_) => true,
+            UpdateOrigin::Installed(_) => !update.is_merged,
+            UpdateOrigin::History | UpdateOrigin::Difference => true,
         };
         is_needed.then_some(last)
     }

@@ -1,0 +1,99 @@
+use etcd_syncer_model::pipeline::resolve::{
+    DEFAULT_LEASE_TTL_MIN, DigestKey, Position, ResolverSettings, Rules,
+};
+
+use super::*;
+
+const LAST: i64 = 100;
+
+/// A key's mod revision and version, on the primary and in the standby.
+#[derive(Clone, Debug)]
+struct Row {
+    key: Bytes,
+    modified: i64,
+    version: i64,
+    copy: KeyRevisions,
+}
+
+fn row(key: &str, [modified, version]: [i64; 2], in_standby: [i64; 2]) -> Row {
+    let copy = KeyRevisions {
+        created: Revision(1),
+        modified: Revision(in_standby[0]),
+        version: in_standby[1],
+    };
+    Row { key: key.to_owned().into(), modified, version, copy }
+}
+
+fn diff(rows: &[Row], seen: i64) -> RevisionDiff {
+    let digest_key = DigestKey::new(&[0; 32]);
+    let unwritten = KeyMeta::of_value(digest_key.digest(b""));
+    let lease_ttl_min = DEFAULT_LEASE_TTL_MIN;
+    let settings =
+        ResolverSettings { digest_key, lease_ttl_min, rules: Rules::newest(), voters: 1 };
+    let mut state = PrimaryState::new(settings, Position::START);
+    let mut copies = Copies::new();
+    for Row { key, modified, version, copy } in rows.iter().cloned() {
+        let modified = Revision(modified);
+        state.restore_key(&key, KeyMeta { created: Revision(1), modified, version, ..unwritten });
+        if copy.modified != modified || copy.version != version {
+            copies.insert(key, Some(copy));
+        }
+    }
+    let scope = &Scope::default();
+    let seen = Revision(seen);
+    Comparison { copies: &copies, scope, state: &state, last: Revision(LAST), seen }.diff()
+}
+
+/// The rows after the promotion's puts, which get one revision each.
+fn promoted(mut rows: Vec<Row>, diff: &RevisionDiff) -> Vec<Row> {
+    for (revision, key) in (10_000..).zip(&diff.puts) {
+        let row = rows.iter_mut().find(|row| row.key == key).unwrap();
+        row.copy.modified = Revision(revision);
+        row.copy.version += 1;
+    }
+    rows
+}
+
+#[test]
+fn only_the_later_keys_of_the_same_directory_follow_a_merged_key() {
+    let rows = [
+        row("queue/c", [10, 1], [10, 1]),
+        row("queue/b", [20, 1], [25, 1]),
+        row("queue/a", [30, 1], [30, 1]),
+        row("queue/inner/a", [40, 1], [40, 1]),
+        row("counter", [50, 7], [50, 5]),
+        row("other", [60, 1], [60, 1]),
+    ];
+    assert_eq!(diff(&rows, LAST).puts, ["queue/b", "queue/a", "counter", "counter"]);
+}
+
+#[test]
+fn no_key_misleads_a_client_or_the_difference_is_reported() {
+    let mut rewrites = Vec::new();
+    for seed in 0..2_000 {
+        let mut random = fastrand::Rng::with_seed(seed);
+        let seen = LAST + [0, 20][random.usize(..2)];
+        let version_max = [3, 900][random.usize(..2)];
+        let rows = Vec::from_iter((0..random.usize(1..8)).map(|number| {
+            let on_primary = [random.i64(2..=LAST), random.i64(1..=version_max)];
+            let other = [random.i64(2..LAST + 40), random.i64(1..=version_max)];
+            row(&format!("queue/{number}"), on_primary, [on_primary, other][random.usize(..2)])
+        }));
+        let diff = diff(&rows, seen);
+        let rows = promoted(rows, &diff);
+        let is_in_order = diff.rewrite == Rewrite::InOrder;
+        for Row { modified, copy, .. } in &rows {
+            let is_known_to_clients = copy.modified.0 == *modified || copy.modified.0 > seen;
+            let is_harmless = !is_in_order && (*modified..=LAST).contains(&copy.modified.0);
+            assert!(is_known_to_clients || is_harmless, "{seed}: {rows:?}");
+            let older = rows.iter().filter(|row| row.modified < *modified);
+            let is_overtaken = older.map(|row| row.copy.modified).max() >= Some(copy.modified);
+            assert!(!is_overtaken || !is_in_order, "{seed}: {rows:?}");
+        }
+        let lower = rows.iter().filter(|row| row.copy.version < row.version).count();
+        assert_eq!(diff.differences.lower_versions, lower as u64, "{seed}");
+        assert!(lower == 0 || !is_in_order, "{seed}");
+        rewrites.push(diff.rewrite);
+    }
+    assert!(rewrites.contains(&Rewrite::InOrder) && rewrites.contains(&Rewrite::InBulk));
+}
