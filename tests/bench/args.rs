@@ -19,7 +19,7 @@ pub(crate) struct Args {
         long,
         value_delimiter = ',',
         default_value = "copy,follow,recover,large,restore,restore-day,archive-costs,\
-                         archive-age,undo,feed-change,lease-turnover,registrations"
+                         archive-age,undo,feed-change,lease-turnover,registrations,moves"
     )]
     pub(crate) parts: Vec<Part>,
     #[arg(long, value_delimiter = ',', default_value = "full,paced,light")]
@@ -54,8 +54,8 @@ pub(crate) struct Args {
     /// The absolute path of Gardener's etcdbrctl, for the part `restore`.
     #[arg(long, value_name = "FILE")]
     pub(crate) etcdbrctl: Option<PathBuf>,
-    /// The absolute path of another etcd-syncer, for `follow`, `registrations`, `restore`,
-    /// `restore-day`, `archive-costs` and `undo`.
+    /// The absolute path of another etcd-syncer, for `follow`, `registrations`, `moves`,
+    /// `restore`, `restore-day`, `archive-costs` and `undo`.
     #[arg(long, value_name = "FILE")]
     pub(crate) baseline: Option<String>,
     /// Write all figures to this file as JSON.
@@ -81,4 +81,5 @@ pub(crate) enum Part {
     FeedChange,
     LeaseTurnover,
     Registrations,
+    Moves,
 }

@@ -16,6 +16,7 @@
 //! 10. **Encryption** (`encryption`). A restore with encryption, beside one without.
 //! 11. **Archive age** (`archive_age`). The costs of an archive of 70 days, beside one of a day.
 //! 12. **Registrations** (`registrations`). The time for many keys that look like one lock's.
+//! 13. **Moves** (`moves`). Switchovers and failovers, and the padding of an empty standby.
 //!
 //! The primary, the standby, the tool and the writers share one machine's CPUs.
 
@@ -32,6 +33,7 @@ mod large;
 mod lease_turnover;
 mod load;
 mod markers;
+mod moves;
 mod recover;
 mod registrations;
 mod report;
@@ -151,7 +153,12 @@ async fn run(args: &Args) -> Result<()> {
     if args.parts.contains(&Part::Registrations) {
         registrations = Box::pin(registrations::run(&setup, args.baseline.as_deref())).await?;
     }
+    let mut moves = Vec::new();
+    if args.parts.contains(&Part::Moves) {
+        moves = Box::pin(moves::run(&setup, args.baseline.as_deref())).await?;
+    }
     let figures = Figures {
+        moves,
         registrations,
         lease_turnover,
         feed_change,
@@ -167,9 +174,13 @@ async fn run(args: &Args) -> Result<()> {
         recover,
         large,
     };
-    println!("{}", report::tables(&figures));
+    print_results(args, &figures)
+}
+
+fn print_results(args: &Args, figures: &Figures) -> Result<()> {
+    println!("{}", report::tables(figures));
     if let Some(path) = &args.json {
-        let text = serde_json::to_string_pretty(&figures).context("cannot write JSON")?;
+        let text = serde_json::to_string_pretty(figures).context("cannot write JSON")?;
         std::fs::write(path, text + "\n")
             .with_context(|| format!("cannot write {}", path.display()))?;
     }

@@ -85,11 +85,11 @@ pub(crate) fn tables(figures: &Figures) -> String {
         let head = "keys | slowest put, ms: without etcd-syncer | during a change of feed";
         parts.push(table(head, [row].into_iter()));
     }
-    parts.extend(lease_tables(figures));
+    parts.extend(lease_and_move_tables(figures));
     parts.join("\n\n")
 }
 
-fn lease_tables(figures: &Figures) -> Vec<String> {
+fn lease_and_move_tables(figures: &Figures) -> Vec<String> {
     let mut parts = Vec::new();
     if !figures.lease_turnover.is_empty() {
         let rows = figures.lease_turnover.iter().map(|pause| {
@@ -108,6 +108,12 @@ fn lease_tables(figures: &Figures) -> Vec<String> {
         });
         let head = format!("{REGISTRATIONS} registrations from | mode | program | seconds");
         parts.push(table(&head, rows));
+    }
+    if !figures.moves.is_empty() {
+        let rows = figures.moves.iter().map(|row| {
+            format!("{} | {} | {} | {:.3}", row.what, row.tool.name(), row.program, row.seconds)
+        });
+        parts.push(table("move | mode | program | seconds", rows));
     }
     parts
 }

@@ -17,6 +17,7 @@ pub(crate) struct Figures {
     pub(crate) feed_change: Option<crate::feed_change::FeedChange>,
     pub(crate) lease_turnover: Vec<crate::lease_turnover::Pause>,
     pub(crate) registrations: Vec<crate::registrations::CatchUp>,
+    pub(crate) moves: Vec<crate::moves::Timing>,
     pub(crate) undo: Vec<crate::restore::Restore>,
     pub(crate) restore_day: Vec<crate::restore::Restore>,
     pub(crate) encryption: Vec<crate::encryption::Comparison>,

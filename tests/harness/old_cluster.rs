@@ -21,7 +21,7 @@ impl Cluster {
     /// Gives the cluster a revision above 2^32, a compacted history, and a raft index above a
     /// million. Its members restart.
     pub async fn make_old(&mut self) -> Result<()> {
-        Box::pin(self.bump_revision()).await?;
+        Box::pin(self.bump_revision(OLD_REVISION)).await?;
         Box::pin(self.raise_index_to(OLD_INDEX)).await
     }
 
@@ -56,7 +56,8 @@ impl Cluster {
         .await
     }
 
-    async fn bump_revision(&mut self) -> Result<()> {
+    /// Gives the cluster a revision above `by`, and a compacted history. Its members restart.
+    pub async fn bump_revision(&mut self, by: i64) -> Result<()> {
         let saved = self.directory.path().join("young.db");
         let mut client = self.client().await?;
         let first = client.put("first", "", None).await?;
@@ -66,14 +67,14 @@ impl Cluster {
         self.save(0, &saved).await?;
         self.kill_all()?;
         if self.binaries()?.etcdutl.is_some() {
-            let bump = format!("--bump-revision={OLD_REVISION}");
+            let bump = format!("--bump-revision={by}");
             self.restore_with(&saved, &[&bump, "--mark-compacted"]).await?;
         } else {
-            raise_compact_revision(&saved)?;
+            raise_compact_revision(&saved, by)?;
             self.restore_with(&saved, &["--skip-hash-check"]).await?;
         }
         let written = self.client().await?.put("first", "", None).await?;
-        ensure!(written.header().context("no header")?.revision() > OLD_REVISION);
+        ensure!(written.header().context("no header")?.revision() > by);
         Ok(())
     }
 
@@ -96,12 +97,12 @@ impl Cluster {
 
 /// For etcd 3.4, whose early patches have no `--bump-revision`. A member resumes at its compact
 /// revision if that is higher than any key's. In a bbolt page, each value follows its key.
-fn raise_compact_revision(database: &Path) -> Result<()> {
+fn raise_compact_revision(database: &Path, revision: i64) -> Result<()> {
     let mut bytes = std::fs::read(database)?;
     for key in [&b"scheduledCompactRev"[..], b"finishedCompactRev"] {
         for end in 0..bytes.len() {
             if bytes[..end].ends_with(key) {
-                bytes[end..end + 8].copy_from_slice(&OLD_REVISION.to_be_bytes());
+                bytes[end..end + 8].copy_from_slice(&revision.to_be_bytes());
             }
         }
     }

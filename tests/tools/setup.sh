@@ -70,7 +70,7 @@ plan() {
       test) if [[ -n ${ONLY:-} ]]; then plan test-all; else plan demo; need script; fi ;;
       setup | all)
         plan build chart monitoring
-        need age aws bindfs curl dpkg-deb etcd-3.4 go haproxy ip jdk jq lz4 micromamba mvn node openssl python3 registry script skopeo socat
+        need age aws bindfs curl dpkg-deb etcd-3.4 faketime go haproxy ip jdk jq lz4 micromamba mvn node openssl python3 registry script skopeo socat
         install_later install_servers
         ;;
       # Few tests need root, and each of them checks that itself.
@@ -88,7 +88,7 @@ plan() {
       bench) plan setup binary ;;
       soak)
         plan bench
-        need faketime pgrep postgres root venv
+        need pgrep postgres root venv
         install_later install_applications
         ;;
       cluster) need ip jq micromamba openssl pgrep root; install_later install_cluster ;;

@@ -189,7 +189,7 @@ async fn after_a_merge_only_the_first_scan_reads_all_keys() -> Result<()> {
     let exact = assert_current(&pair, all / 10.0).await?;
     ensure!(exact <= merged - 2);
     // The ledger does not show a repair.
-    pair.standby.client().await?.put("k/00000000", "stray", None).await?;
+    pair.standby.client().await?.put("merged/5", "stray", None).await?;
     pair.wait_same().await?;
     ensure!(assert_current(&pair, f64::MAX).await? > exact);
 

@@ -1,21 +1,23 @@
 //! What a client relies on after a move, for every way in which a standby can get its data. The
 //! clients use etcd's Go library, in `tests/soak/clients/promises`.
 //!
-//! Each row of the table runs with a switchover and with a failover. In every row, each lock has
-//! one holder, and a lease is kept if it is renewed and ends if it is not. The columns state what
-//! differs.
+//! Each row of the table runs with a switchover and with a failover, and `lost_writes` has the rows
+//! in which the new primary lacks writes. In every row, each lock has one holder, a lease is kept
+//! if it is renewed and ends if it is not, and a stale comparison fails. Only the watches differ.
+
+mod lost_writes;
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::{DeleteOptions, GetOptions};
 use etcd_syncer_harness::go_client::GoClient;
 use etcd_syncer_harness::{
-    Archive, Cluster, PATIENCE, Pair, PairBuilder, Source, Version, clusters, command, eventually,
-    flush_archive, report,
+    Archive, Cluster, META_PREFIX, PATIENCE, Pair, PairBuilder, Source, Version, as_strs, attach,
+    clusters, command, eventually, flush_archive, primary_args, read_keys, report,
 };
 use serde_json::Value;
 
-/// The limit that a move states for [`StaleComparison::IsStatedLimit`].
-const REVISIONS_DIFFER: &str = "a comparison with a revision from before the move";
+/// More revisions than a failover writes in a minute through the client API.
+const OLD_REVISION: i64 = 250_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Mode {
@@ -23,6 +25,8 @@ enum Mode {
     Unseeded,
     /// Unseeded, through the standby's peer port.
     UnseededOrdered,
+    /// Unseeded, and the primary has [`OLD_REVISION`] revisions.
+    OldPrimary,
     AnyRevisions,
     /// Seeded, with a backlog that is merged.
     Merged,
@@ -49,29 +53,19 @@ enum Watches {
     Cancelled,
 }
 
-/// A comparison with the mod revision of a value that was overwritten before the move.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum StaleComparison {
-    Fails,
-    /// It can succeed by coincidence, and the move says so before its prompt.
-    IsStatedLimit,
-}
-
 struct Row {
     mode: Mode,
     watches: Watches,
-    stale_comparison: StaleComparison,
 }
 
 macro_rules! table {
-    ($($name:ident: $mode:ident, $watches:ident, $stale_comparison:ident;)*) => {$(
+    ($($name:ident: $mode:ident, $watches:ident;)*) => {$(
         mod $name {
             use super::*;
 
             const ROW: Row = Row {
                 mode: Mode::$mode,
                 watches: Watches::$watches,
-                stale_comparison: StaleComparison::$stale_comparison,
             };
 
             #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -88,19 +82,20 @@ macro_rules! table {
 }
 
 table! {
-    seeded:           Seeded,          Complete,            Fails;
-    unseeded:         Unseeded,        Cancelled,           IsStatedLimit;
-    unseeded_ordered: UnseededOrdered, Cancelled,           IsStatedLimit;
-    any_revisions:    AnyRevisions,    Cancelled,           IsStatedLimit;
-    merged:           Merged,          CompleteOrCancelled, Fails;
-    filtered:         Filtered,        Cancelled,           Fails;
-    shared:           Shared,          Cancelled,           IsStatedLimit;
-    watch:            Watch,           CompleteOrCancelled, Fails;
-    unaligned_watch:  UnalignedWatch,  Cancelled,           IsStatedLimit;
-    snapshot:         Snapshot,        CompleteOrCancelled, Fails;
-    resync:           Resync,          Cancelled,           IsStatedLimit;
-    replay:           Replay,          Cancelled,           IsStatedLimit;
-    repaired:         Repaired,        Cancelled,           Fails;
+    seeded:           Seeded,          Complete;
+    unseeded:         Unseeded,        CompleteOrCancelled;
+    unseeded_ordered: UnseededOrdered, CompleteOrCancelled;
+    old_primary:      OldPrimary,      CompleteOrCancelled;
+    any_revisions:    AnyRevisions,    Cancelled;
+    merged:           Merged,          CompleteOrCancelled;
+    filtered:         Filtered,        Cancelled;
+    shared:           Shared,          Cancelled;
+    watch:            Watch,           CompleteOrCancelled;
+    unaligned_watch:  UnalignedWatch,  Cancelled;
+    snapshot:         Snapshot,        CompleteOrCancelled;
+    resync:           Resync,          CompleteOrCancelled;
+    replay:           Replay,          CompleteOrCancelled;
+    repaired:         Repaired,        Cancelled;
 }
 
 /// The last row. A restore replaces the move, and keeps each key's revisions.
@@ -117,7 +112,7 @@ async fn restored_from_the_archive() -> Result<()> {
     primary.kill_all()?;
     archive.restore_into(&mut restored, &[]).await?;
     let seen = move_clients(&mut clients, &restored).await?;
-    assert_promises(&seen, Watches::Cancelled, StaleComparison::Fails)
+    assert_promises(&seen, Watches::Cancelled)
 }
 
 impl Row {
@@ -133,6 +128,7 @@ impl Row {
             assert_same_queues(&pair).await?;
         }
 
+        let (revision, keys) = read_keys(&pair.primary.client().await?).await?;
         let mut watches = self.watches;
         if subcommand == "promote" {
             pair.primary.kill_all()?;
@@ -141,18 +137,21 @@ impl Row {
         let moved = pair.try_move(subcommand, &[]).await?;
         moved.assert_success()?;
         let summary = moved.stderr;
+        let (opened_at, copies) = read_keys(&pair.standby.client().await?).await?;
+        ensure!(opened_at > revision, "opened at {opened_at}, below {revision}: {summary}");
+        for (key, copy) in copies.iter().filter(|(key, _)| !key.starts_with(META_PREFIX)) {
+            let on_primary = keys.get(key).map_or(0, |stored| stored.mod_revision);
+            ensure!(copy.mod_revision >= on_primary, "{copy:?} is below {on_primary}: {summary}");
+        }
         let seen = move_clients(&mut clients, &pair.standby).await?;
 
-        assert_promises(&seen, watches, self.stale_comparison).context(summary.clone())?;
+        assert_promises(&seen, watches).context(summary.clone())?;
         let announced = match watches {
             Watches::Complete => "everything continues",
             Watches::CompleteOrCancelled | Watches::Cancelled => "watches are cancelled",
         };
         // A watch that has fallen behind a compaction of the primary is cancelled without a move.
         ensure!(summary.contains(announced) || self.mode == Mode::Snapshot, "{summary}");
-        if self.stale_comparison == StaleComparison::IsStatedLimit {
-            ensure!(summary.contains(REVISIONS_DIFFER), "{summary}");
-        }
         Ok(())
     }
 }
@@ -181,6 +180,7 @@ impl Mode {
             Self::Shared => pair.args([prefix, "--shared"]),
             Self::Watch => pair.source(Source::Watch),
             Self::UnalignedWatch => pair.source(Source::Watch).args([any]),
+            Self::OldPrimary => return Box::pin(old_primary_and_empty_standby()).await,
         };
         Box::pin(pair.start()).await
     }
@@ -238,7 +238,21 @@ impl Mode {
     }
 }
 
-/// An empty standby of a primary with hardly any revisions would be aligned.
+/// Returns once the standby has padded its first copy.
+async fn old_primary_and_empty_standby() -> Result<Pair> {
+    let (mut primary, standby) = clusters(Version::V3_6, Version::V3_6).await?;
+    primary.bump_revision(OLD_REVISION).await?;
+    let args = [primary_args(&primary)?, standby.ordered_args()?].concat();
+    let mut syncer = attach(&primary, &standby, &as_strs(&args)).await?;
+    // Only progress has a deadline, because the time for all padding depends on the machine's load.
+    for goal in (0..=OLD_REVISION).step_by(10_000) {
+        let is_padded = |status: &Value| status["revision"]["standby"].as_i64() >= Some(goal);
+        syncer.wait_status("the padding", PATIENCE, is_padded).await?;
+    }
+    Ok(Pair { syncer, primary, standby })
+}
+
+/// Gives the primary revisions that the first copy merges.
 fn with_history(pair: PairBuilder) -> PairBuilder {
     (0..300).fold(pair, |pair, _| pair.key("/app/first", ""))
 }
@@ -293,7 +307,7 @@ async fn assert_same_queues(pair: &Pair) -> Result<()> {
     Ok(())
 }
 
-fn assert_promises(seen: &Value, watches: Watches, stale: StaleComparison) -> Result<()> {
+fn assert_promises(seen: &Value, watches: Watches) -> Result<()> {
     let locks = seen["locks"].as_object().context("no locks")?;
     ensure!(locks.len() >= 12, "{seen}");
     for (name, lock) in locks {
@@ -311,8 +325,6 @@ fn assert_promises(seen: &Value, watches: Watches, stale: StaleComparison) -> Re
         let outcome = seen["watches"][watch].as_str().context("no outcome")?;
         ensure!(allowed.contains(&outcome), "the {watch} watch: {seen}");
     }
-    if stale == StaleComparison::Fails {
-        ensure!(seen["stale_successes"] == 0, "{seen}");
-    }
+    ensure!(seen["stale_successes"] == 0, "{seen}");
     Ok(())
 }

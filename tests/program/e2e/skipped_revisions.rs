@@ -1,11 +1,11 @@
 //! The primary of an aligned standby jumps far ahead, as in a long outage or a restore. A failover
-//! must still end, and the operator must learn its consequence beforehand.
+//! must not mislead clients, and must end once the operator has stopped them.
 
 use anyhow::{Result, ensure};
 use etcd_syncer_harness::program::assert_contains_all;
 use etcd_syncer_harness::{PATIENCE, Pair, Source, Version, seed, wait_same_keys_and_values};
 
-const RESTART: &str = "ALL CLIENTS MUST BE RESTARTED";
+const STOP: &str = "ALL CLIENTS ARE STOPPED";
 
 /// Returns a pair whose standby has every key again, after its primary has skipped `revisions`.
 async fn after_jump(revisions: i64) -> Result<Pair> {
@@ -36,16 +36,16 @@ async fn a_failover_does_not_wait_for_hours_of_padding() -> Result<()> {
     let status = pair.wait_in_sync().await?;
     ensure!(status["revision"]["is_aligned"] == true, "{status}");
     let risks = status["failover_risks"].to_string();
-    assert_contains_all(&risks, &["\"padding\"", RESTART])?;
+    assert_contains_all(&risks, &["\"padding\"", STOP])?;
     pair.try_move("switch", &[]).await?.assert_error(1, "padding-owed")?;
     pair.primary.client().await?.put("last", "", None).await?;
     pair.wait_in_sync().await?;
 
     pair.primary.kill_all()?;
-    let forecast = pair.run_move("promote", &["--dry-run"]).await?;
+    pair.try_move("promote", &[]).await?.assert_error(1, "revision-out-of-reach")?;
+    let forecast = pair.run_move("promote", &["--clients-stopped", "--dry-run"]).await?;
     ensure!(forecast["clients"] == "below", "{forecast}");
-    assert_contains_all(&forecast["caveats"].to_string(), &["padding revisions"])?;
-    let report = pair.run_move("promote", &[]).await?;
+    let report = pair.run_move("promote", &["--clients-stopped"]).await?;
     ensure!(report["clients"] == "below", "{report}");
     let mut standby = pair.standby.client().await?;
     ensure!(standby.get("last", None).await?.count() == 1);
@@ -60,6 +60,7 @@ async fn a_billion_skipped_revisions_end_the_alignment_until_a_new_seed() -> Res
     ensure!(revision["is_too_far_below"] == true, "{revision}");
     ensure!(revision["standby"].as_i64() < Some(100), "{revision}");
     pair.syncer.wait_logged("alignment-lost").await?;
+    pair.try_move("switch", &[]).await?.assert_error(1, "revision-out-of-reach")?;
 
     stop_instance(&mut pair).await?;
     Box::pin(seed(&pair.primary, &mut pair.standby, &["--source=watch"])).await?;

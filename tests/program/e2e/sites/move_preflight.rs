@@ -110,9 +110,9 @@ async fn the_margin_of_a_failover_covers_the_time_without_contact() -> Result<()
     tokio::time::sleep(Duration::from_secs(7)).await;
     sites[Paris].kill_all()?;
 
-    // This margin alone is just within what a failover can write.
+    // This margin alone is just within what a failover expects to write.
     let mut dry_run = sites.subcommand("promote --to berlin --dry-run");
-    let forecast = dry_run.env(SMALL_MARGIN[0].0, "190000").capture().await?;
+    let forecast = dry_run.env(SMALL_MARGIN[0].0, "230000").capture().await?;
     let printed = forecast.stderr;
     ensure!(printed.contains("Clients:    RESTART ALL"), "{printed}");
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use anyhow::{Context, Result, ensure};
 use etcd_syncer_harness::Site::{self, Berlin, Paris};
 use etcd_syncer_harness::go_client::GoClient;
-use etcd_syncer_harness::{
+use etcd_syncer_harness::{Syncer, 
     Authority, Cluster, Login, NamedSites, PASSWORD, PATIENCE, Source, Version, Way, clusters,
     eventually, on,
 };
@@ -235,16 +235,36 @@ fn works(seen: &Value) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_unseeded_standby_is_known_beforehand_to_need_a_restart_of_all_clients() -> Result<()> {
+async fn an_empty_standby_is_refused_until_it_is_seeded() -> Result<()> {
     let mut sites = super::configured(Version::V3_6, Source::Watch).await?;
+    sites[Paris].bump_revision(30_000_000).await?;
+    let checks = sites.try_run("attach --to berlin --yes").await?;
+    checks.assert_failure()?;
+    ensure!(checks.printed().contains("seed.db"), "{}", checks.printed());
+
+    let builder = Syncer::builder(&sites[Paris], &sites[Berlin])?.source(Source::Watch);
+    let mut syncer = builder.spawn()?;
+    let is_halted = |status: &Value| status["halted"].to_string().contains("seed.db");
+    syncer.wait_status("the refusal", PATIENCE, is_halted).await?;
+    ensure!(!sites.has(Berlin, "first").await?);
+    syncer.kill()?;
+
+    sites.protect_paris().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn own_revisions_are_known_beforehand_to_need_stopped_clients() -> Result<()> {
+    let both = clusters(Version::V3_6, Version::V3_6).await?;
+    let mut sites = NamedSites::configure(both, Source::Watch, "revisions: any")?;
     sites[Paris].make_old().await?;
     let checks = sites.run("attach --to berlin --yes --json").await?;
-    ensure!(checks.contains("ALL CLIENTS MUST BE RESTARTED"), "{checks}");
+    ensure!(checks.contains("ALL CLIENTS ARE STOPPED"), "{checks}");
     sites.restart_instance(0)?;
     sites.wait_protected(Paris).await?;
     let is_warned = |status: &Value| status["revision"]["is_too_far_below"] == true;
     sites.wait_status("the warning", is_warned).await?;
-    let report = sites.report("promote --to berlin --force").await?;
+    sites.refusal("promote --to berlin --force --yes", "revision-out-of-reach").await?;
+    let report = sites.report("promote --to berlin --force --clients-stopped").await?;
     ensure!(report["clients"] == "below" && report["tokens_hang"] == false, "{report}");
     ensure!(report["steps"].to_string().contains("raft-index-not-needed"), "{report}");
 

@@ -179,7 +179,8 @@ async fn a_site_that_rejoins_a_restored_primary_can_be_promoted() -> Result<()> 
     ensure!(report["is_aligned"] == false, "{report}");
     sites.wait_protected(Berlin).await?;
     sites[Berlin].stop(0).await?;
-    let report = sites.report("promote --to paris").await?;
+    sites.refusal("promote --to paris --yes", "revision-out-of-reach").await?;
+    let report = sites.report("promote --to paris --clients-stopped").await?;
     ensure!(report["clients"] == "below", "{report}");
     Ok(())
 }

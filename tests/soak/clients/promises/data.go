@@ -24,6 +24,8 @@ type data struct {
 	writes  int
 	// Every mod revision that counterKey has had on the primary.
 	counterRevisions []int64
+	// The mod revision of the value that the new primary has, if later writes are lost.
+	survivingRevision int64
 }
 
 // cache is the state that a watch's events add up to.
@@ -80,11 +82,19 @@ func (d *data) write(count int) {
 	d.writes += count
 }
 
+// loseLaterWrites notes that the new primary will have the present value of counterKey.
+func (d *data) loseLaterWrites() {
+	if d.survivingRevision == 0 {
+		d.survivingRevision = d.counterRevisions[len(d.counterRevisions)-1]
+	}
+}
+
 func (d *data) compareStaleRevisions(client *clientv3.Client) int {
+	d.loseLaterWrites()
 	successes := 0
-	for _, stale := range d.counterRevisions[:len(d.counterRevisions)-1] {
+	for _, stale := range d.counterRevisions {
 		isUnchanged := clientv3.Compare(clientv3.ModRevision(counterKey), "=", stale)
-		if must(client.Txn(ctx).If(isUnchanged).Commit()).Succeeded {
+		if stale != d.survivingRevision && must(client.Txn(ctx).If(isUnchanged).Commit()).Succeeded {
 			successes++
 		}
 	}

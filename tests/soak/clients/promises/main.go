@@ -9,6 +9,7 @@
 //	requeue       let each holder release its lock, and wait for it again with the same key
 //	withdraw      let the last waiter but one leave each queue
 //	write COUNT   put and delete keys
+//	lose          expect the new primary to lack all later writes
 //	cut           disconnect one watch, so that it falls behind
 //	move ADDRESS  move all clients, and report what they observe there
 package main
@@ -54,7 +55,7 @@ type report struct {
 	Locks   map[string]lockReport `json:"locks"`
 	Leases  leaseReport           `json:"leases"`
 	Watches map[string]string     `json:"watches"`
-	// Comparisons that succeeded with the mod revision of an overwritten value.
+	// Comparisons that succeeded with the mod revision of an overwritten or a lost value.
 	StaleSuccesses int `json:"stale_successes"`
 }
 
@@ -161,6 +162,8 @@ func main() {
 			}
 		case "write":
 			c.data.write(must(strconv.Atoi(argument)))
+		case "lose":
+			c.data.loseLaterWrites()
 		case "cut":
 			c.laggingAddress.Move("")
 		case "move":

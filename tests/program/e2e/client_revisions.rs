@@ -1,0 +1,144 @@
+//! Tests the versions, mod revisions and order that clients find in keys after merged revisions.
+
+use anyhow::{Context, Result, ensure};
+use etcd_client::{Client, GetOptions, LeaseGrantOptions, PutOptions, SortOrder, SortTarget};
+use etcd_syncer_harness::{
+    Cluster, PATIENCE, Pair, Source, Version, at_one_revision, attach, clusters, fill, read_keys,
+};
+use serde_json::Value;
+
+/// Writes while the instance is stopped, and compacts both the log and the history. The standby
+/// then gets the result from a snapshot, and pads the revisions.
+async fn merged(write: impl AsyncFnOnce(&mut Client) -> Result<()>) -> Result<Pair> {
+    let primary = Cluster::builder(Version::V3_6).snapshot_count(20).catch_up_entries(5);
+    let pair = Pair::builder(primary, Version::V3_6).source(Source::Raft).with_primary_endpoints();
+    let mut pair = Box::pin(pair.key("counter", "0").seeded().start()).await?;
+    pair.wait_in_sync().await?;
+    pair.syncer.kill()?;
+    let mut primary = pair.primary.client().await?;
+    write(&mut primary).await?;
+    // A snapshot's history is replayed after a gap of up to 100 revisions.
+    put_times(&mut primary, "other", 0, 110).await?;
+    compact(&mut primary).await?;
+    pair.syncer.respawn()?;
+    ensure!(!pair.wait_in_sync().await?["revision"]["merged"].is_null());
+    at_one_revision(&primary, &pair.standby.client().await?, PATIENCE).await?;
+    Ok(pair)
+}
+
+async fn put_times(client: &mut Client, key: &str, bytes: usize, times: u8) -> Result<()> {
+    for number in 0..times {
+        client.put(key, vec![number; bytes + 1], None).await?;
+    }
+    Ok(())
+}
+
+async fn compact(client: &mut Client) -> Result<()> {
+    let put = client.put("compacted", "", None).await?;
+    client.compact(put.header().context("no header")?.revision(), None).await?;
+    Ok(())
+}
+
+async fn version(cluster: &Cluster, key: &str) -> Result<i64> {
+    let found = cluster.client().await?.get(key, None).await?;
+    Ok(found.kvs().first().context("no key")?.version())
+}
+
+async fn keys_by(cluster: &Cluster, prefix: &str, order: SortTarget) -> Result<Vec<String>> {
+    let sorted = GetOptions::new().with_prefix().with_sort(order, SortOrder::Ascend);
+    let found = cluster.client().await?.get(prefix, Some(sorted)).await?;
+    found.kvs().iter().map(|kv| Ok(kv.key_str()?.to_owned())).collect()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_padding_gives_a_merged_key_its_version() -> Result<()> {
+    let mut pair = Box::pin(merged(async |client| put_times(client, "counter", 0, 40).await)).await?;
+    ensure!(version(&pair.standby, "counter").await? == 41);
+    let mut primary = pair.primary.client().await?;
+    put_times(&mut primary, "counter", 0, 6).await?;
+    compact(&mut primary).await?;
+    pair.wait_in_sync().await?;
+    let report = pair.run_move("switch", &[]).await?;
+    ensure!(report["clients"] == "same_but_keys", "{report}");
+    ensure!(version(&pair.standby, "counter").await? == 47);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_version_beyond_the_budget_is_reported_and_cancels_the_watches() -> Result<()> {
+    let write = async |client: &mut Client| {
+        for _ in 0..5 {
+            put_times(client, "counter", 0, 250).await?;
+        }
+        put_times(client, "counter", 100_000, 1).await
+    };
+    let mut pair = Box::pin(merged(write)).await?;
+    compact(&mut pair.primary.client().await?).await?;
+    pair.wait_in_sync().await?;
+    for args in [&["--dry-run"][..], &[]] {
+        let report = pair.run_move("switch", args).await?;
+        ensure!(report["clients"] == "merged", "{report}");
+        ensure!(report["repeated_puts"]["lower_versions"] == 1, "{report}");
+    }
+    ensure!(version(&pair.standby, "counter").await? < 10);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_queue_keeps_its_order() -> Result<()> {
+    let enqueue = async |client: &mut Client, jobs: &[u8]| {
+        for job in jobs {
+            client.put(format!("/queue/{job}"), "", None).await?;
+        }
+        anyhow::Ok(())
+    };
+    let pair = Box::pin(merged(async |client| enqueue(client, &[5, 9, 7]).await)).await?;
+    enqueue(&mut pair.primary.client().await?, &[8, 1, 6]).await?;
+    let order = keys_by(&pair.primary, "/queue/", SortTarget::Mod).await?;
+    pair.run_move("switch", &[]).await?;
+    ensure!(keys_by(&pair.standby, "/queue/", SortTarget::Mod).await? == order);
+    Ok(())
+}
+
+/// The names are those of Node's etcd3.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_election_with_decimal_names_keeps_its_order() -> Result<()> {
+    let campaign = async |client: &mut Client| {
+        for lease in [30, 10, 20] {
+            client.lease_grant(600, Some(LeaseGrantOptions::new().with_id(lease))).await?;
+            let leased = PutOptions::new().with_lease(lease);
+            client.put(format!("election/cron/{lease}"), "", Some(leased)).await?;
+        }
+        Ok(())
+    };
+    let mut pair = Box::pin(merged(campaign)).await?;
+    let order = keys_by(&pair.primary, "election/", SortTarget::Create).await?;
+    pair.primary.kill_all()?;
+    pair.run_move("promote", &[]).await?;
+    ensure!(keys_by(&pair.standby, "election/", SortTarget::Create).await? == order);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_padding_of_a_first_copy_leaves_no_key_for_the_pause() -> Result<()> {
+    let (mut primary, standby) = clusters(Version::V3_6, Version::V3_6).await?;
+    primary.bump_revision(2_000).await?;
+    fill(&primary, 3_000, |_| (10, 0)).await?;
+    primary.bump_revision(6_000).await?;
+    let mut syncer = attach(&primary, &standby, &[]).await?;
+    let is_aligned = |status: &Value| status["revision"]["is_aligned"] == true;
+    syncer.wait_status("the first copy", PATIENCE, is_aligned).await?;
+    let (_, keys, copies) =
+        at_one_revision(&primary.client().await?, &standby.client().await?, PATIENCE).await?;
+    for (key, stored) in keys.iter().filter(|(key, _)| key.starts_with(b"k/")) {
+        ensure!(copies[key].mod_revision >= stored.mod_revision, "{stored:?}, {:?}", copies[key]);
+    }
+
+    let pair = Pair { syncer, primary, standby };
+    let report = pair.run_move("switch", &[]).await?;
+    ensure!(report["clients"] == "merged", "{report}");
+    ensure!(report["repeated_puts"]["merged_keys"].as_u64() < Some(5), "{report}");
+    let (_, promoted) = read_keys(&pair.standby.client().await?).await?;
+    ensure!(keys.iter().all(|(key, stored)| promoted[key].mod_revision >= stored.mod_revision));
+    Ok(())
+}
