@@ -6,8 +6,10 @@ use etcd_syncer_base::time::Timestamp;
 
 use super::catalog::Catalog;
 use super::encryption::KeyId;
+use super::note::Verdict;
 use super::object::{Base, Object, Timeline};
 use super::range::first_time_after;
+use super::standing::Standing;
 use crate::segment_timing::RECORDED_STEP_MAX;
 
 pub(super) const BASE_EVERY: Duration = Duration::from_secs(24 * 3600);
@@ -98,6 +100,25 @@ impl Catalog {
             Some(BaseReason::Age)
         } else {
             (is_long && bytes > base.bytes).then_some(BaseReason::LogSize)
+        }
+    }
+
+    /// The last agreed base, if only a further base can confirm it.
+    pub(super) fn unconfirmed_last_base(&self, timeline: Timeline) -> Option<Object<Base>> {
+        let last = self.last_agreed_base(timeline)?;
+        // The log before the base was lost. Until a segment follows, that log may still arrive.
+        let is_incomparable = || {
+            let range = self.last_usable_range(timeline);
+            range.is_some_and(|range| *range.first == last && !range.segments.is_empty())
+        };
+        match self.standings()[&last] {
+            Standing::Unconfirmed(_) | Standing::Distrusted(_) => {
+                (self.has_verdict(last.id(), Verdict::Unconfirmed) || is_incomparable())
+                    .then_some(last)
+            }
+            // An open dispute asks for a further base itself.
+            Standing::Disputed(_) | Standing::Tied(_) => None,
+            Standing::Trusted | Standing::Contradicted(_) | Standing::Doubted => None,
         }
     }
 

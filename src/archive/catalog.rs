@@ -8,7 +8,7 @@
 //! | question | files |
 //! | --- | --- |
 //! | which states can be restored? | `range`, `holes`, `coverage`, `dispute` |
-//! | which members and bases are trusted? | `trust` |
+//! | which members and bases are trusted? | `trust`, `standing` |
 //! | which history is the latest? | `lineage` |
 //! | what does a restore read? | `restore_point`, `needed_objects` |
 //! | what is due, or has expired? | `base_schedule`, `retention` |

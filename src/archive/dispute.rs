@@ -7,14 +7,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use etcd_syncer_base::etcd::ids::{MemberId, RaftIndex};
+use etcd_syncer_base::etcd::ids::MemberId;
 use etcd_syncer_base::text::{Message, message};
 use itertools::Itertools as _;
 
 use super::catalog::Catalog;
 use super::note::{Note, Verdict};
 use super::object::{Base, Object, Timeline};
-use super::range::Range;
 
 const RUNBOOK: &str = "follow runbook archive-stale.md";
 
@@ -22,8 +21,8 @@ const RUNBOOK: &str = "follow runbook archive-stale.md";
 pub(super) struct Dispute {
     /// The oldest first. There is at least one.
     pub(super) differing: Vec<Object<Base>>,
-    /// The member of the last agreed base. A further base of that member is no further evidence.
-    agreed_member: Option<MemberId>,
+    /// The last agreed base before them. A further base of its member is no further evidence.
+    agreed: Object<Base>,
     /// The members whose bases have not settled the dispute.
     pub(super) tried_members: BTreeSet<MemberId>,
     /// The newest base has not been compared yet.
@@ -39,55 +38,49 @@ pub(super) enum Outcome {
     Confirms(Object<Base>),
 }
 
-/// Answers for many bases whether they are contradicted, with one pass over each timeline.
-pub(super) struct Contradictions<'a> {
-    catalog: &'a Catalog,
-    /// For each timeline that has a contradiction, the last base that may be wrong.
-    last: BTreeMap<Timeline, Base>,
-}
-
-impl Contradictions<'_> {
-    /// True if the base, or its original, precedes a base with which two members contradict it.
-    pub(super) fn include(&self, base: &Object<Base>) -> bool {
-        self.catalog.has_verdict(base.id(), Verdict::Contradicted)
-            || self.last.get(&base.timeline).is_some_and(|last| base.content <= *last)
-    }
-}
-
 /// A confirmed base that follows one which is not confirmed.
-struct Contradiction<'a> {
+pub(super) struct Contradiction<'a> {
     /// The last base that may be wrong.
-    last: &'a Object<Base>,
-    confirmed: &'a Object<Base>,
+    pub(super) last: &'a Object<Base>,
+    pub(super) confirmed: &'a Object<Base>,
 }
 
 impl Catalog {
     pub(super) fn dispute(&self, timeline: Timeline) -> Option<Dispute> {
-        self.dispute_at(timeline, RaftIndex(u64::MAX))
+        self.dispute_among(self.bases_of(timeline))
     }
 
-    /// The dispute that the bases up to `last` leave open.
-    fn dispute_at(&self, timeline: Timeline, last: RaftIndex) -> Option<Dispute> {
+    /// True for a base after a gap, to which no log leads from any earlier state.
+    pub(super) fn starts_anew(&self, base: &Object<Base>) -> bool {
+        base.content.is_first
+            && !self.has_verdict(base.id(), Verdict::Matches)
+            && !self.is_doubted(base.id())
+    }
+
+    /// The dispute that these consecutive bases of a timeline leave open.
+    pub(super) fn dispute_among<'a>(
+        &self,
+        bases: impl Iterator<Item = &'a Object<Base>>,
+    ) -> Option<Dispute> {
         let mut agreed: Option<&Object<Base>> = None;
         let mut open: Option<Dispute> = None;
-        for base in self.bases_of(timeline).filter(|base| base.content.index <= last) {
+        for base in bases {
             let member = self.member_of(base);
             let is_match = self.has_verdict(base.id(), Verdict::Matches);
             let is_doubted = self.is_doubted(base.id());
             if !is_doubted {
-                // After a gap, no log leads from the disputed state to any later base.
-                let starts_anew = base.content.is_first && !is_match;
                 let is_confirmed = self.has_verdict(base.id(), Verdict::Confirmed);
                 open.take_if(|dispute| {
-                    starts_anew || is_confirmed || is_match && self.settles(dispute, member)
+                    self.starts_anew(base)
+                        || is_confirmed
+                        || is_match && self.settles(dispute, member)
                 });
                 agreed = Some(base);
             } else if let Some(agreed) = agreed {
-                let agreed_member = self.member_of(agreed);
                 let dispute = open.get_or_insert_with(|| Dispute {
                     differing: Vec::new(),
-                    agreed_member,
-                    tried_members: agreed_member.into_iter().collect(),
+                    agreed: *agreed,
+                    tried_members: self.member_of(agreed).into_iter().collect(),
                     is_pending: false,
                 });
                 dispute.differing.push(*base);
@@ -104,8 +97,15 @@ impl Catalog {
     fn settles(&self, dispute: &Dispute, member: Option<MemberId>) -> bool {
         let mut differing = dispute.differing.iter();
         member.is_none()
-            || member != dispute.agreed_member
+            || member != self.member_of(&dispute.agreed)
             || differing.any(|base| self.member_of(base) == member)
+    }
+
+    /// True if one member stands against one, so that either may be the damaged one.
+    pub(super) fn is_tied(&self, dispute: &Dispute) -> bool {
+        let member = self.member_of(&dispute.agreed);
+        dispute.differing.iter().any(|base| self.member_of(base) != member)
+            && self.has_one_source(&dispute.agreed)
     }
 
     /// The doubted base that `base` would confirm, because it is from another member.
@@ -163,7 +163,8 @@ impl Catalog {
 
     /// True if no other member's base is known to have led to `agreed`.
     fn has_one_source(&self, agreed: &Object<Base>) -> bool {
-        let up_to_agreed = self.bases_of(agreed.timeline).rev().skip_while(|base| *base > agreed);
+        let up_to_agreed =
+            self.bases.range(..=agreed).rev().take_while(|base| base.timeline == agreed.timeline);
         let newest_first = up_to_agreed.filter(|base| !self.is_doubted(base.id()));
         let matching =
             newest_first.take_while_inclusive(|base| self.has_verdict(base.id(), Verdict::Matches));
@@ -183,7 +184,7 @@ impl Catalog {
 
     /// What a settled dispute has shown, for as long as that matters.
     pub(super) fn finding(&self, timeline: Timeline) -> Option<Message> {
-        if let Some(Contradiction { last, confirmed }) = self.contradiction(timeline) {
+        if let Some(Contradiction { last, confirmed }) = self.contradictions().get(&timeline) {
             let time = confirmed.content.time;
             let sender = self.member_of(last).map_or_else(String::new, |member| {
                 format!("; member {member} has sent the last of those bases, so check its data")
@@ -208,82 +209,13 @@ impl Catalog {
         Some(text.with_id("archive-member-differs"))
     }
 
-    fn contradiction(&self, timeline: Timeline) -> Option<Contradiction<'_>> {
-        let agreed = self.bases_of(timeline).filter(|base| !self.is_doubted(base.id()));
-        self.first_contradiction(agreed)
-    }
-
-    fn first_contradiction<'a>(
-        &self,
-        bases: impl Iterator<Item = &'a Object<Base>>,
-    ) -> Option<Contradiction<'a>> {
+    /// The last contradiction of each timeline that has one.
+    pub(super) fn contradictions(&self) -> BTreeMap<Timeline, Contradiction<'_>> {
         let is_confirmed = |base: &Object<Base>| self.has_verdict(base.id(), Verdict::Confirmed);
-        let (last, confirmed) =
-            bases.tuple_windows().find(|(last, next)| !is_confirmed(last) && is_confirmed(next))?;
-        Some(Contradiction { last, confirmed })
-    }
-
-    pub(super) fn contradictions(&self) -> Contradictions<'_> {
-        let confirmed = self.notes.iter().filter_map(|note| {
-            let Note::Verdict { object, verdict: Verdict::Confirmed } = note else {
-                return None;
-            };
-            Some(object.timeline)
+        let agreed = self.bases.iter().filter(|base| !self.is_doubted(base.id()));
+        let pairs = agreed.tuple_windows().filter(|(last, next)| {
+            last.timeline == next.timeline && !is_confirmed(last) && is_confirmed(next)
         });
-        let last = confirmed
-            .dedup()
-            .filter_map(|timeline| Some((timeline, self.contradiction(timeline)?.last.content)));
-        Contradictions { catalog: self, last: last.collect() }
-    }
-
-    /// True if the base, or its original, precedes a base with which two members contradict it.
-    pub fn is_contradicted(&self, base: &Object<Base>) -> bool {
-        self.contradictions().include(base)
-    }
-
-    /// The range from its first base on that two members do not contradict.
-    pub(super) fn without_contradicted<'a>(&self, mut range: Range<'a>) -> Range<'a> {
-        let contradictions = self.contradictions();
-        if let Some(first) = range.bases.iter().position(|base| !contradictions.include(base)) {
-            range.bases.drain(..first);
-            range.first = range.bases[0];
-        }
-        range
-    }
-
-    /// The verdicts that the long-term bases need, because they outlast the evidence.
-    pub(super) fn missing_contradictions(&self) -> Vec<Note> {
-        let contradictions = self.contradictions();
-        let contradicted = self.long_term.iter().filter(|copy| contradictions.include(copy));
-        let notes = contradicted
-            .map(|copy| Note::Verdict { object: copy.id(), verdict: Verdict::Contradicted });
-        notes.filter(|note| !self.notes.contains(note)).collect()
-    }
-
-    /// Why a state that is restored from `base` may be wrong.
-    pub(super) fn doubt_about(&self, range: &Range<'_>, base: &Object<Base>) -> Option<String> {
-        if self.is_doubted(base.id()) {
-            return Some(format!("its base {base} differs from the log before it"));
-        }
-        if base.is_long_term && self.is_contradicted(base) {
-            return Some("two members have contradicted its long-term base".to_owned());
-        }
-        if let Some(dispute) = self.dispute_at(range.timeline(), range.last) {
-            let time = dispute.differing[0].content.time;
-            return Some(format!(
-                "the base of {time} differs from the log, and it is not known which is right; \
-                 this state follows the log"
-            ));
-        }
-        let later = range.bases.iter().copied().filter(|later| *later >= base);
-        if let Some(contradiction) = self.first_contradiction(later) {
-            let time = contradiction.confirmed.content.time;
-            return Some(format!(
-                "two members contradict its base or its log; the states from {time} on are not \
-                 affected"
-            ));
-        }
-        let member = self.member_of(base).filter(|_| self.is_unconfirmed(range, base))?;
-        Some(format!("its base is from member {member}, and no other member has confirmed it"))
+        pairs.map(|(last, confirmed)| (last.timeline, Contradiction { last, confirmed })).collect()
     }
 }

@@ -15,6 +15,7 @@ use super::note::{Link, Note, Origin, Relation, Verdict};
 use super::object::{Base, Object, Timeline};
 use super::policy::Policy;
 use super::range::{Range, first_time_after};
+use super::standing::Standing;
 use crate::segment_timing::RECORDED_STEP_MAX;
 
 /// How long the instance of a restored cluster keeps the original cluster's objects. The restore
@@ -163,19 +164,16 @@ impl Catalog {
             return Vec::new();
         }
         let owned = self.owned_timelines(own, retention.now);
-        let contradictions = self.contradictions();
+        let standings = self.standings();
         let intact = self.long_term.iter().filter(|copy| !self.is_damaged(copy.id()));
         let copied = BTreeSet::from_iter(intact.map(|copy| (copy.timeline, copy.content)));
         let originals =
             self.bases.iter().filter(|base| !copied.contains(&(base.timeline, base.content)));
         // A long-term copy would outlast the doubt about its original.
-        let unconfirmed = self.unconfirmed_bases();
-        let originals = originals.filter(|base| !unconfirmed.contains(base));
         let candidates = originals.chain(&self.long_term).filter(|base| {
             owned.contains(&base.timeline)
                 && self.is_readable(base.id())
-                && !self.is_doubted(base.id())
-                && !contradictions.include(base)
+                && standings[base] == Standing::Trusted
         });
         let selected = retention.policy.keep.select(candidates, retention.now);
         let missing = selected.into_iter().filter(|base| !base.is_long_term);
@@ -191,11 +189,11 @@ impl Catalog {
         let mut expired = self.expired_ranges(own, retention);
         let owned = self.owned_timelines(own, retention.now);
         let copies = self.long_term.iter().filter(|base| owned.contains(&base.timeline));
-        let contradictions = self.contradictions();
+        let standings = self.standings();
         // A damaged or contradicted copy neither displaces an intact one, nor expires early.
         let intact = copies
             .clone()
-            .filter(|base| self.is_readable(base.id()) && !contradictions.include(base));
+            .filter(|base| self.is_readable(base.id()) && standings[base] == Standing::Trusted);
         let keep = retention.policy.keep;
         let kept =
             &keep.select(copies.clone(), retention.now) | &keep.select(intact, retention.now);

@@ -419,7 +419,32 @@ async fn a_command_lists_the_same_segments_however_long_the_history_is() {
     assert_eq!(listed, [[149, 81]; 2]);
 }
 
-/// Each letter is a base: Agreed, Matches, Differs, Confirmed or a First one, with its member.
+/// Each letter is a base: Agreed, Matches, Differs, Confirmed, Rotated and not compared, a First
+/// one, or an Unconfirmed first one. The number is its member, which a `!` distrusts.
+fn judged(bases: &str) -> Catalog {
+    let mut catalog = Catalog::default();
+    catalog.segments.insert(log(0, 0, 9, 0));
+    for (index, word) in (1..).zip(bases.split(' ')) {
+        let mut base = base(0, index);
+        base.content.is_first = word.starts_with(['A', 'F', 'U']);
+        let member = etcd_syncer_base::etcd::ids::MemberId(word[1..2].parse().unwrap());
+        let verdicts = match &word[..1] {
+            "M" => &[Verdict::Matches][..],
+            "D" => &[Verdict::Differs],
+            "C" => &[Verdict::Differs, Verdict::Confirmed],
+            "R" => &[Verdict::Rotated],
+            "U" => &[Verdict::Unconfirmed],
+            _ => &[],
+        };
+        let distrust = word.ends_with('!').then_some(Verdict::Distrusted(member));
+        let verdicts = verdicts.iter().copied().chain([Verdict::TakenFrom(member)]).chain(distrust);
+        let object = base.id();
+        catalog.notes.extend(verdicts.map(|verdict| Note::Verdict { object, verdict }));
+        catalog.bases.insert(base);
+    }
+    catalog
+}
+
 #[test]
 fn only_a_further_member_settles_a_dispute() {
     for (bases, is_open, is_first_doubted) in [
@@ -431,30 +456,38 @@ fn only_a_further_member_settles_a_dispute() {
         ("A1 D2 M1", true, true),
         ("A1 D2 M1 M3", false, false),
         ("A1 C2 C3", false, true),
-        ("A1 D1 F1", false, false),
+        ("A1 D1 F1", false, true),
     ] {
-        let mut catalog = Catalog::default();
-        catalog.segments.insert(log(0, 0, 9, 0));
-        for (index, word) in (1..).zip(bases.split(' ')) {
-            let mut base = base(0, index);
-            base.content.is_first = word.starts_with(['A', 'F']);
-            let member = etcd_syncer_base::etcd::ids::MemberId(word[1..].parse().unwrap());
-            let verdicts = match &word[..1] {
-                "M" => &[Verdict::Matches][..],
-                "D" => &[Verdict::Differs],
-                "C" => &[Verdict::Differs, Verdict::Confirmed],
-                _ => &[],
-            };
-            let verdicts = verdicts.iter().copied().chain([Verdict::TakenFrom(member)]);
-            let object = base.id();
-            catalog.notes.extend(verdicts.map(|verdict| Note::Verdict { object, verdict }));
-            catalog.bases.insert(base);
-        }
+        let catalog = judged(bases);
         assert_eq!(catalog.dispute(timeline(0)).is_some(), is_open, "{bases}");
         let choice = catalog.choose(Target::Latest).unwrap();
         assert!(!catalog.is_doubted(choice.base.id()), "{bases}");
-        let doubt = |base| catalog.doubt_about(&choice.range, base).is_some();
+        let doubt = |base| catalog.standings()[base].doubt().is_some();
         assert_eq!(doubt(choice.base), is_open, "{bases}");
         assert_eq!(doubt(choice.range.first), is_first_doubted, "{bases}");
+    }
+}
+
+#[test]
+fn each_base_has_the_standing_that_its_verdicts_show() {
+    for (bases, expected) in [
+        ("U1", "Unconfirmed"),
+        ("U1!", "Distrusted"),
+        ("U1 M1", "Unconfirmed Trusted"),
+        ("U1 M2 R3", "Trusted Trusted Unconfirmed"),
+        ("U1 U2 M3", "Unconfirmed Trusted Trusted"),
+        ("U1 D2", "Tied Doubted"),
+        ("U1! D2", "Distrusted Doubted"),
+        ("U1 D2 U3", "Tied Doubted Unconfirmed"),
+        ("A1 D1!", "Disputed Doubted"),
+        ("U1 M2 D3! R1", "Disputed Disputed Doubted Unconfirmed"),
+        ("U1 M2 D3! M1", "Trusted Trusted Doubted Trusted"),
+        ("U1! C2 C3", "Contradicted Trusted Trusted"),
+        ("A1 C2 M1 C3", "Contradicted Contradicted Contradicted Trusted"),
+    ] {
+        let standings = judged(bases).standings().into_values();
+        let names = standings.map(|standing| format!("{standing:?}"));
+        let names = names.map(|name| name.split('(').next().unwrap().to_owned());
+        assert_eq!(Vec::from_iter(names).join(" "), expected, "{bases}");
     }
 }

@@ -13,14 +13,13 @@ use etcd_syncer_base::etcd::ids::{ClusterId, MemberId};
 use super::catalog::Catalog;
 use super::note::{Note, Verdict};
 use super::object::{Base, Object, ObjectId, Timeline};
-use super::range::Range;
 
 /// A member, and the reason why it is or was distrusted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Distrust {
     pub(super) member: MemberId,
     /// The base that has differed. It may have expired.
-    base: ObjectId,
+    pub(super) base: ObjectId,
 }
 
 impl Distrust {
@@ -35,7 +34,7 @@ impl Distrust {
 }
 
 impl Catalog {
-    fn distrusts(&self) -> impl Iterator<Item = Distrust> {
+    pub(super) fn distrusts(&self) -> impl Iterator<Item = Distrust> {
         let all = self.notes.iter().filter_map(|note| {
             let Note::Verdict { object, verdict: Verdict::Distrusted(member) } = *note else {
                 return None;
@@ -100,40 +99,9 @@ impl Catalog {
             || has(Verdict::Rotated) && !has(Verdict::Matches) && !has(Verdict::Differs)
     }
 
-    /// True if the base needs a confirmation, and no later base of its range has given one.
-    pub(super) fn is_unconfirmed(&self, range: &Range<'_>, base: &Object<Base>) -> bool {
-        let confirms = |later: &&Object<Base>| {
-            self.has_verdict(later.id(), Verdict::Matches)
-                && !self.has_verdict(later.id(), Verdict::Unconfirmed)
-                && self.member_of(later) != self.member_of(base)
-        };
-        let mut later = range.bases.iter().rev().take_while(|later| **later > base);
-        self.needs_confirmation(base) && !later.any(confirms)
-    }
-
     /// The base on which the timeline's latest state rests.
     pub(super) fn last_agreed_base(&self, timeline: Timeline) -> Option<Object<Base>> {
         let mut bases = self.bases_of(timeline);
         bases.rfind(|base| self.is_readable(base.id()) && !self.is_doubted(base.id())).copied()
-    }
-
-    /// The last agreed base, if only a further base can confirm it.
-    pub(super) fn unconfirmed_last_base(&self, timeline: Timeline) -> Option<Object<Base>> {
-        let last = self.last_agreed_base(timeline).filter(|last| self.needs_confirmation(last))?;
-        // The log before the base was lost. Until a segment follows, that log may still arrive.
-        let is_incomparable = || {
-            let range = self.last_usable_range(timeline);
-            range.is_some_and(|range| *range.first == last && !range.segments.is_empty())
-        };
-        (self.has_verdict(last.id(), Verdict::Unconfirmed) || is_incomparable()).then_some(last)
-    }
-
-    /// The bases that are unconfirmed in their ranges.
-    pub(super) fn unconfirmed_bases(&self) -> BTreeSet<Object<Base>> {
-        let ranges = self.ranges();
-        let of_each = ranges.iter().flat_map(|range| {
-            range.bases.iter().filter(move |base| self.is_unconfirmed(range, base))
-        });
-        of_each.map(|base| **base).collect()
     }
 }

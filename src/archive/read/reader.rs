@@ -294,7 +294,7 @@ impl Reader {
                 Err(catalog.not_restorable(target).with_detail(&detail).into())
             }
             Target::Latest | Target::Time(_) | Target::Revision(_) => {
-                let doubt = catalog.doubt_about(&choice.range, choice.base);
+                let doubt = catalog.standings()[choice.base].doubt();
                 Ok(Replayed { replay, reached, doubt })
             }
         }

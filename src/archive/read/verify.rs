@@ -46,9 +46,9 @@ pub async fn verify(reader: &Reader) -> Vec<Message> {
             }
         }
     }
-    let contradictions = reader.catalog.contradictions();
+    let standings = reader.catalog.standings();
     for base in &reader.catalog.long_term {
-        if contradictions.include(base) {
+        if standings[base].is_contradicted() {
             tracing::warn!("WARNING: {base} may be wrong, because two members contradict it");
         }
         match reader.loader.load(*base).await {

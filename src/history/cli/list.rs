@@ -102,12 +102,13 @@ pub fn main(args: &Args) -> Result<Exit, Fatal> {
     if catalog.long_term.is_empty() {
         catalog.required_ranges()?;
     }
+    let standings = catalog.standings();
     let points = catalog.long_term_points().into_iter().map(|base| Point {
         timeline: base.timeline,
         time: base.content.time,
         revision: base.content.revision,
         bytes: base.bytes,
-        is_contradicted: catalog.is_contradicted(base),
+        is_contradicted: standings[base].is_contradicted(),
     });
     let ranges = catalog.usable_ranges();
     let ends = catalog.ends(&ranges);

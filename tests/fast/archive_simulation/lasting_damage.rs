@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use etcd_syncer_archive::{Keep, Target};
+use etcd_syncer_archive::{Keep, Standing, Target};
 use etcd_syncer_base::etcd::ids::MemberId;
 use futures_util::TryStreamExt as _;
 use object_store::{ObjectStore as _, ObjectStoreExt as _};
@@ -73,7 +73,9 @@ async fn a_member_that_was_damaged_before_the_first_base_is_named_and_its_copy_i
     let [first, second] = catalog.long_term_points()[..] else {
         panic!("{:?}", catalog.long_term);
     };
-    assert!(*first == wrong && catalog.is_contradicted(first) && !catalog.is_contradicted(second));
+    let standings = catalog.standings();
+    assert!(*first == wrong && standings[first].is_contradicted());
+    assert_eq!(standings[second], Standing::Trusted);
     let target = Target::Time(second.content.time);
     let (state, _) = world.restore(None, target).await.unwrap();
     assert!(state.keys.contains_key(&b"schema"[..]));

@@ -94,7 +94,8 @@ impl<'a> Joiner<'a> {
         let first = catalog.bases_of(self.timeline).next();
         Mismatch {
             group: catalog.group_of(other),
-            was_contradicted: first.is_some_and(|first| catalog.is_contradicted(first)),
+            was_contradicted: first
+                .is_some_and(|first| catalog.standings()[first].is_contradicted()),
         }
     }
 

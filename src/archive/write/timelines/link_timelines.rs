@@ -95,7 +95,7 @@ impl<'a> Linker<'a> {
     /// the strongest evidence then applies.
     fn first_unlinked_base(&self) -> Option<Object<Base>> {
         let catalog = self.archiver.inventory.catalog.borrow();
-        let contradictions = catalog.contradictions();
+        let standings = catalog.standings();
         let first_base = |group, is_wanted: &dyn Fn(&Object<Base>) -> bool| {
             let members = catalog.members_of(group).into_iter();
             let bases = members.flat_map(|member| catalog.bases_of(member));
@@ -104,7 +104,7 @@ impl<'a> Linker<'a> {
         let first_usable_base = |group| {
             let unusable = catalog.unusable();
             first_base(group, &|base| {
-                !unusable.contains(&base.id()) && !contradictions.include(base)
+                !unusable.contains(&base.id()) && !standings[base].is_contradicted()
             })
         };
         let oldest = catalog.lineage(self.timeline).pop()?;
@@ -114,7 +114,7 @@ impl<'a> Linker<'a> {
         let has_weak_link =
             catalog.link(self.timeline).is_none_or(|link| link.relation == Relation::Restored);
         let first = first_base(self.timeline, &|_| true)?;
-        if !has_weak_link || !contradictions.include(&first) {
+        if !has_weak_link || !standings[&first].is_contradicted() {
             return None;
         }
         first_usable_base(self.timeline).filter(|first| Some(*first) != self.examined)
