@@ -24,6 +24,7 @@ use crate::read_error::{Obstacle, ReadError};
 use crate::run::Run;
 use crate::segment;
 use crate::span::Span;
+use crate::standing::Standing;
 use crate::store::{KEY_MISSING, Store};
 use crate::users::ArchivedUsers;
 
@@ -68,6 +69,26 @@ pub struct LastState {
     pub base: Object<Base>,
     /// The state's revision is no higher.
     pub revision_bound: Revision,
+    pub standing: Standing,
+}
+
+impl LastState {
+    /// Fails if there is evidence against the state. Otherwise returns the doubt, if any, that the
+    /// operator must know of.
+    pub fn check_standing(&self) -> Result<Option<String>, Fatal> {
+        let Some(doubt) = self.standing.doubt() else {
+            return Ok(None);
+        };
+        match self.standing {
+            Standing::Trusted | Standing::Disputed(_) | Standing::Unconfirmed(_) => Ok(Some(doubt)),
+            Standing::Tied(_)
+            | Standing::Distrusted(_)
+            | Standing::Contradicted(_)
+            | Standing::Doubted => {
+                Err(fatal![Cause::Failed, "the archive's last state may be wrong: {doubt}"])
+            }
+        }
+    }
 }
 
 /// A cluster that was restored from the primary's history, and has replaced that primary.
@@ -336,16 +357,33 @@ impl LaterWrites {
         timelines.dedup()
     }
 
-    /// `None` if the timeline has no base, other than those that differ from the log.
+    /// `None` if the timeline has no base. If the last base lacks a confirmation or is damaged, an
+    /// earlier one stands in, provided that its log leads as far.
     pub async fn last_state(&self, remainder: &Remainder) -> Result<Option<LastState>, Fatal> {
-        let listed = self.store.list_bases(remainder.timeline).await?;
-        let mut bases = listed.bases.iter();
-        let agreed = bases.rfind(|base| !self.notes.is_doubted(base.id()));
-        Ok(agreed.map(|&base| {
-            let entries = base.content.index.distance_to(remainder.last);
-            let revision_bound = Revision(base.content.revision.0.saturating_add_unsigned(entries));
-            LastState { base, revision_bound }
-        }))
+        let mut catalog = self.store.list_bases(remainder.timeline).await?;
+        // The doubt about a base is stored before that base, so only this order cannot miss it.
+        catalog.extend(self.store.list_notes().await?);
+        let standings = catalog.standings();
+        let agreed = catalog.bases.iter().rev().filter(|base| standings[base] != Standing::Doubted);
+        let Some(&last) = agreed.clone().next().or(catalog.bases.last()) else {
+            return Ok(None);
+        };
+        let sound = agreed.take_while_inclusive(|base| !base.content.is_first).find(|base| {
+            catalog.is_readable(base.id())
+                && matches!(standings[base], Standing::Trusted | Standing::Disputed(_))
+        });
+        let mut base = last;
+        if let Some(&earlier) = sound.filter(|sound| **sound != last) {
+            catalog.extend(self.store.list_from(earlier.timeline, earlier.content.index).await?);
+            let ranges = catalog.usable_ranges();
+            let mut with_earlier = ranges.iter().filter(|range| range.bases.contains(&&earlier));
+            if with_earlier.any(|range| range.last >= last.content.index) {
+                base = earlier;
+            }
+        }
+        let entries = last.content.index.distance_to(remainder.last);
+        let revision_bound = Revision(last.content.revision.0.saturating_add_unsigned(entries));
+        Ok(Some(LastState { base, revision_bound, standing: standings[&base] }))
     }
 
     /// Fails if the key of the remainder is missing. Only after a gap does the base matter too.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use etcd_syncer_archive::read::{LaterWrites, ResponseLimits, Successor, timeline_of};
+use etcd_syncer_archive::read::{LastState, LaterWrites, ResponseLimits, Successor, timeline_of};
 use etcd_syncer_archive::write::{Counted, SpooledWrites, last_spooled};
 use etcd_syncer_archive::{Store, Timeline};
 use etcd_syncer_base::etcd::ids::Revision;
@@ -126,6 +126,9 @@ pub(crate) async fn check_archive(
     if let Some(lost) = end.take_if(|_| is_fenced) {
         warnings.push(message!["{cause}", restore_hint(clusters, Some(lost.timeline), None)]);
     }
+    if !is_fenced && !clusters.recovery.accepts_loss {
+        warnings.extend(later.iter().filter_map(|candidate| standing_warning(candidate.state?)));
+    }
     warnings.extend(not_uploaded);
     Ok(ArchiveFindings { end, last_arrival, warnings })
 }
@@ -151,6 +154,16 @@ fn end_of(candidate: &Candidate, checkpoint: &Checkpoint) -> ArchiveEnd {
     let bound = candidate.state.map_or(bound, |state| bound.min(state.revision_bound));
     let certain = candidate.certain_revision();
     ArchiveEnd { timeline, last, revision: bound.max(certain), is_exact: bound <= certain }
+}
+
+/// Only the replay shows whether the standby needs the state, so the warning has a condition.
+fn standing_warning(state: LastState) -> Option<Message> {
+    const CONDITION: &str =
+        "if the archived writes cannot be replayed to their end, as after a gap";
+    Some(match state.check_standing().transpose()? {
+        Ok(doubt) => message!["{CONDITION}, the standby gets a state that MAY BE WRONG: {doubt}"],
+        Err(refusal) => message!["{CONDITION}, THE REST WILL NOT BE RECOVERED, because ", refusal],
+    })
 }
 
 fn key_warning(candidate: &Candidate, checkpoint: &Checkpoint, error: Fatal) -> Message {
@@ -245,7 +258,10 @@ pub(crate) async fn archive_can_complete(clusters: &Clusters, checkpoint: &Check
     };
     match finding.await {
         Ok(found) => {
-            found.iter().any(|candidate| candidate.is_related && candidate.state.is_some())
+            let related = found.iter().filter(|candidate| candidate.is_related);
+            related
+                .filter_map(|candidate| candidate.state)
+                .any(|state| state.check_standing().is_ok())
         }
         Err(error) => {
             tracing::warn!("cannot complete the snapshot from the archive: {error}");

@@ -11,7 +11,7 @@ mod users;
 use etcd_syncer_archive::read::{IntactState, LastState, LaterWrites, Reached, Remainder};
 use etcd_syncer_archive::{ArchivedUsers, KEY_MISSING, Timeline};
 use etcd_syncer_base::etcd::ids::{RaftIndex, Revision};
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::{Message, message};
 use etcd_syncer_base::time::Timestamp;
 use etcd_syncer_model::ledger::checkpoint::{Checkpoint, Phase};
@@ -59,6 +59,10 @@ struct Recovery<'a> {
     obstacle: Option<Message>,
     /// The preflight checks have warned of a missing key, which does not stop a failover.
     lacks_key: bool,
+    /// False if the preflight checks have found nothing in the archive, and so have shown no doubt.
+    was_previewed: bool,
+    /// Why the last state that was installed may be wrong.
+    doubt: Option<String>,
     /// The watches that reach the revision at which the log has ended.
     watches: Vec<Remainder>,
     /// The users of the last state that was installed.
@@ -113,7 +117,7 @@ pub(crate) async fn recover_from_archive(
             if opened.is_abandoned() {
                 return Ok(result);
             }
-            let mut recovery = Box::new(Recovery::new(clusters, opened, &before));
+            let mut recovery = Box::new(Recovery::new(clusters, opened, &before, forecast));
             let checked = recovery.run().await;
             recovery.report(steps);
             let users = recovery.recover_users().await;
@@ -158,7 +162,12 @@ async fn read_checkpoint(clusters: &Clusters) -> Result<Checkpoint, Fatal> {
 }
 
 impl<'a> Recovery<'a> {
-    fn new(clusters: &'a Clusters, opened: OpenArchive, checkpoint: &Checkpoint) -> Self {
+    fn new(
+        clusters: &'a Clusters,
+        opened: OpenArchive,
+        checkpoint: &Checkpoint,
+        forecast: Option<ArchiveEnd>,
+    ) -> Self {
         Self {
             clusters,
             archive: opened.writes,
@@ -172,6 +181,8 @@ impl<'a> Recovery<'a> {
             was_restored: opened.successor.is_some(),
             obstacle: None,
             lacks_key: false,
+            was_previewed: forecast.is_some(),
+            doubt: None,
             watches: Vec::new(),
             installed_users: None,
             compacted: None,
@@ -277,11 +288,13 @@ impl<'a> Recovery<'a> {
     ) -> Result<(), Fatal> {
         let archived = self.archive.restore(state).await?;
         let is_later = archived.reached.revision > self.checkpoint.revision;
+        attempt.revision = attempt.revision.max(archived.reached.revision);
+        // A damaged state could pass for another history, so its standing is checked first.
+        let doubt = if is_later { self.check_standing(state)? } else { None };
         if is_later && attempt.history == History::Unknown {
             attempt.history = compare_history(self.clusters, &self.archive, &archived).await?;
         }
         let IntactState { past, reached, end } = archived;
-        attempt.revision = attempt.revision.max(reached.revision);
         if reached.index < last {
             self.intact.push(reached);
         }
@@ -294,9 +307,21 @@ impl<'a> Recovery<'a> {
                 .await?;
             self.archive.confirm(reached.timeline);
             self.installed_users = Some(users);
+            self.doubt = doubt;
         }
         attempt.index = attempt.index.max(reached.index);
         end
+    }
+
+    /// Also fails for a doubt that the operator cannot have seen before the prompt.
+    fn check_standing(&self, state: LastState) -> Result<Option<String>, Fatal> {
+        match state.check_standing()? {
+            Some(doubt) if !self.was_previewed => Err(fatal![
+                Cause::Failed,
+                "the preflight checks could not warn that its last state may be wrong: {doubt}"
+            ]),
+            doubt => Ok(doubt),
+        }
     }
 
     async fn write_revisions(&mut self, watched: &Remainder) -> Result<(), Fatal> {

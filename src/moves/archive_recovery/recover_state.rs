@@ -6,7 +6,7 @@ use std::io::{self, BufWriter, Write as _};
 
 use etcd_client::{Compare, CompareOp, Txn, TxnOp};
 use etcd_syncer_archive::read::{LastState, LaterWrites, PastState, Reached, Remainder};
-use etcd_syncer_archive::{ArchivedUsers, Timeline};
+use etcd_syncer_archive::{ArchivedUsers, Standing, Timeline};
 use etcd_syncer_base::etcd::ids::{RaftIndex, Revision};
 use etcd_syncer_base::exit::{Cause, Fatal};
 use etcd_syncer_base::text::message;
@@ -69,7 +69,7 @@ pub(super) fn accepts_state(checkpoint: &Checkpoint) -> bool {
         && !checkpoint.is_marked_diverged()
 }
 
-/// The furthest candidate comes first.
+/// The furthest candidate comes first, but one whose state is in doubt only after all others.
 pub(super) async fn candidates(
     archive: &LaterWrites,
     checkpoint: &Checkpoint,
@@ -95,7 +95,8 @@ pub(super) async fn candidates(
             });
         }
     }
-    candidates.sort_by_key(|candidate| Reverse(candidate.state.map(|state| state.revision_bound)));
+    let rank = |state: LastState| (state.standing == Standing::Trusted, state.revision_bound);
+    candidates.sort_by_key(|candidate| Reverse(candidate.state.map(rank)));
     Ok(candidates)
 }
 

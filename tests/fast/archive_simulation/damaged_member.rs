@@ -1,16 +1,19 @@
 //! Simulates a damaged member of a primary with three voters, alone and with the other faults. A
-//! restore must be right, or it must warn.
+//! restore must be right, or it must warn. So must a failover, unless it refuses the state.
 
 use std::time::Duration;
 
-use etcd_syncer_archive::read::Reader;
+use etcd_syncer_archive::read::{LaterWrites, Reader, ResponseLimits};
 use etcd_syncer_archive::{Keep, Target, Timeline};
-use etcd_syncer_base::etcd::ids::MemberId;
+use etcd_syncer_base::etcd::ids::{MemberId, RaftIndex, Revision};
+use etcd_syncer_model::ledger::checkpoint::{Checkpoint, RecordedLearner};
+use etcd_syncer_model::pipeline::scope::Prefixes;
+use object_store::ObjectStoreExt as _;
 use tokio::time::sleep;
 
 use super::site::Site;
 use super::store::Health;
-use super::world::{Fault, HOUR, MINUTE, World, lose_data_dir};
+use super::world::{Fault, HOUR, MINUTE, World, lose_data_dir, write};
 use super::{FAULTS, RECOVERY, RETENTION, seeds};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -79,6 +82,39 @@ impl World {
         }
     }
 
+    /// Reads the last state as a failover does for a standby that is behind a gap. Panics if that
+    /// state is the damaged member's, and the failover neither warns nor refuses.
+    async fn judge_failover(&self, timeline: Timeline) -> Restored {
+        let checkpoint = Checkpoint {
+            member: RecordedLearner::Member(self.site.primary.lock().learner),
+            ..Checkpoint::initial(timeline.cluster, [0; 32], Prefixes::default())
+        };
+        let limits = ResponseLimits { first: SECOND, later: SECOND };
+        let archive = LaterWrites::open(self.bucket.open(), &checkpoint, limits).await.unwrap();
+        let remainders = match timeline.is_watch() {
+            true => archive.watches_after(Revision(1)).await.unwrap(),
+            false => archive.logs_after(RaftIndex(0)).await.unwrap(),
+        };
+        let Some(remainder) = remainders.iter().find(|found| found.timeline == timeline) else {
+            return Restored::Refused;
+        };
+        let Some(state) = archive.last_state(remainder).await.unwrap() else {
+            return Restored::Refused;
+        };
+        let Ok(doubt) = state.check_standing() else {
+            return Restored::Refused;
+        };
+        let Ok(restored) = Box::pin(archive.restore(state)).await else {
+            return Restored::Refused;
+        };
+        match (restored.past.state.key(b"schema"), doubt) {
+            (Some(_), None) => Restored::Right,
+            (Some(_), Some(_)) => Restored::RightWithWarning,
+            (None, Some(_)) => Restored::WrongWithWarning,
+            (None, None) => panic!("a failover installs {state:?} without a warning"),
+        }
+    }
+
     /// Restores the state of each base, and the latest state of each timeline.
     async fn judge_all(&self) {
         let catalog = self.catalog().await;
@@ -87,6 +123,7 @@ impl World {
         }
         for timeline in catalog.timelines() {
             self.judge(Some(timeline), Target::Latest).await;
+            self.judge_failover(timeline).await;
         }
     }
 
@@ -104,6 +141,9 @@ impl World {
                 .max_by_key(|base| base.content.time)
                 .map(|base| base.timeline);
             results.push(self.judge(timeline, Target::Latest).await);
+            if let Some(timeline) = timeline {
+                self.judge_failover(timeline).await;
+            }
         }
         results.dedup();
         results
@@ -113,6 +153,8 @@ impl World {
         let status = self.site.status();
         assert!(status.errors.is_empty() && status.rivals.is_empty(), "{status:?}");
         assert_eq!(self.judge(None, Target::Latest).await, Restored::Right, "{status:?}");
+        let timeline = status.restorable.unwrap().timeline;
+        assert_eq!(self.judge_failover(timeline).await, Restored::Right);
     }
 }
 
@@ -220,6 +262,7 @@ async fn the_only_reachable_member_serves_with_a_warning_until_another_confirms_
         world.pass(RETENTION).await;
         assert_eq!(world.reported(), [DISTRUSTED[0], "archive-base-unconfirmed"]);
         assert_eq!(world.judge(None, Target::Latest).await, Restored::WrongWithWarning);
+        assert_eq!(world.judge_failover(world.site.timeline()).await, Restored::Refused);
     }
 
     // The member is repaired in place, so its next base is right.
@@ -231,4 +274,64 @@ async fn the_only_reachable_member_serves_with_a_warning_until_another_confirms_
     world.pass(2 * MINUTE).await;
     assert!(world.reported().is_empty());
     world.check_one_right_history().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failover_refuses_a_state_while_one_member_stands_against_one() {
+    let mut world = World::with_three_members(0, false).await;
+    world.damage_first_member_of(2);
+    world.inject(Fault::LostDataDir).await;
+    world.pass(3 * MINUTE).await;
+    let timeline = world.site.timeline();
+    assert_eq!(world.judge(Some(timeline), Target::Latest).await, Restored::WrongWithWarning);
+    assert_eq!(world.judge_failover(timeline).await, Restored::Refused);
+
+    world.site.primary.lock().set_voters(3);
+    world.pass(3 * MINUTE).await;
+    world.check_one_right_history().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failover_uses_a_healthy_members_base_after_a_gap_before_it_is_confirmed() {
+    let mut world = World::with_three_members(0, false).await;
+    world.inject(Fault::LostDataDir).await;
+    let mut results = Vec::new();
+    for _ in 0..300 {
+        write(&world.site.primary, &mut world.random);
+        world.site.record();
+        sleep(SECOND / 5).await;
+        results.push(world.judge_failover(world.site.timeline()).await);
+    }
+    results.dedup();
+    assert_eq!(results, [Restored::Refused, Restored::RightWithWarning, Restored::Right]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failover_prefers_a_trusted_base_and_its_log_to_a_base_that_was_not_compared() {
+    let mut world = World::with_three_members(0, false).await;
+    world.damage_first_member_of(3);
+    while world.damaged_snapshots() == 0 {
+        assert!(world.began.elapsed() < HOUR);
+        world.pass(SECOND).await;
+    }
+    world.pass(MINUTE).await;
+    world.site.kill().await;
+    // This leaves what the store has if the instance is lost just after the damaged base's upload.
+    let catalog = world.catalog().await;
+    let mut notes = catalog.notes.iter().map(ToString::to_string);
+    let differs = notes.find(|note| note.ends_with("_differs")).unwrap();
+    let (_, checksum) = differs.trim_end_matches("_differs").rsplit_once('/').unwrap();
+    let newest_first = catalog.bases.iter().rev().map(ToString::to_string);
+    let later = newest_first.take_while(|base| !base.contains(checksum));
+    let notes = catalog.notes.iter().map(ToString::to_string);
+    let findings = notes.filter(|note| *note == differs || note.contains("_distrusted_"));
+    for base in later {
+        world.bucket.objects.delete(&format!("v1/{base}").into()).await.unwrap();
+    }
+    let directory = if world.bucket.key_path().is_some() { "v2/encrypted" } else { "v2" };
+    for note in findings {
+        world.bucket.objects.delete(&format!("{directory}/{note}").into()).await.unwrap();
+    }
+    assert_eq!(world.judge(None, Target::Latest).await, Restored::WrongWithWarning);
+    assert_eq!(world.judge_failover(world.site.timeline()).await, Restored::Right);
 }

@@ -25,6 +25,11 @@ impl Recovery<'_> {
                 format!("recovered {entries} from the archive, up to revision {revision}"),
             );
         }
+        if let Some(doubt) = &self.doubt {
+            let text =
+                format!("the state that was recovered from the archive MAY BE WRONG: {doubt}");
+            steps.warning("archived-state-doubtful", text);
+        }
     }
 
     pub(super) fn report_missing(&mut self, steps: &mut StepLog<'_>) {

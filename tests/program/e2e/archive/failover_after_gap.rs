@@ -1,5 +1,6 @@
 //! Fails over to a standby from which no archived log or watch leads to the archive's last state.
 
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
@@ -12,6 +13,29 @@ use etcd_syncer_harness::{
 use serde_json::Value;
 
 use super::failover::{Scene, accept_loss, missing_writes, step, stopped_failover, values};
+
+/// Adds the verdicts about a base that only a primary with several members would cause.
+struct Verdicts {
+    /// The path of each verdict begins with this text.
+    prefix: String,
+    member: String,
+}
+
+impl Verdicts {
+    /// `base` is the only base of its timeline.
+    fn of(base: &Path) -> Result<Self> {
+        let timeline = base.ancestors().nth(2).context("no timeline")?;
+        let notes = timeline.to_string_lossy().replace("/v1/", "/v2/");
+        let mut notes = std::fs::read_dir(format!("{notes}/verdict"))?;
+        let source = notes.next().context("no verdict")??.path().display().to_string();
+        let (prefix, member) = source.rsplit_once("_from_").context("no member")?;
+        Ok(Self { prefix: prefix.to_owned(), member: member.to_owned() })
+    }
+
+    fn add(&self, verdict: &str) -> Result<()> {
+        Ok(std::fs::write(format!("{}_{verdict}", self.prefix), "")?)
+    }
+}
 
 impl Scene {
     /// The standby and the instance are down, while the primary writes and compacts.
@@ -60,6 +84,18 @@ impl Scene {
         self.archive_one_write().await
     }
 
+    /// Leaves the standby behind a gap, after which the only base has no confirmation.
+    async fn with_unconfirmed_base() -> Result<(Self, Verdicts)> {
+        let mut scene = Box::pin(Self::with_gap(Source::Raft)).await?;
+        let earlier = scene.archive.files("base")?;
+        Box::pin(scene.log_with_another_learner()).await?;
+        scene.syncer.kill()?;
+        let base = scene.archive.files("base")?.into_iter().find(|base| !earlier.contains(base));
+        let verdicts = Verdicts::of(&base.context("no base after the gap")?)?;
+        verdicts.add("unconfirmed")?;
+        Ok((scene, verdicts))
+    }
+
     async fn put_large_keys(&self, count: u8) -> Result<()> {
         let mut client = self.primary.client().await?;
         for number in 0..count {
@@ -95,6 +131,38 @@ async fn a_log_that_was_recorded_without_the_standby_is_recovered() -> Result<()
     let mut scene = Box::pin(Scene::with_gap(Source::Raft)).await?;
     Box::pin(scene.log_with_another_learner()).await?;
     Box::pin(scene.assert_recovers_everything()).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_unconfirmed_state_is_announced_and_then_recovered() -> Result<()> {
+    let (mut scene, _) = Box::pin(Scene::with_unconfirmed_base()).await?;
+    let expected = scene.lose_primary().await?;
+    let url = format!("--archive={}", scene.archive.url);
+    let preview = report("promote", &scene.standby, &["--dry-run", &url]).await?;
+    assert_contains_all(&preview["caveats"].to_string(), &["MAY BE WRONG", "has confirmed it"])?;
+    let report = scene.assert_promotes_with(expected).await?;
+    step(&report, "archived-state-doubtful").map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_unconfirmed_state_of_a_distrusted_member_is_not_installed() -> Result<()> {
+    let (mut scene, verdicts) = Box::pin(Scene::with_unconfirmed_base()).await?;
+    verdicts.add(&format!("distrusted_{}", verdicts.member))?;
+    scene.lose_primary().await?;
+    let url = format!("--archive={}", scene.archive.url);
+    let preview = report("promote", &scene.standby, &["--dry-run", &url]).await?;
+    let stderr = stopped_failover(&scene.standby, &scene.archive).await?;
+    assert_contains_all(&preview["caveats"].to_string(), &["WILL NOT BE RECOVERED"])?;
+    let missing = missing_writes(&stderr)?;
+    assert_contains_all(missing, &["distrusted"])?;
+    let hint = stderr.lines().rfind(|line| line.contains("the primary's last state with"));
+    let printed = run_hint(&scene.standby, hint.context(stderr.clone())?).await?;
+    assert_contains_all(&printed, &["12 keys"])?;
+    let report = accept_loss(&scene.standby, &scene.archive).await?;
+    let mut client = scene.standby.client().await?;
+    ensure!(client.get("leased", None).await?.count() == 1, "{report}");
+    ensure!(client.get("last", None).await?.count() == 0, "{report}");
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
