@@ -5,13 +5,14 @@ use etcd_syncer_base::text::Side;
 use itertools::iproduct;
 
 use crate::commands::Ending;
-use crate::faults::Fault;
+use crate::faults::{Fault, Trigger};
 use crate::random;
 use crate::run::Run;
-use crate::scenario::{Afterwards, Hook, Move, Scenario, Situation, Source, Verb};
+use crate::scenario::{Afterwards, Hook, Move, Scenario, Situation, Source, Start, Verb};
 use crate::sweep::{Density, assert_all_hold, at_each_call};
 
 const SOURCES: [Source; 2] = [Source::Learner, Source::Watch];
+const COPIES: [Start; 2] = [Start::Copy, Start::CopyWithAnyRevisions];
 const SITUATIONS: [Situation; 5] = [
     Situation::Switchover,
     Situation::LostPrimary { fences: false },
@@ -88,6 +89,47 @@ fn a_primary_accepts_writes_again_at_each_call() {
     assert_all_hold(
         bases.iter().flat_map(|base| at_each_call(base, &[Fault::RevivePrimary], EACH_CALL)),
     );
+}
+
+#[test]
+fn a_client_writes_to_the_standby_during_a_move() {
+    let bases = [Situation::FAILOVER, Situation::Switchover].map(Scenario::plain);
+    assert_all_hold(
+        bases.iter().flat_map(|base| at_each_call(base, &[Fault::WriteToStandby], SAMPLED)),
+    );
+}
+
+#[test]
+fn every_move_to_a_standby_whose_keys_have_other_revisions() {
+    let bases = iproduct!(SITUATIONS, SOURCES).flat_map(|(situation, source)| {
+        let usual = Scenario { source, ..Scenario::plain(situation) };
+        [
+            Scenario { start: Start::Copy, ..usual.clone() },
+            Scenario { start: Start::Copy, streams: 2, ..usual.clone() },
+            Scenario { start: Start::CopyWithAnyRevisions, ..usual.clone() },
+            Scenario { has_merged: true, ..usual },
+        ]
+    });
+    assert_all_hold(bases);
+}
+
+#[test]
+fn a_move_to_a_copy_is_killed_and_repeated() {
+    let steps = ["standby-fenced", "revision-padded", "keys-attached"];
+    let all = iproduct!([Situation::FAILOVER, Situation::Switchover], COPIES, steps);
+    assert_all_hold(all.map(|(situation, start, step)| {
+        Scenario { start, ..Scenario::plain(situation) }
+            .with(Fault::Kill.after(step, Side::Standby))
+    }));
+}
+
+#[test]
+fn a_primary_is_lost_long_after_replication_has_stopped() {
+    let late = switchover()
+        .with(Fault::Reboot.at(Trigger::Command(0)))
+        .with(Fault::LosePrimary.at(Trigger::Command(1)));
+    let all = iproduct!(SOURCES, COPIES.into_iter().chain([Start::Together]));
+    assert_all_hold(all.map(|(source, start)| Scenario { source, start, ..late.clone() }));
 }
 
 #[test]

@@ -8,6 +8,7 @@ use etcd_syncer_base::text::Side;
 use etcd_syncer_fakes::fake_etcd::Renewal;
 use tokio::time::{Instant, sleep};
 
+use crate::checks::contents::{has_checkpoint, of_tenant};
 use crate::world::{Site, World};
 
 /// The tenant without a stream, which never leaves its cluster.
@@ -39,6 +40,17 @@ pub(crate) enum Habit {
     Stays,
     /// The client dies when the standby opens.
     Dies,
+}
+
+/// A client's write to the standby.
+pub(crate) struct StrayWrite {
+    pub(crate) key: String,
+    /// `None` for a deletion.
+    pub(crate) value: Option<String>,
+    /// True if a promotion had begun, whose repair may be over.
+    pub(crate) is_after_fence: bool,
+    /// True once a command has read the standby in a transaction, as it does to find such writes.
+    pub(crate) is_noticeable: bool,
 }
 
 impl Lock {
@@ -93,6 +105,36 @@ fn write(world: &World, site: Site, tenant: &str, round: u32) {
 pub(crate) fn write_to_all_streams(world: &World) {
     for stream in world.streams() {
         write(world, world.site(Side::Primary), stream, 0);
+    }
+}
+
+/// Creates, overwrites and deletes a key of the first stream in the standby, unless that is open.
+pub(crate) fn write_to_standby(world: &World) {
+    let stream = world.streams()[0];
+    if world.serving(stream) != world.site(Side::Primary) {
+        return;
+    }
+    let serial = next_serial(world);
+    let mut standby = world.standby();
+    let is_after_fence = !has_checkpoint(&standby, stream);
+    let existing = of_tenant(&standby.store.keys, stream).into_keys();
+    let keys = std::iter::once(format!("/{stream}/stray{serial}"))
+        .chain(existing.filter(|key| key.contains("/key")));
+    let value = format!("stray{serial}");
+    for (key, value) in keys.zip([Some(value.clone()), Some(value), None]) {
+        let written = match &value {
+            Some(value) => standby.put(&key, value, 0),
+            None => standby.delete(&key),
+        };
+        if written.is_ok() {
+            tracing::info!("a client writes {key} in the standby, at {}", standby.store.revision);
+            world.history().strays.push(StrayWrite {
+                key,
+                value,
+                is_after_fence,
+                is_noticeable: false,
+            });
+        }
     }
 }
 

@@ -12,6 +12,7 @@ use etcd_syncer_moves::{Clusters, Margins, Move, MoveKind, PromotionReport, hold
 use tokio::time::timeout;
 use tracing::Instrument as _;
 
+use crate::checks::contents::replicated_revision;
 use crate::instances::parse;
 use crate::process::{Process, Role};
 use crate::scenario::Verb;
@@ -20,6 +21,8 @@ use crate::{checks, hook};
 
 /// The time within which a command ends, for a small database: see docs/reference/guarantees.md.
 const COMMAND_MAX: Duration = Duration::from_secs(120);
+/// More than one tenant writes in that time.
+const WRITES_MAX: u32 = 80;
 /// Longer than the TTL of a dead client's lock.
 pub(crate) const HOLD: Duration = Duration::from_secs(10);
 /// How long a cut outlasts a command, so that the next command meets it too.
@@ -171,7 +174,22 @@ fn options(process: &Process) -> Clusters {
     options.primary = Some(primary);
     options.clock = crate::clock::time_of_day(process.world.started, Duration::ZERO);
     options.handover.on_open = hook::option(process);
-    options.margins =
-        Margins { entries: 1, unseen_revisions: 5, unseen_max: 200, later_revisions: 1 };
+    options.margins = margins(process);
     options
+}
+
+/// Margins that cover what the clients write, and little more, because each revision is a call.
+fn margins(process: &Process) -> Margins {
+    let world = &process.world;
+    // A failover estimates these revisions from the time without contact. It reads that time from
+    // the real clock, which hardly moves during a run.
+    let standby = world.standby();
+    let replicated = world.streams().iter().map(|stream| replicated_revision(&standby, stream));
+    let unreplicated = world.primary().store.revision - replicated.min().unwrap();
+    // Clients keep writing during a forced failover, and a fault may then stop the primary.
+    let is_forced = matches!(process.verb, Some(Verb::Promote { force: true, .. }));
+    let tenants = world.streams().len() as u32 + 1;
+    let later = if is_forced && !world.scenario.has_no_faults() { WRITES_MAX * tenants } else { 0 };
+    let unseen_revisions = 5 + u32::try_from(unreplicated).unwrap_or(0) + later;
+    Margins { entries: 1, unseen_revisions, unseen_max: 200 + unseen_revisions, later_revisions: 1 }
 }

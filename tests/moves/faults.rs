@@ -63,6 +63,8 @@ pub(crate) enum Fault {
     RevivePrimary,
     /// The cluster that the command writes to has a NOSPACE alarm for a while.
     FillStandby,
+    /// A client changes replicated keys in the standby.
+    WriteToStandby,
     /// Another operator, on another host, runs this command.
     Run(Verb),
 }
@@ -133,7 +135,7 @@ impl Incident {
             | Fault::RestartPrimary
             | Fault::LosePrimary
             | Fault::FillStandby => true,
-            Fault::RevivePrimary | Fault::Run(_) => false,
+            Fault::RevivePrimary | Fault::WriteToStandby | Fault::Run(_) => false,
             _ => self.caller == Role::Instance,
         }
     }
@@ -166,6 +168,7 @@ impl Incident {
             Fault::LosePrimary => lose_primary(world),
             Fault::RevivePrimary => revive_primary(world),
             Fault::FillStandby => fill_standby(world),
+            Fault::WriteToStandby => clients::write_to_standby(world),
             Fault::Run(verb) => world.second_operator.send(verb).unwrap(),
         }
     }

@@ -7,6 +7,8 @@ use std::time::Duration;
 use etcd_syncer_fakes::fake_etcd::store::Keys;
 use tokio::time::Instant;
 
+use crate::checks::contents::{TenantKeys, of_tenant};
+use crate::clients::StrayWrite;
 use crate::faults::Incident;
 use crate::scenario::{Afterwards, Verb};
 
@@ -27,6 +29,7 @@ pub(crate) struct History {
     pub(crate) was_primary_interrupted: bool,
     /// When the scenario last made the primary writable. `None` if a process has done so since.
     pub(crate) revived_at: Option<Instant>,
+    pub(crate) strays: Vec<StrayWrite>,
     /// By stream.
     pub(crate) openings: BTreeMap<&'static str, Opening>,
     pub(crate) afterwards: Option<Afterwards>,
@@ -49,9 +52,10 @@ pub(crate) struct Opening {
     /// Of the standby.
     pub(crate) revision: i64,
     pub(crate) primary_keys: Keys,
-    pub(crate) primary_revision: i64,
     /// True if the primary accepted writes, and the command had no way to know.
     pub(crate) is_blind: bool,
+    /// The keys that still have a stray write from after the fence.
+    pub(crate) kept_strays: BTreeSet<String>,
 }
 
 impl History {
@@ -77,6 +81,10 @@ impl History {
         self.warnings.iter().any(|warning| warning.contains(key))
     }
 
+    pub(crate) fn has_kept_stray(&self, key: &str) -> bool {
+        self.openings.values().any(|opening| opening.kept_strays.contains(key))
+    }
+
     pub(crate) fn is_primary_replaced(&self) -> bool {
         self.afterwards.is_some_and(Afterwards::replaces_primary)
     }
@@ -91,6 +99,13 @@ fn freezes(verb: Verb) -> bool {
 }
 
 impl Opening {
+    /// Those of a stream's keys that no stray write has taken over.
+    pub(crate) fn replicated_keys(&self, keys: &Keys, stream: &str) -> TenantKeys {
+        let mut keys = of_tenant(keys, stream);
+        keys.retain(|key, _| !self.kept_strays.contains(key));
+        keys
+    }
+
     pub(crate) fn relies_on_freeze(&self) -> bool {
         !self.is_blind && !matches!(self.verb, Verb::Promote { force: true, .. })
     }

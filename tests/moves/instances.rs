@@ -18,7 +18,7 @@ use tracing::Instrument as _;
 use crate::checks;
 use crate::learner::Learner;
 use crate::process::{Process, Role};
-use crate::scenario::Source;
+use crate::scenario::{Source, Start};
 use crate::world::{Site, World};
 
 const RESTART_AFTER: Duration = Duration::from_secs(3);
@@ -89,6 +89,7 @@ fn config(world: &World, name: Name) -> Config {
     let mut add = |is_wanted: bool, option: String| options.extend(is_wanted.then_some(option));
     add(scenario.streams > 1, format!("--include-prefix=/{stream}/"));
     add(scenario.instances_stay, "--after-promotion=stay".to_owned());
+    add(scenario.start == Start::CopyWithAnyRevisions, "--revisions=any".to_owned());
     add(scenario.has_merged, "--exact-replay-max=0s".to_owned());
     parse::<RunArgs>(&options).check().unwrap()
 }

@@ -33,6 +33,7 @@ mod run;
 mod scenario;
 mod schedule;
 mod sites;
+mod stray_files;
 mod sweep;
 mod trace;
 mod world;

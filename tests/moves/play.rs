@@ -10,7 +10,7 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::faults::{self, Fault, Injection};
 use crate::history::History;
 use crate::process::Role;
-use crate::scenario::{Move, Situation, Verb};
+use crate::scenario::{Move, Situation, Start, Verb};
 use crate::schedule::Schedule;
 use crate::world::World;
 use crate::{afterwards, checks, clients, commands, instances, operator};
@@ -18,10 +18,16 @@ use crate::{afterwards, checks, clients, commands, instances, operator};
 const SECOND: Duration = Duration::from_secs(1);
 
 pub(crate) async fn play(world: &Arc<World>) {
+    if world.scenario.start != Start::Together {
+        write_history(world);
+    }
     instances::start(world);
     sleep(SECOND * (1 + world.scenario.delay as u32 / 10)).await;
     if world.scenario.has_merged {
         merge_revisions(world).await;
+    }
+    if world.scenario.has_merged || world.scenario.start != Start::Together {
+        checks::replication::has_other_revisions(world).await;
     }
     for planned in &world.scenario.moves {
         *world.history() = History::default();
@@ -32,6 +38,7 @@ pub(crate) async fn play(world: &Arc<World>) {
         Box::pin(move_clients(world, planned)).await;
         if world.is_any_open() {
             require!(world, world.are_all_open(), "only some streams are open");
+            checks::strays::are_saved(world);
             if let Some(event) = planned.afterwards {
                 Box::pin(afterwards::play(world, event)).await;
             }
@@ -42,6 +49,7 @@ pub(crate) async fn play(world: &Arc<World>) {
         }
         drop(writing);
         checks::replication::resumes(world).await;
+        checks::strays::are_saved(world);
         if !world.violations().is_empty() {
             return;
         }
@@ -115,6 +123,18 @@ async fn fail_back(world: &Arc<World>, faults: &[Injection]) {
     instances::start(world);
 }
 
+/// Creates many more revisions than a copy needs, and keys at both ends of that history.
+fn write_history(world: &World) {
+    for stream in world.streams() {
+        let names = ["early"].into_iter().chain(["counter"; 20]).chain(["late"]);
+        for (value, name) in names.enumerate() {
+            world.primary().put(&format!("/{stream}/{name}"), &value.to_string(), 0).unwrap();
+        }
+    }
+    // Otherwise a watch would replay it.
+    compact(world);
+}
+
 /// Writes a key in a burst that the standby merges, and again after the standby has caught up.
 async fn merge_revisions(world: &World) {
     let key = format!("/{}/often", world.streams()[0]);
@@ -125,6 +145,10 @@ async fn merge_revisions(world: &World) {
         put(key);
     }
     sleep(SECOND).await;
+    compact(world);
+}
+
+fn compact(world: &World) {
     let mut primary = world.primary();
     let revision = primary.store.revision;
     primary.compact(revision).unwrap();

@@ -24,6 +24,8 @@ pub(crate) struct Process {
     /// `None` for an instance.
     pub(crate) verb: Option<Verb>,
     pub(crate) started: Instant,
+    /// When the process started.
+    pub(crate) primary_revision: i64,
     /// Once this is cancelled, nothing that the process sends arrives.
     pub(crate) killed: CancellationToken,
     notes: Arc<Mutex<Notes>>,
@@ -70,6 +72,7 @@ impl Process {
             role,
             verb,
             started: Instant::now(),
+            primary_revision: world.primary().store.revision,
             killed: CancellationToken::new(),
             notes: Arc::default(),
         };

@@ -5,7 +5,7 @@ use std::ops::Range;
 use fastrand::Rng;
 
 use crate::faults::{Fault, Injection, Trigger};
-use crate::scenario::{Afterwards, Hook, Move, Scenario, Situation, Source};
+use crate::scenario::{Afterwards, Hook, Move, Scenario, Situation, Source, Start};
 
 /// A random set-up with up to three moves. The large ones are rare, because they take much longer.
 pub(crate) fn scenario(seed: u64) -> Scenario {
@@ -16,7 +16,12 @@ pub(crate) fn scenario(seed: u64) -> Scenario {
         _ => 1,
     };
     let count = pick(rng, &[1, 1, 1, 1, 1, 1, 1, 2, 2, 3]);
-    Scenario {
+    let start = match seed % 6 {
+        0 => Start::Copy,
+        1 => Start::CopyWithAnyRevisions,
+        _ => Start::Together,
+    };
+    let mut scenario = Scenario {
         seed,
         source: pick(rng, &[Source::Learner, Source::Watch]),
         version: pick(rng, &["3.5.33", "3.6.14"]),
@@ -24,7 +29,9 @@ pub(crate) fn scenario(seed: u64) -> Scenario {
         has_tenant_without_stream: streams > 1 && rng.bool(),
         instances: pick(rng, &[1, 1, 1, 1, 2]),
         instances_stay: rng.bool(),
-        has_merged: rng.u8(..10) == 0,
+        start,
+        // Only an aligned standby merges revisions.
+        has_merged: rng.u8(..10) == 0 && start != Start::CopyWithAnyRevisions,
         delay: pick(rng, &[2, 2, 10, 80]),
         clients_stay: rng.bool(),
         prefers_abort: rng.bool(),
@@ -32,7 +39,13 @@ pub(crate) fn scenario(seed: u64) -> Scenario {
         hook: (rng.u8(..8) == 0).then(|| pick(rng, &Hook::ALL)),
         holds_leases: rng.u8(..8) == 0,
         moves: (1..=count).map(|number| one_move(rng, streams, number == count)).collect(),
+    };
+    // These are drawn last, and only for some seeds, so that the other seeds keep their course.
+    for planned in scenario.moves.iter_mut().filter(|_| seed.is_multiple_of(5)) {
+        let call = rng.usize(..110 * streams);
+        planned.faults.push(Fault::WriteToStandby.at(Trigger::Command(call)));
     }
+    scenario
 }
 
 fn one_move(rng: &mut Rng, streams: usize, is_last: bool) -> Move {

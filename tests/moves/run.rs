@@ -11,7 +11,7 @@ use crate::scenario::Scenario;
 use crate::schedule::Schedule;
 use crate::trace::Trace;
 use crate::world::World;
-use crate::{clock, operator};
+use crate::{clock, operator, stray_files};
 
 /// In simulated time.
 const ENDS_WITHIN: Duration = Duration::from_secs(3600);
@@ -30,8 +30,8 @@ pub(crate) struct Run {
 impl Run {
     pub(crate) fn of(scenario: Scenario) -> Self {
         fastrand::seed(scenario.seed);
-        // Commands leave their files of stray writes in the temporary directory.
-        let _is_first = tempfile::env::override_temp_dir(env!("CARGO_TARGET_TMPDIR").as_ref());
+        stray_files::redirect();
+        let _reserved = scenario.has_stray_writes().then(stray_files::reserve);
         let directory = tempfile::tempdir().unwrap();
         let trace = Trace::default();
         let world = clock::runtime(scenario.hook.is_some()).block_on(async {

@@ -1,6 +1,6 @@
 //! What one simulated run contains: the set-up, and a sequence of moves with their faults.
 
-use crate::faults::Injection;
+use crate::faults::{Fault, Injection};
 
 #[derive(Clone, Debug)]
 pub(crate) struct Scenario {
@@ -15,6 +15,7 @@ pub(crate) struct Scenario {
     pub(crate) instances: usize,
     /// `--after-promotion stay`.
     pub(crate) instances_stay: bool,
+    pub(crate) start: Start,
     /// The standby has merged revisions, which the primary has since compacted.
     pub(crate) has_merged: bool,
     /// The longest delay of a message, in milliseconds.
@@ -46,6 +47,17 @@ pub(crate) struct Move {
 pub(crate) enum Source {
     Learner,
     Watch,
+}
+
+/// How the empty standby gets its first keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Start {
+    /// The primary is empty too, so each key gets the same revisions.
+    Together,
+    /// From a snapshot of a primary that has a history.
+    Copy,
+    /// The same, with `--revisions any`.
+    CopyWithAnyRevisions,
 }
 
 /// What the `--on-open` command does.
@@ -172,6 +184,7 @@ impl Scenario {
             has_tenant_without_stream: false,
             instances: 1,
             instances_stay: true,
+            start: Start::Together,
             has_merged: false,
             delay: 2,
             clients_stay: true,
@@ -192,6 +205,11 @@ impl Scenario {
         self.moves
             .iter()
             .all(|planned| planned.faults.is_empty() && planned.failback.iter().all(Vec::is_empty))
+    }
+
+    pub(crate) fn has_stray_writes(&self) -> bool {
+        let mut faults = self.moves.iter().flat_map(|planned| &planned.faults);
+        faults.any(|injection| injection.fault == Fault::WriteToStandby)
     }
 
     /// Adds a fault to the last move, or to its failback if it has one.

@@ -10,7 +10,7 @@ use etcd_syncer_model::pipeline::reserved;
 use tokio::time::Instant;
 
 use super::contents::{has_checkpoint, tenant_of};
-use super::opening;
+use super::{opening, strays};
 use crate::process::Process;
 use crate::scenario::{Afterwards, Verb};
 use crate::world::Site;
@@ -52,6 +52,9 @@ pub(crate) fn apply(process: &Process, site: Site, call: &Call) -> Reply {
     let is_primary = world.side(site) == Side::Primary;
     if is_primary && call.method == "Status" {
         opening::note_query(process);
+    }
+    if !is_primary && process.verb.is_some() && call.method == "Txn" && !call.can_change() {
+        strays::note_reading(world);
     }
     if before == after {
         return reply;

@@ -8,14 +8,14 @@ use etcd_syncer_fakes::fake_etcd::store::Keys;
 use etcd_syncer_model::ledger::checkpoint::StreamRecord;
 use etcd_syncer_model::pipeline::reserved;
 
-pub(super) type TenantKeys = BTreeMap<String, PbKeyValue>;
+pub(crate) type TenantKeys = BTreeMap<String, PbKeyValue>;
 
 /// `None` for etcd-syncer's own keys.
 pub(super) fn tenant_of(key: &[u8]) -> Option<&str> {
     str::from_utf8(key).ok()?.strip_prefix('/')?.split('/').next()
 }
 
-pub(super) fn of_tenant(keys: &Keys, tenant: &str) -> TenantKeys {
+pub(crate) fn of_tenant(keys: &Keys, tenant: &str) -> TenantKeys {
     let own = keys.values().filter(|stored| tenant_of(&stored.key) == Some(tenant));
     own.map(|stored| (String::from_utf8_lossy(&stored.key).into_owned(), stored.clone())).collect()
 }
@@ -36,12 +36,19 @@ pub(super) fn has_key(cluster: &Member, key: impl AsRef<[u8]>) -> bool {
     cluster.store.keys.contains_key(key.as_ref())
 }
 
+fn record(cluster: &Member, stream: &str) -> Option<StreamRecord> {
+    let stored = cluster.store.keys.get(&*reserved::checkpoint_key(stream))?;
+    StreamRecord::decode(&stored.value).ok()
+}
+
 /// True if an instance can write to this cluster, as opposed to a promoted or an unused one.
-pub(super) fn has_checkpoint(cluster: &Member, stream: &str) -> bool {
-    let stored = cluster.store.keys.get(&*reserved::checkpoint_key(stream));
-    stored.is_some_and(|stored| {
-        matches!(StreamRecord::decode(&stored.value), Ok(StreamRecord::Following(_)))
-    })
+pub(crate) fn has_checkpoint(cluster: &Member, stream: &str) -> bool {
+    matches!(record(cluster, stream), Some(StreamRecord::Following(_)))
+}
+
+/// The primary's revision in the checkpoint. `reports` holds it to the keys that the standby has.
+pub(crate) fn replicated_revision(standby: &Member, stream: &str) -> i64 {
+    record(standby, stream).map_or(0, |record| record.checkpoint().revision.0)
 }
 
 /// What keeps a cluster from being a standby of the stream.

@@ -38,8 +38,9 @@ pub(crate) fn confirmed(process: &Process) {
 fn record_lost_keys(world: &World) {
     let history = &mut *world.history();
     for (stream, opening) in &history.openings {
-        let old = of_tenant(&world.primary().store.keys, stream);
-        let moved = of_tenant(&world.standby().store.keys_at(opening.revision), stream);
+        let old = opening.replicated_keys(&world.primary().store.keys, stream);
+        let moved = world.standby().store.keys_at(opening.revision);
+        let moved = opening.replicated_keys(&moved, stream);
         let lost = differences(&old, &moved).into_iter();
         history.lost_keys.extend(lost.filter(|key| !is_lock(key)));
     }
@@ -92,7 +93,8 @@ pub(super) fn succeeded(process: &Process, reports: &[RejoinReport]) {
         let listed = reports
             .iter()
             .flat_map(|report| report.lost.written.iter().chain(&report.lost.deleted));
-        let listed: BTreeSet<_> = listed.filter(|key| !is_lock(key)).cloned().collect();
+        let listed: BTreeSet<_> =
+            listed.filter(|key| !is_lock(key) && !history.has_kept_stray(key)).cloned().collect();
         let lost = &history.lost_keys;
         require!(
             world,

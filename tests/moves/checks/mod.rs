@@ -15,7 +15,7 @@ macro_rules! require {
 }
 
 pub(crate) mod calls;
-mod contents;
+pub(crate) mod contents;
 pub(crate) mod failback;
 pub(crate) mod guard;
 pub(crate) mod locks;
@@ -23,3 +23,5 @@ mod opening;
 pub(crate) mod outcomes;
 pub(crate) mod replication;
 mod reports;
+pub(crate) mod revisions;
+pub(crate) mod strays;

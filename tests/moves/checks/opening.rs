@@ -1,10 +1,13 @@
 //! Checks both clusters at the moment at which a command opens the standby.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::contents::{differences, has_key, is_lock, of_tenant};
+use super::contents::{differences, has_key, is_lock, of_tenant, replicated_revision};
+use super::revisions::Outgoing;
+use super::strays;
 use crate::history::Opening;
 use crate::process::Process;
 use crate::scenario::Verb;
@@ -42,19 +45,20 @@ pub(super) fn check(process: &Process, stream: &'static str) {
     };
     require!(world, !is_split || is_forced || is_blind, "split brain: {verb:?} opened the standby");
     require!(world, hook::runs(process).is_empty(), "the hook ran before the opening");
-    let primary_revision = world.primary().store.revision;
+    let kept_strays = strays::are_reverted(world, stream);
     let opening = Opening {
         at: Instant::now(),
         verb,
         process: process.id,
         revision: world.standby().store.revision,
         primary_keys: world.primary().store.keys.clone(),
-        primary_revision,
         is_blind,
+        kept_strays,
     };
     if verb == Verb::Switch && !is_blind {
-        nothing_is_lost(world, stream);
+        nothing_is_lost(world, stream, &opening.kept_strays);
     }
+    no_revision_misleads(process, stream, &opening);
     locks_have_their_leases(world, stream);
     let mut history = world.history();
     history.pause = history.pause.or(history.frozen_at.map(|at| at.elapsed()));
@@ -78,16 +82,34 @@ fn could_not_know(process: &Process) -> bool {
     has_just_returned || seems_lost && process.verb != Some(Verb::Switch)
 }
 
-fn nothing_is_lost(world: &World, stream: &str) {
+fn nothing_is_lost(world: &World, stream: &str, kept_strays: &BTreeSet<String>) {
     let primary = world.primary();
     let standby = world.standby();
     let [old, new] = [&primary, &standby].map(|cluster| of_tenant(&cluster.store.keys, stream));
     let mut lost = differences(&old, &new);
     // A lease can expire while the opening is on its way. The report must then say so.
-    lost.retain(|key| !is_lock(key));
+    lost.retain(|key| !is_lock(key) && !kept_strays.contains(key));
     require!(world, lost.is_empty(), "a switchover lost {lost:?}");
-    let is_ahead = standby.store.revision >= primary.store.revision;
-    require!(world, is_ahead, "a switchover lowered the revision");
+}
+
+fn no_revision_misleads(process: &Process, stream: &str, opening: &Opening) {
+    let world = &process.world;
+    let primary = world.primary();
+    let standby = world.standby();
+    // A primary that is still writable passes any revision, so only its earlier ones count.
+    let seen = match primary.accepts_writes() {
+        true => process.primary_revision,
+        false => primary.store.revision,
+    };
+    let replicated = match opening.verb == Verb::Switch && !opening.is_blind {
+        true => seen,
+        false => replicated_revision(&standby, stream),
+    };
+    let outgoing = Outgoing { store: &primary.store, seen, replicated: Some(replicated) };
+    let keys = opening.replicated_keys(&standby.store.keys, stream);
+    for breach in outgoing.breaches(opening.revision, keys.values()) {
+        require!(world, false, "{breach}");
+    }
 }
 
 fn locks_have_their_leases(world: &World, stream: &str) {

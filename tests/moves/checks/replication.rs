@@ -32,6 +32,18 @@ pub(crate) async fn resumes(world: &World) {
     }
 }
 
+/// Keeps a set-up that is meant to change the keys' revisions from missing its subject.
+pub(crate) async fn has_other_revisions(world: &World) {
+    let deadline = Instant::now() + RESUMES_WITHIN;
+    while !unreplicated(world).is_empty() && Instant::now() < deadline {
+        sleep(Duration::from_millis(200)).await;
+    }
+    let original = of_tenant(&world.primary().store.keys, world.streams()[0]);
+    let copy = of_tenant(&world.standby().store.keys, world.streams()[0]);
+    let differs = differences(&original, &copy).is_empty() && original != copy;
+    require!(world, differs, "the set-up yields no copy with other revisions");
+}
+
 fn unreplicated(world: &World) -> BTreeSet<String> {
     let of_stream = |stream: &&str| {
         let original = of_tenant(&world.primary().store.keys, stream);

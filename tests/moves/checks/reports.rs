@@ -6,7 +6,7 @@ use etcd_syncer_base::text::Side;
 use etcd_syncer_moves::{ClientImpact, DataLoss, PromotionReport};
 
 use super::contents::{TenantKeys, differences, is_lock, of_tenant};
-use super::locks;
+use super::{locks, strays};
 use crate::clients::OTHER_TENANT;
 use crate::commands::HOLD;
 use crate::history::Opening;
@@ -35,11 +35,13 @@ pub(super) fn check(process: &Process, reports: &[PromotionReport]) {
     }
     for report in reports {
         let opening = world.history().openings[&*report.stream].clone();
+        strays::are_reported(process, &report.stream);
+        let new = world.standby().store.keys_at(opening.revision);
         let subject = Subject {
             world,
             report,
-            old: of_tenant(&opening.primary_keys, &report.stream),
-            new: of_tenant(&world.standby().store.keys_at(opening.revision), &report.stream),
+            old: opening.replicated_keys(&opening.primary_keys, &report.stream),
+            new: opening.replicated_keys(&new, &report.stream),
             opening,
         };
         subject.revision();
@@ -64,7 +66,8 @@ impl Subject<'_> {
         if world.history().commands.iter().any(accepts_loss) {
             return;
         }
-        let then = of_tenant(&world.primary().store.keys_at(report.revision), &report.stream);
+        let then = world.primary().store.keys_at(report.revision);
+        let then = self.opening.replicated_keys(&then, &report.stream);
         let mut wrong = differences(&then, &self.new);
         wrong.retain(|key| !is_lock(key) || self.new.contains_key(key));
         require!(world, wrong.is_empty(), "the reported revision differs in {wrong:?}");
@@ -131,8 +134,6 @@ impl Subject<'_> {
         } else if !world.primary().is_running {
             let time = opening.at - process.started;
             require!(world, time <= calls + Duration::from_secs(10), "a failover took {time:?}");
-            let is_ahead = opening.revision > opening.primary_revision;
-            require!(world, is_ahead, "a failover lowered the revision");
             require!(world, !report.is_primary_checked, "a lost primary is reported as checked");
         } else if let Verb::Promote { fence: true, .. } = opening.verb {
             let frozen_at = world.history().frozen_at;
