@@ -110,6 +110,39 @@ fn of_two_choices_within_seconds_the_earlier_one_is_frozen() {
 }
 
 #[test]
+fn a_choice_raises_the_site_above_the_other_one() {
+    for is_readable in [true, false] {
+        play(1, async |play| {
+            let world = play.world;
+            assert!(Verb::Switch.to(B).run(world, AT_ONCE).await);
+            for value in 0..50 {
+                world.cluster(B).put("/first", &value.to_string(), 0).unwrap();
+            }
+            if !is_readable {
+                world.cluster(B).stop();
+            }
+            assert!(Verb::AsIs.to(A).run(world, AT_ONCE).await);
+            play.recover().await;
+        });
+    }
+}
+
+#[test]
+fn a_choice_corrects_the_keys_of_a_restored_standby() {
+    play(1, async |play| {
+        let world = play.world;
+        assert!(Verb::Switch.to(B).run(world, AT_ONCE).await);
+        // The rejoin keeps the old mod revision of a key whose value has not changed.
+        play.recover().await;
+        let backup = world.cluster(A).clone();
+        world.cluster(A).stop();
+        play.damage(B, Some(&backup));
+        assert!(Verb::AsIs.to(B).run(world, AT_ONCE).await);
+        play.recover().await;
+    });
+}
+
+#[test]
 fn a_failover_clears_a_late_alarm_on_the_standby() {
     for seed in VERSIONS {
         play(seed, async |play| {

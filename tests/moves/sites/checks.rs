@@ -10,6 +10,7 @@ use tokio::time::{Instant, sleep};
 
 use super::commands::{Order, Verb};
 use super::network::Process;
+use super::revisions;
 use super::service::pages;
 use super::world::{STREAM, World, is_standby_at};
 use crate::world::Site;
@@ -22,6 +23,7 @@ struct Seen {
     revision: i64,
     is_frozen: bool,
     open: Option<Vec<u8>>,
+    record: Option<Vec<u8>>,
     has_guard: bool,
     learner: Option<Vec<String>>,
 }
@@ -32,6 +34,7 @@ fn see(world: &World, site: Site) -> Seen {
         revision: cluster.store.revision,
         is_frozen: cluster.is_frozen(),
         open: cluster.value(&reserved::open_key(STREAM)),
+        record: cluster.value(&reserved::checkpoint_key(STREAM)),
         has_guard: cluster.value(&reserved::guard_key(STREAM)).is_some(),
         learner: cluster.learner.clone(),
     }
@@ -74,6 +77,9 @@ pub(super) fn apply(process: &Process, site: Site, call: &Call) -> Reply {
             "{order:?} changed the primary"
         );
         tracing::info!("CHOSEN: {site:?}");
+        if is_opened {
+            revisions::check(world, order, site, before.record.as_deref());
+        }
         let mut state = world.state();
         state.has_rejoined |= order.verb == Verb::Rejoin;
         state.chosen = site;

@@ -18,7 +18,9 @@ use tracing::Instrument as _;
 use super::checks;
 use super::learner::{ListedLearner, URLS};
 use super::network::Process;
-use super::world::{BOTH, STREAM, World, name};
+use super::revisions::known_to_clients;
+use super::world::{BOTH, STREAM, World, is_standby_at, name};
+use crate::checks::contents::replicated_revision;
 use crate::clock::time_of_day;
 use crate::world::Site;
 
@@ -162,9 +164,28 @@ impl Order {
             command: format!(": > '{}'", self.hook_file(world).display()),
             timeout: Duration::from_secs(10),
         });
-        clusters.margins =
-            Margins { entries: 1, unseen_revisions: 5, unseen_max: 200, later_revisions: 1 };
+        clusters.margins = self.margins(world);
         clusters
+    }
+
+    /// Margins that cover what the clients have seen, because the real clock, from which a failover
+    /// estimates that, hardly moves during a run.
+    fn margins(self, world: &World) -> Margins {
+        let seen = known_to_clients(world).revision;
+        let site = world.cluster(self.to);
+        let replicated = match is_standby_at(&site, self.to) {
+            true => replicated_revision(&site, STREAM),
+            false => site.store.revision,
+        };
+        let unseen_max = 5 + u32::try_from(seen - replicated).unwrap_or(0);
+        // `--as-is` must read an intact site's revision, or else use the largest margin.
+        let can_read = self.verb == Verb::AsIs && world.state().erased.is_none();
+        Margins {
+            entries: 1,
+            unseen_revisions: if can_read { 5 } else { unseen_max },
+            unseen_max: unseen_max.max(200),
+            later_revisions: 1,
+        }
     }
 }
 

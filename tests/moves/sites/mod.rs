@@ -11,6 +11,7 @@ mod deleted_keys;
 mod learner;
 mod network;
 mod play;
+mod revisions;
 mod service;
 mod world;
 
@@ -19,7 +20,7 @@ use std::time::Duration;
 use self::play::Play;
 use self::world::World;
 use crate::trace::Trace;
-use crate::{clock, random};
+use crate::{clock, random, stray_files};
 
 /// In simulated time.
 const ENDS_WITHIN: Duration = Duration::from_secs(7200);
@@ -27,7 +28,7 @@ const ENDS_WITHIN: Duration = Duration::from_secs(7200);
 /// Returns the first violation, and prints the log that led to it.
 fn run(seed: u64, course: impl AsyncFnOnce(&mut Play<'_>)) -> Option<String> {
     fastrand::seed(seed);
-    let _is_first = tempfile::env::override_temp_dir(env!("CARGO_TARGET_TMPDIR").as_ref());
+    stray_files::redirect();
     let directory = tempfile::tempdir().unwrap();
     let trace = Trace::default();
     // A real shell makes a run slower.

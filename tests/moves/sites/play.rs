@@ -174,8 +174,18 @@ impl<'a> Play<'a> {
         if erases_choice || world.state().damaged.is_some() || !world.state().has_rejoined {
             return;
         }
+        drop(other);
+        self.damage(site, backup);
+    }
+
+    /// Restores a site from a backup, or else empties it.
+    pub(super) fn damage(&self, site: Site, backup: Option<&Member>) {
+        let world = self.world;
         world.state().has_rejoined = false;
         world.state().damaged = Some(site);
+        if site == world.chosen() {
+            world.state().erased = Some(world.cluster(site).store.clone());
+        }
         tracing::info!("ACCIDENT: {site:?} gets {:x?}", backup.map(|backup| backup.cluster_id));
         match backup {
             Some(backup) => world.cluster(site).restore(backup),
@@ -198,6 +208,7 @@ impl<'a> Play<'a> {
             let choices = advice(world).await;
             if choices.is_empty() && checks::is_protected(world).await {
                 world.state().damaged = None;
+                world.state().erased = None;
                 return;
             }
             // An instance may have found another history meanwhile.

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use etcd_syncer_daemon::Current;
+use etcd_syncer_fakes::fake_etcd::store::Store;
 use etcd_syncer_fakes::fake_etcd::{FakeEtcd, Member};
 use etcd_syncer_model::ledger::checkpoint::StreamRecord;
 use etcd_syncer_model::pipeline::reserved;
@@ -34,6 +35,8 @@ pub(super) struct State {
     pub(super) chosen_at: Instant,
     /// The site that was emptied or restored since the last complete pair.
     pub(super) damaged: Option<Site>,
+    /// The history that the chosen site has lost by an accident, until the clients move on.
+    pub(super) erased: Option<Store>,
     /// False from an accident until a rejoin renews the primary's `open`. An abort can complete a
     /// pair too, but leaves the claims in earlier backups valid.
     pub(super) has_rejoined: bool,
@@ -58,6 +61,7 @@ impl World {
             chosen: Site::A,
             chosen_at: started,
             damaged: None,
+            erased: None,
             has_rejoined: true,
             deleted_open: None,
             skipped: Duration::ZERO,
