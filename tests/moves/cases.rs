@@ -263,6 +263,7 @@ fn an_instance_completes_a_failback_that_has_not_revoked_the_leases() {
 fn seeds_with_rare_sequences() {
     let seeds = [
         47,   // A failback ends while an instance is still reading the promotion.
+        190,  // The primary passes the revision at which a failover has attached the keys.
         201,  // The last revision before the freeze is outside a watch's scope.
         647,  // A failback is killed while a client holds an unreplicated lock.
         1258, // Three guards find etcd 3.5 writable.

@@ -13,7 +13,9 @@ use etcd_syncer_net::client::RetryTimer;
 use super::{Attached, Promoting, RETRY_FOR};
 use crate::lease_attach::LeaseAttacher;
 use crate::promotion::lease_keeper::{LeaseKeeper, revoke_without_keys};
-use crate::standby::{Failure, KeyValue, Leases, Standby, lock_lease_id, unfreeze_lease_id};
+use crate::standby::{
+    Failure, KeyRevisions, KeyValue, Leases, Standby, lock_lease_id, unfreeze_lease_id,
+};
 use crate::{LeaseSignal, WriteError, key_diff};
 
 /// The TTL of each lease that a move grants in the new primary. The lock of a stream that writes
@@ -173,8 +175,8 @@ impl<S: Standby + Leases> Promoting<S> {
         self.write_step(PromotionStep::Attached, Vec::new()).await
     }
 
-    /// Leaves out the keys that an earlier command has attached. Each put stores the value again,
-    /// so repeating them could fill the standby.
+    /// Leaves out the keys that an earlier command has attached, unless clients may have seen that
+    /// revision since. Each put stores the value again, so repeating them could fill the standby.
     async fn unattached(
         &mut self,
         keys: &[(Bytes, LeaseId)],
@@ -183,8 +185,17 @@ impl<S: Standby + Leases> Promoting<S> {
         // Attaching a shared key also takes it over from other streams.
         if self.is_resumed && !self.scope.is_shared() {
             let names = Vec::from_iter(keys.iter().map(|(key, _)| key.clone()));
-            let found = self.read_by_name(&names).await?;
-            keys.retain(|(key, lease)| found.get(key).is_none_or(|kv| kv.lease != *lease));
+            let seen = self.seen;
+            let reading = self.retry(async |this| {
+                let mut attached = BTreeMap::new();
+                let note = |kv: KeyValue, revisions: KeyRevisions| {
+                    attached.extend((revisions.modified.0 > seen).then_some((kv.key, kv.lease)));
+                };
+                this.standby().read_each(names.clone(), note).await?;
+                Ok(attached)
+            });
+            let attached = reading.await?;
+            keys.retain(|(key, lease)| attached.get(key) != Some(lease));
         }
         Ok(keys)
     }

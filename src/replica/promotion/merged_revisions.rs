@@ -35,6 +35,7 @@ impl<S: Standby> Promoting<S> {
     pub async fn rewrite_keys(&mut self, seen: i64) -> Result<usize, WriteError> {
         let last = self.record.checkpoint.revision;
         let is_aligned = self.record.checkpoint.is_aligned();
+        self.seen = seen;
         let scan = self.retry(async |this| {
             let expected = Expected {
                 stream: &this.stream,

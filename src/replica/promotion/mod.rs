@@ -70,6 +70,8 @@ pub struct Promoting<S> {
     missing: BTreeSet<Bytes>,
     lost_locks: Vec<Bytes>,
     key_differences: KeyDifferences,
+    /// The highest revision that clients have seen, as far as the standby has reached it.
+    seen: i64,
     /// Set by `promote --fence-primary`.
     fences_primary: bool,
     /// The time of the opening is at least this.
@@ -152,6 +154,7 @@ impl<S: Standby> Promoting<S> {
             missing: BTreeSet::new(),
             lost_locks: Vec::new(),
             key_differences: KeyDifferences::default(),
+            seen: 0,
             fences_primary: false,
             chosen_at: 0,
             site: None,
