@@ -127,7 +127,10 @@ pub(crate) async fn check_archive(
         warnings.push(message!["{cause}", restore_hint(clusters, Some(lost.timeline), None)]);
     }
     if !is_fenced && !clusters.recovery.accepts_loss {
-        warnings.extend(later.iter().filter_map(|candidate| standing_warning(candidate.state?)));
+        let doubts = later.iter().filter_map(|candidate| standing_warning(candidate.state?));
+        let doubts = Vec::from_iter(doubts);
+        end = end.map(|end| ArchiveEnd { has_shown_doubt: !doubts.is_empty(), ..end });
+        warnings.extend(doubts);
     }
     warnings.extend(not_uploaded);
     Ok(ArchiveFindings { end, last_arrival, warnings })
@@ -153,7 +156,13 @@ fn end_of(candidate: &Candidate, checkpoint: &Checkpoint) -> ArchiveEnd {
     let bound = Revision(checkpoint.revision.0.saturating_add_unsigned(entries));
     let bound = candidate.state.map_or(bound, |state| bound.min(state.revision_bound));
     let certain = candidate.certain_revision();
-    ArchiveEnd { timeline, last, revision: bound.max(certain), is_exact: bound <= certain }
+    ArchiveEnd {
+        timeline,
+        last,
+        revision: bound.max(certain),
+        is_exact: bound <= certain,
+        has_shown_doubt: false,
+    }
 }
 
 /// Only the replay shows whether the standby needs the state, so the warning has a condition.

@@ -59,8 +59,8 @@ struct Recovery<'a> {
     obstacle: Option<Message>,
     /// The preflight checks have warned of a missing key, which does not stop a failover.
     lacks_key: bool,
-    /// False if the preflight checks have found nothing in the archive, and so have shown no doubt.
-    was_previewed: bool,
+    /// The preflight checks have warned that the archive's last state may be wrong.
+    has_shown_doubt: bool,
     /// Why the last state that was installed may be wrong.
     doubt: Option<String>,
     /// The watches that reach the revision at which the log has ended.
@@ -181,7 +181,7 @@ impl<'a> Recovery<'a> {
             was_restored: opened.successor.is_some(),
             obstacle: None,
             lacks_key: false,
-            was_previewed: forecast.is_some(),
+            has_shown_doubt: forecast.is_some_and(|end| end.has_shown_doubt),
             doubt: None,
             watches: Vec::new(),
             installed_users: None,
@@ -316,7 +316,7 @@ impl<'a> Recovery<'a> {
     /// Also fails for a doubt that the operator cannot have seen before the prompt.
     fn check_standing(&self, state: LastState) -> Result<Option<String>, Fatal> {
         match state.check_standing()? {
-            Some(doubt) if !self.was_previewed => Err(fatal![
+            Some(doubt) if !self.has_shown_doubt => Err(fatal![
                 Cause::Failed,
                 "the preflight checks could not warn that its last state may be wrong: {doubt}"
             ]),

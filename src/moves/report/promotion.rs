@@ -155,4 +155,7 @@ pub struct ArchiveEnd {
     pub revision: Revision,
     /// False for an upper bound: a listing does not show which entries of a log are writes.
     pub is_exact: bool,
+    /// The summary has warned that the archive's last state may be wrong.
+    #[serde(skip)]
+    pub has_shown_doubt: bool,
 }
