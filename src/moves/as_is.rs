@@ -282,7 +282,7 @@ impl AsIs {
         clusters.surveyor().read_target().await.permit_choice()?;
         match stored.and_then(unfinished_promotion) {
             Some(record) => promote_backup(clusters, record, seen, steps).await?,
-            None => raise_site(clusters, seen, steps).await?,
+            None => raise_site(clusters, &self.survey, seen, steps).await?,
         }
         let current = Survey {
             source: self.survey.source.clone(),

@@ -134,6 +134,7 @@ fn reads_span_few_keys() {
         ("check/members", "hashing walks all keys anyway"),
         ("check/reader", "until the ledger is read"),
         ("moves/context/clusters", "the stream is promoted"),
+        ("moves/steps/raise_chosen_site", "a site in a split brain has no current ledger"),
         ("replica/audit/auditor", "each page ends at a known key"),
         ("replica/bulk_delete", "the deletion walks these keys too"),
         ("replica/inherit/marks", "one key for each shared stream"),

@@ -1,16 +1,23 @@
 //! The steps of `promote --as-is` that raise the chosen site above the revisions that clients have
 //! seen on the other one, and compact it there.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use bytes::Bytes;
+use etcd_client::{Compare, CompareOp, PutOptions, Txn, TxnOp};
+use etcd_syncer_base::etcd::pager::Landmarks;
 use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_base::text::plural::pluralize;
 use etcd_syncer_model::ledger::checkpoint::{Promotion, PromotionStep, StreamRecord};
 use etcd_syncer_model::pipeline::reserved;
+use etcd_syncer_model::pipeline::scope::Scope;
 use etcd_syncer_net::client::{RetryTimer, log_if_slow};
-use etcd_syncer_replica::standby::{EtcdStandby, Standby as _, compact_within_quota};
+use etcd_syncer_replica::standby::{
+    EtcdStandby, KeyRevisions, Standby as _, compact_within_quota, read_all_revisions,
+};
 use etcd_syncer_replica::{SeenRevisions, StoredOptions, StoredRecord};
-use etcd_syncer_roles::{Contents, End, Survey};
+use etcd_syncer_roles::{Contents, End, SiteState, Survey};
 
 use super::open_standby::{self, OutgoingPrimary, below};
 use super::take_over;
@@ -19,6 +26,10 @@ use crate::context::clusters::Clusters;
 use crate::context::lost_contact::LostContact;
 use crate::report::step_timings::StepLog;
 
+/// How often a site is raised again, because the other one has used up half of the margin.
+const ROUNDS_MAX: usize = 5;
+/// Within etcd's default `--max-txn-ops`, which also counts the nested operations.
+const PUTS_AT_ONCE: usize = 100;
 /// Long enough for a leader election.
 const RETRY_FOR: Duration = Duration::from_secs(20);
 
@@ -71,19 +82,44 @@ pub(crate) async fn promote_backup(
     Ok(())
 }
 
-/// Raises a site whose keys and leases need no change.
+/// Raises a site that has its leases.
 pub(crate) async fn raise_site(
     clusters: &Clusters,
-    seen: SeenRevisions,
+    survey: &Survey,
+    mut seen: SeenRevisions,
     steps: &mut StepLog<'_>,
 ) -> Result<(), Fatal> {
     let mut site = clusters.standby().await?;
     let last_write = site.about().await?.revision;
-    let raising = seen.raise(last_write, async |to| pad(&mut site, &clusters.stream, to).await);
-    let reached =
-        log_if_slow(&format!("raising the revision to {}", seen.highest()), raising).await?;
+    let has_rival = survey.state(End::Source).is_some_and(SiteState::is_writable_candidate);
+    let mut reached = last_write;
+    for _ in 0..ROUNDS_MAX {
+        let raising = seen.raise(reached, async |to| pad(&mut site, &clusters.stream, to).await);
+        reached =
+            log_if_slow(&format!("raising the revision to {}", seen.highest()), raising).await?;
+        if !has_rival || reached < seen.highest() {
+            break;
+        }
+        let survey = clusters.surveyor().read().await;
+        match survey.state(End::Source) {
+            Some(rival) if rival.revision > seen.known + seen.margin / 2 => {
+                seen.known = rival.revision
+            }
+            Some(_) | None => break,
+        }
+    }
     if reached < seen.highest() {
         steps.detail("revision-not-raised", below(seen, reached));
+    }
+    if let Some(common) =
+        last_common_revision(survey).filter(|_| has_rival && reached >= seen.known)
+    {
+        let putting = put_again(&mut site, common + 1..=reached);
+        let keys = pluralize(log_if_slow("correcting the keys' revisions", putting).await?, "key");
+        steps.detail(
+            "revision-padded",
+            format!("put {keys} again, written after revision {common}"),
+        );
     }
     // etcd still serves a watch that starts at the compact revision.
     let raised = pad(&mut site, &clusters.stream, reached + 2).await?;
@@ -92,6 +128,35 @@ pub(crate) async fn raise_site(
     }
     steps.detail("revision-raised", format!("raised the revision to {raised}"));
     Ok(())
+}
+
+/// The revision at which one site was last promoted from the other.
+fn last_common_revision(survey: &Survey) -> Option<i64> {
+    let states = End::BOTH.into_iter().filter_map(|end| survey.state(end));
+    let promoted = states.filter(|state| state.contents == Contents::Promoted && state.had_data);
+    promoted.map(|state| state.replicated.revision).max()
+}
+
+/// Puts the keys again whose mod revision the other site may have used for another value. Leased
+/// keys keep theirs, because the site's own clients may be queueing by it.
+async fn put_again(site: &mut EtcdStandby, diverged: RangeInclusive<i64>) -> Result<usize, Fatal> {
+    let mut puts = Vec::new();
+    let mut note = |key: Bytes, revisions: KeyRevisions| {
+        let modified = revisions.modified.0;
+        if diverged.contains(&modified) {
+            let is_unchanged = Compare::mod_revision(key.clone(), CompareOp::Equal, modified);
+            let is_unleased = Compare::lease(key.clone(), CompareOp::Equal, 0);
+            let put = TxnOp::put(key, "", Some(PutOptions::new().with_ignore_value()));
+            puts.push(TxnOp::txn(Txn::new().when([is_unchanged, is_unleased]).and_then([put])));
+        }
+    };
+    for range in Scope::default().standby_ranges() {
+        read_all_revisions(site, range, &Landmarks::unavailable(), &mut note).await?;
+    }
+    for puts in puts.chunks(PUTS_AT_ONCE) {
+        site.cluster().txn(&Txn::new().and_then(puts)).await?;
+    }
+    Ok(puts.len())
 }
 
 async fn pad(site: &mut EtcdStandby, stream: &str, to: i64) -> Result<i64, Fatal> {

@@ -32,8 +32,8 @@ pub(super) fn check(world: &World, order: Order, site: Site, record: Option<&[u8
         seen: old.revision,
         replicated: unfinished.map(|promotion| promotion.checkpoint.revision.0),
     };
-    // A known gap: `--as-is` does not put the keys again that clients have written only to this
-    // site, although the other history may have the same revisions.
+    // `--as-is` finds the keys that clients have written only to this site by the record of a
+    // promotion, and only while the other site accepts writes. The manual states that limit.
     let is_own = |stored: &PbKeyValue| {
         let is_same = |put: &PbKeyValue| put.key == stored.key && put.value == stored.value;
         order.verb == Verb::AsIs && !old.changes.iter().any(is_same)

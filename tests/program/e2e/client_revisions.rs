@@ -2,8 +2,10 @@
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::{Client, GetOptions, LeaseGrantOptions, PutOptions, SortOrder, SortTarget};
+use etcd_syncer_harness::Site::{Berlin, Paris};
 use etcd_syncer_harness::{
-    Cluster, PATIENCE, Pair, Source, Version, at_one_revision, attach, clusters, fill, read_keys,
+    Cluster, NamedSites, PATIENCE, Pair, Source, Version, at_one_revision, attach, clusters, fill,
+    read_keys,
 };
 use serde_json::Value;
 
@@ -52,7 +54,8 @@ async fn keys_by(cluster: &Cluster, prefix: &str, order: SortTarget) -> Result<V
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_padding_gives_a_merged_key_its_version() -> Result<()> {
-    let mut pair = Box::pin(merged(async |client| put_times(client, "counter", 0, 40).await)).await?;
+    let mut pair =
+        Box::pin(merged(async |client| put_times(client, "counter", 0, 40).await)).await?;
     ensure!(version(&pair.standby, "counter").await? == 41);
     let mut primary = pair.primary.client().await?;
     put_times(&mut primary, "counter", 0, 6).await?;
@@ -140,5 +143,33 @@ async fn the_padding_of_a_first_copy_leaves_no_key_for_the_pause() -> Result<()>
     ensure!(report["repeated_puts"]["merged_keys"].as_u64() < Some(5), "{report}");
     let (_, promoted) = read_keys(&pair.standby.client().await?).await?;
     ensure!(keys.iter().all(|(key, stored)| promoted[key].mod_revision >= stored.mod_revision));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn choosing_a_site_after_a_split_brain_leaves_no_revision_with_two_values() -> Result<()> {
+    let both = clusters(Version::V3_6, Version::V3_6).await?;
+    let mut sites = NamedSites::configure(both, Source::Raft, "")?;
+    sites.protect_paris().await?;
+    sites.kill_instance(0);
+    sites[Paris].stop(0).await?;
+    sites.report("promote --to berlin").await?;
+    sites[Paris].restart(0).await?;
+    let mut paris = sites[Paris].client().await?;
+    let mut berlin = sites[Berlin].client().await?;
+    berlin.put("counter", "berlin", None).await?;
+    let (seen, _) = read_keys(&berlin).await?;
+    let (_, before) = read_keys(&paris).await?;
+    while read_keys(&paris).await?.0 < seen {
+        paris.put("counter", "paris", None).await?;
+    }
+
+    sites.report("promote --to paris --as-is").await?;
+    let (_, keys) = read_keys(&paris).await?;
+    let counter = &keys[&b"counter"[..]];
+    ensure!(counter.value == b"paris" && counter.mod_revision > seen, "{counter:?}");
+    ensure!(keys[&b"first"[..]] == before[&b"first"[..]]);
+    let read = paris.get("counter", Some(GetOptions::new().with_revision(seen))).await;
+    ensure!(read.is_err_and(|error| error.to_string().contains("compacted")));
     Ok(())
 }
