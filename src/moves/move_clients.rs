@@ -19,7 +19,7 @@ use super::preflight::assess::{Promotable, assess};
 use super::preflight::differences::caveats;
 use super::preflight::elevated_user::elevated_user;
 use super::preflight::incoming_streams;
-use super::preflight::pause_and_space::{RewrittenSize, SAMPLE_KEYS, pause_for_locks};
+use super::preflight::pause_and_space::{RewrittenSize, SAMPLE_KEYS, pause_for_order};
 use super::preflight::stranded_clients::{
     check_hook, check_renewals, check_route, check_tokens, check_version,
 };
@@ -354,8 +354,8 @@ async fn check_leased_keys(
         (MoveKind::Failover, Err(why)) => Some(message!["could not check for free space: ", why]),
     };
     let mut puts = puts.into_iter();
-    let rounds = checks.iter().map(|check| check.findings.lock_rounds).sum();
-    let pause = size.pause() + pause_for_locks(rounds);
+    let rounds = checks.iter().map(|check| check.findings.ordered_txns).sum();
+    let pause = size.pause() + pause_for_order(rounds);
     for Preflight { forecast, .. } in checks.iter_mut().filter(|check| check.is_new()) {
         let caveat = warning.clone().map(|text| Caveat::new("space", text));
         forecast.caveats.extend(caveat);

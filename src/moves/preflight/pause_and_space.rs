@@ -121,8 +121,8 @@ impl RewrittenSize {
     }
 }
 
-/// How much longer a switchover pauses writes to restore the order of locks in this many rounds.
-pub(crate) fn pause_for_locks(rounds: usize) -> Duration {
+/// How much longer a switchover pauses writes for this many transactions that keep an order.
+pub(crate) fn pause_for_order(rounds: usize) -> Duration {
     ROUND_DURATION * u32::try_from(rounds).unwrap_or(u32::MAX)
 }
 

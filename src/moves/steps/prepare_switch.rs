@@ -282,7 +282,6 @@ pub(crate) async fn switchover_impact(
     let clients = match &findings.misaligned_leased_keys {
         _ if reach == Reach::Skipped => {
             findings = etcd_syncer_replica::ClientImpact {
-                lock_rounds: findings.lock_rounds,
                 locked_out: findings.locked_out,
                 ..Default::default()
             };

@@ -3,9 +3,13 @@
 //! The standby is compacted past the merged revisions, so that reads and watches at them fail with
 //! "compacted". The keys that `revision_diff` selects are put again with their current values.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use etcd_syncer_base::etcd::ids::{LeaseId, Revision};
 use etcd_syncer_base::etcd::lock_key::{in_rounds, split_key};
+use itertools::Itertools as _;
+use tokio::time::Instant;
 
 use super::Promoting;
 use crate::WriteError;
@@ -13,6 +17,9 @@ use crate::lease_attach::LeaseAttacher;
 use crate::promotion::revision_diff::{KeyDifferences, RevisionDiff, Rewrite};
 use crate::promotion::revision_scan::{Expected, RevisionScan};
 use crate::standby::{Standby, compact_within_quota};
+
+/// How long clients wait for puts in order.
+const IN_ORDER_FOR: Duration = Duration::from_secs(5);
 
 impl<S: Standby> Promoting<S> {
     /// The leased keys that have another create revision in an aligned standby.
@@ -55,33 +62,52 @@ impl<S: Standby> Promoting<S> {
         self.key_differences = differences;
         let count = puts.len();
         match rewrite {
-            // Kubernetes expects one object for each revision of a watch.
-            Rewrite::InOrder if is_aligned && seen == last.0 => {
-                for key in puts {
-                    self.put_leases(vec![(key, LeaseId(0))]).await?;
-                }
-            }
-            Rewrite::InOrder => {
-                for round in in_rounds(puts, queue_of) {
-                    self.put_together(round, seen).await?;
-                }
-            }
-            Rewrite::InBulk => {
-                self.record.checkpoint.note_merged(last, seen + 1);
-                self.put_together(puts, seen).await?;
-            }
+            Rewrite::InOrder => self.put_in_order(puts, is_aligned && seen == last.0).await?,
+            Rewrite::InBulk => self.put_in_bulk(puts).await?,
         }
         Ok(count)
     }
 
+    /// Writes the rest in bulk if that takes too long, as with a distant standby.
+    async fn put_in_order(&mut self, puts: Vec<Bytes>, can_resume: bool) -> Result<(), WriteError> {
+        let began = Instant::now();
+        // Kubernetes expects one object for each revision of a resumed watch.
+        let mut rounds = in_rounds(puts, |key| (!can_resume).then(|| queue_of(key))).into_iter();
+        while began.elapsed() < IN_ORDER_FOR {
+            let Some(round) = rounds.next() else {
+                return Ok(());
+            };
+            if can_resume {
+                self.put_leases(without_leases(round)).await?;
+            } else {
+                self.put_together(round).await?;
+            }
+        }
+        let rest = rounds.flatten().counts();
+        if rest.is_empty() {
+            return Ok(());
+        }
+        self.key_differences = KeyDifferences {
+            lower_versions: rest.values().filter(|count| **count > 1).count() as u64,
+            reordered_keys: rest.len() as u64,
+        };
+        self.put_in_bulk(rest.into_keys().collect()).await
+    }
+
+    /// The compaction past the merged revisions then cancels every watch.
+    async fn put_in_bulk(&mut self, keys: Vec<Bytes>) -> Result<(), WriteError> {
+        let checkpoint = &mut self.record.checkpoint;
+        checkpoint.note_merged(checkpoint.revision, self.seen + 1);
+        self.put_together(keys).await
+    }
+
     /// Puts keys in as few transactions as possible, whose revisions count as merged.
-    async fn put_together(&mut self, keys: Vec<Bytes>, seen: i64) -> Result<(), WriteError> {
+    async fn put_together(&mut self, keys: Vec<Bytes>) -> Result<(), WriteError> {
         let step = self.record.step;
         let last = self.record.checkpoint.revision;
-        let mut attacher =
-            LeaseAttacher::new(keys.into_iter().map(|key| (key, LeaseId(0))).collect());
+        let mut attacher = LeaseAttacher::new(without_leases(keys));
         while let Some(puts) = attacher.next_puts() {
-            let next = seen.max(self.writer.written_at().unwrap_or_default()) + 1;
+            let next = self.seen.max(self.writer.written_at().unwrap_or_default()) + 1;
             self.record.checkpoint.note_merged(last, next);
             attacher.handle_result(self.write_step(step, puts).await)?;
         }
@@ -101,6 +127,10 @@ impl<S: Standby> Promoting<S> {
             .await?;
         Ok(Some(revision))
     }
+}
+
+fn without_leases(keys: Vec<Bytes>) -> Vec<(Bytes, LeaseId)> {
+    keys.into_iter().map(|key| (key, LeaseId(0))).collect()
 }
 
 /// What the keys share whose puts must not be in one transaction.

@@ -33,8 +33,8 @@ pub struct ClientImpact {
     /// The keys that are put again, or that have another create revision or version.
     pub merged_keys: u64,
     pub differences: KeyDifferences,
-    /// The transactions with which the promotion would restore the order of locks.
-    pub lock_rounds: usize,
+    /// The transactions with which the promotion would keep the order of locks and other keys.
+    pub ordered_txns: usize,
     /// Users whose passwords could not be replicated.
     pub locked_out: BTreeSet<String>,
 }
@@ -58,14 +58,15 @@ pub async fn client_impact(
     let is_merged = recorded.checkpoint.has_uncompacted_merges()
         || diff.rewrite == Rewrite::InBulk
         || locks.misleads_waiters;
-    let lock_rounds = locks.misplaced.len();
+    let ordered_puts = if diff.rewrite == Rewrite::InOrder { diff.puts.len() } else { 0 };
+    let ordered_txns = locks.misplaced.len() + ordered_puts;
     Ok(ClientImpact {
         misaligned_leased_keys: is_aligned.then(|| locks.lost_with(diff.misaligned_leased_keys)),
         is_merged: is_aligned && is_merged,
         rewritten_keys: diff.puts,
         merged_keys: diff.merged_keys,
         differences: diff.differences,
-        lock_rounds,
+        ordered_txns,
         locked_out,
     })
 }
