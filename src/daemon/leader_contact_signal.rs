@@ -36,7 +36,7 @@ impl ActiveInstance {
             // A command that sees any other signal disappear also finds those that replace it.
             let kept = async {
                 for signal in &wanted {
-                    // A promotion revokes the signals, which must not reappear among clients' leases.
+                    // A promotion revokes these, and they must not reappear among clients' leases.
                     if raised == wanted && !wanted.contains(&LeaseSignal::LeaderContact) {
                         signal.renew(&mut standby, stream).await?;
                     } else {

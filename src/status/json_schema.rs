@@ -293,8 +293,8 @@ pub struct RevisionPage {
     /// revisions remain to be written.
     #[serde(default)]
     pub is_aligned: bool,
-    /// True if the standby's revision is so far below the primary's that a move cannot raise it. The
-    /// move then refuses until all clients are stopped.
+    /// True if the standby's revision is so far below the primary's that a move cannot raise it.
+    /// The move then refuses until all clients are stopped.
     #[serde(default)]
     pub is_too_far_below: bool,
     /// Keys with a lease whose create revision nevertheless differs in the standby. Locks and

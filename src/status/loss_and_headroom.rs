@@ -163,6 +163,7 @@ mod tests {
         let mut board = Board::new("test", String::new(), Vec::new());
         let earlier = |seconds| now.checked_sub(Duration::from_secs(seconds)).unwrap();
         board.facts.set_phase(Phase::Streaming);
+        board.facts.last_in_sync.send_replace(Some(earlier(5)));
         for (seconds, index) in [(20, 800), (0, 1_000)] {
             board.facts.learner.send_modify(|view| {
                 view.last_heard = Some(now);

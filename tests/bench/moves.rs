@@ -47,7 +47,8 @@ struct Stream<'a> {
 
 pub(crate) async fn run(setup: &Setup, baseline: Option<&str>) -> Result<Vec<Timing>> {
     let mut rows = Vec::new();
-    for (what, which) in [("pause of a switchover", Move::Switchover), ("failover", Move::Failover)] {
+    for (what, which) in [("pause of a switchover", Move::Switchover), ("failover", Move::Failover)]
+    {
         rows.extend(Box::pin(medians(setup, what, which, baseline)).await?);
     }
     let own = programs(None).next().context("no program")?;
@@ -57,7 +58,8 @@ pub(crate) async fn run(setup: &Setup, baseline: Option<&str>) -> Result<Vec<Tim
         rows.push(timing("failover after 40 min".to_owned(), seconds));
         for revision in OLD_REVISIONS {
             eprintln!("moves: an empty standby for revision {revision}, {}", tool.name());
-            let mut stream = Box::pin(Stream::with_empty_standby(setup, tool, own, revision)).await?;
+            let mut stream =
+                Box::pin(Stream::with_empty_standby(setup, tool, own, revision)).await?;
             let ready = stream.wait_until_padded().await?.as_secs_f64();
             rows.push(timing(format!("empty standby ready, revision {revision}"), ready));
             rows.push(timing("pause of its switchover".to_owned(), stream.switch().await?));
@@ -132,7 +134,8 @@ impl<'a> Stream<'a> {
         program: Program<'a>,
         revision: i64,
     ) -> Result<Self> {
-        let (mut primary, standby) = clusters(setup.primary(Log::Compacted), setup.standby()).await?;
+        let (mut primary, standby) =
+            clusters(setup.primary(Log::Compacted), setup.standby()).await?;
         primary.bump_revision(revision - FIRST_COPY_KEYS.cast_signed()).await?;
         setup.write(&primary, "load/", Until::Keys(FIRST_COPY_KEYS)).await?;
         Box::pin(Self::start(setup, kind, program, primary, standby)).await
@@ -142,7 +145,8 @@ impl<'a> Stream<'a> {
     async fn wait_until_padded(&mut self) -> Result<Duration> {
         let is_padded = |status: &Value| {
             let revision = &status["revision"];
-            revision["is_aligned"] == true && revision["standby"].as_i64() >= revision["primary"].as_i64()
+            revision["is_aligned"] == true
+                && revision["standby"].as_i64() >= revision["primary"].as_i64()
         };
         let status = self.syncer.wait_status("the padding", WITHIN, is_padded).await?;
         Ok(Duration::from_secs_f64(status["uptime_seconds"].as_f64().context("no uptime")?))

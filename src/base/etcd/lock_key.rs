@@ -3,7 +3,7 @@
 //!
 //! # Source
 //! * etcd `client/v3/concurrency`: `PREFIX/LEASE`, with the lease in hexadecimal.
-//! * Node's `etcd3`, `src/election.ts`: `election/NAME/LEASE`, in decimal.
+//! * The class `Election` of Node's `etcd3`: `election/NAME/LEASE`, in decimal.
 //! * Vitess `go/vt/topo/etcd2topo`, by mod revision: `PATH/locks/LEASE` and
 //!   `PATH/elections/NAME/LEASE`, in decimal.
 //! * etcd `client/v3/experimental/recipes/rwmutex.go`, by mod revision: `PREFIX/read/NANOSECONDS`

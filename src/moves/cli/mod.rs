@@ -55,7 +55,8 @@ struct Common {
     #[arg(long, value_name = "TIME", value_parser = etcd_syncer_config::period)]
     hold: Option<Duration>,
     /// Confirm that all clients are stopped until the move is complete. Needed if the new primary
-    /// cannot reach the revisions that they have seen, or if a waiter would take a lock that is held.
+    /// cannot reach the revisions that they have seen, or if a waiter would take a lock that is
+    /// held.
     #[arg(long, conflicts_with = "abort")]
     clients_stopped: bool,
     #[command(flatten)]

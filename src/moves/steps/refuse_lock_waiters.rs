@@ -1,7 +1,7 @@
 //! Keeps a move from giving a lock a second holder.
 //!
-//! A waiter of some libraries takes the lock once no candidate has a lower mod revision than its own
-//! first write. Only a put attaches a key to its lease, so after a promotion no candidate has.
+//! A waiter of some libraries takes the lock once no candidate has a lower mod revision than its
+//! own first write. Only a put attaches a key to its lease, so after a promotion no candidate has.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -11,8 +11,9 @@ use etcd_syncer_model::pipeline::resolve::{KeyMeta, PrimaryState};
 use etcd_syncer_model::pipeline::scope::Scope;
 
 use super::aligner::PADDED_FOR_LEASE_MAX;
-use crate::promotion::revision_diff::IN_ORDER_MAX;
 
+/// A promotion writes up to this many puts in order, which takes about a second.
+pub(crate) const IN_ORDER_MAX: usize = 1_000;
 /// What the puts that raise versions may store, until the padding is complete.
 pub(super) const BUDGET_BYTES: u64 = 64 << 20;
 /// What a put stores besides its value, including a checkpoint.

@@ -133,8 +133,8 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         Ok(())
     }
 
-    /// Refuses a first copy at `revision` whose padding would take too long. A command, and a stream
-    /// with a scope, continue with their own revisions, because a seed is no way out for them.
+    /// Refuses a first copy at `revision` whose padding would take too long. A command, and a
+    /// stream with a scope, continue with their own revisions, because they cannot use a seed.
     fn check_first_copy(&mut self, revision: Revision) -> Result<(), InstallError> {
         let missing = revision.0 - self.aligner.standby_revision();
         let is_first = self.checkpoint.index == RaftIndex(0) && self.checkpoint.is_aligned();
@@ -142,7 +142,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
             return Ok(());
         }
         if self.checkpoint.holder.is_some() && self.options.scope.is_whole() {
-            let source = self.checkpoint.source.is_watch().then_some("watch");
+            let source = self.checkpoint.source.seed_option();
             return Err(InstallError::NeedsSeed(seed_needed(missing, source)));
         }
         self.checkpoint.numbering = Numbering::Own;

@@ -19,8 +19,8 @@ impl<S: Standby> Promoting<S> {
         Ok(reached)
     }
 
-    /// Compacts the standby above `reached`, the result of [`Self::pad_to`], so that each watch that
-    /// resumes from such a revision is cancelled. Returns the standby's revision.
+    /// Compacts the standby above `reached`, the result of [`Self::pad_to`], so that each watch
+    /// that resumes from such a revision is cancelled. Returns the standby's revision.
     pub async fn cancel_watches(
         &mut self,
         seen: SeenRevisions,

@@ -14,10 +14,8 @@ use etcd_syncer_base::etcd::range::KeyRange;
 use etcd_syncer_model::pipeline::resolve::{KeyMeta, PrimaryState};
 use etcd_syncer_model::pipeline::scope::Scope;
 
+use crate::align::keys_behind::IN_ORDER_MAX;
 use crate::standby::KeyRevisions;
-
-/// Up to this many puts are written in order, which takes about a second.
-pub(crate) const IN_ORDER_MAX: usize = 1_000;
 
 /// The standby's copies that differ from the primary's keys, by their names on the primary. `None`
 /// if the standby lacks the key.

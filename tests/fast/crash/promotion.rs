@@ -232,19 +232,19 @@ async fn keys_that_a_frozen_primary_still_has_are_not_lost() {
 }
 
 /// One lease was granted in advance and has since expired on the primary. The other belongs to
-/// another client, which attached a replicated key to it.
+/// another client, which has attached a key to it.
 #[tokio::test(start_paused = true)]
 async fn only_leases_without_keys_are_revoked() {
     let connection = standby().await;
     let [ahead, theirs] = [8, 9].map(LeaseId);
     let granted = connection.keys.clone().grant(&[(ahead, 60), (theirs, 60)]).await;
     assert_eq!(granted, [Ok(()), Ok(())]);
-    connection.keys.state().keys.get_mut(&b"d"[..]).unwrap().lease = theirs;
+    put_foreign_key(&connection, theirs);
     promote(&connection).await.unwrap();
     let standby = connection.keys.state();
     let exists = [ahead, theirs].map(|lease| standby.leases.contains_key(&lease));
     assert_eq!(exists, [false, true]);
-    assert!(standby.keys.contains_key(&b"d"[..]));
+    assert!(standby.keys.contains_key(&b"theirs"[..]));
 }
 
 /// Clients of another stream use a lease id that the primary also has, and have keys attached to
@@ -254,11 +254,17 @@ async fn lease_in_use_by_other_clients_is_shared() {
     let connection = standby().await;
     let shared = connection.keys.clone().grant(&[(LeaseId(1), 7_777)]).await;
     assert_eq!(shared, [Ok(())]);
-    connection.keys.state().keys.get_mut(&b"d"[..]).unwrap().lease = LeaseId(1);
+    put_foreign_key(&connection, LeaseId(1));
     promote(&connection).await.unwrap();
     let (keys, _) = end(&connection);
-    let held = ["a", "b", "d"].map(|key| keys[key.as_bytes()].1);
+    let held = ["a", "b", "theirs"].map(|key| keys[key.as_bytes()].1);
     assert_eq!(held, [LeaseId(1); 3]);
+}
+
+fn put_foreign_key(connection: &FaultyConnection, lease: LeaseId) {
+    let mut state = connection.keys.state();
+    state.put(b"theirs", b"");
+    state.keys.get_mut(&b"theirs"[..]).unwrap().lease = lease;
 }
 
 pub(super) async fn abort(connection: &FaultyConnection) -> Result<(), Fatal> {

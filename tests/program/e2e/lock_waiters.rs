@@ -50,8 +50,11 @@ async fn a_waiter_that_arrives_before_the_freeze_rolls_the_switchover_back() -> 
     let sites = protected().await?;
     let mut paris = sites[Paris].client().await?;
     let lease = paris.lease_grant(600, None).await?.id();
-    let switching = sites.run_until_step("switch --to berlin --yes", "leases-granted-early").await?;
-    paris.put(format!("{SHARD_LOCK}{lease}"), "", Some(PutOptions::new().with_lease(lease))).await?;
+    let switching =
+        sites.run_until_step("switch --to berlin --yes", "leases-granted-early").await?;
+    paris
+        .put(format!("{SHARD_LOCK}{lease}"), "", Some(PutOptions::new().with_lease(lease)))
+        .await?;
     switching.finish().await?.assert_error(1, REFUSAL)?;
     sites.put(Paris, "still writable").await?;
 

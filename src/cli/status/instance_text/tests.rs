@@ -41,6 +41,7 @@ fn page_with(source: &'static str, phase: Phase, silent: u64, change: fn(&Board)
     board.facts.set_phase(phase);
     board.facts.standby.send_replace(Some(ClusterId(u64::MAX)));
     board.facts.learner.send_modify(|learner| learner.last_heard = Some(now));
+    board.facts.last_in_sync.send_replace(Some(now));
     let follow = &board.facts.replica.follow;
     follow.send_modify(|view| view.durable = RaftIndex(7));
     let mut view = SourceView::default();

@@ -37,15 +37,18 @@ async fn assert_opened_above(seen: i64, clients: &mut GoClient, new: &Cluster) -
 async fn late_failover() -> Result<()> {
     tools::require(&["faketime"])?;
     let pair = Pair::builder(Version::V3_6, Version::V3_6).source(Source::Raft);
-    let mut pair = Box::pin(pair.with_primary_endpoints().key("first", "").seeded().start()).await?;
+    let mut pair =
+        Box::pin(pair.with_primary_endpoints().key("first", "").seeded().start()).await?;
     let mut clients = busy_clients(&pair.primary).await?;
     pair.wait_in_sync().await?;
     pair.syncer.kill()?;
     let seen = write_unreplicated(&mut clients, &pair.primary).await?;
     pair.primary.kill_all()?;
 
-    let library = format!("/usr/lib/{}-linux-gnu/faketime/libfaketimeMT.so.1", std::env::consts::ARCH);
-    let clock = [("LD_PRELOAD", &*library), ("FAKETIME", "+1d"), ("FAKETIME_DONT_FAKE_MONOTONIC", "1")];
+    let library =
+        format!("/usr/lib/{}-linux-gnu/faketime/libfaketimeMT.so.1", std::env::consts::ARCH);
+    let clock =
+        [("LD_PRELOAD", &*library), ("FAKETIME", "+1d"), ("FAKETIME_DONT_FAKE_MONOTONIC", "1")];
     let clock = clock.map(|(name, value)| (name, OsStr::new(value)));
     let args = pair.move_args(&[])?;
     let args = as_strs(&args);

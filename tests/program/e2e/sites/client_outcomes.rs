@@ -28,7 +28,7 @@ impl Outcome {
     fn text(self) -> &'static str {
         match self {
             Self::Continue => "everything continues",
-            Self::CancelWatches => "watches are cancelled, so clients list again and waiters retry",
+            Self::CancelWatches => "watches are cancelled: restart every client that does not list",
         }
     }
 }

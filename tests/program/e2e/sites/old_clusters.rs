@@ -6,9 +6,9 @@ use std::sync::Arc;
 use anyhow::{Context, Result, ensure};
 use etcd_syncer_harness::Site::{self, Berlin, Paris};
 use etcd_syncer_harness::go_client::GoClient;
-use etcd_syncer_harness::{Syncer, 
-    Authority, Cluster, Login, NamedSites, PASSWORD, PATIENCE, Source, Version, Way, clusters,
-    eventually, on,
+use etcd_syncer_harness::{
+    Authority, Cluster, Login, NamedSites, PASSWORD, PATIENCE, Source, Syncer, Version, Way,
+    clusters, eventually, on,
 };
 use serde_json::Value;
 
