@@ -120,11 +120,12 @@ impl AsIs {
         self.seen().map_or(Ok(()), |seen| require_reach(seen, current).map(drop))
     }
 
-    /// The revisions that clients have seen. `None` if the chosen site has been their primary.
+    /// The revisions that clients have seen. `None` if the chosen site is above all of them.
     fn seen(&self) -> Option<SeenRevisions> {
         let Self { clusters, survey, .. } = self;
-        let is_primary = self.has_standby() || keeps_promotion(survey);
-        (!is_primary).then(|| seen_in_both_sites(clusters, survey, self.archived_revision))
+        let is_above =
+            self.has_standby() || keeps_promotion(survey) && !survey.has_outrun_promotion();
+        (!is_above).then(|| seen_in_both_sites(clusters, survey, self.archived_revision))
     }
 
     pub async fn execute(self, mut show: impl FnMut(&FinishedStep)) -> Result<AsIsReport, Fatal> {

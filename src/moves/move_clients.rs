@@ -447,7 +447,8 @@ async fn locks_to_name(clusters: &Clusters, assessment: &Assessment) -> Result<V
         return Ok(Vec::new());
     }
     // The failover checks again once it has taken over the stream, and reports a damaged ledger.
-    let locks = refuse_lock_waiters::find(clusters).await.unwrap_or_else(|error| {
+    let waiters = refuse_lock_waiters::Waiters::before(MoveKind::Failover, assessment);
+    let locks = refuse_lock_waiters::find(clusters, waiters).await.unwrap_or_else(|error| {
         tracing::warn!(%error, "cannot look for locks that have waiters");
         Vec::new()
     });

@@ -11,13 +11,14 @@ use etcd_syncer_command::sites::Choice;
 use etcd_syncer_net::client::log_if_slow;
 use etcd_syncer_replica::standby::{Auth as _, EtcdStandby, Leases as _};
 use etcd_syncer_replica::{LeaseKeeper, Promoting, Replica};
-use etcd_syncer_roles::{Contents, End};
+use etcd_syncer_roles::{Contents, End, Survey};
 use futures_util::future::{self, FutureExt as _, LocalBoxFuture, OptionFuture};
 
 use super::context::assessment::{Assessment, out_of_space};
 use super::context::clusters::Clusters;
 use super::end_stuck_step::{from_earlier_step, run_step};
 use super::preflight::direction::check_direction;
+use super::report::client_impact::ClientImpact;
 use super::report::promotion::{ArchiveEnd, PromotionReport};
 use super::report::step_timings::StepLog;
 use super::step_order_and_deadlines::{MoveKind, Step};
@@ -29,7 +30,7 @@ use super::steps::open_standby::{self, Opening, OutgoingPrimary};
 use super::steps::pacer::Pacer;
 use super::steps::prepare_switch::CatchUpMode;
 use super::steps::raise_index::{IndexGoal, RaisedIndex};
-use super::steps::refuse_lock_waiters::check_final_state;
+use super::steps::refuse_lock_waiters::{Waiters, check_final_state};
 use super::steps::switch::Switchover;
 use super::steps::target_revision::outgoing_primary;
 use super::steps::unfreeze_lock::wait_for_unfreeze;
@@ -69,8 +70,13 @@ pub(super) async fn run_move<'a>(
     named_locks: &'a [Bytes],
     mut steps: StepLog<'a>,
 ) -> Result<PromotionReport, Fatal> {
+    let mut is_outrun = false;
     if assessment.is_open() {
-        log_if_slow("checking the roles", confirm_repetition(clusters, assessment, kind)).await?;
+        let confirming = async {
+            let survey = check_direction(clusters, &assessment.primary, kind).await?;
+            confirm_repetition(clusters, assessment, &survey).await.map(|()| survey)
+        };
+        is_outrun = log_if_slow("checking the roles", confirming).await?.has_outrun_promotion();
     }
     if assessment.has_leftover_freeze {
         log_if_slow("unfreezing the standby", unfreeze_standby(clusters, assessment)).await?;
@@ -81,7 +87,11 @@ pub(super) async fn run_move<'a>(
     for step in Step::sequence(kind, assessment.start()) {
         run_step(clusters, step, run.perform(step)).await?;
     }
-    run.into_report()
+    let mut report = run.into_report()?;
+    if is_outrun {
+        report.clients = ClientImpact::Below;
+    }
+    Ok(report)
 }
 
 /// Checks that a finished move may still be repeated, because the roles may have changed while the
@@ -89,9 +99,8 @@ pub(super) async fn run_move<'a>(
 async fn confirm_repetition(
     clusters: &Clusters,
     assessment: &Assessment,
-    kind: MoveKind,
+    survey: &Survey,
 ) -> Result<(), Fatal> {
-    let survey = check_direction(clusters, &assessment.primary, kind).await?;
     let is_still_promoted = survey.contents(End::Target) == Some(Contents::Promoted);
     survey.require(is_still_promoted, "repeat the move")?;
     if !survey.repeats_blindly() {
@@ -100,7 +109,7 @@ async fn confirm_repetition(
     survey.require(assessment.repeats_blindly, "verify the roles")?;
     let stored = survey.state(End::Target).and_then(|state| state.guard);
     let choice = Choice {
-        survey: &survey,
+        survey,
         chosen: End::Target,
         time: survey.next_choice(clusters.clock.unix_seconds()),
         policy: stored.unwrap_or(clusters.handover.guard_policy()),
@@ -222,7 +231,8 @@ impl<'a> Run<'a> {
         let kind =
             if self.switchover.is_some() { MoveKind::Switchover } else { MoveKind::Failover };
         let scope = &replica.options().scope;
-        check_final_state(self.clusters, replica.state(), scope, self.named_locks, kind)?;
+        let waiters = Waiters::before(kind, self.assessment);
+        check_final_state(self.clusters, replica.state(), scope, waiters, self.named_locks, kind)?;
         self.replica = Some(Box::new(replica));
         Ok(())
     }

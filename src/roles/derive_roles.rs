@@ -50,6 +50,8 @@ pub struct SiteState {
     pub partner: Option<ClusterId>,
     /// How far a standby's checkpoint is in the partner's history. Zero if that is unknown.
     pub replicated: Position,
+    /// For a promoted site, the partner's last revision that the promotion has allowed for.
+    pub opened_above: i64,
     /// True for a standby whose primary is known to have another history, as after a restore.
     pub has_diverged: bool,
     /// True for a former primary that has a checkpoint, but not yet the data of the new primary.
@@ -340,6 +342,18 @@ impl Survey {
         !self.is_one_cluster()
             && states.iter().all(|state| state.is_some_and(SiteState::is_writable_candidate))
             && states.iter().flatten().any(|state| state.claims())
+    }
+
+    /// True if the target was promoted, and its old primary has since got beyond the revisions that
+    /// the promotion allowed for.
+    pub fn has_outrun_promotion(&self) -> bool {
+        let (Some(old), Some(new)) = (self.state(End::Source), self.state(End::Target)) else {
+            return false;
+        };
+        new.contents == Contents::Promoted
+            && new.partner == Some(old.cluster)
+            && old.contents != Contents::Checkpoint
+            && old.revision > new.opened_above
     }
 
     /// The `chosen_at` for a new primary: `now`, or later if this host's clock is behind a choice

@@ -11,6 +11,8 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
+
 use super::ids::LeaseId;
 
 /// The length of a Unix time in nanoseconds, from 2001 to 2286.
@@ -19,6 +21,12 @@ const NANOSECOND_DIGITS: usize = 19;
 /// A key's directory with the final slash, which may be empty, and its name.
 pub fn split_key(key: &[u8]) -> (&[u8], &[u8]) {
     key.split_at(key.iter().rposition(|byte| *byte == b'/').map_or(0, |slash| slash + 1))
+}
+
+/// What the keys of one queue share: their directory. A key without one is in no queue.
+pub fn queue_of(key: &Bytes) -> Bytes {
+    let (directory, _) = split_key(key);
+    if directory.is_empty() { key.clone() } else { key.slice_ref(directory) }
 }
 
 /// The prefix that all candidates of the key's lock share. `None` if the key is no candidate.

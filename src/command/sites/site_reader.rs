@@ -234,6 +234,12 @@ impl SiteReader {
         let state = SiteState {
             index: status.committed.0,
             replicated: replicated.unwrap_or_default(),
+            opened_above: match &keys.record {
+                Some(StreamRecord::Promoted(promotion)) => {
+                    promotion.raised_to.max(promotion.checkpoint.revision.0)
+                }
+                Some(StreamRecord::Following(_)) | None => 0,
+            },
             has_diverged: binding.is_some_and(|last| last.is_marked_diverged()),
             is_rejoining: matches!(
                 &keys.record,

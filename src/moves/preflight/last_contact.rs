@@ -13,14 +13,31 @@ use crate::context::lost_contact::LostContact;
 /// An interrupted or aborted command has rewritten the checkpoint a few times, with a new time.
 const REWRITES_MAX: usize = 16;
 /// How many revisions before the last write the rate is sampled.
-const DISTANCES: [i64; 5] = [1 << 10, 1 << 12, 1 << 14, 1 << 16, 1 << 18];
-/// A shorter burst does not count as the primary's rate.
+const DISTANCES: [i64; 8] = [1 << 4, 1 << 6, 1 << 8, 1 << 10, 1 << 12, 1 << 14, 1 << 16, 1 << 18];
+/// A shorter burst does not count as the primary's rate, unless the time before it is compacted.
 const SPAN_SECONDS_MIN: u64 = 10;
 
 /// One version of the stream's checkpoint.
 struct Version {
     checkpoint: Checkpoint,
     written_at: i64,
+}
+
+/// What the standby has at one revision.
+enum Sample {
+    Found(Box<Version>),
+    Compacted,
+    /// There was no checkpoint, or none that this version can read.
+    Absent,
+}
+
+impl Sample {
+    fn found(&self) -> Option<&Version> {
+        match self {
+            Self::Found(version) => Some(version),
+            Self::Compacted | Self::Absent => None,
+        }
+    }
 }
 
 pub(super) async fn find_lost_contact(
@@ -43,13 +60,15 @@ pub(super) async fn find_lost_contact(
     let stored = stored.and_then(|stored| str::from_utf8(&stored.value).ok()?.parse().ok());
     let in_sync_at = stored.max(signalled(LeaseSignal::LastInSync).map(u64::from));
     let contact = last.checkpoint.time.max(in_sync_at.unwrap_or(0));
-    let revisions = DISTANCES.map(|distance| last.written_at - distance);
-    let reads = revisions.iter().filter(|revision| **revision > 0);
+    let revisions = DISTANCES.map(|distance| (last.written_at - distance).max(1));
     let earlier =
-        try_join_all(reads.map(|revision| version_at(standby, stream, *revision))).await?;
-    let rates = earlier.iter().flatten().map(|earlier| {
-        let seconds = contact.saturating_sub(earlier.checkpoint.time);
-        earlier.checkpoint.distance_to(last.checkpoint.revision) / seconds.max(SPAN_SECONDS_MIN)
+        try_join_all(revisions.map(|revision| version_at(standby, stream, revision))).await?;
+    let age = |version: &Version| contact.saturating_sub(version.checkpoint.time);
+    let is_cut_short = earlier.iter().any(|sample| matches!(sample, Sample::Compacted))
+        && earlier.iter().filter_map(Sample::found).all(|version| age(version) < SPAN_SECONDS_MIN);
+    let span_min = if is_cut_short { 1 } else { SPAN_SECONDS_MIN };
+    let rates = earlier.iter().filter_map(Sample::found).map(|earlier| {
+        earlier.checkpoint.distance_to(last.checkpoint.revision) / age(earlier).max(span_min)
     });
     Ok(LostContact {
         seconds: unix_now().saturating_sub(in_sync_at.unwrap_or(last.checkpoint.time)),
@@ -71,36 +90,31 @@ async fn last_replicated(
     standby: &Cluster,
     stream: &str,
     assessment: &Assessment,
-) -> Result<Option<Version>, Failure> {
+) -> Result<Option<Box<Version>>, Failure> {
     // Revision 0 is the latest.
-    let mut last = version_at(standby, stream, 0).await?;
+    let Sample::Found(mut last) = version_at(standby, stream, 0).await? else {
+        return Ok(None);
+    };
     for _ in 0..REWRITES_MAX {
-        let Some(Version { written_at, .. }) = last else {
-            break;
-        };
-        match version_at(standby, stream, written_at - 1).await? {
-            Some(earlier) if earlier.checkpoint.index >= assessment.checkpoint.index => {
-                last = Some(earlier);
+        match version_at(standby, stream, last.written_at - 1).await? {
+            Sample::Found(earlier) if earlier.checkpoint.index >= assessment.checkpoint.index => {
+                last = earlier;
             }
-            Some(_) | None => break,
+            Sample::Found(_) | Sample::Compacted | Sample::Absent => break,
         }
     }
-    Ok(last)
+    Ok(Some(last))
 }
 
-/// `None` if the revision is compacted, or has no checkpoint that this version can read.
-async fn version_at(
-    standby: &Cluster,
-    stream: &str,
-    revision: i64,
-) -> Result<Option<Version>, Failure> {
+async fn version_at(standby: &Cluster, stream: &str, revision: i64) -> Result<Sample, Failure> {
     let key = reserved::checkpoint_key(stream);
     let stored = match standby.read_at(&key, revision).await {
-        Err(Failure::AlreadyDone(_)) => None,
+        Err(Failure::AlreadyDone(_)) => return Ok(Sample::Compacted),
         read => read?,
     };
-    Ok(stored.and_then(|stored| {
+    let version = stored.and_then(|stored| {
         let record = StreamRecord::decode(&stored.value).ok()?;
         Some(Version { checkpoint: record.checkpoint().clone(), written_at: stored.mod_revision })
-    }))
+    });
+    Ok(version.map_or(Sample::Absent, |version| Sample::Found(Box::new(version))))
 }

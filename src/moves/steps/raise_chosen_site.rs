@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use etcd_client::{Compare, CompareOp, PutOptions, Txn, TxnOp};
+use etcd_syncer_base::etcd::lock_key::{in_rounds, queue_of};
 use etcd_syncer_base::etcd::pager::Landmarks;
 use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_base::text::plural::pluralize;
@@ -137,26 +138,34 @@ fn last_common_revision(survey: &Survey) -> Option<i64> {
     promoted.map(|state| state.replicated.revision).max()
 }
 
-/// Puts the keys again whose mod revision the other site may have used for another value. Leased
-/// keys keep theirs, because the site's own clients may be queueing by it.
+/// Puts the keys again whose mod revision the other site may have used for another value. The keys
+/// of each directory keep their order, because a queue serves them by mod revision. Leased keys are
+/// left alone, because the site's own clients may be waiting for a lock by that order.
 async fn put_again(site: &mut EtcdStandby, diverged: RangeInclusive<i64>) -> Result<usize, Fatal> {
-    let mut puts = Vec::new();
+    let mut keys = Vec::new();
     let mut note = |key: Bytes, revisions: KeyRevisions| {
-        let modified = revisions.modified.0;
-        if diverged.contains(&modified) {
-            let is_unchanged = Compare::mod_revision(key.clone(), CompareOp::Equal, modified);
-            let is_unleased = Compare::lease(key.clone(), CompareOp::Equal, 0);
-            let put = TxnOp::put(key, "", Some(PutOptions::new().with_ignore_value()));
-            puts.push(TxnOp::txn(Txn::new().when([is_unchanged, is_unleased]).and_then([put])));
+        if diverged.contains(&revisions.modified.0) {
+            keys.push((revisions.modified.0, key));
         }
     };
     for range in Scope::default().standby_ranges() {
         read_all_revisions(site, range, &Landmarks::unavailable(), &mut note).await?;
     }
-    for puts in puts.chunks(PUTS_AT_ONCE) {
-        site.cluster().txn(&Txn::new().and_then(puts)).await?;
+    keys.sort_unstable();
+    for round in in_rounds(&keys, |(_, key)| queue_of(key)) {
+        for part in round.chunks(PUTS_AT_ONCE) {
+            let puts = part.iter().map(|(modified, key)| put_if_unchanged(key, *modified));
+            site.cluster().txn(&Txn::new().and_then(Vec::from_iter(puts))).await?;
+        }
     }
-    Ok(puts.len())
+    Ok(keys.len())
+}
+
+fn put_if_unchanged(key: &Bytes, modified: i64) -> TxnOp {
+    let is_unchanged = Compare::mod_revision(key.clone(), CompareOp::Equal, modified);
+    let is_unleased = Compare::lease(key.clone(), CompareOp::Equal, 0);
+    let put = TxnOp::put(key.clone(), "", Some(PutOptions::new().with_ignore_value()));
+    TxnOp::txn(Txn::new().when([is_unchanged, is_unleased]).and_then([put]))
 }
 
 async fn pad(site: &mut EtcdStandby, stream: &str, to: i64) -> Result<i64, Fatal> {

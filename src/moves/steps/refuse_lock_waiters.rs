@@ -17,6 +17,7 @@ use etcd_syncer_replica::standby::shared::KeySample;
 use tokio::time::{Instant, sleep};
 
 use super::open_standby::NAMED_KEYS;
+use crate::context::assessment::Assessment;
 use crate::context::clusters::Clusters;
 use crate::step_order_and_deadlines::MoveKind;
 
@@ -24,8 +25,26 @@ use crate::step_order_and_deadlines::MoveKind;
 const WAIT_MAX: Duration = Duration::from_secs(10);
 const POLL_EVERY: Duration = Duration::from_millis(100);
 
-/// The prefixes of the locks that queue by mod revision, and have a waiter.
-fn locks_with_waiters(state: &PrimaryState, scope: &Scope) -> Vec<Bytes> {
+/// What the standby knows about the waiters of a lock.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Waiters {
+    Replicated,
+    /// A lost write may have added a waiter to any lock that is held.
+    MayBeLost,
+}
+
+impl Waiters {
+    pub(crate) fn before(kind: MoveKind, assessment: &Assessment) -> Self {
+        if kind == MoveKind::Switchover || assessment.checkpoint.frozen.is_some() {
+            Self::Replicated
+        } else {
+            Self::MayBeLost
+        }
+    }
+}
+
+/// The prefixes of the locks that queue by mod revision, and have or may have a waiter.
+fn locks_with_waiters(state: &PrimaryState, scope: &Scope, waiters: Waiters) -> Vec<Bytes> {
     let mut locks = BTreeMap::<&[u8], Vec<bool>>::new();
     for (id, lease) in state.leases() {
         let keys = lease.keys().filter(|key| scope.contains(key));
@@ -33,19 +52,21 @@ fn locks_with_waiters(state: &PrimaryState, scope: &Scope) -> Vec<Bytes> {
             locks.entry(candidate.lock).or_default().push(candidate.is_exclusive);
         }
     }
-    locks.retain(|_, are_exclusive| are_exclusive.len() > 1 && are_exclusive.contains(&true));
+    if waiters == Waiters::Replicated {
+        locks.retain(|_, are_exclusive| are_exclusive.len() > 1 && are_exclusive.contains(&true));
+    }
     locks.into_keys().map(Bytes::copy_from_slice).collect()
 }
 
 /// Such locks in the ledger of a stream that still replicates.
-pub(crate) async fn find(clusters: &Clusters) -> Result<Vec<Bytes>, Fatal> {
+pub(crate) async fn find(clusters: &Clusters, waiters: Waiters) -> Result<Vec<Bytes>, Fatal> {
     if clusters.handover.are_clients_stopped {
         return Ok(Vec::new());
     }
     let mut standby = clusters.standby().await?;
     let ledger = clusters.ledger();
     let recorded = ledger.read(&mut standby, &clusters.stream).await?;
-    Ok(locks_with_waiters(&recorded.state, &recorded.checkpoint.checked_scope()?))
+    Ok(locks_with_waiters(&recorded.state, &recorded.checkpoint.checked_scope()?, waiters))
 }
 
 /// Fails if such locks keep having waiters.
@@ -53,7 +74,7 @@ pub(crate) async fn wait_for_none(clusters: &Clusters) -> Result<(), Fatal> {
     let began = Instant::now();
     let waiting = async {
         loop {
-            let locks = find(clusters).await?;
+            let locks = find(clusters, Waiters::Replicated).await?;
             if locks.is_empty() || began.elapsed() > WAIT_MAX {
                 return require_none(&locks, MoveKind::Switchover);
             }
@@ -68,13 +89,14 @@ pub(crate) fn check_final_state(
     clusters: &Clusters,
     state: &PrimaryState,
     scope: &Scope,
+    waiters: Waiters,
     named: &[Bytes],
     kind: MoveKind,
 ) -> Result<(), Fatal> {
     if clusters.handover.are_clients_stopped {
         return Ok(());
     }
-    let mut locks = locks_with_waiters(state, scope);
+    let mut locks = locks_with_waiters(state, scope, waiters);
     locks.retain(|lock| !named.contains(lock));
     require_none(&locks, kind)
 }
@@ -103,7 +125,7 @@ pub(crate) fn warning(locks: &[Bytes]) -> Option<Message> {
 
 fn describe(locks: &[Bytes]) -> Message {
     message![format!(
-        "LOCKS WOULD GET A SECOND HOLDER: those under {} queue by mod revision, so each waiter \
+        "LOCKS CAN GET A SECOND HOLDER: those under {} queue by mod revision, so each waiter \
          would take its lock at the move",
         KeySample::naming(NAMED_KEYS, locks.iter())
     )]

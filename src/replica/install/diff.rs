@@ -65,8 +65,9 @@ struct Candidate<'a> {
 const UNREAD: [u8; 16] = [0; 16];
 
 impl<S: PageSource> Diff<'_, S> {
-    /// Sends the new leases, the new locks, and the other changed keys, each part with its
-    /// revision. A part may be empty. Returns the snapshot's state, for [`remaining_change`].
+    /// Sends the new leases, the deletions of recreated keys, the new locks, and the other changed
+    /// keys, each part with its revision. A part may be empty. Returns the snapshot's state, for
+    /// [`remaining_change`].
     pub(super) fn walk(
         &self,
         settings: ResolverSettings,
@@ -79,6 +80,9 @@ impl<S: PageSource> Diff<'_, S> {
             send(part, ANY_REVISION, *tally);
         }
         let mut digests = vec![Digest::from_bytes(UNREAD); self.contents.keys.len()];
+        for part in self.recreated_keys().split_until(&|part| part.deletes.len() <= OPS_MAX) {
+            send(part, ANY_REVISION, *tally);
+        }
         self.send_locks(&locks, &mut digests, tally, &mut send)?;
         let mut position = 0;
         let live = self.contents.keys.iter();
@@ -126,6 +130,13 @@ impl<S: PageSource> Diff<'_, S> {
         keys.positions(|live| self.is_new_lock(&live)).collect()
     }
 
+    /// Deletes the keys that were created again. With its old create revision, a key would still
+    /// match the comparisons of its previous owner.
+    fn recreated_keys(&self) -> Change {
+        let keys = self.contents.keys.iter().filter(|live| self.is_recreated(live));
+        Change::deleting(keys.map(|live| KeyRange::single(&Bytes::copy_from_slice(live.key))))
+    }
+
     fn send_locks(
         &self,
         positions: &BTreeSet<usize>,
@@ -139,14 +150,6 @@ impl<S: PageSource> Diff<'_, S> {
         });
         let mut candidates = Vec::from_iter(candidates);
         candidates.sort_by_key(|candidate| candidate.live.created);
-        let released = candidates
-            .iter()
-            .map(|candidate| candidate.live.key)
-            .filter(|key| self.before.key(key).is_some())
-            .map(|key| KeyRange::single(&Bytes::copy_from_slice(key)));
-        for part in Change::deleting(released).split_until(&|part| part.deletes.len() <= OPS_MAX) {
-            send(part, ANY_REVISION, *tally);
-        }
 
         let mut send_part = |part: &[Candidate<'_>], revision| {
             let wanted = part.iter().map(|new| (new.live.value, new.position));
@@ -179,13 +182,15 @@ impl<S: PageSource> Diff<'_, S> {
     /// True if the lock was created since the standby's state. A session that takes a lock again
     /// creates the same key again.
     fn is_new_lock(&self, live: &LiveKey<'_>) -> bool {
-        let is_recreated = |old: &KeyMeta| {
-            old.created != live.created
-                && self.replicated.is_some_and(|replicated| live.created > replicated)
-        };
         is_lock_key(live.key, live.lease)
             && self.scope.contains(live.key)
-            && self.before.key(live.key).is_none_or(is_recreated)
+            && (self.before.key(live.key).is_none() || self.is_recreated(live))
+    }
+
+    fn is_recreated(&self, live: &LiveKey<'_>) -> bool {
+        self.replicated.is_some_and(|replicated| live.created > replicated)
+            && self.scope.contains(live.key)
+            && self.before.key(live.key).is_some_and(|old| old.created != live.created)
     }
 
     /// Compares metadata only: within one history, a key's revision identifies its value.
@@ -215,7 +220,7 @@ impl<S: PageSource> Diff<'_, S> {
             let mut row = Row::from(live.meta(*digest));
             let in_scope = self.scope.contains(live.key);
             let has_value = self.before.key(live.key).map(|old| old.digest) == Some(*digest);
-            if has_value && !self.is_new_lock(&live) {
+            if has_value && !self.is_recreated(&live) {
                 tally.same_value += usize::from(in_scope);
             } else if in_scope {
                 tally.puts += 1;

@@ -129,7 +129,9 @@ fn read(
     let mut last = Update::new(UpdateOrigin::History, replicated, Change::default());
     let mut tally = InstallCounts::default();
     let replays = || baseline.replays.load(Ordering::Relaxed);
-    if replays() && replay_history::has_history_since(&contents, replicated.revision) {
+    if replays()
+        && replay_history::has_history_since(&contents, &baseline.before, replicated.revision)
+    {
         replay_history::replay(&source, &contents, &mut baseline.before, &mut last, |update| {
             tally.revisions += 1;
             send(ReaderEvent::Update(Box::new(update), tally)) && replays()

@@ -22,13 +22,20 @@ use super::diff::new_leases;
 const GAP_MAX: i64 = 100;
 
 /// Whether the snapshot contains all, or nearly all, revisions after `replicated`. The missing ones
-/// must not have created a lock, which only a diff can give its own revision.
-pub(super) fn has_history_since(contents: &Contents, replicated: Revision) -> bool {
+/// must not have created a lock, or an existing key again: only a diff gives those a new create
+/// revision.
+pub(super) fn has_history_since(
+    contents: &Contents,
+    before: &PrimaryState,
+    replicated: Revision,
+) -> bool {
     let compacted = contents.compaction.revision();
-    let is_merged_lock = |live: LiveKey<'_>| {
-        replicated < live.created && live.created < compacted && is_lock_key(live.key, live.lease)
+    let needs_diff = |live: LiveKey<'_>| {
+        replicated < live.created
+            && live.created < compacted
+            && (is_lock_key(live.key, live.lease) || before.key(live.key).is_some())
     };
-    compacted.0 <= replicated.0 + GAP_MAX && !contents.keys.iter().any(is_merged_lock)
+    compacted.0 <= replicated.0 + GAP_MAX && !contents.keys.iter().any(needs_diff)
 }
 
 /// Applies each revision after that of `last` to `before` and sends it, until `send` returns false.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use etcd_syncer_base::etcd::ids::{LeaseId, Revision};
-use etcd_syncer_base::etcd::lock_key::{in_rounds, split_key};
+use etcd_syncer_base::etcd::lock_key::{in_rounds, queue_of};
 use itertools::Itertools as _;
 use tokio::time::Instant;
 
@@ -131,10 +131,4 @@ impl<S: Standby> Promoting<S> {
 
 fn without_leases(keys: Vec<Bytes>) -> Vec<(Bytes, LeaseId)> {
     keys.into_iter().map(|key| (key, LeaseId(0))).collect()
-}
-
-/// What the keys share whose puts must not be in one transaction.
-fn queue_of(key: &Bytes) -> Bytes {
-    let (directory, _) = split_key(key);
-    if directory.is_empty() { key.clone() } else { key.slice_ref(directory) }
 }

@@ -1,5 +1,7 @@
 //! Tests the versions, mod revisions and order that clients find in keys after merged revisions.
 
+use std::time::{Duration, Instant};
+
 use anyhow::{Context, Result, ensure};
 use etcd_client::{Client, GetOptions, LeaseGrantOptions, PutOptions, SortOrder, SortTarget};
 use etcd_syncer_harness::Site::{Berlin, Paris};
@@ -103,6 +105,48 @@ async fn a_queue_keeps_its_order() -> Result<()> {
     Ok(())
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_recreated_key_does_not_match_its_previous_create_revision() -> Result<()> {
+    let recreate = async |client: &mut Client| {
+        client.delete("counter", None).await?;
+        client.put("counter", "0", None).await?;
+        Ok(())
+    };
+    let pair = Box::pin(merged(recreate)).await?;
+    pair.run_move("switch", &[]).await?;
+    let (_, keys) = read_keys(&pair.standby.client().await?).await?;
+    let counter = &keys[&b"counter"[..]];
+    // The first put of a cluster has revision 2.
+    ensure!(counter.value == b"0" && counter.create_revision > 2, "{counter:?}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_compaction_does_not_hide_the_write_rate_from_a_failover() -> Result<()> {
+    let pair = Pair::builder(Cluster::builder(Version::V3_6), Version::V3_6).source(Source::Raft);
+    let mut pair =
+        Box::pin(pair.with_primary_endpoints().key("first", "").seeded().start()).await?;
+    let mut primary = pair.primary.client().await?;
+    put_times(&mut primary, "counter", 0, 250).await?;
+    compact(&mut primary).await?;
+    let began = Instant::now();
+    for _ in 0..5 {
+        put_times(&mut primary, "counter", 0, 250).await?;
+    }
+    pair.wait_in_sync().await?;
+    let span = began.elapsed();
+    pair.syncer.kill()?;
+    let (revision, _) = read_keys(&primary).await?;
+    pair.primary.kill_all()?;
+    tokio::time::sleep(Duration::from_secs(4)).await;
+    let report = pair.run_move("promote", &[]).await?;
+    // The sample is 1,024 revisions old, and times are stored in whole seconds.
+    let rate = 1_024 / (span.as_secs().cast_signed() + 2);
+    let least = revision + 4 * 2 * rate;
+    ensure!(report["standby_revision"].as_i64() >= Some(least), "{least}: {report}");
+    Ok(())
+}
+
 /// The names are those of Node's etcd3.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_election_with_decimal_names_keeps_its_order() -> Result<()> {
@@ -146,8 +190,8 @@ async fn the_padding_of_a_first_copy_leaves_no_key_for_the_pause() -> Result<()>
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn choosing_a_site_after_a_split_brain_leaves_no_revision_with_two_values() -> Result<()> {
+/// Berlin is promoted, and paris accepts writes again while no instance can freeze it.
+async fn split_brain() -> Result<NamedSites> {
     let both = clusters(Version::V3_6, Version::V3_6).await?;
     let mut sites = NamedSites::configure(both, Source::Raft, "")?;
     sites.protect_paris().await?;
@@ -155,11 +199,38 @@ async fn choosing_a_site_after_a_split_brain_leaves_no_revision_with_two_values(
     sites[Paris].stop(0).await?;
     sites.report("promote --to berlin").await?;
     sites[Paris].restart(0).await?;
+    Ok(sites)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_old_primary_beyond_the_margin_is_reported_and_can_be_overtaken() -> Result<()> {
+    let sites = split_brain().await?;
+    let mut paris = sites[Paris].client().await?;
+    let berlin = sites[Berlin].client().await?;
+    let (opened, _) = read_keys(&berlin).await?;
+    while read_keys(&paris).await?.0 < opened + 100 {
+        put_times(&mut paris, "counter", 0, 250).await?;
+    }
+    let report = sites.report("promote --to berlin --fence-primary").await?;
+    ensure!(report["clients"] == "below", "{report}");
+
+    sites.report("promote --to berlin --as-is").await?;
+    ensure!(read_keys(&berlin).await?.0 > read_keys(&paris).await?.0);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn choosing_a_site_after_a_split_brain_leaves_no_revision_with_two_values() -> Result<()> {
+    let sites = split_brain().await?;
     let mut paris = sites[Paris].client().await?;
     let mut berlin = sites[Berlin].client().await?;
     berlin.put("counter", "berlin", None).await?;
     let (seen, _) = read_keys(&berlin).await?;
     let (_, before) = read_keys(&paris).await?;
+    for job in [5, 9, 7, 1] {
+        paris.put(format!("/queue/{job}"), "", None).await?;
+    }
+    let order = keys_by(&sites[Paris], "/queue/", SortTarget::Mod).await?;
     while read_keys(&paris).await?.0 < seen {
         paris.put("counter", "paris", None).await?;
     }
@@ -169,6 +240,7 @@ async fn choosing_a_site_after_a_split_brain_leaves_no_revision_with_two_values(
     let counter = &keys[&b"counter"[..]];
     ensure!(counter.value == b"paris" && counter.mod_revision > seen, "{counter:?}");
     ensure!(keys[&b"first"[..]] == before[&b"first"[..]]);
+    ensure!(keys_by(&sites[Paris], "/queue/", SortTarget::Mod).await? == order);
     let read = paris.get("counter", Some(GetOptions::new().with_revision(seen))).await;
     ensure!(read.is_err_and(|error| error.to_string().contains("compacted")));
     Ok(())

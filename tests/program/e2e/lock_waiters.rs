@@ -67,10 +67,11 @@ async fn a_waiter_that_arrives_before_the_freeze_rolls_the_switchover_back() -> 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_failover_names_the_lock_and_refuses_a_plain_yes() -> Result<()> {
     let mut sites = protected().await?;
-    join(&sites, |_| "/jobs/write/1799157000000000002".to_owned()).await?;
+    // The lost writes may have added a waiter to any lock that is held.
     sites[Paris].kill_all()?;
     let refusal = sites.refusal("promote --to berlin --yes", REFUSAL).await?;
-    assert_contains_all(&refusal, &["/jobs/", "--clients-stopped"])?;
+    assert_contains_all(&refusal, &["/jobs/", SHARD_LOCK, "--clients-stopped"])?;
+    ensure!(!refusal.contains("user.rpc"), "{refusal}");
     let summary = sites.try_run("promote --to berlin --dry-run").await?;
     summary.assert_success()?;
     assert_contains_all(&summary.stderr, &["SECOND HOLDER", "/jobs/"])?;
