@@ -52,19 +52,19 @@ impl<S: Standby> Promoting<S> {
             };
             this.scan.update(this.writer.standby(), expected, last, Revision(seen)).await
         });
-        let RevisionDiff { puts, rewrite, merged_keys, differences, misaligned_leased_keys } =
-            scan.await?;
+        let diff: RevisionDiff = scan.await?;
         if is_aligned {
-            self.record.strayed_keys = misaligned_leased_keys.len() as u64;
-            self.lost_locks = misaligned_leased_keys;
+            self.record.strayed_keys = diff.misaligned_leased_keys.len() as u64;
+            self.lost_locks = diff.misaligned_leased_keys;
         }
-        self.record.rewritten_keys = self.record.rewritten_keys.max(merged_keys);
-        self.key_differences = differences;
-        let count = puts.len();
-        match rewrite {
-            Rewrite::InOrder => self.put_in_order(puts, is_aligned && seen == last.0).await?,
-            Rewrite::InBulk => self.put_in_bulk(puts).await?,
+        self.record.rewritten_keys = self.record.rewritten_keys.max(diff.merged_keys);
+        self.key_differences = diff.differences;
+        let count = diff.bulk_puts.len() + diff.ordered_puts.len();
+        if diff.rewrite == Rewrite::InBulk {
+            self.put_in_bulk(diff.bulk_puts).await?;
         }
+        let can_resume = diff.rewrite == Rewrite::InOrder && is_aligned && seen == last.0;
+        self.put_in_order(diff.ordered_puts, can_resume).await?;
         Ok(count)
     }
 
@@ -87,10 +87,9 @@ impl<S: Standby> Promoting<S> {
         if rest.is_empty() {
             return Ok(());
         }
-        self.key_differences = KeyDifferences {
-            lower_versions: rest.values().filter(|count| **count > 1).count() as u64,
-            reordered_keys: rest.len() as u64,
-        };
+        let differences = &mut self.key_differences;
+        differences.lower_versions += rest.values().filter(|count| **count > 1).count() as u64;
+        differences.reordered_keys += rest.len() as u64;
         self.put_in_bulk(rest.into_keys().collect()).await
     }
 

@@ -13,9 +13,13 @@ use etcd_syncer_base::etcd::lock_key::split_key;
 use etcd_syncer_base::etcd::range::KeyRange;
 use etcd_syncer_model::pipeline::resolve::{KeyMeta, PrimaryState};
 use etcd_syncer_model::pipeline::scope::Scope;
+use itertools::Itertools as _;
 
 use crate::align::keys_behind::IN_ORDER_MAX;
 use crate::standby::KeyRevisions;
+
+/// The most puts for one directory that are made in order if the other keys are put in bulk.
+const SHORT_QUEUE_MAX: usize = 100;
 
 /// The standby's copies that differ from the primary's keys, by their names on the primary. `None`
 /// if the standby lacks the key.
@@ -26,7 +30,8 @@ pub(crate) enum Rewrite {
     /// Every key is corrected, and the keys of each directory keep their order by mod revision.
     #[default]
     InOrder,
-    /// Every watch is cancelled, so only mod revisions that would match a stale comparison matter.
+    /// Every watch is cancelled, so only mod revisions that would match a stale comparison matter,
+    /// and the order of short queues.
     InBulk,
 }
 
@@ -41,8 +46,10 @@ pub struct KeyDifferences {
 
 #[derive(Debug, Default)]
 pub(crate) struct RevisionDiff {
-    /// The standby name of the key of each put, in order.
-    pub(crate) puts: Vec<Bytes>,
+    /// The standby names of the keys that are put first, in any order.
+    pub(crate) bulk_puts: Vec<Bytes>,
+    /// The standby name of the key of each further put, in order.
+    pub(crate) ordered_puts: Vec<Bytes>,
     pub(crate) rewrite: Rewrite,
     /// The keys that are put again, or that have another create revision or version.
     pub(crate) merged_keys: u64,
@@ -141,7 +148,7 @@ impl<'a> Comparison<'a> {
         let repeated =
             puts.into_iter().flat_map(|((_, key), count)| std::iter::repeat_n(key, count));
         let names = repeated.filter_map(|key| self.scope.to_standby(&Bytes::copy_from_slice(key)));
-        Some(RevisionDiff { puts: names.collect(), merged_keys, ..RevisionDiff::default() })
+        Some(RevisionDiff { ordered_puts: names.collect(), merged_keys, ..RevisionDiff::default() })
     }
 
     /// Adds the keys of a directory that an older one would overtake. A queue serves the key with
@@ -171,20 +178,56 @@ impl<'a> Comparison<'a> {
 
     fn in_bulk(self) -> RevisionDiff {
         let mut diff = RevisionDiff { rewrite: Rewrite::InBulk, ..RevisionDiff::default() };
+        let (queues, ordered) = self.short_queues();
         for key in self.keys() {
-            let modified = key.copy.modified;
-            // A client may associate a lost revision with a lost value of this key.
-            let is_lost_revision = self.last < modified && modified <= self.seen;
-            let needs_put =
-                !key.is_leased && (modified < key.on_primary.modified || is_lost_revision);
-            if needs_put {
-                diff.puts.extend(self.scope.to_standby(key.name));
-            }
-            diff.differences.lower_versions += u64::from(key.owed_versions() > needs_put.into());
-            diff.differences.reordered_keys += u64::from(key.has_other_mod_revision());
+            let is_put = if queues.contains(split_key(key.name).0) {
+                ordered.contains_key(&(key.on_primary.modified, key.name))
+            } else {
+                diff.differences.reordered_keys += u64::from(key.has_other_mod_revision());
+                let is_stale = self.matches_stale_comparison(&key);
+                diff.bulk_puts.extend(self.scope.to_standby(key.name).filter(|_| is_stale));
+                is_stale
+            };
+            diff.differences.lower_versions += u64::from(key.owed_versions() > is_put.into());
         }
-        diff.merged_keys = diff.puts.len() as u64;
+        let names = ordered.into_keys().map(|(_, key)| Bytes::copy_from_slice(key));
+        diff.ordered_puts = names.filter_map(|name| self.scope.to_standby(&name)).collect();
+        diff.merged_keys = (diff.bulk_puts.len() + diff.ordered_puts.len()) as u64;
         diff
+    }
+
+    fn matches_stale_comparison(self, key: &Key<'_>) -> bool {
+        let modified = key.copy.modified;
+        // A client may associate a lost revision with a lost value of this key.
+        let is_lost_revision = self.last < modified && modified <= self.seen;
+        !key.is_leased && (modified < key.on_primary.modified || is_lost_revision)
+    }
+
+    /// The directories that few puts keep in order, and those puts. The directories with the fewest
+    /// differing keys have precedence.
+    fn short_queues(self) -> (BTreeSet<&'a [u8]>, OrderedPuts<'a>) {
+        let differing = self.keys().filter(Key::has_other_mod_revision);
+        let mut directories = differing.into_group_map_by(|key| split_key(key.name).0);
+        directories.retain(|name, keys| !name.is_empty() && keys.len() <= SHORT_QUEUE_MAX);
+        let mut queues = BTreeSet::new();
+        let mut all_puts = OrderedPuts::new();
+        for (name, keys) in
+            directories.into_iter().sorted_by_key(|(name, keys)| (keys.len(), *name))
+        {
+            let stale = keys.iter().filter(|key| self.matches_stale_comparison(key));
+            let mut puts: OrderedPuts<'a> =
+                stale.map(|key| ((key.on_primary.modified, &key.name[..]), 1)).collect();
+            self.keep_order(&Bytes::copy_from_slice(name), &mut puts);
+            if puts.len() > SHORT_QUEUE_MAX {
+                continue;
+            }
+            if all_puts.len() + puts.len() > IN_ORDER_MAX {
+                break;
+            }
+            queues.insert(name);
+            all_puts.extend(puts);
+        }
+        (queues, all_puts)
     }
 }
 

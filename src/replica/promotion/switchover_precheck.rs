@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use etcd_client::GetOptions;
 use etcd_syncer_base::etcd::ids::Revision;
+use etcd_syncer_base::etcd::lock_key::{in_rounds, queue_of};
 use etcd_syncer_base::exit::{Cause, Fatal};
 use etcd_syncer_base::text::plural::pluralize;
 use etcd_syncer_base::text::{Command, message};
@@ -58,12 +59,15 @@ pub async fn client_impact(
     let is_merged = recorded.checkpoint.has_uncompacted_merges()
         || diff.rewrite == Rewrite::InBulk
         || locks.misleads_waiters;
-    let ordered_puts = if diff.rewrite == Rewrite::InOrder { diff.puts.len() } else { 0 };
-    let ordered_txns = locks.misplaced.len() + ordered_puts;
+    let repeated_txns = match diff.rewrite {
+        Rewrite::InOrder => diff.ordered_puts.len(),
+        Rewrite::InBulk => in_rounds(&diff.ordered_puts, |key| queue_of(key)).len(),
+    };
+    let ordered_txns = locks.misplaced.len() + repeated_txns;
     Ok(ClientImpact {
         misaligned_leased_keys: is_aligned.then(|| locks.lost_with(diff.misaligned_leased_keys)),
         is_merged: is_aligned && is_merged,
-        rewritten_keys: diff.puts,
+        rewritten_keys: [diff.bulk_puts, diff.ordered_puts].concat(),
         merged_keys: diff.merged_keys,
         differences: diff.differences,
         ordered_txns,

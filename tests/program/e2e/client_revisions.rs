@@ -167,11 +167,15 @@ async fn an_election_with_decimal_names_keeps_its_order() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_padding_of_a_first_copy_leaves_no_key_for_the_pause() -> Result<()> {
+async fn the_padding_of_a_first_copy_leaves_only_a_queue_for_the_pause() -> Result<()> {
     let (mut primary, standby) = clusters(Version::V3_6, Version::V3_6).await?;
     primary.bump_revision(2_000).await?;
     fill(&primary, 3_000, |_| (10, 0)).await?;
+    for job in [5, 9, 7, 1] {
+        primary.client().await?.put(format!("/queue/{job}"), "", None).await?;
+    }
     primary.bump_revision(6_000).await?;
+    let order = keys_by(&primary, "/queue/", SortTarget::Mod).await?;
     let mut syncer = attach(&primary, &standby, &[]).await?;
     let is_aligned = |status: &Value| status["revision"]["is_aligned"] == true;
     syncer.wait_status("the first copy", PATIENCE, is_aligned).await?;
@@ -184,7 +188,8 @@ async fn the_padding_of_a_first_copy_leaves_no_key_for_the_pause() -> Result<()>
     let pair = Pair { syncer, primary, standby };
     let report = pair.run_move("switch", &[]).await?;
     ensure!(report["clients"] == "merged", "{report}");
-    ensure!(report["repeated_puts"]["merged_keys"].as_u64() < Some(5), "{report}");
+    ensure!(report["repeated_puts"]["merged_keys"].as_u64() < Some(5 + 4), "{report}");
+    ensure!(keys_by(&pair.standby, "/queue/", SortTarget::Mod).await? == order);
     let (_, promoted) = read_keys(&pair.standby.client().await?).await?;
     ensure!(keys.iter().all(|(key, stored)| promoted[key].mod_revision >= stored.mod_revision));
     Ok(())

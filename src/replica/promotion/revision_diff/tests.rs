@@ -44,9 +44,10 @@ fn diff(rows: &[Row], seen: i64) -> RevisionDiff {
     Comparison { copies: &copies, scope, state: &state, last: Revision(LAST), seen }.diff()
 }
 
-/// The rows after the promotion's puts, which get one revision each.
+/// The rows after the promotion's puts. Those in order get one revision each.
 fn promoted(mut rows: Vec<Row>, diff: &RevisionDiff) -> Vec<Row> {
-    for (revision, key) in (10_000..).zip(&diff.puts) {
+    let bulk = diff.bulk_puts.iter().map(|key| (9_999, key));
+    for (revision, key) in bulk.chain((10_000..).zip(&diff.ordered_puts)) {
         let row = rows.iter_mut().find(|row| row.key == key).unwrap();
         row.copy.modified = Revision(revision);
         row.copy.version += 1;
@@ -64,7 +65,17 @@ fn only_the_later_keys_of_the_same_directory_follow_a_merged_key() {
         row("counter", [50, 7], [50, 5]),
         row("other", [60, 1], [60, 1]),
     ];
-    assert_eq!(diff(&rows, LAST).puts, ["queue/b", "queue/a", "counter", "counter"]);
+    assert_eq!(diff(&rows, LAST).ordered_puts, ["queue/b", "queue/a", "counter", "counter"]);
+}
+
+#[test]
+fn a_short_queue_keeps_its_order_beside_many_merged_keys() {
+    let others = (0..=IN_ORDER_MAX).map(|number| row(&format!("cfg/{number}"), [10, 1], [2, 1]));
+    let jobs = [row("queue/b", [20, 1], [2, 1]), row("queue/a", [30, 1], [2, 1])];
+    let diff = diff(&Vec::from_iter(others.chain(jobs)), LAST);
+    assert_eq!(diff.ordered_puts, ["queue/b", "queue/a"]);
+    assert_eq!(diff.bulk_puts.len(), IN_ORDER_MAX + 1);
+    assert_eq!(diff.differences.reordered_keys, diff.bulk_puts.len() as u64);
 }
 
 #[test]
@@ -88,7 +99,7 @@ fn no_key_misleads_a_client_or_the_difference_is_reported() {
             assert!(is_known_to_clients || is_harmless, "{seed}: {rows:?}");
             let older = rows.iter().filter(|row| row.modified < *modified);
             let is_overtaken = older.map(|row| row.copy.modified).max() >= Some(copy.modified);
-            assert!(!is_overtaken || !is_in_order, "{seed}: {rows:?}");
+            assert!(!is_overtaken, "{seed}: {rows:?}");
         }
         let lower = rows.iter().filter(|row| row.copy.version < row.version).count();
         assert_eq!(diff.differences.lower_versions, lower as u64, "{seed}");
