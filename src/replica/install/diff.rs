@@ -50,6 +50,8 @@ pub(super) struct Diff<'a, S> {
     pub(super) before: &'a PrimaryState,
     /// The revision of that state, if it is known.
     pub(super) replicated: Option<Revision>,
+    /// That state is from the snapshot's own history, unlike that of an old primary that rejoins.
+    pub(super) is_followed: bool,
     pub(super) scope: &'a Scope,
     pub(super) bytes_max: usize,
     pub(super) is_aligned: bool,
@@ -187,8 +189,11 @@ impl<S: PageSource> Diff<'_, S> {
             && (self.before.key(live.key).is_none() || self.is_recreated(live))
     }
 
+    /// In another history, a different create revision does not show that the key was deleted. A
+    /// lock needs its place among the candidates even then.
     fn is_recreated(&self, live: &LiveKey<'_>) -> bool {
         self.replicated.is_some_and(|replicated| live.created > replicated)
+            && (self.is_followed || is_lock_key(live.key, live.lease))
             && self.scope.contains(live.key)
             && self.before.key(live.key).is_some_and(|old| old.created != live.created)
     }

@@ -129,9 +129,8 @@ fn read(
     let mut last = Update::new(UpdateOrigin::History, replicated, Change::default());
     let mut tally = InstallCounts::default();
     let replays = || baseline.replays.load(Ordering::Relaxed);
-    if replays()
-        && replay_history::has_history_since(&contents, &baseline.before, replicated.revision)
-    {
+    let followed = baseline.is_followed.then_some(&baseline.before);
+    if replays() && replay_history::has_history_since(&contents, followed, replicated.revision) {
         replay_history::replay(&source, &contents, &mut baseline.before, &mut last, |update| {
             tally.revisions += 1;
             send(ReaderEvent::Update(Box::new(update), tally)) && replays()
@@ -142,6 +141,7 @@ fn read(
         contents: &contents,
         before: &baseline.before,
         replicated: baseline.replicated_revision,
+        is_followed: baseline.is_followed,
         scope: &baseline.scope,
         bytes_max,
         is_aligned: baseline.is_aligned,

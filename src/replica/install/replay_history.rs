@@ -22,18 +22,19 @@ use super::diff::new_leases;
 const GAP_MAX: i64 = 100;
 
 /// Whether the snapshot contains all, or nearly all, revisions after `replicated`. The missing ones
-/// must not have created a lock, or an existing key again: only a diff gives those a new create
-/// revision.
+/// must not have created a lock, or a key again that exists in the state that was `followed` from
+/// this history: only a diff gives those a new create revision.
 pub(super) fn has_history_since(
     contents: &Contents,
-    before: &PrimaryState,
+    followed: Option<&PrimaryState>,
     replicated: Revision,
 ) -> bool {
     let compacted = contents.compaction.revision();
     let needs_diff = |live: LiveKey<'_>| {
+        let existed = || followed.is_some_and(|state| state.key(live.key).is_some());
         replicated < live.created
             && live.created < compacted
-            && (is_lock_key(live.key, live.lease) || before.key(live.key).is_some())
+            && (is_lock_key(live.key, live.lease) || existed())
     };
     compacted.0 <= replicated.0 + GAP_MAX && !contents.keys.iter().any(needs_diff)
 }
