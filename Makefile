@@ -1,7 +1,7 @@
 # The entry points for developers and CI.
 
 TARGETS = setup build static-binary notices dist image release gate publish lint fast chart test test-rest \
-  test-all test-long check demo bench soak soak-kubernetes monitoring page
+  test-all check demo bench soak soak-kubernetes monitoring page
 .PHONY: help prerequisites $(TARGETS)
 
 CARGO ?= cargo
@@ -119,9 +119,6 @@ test-rest:
 
 test-all:
 	tests/tools/share-processors.sh $(NEXTEST) $(ONLY)
-
-# The former name for a part of `test-all`.
-test-long: test-all
 
 check: lint test-all
 

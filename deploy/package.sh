@@ -39,24 +39,6 @@ find "$tree/$doc" -name '*.sh' -exec chmod +x {} +
 # The source tree is not packaged, so links into it become plain text.
 source_link='\[([^]]+)\]\((\.\./)*(src|tests|proto|fixtures|CONTRIBUTING\.md)([/#][^)]*)?\)'
 find "$tree/$doc" -name '*.md' -exec sed -Ei "s,$source_link,\1,g" {} +
-# Earlier versions installed these paths, and configurations refer to them. They are copies, because
-# neither dpkg nor tar replaces a directory with a link.
-cp -r "$tree/$doc"/deploy/{monitoring,kubernetes,haproxy,etcd-syncer.yaml,etcd-syncer.service} "$tree/$doc/"
-cp -r "$tree/$doc/deploy/runbooks" "$tree/$doc/"
-sed -i -e 's|](\.\./\([^.]\)|](../deploy/\1|g' -e 's|](\.\./\.\./|](../|g' \
-  "$tree/$doc"/runbooks/*.md
-# The alert rules of earlier versions name these runbooks, which are now parts of others.
-for runbooks in "$tree/$doc"/{deploy/,}runbooks; do
-  for page in absent deletions-held halted headroom-low no-progress; do
-    ln -s not-in-sync.md "$runbooks/$page.md"
-  done
-  for page in certificate-expires check-old database-nearly-full ordered-writes-fallback replicas-together; do
-    ln -s failover-at-risk.md "$runbooks/$page.md"
-  done
-  for page in clients-left-behind standby-changed; do
-    ln -s split-brain.md "$runbooks/$page.md"
-  done
-done
 "$native" man-pages "$tree/share/man/man1"
 gzip -9n "$tree"/share/man/man1/*
 mkdir -p "$tree"/share/{bash-completion/completions,zsh/site-functions,fish/vendor_completions.d}

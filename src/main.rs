@@ -6,7 +6,7 @@ mod name_service;
 use std::process::ExitCode;
 
 use etcd_syncer_base::exit::{Exit, Fatal};
-use etcd_syncer_command::standard_error;
+use etcd_syncer_command::console::standard_error;
 
 /// mimalloc restores a long log in two thirds of the time that glibc's allocator takes. jemalloc is
 /// about as fast, but takes eight times as long to compile, and fixes the page size at build time,
@@ -18,6 +18,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 const PURGE_DELAY_MILLISECONDS: std::ffi::c_long = 10;
 
 fn main() -> ExitCode {
+    etcd_syncer_net::service_files::keep_new_files_private();
     mimalloc::option_set(mimalloc::sys::mi_option_purge_delay, PURGE_DELAY_MILLISECONDS);
     let code = match run() {
         Ok(exit) => exit.code(),

@@ -63,7 +63,7 @@ pub use scratch::check_space;
 pub use standing::Standing;
 pub use store::{Access, CredentialsSource, KEY_MISSING, KeyFile, Location, Store};
 pub use unpack::{SnapshotKey, open_snapshot};
-pub use users::ArchivedUsers;
+pub use users::{ArchivedUsers, BCRYPT_COST};
 
 #[cfg(test)]
 mod fold_tests;

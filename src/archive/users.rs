@@ -6,6 +6,9 @@ use etcd_syncer_model::pipeline::resolve::AuthState;
 use etcd_syncer_model::snapshot::{self, RecordDecodeError};
 use prost::Message as _;
 
+/// etcd's default for `--bcrypt-cost`.
+pub const BCRYPT_COST: u32 = 10;
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ArchivedUsers {
     pub auth: AuthState,

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use etcd_client::AlarmType;
+use etcd_syncer_base::command_hints::ConnectionFlags;
 use etcd_syncer_base::etcd::version::Version;
 use etcd_syncer_base::text::{Command, Message, Side, message};
 use etcd_syncer_replica::standby::OVERSIZED_BYTES_MAX;
@@ -85,14 +86,17 @@ pub(super) fn malformed(url: &str) -> Option<&'static str> {
 
 /// The remedy for a standby's alarms. The alarms of a switchover must not be cleared, because they
 /// keep clients from writing to an old primary.
-pub(super) fn alarm_remedy(is_frozen: bool, kinds: &[AlarmType]) -> Message {
+pub(super) fn alarm_remedy(
+    standby: &ConnectionFlags,
+    is_frozen: bool,
+    kinds: &[AlarmType],
+) -> Message {
     let disarm = Command::etcdctl(Side::Standby, "alarm disarm");
     if is_frozen {
         message![
             "do not clear these alarms: this cluster is an old primary, and they have kept \
-             clients from writing to it since a switchover. Run ",
-            Command::syncer("switch --back"),
-            " to make it a standby"
+             clients from writing to it since a switchover. To make it a standby, ",
+            standby.way_back()
         ]
     } else if kinds.contains(&AlarmType::Corrupt) {
         message![
@@ -201,7 +205,7 @@ mod tests {
             (false, &[full, damaged], "replace it"),
             (false, &[full], "--quota-backend-bytes"),
         ] {
-            let remedy = alarm_remedy(is_frozen, kinds);
+            let remedy = alarm_remedy(&ConnectionFlags::default(), is_frozen, kinds);
             assert!(remedy.contains(words), "{kinds:?}: {remedy}");
         }
     }

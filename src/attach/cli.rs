@@ -2,15 +2,17 @@
 
 use std::io::{self, Write};
 
-use etcd_syncer_base::command_hints::{ConfigFile, Connections};
+use etcd_syncer_base::command_hints::Connections;
 use etcd_syncer_base::etcd::ids::MemberId;
 use etcd_syncer_base::exit::{Cause, Exit, Fatal, fatal};
 use etcd_syncer_base::text::message;
-use etcd_syncer_command::confirm::{confirm, is_confirmed};
-use etcd_syncer_command::output::{print_json, print_wrapped};
+use etcd_syncer_command::console::confirm::{confirm, is_confirmed};
+use etcd_syncer_command::console::output::{print_json, print_wrapped};
+use etcd_syncer_command::console::terminal::Screen;
 use etcd_syncer_command::sites::direction::ToSite;
-use etcd_syncer_command::terminal::Screen;
-use etcd_syncer_config::{ClusterConfig, Config, PrimaryArgs, RunArgs, TlsArgs, advertised_url};
+use etcd_syncer_config::{
+    ClusterConfig, Config, FenceArgs, PrimaryArgs, RunArgs, TlsArgs, advertised_url,
+};
 use etcd_syncer_net::client::log_if_slow;
 use etcd_syncer_roles::{Contents, End};
 use itertools::Itertools as _;
@@ -30,6 +32,8 @@ pub struct Attach {
     pub to: ToSite,
     #[command(flatten)]
     pub(super) run: RunArgs,
+    #[command(flatten)]
+    fence: FenceArgs,
 }
 
 /// Options of `detach`.
@@ -81,18 +85,15 @@ struct Attached<'a> {
     added: Option<Added>,
 }
 
-pub fn attach(
-    args: Attach,
-    file: Option<&ConfigFile>,
-    connections: &mut Connections,
-) -> Result<Exit, Fatal> {
+pub fn attach(args: Attach, connections: &mut Connections) -> Result<Exit, Fatal> {
     let mut config = args.run.check()?;
+    config.fencing = args.fence.fencing();
     *connections = config.connections();
     check_logins(&config)?;
     let survey = etcd_syncer_command::runtime()?
         .block_on(log_if_slow("reading the roles of the sites", check_roles(&config)))?;
-    config.is_failback = file.is_some_and(|file| file.is_reversed)
-        || survey.is_some_and(|survey| survey.contents(End::Source) == Some(Contents::Promoted));
+    config.is_failback =
+        survey.is_some_and(|survey| survey.contents(End::Source) == Some(Contents::Promoted));
     let Some(peers) = config.source.learner().cloned() else {
         if let Some(client) = &config.primary {
             return check_watch(&config, client, &args.flags);
@@ -125,7 +126,7 @@ pub fn attach(
         && let Some(member) = member
     {
         let restart = match preflight.extension.as_ref().and_then(|change| change.replacement) {
-            _ if options.config.topology().keeps_service_running => "",
+            _ if options.config.topology().is_pair() => "",
             Some(Replacement::UpdateMakesVoter) => " RESTART THE OTHER INSTANCES.",
             Some(Replacement::RanWithoutStandby) => " An instance of the old learner now exits.",
             Some(Replacement::AheadOfStandby | Replacement::BlocksResync) | None => "",
@@ -141,7 +142,7 @@ pub fn attach(
 }
 
 async fn mark(config: &Config) -> Result<(), Fatal> {
-    if !config.topology().follows_roles {
+    if !config.topology().is_pair() {
         return Ok(());
     }
     log_if_slow("writing the first checkpoint", mark_standby(config)).await

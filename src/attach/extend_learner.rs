@@ -69,7 +69,7 @@ async fn replacement_for_site(
     primary: &PrimaryMembers,
     learner: MemberId,
 ) -> Option<Replacement> {
-    if !config.topology().is_exclusive {
+    if !config.topology().is_pair() {
         return None;
     }
     let stream = StandbyStream::read(config, primary.cluster).await?;

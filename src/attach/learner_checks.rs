@@ -51,7 +51,7 @@ pub(super) fn check(
              its log"
         ),
     };
-    if topology.keeps_service_running {
+    if topology.is_pair() {
         let found = format!("{reason}, so the learner is removed and added again");
         return report.warning("learner", found, None);
     }

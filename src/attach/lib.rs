@@ -23,6 +23,7 @@ pub mod cli;
 mod data_dir;
 mod detach;
 mod extend_learner;
+mod fencing;
 mod learner_checks;
 mod learner_use;
 mod platform;
@@ -86,7 +87,8 @@ impl AttachOptions {
                 extension = Extension::plan(config, primary, learner, urls).await;
             }
             // A rejoin first checks the primary alone.
-            let topology = config.primary.as_ref().map_or(Topology::FLAT, ClusterConfig::topology);
+            let topology =
+                config.primary.as_ref().map_or(Topology::OneWay, ClusterConfig::topology);
             learner_checks::check(primary, learner, extension.as_ref(), topology, &mut report);
             let connected = PrimaryConnection::connect(config, primary, &mut report).await;
             connection = report.passed(connected);
@@ -98,11 +100,12 @@ impl AttachOptions {
             // Reachability is tested only if the learner has not been added yet.
             if primary.learner_id.is_none() {
                 let checked =
-                    reachability::check(&self.peers, topology.follows_roles, primary, &mut report)
+                    reachability::check(&self.peers, topology.is_pair(), primary, &mut report)
                         .await;
                 listener = report.passed(checked).flatten();
             }
         }
+        fencing::check_learner(config, &mut report);
         let used_bytes = connection.as_ref().map(|connection| connection.used_bytes);
         data_dir::check(config, used_bytes, &mut report);
         let cluster = connection.as_ref().map(|connection| &connection.cluster);

@@ -11,7 +11,7 @@ use etcd_syncer_base::etcd::member::Member;
 use etcd_syncer_base::etcd::version::Version;
 use etcd_syncer_base::text::plural::pluralize;
 use etcd_syncer_base::text::{Command, Escape as _, Message, Side, message};
-use etcd_syncer_command::freeze_alarms::Freezing as _;
+use etcd_syncer_command::old_primary::freeze_alarms::Freezing as _;
 use etcd_syncer_config::{ClusterConfig, Config, RaftSettings};
 use etcd_syncer_model::pipeline::plan::auth::StandbyLogin;
 use etcd_syncer_model::pipeline::resolve::Rules;

@@ -5,6 +5,7 @@ pub(super) mod limits;
 mod moves;
 mod ordered_writes;
 mod primary_flags;
+mod protection;
 mod revisions;
 mod users_and_history;
 
@@ -12,9 +13,10 @@ use etcd_client::AlarmType;
 use etcd_syncer_base::etcd::ids::{ClusterId, MemberId};
 use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_base::text::{Escape as _, message};
-use etcd_syncer_command::freeze_alarms::Freezing as _;
-use etcd_syncer_command::standby_members::{find_divergence, find_missing};
-use etcd_syncer_command::standby_version::find_unsupported_version;
+use etcd_syncer_command::old_primary::freeze_alarms::Freezing as _;
+use etcd_syncer_command::probes::client_certificates;
+use etcd_syncer_command::probes::standby_members::{find_divergence, find_missing};
+use etcd_syncer_command::probes::standby_version::find_unsupported_version;
 use etcd_syncer_config::{ClusterConfig, Config};
 use etcd_syncer_net::client::Role;
 use etcd_syncer_net::client::auth_session::AuthSession;
@@ -38,9 +40,6 @@ pub(super) async fn check(
     used_bytes: Option<u64>,
     report: &mut Checklist<'_>,
 ) {
-    for warning in config.replica.scope.prefixes().warnings() {
-        report.warning("scope", warning, None);
-    }
     let mut standby = client.open_without_retries();
     // `first_contact` explains a refusal.
     if let Err(failure) = standby.cluster().find_reachable_endpoint().await
@@ -58,7 +57,7 @@ pub(super) async fn check(
     let contact = match first_contact(&mut standby, &claim).await {
         Ok(contact) => contact,
         Err(error) => {
-            let swapped = if let ContactError::NotEmpty { cluster, .. } = &error {
+            let swapped = if let ContactError::NotEmpty(cluster, _) = &error {
                 swapped_reason(config, *cluster).await
             } else {
                 None
@@ -77,6 +76,11 @@ pub(super) async fn check(
     if let (Some(learner), Some(index)) = (learner, resume_index(checkpoint)) {
         check_acknowledged(config, primary, learner, index, report);
     }
+    if let Some(primary) = &config.primary
+        && let Err(open) = client_certificates::check(primary, client).await
+    {
+        report.error("auth", open, None);
+    }
     revisions::check(config, &contact, report).await;
     Box::pin(moves::check(config, client, report)).await;
     if let Some(found) = find_unsupported_version(&client.members()).await {
@@ -85,7 +89,11 @@ pub(super) async fn check(
     let checking =
         users_and_history::check(config, client, primary.cluster, checkpoint.is_none(), report);
     if let Err(failure) = checking.await {
-        report.error("standby", message!["cannot look for other clients: ", failure], None);
+        report.error(
+            "standby",
+            message!["cannot check the users and other clients: ", failure],
+            None,
+        );
     }
     if let Err(fatal) = check_limits(config, client, &contact, primary, used_bytes, report).await {
         report.error("standby", fatal.message, None);
@@ -182,7 +190,7 @@ async fn check_limits(
         let found = format!("the standby has alarms: {}", alarm_list(&alarms));
         let kinds: Vec<AlarmType> = alarms.iter().map(|(_, kind)| *kind).collect();
         let is_frozen = !cluster.half_frozen_by().await?.is_empty();
-        let remedy = check_rules::alarm_remedy(is_frozen, &kinds);
+        let remedy = check_rules::alarm_remedy(&standby.connection_flags, is_frozen, &kinds);
         report.error("limits", found, Some(remedy));
         return Ok(());
     }
@@ -305,7 +313,7 @@ fn check_requests(
     let Some(smallest) = standby.iter().min_by_key(|member| member.request_bytes) else {
         return;
     };
-    let exchanges_roles = config.topology().follows_roles || config.is_failback;
+    let exchanges_roles = config.topology().is_pair() || config.is_failback;
     let can_exceed = has_ordered_writes && check_rules::fits_a_proposal(primary_limit);
     let remedy = |bytes| format!("start the standby's members with --max-request-bytes={bytes}");
     let primary_size = size(primary_limit);

@@ -3,7 +3,7 @@
 use etcd_syncer_base::etcd::member::Member;
 use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_base::text::{Command, message};
-use etcd_syncer_command::primary_status::require_one_cluster;
+use etcd_syncer_command::old_primary::primary_status::require_one_cluster;
 use etcd_syncer_config::{ClusterConfig, Config};
 use etcd_syncer_net::client::Cluster;
 use etcd_syncer_replica::find_checkpoint;
@@ -52,6 +52,7 @@ async fn check(
     let members = members.unwrap_or_default();
     chain::check(config, cluster, report).await;
     super::v2_api::check(cluster, report).await;
+    super::fencing::check_watch(config, cluster, report).await;
     data_dir::check(config, used_bytes, report);
     if config.archive.is_some() {
         check_snapshot_permission(cluster, report).await;
@@ -77,7 +78,7 @@ async fn check_replication(
     match cluster.try_listing_users().await {
         _ if config.replica.scope.is_shared() => report.ok("users", NOT_SHARED),
         Ok(()) => report.ok("users", "can be read"),
-        Err(failure) if failure.is_permission_denied() && config.topology().follows_roles => {
+        Err(failure) if failure.is_permission_denied() && config.topology().is_pair() => {
             let found = "the primary's user lacks role root, so that site could neither be frozen \
                          in a move, nor rejoin";
             let remedy = "grant role root to etcd-syncer's user in both sites";

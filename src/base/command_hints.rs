@@ -75,6 +75,8 @@ pub struct Connections {
     pub is_for_all_streams: bool,
     /// The learner's peer URLs, separated by commas.
     pub peer_urls: String,
+    /// The value of `--fence-primary`, if the operator has set one.
+    pub fence_primary: Option<bool>,
     pub config: Option<ConfigFile>,
 }
 
@@ -82,11 +84,8 @@ pub struct Connections {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ConfigFile {
     pub path: PathBuf,
-    pub is_reversed: bool,
     /// The names of the options that a flag or a variable has set instead.
     pub overridden: Vec<String>,
-    /// The file sets `fence-primary`, to either value.
-    pub decides_fencing: bool,
 }
 
 /// `stream` for `--stream=green`.
@@ -95,9 +94,36 @@ fn option_name(option: &str) -> &str {
     name.split_once('=').map_or(name, |(name, _)| name)
 }
 
+/// Replaces each option `--ROLE-NAME` of the primary or the standby in a message with the result of
+/// `rename(ROLE, NAME)`, if there is one. Text between backticks is a command that was completed
+/// earlier, and stays as it is.
+pub fn with_renamed_options(
+    message: &Message,
+    rename: impl Fn(&str, &str) -> Option<String>,
+) -> Message {
+    let renamed = |word: &str| {
+        let (role, rest) = word.strip_prefix("--")?.split_once('-')?;
+        if !["primary", "standby"].contains(&role) {
+            return None;
+        }
+        let name = rest.split(|c: char| !c.is_ascii_lowercase() && !"-*".contains(c)).next()?;
+        Some(rename(role, name)? + &rest[name.len()..])
+    };
+    let outside_commands = |text: &str| {
+        let mut is_command = false;
+        let words = text.split_inclusive([' ', '(', '\'', '`']).map(|word| {
+            let replaced = renamed(word).filter(|_| !is_command);
+            is_command ^= word.ends_with('`');
+            replaced.unwrap_or_else(|| word.to_owned())
+        });
+        words.collect()
+    };
+    message.map(outside_commands, |command| command)
+}
+
 impl ConfigFile {
     /// Adds this file to the command, and those of `options` that the file does not supply.
-    pub fn complete(&self, mut command: Command, mut options: Vec<String>) -> Command {
+    pub fn complete(&self, command: Command, mut options: Vec<String>) -> Command {
         let names: Vec<String> =
             options.iter().map(|option| option_name(option).to_owned()).collect();
         // A user without a password file shows that the command needs the password's variable.
@@ -113,17 +139,13 @@ impl ConfigFile {
             name == "all-streams" || is_overridden || is_of_etcdctl || needs_variable(name)
         });
         options.push(format!("--config={}", self.path.display()));
-        options.extend(self.is_reversed.then(|| "--reverse".to_owned()));
-        if self.decides_fencing {
-            command = command.without("--fence-primary");
-        }
         command.connected(options)
     }
 }
 
 impl ConnectionFlags {
     pub fn topology(&self) -> Topology {
-        self.site.as_ref().map_or(Topology::FLAT, |site| site.topology)
+        self.site.as_ref().map_or(Topology::OneWay, |site| site.topology)
     }
 
     /// The path that an option of etcdctl, such as `cacert`, is set to.
@@ -147,6 +169,14 @@ impl ConnectionFlags {
         }
         let host = self.host().map(|host| format!(" ({host})"));
         format!("{id}{}", host.unwrap_or_default())
+    }
+
+    /// How this cluster becomes a standby, if it is an old primary.
+    pub fn way_back(&self) -> Message {
+        match &self.site {
+            Some(site) => message!["run ", Command::syncer("rejoin").arg(&site.name)],
+            None => "convert the configuration to sites, and rejoin it (runbook rejoin.md)".into(),
+        }
     }
 
     /// The command that adds a stream's learner to the primary.
@@ -269,7 +299,14 @@ impl Connections {
 
     /// The part of `complete` that is the same for all streams: it leaves the commands unchanged.
     pub fn rename_options(&self, message: &Message) -> Message {
-        message.map(|text| self.with_site_options(text), |command| command)
+        with_renamed_options(message, |role, option| {
+            let cluster = if role == "primary" { &self.primary } else { &self.standby };
+            let site = &cluster.site.as_ref()?.name;
+            let is_of_site = [&SITE_CLIENT_OPTIONS[..], &SITE_PEER_OPTIONS, &["*"]]
+                .iter()
+                .any(|options| options.contains(&option));
+            is_of_site.then(|| format!("sites.{site}.{option}"))
+        })
     }
 
     /// How to make the leader send the snapshot that the standby waits for.
@@ -278,35 +315,6 @@ impl Connections {
             return "remove the learner, add it again, and restart etcd-syncer".into();
         };
         self.complete(&message!["run ", Command::syncer("rejoin").arg(&site.name)])
-    }
-
-    /// Text between backticks is a command that was completed earlier, and stays as it is.
-    fn with_site_options(&self, text: &str) -> String {
-        let mut is_command = false;
-        let words = text.split_inclusive([' ', '(', '`']).map(|word| {
-            let replaced = self.site_option(word).filter(|_| !is_command);
-            is_command ^= word.ends_with('`');
-            replaced.unwrap_or_else(|| word.to_owned())
-        });
-        words.collect()
-    }
-
-    /// The place in the file of the flat option with which `word` starts, and the rest of the word.
-    fn site_option(&self, word: &str) -> Option<String> {
-        let (role, rest) = word.strip_prefix("--")?.split_once('-')?;
-        let cluster = match role {
-            "primary" => &self.primary,
-            "standby" => &self.standby,
-            _ => return None,
-        };
-        let site = &cluster.site.as_ref()?.name;
-        let option = rest
-            .split(|character: char| !character.is_ascii_lowercase() && !"-*".contains(character))
-            .next()?;
-        let is_of_site = [&SITE_CLIENT_OPTIONS[..], &SITE_PEER_OPTIONS, &["*"]]
-            .iter()
-            .any(|options| options.contains(&option));
-        is_of_site.then(|| format!("sites.{site}.{rest}"))
     }
 
     pub fn connect(&self, command: Command) -> Command {
@@ -350,6 +358,8 @@ impl Connections {
                 if !self.primary.endpoints.is_empty() {
                     options.extend(primary());
                 }
+                let fence = self.fence_primary.filter(|_| command.lacks_fence_option());
+                options.extend(fence.map(|value| format!("--fence-primary={value}")));
                 self.with_options(command, options)
             }
         }
@@ -367,20 +377,10 @@ impl Connections {
         }
     }
 
-    /// The command that starts a failback after this stream's promotion. `None` unless the file
-    /// has all connection options.
-    pub fn failback(&self) -> Option<Command> {
-        if let Some(replaced) = &self.primary.site {
-            return Some(self.connect(Command::syncer("rejoin").arg(&replaced.name)));
-        }
-        let is_connection =
-            |name: &String| name.starts_with("primary-") || name.starts_with("standby-");
-        let mut reversed = self.clone();
-        let file =
-            reversed.config.as_mut().filter(|file| !file.overridden.iter().any(is_connection))?;
-        file.is_reversed = !file.is_reversed;
-        let command = reversed.connect(Command::syncer("switch --back"));
-        Some(command).filter(|_| !self.is_for_all_streams && !self.primary.endpoints.is_empty())
+    /// The command that makes the replaced primary a standby. `None` without sites.
+    pub fn rejoin_after_move(&self) -> Option<Command> {
+        let replaced = self.primary.site.as_ref()?;
+        Some(self.connect(Command::syncer("rejoin").arg(&replaced.name)))
     }
 }
 
@@ -417,7 +417,7 @@ mod tests {
             stream: "s".to_owned(),
             is_for_all_streams: false,
             peer_urls: "http://us:2390".to_owned(),
-            config: None,
+            ..Connections::default()
         }
     }
 
@@ -458,21 +458,16 @@ mod tests {
             let mut file = ConfigFile { path: "/c".into(), ..ConfigFile::default() };
             change(&mut file);
             let connections = Connections { config: Some(file), ..connections() };
-            let promote = connections.connect(Command::syncer("promote --fence-primary"));
-            let back = connections.failback().map(|command| format!("; {command}"));
-            format!("{promote}{}", back.unwrap_or_default()).replace("etcd-syncer ", "")
+            let connections = Connections { fence_primary: Some(false), ..connections };
+            connections.connect(Command::syncer("promote")).to_string().replace("etcd-syncer ", "")
         };
         assert_eq!(
-            with(|file| file.decides_fencing = true),
-            "promote --config=/c; switch --back --config=/c --reverse"
-        );
-        assert_eq!(
-            with(|file| file.is_reversed = true),
-            "promote --fence-primary --config=/c --reverse; switch --back --config=/c"
+            with(|file| file.overridden = vec!["fence-primary".into()]),
+            "promote --fence-primary=false --config=/c"
         );
         assert_eq!(
             with(|file| file.overridden = vec!["standby-user".into(), "yes".into()]),
-            "promote --fence-primary --standby-user=us --config=/c"
+            "promote --standby-user=us --config=/c"
         );
     }
 
@@ -484,7 +479,7 @@ mod tests {
         assert_eq!(&*connections.complete(flat), flat);
         [connections.primary.site, connections.standby.site] = ["paris", "berlin"].map(|name| {
             Some(NamedSite {
-                topology: Topology::SITES,
+                topology: Topology::Pair,
                 name: name.to_owned(),
                 file: ConfigFile::default(),
             })

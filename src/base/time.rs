@@ -4,10 +4,9 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use chrono::{DateTime, FixedOffset, Local, NaiveDateTime, SecondsFormat};
-use itertools::Itertools as _;
+use chrono::{DateTime, FixedOffset, SecondsFormat};
 
-use crate::text::{Message, message};
+use crate::text::Message;
 
 /// Milliseconds since the Unix epoch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -61,26 +60,8 @@ fn parse_with_zone(text: &str) -> Option<DateTime<FixedOffset>> {
     FORMATS.iter().find_map(|format| DateTime::parse_from_str(&text, format).ok())
 }
 
-/// Parses a time that has no zone, or a zone's name such as `CET`, which it ignores.
-fn parse_without_zone(text: &str) -> Option<NaiveDateTime> {
-    const FORMATS: [&str; 5] = ["%FT%T%.f", "%F %T%.f", "%FT%R", "%F %R", "%a %b %e %T %Y"];
-    let is_zone = |word: &str| word.chars().all(|letter| letter.is_ascii_uppercase());
-    let text = text.split_whitespace().filter(|word| !is_zone(word)).join(" ");
-    FORMATS.iter().find_map(|format| NaiveDateTime::parse_from_str(&text, format).ok())
-}
-
-fn invalid_time(text: &str) -> Message {
-    let local = parse_without_zone(text).and_then(|time| time.and_local_timezone(Local).single());
-    let Some(local) = local else {
-        return "expected a time with its zone, such as 2026-03-01T14:05:00Z, or an age, such as 10m"
-            .into();
-    };
-    let local = local.to_rfc3339_opts(SecondsFormat::AutoSi, false);
-    message![
-        "the time needs its offset from UTC",
-        hint = "if you mean the time zone of this host, pass {local}"
-    ]
-}
+const EXPECTED: &str = "expected a time with its offset from UTC, such as 2026-03-01T14:05:00Z or \
+                        2026-03-01T15:05:00+01:00, or an age, such as 10m";
 
 impl Timestamp {
     pub fn now() -> Self {
@@ -97,7 +78,7 @@ impl Timestamp {
         }
         let time = parse_with_zone(text);
         let time = time.and_then(|time| u64::try_from(time.timestamp_millis()).ok());
-        time.map(Self).ok_or_else(|| invalid_time(text))
+        time.map(Self).ok_or_else(|| EXPECTED.into())
     }
 
     #[must_use]

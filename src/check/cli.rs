@@ -6,8 +6,8 @@ use etcd_syncer_base::command_hints::{ConnectionFlags, Connections};
 use etcd_syncer_base::exit::{Cause, Exit, Fatal};
 use etcd_syncer_base::text::plural::pluralize;
 use etcd_syncer_base::text::{Command, Escape as _, Message, Side, ToMessage, message};
-use etcd_syncer_command::output;
-use etcd_syncer_command::standby_members::find_divergence;
+use etcd_syncer_command::console::output;
+use etcd_syncer_command::probes::standby_members::find_divergence;
 use etcd_syncer_config::{EnsembleArgs, PrimaryArgs, StandbyArgs, StreamName};
 use etcd_syncer_net::client::log_if_slow;
 use etcd_syncer_source::zookeeper::operator_requests::Request;
@@ -74,7 +74,7 @@ fn check_zookeeper(args: Args) -> Result<Exit, Fatal> {
     let scope = args.zookeeper.scope(&ensemble.chroot)?;
     let standby = args.standby.check()?.with_promoted_fallback();
     let runtime = etcd_syncer_command::runtime()?;
-    etcd_syncer_command::logging::warn_of_retired();
+    etcd_syncer_command::console::logging::warn_of_retired();
     let requests = [args.repair.then_some(Request::Compare), args.take.then_some(Request::Take)];
     let requests: Vec<Request> = requests.into_iter().flatten().collect();
     let comparison = super::zookeeper::check(

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use etcd_syncer_base::etcd::ids::{LeaseId, Revision};
 use etcd_syncer_base::text::Escape as _;
 use etcd_syncer_model::pipeline::resolve::KeyMeta;
-use etcd_syncer_replica::key_diff::{self, ExpectedKey, KeyMismatch};
+use etcd_syncer_replica::keys::key_diff::{self, ExpectedKey, KeyMismatch};
 use etcd_syncer_replica::standby::KeyValue;
 use itertools::merge_join_by;
 

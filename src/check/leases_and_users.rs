@@ -12,11 +12,11 @@ use std::time::Duration;
 use etcd_syncer_base::etcd::ids::{LeaseId, RaftIndex, Revision};
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::plural::pluralize;
-use etcd_syncer_command::stray_users::ReplicatedUsers;
-use etcd_syncer_command::user_differences::{
+use etcd_syncer_command::probes::stray_users::ReplicatedUsers;
+use etcd_syncer_command::probes::user_differences::{
     Finding, ROUND_INTERVAL, ROUNDS, differing_users, store_of,
 };
-use etcd_syncer_command::wait_for_stream::{self, Goal};
+use etcd_syncer_command::stream::wait_for_stream::{self, Goal};
 use etcd_syncer_config::ClusterConfig;
 use etcd_syncer_model::pipeline::liveness_probe;
 use etcd_syncer_model::pipeline::plan::auth::{Name, Store, UserSelection};

@@ -33,12 +33,12 @@ use etcd_syncer_base::etcd::pager::{Landmarks, Pager};
 use etcd_syncer_base::etcd::range::KeyRange;
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::{Message, message};
-use etcd_syncer_command::diverged_history::diverged_history_message;
-use etcd_syncer_command::primary_status::require_one_cluster;
-use etcd_syncer_command::stray_users::{ReplicatedUsers, StrayPasswords};
-use etcd_syncer_command::user_differences::Finding;
-use etcd_syncer_command::v2_keys;
-use etcd_syncer_command::wait_for_stream::with_direction_hint;
+use etcd_syncer_command::old_primary::primary_status::require_one_cluster;
+use etcd_syncer_command::probes::stray_users::{ReplicatedUsers, StrayPasswords};
+use etcd_syncer_command::probes::user_differences::Finding;
+use etcd_syncer_command::probes::v2_keys;
+use etcd_syncer_command::stream::diverged_history::diverged_history_message;
+use etcd_syncer_command::stream::wait_for_stream::with_direction_hint;
 use etcd_syncer_config::ClusterConfig;
 use etcd_syncer_model::ledger::checkpoint::{Checkpoint, Phase};
 use etcd_syncer_model::pipeline::reserved;
@@ -169,7 +169,7 @@ impl CheckOptions {
         }
         comparison.compare_copies(&mut report).await?;
         drop(comparison);
-        report.v2_keys = v2_keys::find(self.primary.session.tls(), &self.primary.endpoints).await;
+        report.v2_keys = v2_keys::find(&self.primary.session, &self.primary.endpoints).await;
         match self.compare_leases_and_users(quiet).await {
             Ok(state) => {
                 report.quiet = state.quiet;
@@ -200,7 +200,11 @@ impl CheckOptions {
         replicated: &ReplicatedUsers,
         report: &mut CheckReport,
     ) -> Result<(), Fatal> {
-        if self.quick || self.bytes_per_second_max.is_some() {
+        if self.bytes_per_second_max.is_some() && replicated.has_comparable_passwords() {
+            report.passwords_not_compared = Some(message![
+                "they are read from a snapshot, which --max-rate cannot limit",
+                hint = "use --quick instead, which reads no values from the primary"
+            ]);
             return Ok(());
         }
         let standby = self.standby.connect(Role::STANDBY).await?;

@@ -7,7 +7,7 @@
 use etcd_syncer_base::etcd::pager::Pager;
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_model::pipeline::reserved;
-use etcd_syncer_replica::key_diff;
+use etcd_syncer_replica::keys::key_diff;
 
 use super::reader::{Page, PageAndRecord, PageError, bytes_of};
 use super::{ATTEMPTS_MAX, CheckReport, Comparison, RETRY_DELAY};

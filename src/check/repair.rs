@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use etcd_client::{Txn, TxnOp};
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
-use etcd_syncer_command::wait_for_stream;
+use etcd_syncer_command::stream::wait_for_stream;
 use etcd_syncer_model::ledger::checkpoint::Holder;
 use etcd_syncer_model::pipeline::reserved;
 use etcd_syncer_model::pipeline::resolve::Rules;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use etcd_syncer_base::exit::{Exit, Fatal};
 use etcd_syncer_base::text::plural::pluralize;
 use etcd_syncer_base::text::{Escape as _, Message, message};
-use etcd_syncer_command::output;
+use etcd_syncer_command::console::output;
 use etcd_syncer_config::ClusterConfig;
 use etcd_syncer_model::pipeline::scope::Scope;
 use etcd_syncer_net::client::Role;

@@ -7,7 +7,7 @@ use etcd_syncer_base::command_hints::Connections;
 use etcd_syncer_base::exit::{Cause, Exit, Fatal, fatal};
 use etcd_syncer_base::text::plural::pluralize;
 use etcd_syncer_base::text::{Escape as _, message};
-use etcd_syncer_command::{confirm, output};
+use etcd_syncer_command::console::{confirm, output};
 use etcd_syncer_config::{StandbyArgs, StreamName};
 use etcd_syncer_model::pipeline::scope::Scope;
 use etcd_syncer_net::client::{RetryTimer, Role, log_if_slow};

@@ -2,7 +2,7 @@
 
 use etcd_syncer_base::exit::{Exit, Fatal};
 use etcd_syncer_base::text::message;
-use etcd_syncer_command::{confirm, output};
+use etcd_syncer_command::console::{confirm, output};
 use etcd_syncer_config::{StandbyArgs, StreamName};
 use etcd_syncer_net::client::{Role, log_if_slow};
 use etcd_syncer_source::zookeeper::operator_requests::{Request, describe, no_stream, scope_of};
@@ -30,7 +30,7 @@ pub(super) fn main(args: Args) -> Result<Exit, Fatal> {
         confirm::confirm(&question, message!["nothing was changed; ", state])?;
     }
     output::print_wrapped(&runtime.block_on(async {
-        let stop = etcd_syncer_command::signals::stop_on_signals(async {})?;
+        let stop = etcd_syncer_command::console::unix_signals::stop_on_signals(async {})?;
         Request::AllowDeletions.send(&standby, stream, &stop).await
     })?)?;
     Ok(Exit::Ok)

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::io::{self, Write};
 
 use etcd_syncer_base::exit::{Exit, Fatal};
-use etcd_syncer_command::option_sources::Sources;
-use etcd_syncer_command::output;
+use etcd_syncer_command::arguments::option_sources::Sources;
+use etcd_syncer_command::console::output;
 use etcd_syncer_config::{
-    Direction, FenceArgs, HookArgs, OptionOrigin, RunArgs, Setting, SiteOption,
+    Config, Direction, FenceArgs, HookArgs, OptionOrigin, RunArgs, Setting, SiteOption,
 };
 
 /// Options of `config`.
@@ -43,7 +43,8 @@ pub(super) fn main(sources: &Sources, reverse: Option<&Sources>) -> Result<Exit,
     };
     let mut result = Ok(Exit::Ok);
     for sources in [sources].into_iter().chain(reverse) {
-        let checked = sources.options::<Args>()?.run.check();
+        let Args { run, fence, .. } = sources.options()?;
+        let checked = run.check().map(|config| Config { fencing: fence.fencing(), ..config });
         for setting in etcd_syncer_config::settings(
             &all,
             &sources.matches,
@@ -52,8 +53,7 @@ pub(super) fn main(sources: &Sources, reverse: Option<&Sources>) -> Result<Exit,
         ) {
             report.add(setting, sources.file.direction.as_ref());
         }
-        result =
-            result.and(checked.map(|_| Exit::Ok).map_err(|error| sources.locate(error.into())));
+        result = result.and(checked.map(|_| Exit::Ok).map_err(|error| sources.locate(error)));
     }
     for settings in report.sites.values_mut() {
         settings.sort_by(|left, right| left.name.cmp(&right.name));
@@ -98,28 +98,15 @@ fn print(report: &Report, out: &mut impl Write) -> io::Result<()> {
 }
 
 fn print_settings(settings: &[Setting], indent: &str, out: &mut impl Write) -> io::Result<()> {
-    for Setting { name, value, source } in settings {
-        let setting = match value {
-            Some(value) => format!("{indent}{name}: {}", scalar(value)),
-            None => format!("{indent}# {name}: (not shown)"),
-        };
-        let source = match source {
+    for setting in settings {
+        let line = format!("{indent}{}", setting.to_yaml());
+        let source = match &setting.source {
             OptionOrigin::Flag => "command line",
             OptionOrigin::Environment { variable } => variable,
             OptionOrigin::File { file, line } => &format!("{file}:{line}"),
             OptionOrigin::Default => "default",
         };
-        writeln!(out, "{setting:<44} # {source}")?;
+        writeln!(out, "{line:<44} # {source}")?;
     }
     Ok(())
-}
-
-/// Formats a YAML scalar, in quotes if YAML would otherwise parse it as a different value.
-fn scalar(text: &str) -> String {
-    let read = serde_saphyr::from_str::<serde_json::Value>(text);
-    match read {
-        Ok(serde_json::Value::String(same)) if same == text => same,
-        Ok(value) if value.is_boolean() || value.is_number() => text.to_owned(),
-        Ok(_) | Err(_) => serde_json::Value::from(text).to_string(),
-    }
 }

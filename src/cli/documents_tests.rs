@@ -32,9 +32,10 @@ fn files(paths: &[&str], extension: &str) -> Vec<(PathBuf, String)> {
     found
 }
 
-/// All words in the operator documentation that start with `prefix`.
+/// All words in the operator documentation that start with `prefix`. The changelog is left out,
+/// because it names what was removed.
 fn named(prefix: &str) -> BTreeSet<String> {
-    let mut pages = files(&["README.md", "CHANGELOG.md", "deploy", "docs"], "md");
+    let mut pages = files(&["README.md", "deploy", "docs"], "md");
     pages.retain(|(path, _)| !path.ends_with("docs/development/architecture.md"));
     let is_gap = |c: char| !c.is_ascii_alphanumeric() && c != '_' && c != '-';
     let words: BTreeSet<String> = pages
@@ -132,7 +133,7 @@ fn options_and_variables_exist() {
 /// A test in `status::metrics` verifies the tables of the metrics page against the code.
 #[test]
 fn metrics_exist() {
-    let listed = read("docs/reference/metrics.md") + &read("docs/guides/upgrading.md");
+    let listed = read("docs/reference/metrics.md");
     for metric in named("etcd_syncer_") {
         let is_listed = ["`", "{"].iter().any(|end| listed.contains(&format!("| `{metric}{end}")));
         assert!(is_listed, "{metric}");

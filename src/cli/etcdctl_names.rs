@@ -6,10 +6,11 @@ use std::ffi::OsString;
 use clap::error::{ContextKind, ErrorKind};
 use clap::{Arg, ArgMatches, Command};
 use etcd_syncer_base::command_hints::ETCDCTL_OPTIONS;
+use etcd_syncer_base::etcd::url::first_shared;
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::{Message, message};
-use etcd_syncer_command::option_sources::without_empty_variables;
-use etcd_syncer_config::{ENDPOINTS_VARIABLE, OnlyCluster, variable};
+use etcd_syncer_command::arguments::option_sources::without_empty_variables;
+use etcd_syncer_config::{ENDPOINTS_VARIABLE, File, OnlyCluster, variable};
 
 use super::default_file;
 
@@ -18,7 +19,7 @@ use super::default_file;
 pub(super) enum Naming {
     /// With `--endpoints`. The other variables of etcdctl apply.
     Flag,
-    /// With `ETCDCTL_ENDPOINTS`.
+    /// With `ETCDCTL_ENDPOINTS`, which never names a standby.
     Variable,
     /// With etcd-syncer's own options, or not at all. No variable of etcdctl applies.
     Other,
@@ -55,7 +56,9 @@ impl Invocation<'_> {
                     || (self.variable)(&variable(name)).is_some())
         };
         let has_cluster = command.get_arguments().any(names_cluster);
-        if self.has_endpoints_variable() && !has_cluster && !self.has_empty_options {
+        let may_read =
+            OnlyCluster::of(command.get_name()).is_some_and(OnlyCluster::reads_endpoints_variable);
+        if may_read && self.has_endpoints_variable() && !has_cluster && !self.has_empty_options {
             Naming::Variable
         } else {
             Naming::Other
@@ -65,6 +68,10 @@ impl Invocation<'_> {
     /// The hint about etcdctl's names for a command that was given no cluster.
     pub(super) fn hint_if_missing(&self, subcommand: &str) -> Option<Message> {
         match (OnlyCluster::of(subcommand), self.has_endpoints_variable()) {
+            (Some(cluster), _) if !cluster.reads_endpoints_variable() => Some(message![
+                "as for etcdctl, --endpoints works too, but {ENDPOINTS_VARIABLE} never selects a \
+                 standby"
+            ]),
             (Some(_), false) => {
                 Some(message!["as for etcdctl, --endpoints and {ENDPOINTS_VARIABLE} work too"])
             }
@@ -72,6 +79,20 @@ impl Invocation<'_> {
             (Some(_), true) | (None, false) => None,
         }
     }
+}
+
+/// True if `endpoints`, as in `ETCDCTL_ENDPOINTS`, has a URL that `file` gives for `cluster`. The
+/// URLs of a primary also identify its standby.
+pub(super) fn is_described(cluster: OnlyCluster, file: &File, endpoints: &str) -> bool {
+    let urls = |list: &str| -> Vec<String> {
+        let urls = list.split(|c: char| c.is_whitespace() || c == ',' || c == ';');
+        let addresses = urls.filter_map(|url| url.rsplit("://").next());
+        addresses.filter(|it| !it.is_empty()).map(|it| format!("http://{it}")).collect()
+    };
+    let own = cluster.own_name("endpoints");
+    let options = [own.as_str(), "primary-endpoints", "application-endpoint"];
+    let known = options.map(|option| urls(&file.values(option).join(","))).concat();
+    first_shared(&known, urls(endpoints).iter()).is_some()
 }
 
 /// Replaces clap's tip for an unknown option of etcdctl, which would name any similar option.
@@ -142,7 +163,9 @@ mod tests {
         for (line, expected) in [
             ("undo", Naming::Variable),
             ("undo --cacert=ca.crt --archive=file:///a", Naming::Variable),
-            ("replay --snapshot=a.db", Naming::Variable),
+            ("detach", Naming::Variable),
+            ("replay --snapshot=a.db", Naming::Other),
+            ("resync", Naming::Other),
             ("undo --endpoints=host:2", Naming::Flag),
             ("resync --endpoints host:2", Naming::Flag),
             ("undo --primary-endpoints=host:2", Naming::Other),
@@ -152,9 +175,30 @@ mod tests {
             assert_eq!(naming(line, &set, false), expected, "{line}");
         }
         assert_eq!(naming("undo", &[], false), Naming::Other);
-        assert_eq!(naming("replay --snapshot=a.db", &set, true), Naming::Other);
-        let both = [ENDPOINTS_VARIABLE, "ETCD_SYNCER_STANDBY_ENDPOINTS"];
-        assert_eq!(naming("replay --snapshot=a.db", &both, false), Naming::Other);
+        assert_eq!(naming("undo", &set, true), Naming::Other);
+        let both = [ENDPOINTS_VARIABLE, "ETCD_SYNCER_PRIMARY_ENDPOINTS"];
+        assert_eq!(naming("undo", &both, false), Naming::Other);
+    }
+
+    #[test]
+    fn the_variable_agrees_with_a_file_that_has_one_of_its_urls() {
+        let path = tempfile::NamedTempFile::new().unwrap();
+        let text = "primary-endpoints: [https://p1:1, https://p2:1]\nstandby-endpoints: s1:1,s2:1\n\
+                    application-endpoint: https://router:1";
+        std::fs::write(&path, text).unwrap();
+        let options = crate::cli::parse::file_options(&crate::cli::command());
+        let file = File::read(path.path(), &options).unwrap();
+        for (endpoints, expected) in [
+            ("P2:1", [true, true]),
+            ("https://p3:1,https://p1:1/", [true, true]),
+            ("router:1", [true, true]),
+            ("http://s2:1", [false, true]),
+            ("https://p1:2", [false, false]),
+            ("staging:1,", [false, false]),
+        ] {
+            let agrees = |verb| is_described(OnlyCluster::of(verb).unwrap(), &file, endpoints);
+            assert_eq!(["undo", "resync"].map(agrees), expected, "{endpoints}");
+        }
     }
 
     #[test]

@@ -5,8 +5,8 @@ use std::io::{self, Write as _};
 
 use clap::{ArgMatches, Command};
 use etcd_syncer_base::exit::Fatal;
-use etcd_syncer_command::confirm::prompt_for_password;
-use etcd_syncer_command::option_sources::{Sources, usage_error};
+use etcd_syncer_command::arguments::option_sources::{Sources, usage_error};
+use etcd_syncer_command::console::confirm::prompt_for_password;
 use etcd_syncer_config::{EtcdctlEnvironment, OnlyCluster, PrimaryArgs, TlsArgs};
 
 use super::etcdctl_names::{Invocation, Naming};

@@ -42,13 +42,6 @@ const MORE_EXAMPLES: &[Example] = &[
         line: "etcd-syncer switch --abort",
     },
     Example {
-        command: "switch",
-        caption: "Without sites, start a failback by making the old primary (10.0.0.1) a standby \
-                  of the new primary:",
-        line: "etcd-syncer switch --back --standby-endpoints=http://10.0.0.1:2379 \\
-    --primary-endpoints=http://10.1.0.1:2379",
-    },
-    Example {
         command: "check",
         caption: "Repair the differences:",
         line: "etcd-syncer check --repair",
@@ -56,6 +49,8 @@ const MORE_EXAMPLES: &[Example] = &[
 ];
 
 pub(super) fn main(args: &Args) -> Result<Exit, Fatal> {
+    // The pages are for all users.
+    etcd_syncer_net::service_files::restore_umask();
     let mut program = super::command().disable_help_subcommand(true);
     program.build();
     let written =
@@ -122,7 +117,7 @@ mod tests {
         for Example { command, caption, .. } in MORE_EXAMPLES {
             assert!(read(&format!("etcd-syncer-{command}.1")).contains(caption));
         }
-        assert!(read("etcd-syncer-switch.1").contains("2379 \\e\n    \\-\\-primary"));
+        assert!(read("etcd-syncer-replay.1").contains("etcd \\e\n    \\-\\-"));
         assert!(read("etcd-syncer-dump-wal.1").contains(".SH OPTIONS"));
         assert!(read("etcd-syncer.1").contains(".TP\n64\n"));
     }

@@ -15,11 +15,9 @@ mod man_pages;
 #[cfg(test)]
 mod options_tests;
 mod parse;
-#[cfg(test)]
-mod released_tests;
 mod replay;
 mod resync;
-pub(crate) mod seed;
+mod seed;
 mod status;
 mod version;
 
@@ -30,8 +28,8 @@ use etcd_syncer_attach::cli as attach;
 use etcd_syncer_base::command_hints::Connections;
 use etcd_syncer_base::exit::{Cause, Exit, Fatal, fatal};
 use etcd_syncer_check::cli as check;
-use etcd_syncer_command::logging;
-use etcd_syncer_command::option_sources::Sources;
+use etcd_syncer_command::arguments::option_sources::Sources;
+use etcd_syncer_command::console::logging;
 use etcd_syncer_command::sites::direction::{self, Wanted};
 use etcd_syncer_config::{OnlyCluster, Retired, lenient};
 use etcd_syncer_daemon::cli as run;
@@ -57,11 +55,6 @@ struct Cli {
         value_name = "FILE"
     )]
     config: Option<PathBuf>,
-    /// For a failback without sites: exchange the two clusters of --config. The users stay, the
-    /// instance's ports are 100 higher, and its data directory is a subdirectory. Flags are not
-    /// exchanged.
-    #[arg(long, global = true, help_heading = PROCESS)]
-    reverse: bool,
     #[command(subcommand)]
     command: Command,
 }
@@ -74,7 +67,8 @@ enum Command {
     #[command(alias = "sync")]
     Run(Box<run::Args>),
     /// Show the replication status of a running instance or, with --standby-endpoints on the
-    /// command line, of all streams of a standby. Exits with code 0 if they are in sync.
+    /// command line, of all streams of a standby. Exits with code 0 if they are in sync, unless
+    /// applications use the wrong cluster, or the primary does not continue its archive.
     Status(Box<status::Args>),
     /// Print each setting of `run` and where it comes from, without connecting to a cluster.
     Config(Box<config::Args>),
@@ -84,8 +78,8 @@ enum Command {
     Replay(Box<replay::Args>),
     /// Create the initial database of a standby, so that it preserves the primary's revisions.
     Seed(Box<seed::Args>),
-    /// Failover: promote the standby after the primary is lost. If the primary is still running,
-    /// both clusters can accept writes (split brain).
+    /// Failover: promote the standby after the primary is lost, and freeze the primary if it
+    /// returns.
     #[command(visible_alias = "failover")]
     Promote(moves::Promote),
     /// Switchover: freeze a healthy primary, and promote the standby without data loss. Your load
@@ -105,7 +99,7 @@ enum Command {
     /// List the keys without an owner in the scope of a ZooKeeper stream or a shared stream, and
     /// give them to the stream. It then updates or deletes them as its source does.
     AdoptKeys(adopt_keys::Args),
-    /// Restart a stream from a new snapshot of the primary.
+    /// Save the standby's database, and restart a stream from a new snapshot of the primary.
     Resync(resync::Args),
     /// List the restorable times and the gaps of an archive.
     Archive(archive::list::Args),
@@ -242,7 +236,7 @@ fn execute(
     let connections = &mut Connections::default();
     let result = match command {
         Command::Config(_) => return config::main(sources, reverse_sources),
-        Command::Attach(args) => attach::attach(*args, file.as_ref(), connections),
+        Command::Attach(args) => attach::attach(*args, connections),
         Command::Detach(args) => {
             let other_site = match reverse.map(|reverse| &reverse.options.command) {
                 Some(Command::Detach(other_site)) => Some(other_site),
@@ -257,7 +251,7 @@ fn execute(
         Command::Status(args) => status::main(&args, sources),
         Command::Replay(args) => replay::main(*args, connections),
         Command::Seed(args) => seed::main(*args, sources, connections),
-        Command::Promote(args) => moves::promote(args, file, sources.data_dir.clone(), connections),
+        Command::Promote(args) => moves::promote(args, sources, connections),
         Command::Switch(args) => moves::switch(args, sources, connections),
         Command::Rejoin(args) => moves::rejoin::main(*args, connections),
         Command::Drill(args) => moves::drill(args, connections),

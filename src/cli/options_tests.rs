@@ -199,7 +199,8 @@ fn the_manual_lists_the_retired_options() {
         .map(|name| format!("`--{name}`"))
         .collect();
     let retired = Vec::from_iter(retired).join(", ");
-    let page = std::fs::read_to_string(PAGE.replace("reference/options", "guides/upgrading"));
+    let page =
+        std::fs::read_to_string(PAGE.replace("reference/options", "reference/configuration"));
     assert!(page.unwrap().contains(&retired), "{retired}");
 }
 

@@ -2,7 +2,6 @@
 //! configuration file.
 
 use std::ffi::OsString;
-use std::io::{self, IsTerminal as _};
 use std::path::{Path, PathBuf};
 
 use clap::parser::ValueSource;
@@ -10,11 +9,11 @@ use clap::{Arg, ArgMatches, Command, Parser};
 use etcd_syncer_base::command_hints::ConfigFile;
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::message;
-use etcd_syncer_command::option_sources::{Sources, file_error, usage_error, with_file};
-use etcd_syncer_command::output;
+use etcd_syncer_command::arguments::option_sources::{Sources, file_error, usage_error, with_file};
+use etcd_syncer_command::console::output;
 use etcd_syncer_config::{ENDPOINTS_VARIABLE, File, OnlyCluster, Retired, is_unset};
 
-use super::etcdctl_names::{self, Invocation};
+use super::etcdctl_names::{self, Invocation, is_described};
 use super::etcdctl_variables::{self, notify};
 use super::{default_file, help};
 
@@ -33,7 +32,7 @@ pub(super) fn parse<P: Parser>(
 ) -> Result<Vec<Parsed<P>>, Fatal> {
     let typed: Vec<OsString> = arguments.collect();
     let arguments = without_empty_options(&command, typed.iter().cloned());
-    let command = help::as_requested(command, &arguments, io::stdout().is_terminal());
+    let command = help::as_requested(command, &arguments);
     let has_empty_options = arguments.len() < typed.len();
     let variable = &|name: &str| std::env::var_os(name);
     let invocation = Invocation { arguments: &arguments, has_empty_options, variable };
@@ -46,9 +45,12 @@ pub(super) fn parse<P: Parser>(
         Err(help) => return output::ignore_broken_pipe(help.print()).map(|()| Vec::new()),
     };
     etcd_syncer_config::check_variables(&command, &matches)?;
-    let is_reversed = matches.get_flag("reverse");
     if let Some(path) = matches.get_one::<PathBuf>("config") {
-        return with_options_of(path, &command, &matches, &invocation);
+        let parsed = with_options_of(path, &command, &matches, &invocation)?;
+        if matches.value_source("config") == Some(ValueSource::EnvVariable) {
+            require_one_cluster(&parsed, path, &matches, &invocation)?;
+        }
+        return Ok(parsed);
     }
     let mut sources =
         Sources { data_dir: data_dir_variable().map(PathBuf::from), ..Sources::default() };
@@ -59,39 +61,62 @@ pub(super) fn parse<P: Parser>(
     if needs_file && Path::new(path).exists() {
         let parsed = with_options_of(Path::new(path), &command, &matches, &invocation);
         match parsed {
-            Err(error) if default_file::is_optional(&matches) && !is_reversed => {
+            Err(error) if default_file::is_optional(&matches) => {
                 notify(&format!("Not using {path}: {}", error.message.cause()));
             }
             parsed => {
                 notify(&format!("Using {path}."));
-                let verb = matches.subcommand_name().unwrap_or_default();
-                note_unread_variable(parsed.as_deref().unwrap_or_default(), verb, &invocation);
-                return parsed;
+                let parsed = parsed?;
+                require_one_cluster(&parsed, Path::new(path), &matches, &invocation)?;
+                return Ok(parsed);
             }
         }
     } else if needs_file {
         let hint = message!["{path} does not exist, so pass your configuration file with --config"];
         sources.hints_if_missing.push(hint);
     }
-    if is_reversed {
-        return Err(fatal![
-            Cause::Usage,
-            "--reverse needs --config",
-            hint = "without a file, exchange the values of the --primary-* and --standby-* options"
-        ]);
-    }
     Ok(vec![Parsed::new(&command, matches, sources, &invocation)?])
 }
 
-/// A host with a configuration file may still have etcdctl's variables for another cluster.
-fn note_unread_variable<P>(parsed: &[Parsed<P>], verb: &str, invocation: &Invocation<'_>) {
-    let is_read = parsed.iter().any(|parsed| parsed.sources.named_as_for_etcdctl.is_some());
-    if invocation.has_endpoints_variable() && OnlyCluster::of(verb).is_some() && !is_read {
-        notify(&format!(
-            "{ENDPOINTS_VARIABLE} is not read. To use that cluster instead of the file, pass \
-             --endpoints."
-        ));
+/// Fails if a file that the command line does not name has selected the command's cluster, and
+/// etcdctl's variable names another. `config` only reports that.
+fn require_one_cluster<P>(
+    parsed: &[Parsed<P>],
+    path: &Path,
+    matches: &ArgMatches,
+    invocation: &Invocation<'_>,
+) -> Result<(), Fatal> {
+    let verb = matches.subcommand_name().unwrap_or_default();
+    let cluster = OnlyCluster::of(if verb == "config" { "undo" } else { verb });
+    let Some(cluster) = cluster.filter(|_| invocation.has_endpoints_variable()) else {
+        return Ok(());
+    };
+    let endpoints = (invocation.variable)(ENDPOINTS_VARIABLE).unwrap_or_default();
+    let directions = || parsed.iter().map(|parsed| &parsed.sources);
+    let is_selected = directions().any(|sources| {
+        // `--from` replaces the cluster, and `--to` names one of the file's sites.
+        let is_named =
+            verb == "seed" && ["from", "to"].iter().any(|id| sources.matches.contains_id(id));
+        sources.file.value(&cluster.own_name("endpoints")).is_some() && !is_named
+    });
+    let agrees = directions()
+        .any(|sources| is_described(cluster, &sources.whole_file, &endpoints.to_string_lossy()));
+    if !is_selected || agrees {
+        return Ok(());
     }
+    let path = path.display();
+    let conflict = format!("{ENDPOINTS_VARIABLE} and {path} may name different clusters");
+    if verb == "config" {
+        notify(&format!("{conflict}, so undo and similar commands need --config or --endpoints."));
+        return Ok(());
+    }
+    let unset = if matches.contains_id("config") { "unset ETCD_SYNCER_CONFIG, and " } else { "" };
+    Err(fatal![
+        Cause::Usage,
+        conflict,
+        hint = "for the file's cluster, pass --config={path}",
+        hint = "for the variable's, {unset}pass --endpoints=\"${ENDPOINTS_VARIABLE}\""
+    ])
 }
 
 fn data_dir_variable() -> Option<OsString> {
@@ -113,20 +138,15 @@ fn with_options_of<P: Parser>(
     let Some((verb, given)) = matches.subcommand() else {
         return Err(fatal![Cause::Usage, "a command is missing"]);
     };
-    let is_reversed = matches.get_flag("reverse");
     let find = |name| command.find_subcommand(name).cloned().unwrap_or_default();
     let file = File::read(path, &file_options(command))?;
     let as_written = file.clone();
     let data_dir = data_dir_variable().or_else(|| file.value("data-dir").map(OsString::from));
-    let mut overridden = given_options(&find(verb), given);
-    overridden.extend(is_reversed.then(|| "reverse".to_owned()));
-    let directions = file.directions(&overridden)?.into_iter().map(|file| {
-        let whole_file = if is_reversed { file.reversed(&overridden) } else { file };
+    let overridden = given_options(&find(verb), given);
+    let directions = file.directions(&overridden)?.into_iter().map(|whole_file| {
         let config_file = ConfigFile {
             path: whole_file.absolute_path().unwrap_or_default(),
-            is_reversed,
             overridden: overridden.clone(),
-            decides_fencing: whole_file.value("fence-primary").is_some(),
         };
         let file = whole_file.clone().in_effect(&find(verb), given);
         let command = command

@@ -10,8 +10,8 @@ use etcd_syncer_base::etcd::version::Version;
 use etcd_syncer_base::exit::{Exit, Fatal};
 use etcd_syncer_base::text::Message;
 use etcd_syncer_base::text::plural::pluralize;
-use etcd_syncer_command::output;
-use etcd_syncer_command::value_parsers::{cluster, version};
+use etcd_syncer_command::arguments::value_parsers::{cluster, version};
+use etcd_syncer_command::console::output;
 use etcd_syncer_config::{ClusterConfig, LogFormat, SnapshotKeyArgs, StandbyArgs, StreamArgs};
 use etcd_syncer_replica::{FILES_REPLAY_LIMIT, ReplayLimit};
 use etcd_syncer_source::files::{self, ReplayFrom, ReplayReport, Tail};
@@ -23,10 +23,8 @@ const STOPS_WITHIN: Duration = Duration::from_secs(3);
 
 /// Options of `replay`.
 #[derive(Debug, clap::Args)]
-#[command(group(clap::ArgGroup::new("from").required(true).args(["data_dir", "snapshot", "log"])))]
-#[command(
-    override_usage = "etcd-syncer replay [OPTIONS] --data-dir DIR|--snapshot FILE|--log FILE"
-)]
+#[command(group(clap::ArgGroup::new("from").required(true).args(["data_dir", "snapshot"])))]
+#[command(override_usage = "etcd-syncer replay [OPTIONS] --data-dir DIR|--snapshot FILE")]
 pub(super) struct Args {
     /// Data directory of a stopped member of the primary, or a log from `run --capture`.
     /// Repeat the option for each available directory. The directories of a majority of the voters
@@ -42,9 +40,6 @@ pub(super) struct Args {
     /// directory written by `run --capture`.
     #[arg(long, value_name = "DIR", requires = "snapshot")]
     wal: Option<PathBuf>,
-    /// Log file written by `run --capture` of an older version. --data-dir also accepts it.
-    #[arg(long, value_name = "FILE")]
-    log: Option<PathBuf>,
     #[command(flatten)]
     standby: StandbyArgs,
     #[command(flatten)]
@@ -78,7 +73,7 @@ pub(super) struct Args {
 pub(super) fn main(args: Args, connections: &mut Connections) -> Result<Exit, Fatal> {
     let from = match args.snapshot {
         Some(file) => ReplayFrom::Snapshot { file, key: args.key.read(), wal: args.wal },
-        None => ReplayFrom::DataDirs(args.data_dir.into_iter().chain(args.log).collect()),
+        None => ReplayFrom::DataDirs(args.data_dir),
     };
     let standby = args.standby.check()?;
     let mut replica = args.stream.check(Some(&standby))?;
@@ -96,7 +91,7 @@ pub(super) fn main(args: Args, connections: &mut Connections) -> Result<Exit, Fa
         replica,
         dump_state: args.dump_state,
     };
-    etcd_syncer_command::logging::start_log(
+    etcd_syncer_command::console::logging::start_log(
         LogFormat::Text,
         tracing::Level::INFO,
         Events::default(),
@@ -117,7 +112,7 @@ async fn replay_until_stopped(
     standby: ClusterConfig,
     options: files::ReplayOptions,
 ) -> Result<ReplayReport, Fatal> {
-    let stop = etcd_syncer_command::signals::stop_on_signals(std::future::ready(()))?;
+    let stop = etcd_syncer_command::console::unix_signals::stop_on_signals(std::future::ready(()))?;
     let replay = tokio::spawn({
         let stop = stop.clone();
         async move {

@@ -1,16 +1,18 @@
 //! The arguments and output of `etcd-syncer resync`, which makes a stream start again from a
 //! snapshot.
 
-use std::io::{self, IsTerminal as _};
+use std::io;
+use std::path::{Path, PathBuf};
 
 use etcd_syncer_base::command_hints::{ConfigFile, Connections};
-use etcd_syncer_base::exit::{Cause, Exit, Fatal};
-use etcd_syncer_command::confirm::confirm;
-use etcd_syncer_command::output::print_wrapped;
+use etcd_syncer_base::exit::{Cause, Exit, Fatal, fatal};
+use etcd_syncer_command::console::confirm::confirm;
+use etcd_syncer_command::console::output::print_wrapped;
+use etcd_syncer_command::files::durable_directory::check_durable;
+use etcd_syncer_command::files::partial_file::PartialFile;
 use etcd_syncer_config::{StandbyArgs, StreamName};
-use etcd_syncer_net::client::log_if_slow;
+use etcd_syncer_net::client::{Cluster, log_if_slow};
 use etcd_syncer_replica::resync::{self, ResyncError};
-use etcd_syncer_replica::standby::Failure;
 
 /// Options of `resync`.
 #[derive(Debug, clap::Args)]
@@ -19,7 +21,10 @@ pub(super) struct Args {
     standby: StandbyArgs,
     #[command(flatten)]
     stream: StreamName,
-    /// Do not prompt for confirmation. Without a terminal, there is no prompt.
+    /// Directory in which a snapshot of the standby is saved first.
+    #[arg(long, value_name = "DIR", default_value = ".")]
+    dir: PathBuf,
+    /// Do not prompt for confirmation.
     #[arg(long)]
     yes: bool,
 }
@@ -32,9 +37,17 @@ pub(super) fn main(
     let standby = args.standby.check()?;
     *connections = standby.connections(None, &args.stream.name);
     connections.config = file;
-    // Scripts of earlier releases run without a terminal and without --yes.
-    if !args.yes && io::stdin().is_terminal() {
-        let stream = &args.stream.name;
+    let stream = &args.stream.name;
+    let runtime = etcd_syncer_command::runtime()?;
+    let failed = |error: ResyncError| Fatal::new(error.cause(), error);
+    let mut etcd = standby.open();
+    let checking = async {
+        etcd.cluster().find_reachable_endpoint().await?;
+        resync::check(&mut etcd, stream).await
+    };
+    runtime.block_on(log_if_slow("reading the stream", checking)).map_err(failed)?;
+    check_durable(&args.dir)?;
+    if !args.yes {
         let host = standby.connection_flags.host();
         let question = format!(
             "A resync leaves a gap in the archive, if there is one, and the next switchover may \
@@ -44,10 +57,14 @@ pub(super) fn main(
         );
         confirm(&question, "resync cancelled: nothing was changed")?;
     }
-    let request = resync::resync(standby.open(), &args.stream.name);
-    let checkpoint = etcd_syncer_command::runtime()?
+    // Only the operator can know whether the primary still has everything that the standby has.
+    let saved =
+        runtime.block_on(log_if_slow("saving the standby", save(etcd.cluster(), &args.dir)))?;
+    print_wrapped(&format!("Saved the standby's database in {}", saved.display()))?;
+    let request = resync::resync(etcd, stream);
+    let checkpoint = runtime
         .block_on(log_if_slow("marking the stream for a resync", request))
-        .map_err(|error| Fatal::new(cause(&error), error))?;
+        .map_err(failed)?;
     let snapshot_advice = if checkpoint.source.traits().waits_for_snapshots {
         "\nThe instance fetches the snapshot if it has the primary's endpoints and a login with \
          role root. Otherwise it waits for the leader to send one, and its status says how to \
@@ -55,7 +72,7 @@ pub(super) fn main(
     } else {
         ""
     };
-    let instance_advice = if standby.topology().keeps_service_running {
+    let instance_advice = if standby.topology().is_pair() {
         "A running instance of this stream resumes by itself."
     } else {
         "A halted instance of this stream resumes by itself. An instance that is replicating now \
@@ -71,14 +88,20 @@ pub(super) fn main(
     Ok(Exit::Ok)
 }
 
-fn cause(error: &ResyncError) -> Cause {
-    match error {
-        ResyncError::Standby(Failure::Refused(_)) => Cause::StandbyRefuses,
-        ResyncError::Standby(_)
-        | ResyncError::NoStream(_)
-        | ResyncError::Promoted(_)
-        | ResyncError::Busy(_) => Cause::Failed,
-        ResyncError::NoSnapshots(_) => Cause::Usage,
-        ResyncError::Unreadable { .. } => Cause::ForeignCheckpoint,
-    }
+/// Saves a snapshot durably, readable only by its owner. Returns the path.
+async fn save(standby: &Cluster, directory: &Path) -> Result<PathBuf, Fatal> {
+    let unwritable = |error: io::Error| {
+        fatal![
+            Cause::Failed,
+            format!("cannot save the standby in {}: {error}", directory.display()),
+            hint = "specify another directory with --dir"
+        ]
+    };
+    let header = standby.find_reachable_endpoint().await?;
+    let name = format!("standby-{}-{}.db", header.cluster, header.revision);
+    let path = std::path::absolute(directory.join(name)).map_err(unwritable)?;
+    let file = PartialFile::create(&path).map_err(unwritable)?;
+    standby.save(file.as_file().try_clone().map_err(unwritable)?).await?;
+    file.persist(true).map_err(unwritable)?;
+    Ok(path)
 }

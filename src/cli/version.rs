@@ -7,7 +7,7 @@ use clap::Command;
 use clap_complete::Shell;
 use etcd_syncer_base::etcd::version::Version;
 use etcd_syncer_base::exit::{Exit, Fatal};
-use etcd_syncer_command::output;
+use etcd_syncer_command::console::output;
 
 /// Options of `version`.
 #[derive(Debug, clap::Args)]

@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use etcd_syncer_archive::write::Settings;
 use etcd_syncer_archive::{Keep, KeyFile, Location, Policy, SnapshotKey, Store};
-use etcd_syncer_base::text::{Message, ToMessage as _, message};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
+use etcd_syncer_base::text::{Message, decode, message};
 use etcd_syncer_base::time::Clock;
 use etcd_syncer_net::tls::shown_path;
 
-use super::encoding;
-use super::error::ConfigError;
+use super::error::{invalid, invalid_archive, needs};
 use super::units::{period, size};
 use super::values::required;
 
@@ -29,7 +29,8 @@ pub struct ArchiveUrl {
     #[arg(long, env = "ETCD_SYNCER_ARCHIVE", value_name = "URL")]
     archive: Option<String>,
     /// Encrypt the archive with the first key in this file from age-keygen, and decrypt it or a
-    /// snapshot file with any of them. Use none for an archive without encryption.
+    /// snapshot file with any of them. Required to write to a bucket. Use none for an archive
+    /// without encryption.
     #[arg(long, env = "ETCD_SYNCER_ARCHIVE_KEY_FILE", value_name = "FILE")]
     archive_key_file: Option<PathBuf>,
     /// The file is read only once, because it may be a pipe.
@@ -99,7 +100,7 @@ impl ArchiveUrl {
         self.archive.is_some()
     }
 
-    pub fn open(self, stream: &str) -> Result<Store, ConfigError> {
+    pub fn open(self, stream: &str) -> Result<Store, Fatal> {
         let store = self.open_location(stream)?;
         Ok(match self.read_key_file().transpose()? {
             Some(file) => store.encrypted_by(file),
@@ -108,9 +109,9 @@ impl ArchiveUrl {
     }
 
     /// For a failover: without its key, an archive can still be listed.
-    pub fn open_even_without_key(self, stream: &str) -> Result<Store, ConfigError> {
+    pub fn open_even_without_key(self, stream: &str) -> Result<Store, Fatal> {
         match self.read_key_file() {
-            Some(Err(error)) => Ok(self.open_location(stream)?.without_keys(error.to_message())),
+            Some(Err(error)) => Ok(self.open_location(stream)?.without_keys(error.message)),
             Some(Ok(_)) | None => self.open(stream),
         }
     }
@@ -120,16 +121,15 @@ impl ArchiveUrl {
         match self.read_key_file() {
             None => SnapshotKey::NotSet,
             Some(Ok(file)) => SnapshotKey::File(file),
-            Some(Err(error)) => SnapshotKey::Unusable(error.to_message()),
+            Some(Err(error)) => SnapshotKey::Unusable(error.message),
         }
     }
 
     /// Parses the URL here and not in clap, whose error would quote a secret in it.
-    fn open_location(&self, stream: &str) -> Result<Store, ConfigError> {
+    fn open_location(&self, stream: &str) -> Result<Store, Fatal> {
         let url = required("archive", self.archive.clone())?;
-        let location =
-            Location::parse(&url).map_err(|why| ConfigError::Archive(why.to_message()))?;
-        Store::open(&location, stream).map_err(|why| ConfigError::Archive(why.to_message()))
+        let location = Location::parse(&url).map_err(invalid_archive)?;
+        Store::open(&location, stream).map_err(invalid_archive)
     }
 
     /// The value `none` overrides the setting of a file or a variable.
@@ -138,14 +138,14 @@ impl ArchiveUrl {
         path.filter(|path| path.as_os_str() != "none")
     }
 
-    fn read_key_file(&self) -> Option<Result<KeyFile, ConfigError>> {
+    fn read_key_file(&self) -> Option<Result<KeyFile, Fatal>> {
         let path = self.key_path()?;
         let opened = self.key_file.get_or_init(|| KeyFile::open(path.clone(), read_text));
-        Some(
-            opened
-                .clone()
-                .map_err(|why| ConfigError::ArchiveKeyFile { place: shown_path(path), why }),
-        )
+        Some(opened.clone().map_err(|why| {
+            let place = shown_path(path);
+            fatal![Cause::Usage, "cannot use --archive-key-file {place}: ", why]
+                .about_option("archive-key-file")
+        }))
     }
 }
 
@@ -162,7 +162,7 @@ fn read_text(path: &Path) -> Result<String, Message> {
             hint = "keep it, and use a decrypted copy that only etcd-syncer's user can read"
         ]);
     }
-    encoding::decode(&bytes)
+    decode(&bytes)
 }
 
 impl ArchiveArgs {
@@ -170,14 +170,27 @@ impl ArchiveArgs {
         self.url.is_given()
     }
 
-    pub(super) fn check(self, stream: &str) -> Result<Option<Settings>, ConfigError> {
+    pub(super) fn check(self, stream: &str) -> Result<Option<Settings>, Fatal> {
         if self.url.key_path().is_some() && !self.is_given() {
-            return Err(ConfigError::needs("--archive-key-file", "--archive"));
+            return Err(needs("--archive-key-file", "--archive"));
         }
         let counts = self.archive_keep.join(",");
-        let keep = Keep::parse(&counts)
-            .map_err(|why| ConfigError::invalid("archive-keep", &counts, why))?;
+        let keep = Keep::parse(&counts).map_err(|why| invalid("archive-keep", &counts, why))?;
+        let is_chosen = self.url.archive_key_file.is_some();
         let store = self.is_given().then(|| self.url.open(stream)).transpose()?;
+        if !is_chosen && store.as_ref().is_some_and(|store| !store.location.is_directory()) {
+            return Err(fatal![
+                Cause::Usage,
+                "an archive in a bucket needs --archive-key-file, or anyone who can read the \
+                 bucket could read every value",
+                hint = "create a key with `age-keygen -o archive.key`, set the option to that \
+                        file, and keep a copy off this host",
+                hint = "to write without encryption, or to continue an archive that has none, set \
+                        the option to none"
+            ]
+            .with_id("archive-key-required")
+            .about_option("archive"));
+        }
         Ok(store.map(|store| Settings {
             store,
             policy: Policy { period: self.archive_retention, keep },

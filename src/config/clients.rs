@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use etcd_syncer_base::command_hints::{ConnectionFlags, Connections, NamedSite};
-use etcd_syncer_base::etcd::secret::Credentials;
+use etcd_syncer_base::etcd::secret::{Credentials, Secret};
 use etcd_syncer_base::exit::{Cause, Fatal};
 use etcd_syncer_base::text::ToMessage;
 use etcd_syncer_base::topology::Topology;
@@ -18,13 +18,13 @@ use etcd_syncer_replica::promoted_user;
 use etcd_syncer_replica::standby::{EtcdStandby, PeerPort};
 
 use super::etcdctl::{self, EtcdctlLogin};
-use super::login::{self, PRIMARY_PASSWORD, Password, STANDBY_PASSWORD};
+use super::login::{self, OwnLogin, PRIMARY_PASSWORD, STANDBY_PASSWORD};
 use super::standby_peers::StandbyPeerArgs;
 use super::tls_options::TlsOptions;
 use super::units::timeout;
 use super::url::{self, Urls};
 use super::values::{absolute, min_version, required_list};
-use super::{ConfigError, NOTHING_SELECTED, sites};
+use super::{NOTHING_SELECTED, sites};
 
 /// The options for connecting to the standby.
 #[derive(Clone, Debug, clap::Args)]
@@ -286,18 +286,39 @@ impl StandbyArgs {
     }
 
     /// Validates the options, and reads the files that they specify.
-    pub fn check(self) -> Result<ClusterConfig, ConfigError> {
+    pub fn check(self) -> Result<ClusterConfig, Fatal> {
         required_list("standby-endpoints", self.standby_endpoints.clone())?;
         self.check_given()
     }
 
     /// Like `check`, but returns `None` if no endpoint is set.
-    pub fn check_optional(self) -> Result<Option<ClusterConfig>, ConfigError> {
+    pub fn check_optional(self) -> Result<Option<ClusterConfig>, Fatal> {
         let standby = self.check_given()?;
         Ok((!standby.endpoints.is_empty()).then_some(standby))
     }
 
-    fn check_given(self) -> Result<ClusterConfig, ConfigError> {
+    /// Only the login, for a standby that does not exist yet.
+    pub fn login(self) -> Result<OwnLogin, Fatal> {
+        let certificate = TlsOptions {
+            link: Link::Standby,
+            cert: self.standby_cert,
+            key: self.standby_key,
+            trusted_ca: None,
+            skip_verify: true,
+            min_version: self.tls.min_version,
+        };
+        let tls = certificate.load(Some(&String::new()), |settings| settings)?;
+        let certified = tls.as_ref().and_then(Tls::common_name);
+        let mut user = self.standby_user;
+        let password = match login::password(self.standby_password_file, STANDBY_PASSWORD)? {
+            Some(password) => Some(password),
+            None => login::split_off_password(&mut user, certified.as_deref())?,
+        };
+        let login::User { name, access } = login::user(user, password.is_some(), certified)?;
+        Ok(OwnLogin { user: name, access, password })
+    }
+
+    fn check_given(self) -> Result<ClusterConfig, Fatal> {
         let endpoints = self.standby_endpoints.concat();
         let name =
             self.standby_server_name.iter().map(|name| format!("--standby-server-name={name}"));
@@ -342,7 +363,7 @@ impl PrimaryArgs {
     }
 
     /// Validates the options. Returns `None` if no endpoint is set.
-    pub fn check(self, min_version: MinVersion) -> Result<Option<ClusterConfig>, ConfigError> {
+    pub fn check(self, min_version: MinVersion) -> Result<Option<ClusterConfig>, Fatal> {
         let endpoints: Vec<String> = self.primary_endpoints.into_iter().flatten().collect();
         if endpoints.is_empty() {
             return Ok(None);
@@ -399,12 +420,12 @@ struct ClientOptions {
     user: Option<String>,
     etcdctl: Option<EtcdctlLogin>,
     password_file: Option<PathBuf>,
-    password: Option<Password>,
+    password: Option<Secret>,
     timeout: Duration,
 }
 
 impl ClientOptions {
-    fn check(self) -> Result<ClusterConfig, ConfigError> {
+    fn check(self) -> Result<ClusterConfig, Fatal> {
         // As in etcdctl, a bare HOST:PORT uses TLS if any TLS option is set.
         let scheme = self.tls_options.given().map_or("http", |_| "https");
         let complete = |url: String| {
@@ -431,22 +452,18 @@ impl ClientOptions {
         let certified = tls.as_ref().and_then(Tls::common_name);
         let of_etcdctl = self.etcdctl.and_then(|login| login.password);
         let mut user = self.user;
-        let password =
-            match self.password.or(of_etcdctl.map(|secret| Password { secret, with_bom: None })) {
-                Some(password) => Some(password),
-                None => login::split_off_password(&mut user, certified.as_deref())?,
-            };
+        let password = match self.password.or(of_etcdctl) {
+            Some(password) => Some(password),
+            None => login::split_off_password(&mut user, certified.as_deref())?,
+        };
         let login::User { name: user, access } = login::user(user, password.is_some(), certified)?;
         connection_flags.user = password.is_some().then(|| user.clone());
-        let former_password = password.as_ref().and_then(|password| password.with_bom.clone());
-        let credentials =
-            password.map(|password| Credentials { name: user.clone(), password: password.secret });
+        let credentials = password.map(|password| Credentials { name: user.clone(), password });
         Ok(ClusterConfig {
             endpoints,
             user,
             access,
             session: AuthSession::new(credentials)
-                .with_fallback_password(former_password)
                 .with_password_file(self.password_file.and_then(login::rereadable))
                 .with_tls(tls),
             timeout: self.timeout,

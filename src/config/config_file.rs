@@ -11,18 +11,16 @@ use std::path::{Path, PathBuf};
 
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command};
-use etcd_syncer_base::text::{Message, Side, message};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
+use etcd_syncer_base::text::{Message, Side, decode, message};
 use etcd_syncer_base::topology::Topology;
 use etcd_syncer_net::tls::shown_path as shown;
 
-use super::error::ConfigError;
 use super::file_syntax::{Entry, is_named, option, parse};
-use super::misspelled_names::is_set;
 use super::sites::{self, Direction};
 use super::source::SourceKind;
 use super::values::absolute;
 use super::zookeeper::STREAM_WITH_SITES;
-use super::{encoding, reverse};
 
 /// The options in a configuration file. The default value stands for no file.
 #[derive(Clone, Debug, Default)]
@@ -39,47 +37,19 @@ impl File {
         (self.path != Path::new("")).then(|| absolute(&self.path))
     }
 
-    /// Reads a configuration file.
-    ///
-    /// # Errors
-    /// [`ConfigError::Read`], or [`ConfigError::Parse`], which includes a key that is not an option
-    /// of `known`.
-    pub fn read(path: &Path, known: &Command) -> Result<Self, ConfigError> {
-        let bytes = read_bounded(path).map_err(|source| ConfigError::Read {
-            place: if has_yaml_extension(path) {
+    /// Reads a configuration file, whose keys must be options of `known`.
+    pub fn read(path: &Path, known: &Command) -> Result<Self, Fatal> {
+        let bytes = read_bounded(path).map_err(|error| {
+            let place = if has_yaml_extension(path) {
                 absolute(path).display().to_string()
             } else {
                 shown(path)
-            },
-            source,
+            };
+            fatal![Cause::Usage, "cannot read the configuration {place}: ", error]
         })?;
-        let text = encoding::decode(&bytes);
-        let path = path.to_owned();
-        match text.and_then(|text| parse(&text, known)) {
-            Ok(entries) => Ok(Self { path, entries, direction: None }),
-            Err(why) => Err(ConfigError::Parse { path, why }),
-        }
-    }
-
-    /// The options for replicating from the standby to the primary. `overridden` has the names of
-    /// the options that a flag or a variable sets.
-    #[must_use]
-    pub fn reversed(mut self, overridden: &[String]) -> Self {
-        // A command without the standby's options does not list this variable as an override.
-        let has_other_login = is_set("ETCD_SYNCER_STANDBY_USER")
-            || overridden.iter().any(|name| reverse::LOGIN_OPTIONS.contains(&name.as_str()));
-        let exchanges_passwords =
-            !has_other_login && reverse::has_one_user_name(|name| self.value(name));
-        let defaults = reverse::defaults(|name| self.value(name));
-        self.entries.retain(|entry| !entry.values.is_empty());
-        for Entry { name, values, .. } in &mut self.entries {
-            *values = values.iter().map(|value| reverse::value(name, value)).collect();
-            *name = reverse::name(name, exchanges_passwords).to_owned();
-        }
-        for (name, value) in defaults {
-            self.set_default(name, value);
-        }
-        self
+        let entries = decode(&bytes).and_then(|text| parse(&text, known));
+        let entries = entries.map_err(|why| malformed(path, why))?;
+        Ok(Self { path: path.to_owned(), entries, direction: None })
     }
 
     /// The keys whose values differ, such as `archive` or `sites.paris.cert`.
@@ -105,14 +75,13 @@ impl File {
 
     /// The flat options for each direction in which the file allows replication. `overridden` has
     /// the names of the options that a flag or a variable sets.
-    pub fn directions(mut self, overridden: &[String]) -> Result<Vec<Self>, ConfigError> {
+    pub fn directions(mut self, overridden: &[String]) -> Result<Vec<Self>, Fatal> {
         let Some(sites) = self.entries.extract_if(.., |entry| entry.name == sites::KEY).next()
         else {
             return Ok(vec![self]);
         };
-        let invalid = |entry: &Entry, why: Message| ConfigError::Parse {
-            path: self.path.clone(),
-            why: message![format!("line {}: ", entry.line), why],
+        let invalid = |entry: &Entry, why: Message| {
+            malformed(&self.path, message![format!("line {}: ", entry.line), why])
         };
         let [first, second] = &sites.children[..] else {
             return Err(invalid(&sites, sites::wrong_shape()));
@@ -125,7 +94,7 @@ impl File {
             sites::check_in_file(&entry.name).map_err(|why| invalid(entry, why))?;
         }
         sites::check_overrides(overridden, self.topology_of_sites())
-            .map_err(ConfigError::NotWithSites)?;
+            .map_err(|why| Fatal::new(Cause::Usage, why))?;
         for site in [first, second] {
             if !site
                 .children
@@ -144,8 +113,8 @@ impl File {
 
     fn topology_of_sites(&self) -> Topology {
         match self.value(sites::ZOOKEEPER) {
-            Some(_) => Topology::INTO_PRIMARY,
-            None => Topology::SITES,
+            Some(_) => Topology::IntoPrimary,
+            None => Topology::Pair,
         }
     }
 
@@ -158,37 +127,41 @@ impl File {
             topology,
         });
         let is_used =
-            |entry: &&Entry| !topology.writes_to_primary || sites::is_for_clients(&entry.name);
+            |entry: &&Entry| !topology.writes_to_primary() || sites::is_for_clients(&entry.name);
         for (site, side) in [(primary, Side::Primary), (standby, Side::Standby)] {
             let options = site.children.iter().filter(is_used);
             file.entries.extend(options.filter_map(|entry| {
                 Some(Entry { name: sites::flat_name(&entry.name, side)?, ..entry.clone() })
             }));
         }
-        if topology.writes_to_primary {
+        if topology.writes_to_primary() {
             file.set_default("stream", STREAM_WITH_SITES.to_owned());
             return file;
         }
+        // A site is replaced as a whole, even if some of its keys are excluded.
         file.set_default("fence-primary", "true".to_owned());
         // A learner needs the peer ports of both sites anyway.
         let source = std::env::var("ETCD_SYNCER_SOURCE").ok();
         if SourceKind::named(source.as_deref().or(self.value("source"))).needs_learner() {
             file.set_default("standby-peer-urls", super::url::AUTO.to_owned());
         }
-        file.set_default("after-promotion", "stay".to_owned());
         file
     }
 
     /// True if the file describes a stream into whichever of two sites is the primary.
     pub fn writes_to_primary(&self) -> bool {
         let direction = self.direction.as_ref();
-        direction.is_some_and(|direction| direction.topology.writes_to_primary)
+        direction.is_some_and(|direction| direction.topology.writes_to_primary())
     }
 
     /// The value of a single-valued option.
     pub fn value(&self, name: &str) -> Option<&str> {
-        let entry = self.entries.iter().find(|entry| entry.name == name)?;
-        entry.values.first().map(String::as_str)
+        self.values(name).first().map(String::as_str)
+    }
+
+    pub fn values(&self, name: &str) -> &[String] {
+        let entry = self.entries.iter().find(|entry| entry.name == name);
+        entry.map_or(&[], |entry| &entry.values)
     }
 
     /// Drops the options that `command` does not have, or that a flag or variable overrides.
@@ -232,6 +205,10 @@ impl File {
         let name = self.direction.as_ref().map_or(name.clone(), |direction| direction.key_of(name));
         Some(format!("\n  {path}: line {line}: {name} {state}"))
     }
+}
+
+fn malformed(path: &Path, why: Message) -> Fatal {
+    fatal![Cause::Usage, format!("cannot read the configuration {}: ", path.display()), why]
 }
 
 /// Leaves out the keys without a value, which keep their default.

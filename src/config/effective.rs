@@ -13,9 +13,9 @@ use serde::Serialize;
 use super::login::{PASSWORDS, PasswordSource};
 use super::misspelled_names::is_set;
 use super::url::Listen;
-use super::{Config, File, Urls};
+use super::{Config, File, Hook, Urls};
 
-#[derive(Debug, Serialize)]
+#[derive(Clone, Debug, Serialize)]
 pub struct Setting {
     pub name: String,
     /// The value in the syntax of the option. `None` for a secret, or for text that may be one.
@@ -24,13 +24,33 @@ pub struct Setting {
     pub source: OptionOrigin,
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Clone, Debug, Serialize)]
 #[serde(tag = "source", rename_all = "snake_case")]
 pub enum OptionOrigin {
     Flag,
     Environment { variable: String },
     File { file: String, line: u64 },
     Default,
+}
+
+impl Setting {
+    /// The line of a configuration file. It is a comment if the value may be a secret.
+    pub fn to_yaml(&self) -> String {
+        match &self.value {
+            Some(value) => format!("{}: {}", self.name, scalar(value)),
+            None => format!("# {}: (not shown)", self.name),
+        }
+    }
+}
+
+/// Formats a YAML scalar, in quotes if YAML would otherwise parse it as a different value.
+fn scalar(text: &str) -> String {
+    let read = serde_saphyr::from_str::<serde_json::Value>(text);
+    match read {
+        Ok(serde_json::Value::String(same)) if same == text => same,
+        Ok(value) if value.is_boolean() || value.is_number() => text.to_owned(),
+        Ok(_) | Err(_) => serde_json::Value::from(text).to_string(),
+    }
 }
 
 /// Lists the options of `run` that have a value. `config` is `None` if validation failed.
@@ -89,6 +109,7 @@ fn derived(config: &Config, name: &str) -> Option<String> {
         "shared" if scope.is_shared() => Some("true".to_owned()),
         "revisions" if scope.is_shared() => Some("any".to_owned()),
         "compaction" if !config.source.has_compactions() => Some("none".to_owned()),
+        "fence-primary" => config.standby.as_ref().map(|_| config.fences_primary().to_string()),
         "data-dir" => Some(config.data_dir.display().to_string()),
         "listen-peer-url" => config.source.learner().map(|peers| {
             let scheme = if peers.listens_with_tls { "https" } else { "http" };
@@ -116,6 +137,12 @@ fn parsed(option: &Arg, matches: &ArgMatches) -> Option<String> {
     let has_login = |text: &std::ffi::OsStr| text.to_string_lossy().contains(['@', '?']);
     if id.starts_with("redis") || id == "zookeeper_servers" && matches.get_raw(id)?.any(has_login) {
         return None;
+    }
+    // The arguments of a hook may contain a token.
+    if id == "on_open" {
+        let command = matches.get_one::<String>(id)?;
+        let is_bare = Hook::program_of(command).unwrap_or_default() == command;
+        return is_bare.then(|| command.clone());
     }
     // The form NAME:PASSWORD.
     if id.ends_with("user") && matches.get_raw(id)?.any(|text| text.to_string_lossy().contains(':'))

@@ -4,11 +4,11 @@
 use std::ffi::OsString;
 
 use clap::{Arg, ArgMatches, Command};
-use etcd_syncer_base::command_hints::{ETCDCTL_OPTIONS, EtcdctlVariables};
+use etcd_syncer_base::command_hints::{ETCDCTL_OPTIONS, EtcdctlVariables, with_renamed_options};
 use etcd_syncer_base::etcd::secret::Secret;
+use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_base::text::Message;
 
-use super::ConfigError;
 use super::misspelled_names::is_set;
 use super::values::variable;
 
@@ -48,6 +48,12 @@ impl OnlyCluster {
         }
     }
 
+    /// True if `ETCDCTL_ENDPOINTS` alone may select this cluster. A shell's variable normally names
+    /// the cluster that serves the clients, which must not be taken for a standby.
+    pub fn reads_endpoints_variable(self) -> bool {
+        self.0 == "primary"
+    }
+
     /// Adds etcdctl's names to the options of each subcommand that has one cluster.
     pub fn add_aliases(program: Command) -> Command {
         program.mut_subcommands(|command| match Self::of(command.get_name()) {
@@ -73,21 +79,11 @@ impl OnlyCluster {
         self.own_name(name).replace('-', "_")
     }
 
-    /// Replaces this cluster's options in a message with etcdctl's names. Text between backticks is
-    /// a complete command, which may have two clusters, so it stays as it is.
+    /// Replaces this cluster's options in a message with etcdctl's names.
     pub fn with_etcdctl_names(self, message: &Message) -> Message {
-        let rename = |text: &str| {
-            ETCDCTL_OPTIONS.into_iter().fold(text.to_owned(), |text, name| {
-                text.replace(&format!("--{}", self.own_name(name)), &format!("--{name}"))
-            })
-        };
-        let outside_commands = |text: &str| {
-            let parts = text.split_inclusive('`').enumerate();
-            parts
-                .map(|(index, part)| if index % 2 == 0 { rename(part) } else { part.to_owned() })
-                .collect()
-        };
-        message.map(outside_commands, |command| command)
+        with_renamed_options(message, |role, name| {
+            (role == self.0 && ETCDCTL_OPTIONS.contains(&name)).then(|| format!("--{name}"))
+        })
     }
 }
 
@@ -108,7 +104,7 @@ pub struct EtcdctlEnvironment {
 
 impl EtcdctlEnvironment {
     /// `given` has the subcommand's options from all other sources.
-    pub fn read(cluster: OnlyCluster, given: &ArgMatches) -> Result<Self, ConfigError> {
+    pub fn read(cluster: OnlyCluster, given: &ArgMatches) -> Result<Self, Fatal> {
         let value_of = |name: &str| {
             let value = given.get_raw(&cluster.id(name))?.next()?;
             // A switch has the value `false` unless it is set.
@@ -126,8 +122,7 @@ impl EtcdctlEnvironment {
         let has_own_password =
             value_of("password-file").is_some() || is_set(&variable(&cluster.own_name("password")));
         let password = super::login::from_environment(PASSWORD_VARIABLE)?
-            .filter(|_| !user.is_empty() && !has_own_password)
-            .map(|password| password.secret);
+            .filter(|_| !user.is_empty() && !has_own_password);
         let lacks_password =
             !user.is_empty() && !user.contains(':') && !has_own_password && password.is_none();
         Ok(Self { cluster, variables, lacks_password, password })

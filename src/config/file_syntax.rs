@@ -19,7 +19,7 @@ use super::values::is_unset;
 #[derive(Clone, Debug)]
 pub(super) struct Entry {
     pub(super) name: String,
-    /// 0 for a default that `--reverse` or `sites` adds.
+    /// 0 for a default that `sites` adds.
     pub(super) line: u64,
     /// Empty for an option without a value, as templates often produce. Such an option keeps its
     /// default.

@@ -39,20 +39,33 @@ pub struct HookArgs {
     on_open_timeout: Duration,
 }
 
-#[derive(Clone, Copy, Debug, clap::Args)]
-#[command(next_help_heading = "Moving clients")]
-pub struct FenceArgs {
-    /// In a failover, freeze the old primary if it accepts writes, now or when it returns. Freezing
-    /// it later requires a running etcd-syncer with role root there, which `run` checks. Can also
-    /// be set by repeating `promote`. With sites, this is the default.
-    #[arg(long, env = "ETCD_SYNCER_FENCE_PRIMARY")]
-    pub fence_primary: bool,
-}
-
 #[derive(Clone, Debug)]
 pub struct Hook {
     pub command: String,
     pub timeout: Duration,
+}
+
+impl Hook {
+    /// The first word of a command. `None` unless it is a plain name or path, which the shell would
+    /// not interpret.
+    pub fn program_of(command: &str) -> Option<&str> {
+        let command = command.trim_start();
+        let is_plain = |character: char| character.is_alphanumeric() || "/._+-".contains(character);
+        let rest = command.trim_start_matches(is_plain);
+        let program = command.strip_suffix(rest)?;
+        let is_whole_word = rest.is_empty() || rest.starts_with([' ', '\t', '\n', ';', '|', '&']);
+        let is_function = rest.trim_start().starts_with('(');
+        (!program.is_empty() && is_whole_word && !is_function).then_some(program)
+    }
+
+    /// The command without its arguments, which may contain a token.
+    pub fn shown(&self) -> String {
+        match Self::program_of(&self.command) {
+            Some(program) if program == self.command.trim() => program.to_owned(),
+            Some(program) => format!("{program} ..."),
+            None => "a shell command".to_owned(),
+        }
+    }
 }
 
 #[derive(Clone, Debug)]

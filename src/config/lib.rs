@@ -9,17 +9,17 @@
 mod archive;
 mod clients;
 mod config_file;
+mod convert_to_sites;
 mod effective;
-mod encoding;
 mod error;
 mod etcdctl;
+mod fence_primary;
 mod file_syntax;
 mod hook;
 mod login;
 mod misspelled_names;
 mod primary_peers;
 mod retired;
-mod reverse;
 mod sites;
 mod snapshot_key;
 mod source;
@@ -35,15 +35,19 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_base::topology::Topology;
 
 pub use archive::ArchiveUrl;
 pub use clients::{ClusterConfig, PrimaryArgs, StandbyArgs, TlsArgs};
 pub use config_file::File;
+pub use convert_to_sites::{OLD_SITE, file_with_sites};
 pub use effective::{OptionOrigin, Setting, settings};
-pub use error::{ConfigError, NOTHING_SELECTED};
+pub use error::NOTHING_SELECTED;
 pub use etcdctl::{ENDPOINTS_VARIABLE, EtcdctlEnvironment, OnlyCluster};
-pub use hook::{ApplicationEndpoint, FenceArgs, Hook, HookArgs};
+pub use fence_primary::{FenceArgs, Fencing};
+pub use hook::{ApplicationEndpoint, Hook, HookArgs};
+pub use login::OwnLogin;
 pub use misspelled_names::{check_variables, unknown_variables};
 pub use primary_peers::{PeerArgs, RaftSettings};
 pub use retired::Retired;
@@ -200,16 +204,6 @@ struct ProcessArgs {
     )]
     on_new_history: OnNewHistory,
 
-    /// Action after a failover or switchover: guard the old primary against split brain for as long
-    /// as needed and then exit with code 18 (exit), or keep running and guarding (stay).
-    #[arg(
-        long,
-        env = "ETCD_SYNCER_AFTER_PROMOTION",
-        default_value = "exit",
-        value_parser = choice(AFTER_PROMOTION)
-    )]
-    after_promotion: AfterPromotion,
-
     /// When replication stops, write the metadata of the primary's keys and leases (no values) to
     /// this file, for comparison with the primary.
     #[arg(long, env = "ETCD_SYNCER_DUMP_STATE", value_name = "FILE")]
@@ -240,9 +234,6 @@ const LOG_LEVEL: &[(&str, Level)] = &[
 const ON_NEW_HISTORY: &[(&str, OnNewHistory)] =
     &[("halt", OnNewHistory::Halt), ("copy", OnNewHistory::Copy)];
 
-const AFTER_PROMOTION: &[(&str, AfterPromotion)] =
-    &[("exit", AfterPromotion::Exit), ("stay", AfterPromotion::Stay)];
-
 /// The minimum receive buffer that can follow a leader: a few of its largest messages.
 const RECEIVE_BYTES_MIN: usize = 16 << 20;
 
@@ -269,9 +260,7 @@ pub struct Config {
     pub receive_bytes_max: usize,
     pub snapshot_bytes_max: u64,
     pub on_new_history: OnNewHistory,
-    pub after_promotion: AfterPromotion,
-    /// A failover is meant to freeze the old primary.
-    pub fences_primary: bool,
+    pub fencing: Fencing,
     pub application_endpoint: Option<ApplicationEndpoint>,
     /// The standby is the old primary, whose limits have been enough for the clients so far.
     pub is_failback: bool,
@@ -286,26 +275,24 @@ pub enum OnNewHistory {
     Copy,
 }
 
-/// Whether `run` exits once a promotion has left it nothing to do.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum AfterPromotion {
-    Exit,
-    Stay,
-}
-
 impl Config {
     /// The standby, if it is one of two named sites whose roles may change.
     pub fn standby_site(&self) -> Option<&ClusterConfig> {
-        self.standby.as_ref().filter(|standby| standby.topology().follows_roles)
+        self.standby.as_ref().filter(|standby| standby.topology().is_pair())
+    }
+
+    /// True if a failover is meant to freeze the old primary.
+    pub fn fences_primary(&self) -> bool {
+        self.standby.is_some() && self.fencing.applies_to(self.replica.scope.prefixes())
     }
 
     /// An archive without a standby is flat.
     pub fn topology(&self) -> Topology {
-        self.standby.as_ref().map_or(Topology::FLAT, ClusterConfig::topology)
+        self.standby.as_ref().map_or(Topology::OneWay, ClusterConfig::topology)
     }
 
     /// Rejects the options that an archive lacks, or that would silently have no effect.
-    fn check_archive(self) -> Result<Self, ConfigError> {
+    fn check_archive(self) -> Result<Self, Fatal> {
         let learner = self.source.learner();
         let why = if self.archive.is_none() {
             return Ok(self);
@@ -324,7 +311,7 @@ impl Config {
         } else {
             return Ok(self);
         };
-        Err(ConfigError::Archive(why.into()))
+        Err(error::invalid_archive(why))
     }
 
     /// The URL that identifies this instance in checkpoints and on the status page: its peer URL,
@@ -365,6 +352,7 @@ impl Config {
     pub fn connections(&self) -> Connections {
         Connections {
             peer_urls: self.learner_urls(),
+            fence_primary: self.fencing.setting(),
             ..clients::connections(
                 self.standby.as_ref(),
                 self.primary.as_ref(),
@@ -399,7 +387,7 @@ pub enum LogFormat {
 
 impl RunArgs {
     /// Validates all options, and reads the files that they specify.
-    pub fn check(self) -> Result<Config, ConfigError> {
+    pub fn check(self) -> Result<Config, Fatal> {
         let min_version = self.standby.min_version();
         let standby = if self.archive.is_given() {
             self.standby.check_optional()?
@@ -424,7 +412,7 @@ impl RunArgs {
         };
         // The other site is only read for its role, through the configuration that writes to it.
         let has_other_source =
-            standby.as_ref().is_some_and(|standby| standby.topology().writes_to_primary);
+            standby.as_ref().is_some_and(|standby| standby.topology().writes_to_primary());
         let primary = self.primary.check(min_version)?.filter(|_| !has_other_source);
         let sources = SourceArgs {
             kind: self.source.source,
@@ -456,8 +444,7 @@ impl RunArgs {
             receive_bytes_max: process.receive_bytes_max,
             snapshot_bytes_max: process.snapshot_bytes_max,
             on_new_history: process.on_new_history,
-            after_promotion: process.after_promotion,
-            fences_primary: false,
+            fencing: Fencing::IfAllKeys,
             application_endpoint: None,
             is_failback: false,
             dump_state: process.dump_state,

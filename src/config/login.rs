@@ -6,11 +6,10 @@ use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
 use etcd_syncer_base::etcd::secret::Secret;
-use etcd_syncer_base::text::ToMessage;
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
+use etcd_syncer_base::text::{ToMessage, decode};
 use etcd_syncer_model::pipeline::plan::auth::StandbyLogin;
 use etcd_syncer_net::client::password_file::PasswordFile;
-
-use super::{ConfigError, encoding};
 
 /// The longest password that bcrypt accepts.
 const PASSWORD_BYTES_MAX: usize = 72;
@@ -35,19 +34,19 @@ pub(super) const PASSWORDS: [PasswordSource; 3] =
     [STANDBY_PASSWORD, PRIMARY_PASSWORD, ZOOKEEPER_PASSWORD];
 
 const TOO_LONG: &str = "it is longer than etcd's limit of 72 bytes";
-const BOM: &str = "\u{feff}";
-
-pub(super) struct Password {
-    pub(super) secret: Secret,
-    /// The password with its leading byte-order mark, if it had one. Earlier releases treated the
-    /// mark as part of the password, and may have created etcd-syncer's user with it.
-    pub(super) with_bom: Option<Secret>,
-}
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct User {
     pub(super) name: String,
     pub(super) access: StandbyLogin,
+}
+
+/// How etcd-syncer logs in to the standby.
+#[derive(Clone, Debug)]
+pub struct OwnLogin {
+    pub user: String,
+    pub access: StandbyLogin,
+    pub password: Option<Secret>,
 }
 
 /// The default name of etcd-syncer's user.
@@ -59,7 +58,7 @@ pub(super) fn user(
     given: Option<String>,
     has_password: bool,
     certified: Option<String>,
-) -> Result<User, ConfigError> {
+) -> Result<User, Fatal> {
     let access = match (has_password, &certified) {
         (true, _) => StandbyLogin::Password,
         (false, Some(_)) => StandbyLogin::Certificate,
@@ -69,7 +68,12 @@ pub(super) fn user(
         (Some(given), Some(certified))
             if access == StandbyLogin::Certificate && given != certified =>
         {
-            Err(ConfigError::OtherUser { given, certified })
+            Err(fatal![
+                Cause::Usage,
+                "the user is set to {given:?}, but without a password etcd-syncer authenticates by \
+                 a certificate whose common name is {certified:?}",
+                hint = "use that name, or set a password"
+            ])
         }
         (Some(given), _) => Ok(User { name: given, access }),
         (None, Some(certified)) if access == StandbyLogin::Certificate => {
@@ -84,12 +88,12 @@ pub(super) fn user(
 pub(super) fn split_off_password(
     user: &mut Option<String>,
     certified: Option<&str>,
-) -> Result<Option<Password>, ConfigError> {
+) -> Result<Option<Secret>, Fatal> {
     let text = user.as_deref().filter(|text| Some(*text) != certified);
     let Some((name, password)) = text.and_then(|text| text.split_once(':')) else {
         return Ok(None);
     };
-    let password = checked(password, false, "NAME:PASSWORD")?;
+    let password = checked(password, "NAME:PASSWORD")?;
     *user = Some(name.to_owned());
     Ok(Some(password))
 }
@@ -98,7 +102,7 @@ pub(super) fn split_off_password(
 pub(super) fn password(
     file: Option<PathBuf>,
     place: PasswordSource,
-) -> Result<Option<Password>, ConfigError> {
+) -> Result<Option<Secret>, Fatal> {
     match file {
         Some(path) => from_file(&path, place.name).map(Some),
         None => from_environment(place.variable),
@@ -108,44 +112,53 @@ pub(super) fn password(
 /// `None` for a pipe or a terminal, where a second read could block.
 pub(super) fn rereadable(path: PathBuf) -> Option<PasswordFile> {
     // The caller reports the rejected login, whatever is wrong with the file.
-    path.is_file()
-        .then(|| PasswordFile::new(move || Some(from_file(&path, "password").ok()?.secret)))
+    path.is_file().then(|| PasswordFile::new(move || from_file(&path, "password").ok()))
 }
 
-pub(super) fn from_environment(variable: &'static str) -> Result<Option<Password>, ConfigError> {
+pub(super) fn from_environment(variable: &'static str) -> Result<Option<Secret>, Fatal> {
     let Some(value) = std::env::var_os(variable) else {
         return Ok(None);
     };
-    let text = value.into_string().map_err(|_| unusable(variable, "it is not UTF-8"))?;
+    // The variable may have the content of a file, as that of a Kubernetes Secret does.
+    let text = decode(value.as_encoded_bytes());
+    let text = text.map_err(|_| unusable(variable, "it is not UTF-8"))?;
     if text.is_empty() {
         return Ok(None);
     }
-    checked(&text, text.starts_with(BOM), variable).map(Some)
+    checked(&text, variable).map(Some)
 }
 
 /// Reads a file that contains the password as its only line.
-fn from_file(path: &Path, name: &str) -> Result<Password, ConfigError> {
+fn from_file(path: &Path, name: &str) -> Result<Secret, Fatal> {
     let place = path.display().to_string();
     let mut bytes = Vec::new();
     let limit = FILE_BYTES_MAX as u64 + 1;
     let read = File::open(path).and_then(|file| file.take(limit).read_to_end(&mut bytes));
-    read.map_err(|source| {
-        if path.exists() && source.kind() != std::io::ErrorKind::PermissionDenied {
-            return unusable(&place, source);
-        }
+    read.map_err(|error| {
+        let remedy = if error.kind() == std::io::ErrorKind::PermissionDenied {
+            "run the command with sudo, or as the user of the service"
+        } else if path.exists() {
+            return unusable(&place, error);
+        } else {
+            "pass the path of a file that contains only the password"
+        };
+        // The path is omitted, because it may be the password itself.
         let option = format!("{name}-file");
-        ConfigError::NoPasswordFile { option, source }
+        fatal![
+            Cause::Usage,
+            "cannot use the password in the file of --{option}: {error}",
+            hint = remedy
+        ]
+        .about_option(&option)
     })?;
     if bytes.len() > FILE_BYTES_MAX {
         return Err(unusable(&place, TOO_LONG));
     }
-    let text = encoding::decode(&bytes).map_err(|error| unusable(&place, error))?;
-    let has_bom = bytes.starts_with(BOM.as_bytes());
-    checked(text.trim_end_matches(['\r', '\n']), has_bom, &place)
+    let text = decode(&bytes).map_err(|error| unusable(&place, error))?;
+    checked(text.trim_end_matches(['\r', '\n']), &place)
 }
 
-fn checked(text: &str, has_bom: bool, place: &str) -> Result<Password, ConfigError> {
-    let text = text.trim_start_matches(BOM);
+fn checked(text: &str, place: &str) -> Result<Secret, Fatal> {
     let why = if text.is_empty() {
         "it is empty"
     } else if text.len() > PASSWORD_BYTES_MAX {
@@ -153,16 +166,11 @@ fn checked(text: &str, has_bom: bool, place: &str) -> Result<Password, ConfigErr
     } else if text.contains(|c: char| c.is_ascii_control()) {
         "it contains more than one line, or a control character"
     } else {
-        return Ok(Password {
-            secret: Secret::new(text.to_owned()),
-            with_bom: has_bom.then(|| Secret::new(format!("{BOM}{text}"))),
-        });
+        return Ok(Secret::new(text.to_owned()));
     };
     Err(unusable(place, why))
 }
 
-fn unusable(place: &str, why: impl ToMessage) -> ConfigError {
-    let place = place.to_owned();
-    let why = why.to_message();
-    ConfigError::Password { place, why }
+fn unusable(place: &str, why: impl ToMessage) -> Fatal {
+    fatal![Cause::Usage, "cannot use the password in {place}: ", why]
 }

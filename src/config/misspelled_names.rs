@@ -6,8 +6,8 @@
 
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 
-use super::ConfigError;
 use super::login::PASSWORDS;
 use super::values::VARIABLE_PREFIX;
 
@@ -66,7 +66,7 @@ pub fn unknown_variables(program: &Command) -> Vec<String> {
 }
 
 /// Rejects a misspelt environment variable that belongs to the chosen subcommand.
-pub fn check_variables(program: &Command, matches: &ArgMatches) -> Result<(), ConfigError> {
+pub fn check_variables(program: &Command, matches: &ArgMatches) -> Result<(), Fatal> {
     let Some((verb, matches)) = matches.subcommand() else {
         return Ok(());
     };
@@ -81,8 +81,11 @@ pub fn check_variables(program: &Command, matches: &ArgMatches) -> Result<(), Co
     };
     for name in unknown_variables(program) {
         if let Some(meant) = nearest(&name, known_variables(program)).filter(has_effect) {
-            let meant = meant.to_owned();
-            return Err(ConfigError::Misspelt { name, meant });
+            return Err(fatal![
+                Cause::Usage,
+                "the variable {name} matches no option",
+                hint = "did you mean {meant}? If not, unset it"
+            ]);
         }
     }
     Ok(())

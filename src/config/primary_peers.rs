@@ -5,14 +5,15 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_net::client::{PeerUrls, Role};
 use etcd_syncer_net::tls::{Link, MinVersion, Target, Tls, TlsSettings};
 use itertools::Itertools as _;
 
+use super::ClusterConfig;
 use super::tls_options::TlsOptions;
 use super::url::{self, Listen, Urls};
 use super::values::{listed, required};
-use super::{ClusterConfig, ConfigError};
 
 #[derive(Clone, Debug, clap::Args)]
 #[command(next_help_heading = "Primary")]
@@ -95,8 +96,8 @@ pub struct PeerArgs {
     peer_cert_allowed_hostname: Vec<Option<String>>,
 
     /// Reject a member whose certificate does not include the address that it connects from, as
-    /// etcd does. Without this option, a warning is logged. Leave it off behind NAT.
-    #[arg(long, env = "ETCD_SYNCER_PEER_VERIFY_CLIENT_SAN")]
+    /// etcd does. Set it to false if the members connect through NAT.
+    #[arg(long, env = "ETCD_SYNCER_PEER_VERIFY_CLIENT_SAN", default_value_t = true)]
     peer_verify_client_san: bool,
 
     /// Certificate revocation list. A peer certificate whose serial number is listed is rejected.
@@ -134,7 +135,7 @@ impl PeerArgs {
         self,
         primary: Option<&ClusterConfig>,
         min_version: MinVersion,
-    ) -> Result<RaftSettings, ConfigError> {
+    ) -> Result<RaftSettings, Fatal> {
         let given = self.primary_peer_urls.concat();
         let given = url::unless_auto("primary-peer-urls", given)?.unwrap_or_default();
         let client = primary.filter(|_| given.is_empty());

@@ -1,5 +1,5 @@
-//! Options of earlier releases and of zk2etcd that no longer have an effect. The subcommands still
-//! accept them as flags, variables and file keys, and log one warning for each.
+//! Options of zk2etcd that have no effect here. The subcommands accept them as flags, variables and
+//! file keys, and log one warning for each.
 
 use clap::{Arg, ArgAction, ArgMatches, Command};
 
@@ -15,13 +15,7 @@ pub struct Retired {
     pub reason: &'static str,
 }
 
-/// Every option that is removed from etcd-syncer is added here permanently.
 const ALL: &[Retired] = &[
-    Retired {
-        name: "standby-lease-ttl",
-        subcommands: &["run", "replay", "config"],
-        reason: "the standby has no leases until it is promoted",
-    },
     Retired::of_zk2etcd("redis-server", NO_REDIS),
     Retired::of_zk2etcd("redis-username", NO_REDIS),
     Retired::of_zk2etcd("redis-password", NO_REDIS),

@@ -4,12 +4,13 @@ use clap::{Arg, Command};
 use etcd_syncer_base::command_hints::{
     ConfigFile, NamedSite, SITE_CLIENT_OPTIONS, SITE_PEER_OPTIONS,
 };
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::{Message, Side, message};
 use etcd_syncer_base::topology::Topology;
 
 use super::login::{PRIMARY_PASSWORD, STANDBY_PASSWORD};
 use super::misspelled_names::{is_set, nearest};
-use super::{AfterPromotion, Config, ConfigError, OnNewHistory};
+use super::{Config, OnNewHistory};
 
 pub(super) const KEY: &str = "sites";
 const NAME_BYTES_MAX: usize = 63;
@@ -17,7 +18,7 @@ const NAME_BYTES_MAX: usize = 63;
 /// These options restrict the connections of the primary's members.
 const LEARNER_OPTIONS: [&str; 3] =
     ["peer-cert-allowed-cn", "peer-cert-allowed-hostname", "peer-verify-client-san"];
-const HOOK: &str = "on-open";
+pub(super) const HOOK: &str = "on-open";
 /// A freeze affects a whole cluster, and a replaced primary must be able to take its keys back.
 const NEED_FIXED_DIRECTION: [&str; 4] =
     ["include-prefix", "rewrite-prefix", "shared", "all-streams"];
@@ -73,7 +74,7 @@ pub(super) fn only_from_file(_: &str) -> Result<NamedSite, &'static str> {
     Err("sites are named in the configuration file")
 }
 
-fn options() -> impl Iterator<Item = &'static str> {
+pub(super) fn options() -> impl Iterator<Item = &'static str> {
     SITE_CLIENT_OPTIONS.into_iter().chain(SITE_PEER_OPTIONS).chain(LEARNER_OPTIONS).chain([HOOK])
 }
 
@@ -175,13 +176,7 @@ pub(super) fn check_overrides(overridden: &[String], topology: Topology) -> Resu
         }
     }
     for name in overridden.iter().filter(|name| *name != HOOK) {
-        if ["reverse", "back"].contains(&name.as_str()) {
-            return Err(message![
-                "--{name} is not needed with sites",
-                hint = "name the site with --to, or use the command rejoin"
-            ]);
-        }
-        if name == ZOOKEEPER && !topology.writes_to_primary {
+        if name == ZOOKEEPER && !topology.writes_to_primary() {
             return Err(message![
                 "--{name} cannot be combined with the file of the replication between the sites",
                 hint = "give the ZooKeeper stream its own file, with the sites and {name}",
@@ -196,17 +191,16 @@ pub(super) fn check_overrides(overridden: &[String], topology: Topology) -> Resu
 }
 
 impl Config {
-    /// The service of two sites keeps running, and leaves the choice of a history to the operator.
-    pub(super) fn check_sites(self) -> Result<Self, ConfigError> {
-        let refuse = |option, value| Err(ConfigError::ValueNotWithSites { option, value });
-        match self.standby_site() {
-            Some(_) if self.after_promotion == AfterPromotion::Exit => {
-                refuse("after-promotion", "exit")
-            }
-            Some(_) if self.on_new_history == OnNewHistory::Copy => {
-                refuse("on-new-history", "copy")
-            }
-            Some(_) | None => Ok(self),
+    /// Two sites leave the choice of a history to the operator.
+    pub(super) fn check_sites(self) -> Result<Self, Fatal> {
+        if self.standby_site().is_some() && self.on_new_history == OnNewHistory::Copy {
+            return Err(fatal![
+                Cause::Usage,
+                "--on-new-history=copy cannot be combined with sites",
+                hint = "remove it"
+            ]
+            .about_option("on-new-history"));
         }
+        Ok(self)
     }
 }

@@ -4,13 +4,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_model::pipeline::scope::Scope;
 use etcd_syncer_net::tls::{MinVersion, Tls};
 
+use super::error::invalid;
 use super::units::{at_least, timeout};
 use super::values::{choice, required};
 use super::zookeeper::{ZooKeeperArgs, ZooKeeperSettings};
-use super::{ClusterConfig, ConfigError, OnNewHistory, PeerArgs, ProcessArgs, RaftSettings};
+use super::{ClusterConfig, OnNewHistory, PeerArgs, ProcessArgs, RaftSettings};
 
 #[derive(Clone, Copy, Debug, clap::Args)]
 #[command(next_help_heading = "Primary")]
@@ -100,7 +102,7 @@ impl SourceArgs {
         process: &ProcessArgs,
         scope: &mut Arc<Scope>,
         min_version: MinVersion,
-    ) -> Result<SourceConfig, ConfigError> {
+    ) -> Result<SourceConfig, Fatal> {
         if self.zookeeper.ensemble.is_given() {
             let for_etcd = [
                 ("primary-peer-urls", self.peers.names_primary()),
@@ -118,11 +120,10 @@ impl SourceArgs {
         }
         match self.kind {
             SourceKind::Raft => Ok(SourceConfig::Raft(self.peers.check(primary, min_version)?)),
-            SourceKind::Watch if process.capture.is_some() => Err(ConfigError::Value {
-                option: "source",
-                value: self.kind.name().to_owned(),
-                why: "this source has no raft log for --capture to record".into(),
-            }),
+            SourceKind::Watch if process.capture.is_some() => {
+                let why = "this source has no raft log for --capture to record";
+                Err(invalid("source", self.kind.name(), why))
+            }
             SourceKind::Watch => {
                 let primary = required("primary-endpoints", primary.cloned())?;
                 Ok(SourceConfig::Watch(Box::new(primary), self.watch))

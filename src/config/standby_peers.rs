@@ -4,11 +4,12 @@
 use std::path::PathBuf;
 
 use etcd_syncer_base::command_hints::ConnectionFlags;
+use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_net::client::{Cluster, PeerUrls};
 use etcd_syncer_net::tls::{Link, MinVersion, TlsSettings};
 use etcd_syncer_replica::standby::PeerPort;
 
-use super::ConfigError;
+use super::error::needs;
 use super::tls_options::TlsOptions;
 use super::url::{self, Urls};
 use super::values::{absolute, choice};
@@ -106,7 +107,7 @@ impl StandbyPeerArgs {
         client: Cluster,
         flags: &ConnectionFlags,
         min_version: MinVersion,
-    ) -> Result<Option<PeerPort>, ConfigError> {
+    ) -> Result<Option<PeerPort>, Fatal> {
         if self.is_off() {
             return Ok(None);
         }
@@ -120,7 +121,7 @@ impl StandbyPeerArgs {
             min_version,
         };
         if urls.is_empty() {
-            let needs_urls = |option: &str| ConfigError::needs(option, "--standby-peer-urls");
+            let needs_urls = |option: &str| needs(option, "--standby-peer-urls");
             return tls_options.given().map(needs_urls).map_or(Ok(None), Err);
         }
         let urls = url::unless_auto("standby-peer-urls", urls)?;

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_base::text::Message;
 use etcd_syncer_model::pipeline::HistoryPolicy;
 use etcd_syncer_model::pipeline::plan::CompactionPolicy;
@@ -10,9 +11,10 @@ use etcd_syncer_model::pipeline::plan::auth::{StandbyLogin, UserSelection};
 use etcd_syncer_model::pipeline::scope::{self, Mode, Prefixes, Scope};
 use etcd_syncer_replica::{ReplayLimit, RevisionMode};
 
+use super::ClusterConfig;
+use super::error::{invalid, invalid_scope};
 use super::units::{at_least, period, size};
 use super::values::{choice, stream};
-use super::{ClusterConfig, ConfigError};
 
 pub const DEFAULT_STREAM: &str = "default";
 
@@ -61,15 +63,12 @@ pub struct StreamArgs {
     #[arg(long, env = "ETCD_SYNCER_SHARED")]
     shared: bool,
 
-    /// Which users and roles of the primary to replicate: all, none, or the roles whose permissions
-    /// all lie in the scope, with their users (scope). Only for a stream with prefix options.
-    #[arg(
-        long,
-        env = "ETCD_SYNCER_USERS",
-        default_value = "all",
-        value_parser = choice(USERS)
-    )]
-    users: UserSelection,
+    /// Which users and roles of the primary to replicate: the roles whose permissions all lie in
+    /// the scope, with their users (scope), none, or all, whose permissions then apply to every key
+    /// of the standby. Only for a stream with prefix options. [default: scope for a new stream
+    /// without sites]
+    #[arg(long, env = "ETCD_SYNCER_USERS", value_parser = choice(USERS))]
+    users: Option<UserSelection>,
 
     /// Which changes to write when a key changes several times in one batch: every change (keep),
     /// only the last (last), or every change while the lag is small and only the last while
@@ -164,25 +163,30 @@ impl StreamArgs {
     pub fn check(
         self,
         standby: Option<&ClusterConfig>,
-    ) -> Result<etcd_syncer_replica::ReplicaOptions, ConfigError> {
+    ) -> Result<etcd_syncer_replica::ReplicaOptions, Fatal> {
         let include = &self.include_prefix;
         let exclude = &self.exclude_prefix;
         let prefixes = scope::parse(include, exclude, &self.rewrite_prefix)
-            .map_err(|(option, value, why)| ConfigError::invalid(option, &value, why))?;
+            .map_err(|(option, value, why)| invalid(option, &value, why))?;
         let mode = if self.shared { Mode::Shared } else { Mode::Exclusive };
-        let scope = Scope::new(Prefixes { mode, ..prefixes })?;
-        let invalid = |value, why| Err(ConfigError::invalid("users", value, why));
+        let scope = Scope::new(Prefixes { mode, ..prefixes }).map_err(invalid_scope)?;
+        let refuse = |value, why| Err(invalid("users", value, why));
         match self.users {
-            UserSelection::Scope if self.shared => {
-                return invalid("scope", "--shared replicates no users");
+            Some(UserSelection::Scope) if self.shared => {
+                return refuse("scope", "--shared replicates no users");
             }
-            UserSelection::Scope if scope.is_whole() => return invalid("scope", NEEDS_PREFIXES),
-            UserSelection::None if scope.is_whole() => return invalid("none", NEEDS_PREFIXES),
-            UserSelection::All | UserSelection::Scope | UserSelection::None => {}
+            Some(UserSelection::Scope) if scope.is_whole() => {
+                return refuse("scope", NEEDS_PREFIXES);
+            }
+            Some(UserSelection::None) if scope.is_whole() => {
+                return refuse("none", NEEDS_PREFIXES);
+            }
+            Some(_) | None => {}
         }
         Ok(etcd_syncer_replica::ReplicaOptions {
             scope: Arc::new(scope),
-            users: Some(self.users),
+            users: self.users,
+            is_configured: true,
             stream: self.stream.name,
             history: self.history,
             batch_ops_max: self.batch_ops_max,

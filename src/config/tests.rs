@@ -69,21 +69,13 @@ fn omitted_options_have_defaults() {
 }
 
 #[test]
-fn shipped_file_is_valid_and_matches_the_defaults() {
+fn shipped_file_is_valid() {
     let shipped = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/etcd-syncer.yaml");
     let shipped = File::read(&shipped, &command()).unwrap().directions(&[]).unwrap().remove(0);
     let config = parse(shipped.applied_to(command()), &[]).unwrap();
-    let plain = with(&["--data-dir=/var/lib/etcd-syncer"]).unwrap();
     assert_eq!(config.source.learner().unwrap().listen.to_string(), "0.0.0.0:2390");
     assert_eq!(config.primary.as_ref().unwrap().endpoints.len(), 3);
     assert_eq!(standby(&config).endpoints.len(), 3);
-    let shown = |options: &etcd_syncer_replica::ReplicaOptions| format!("{options:?}");
-    assert_eq!(shown(&config.replica), shown(&plain.replica));
-    assert_eq!(config.receive_bytes_max, plain.receive_bytes_max);
-    assert_eq!(config.snapshot_bytes_max, plain.snapshot_bytes_max);
-    assert_eq!(standby(&config).timeout, standby(&plain).timeout);
-    assert_eq!(config.listen_status, plain.listen_status);
-    assert_eq!(config.lock_ttl, plain.lock_ttl);
 }
 
 #[test]

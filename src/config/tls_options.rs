@@ -4,9 +4,10 @@
 use std::path::PathBuf;
 
 use etcd_syncer_base::command_hints::ConnectionFlags;
-use etcd_syncer_net::tls::{KeyPairPaths, Link, MinVersion, Tls, TlsSettings};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
+use etcd_syncer_net::tls::{FilesError, KeyPairPaths, Link, MinVersion, Tls, TlsSettings};
 
-use super::ConfigError;
+use super::error::needs;
 
 /// The TLS options common to all connections.
 pub(super) struct TlsOptions {
@@ -36,12 +37,18 @@ impl TlsOptions {
         self,
         url: Option<&String>,
         more: impl FnOnce(TlsSettings) -> TlsSettings,
-    ) -> Result<Option<Tls>, ConfigError> {
+    ) -> Result<Option<Tls>, Fatal> {
         let options = self.link.options();
         let url = match (url, self.given()) {
             (Some(url), _) => url.as_str(),
             (None, Some(option)) if self.link != Link::Status => {
-                return Err(ConfigError::PlainUrls(option));
+                return Err(fatal![
+                    Cause::Usage,
+                    "{option} is set, but none of the URLs that it applies to starts with \
+                     https://, so connections would not be encrypted",
+                    hint = "use https:// in the URLs, or remove the option"
+                ]
+                .about_option(option));
             }
             (None, Some(option)) => option,
             (None, None) => return Ok(None),
@@ -49,23 +56,22 @@ impl TlsOptions {
         let pair = match (self.cert, self.key) {
             (Some(cert), Some(key)) => Some(KeyPairPaths { cert, key }),
             (None, None) => None,
-            (Some(_), None) => {
-                return Err(ConfigError::needs(options.cert, options.key));
-            }
-            (None, Some(_)) => {
-                return Err(ConfigError::needs(options.key, options.cert));
-            }
+            (Some(_), None) => return Err(needs(options.cert, options.key)),
+            (None, Some(_)) => return Err(needs(options.key, options.cert)),
         };
         if self.link != Link::Status && self.trusted_ca.is_none() && !self.skip_verify {
-            return Err(ConfigError::NoTrustedCa {
-                url: url.to_owned(),
-                trusted_ca: options.trusted_ca,
-                skip_verify: options.skip_verify,
-            });
+            let (trusted_ca, skip_verify) = (options.trusted_ca, options.skip_verify);
+            return Err(fatal![
+                Cause::Usage,
+                "{url} needs {trusted_ca}",
+                hint = "set it to the CA that signed the server's certificate, or skip certificate \
+                        verification with {skip_verify} (insecure)"
+            ]
+            .about_option(trusted_ca));
         }
         let is_server = matches!(self.link, Link::Peer | Link::Status);
         if is_server && pair.is_none() && !self.skip_verify {
-            return Err(ConfigError::needs(url, options.cert));
+            return Err(needs(url, options.cert));
         }
         let settings = TlsSettings {
             pair,
@@ -73,7 +79,15 @@ impl TlsOptions {
             min_version: self.min_version,
             ..TlsSettings::new(self.link)
         };
-        Ok(Some(Tls::load(more(settings))?))
+        Tls::load(more(settings)).map(Some).map_err(|error| {
+            let fatal = Fatal::new(Cause::Usage, &error);
+            match error {
+                FilesError::Read { option, .. } | FilesError::Content { option, .. } => {
+                    fatal.about_option(option)
+                }
+                FilesError::Generate { .. } => fatal,
+            }
+        })
     }
 
     /// The name of the first TLS option that is set.

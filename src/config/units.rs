@@ -2,7 +2,7 @@
 //! which may be a misplaced password. Pure.
 
 use std::fmt::Display;
-use std::num::{IntErrorKind, ParseIntError};
+use std::num::IntErrorKind;
 use std::time::Duration;
 
 use etcd_syncer_base::text::Message;
@@ -16,7 +16,7 @@ pub(super) fn at_least<N>(least: N) -> impl Fn(&str) -> Result<N, String> + Clon
 where
     N: TryFrom<u64> + PartialOrd + Display + Copy,
 {
-    move |text| match number(text) {
+    move |text| match text.trim().parse::<u64>() {
         Ok(value) => bounded(value, least),
         Err(error) if *error.kind() == IntErrorKind::PosOverflow => Err(TOO_LARGE.to_owned()),
         Err(_) => Err("expected a whole number without commas or dots, such as 1000".to_owned()),
@@ -30,12 +30,9 @@ where
     N: TryFrom<u64> + PartialOrd + Display + Copy,
 {
     move |text| {
-        let text = text.trim();
         // Without a unit, the dot in 65.536 is probably a thousands separator, so reject it.
-        let has_unit = text.contains(|c| "kmgtKMGT".contains(c));
-        let with_unit = || parse_size::parse_size(text).ok().filter(|_| has_unit);
-        let in_bytes = number(text).or_else(|_| number(text.trim_end_matches(['B', 'b'])));
-        let bytes = in_bytes.ok().or_else(with_unit);
+        let is_ambiguous = text.contains('.') && !text.contains(|c| "kmgtKMGT".contains(c));
+        let bytes = parse_size::parse_size(text.trim()).ok().filter(|_| !is_ambiguous);
         bounded(bytes.ok_or("expected a size such as 1048576, 512KiB or 1.5GB")?, least)
     }
 }
@@ -46,16 +43,6 @@ fn bounded<N: TryFrom<u64> + PartialOrd + Display>(value: u64, least: N) -> Resu
         return Err(format!("must be at least {least}"));
     }
     Ok(value)
-}
-
-/// Parses an integer in YAML's notations, also in flags and variables: 4096, 4_096, 0x1000, 0o10000
-/// or 0b1000000000000.
-fn number(text: &str) -> Result<u64, ParseIntError> {
-    let text = text.trim().to_ascii_lowercase().replace('_', "");
-    let mut bases = [("0x", 16), ("0o", 8), ("0b", 2)].into_iter();
-    let based = bases.find_map(|(prefix, base)| Some((text.strip_prefix(prefix)?, base)));
-    let (digits, base) = based.unwrap_or((&text, 10));
-    u64::from_str_radix(digits, base)
 }
 
 fn duration(text: &str, days_max: u32) -> Result<Duration, Message> {

@@ -9,10 +9,11 @@ use clap::builder::TypedValueParser;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, Command};
 use etcd_syncer_base::etcd::url::canonical;
+use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_base::text::{Message, ToMessage as _, message};
-use etcd_syncer_net::tls::{Target, UrlError};
+use etcd_syncer_net::tls::{Target, login_in_url};
 
-use super::ConfigError;
+use super::error::invalid;
 
 /// A clap value parser that formats its own errors, because clap's would quote the value.
 /// The hints of an error travel in its [`ContextKind::Custom`].
@@ -105,14 +106,14 @@ const STATUS_PORT: u16 = 2391;
 fn listed(text: &str, read: fn(&str) -> Result<String, Message>) -> Result<Urls, Message> {
     // Check this before splitting, because a password may contain a space.
     if text.contains('@') {
-        return Err(UrlError::Login.to_message());
+        return Err(login_in_url());
     }
     let urls = text.split(|c: char| c.is_whitespace() || c == ';');
     urls.filter(|url| !url.is_empty()).map(read).collect()
 }
 
 /// Returns the canonical form of a URL, which must specify its port. Only `https://HOST` may omit
-/// it: load balancers serve etcd on port 443, and earlier releases accepted that form.
+/// it: load balancers serve etcd on port 443.
 fn with_port(url: &str, usual: u16) -> Result<String, Message> {
     let url = canonical(&bracketed(url.trim().trim_end_matches('/'), usual)?);
     let target = Target::parse(&url).map_err(|why| why.to_message())?;
@@ -187,12 +188,12 @@ pub(super) fn listen_url_for(advertised: &str) -> Option<Listen> {
 }
 
 /// The peer URLs of an option; `None` for [`AUTO`].
-pub(super) fn unless_auto(option: &'static str, urls: Urls) -> Result<Option<Urls>, ConfigError> {
+pub(super) fn unless_auto(option: &'static str, urls: Urls) -> Result<Option<Urls>, Fatal> {
     if !urls.iter().any(|url| url == AUTO) {
         return Ok(Some(urls));
     }
     if urls.len() > 1 {
-        return Err(ConfigError::invalid(option, AUTO, "cannot be combined with URLs"));
+        return Err(invalid(option, AUTO, "cannot be combined with URLs"));
     }
     Ok(None)
 }

@@ -5,12 +5,15 @@ use std::any::TypeId;
 use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 
-use clap::builder::{PathBufValueParser, PossibleValuesParser, TypedValueParser};
+use clap::builder::{
+    BoolishValueParser, PathBufValueParser, PossibleValuesParser, TypedValueParser,
+};
 use clap::{Arg, Command};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::{Message, message};
 use etcd_syncer_net::tls::MinVersion;
 
-use super::{ConfigError, Urls};
+use super::{NOTHING_SELECTED, Urls};
 
 /// A path for a suggested command, which may run in another directory. It stays relative only if
 /// the working directory is gone.
@@ -18,8 +21,18 @@ pub(super) fn absolute(path: &Path) -> PathBuf {
     std::path::absolute(path).unwrap_or_else(|_| path.to_owned())
 }
 
-pub(super) fn required<T>(option: &'static str, given: Option<T>) -> Result<T, ConfigError> {
-    given.ok_or_else(|| ConfigError::Missing { option, variable: variable(option) })
+pub(super) fn required<T>(option: &'static str, given: Option<T>) -> Result<T, Fatal> {
+    given.ok_or_else(|| {
+        let variable = variable(option);
+        let error = fatal![
+            Cause::Usage,
+            "--{option} is missing",
+            hint = "set it as a flag, as {variable} in the environment, or in the --config file"
+        ]
+        .about_option(option);
+        let selects = ["primary-endpoints", "standby-endpoints", "archive"].contains(&option);
+        if selects { error.with_id(NOTHING_SELECTED) } else { error }
+    })
 }
 
 /// Parses one item of a comma-separated list. An empty item yields `None`.
@@ -28,10 +41,7 @@ pub(super) fn listed(text: &str) -> Result<Option<String>, Infallible> {
     Ok((!text.is_empty()).then(|| text.to_owned()))
 }
 
-pub(super) fn required_list(
-    option: &'static str,
-    given: Vec<Urls>,
-) -> Result<Vec<String>, ConfigError> {
+pub(super) fn required_list(option: &'static str, given: Vec<Urls>) -> Result<Vec<String>, Fatal> {
     let given: Vec<String> = given.into_iter().flatten().collect();
     required(option, (!given.is_empty()).then_some(given))
 }
@@ -85,7 +95,10 @@ pub fn lenient(command: Command) -> Command {
             option.value_parser(PathBufValueParser::new().try_map(expand_home))
         } else if option.get_env().is_some() && !option.get_action().takes_values() {
             let option = option.num_args(0..=1).require_equals(true);
-            option.value_name("BOOL").value_parser(switch)
+            option
+                .value_name("BOOL")
+                .value_parser(BoolishValueParser::new())
+                .hide_possible_values(true)
         } else if option.get_long() == Some("yes") {
             option.short_alias('y')
         } else {
@@ -95,14 +108,6 @@ pub fn lenient(command: Command) -> Command {
         }
     });
     command.mut_subcommands(lenient)
-}
-
-fn switch(text: &str) -> Result<bool, &'static str> {
-    match text.trim().to_ascii_lowercase().as_str() {
-        "true" | "yes" | "on" | "1" => Ok(true),
-        "false" | "no" | "off" | "0" => Ok(false),
-        _ => Err("expected true or false"),
-    }
 }
 
 /// A shell expands `~` neither in a configuration file nor after `--option=`.

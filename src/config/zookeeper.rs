@@ -7,12 +7,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use etcd_syncer_base::etcd::secret::Credentials;
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::message;
 use etcd_syncer_model::pipeline::scope::{Mode, Prefixes, Scope};
 use etcd_syncer_net::tls::{self, Link, MinVersion, Target};
 use etcd_syncer_net::zookeeper::{Ensemble, path};
 
-use super::ConfigError;
+use super::error::{invalid, invalid_scope, needs};
 use super::login::{self, ZOOKEEPER_PASSWORD};
 use super::tls_options::TlsOptions;
 use super::units::period;
@@ -131,10 +132,10 @@ impl ZooKeeperArgs {
         scope: &mut Arc<Scope>,
         min_version: MinVersion,
         receive_bytes_max: usize,
-    ) -> Result<ZooKeeperSettings, ConfigError> {
+    ) -> Result<ZooKeeperSettings, Fatal> {
         if let Some(option) = etcd_option {
             let remedy = "run a separate instance with its own --stream for each source";
-            return Err(ConfigError::NotForZooKeeper { option, remedy });
+            return Err(only_for_etcd(option, remedy));
         }
         let Prefixes { include, exclude, rewrite, .. } = scope.prefixes();
         for (option, count, remedy) in [
@@ -147,7 +148,7 @@ impl ZooKeeperArgs {
             ),
         ] {
             if count > 0 {
-                return Err(ConfigError::NotForZooKeeper { option, remedy });
+                return Err(only_for_etcd(option, remedy));
             }
         }
         let mut ensemble = self.ensemble.check(min_version)?;
@@ -167,7 +168,7 @@ impl EnsembleArgs {
         listed(&self.zookeeper_servers).next().is_some()
     }
 
-    pub fn check(&self, min_version: MinVersion) -> Result<Ensemble, ConfigError> {
+    pub fn check(&self, min_version: MinVersion) -> Result<Ensemble, Fatal> {
         let tls_options = TlsOptions {
             link: Link::ZooKeeper,
             cert: self.zookeeper_cert.clone(),
@@ -184,17 +185,16 @@ impl EnsembleArgs {
             ..settings
         })?;
         let password = login::password(self.zookeeper_password_file.clone(), ZOOKEEPER_PASSWORD)?;
-        let needs = |given: &str, other| Err(ConfigError::needs(given, other));
-        let login = match (self.zookeeper_user.clone(), password.map(|password| password.secret)) {
+        let login = match (self.zookeeper_user.clone(), password) {
             (Some(name), Some(password)) => Some(Credentials { name, password }),
-            (Some(_), None) => return needs("--zookeeper-user", "--zookeeper-password-file"),
-            (None, Some(_)) => return needs("a password for ZooKeeper", "--zookeeper-user"),
+            (Some(_), None) => return Err(needs("--zookeeper-user", "--zookeeper-password-file")),
+            (None, Some(_)) => return Err(needs("a password for ZooKeeper", "--zookeeper-user")),
             (None, None) => None,
         };
         Ok(Ensemble { servers, chroot, tls, login, frame_bytes_max: FRAME_BYTES_MAX })
     }
 
-    pub fn scope(&self, chroot: &Bytes) -> Result<Scope, ConfigError> {
+    pub fn scope(&self, chroot: &Bytes) -> Result<Scope, Fatal> {
         let include = paths("zookeeper-prefix", &self.zookeeper_prefix)?;
         let mut exclude = paths("zookeeper-exclude-prefix", &self.zookeeper_exclude_prefix)?;
         if chroot.is_empty() {
@@ -203,7 +203,7 @@ impl EnsembleArgs {
         let is_below =
             |roots: &[Bytes], node: &Bytes| roots.iter().any(|root| path::is_within(root, node));
         if include.is_empty() {
-            return Err(ConfigError::invalid(
+            return Err(invalid(
                 "zookeeper-prefix",
                 "",
                 message!["no node is specified", hint = "specify a node, or / for all nodes"],
@@ -212,14 +212,11 @@ impl EnsembleArgs {
         if let Some(root) = include.iter().find(|root| is_below(&exclude, root)) {
             let why = "the node is excluded by --zookeeper-exclude-prefix (/dubbo/config by \
                        default), or is internal to ZooKeeper";
-            return Err(ConfigError::invalid(
-                "zookeeper-prefix",
-                &String::from_utf8_lossy(root),
-                why,
-            ));
+            return Err(invalid("zookeeper-prefix", &String::from_utf8_lossy(root), why));
         }
         exclude.retain(|node| is_below(&include, node));
-        Ok(Scope::new(Prefixes { include, exclude, rewrite: Vec::new(), mode: Mode::ZooKeeper })?)
+        Scope::new(Prefixes { include, exclude, rewrite: Vec::new(), mode: Mode::ZooKeeper })
+            .map_err(invalid_scope)
     }
 }
 
@@ -227,8 +224,17 @@ fn listed(texts: &[String]) -> impl Iterator<Item = &str> {
     texts.iter().map(|text| text.trim()).filter(|text| !text.is_empty())
 }
 
-fn paths(option: &'static str, texts: &[String]) -> Result<Vec<Bytes>, ConfigError> {
-    let parse = |text| path::parse(text).map_err(|why| ConfigError::invalid(option, text, why));
+fn only_for_etcd(option: &str, remedy: &str) -> Fatal {
+    fatal![
+        Cause::Usage,
+        "--{option} is for an etcd primary and cannot be used with --zookeeper-servers",
+        hint = remedy
+    ]
+    .about_option(option)
+}
+
+fn paths(option: &'static str, texts: &[String]) -> Result<Vec<Bytes>, Fatal> {
+    let parse = |text| path::parse(text).map_err(|why| invalid(option, text, why));
     listed(texts).map(parse).collect()
 }
 
@@ -238,7 +244,7 @@ struct ConnectString {
     chroot: Bytes,
 }
 
-fn parse_connect_string(texts: &[String], is_tls: bool) -> Result<ConnectString, ConfigError> {
+fn parse_connect_string(texts: &[String], is_tls: bool) -> Result<ConnectString, Fatal> {
     const FORM: &str =
         "expected HOST:PORT,HOST:PORT without a scheme, and a chroot only at the end";
     const OPTION: &str = "zookeeper-servers";
@@ -248,15 +254,15 @@ fn parse_connect_string(texts: &[String], is_tls: bool) -> Result<ConnectString,
             "expected only a list of servers",
             hint = "pass credentials with --zookeeper-user and --zookeeper-password-file"
         ];
-        return Err(ConfigError::invalid(OPTION, "(not shown)", why));
+        return Err(invalid(OPTION, "(not shown)", why));
     }
     let (hosts, chroot) = all.split_at(all.find('/').unwrap_or(all.len()));
     let chroot = match chroot {
         "" | "/" => Bytes::new(),
         _ if chroot.starts_with("//") || chroot.contains(',') => {
-            return Err(ConfigError::invalid(OPTION, &all, FORM));
+            return Err(invalid(OPTION, &all, FORM));
         }
-        _ => path::parse(chroot).map_err(|why| ConfigError::invalid(OPTION, chroot, why))?,
+        _ => path::parse(chroot).map_err(|why| invalid(OPTION, chroot, why))?,
     };
     let scheme = if is_tls { "https" } else { "http" };
     let servers = hosts.split(',').map(|host| {
@@ -265,7 +271,7 @@ fn parse_connect_string(texts: &[String], is_tls: bool) -> Result<ConnectString,
         } else {
             format!("{scheme}://{host}:{PORT}")
         };
-        Target::parse(&url).map_err(|_| ConfigError::invalid(OPTION, host, FORM))
+        Target::parse(&url).map_err(|_| invalid(OPTION, host, FORM))
     });
     Ok(ConnectString { servers: servers.collect::<Result<_, _>>()?, chroot })
 }

@@ -20,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::await_ownership::until_claim_is_needed;
 use super::instance::Instance;
-use super::instance_signals::InstanceSignals;
+use super::lease_signals::instance_signals::InstanceSignals;
 
 const CHECK_EVERY: Duration = Duration::from_millis(250);
 /// A silence of this length is only an election, or the interval of an idle watch.

@@ -5,14 +5,19 @@ use std::time::Duration;
 
 use etcd_syncer_base::etcd::ids::ClusterId;
 use etcd_syncer_base::exit::{Cause, Fatal, Halt, fatal};
+use etcd_syncer_command::probes::client_certificates;
 use etcd_syncer_command::sites::Surveyor;
 use etcd_syncer_config::OnNewHistory;
 use etcd_syncer_model::ledger::checkpoint::Holder;
+use etcd_syncer_net::client::Role;
 use etcd_syncer_replica::standby::EtcdStandby;
 use etcd_syncer_replica::standby::shared::Copies;
-use etcd_syncer_replica::{Claimable, ClaimedPrimary, Inheritance, Replica, RevisionMode, resync};
+use etcd_syncer_replica::{
+    Claimable, ClaimedPrimary, Inheritance, LeaseSignal, Replica, RevisionMode, resync,
+};
 use etcd_syncer_roles::{Contents, End, Roles};
 use etcd_syncer_source::{Event, Primary, Session, Stop};
+use etcd_syncer_status::FirstHop;
 
 use super::instance::ActiveInstance;
 use super::known_members;
@@ -44,8 +49,8 @@ impl ActiveInstance {
         Ok(replica)
     }
 
-    /// If a process without the lock writes during the claim, as release 61993ad and a replay do,
-    /// fences it and tries once more.
+    /// If a process without the lock writes during the claim, as a replay does, fences it and
+    /// tries once more.
     async fn claim_from_any_writer(
         &self,
         session: &dyn Session,
@@ -74,7 +79,7 @@ impl ActiveInstance {
             self.wait_for_roles().await?;
             let claimable = self.read_stream(&primary).await?;
             // The site was emptied just now.
-            if claimable.is_first() && self.standby.topology().follows_roles {
+            if claimable.is_first() && self.standby.topology().is_pair() {
                 continue;
             }
             let Some(new) = session.validate(claimable.checkpoint()).await? else {
@@ -83,7 +88,7 @@ impl ActiveInstance {
             match self.context.config.on_new_history {
                 OnNewHistory::Halt => {
                     // The roles of named sites depend on this record.
-                    if self.standby.topology().records_divergence {
+                    if self.standby.topology().is_pair() {
                         self.mark_diverged().await;
                     }
                     return Err(Fatal::new(new.halt.cause, new.halt.reason).into());
@@ -102,10 +107,17 @@ impl ActiveInstance {
         self.become_writer(claimable, &primary).await
     }
 
+    /// False if the standby cannot be read, which the next reading of the roles reports.
+    async fn has_running_move(&self) -> bool {
+        let mut standby = self.standby.open_without_retries();
+        let stream = &self.context.config.replica.stream;
+        LeaseSignal::Promoting.is_raised(&mut standby, stream).await == Ok(true)
+    }
+
     /// A named site is written only while the records of both sites say that it is the standby.
     async fn wait_for_roles(&self) -> Result<(), Stop> {
         let config = &self.context.config;
-        if !self.standby.topology().follows_roles {
+        if !self.standby.topology().is_pair() {
             return Ok(());
         }
         // The configured members may all have been replaced.
@@ -122,7 +134,12 @@ impl ActiveInstance {
                     survey.contents(End::Target),
                     Some(Contents::Promoting | Contents::Promoted)
                 );
-                if is_promoted || survey.roles() == Roles::Protected(End::Source) {
+                // A standby beside a frozen primary may be a new primary that was restored from a
+                // backup, so only the operator's command lets the instance continue.
+                let is_standby = survey.roles() == Roles::Protected(End::Source)
+                    || survey.roles() == Roles::Moving(End::Source)
+                        && self.has_running_move().await;
+                if is_promoted || is_standby {
                     return;
                 }
                 self.context.control.report(Event::WaitsForPrimary(survey.advice()));
@@ -160,6 +177,18 @@ impl ActiveInstance {
         let timeout = if claimable.is_first() { FIRST_TIMEOUT } else { RESUME_TIMEOUT };
         self.check_standby_endpoints(standby, timeout).await?;
         self.check_primary_endpoints(primary, timeout).await?;
+        // A standby that gets a certificate is probed only once, because each probe is a rejected
+        // connection in its log.
+        let has_certificate = self.standby.session.tls().is_some_and(|tls| tls.has_certificate());
+        if let Some(client) = &config.primary
+            && (claimable.is_first() || !has_certificate)
+        {
+            client_certificates::check(client, &self.standby).await?;
+        }
+        // The standby of any other stream has no writer that could close a cycle.
+        if claimable.is_first() || config.replica.scope.is_shared() {
+            self.check_no_cycle(standby).await?;
+        }
         let mut status = facts.replica.clone();
         status.metrics = Some(self.metrics.clone());
         status.addresses = config.status_addresses();
@@ -169,6 +198,28 @@ impl ActiveInstance {
         }
         let replica = claimable.take(status, &self.context.stop).await?;
         replica.ok_or(Stop::Cancelled)
+    }
+
+    /// A primary without endpoints, or whose login may read only a prefix, cannot be checked.
+    async fn check_no_cycle(&self, standby: ClusterId) -> Result<(), Fatal> {
+        let config = &self.context.config;
+        let Some(primary) = self.context.primary_config() else {
+            return Ok(());
+        };
+        let primary = primary.cluster(Role::PRIMARY, Duration::ZERO);
+        let own_stream = config.standby_site().map(|_| config.replica.stream.as_str());
+        let listing = async {
+            primary.find_reachable_endpoint().await?;
+            FirstHop::list(&primary, &config.replica.scope, own_stream).await
+        };
+        match listing.await {
+            Ok(hops) => hops.iter().try_for_each(|hop| hop.check_no_cycle(standby)),
+            Err(failure) if failure.is_permission_denied() => Ok(()),
+            Err(failure) => {
+                tracing::warn!(%failure, "cannot check for streams in the opposite direction");
+                Ok(())
+            }
+        }
     }
 
     /// Counts other writers' keys in a shared scope, for as long as this instance holds the lock.

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use etcd_syncer_base::exit::{Exit, Fatal};
 use etcd_syncer_base::text::message;
-use etcd_syncer_command::hook_syntax::check_hook;
-use etcd_syncer_command::option_sources::Sources;
+use etcd_syncer_command::arguments::hook_syntax::check_hook;
+use etcd_syncer_command::arguments::option_sources::Sources;
 use etcd_syncer_config::{Config, FenceArgs, Hook, HookArgs, LogFormat, RunArgs};
 use etcd_syncer_source::Control;
 use etcd_syncer_status::Board;
@@ -37,8 +37,8 @@ struct Checked {
 impl Checked {
     fn of(sources: &Sources) -> Result<Self, Fatal> {
         let args: Args = sources.options()?;
-        let mut config = args.run.check().map_err(|error| sources.locate(error.into()))?;
-        config.fences_primary = args.fence.fence_primary;
+        let mut config = args.run.check().map_err(|error| sources.locate(error))?;
+        config.fencing = args.fence.fencing();
         config.application_endpoint = args.hook.application_endpoint();
         Ok(Self { config, hook: args.hook.hook() })
     }
@@ -54,13 +54,13 @@ pub fn main(
     let reverse = reverse.map(Checked::of).transpose()?;
     let mut process = Board::new(&config.replica.stream, String::new(), Vec::new());
     process.facts.connections.config.clone_from(&sources.config_file);
-    etcd_syncer_command::logging::start_log(
+    etcd_syncer_command::console::logging::start_log(
         config.log_format,
         config.log_level,
         process.events.clone(),
         commit,
     );
-    super::watch_config_file::start(
+    super::process::watch_config_file::start(
         sources.as_written.clone(),
         file_options,
         process.changed_settings.clone(),
@@ -70,7 +70,7 @@ pub fn main(
     let result = runtime.block_on(async {
         // systemd counts death by SIGHUP as a clean exit, and would not restart the service.
         if !std::io::stdin().is_terminal() {
-            etcd_syncer_command::signals::survive_hangups(
+            etcd_syncer_command::console::unix_signals::survive_hangups(
                 "a changed configuration needs a restart",
             )?;
         }
@@ -83,13 +83,16 @@ pub fn main(
             }
         }
         let current = Current::new(Control::new(board_for(&config, &process)));
-        super::snapshot_progress::watch(current.clone());
+        super::process::snapshot_progress::watch(current.clone());
         let safe_to_stop = crate::until_safe_to_stop(current.clone());
-        let stop = etcd_syncer_command::signals::stop_on_signals(safe_to_stop)?;
+        let stop = etcd_syncer_command::console::unix_signals::stop_on_signals(safe_to_stop)?;
         let reverse = reverse.map(|reverse| reverse.config);
         crate::run(config, reverse, current, stop).await
     });
     runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
+    if let Err(error) = etcd_syncer_net::service_files::hand_over_pending() {
+        tracing::warn!(%error, "cannot give the archive's last files to the service's user");
+    }
     match (result, log_format) {
         // A collector of JSON lines would drop the one line that explains the exit.
         (Err(Fatal { cause, message, .. }), LogFormat::Json) => {

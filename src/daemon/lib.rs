@@ -5,7 +5,7 @@
 //!        ^                                                               |
 //!        +---------------- lock lost, or yielded ------------------------+--> halted
 //!        |                                                               |
-//!        +---- promotion aborted, or `switch --back` <---- guard <-------+ promoted
+//!        +---- promotion aborted, or rejoined <----------- guard <-------+ promoted
 //! ```
 //!
 //! `lifecycle` runs these steps, while `acquire_and_yield_lock` holds the lock. After a promotion,
@@ -15,52 +15,36 @@
 //! into their primary. `tasks` lists the checks and the maintenance that run beside the life cycle.
 
 mod acquire_and_yield_lock;
-mod archived_primary;
 mod await_ownership;
-mod busy_signal;
-mod check_application_endpoint;
-mod check_chain;
-mod check_clusters;
-mod check_members;
-mod check_v2_keys;
+mod checks;
 mod claim_standby;
 pub mod cli;
 mod data_dir;
-mod detect_promotion;
-mod detect_resync;
+mod direction;
 mod exact_replay_deadline;
 mod flush_standby_log;
-mod follow_primary;
-mod follow_roles;
-mod halt;
-mod halt_and_new_history;
+mod halts;
 mod instance;
-mod instance_signals;
 mod known_members;
-mod leader_contact_signal;
+mod lease_signals;
 mod lifecycle;
 mod note_in_sync;
 mod old_primary_guard;
-mod return_memory;
-mod sigterm;
-mod snapshot_progress;
-mod systemd;
+mod process;
 mod tasks;
-mod wait_for_access;
-mod watch_config_file;
 
 use std::sync::Arc;
 
 use prometheus::Registry;
 use tokio_util::sync::CancellationToken;
 
-pub use self::follow_roles::Current;
+pub use self::direction::follow_roles::Current;
 pub use self::instance::{Instance, board_for};
-pub use self::sigterm::until_safe_to_stop;
+pub use self::process::sigterm::until_safe_to_stop;
 use etcd_syncer_base::etcd::url::first_shared;
 use etcd_syncer_base::exit::{Cause, Exit, Fatal, fatal};
 use etcd_syncer_config::Config;
-use etcd_syncer_replica::dump_state;
+use etcd_syncer_replica::progress::dump_state;
 use etcd_syncer_source::{Configured, Context, zookeeper};
 
 /// Replicates until `shutdown` is cancelled or the process must exit, and returns the exit code.
@@ -106,16 +90,13 @@ pub async fn run(
         scope = %config.replica.scope.prefixes(),
         "started"
     );
-    systemd::report_start();
-    for warning in config.replica.scope.prefixes().warnings() {
-        tracing::warn!("{warning}");
-    }
+    process::systemd::report_start();
     for tls in reverse.iter().chain([&*config]).flat_map(Config::tls_configs) {
         tokio::spawn(tls.watch());
     }
     let service = async {
         match &reverse {
-            Some(other) if config.topology().writes_to_primary => {
+            Some(other) if config.topology().writes_to_primary() => {
                 Box::pin(instance.follow_primary(other, &current, serve)).await
             }
             reverse => instance.follow_roles(reverse.as_ref(), &current, serve).await,

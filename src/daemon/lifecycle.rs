@@ -10,8 +10,8 @@ use etcd_syncer_replica::standby::EtcdStandby;
 use etcd_syncer_source::{Event, Outcome, Session, Source, Stop};
 use tokio::time::sleep;
 
-use super::detect_promotion;
-use super::halt::halt;
+use super::halts::detect_promotion;
+use super::halts::halt::halt;
 use super::instance::{ActiveInstance, Instance};
 use super::old_primary_guard::Next;
 
@@ -42,7 +42,7 @@ impl Instance {
             let result = self.reopen_source(is_first).await;
             match self.after_replication(standby, result).await {
                 Next::Replicate => {
-                    // After `switch --back`, the primary may be a rebuilt cluster.
+                    // After a rejoin, the primary may be a rebuilt cluster.
                     self.context.control.primary_members.send_replace(None);
                 }
                 Next::End(Err(fatal)) if fatal.cause == Cause::AccessLost => {

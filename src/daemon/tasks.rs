@@ -14,10 +14,9 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use tracing::Instrument as _;
 
-use super::{
-    check_application_endpoint, check_clusters, check_members, check_v2_keys, flush_standby_log,
-    known_members, note_in_sync, return_memory,
-};
+use super::checks::{check_application_endpoint, check_clusters, check_members, check_v2_keys};
+use super::process::return_memory;
+use super::{flush_standby_log, known_members, note_in_sync};
 
 /// Runs all tasks until the future is dropped.
 pub(super) async fn run(context: &Context) -> Infallible {

@@ -3,11 +3,11 @@
 //! and `history` finds the deletions to undo. The last three also read a snapshot file.
 
 pub mod cli;
-pub mod history;
 mod key_path;
 mod past_position;
 mod restore;
 mod snapshot_source;
+pub mod summary;
 pub mod undo;
 
 pub use key_path::directory;

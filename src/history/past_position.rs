@@ -1,7 +1,5 @@
 //! Where a past state has come from. Pure.
 
-use std::path::Path;
-
 use etcd_syncer_archive::read::Reached;
 use etcd_syncer_base::etcd::ids::Revision;
 
@@ -17,10 +15,6 @@ pub enum PastPosition {
 }
 
 impl PastPosition {
-    pub fn of_snapshot(file: &Path, revision: Revision) -> Self {
-        Self::Snapshot { snapshot: file.display().to_string(), revision }
-    }
-
     pub fn revision(&self) -> Revision {
         match self {
             Self::Archive(reached) => reached.revision,

@@ -9,8 +9,8 @@ use etcd_syncer_base::etcd::membership::Membership;
 use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_base::text::Escape as _;
 use etcd_syncer_base::time::Timestamp;
-use etcd_syncer_command::initial_cluster::InitialMember;
-use etcd_syncer_command::output_file;
+use etcd_syncer_command::arguments::initial_cluster::InitialMember;
+use etcd_syncer_command::files::output_file;
 use etcd_syncer_model::pipeline::reserved;
 
 /// etcd's manual suggests this bump. It covers the revisions that the archive has not received.
@@ -39,11 +39,13 @@ pub struct Restored {
     pub has_etcdutl: bool,
 }
 
+/// `check` may refuse the state before anything is written.
 pub async fn restore(
     reader: &Reader,
     target: Target,
     output: &Path,
     overwrite: bool,
+    check: impl FnOnce(&Reached) -> Result<(), Fatal>,
 ) -> Result<Restored, Fatal> {
     for directory in reader.store.directories() {
         output_file::check_is_not_input(output, &directory)?;
@@ -52,6 +54,7 @@ pub async fn restore(
     // Reports an unusable directory before the download.
     output_file::unnamed(output)?;
     let ArchivedState { past, reached: at, .. } = reader.state_at(target).await?;
+    check(&at)?;
     let unarchived = Timestamp::now().since(reader.revision_bound_at).as_millis();
     let unarchived = i64::try_from(unarchived * REVISIONS_PER_MILLISECOND).unwrap_or_default();
     let bump_revision = reader.revision_bound.0.saturating_add(BUMP_MARGIN + unarchived);

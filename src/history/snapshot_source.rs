@@ -6,8 +6,10 @@ use etcd_syncer_archive::read::{PastState, Selection, SnapshotFile, read_snapsho
 use etcd_syncer_archive::{SnapshotKey, Target};
 use etcd_syncer_base::etcd::ids::Revision;
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
+use etcd_syncer_base::text::plural::pluralize;
 
 use crate::past_position::PastPosition;
+use crate::summary::{Removals, by_revision};
 
 /// Reading the file blocks.
 #[derive(Clone, Debug)]
@@ -32,8 +34,29 @@ impl SnapshotSource {
         file.state_at(revision.unwrap_or(last), selection)
     }
 
+    /// For an undo that finds nothing to restore at the file's end.
+    pub fn check_has_no_deletion(&self, selection: &Selection) -> Result<(), Fatal> {
+        let mut removals = Removals::default();
+        self.open()?.history(selection, &mut removals)?;
+        let missing: usize = by_revision(&removals).iter().map(|deletion| deletion.missing).sum();
+        if missing == 0 {
+            return Ok(());
+        }
+        Err(fatal![
+            Cause::Failed,
+            format!(
+                "the snapshot's last state restores nothing, but it was taken after the deletion \
+                 of {}",
+                pluralize(missing, "selected key")
+            ),
+            hint = "`etcd-syncer history --snapshot=FILE --prefix=P` prints the command that \
+                    undoes a deletion"
+        ]
+        .with_id("nothing-selected"))
+    }
+
     pub fn position(&self, revision: Revision) -> PastPosition {
-        PastPosition::of_snapshot(&self.path, revision)
+        PastPosition::Snapshot { snapshot: self.path.display().to_string(), revision }
     }
 }
 

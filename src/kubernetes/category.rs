@@ -1,253 +1,141 @@
 //! Tells the objects that users write from those that Kubernetes maintains by itself. Pure.
 
+use crate::content::Content;
 use crate::formats::{ENCRYPTED, may_be_object};
-use crate::key_layout::part_from_end;
-use crate::object::{Object, is_finished_job};
+use crate::key_layout::{cluster_resource_of, resource_of};
+use crate::object::Object;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Category {
     /// Nothing else would bring the key back. Every key outside of Kubernetes is data.
     Data,
-    /// A controller creates the object again from its owner. A restored pod would run beside its
-    /// replacement, because a kubelet starts every pod that is bound to its node.
+    /// Kubernetes creates the object again, or has no use for its past value. A restored pod would
+    /// run beside its replacement, because a kubelet starts every pod that is bound to its node.
     Rebuilt,
     /// A workload's record of a template or of a finished run. The controller would rebuild at most
     /// the newest, so the object returns with its owner, and only then.
     History,
-    /// Events, heartbeats and leader elections, whose past values are of no use.
-    Transient,
+    /// A pod without a controller, which may have finished its task.
+    BarePod,
     /// A Job that is not known to have finished. It runs again if it is restored.
     UnfinishedJob,
     /// Encryption hides whether a controller rebuilds the object.
     Hidden,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
 enum Scope {
     Namespaced,
     Cluster,
 }
 
-enum Condition {
-    Always,
-    Named(&'static str),
-    HasController,
-    /// Other controllers may keep data in such objects.
-    ControlledBy(&'static [&'static str]),
-    /// A pod controls the claim. That is rare, so an encrypted claim counts as data.
-    BelongsToPod,
-    /// Has one of these labels or annotations.
-    MarkedWith(&'static [&'static str]),
-    IsUnfinished,
-}
-
-struct Rule {
+struct Resource {
     /// The directory in the key, above any namespace.
-    resource: &'static str,
+    name: &'static str,
     /// A custom resource can have the same name in another API group.
     group: &'static str,
     scope: Scope,
-    condition: Condition,
-    category: Category,
 }
 
-/// The first rule that applies decides.
-const RULES: &[Rule] = &[
-    Rule {
-        resource: "events",
-        group: "",
-        scope: Scope::Namespaced,
-        condition: Condition::Always,
-        category: Category::Transient,
-    },
-    Rule {
-        resource: "leases",
-        group: "coordination.k8s.io",
-        scope: Scope::Namespaced,
-        condition: Condition::Always,
-        category: Category::Transient,
-    },
-    Rule {
-        resource: "masterleases",
-        group: "",
-        scope: Scope::Cluster,
-        condition: Condition::Always,
-        category: Category::Transient,
-    },
-    Rule {
-        resource: "peerserverleases",
-        group: "",
-        scope: Scope::Cluster,
-        condition: Condition::Always,
-        category: Category::Transient,
-    },
-    Rule {
-        resource: "persistentvolumeclaims",
-        group: "",
-        scope: Scope::Namespaced,
-        condition: Condition::BelongsToPod,
-        category: Category::Rebuilt,
-    },
-    Rule {
-        resource: "resourceclaims",
-        group: "resource.k8s.io",
-        scope: Scope::Namespaced,
-        condition: Condition::BelongsToPod,
-        category: Category::Rebuilt,
-    },
-    Rule {
-        resource: "pods",
-        group: "",
-        scope: Scope::Namespaced,
-        condition: Condition::HasController,
-        category: Category::Rebuilt,
-    },
-    Rule {
-        resource: "replicasets",
-        group: "apps",
-        scope: Scope::Namespaced,
-        condition: Condition::ControlledBy(&["Deployment"]),
-        category: Category::History,
-    },
-    Rule {
-        resource: "controllerrevisions",
-        group: "apps",
-        scope: Scope::Namespaced,
-        condition: Condition::ControlledBy(&["DaemonSet", "StatefulSet"]),
-        category: Category::History,
-    },
-    Rule {
-        resource: "endpointslices",
-        group: "discovery.k8s.io",
-        scope: Scope::Namespaced,
-        condition: Condition::ControlledBy(&["Endpoints", "Service"]),
-        category: Category::Rebuilt,
-    },
-    Rule {
-        resource: "endpoints",
-        group: "",
-        scope: Scope::Namespaced,
-        condition: Condition::MarkedWith(&[
-            "endpoints.kubernetes.io/last-change-trigger-time",
-            "endpoints.kubernetes.io/managed-by",
-        ]),
-        category: Category::Rebuilt,
-    },
-    Rule {
-        resource: "ciliumendpoints",
-        group: "cilium.io",
-        scope: Scope::Namespaced,
-        condition: Condition::Always,
-        category: Category::Rebuilt,
-    },
-    Rule {
-        resource: "configmaps",
-        group: "",
-        scope: Scope::Namespaced,
-        condition: Condition::Named("kube-root-ca.crt"),
-        category: Category::Rebuilt,
-    },
-    Rule {
-        resource: "ipaddresses",
-        group: "networking.k8s.io",
-        scope: Scope::Cluster,
-        condition: Condition::Always,
-        category: Category::Rebuilt,
-    },
-    Rule {
-        resource: "ranges",
-        group: "",
-        scope: Scope::Cluster,
-        condition: Condition::Always,
-        category: Category::Rebuilt,
-    },
-    Rule {
-        resource: "volumeattachments",
-        group: "storage.k8s.io",
-        scope: Scope::Cluster,
-        condition: Condition::Always,
-        category: Category::Rebuilt,
-    },
-    Rule {
-        resource: "jobs",
-        group: "batch",
-        scope: Scope::Namespaced,
-        condition: Condition::IsUnfinished,
-        category: Category::UnfinishedJob,
-    },
-    Rule {
-        resource: "jobs",
-        group: "batch",
-        scope: Scope::Namespaced,
-        condition: Condition::ControlledBy(&["CronJob"]),
-        category: Category::History,
-    },
+/// Kubernetes maintains every object of these resources.
+const MAINTAINED: [Resource; 8] = [
+    Resource { name: "ciliumendpoints", group: "cilium.io", scope: Scope::Namespaced },
+    Resource { name: "events", group: "", scope: Scope::Namespaced },
+    Resource { name: "ipaddresses", group: "networking.k8s.io", scope: Scope::Cluster },
+    Resource { name: "leases", group: "coordination.k8s.io", scope: Scope::Namespaced },
+    Resource { name: "masterleases", group: "", scope: Scope::Cluster },
+    Resource { name: "peerserverleases", group: "", scope: Scope::Cluster },
+    Resource { name: "ranges", group: "", scope: Scope::Cluster },
+    Resource { name: "volumeattachments", group: "storage.k8s.io", scope: Scope::Cluster },
+];
+
+/// The labels and annotations of objects that Kubernetes derives from others.
+const DERIVED: [&str; 3] = [
+    "endpoints.kubernetes.io/last-change-trigger-time",
+    "endpoints.kubernetes.io/managed-by",
+    "kube-aggregator.kubernetes.io/automanaged",
 ];
 
 impl Category {
     pub fn of(key: &[u8], value: &[u8]) -> Self {
-        let rules = RULES.iter().filter(|rule| rule.matches_key(key));
-        let mut categories = rules.filter_map(|rule| rule.apply(key, value));
-        categories.next().unwrap_or(Self::Data)
+        if !may_be_object(value) {
+            return Self::Data;
+        }
+        let is_root_certificate =
+            resource_of(key) == b"configmaps" && key.ends_with(b"/kube-root-ca.crt");
+        if is_root_certificate || MAINTAINED.iter().any(|resource| resource.has(key, value)) {
+            return Self::Rebuilt;
+        }
+        let resource = resource_of(key);
+        let (group, if_encrypted) = match resource {
+            b"apiregistration.k8s.io" => ("apiregistration.k8s.io", Self::Data),
+            b"controllerrevisions" | b"replicasets" => ("apps", Self::Hidden),
+            b"endpoints" | b"pods" => ("", Self::Hidden),
+            b"endpointslices" => ("discovery.k8s.io", Self::Hidden),
+            b"jobs" => ("batch", Self::UnfinishedJob),
+            b"persistentvolumeclaims" => ("", Self::Data),
+            b"resourceclaims" => ("resource.k8s.io", Self::Data),
+            _ => return Self::Data,
+        };
+        if value.starts_with(ENCRYPTED) {
+            return if_encrypted;
+        }
+        let object = Object::parse(value).filter(|object| object.group() == group);
+        object.map_or(Self::Data, |object| Self::by_controller(resource, &object, value))
+    }
+
+    /// Other controllers than those of Kubernetes may keep data in objects of these resources.
+    fn by_controller(resource: &[u8], object: &Object, value: &[u8]) -> Self {
+        let is_derived = DERIVED.iter().any(|name| object.has_label_or_annotation(name));
+        let is_finished =
+            |job: Content| job.has_condition("Complete") || job.has_condition("Failed");
+        match (resource, object.controller_kind()) {
+            (b"pods", None) => Self::BarePod,
+            (b"pods", Some(_)) | (b"endpointslices", Some("Endpoints" | "Service")) => {
+                Self::Rebuilt
+            }
+            (b"apiregistration.k8s.io" | b"endpoints", _) if is_derived => Self::Rebuilt,
+            (b"persistentvolumeclaims" | b"resourceclaims", Some("Pod"))
+                if object.is_named_after_owner() =>
+            {
+                Self::Rebuilt
+            }
+            (b"jobs", _) if !Content::of(value).is_some_and(is_finished) => Self::UnfinishedJob,
+            (b"jobs", Some("CronJob"))
+            | (b"replicasets", Some("Deployment"))
+            | (b"controllerrevisions", Some("DaemonSet" | "StatefulSet")) => Self::History,
+            _ => Self::Data,
+        }
     }
 
     /// True if the object changes and disappears in the normal course of a cluster.
     pub fn is_background(self) -> bool {
-        matches!(self, Self::Rebuilt | Self::History | Self::Transient)
+        matches!(self, Self::Rebuilt | Self::History)
+    }
+
+    /// True if the object's return starts a task that may already have run.
+    pub fn may_run_again(self) -> bool {
+        matches!(self, Self::BarePod | Self::UnfinishedJob)
     }
 }
 
-impl Rule {
-    fn matches_key(&self, key: &[u8]) -> bool {
-        let place = match self.scope {
-            Scope::Namespaced => 2,
-            Scope::Cluster => 1,
+impl Resource {
+    fn has(&self, key: &[u8], value: &[u8]) -> bool {
+        let name = match self.scope {
+            Scope::Namespaced => resource_of(key),
+            Scope::Cluster => cluster_resource_of(key),
         };
-        let has_name = |name: &str| part_from_end(key, 0) == Some(name.as_bytes());
-        part_from_end(key, place) == Some(self.resource.as_bytes())
-            && !matches!(self.condition, Condition::Named(name) if !has_name(name))
-    }
-
-    fn apply(&self, key: &[u8], value: &[u8]) -> Option<Category> {
-        if value.starts_with(ENCRYPTED) {
-            return self.apply_to_encrypted();
+        if name != self.name.as_bytes() {
+            return false;
         }
-        if !may_be_object(value) {
-            return None;
-        }
-        let object = Object::parse(key, value)?;
-        let is_cluster_wide = matches!(self.scope, Scope::Cluster);
-        if object.group() != self.group || is_cluster_wide && !object.namespace().is_empty() {
-            return None;
-        }
-        let holds = match self.condition {
-            Condition::Always | Condition::Named(_) => true,
-            Condition::HasController => object.controller_kind().is_some(),
-            Condition::ControlledBy(kinds) => {
-                object.controller_kind().is_some_and(|kind| kinds.contains(&kind))
-            }
-            Condition::BelongsToPod => object.controller_kind() == Some("Pod"),
-            Condition::MarkedWith(names) => {
-                names.iter().any(|name| object.has_label_or_annotation(name))
-            }
-            Condition::IsUnfinished => !is_finished_job(value),
-        };
-        holds.then_some(self.category)
-    }
-
-    fn apply_to_encrypted(&self) -> Option<Category> {
         // The key may also be that of a Secret in a namespace with the resource's name.
-        if matches!(self.scope, Scope::Cluster) {
-            return None;
+        if value.starts_with(ENCRYPTED) {
+            return self.scope == Scope::Namespaced;
         }
-        match self.condition {
-            Condition::Always | Condition::Named(_) | Condition::IsUnfinished => {
-                Some(self.category)
-            }
-            Condition::HasController | Condition::ControlledBy(_) | Condition::MarkedWith(_) => {
-                Some(Category::Hidden)
-            }
-            Condition::BelongsToPod => None,
-        }
+        Object::parse(value).is_some_and(|object| {
+            object.group() == self.group
+                && (self.scope == Scope::Namespaced || object.namespace().is_empty())
+        })
     }
 }
 
@@ -255,7 +143,7 @@ impl Rule {
 mod tests {
     use serde_json::{Value, json};
 
-    use super::Category::{self, Data, Hidden, History, Rebuilt, Transient, UnfinishedJob};
+    use super::Category::{self, BarePod, Data, Hidden, History, Rebuilt, UnfinishedJob};
 
     fn category(path: &str, api_version: &str, metadata: &Value, status: &Value) -> Category {
         let object =
@@ -270,29 +158,35 @@ mod tests {
             let owner = json!({
                 "apiVersion": "v1", "kind": kind, "name": "a", "uid": "1", "controller": controller
             });
-            json!({"namespace": "n", "ownerReferences": [owner]})
+            json!({"name": "a-scratch", "namespace": "n", "ownerReferences": [owner]})
         };
+        let mut of_removed_replica = owned("Pod", true);
+        of_removed_replica["name"] = json!("data-a");
         let plain = json!({"namespace": "n"});
+        let local = json!({"labels": {"kube-aggregator.kubernetes.io/automanaged": "true"}});
         let managed = json!({"labels": {"endpoints.kubernetes.io/managed-by": "controller"}});
         for (path, api_version, metadata, expected) in [
             ("pods/n/a", "v1", &owned("Cluster", true), Rebuilt),
-            ("pods/n/a", "v1", &owned("ConfigMap", false), Data),
-            ("pods/n/a", "v1", &plain, Data),
+            ("pods/n/a", "v1", &owned("ConfigMap", false), BarePod),
+            ("pods/n/a", "v1", &plain, BarePod),
             ("replicasets/n/a", "apps/v1", &owned("Deployment", true), History),
             ("controllerrevisions/n/a", "apps/v1", &owned("StatefulSet", true), History),
             ("persistentvolumeclaims/n/a", "v1", &owned("Pod", true), Rebuilt),
+            ("persistentvolumeclaims/n/a", "v1", &of_removed_replica, Data),
             ("persistentvolumeclaims/n/a", "v1", &owned("StatefulSet", true), Data),
             ("resourceclaims/n/a", "resource.k8s.io/v1", &owned("Pod", true), Rebuilt),
             ("jobs/n/a", "batch/v1", &owned("CronJob", true), UnfinishedJob),
-            ("peerserverleases/a", "v1", &json!({}), Transient),
+            ("peerserverleases/a", "v1", &json!({}), Rebuilt),
             ("controllerrevisions/n/a", "apps/v1", &owned("Machine", true), Data),
             ("services/endpoints/n/a", "v1", &managed, Rebuilt),
             ("services/endpoints/n/a", "v1", &plain, Data),
+            ("apiregistration.k8s.io/apiservices/a", "apiregistration.k8s.io/v1", &plain, Data),
+            ("apiregistration.k8s.io/apiservices/a", "apiregistration.k8s.io/v1", &local, Rebuilt),
             ("configmaps/n/kube-root-ca.crt", "v1", &plain, Rebuilt),
             ("configmaps/n/settings", "v1", &plain, Data),
             ("configmaps/ranges/settings", "v1", &plain, Data),
             ("ranges/servicenodeports", "v1", &json!({}), Rebuilt),
-            ("events/n/a", "v1", &plain, Transient),
+            ("events/n/a", "v1", &plain, Rebuilt),
             ("example.com/events/n/a", "example.com/v1", &plain, Data),
         ] {
             let found = category(path, api_version, metadata, &json!({}));
@@ -330,7 +224,7 @@ mod tests {
         for (key, expected) in [
             ("/registry/pods/n/a", Hidden),
             ("/registry/jobs/n/a", UnfinishedJob),
-            ("/registry/leases/n/a", Transient),
+            ("/registry/leases/n/a", Rebuilt),
             ("/registry/secrets/n/a", Data),
             ("/registry/persistentvolumeclaims/n/a", Data),
             ("/registry/secrets/ranges/a", Data),

@@ -5,13 +5,13 @@ use serde_json::Value;
 use crate::display::Decoded;
 
 /// An object as an API server would serve it, without `managedFields`.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Content(Value);
 
 impl Content {
     /// `None` unless the value is an unencrypted, intact object.
     pub(crate) fn of(value: &[u8]) -> Option<Self> {
-        Some(Self(Decoded::of(value)?.into_object()?.into()))
+        Some(Self(Decoded::of(value)?.object?.into()))
     }
 
     /// The field at a path such as `/spec/replicas`, or null.
@@ -38,6 +38,11 @@ impl Content {
         self.at(path).as_array().map_or(&[], Vec::as_slice)
     }
 
+    pub(crate) fn has_condition(&self, name: &str) -> bool {
+        let mut conditions = self.list("/status/conditions").iter();
+        conditions.any(|condition| condition["type"] == name && condition["status"] == "True")
+    }
+
     /// The kind, preceded by its API group unless that is the core group: `apps/Deployment`, `Pod`.
     pub(crate) fn kind(&self) -> String {
         let kind = self.text("/kind");
@@ -47,15 +52,32 @@ impl Content {
         }
     }
 
-    pub(crate) fn differs_from(&self, other: &Self, path: &str) -> bool {
-        self.at(path) != other.at(path)
-    }
-
-    /// The object without the generation, which counts its changes.
-    pub(crate) fn without_generation(mut self) -> Self {
-        if let Some(Value::Object(metadata)) = self.0.get_mut("metadata") {
-            metadata.remove("generation");
+    /// Null removes the field. An object that becomes empty is removed too, and a missing one is
+    /// created.
+    pub(crate) fn set(&mut self, path: &str, value: Value) {
+        let Some((parent, name)) = path.rsplit_once('/') else {
+            return;
+        };
+        let name = name.replace("~1", "/");
+        match self.0.pointer_mut(parent).and_then(Value::as_object_mut) {
+            Some(fields) if value.is_null() => {
+                if fields.remove(&name).is_some() && fields.is_empty() {
+                    self.set(parent, Value::Null);
+                }
+            }
+            Some(fields) => drop(fields.insert(name, value)),
+            None if value.is_null() => {}
+            None => self.set(parent, Value::from_iter([(name, value)])),
         }
-        self
     }
+}
+
+/// True for an update that only reports the state of an object, as controllers and kubelets do.
+pub fn differs_only_in_status(before: &[u8], after: &[u8]) -> bool {
+    let [before, after] = [before, after].map(|value| {
+        let mut object = Content::of(value)?;
+        object.set("/status", Value::Null);
+        Some(object)
+    });
+    before.is_some() && before == after
 }

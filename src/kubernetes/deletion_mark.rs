@@ -3,18 +3,9 @@
 //! An object with a finalizer or a grace period first gets `metadata.deletionTimestamp`, and its
 //! key is deleted later. Helm marks the record of a release with a label. An object that is
 //! restored with its mark is deleted again, and a namespace takes its content with it.
-//!
-//! # Source
-//! The message `meta.v1.ObjectMeta` of `k8s.io/apimachinery`.
 
-use std::collections::BTreeMap;
-
-use bytes::Bytes;
-use prost::Message as _;
-use serde::Deserialize;
-
-use crate::formats::{ENCRYPTED, as_json, as_protobuf};
-use crate::object::Envelope;
+use crate::formats::ENCRYPTED;
+use crate::object::is_marked;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DeletionMark {
@@ -24,38 +15,12 @@ pub enum DeletionMark {
     Hidden,
 }
 
-#[derive(prost::Message)]
-struct ProtobufObject {
-    #[prost(message, tag = "1")]
-    metadata: Option<ProtobufMetadata>,
-}
-
-#[derive(prost::Message)]
-struct ProtobufMetadata {
-    #[prost(bytes = "bytes", optional, tag = "9")]
-    deletion_timestamp: Option<Bytes>,
-    #[prost(btree_map = "string, string", tag = "11")]
-    labels: BTreeMap<String, String>,
-}
-
-#[derive(Deserialize)]
-struct JsonObject {
-    metadata: JsonMetadata,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct JsonMetadata {
-    deletion_timestamp: Option<String>,
-    labels: Option<BTreeMap<String, String>>,
-}
-
 impl DeletionMark {
     /// A value that is no Kubernetes object has no mark.
     pub fn of(value: &[u8]) -> Self {
         if value.starts_with(ENCRYPTED) {
             Self::Hidden
-        } else if is_marked(value) == Some(true) {
+        } else if may_be_marked(value) && is_marked(value) {
             Self::Present
         } else {
             Self::Absent
@@ -63,26 +28,10 @@ impl DeletionMark {
     }
 }
 
-fn is_marked(value: &[u8]) -> Option<bool> {
-    if let Some(envelope) = as_protobuf(value) {
-        let body = Envelope::decode(envelope).ok()?.body;
-        let metadata = ProtobufObject::decode(body).ok()?.metadata?;
-        return Some(metadata.deletion_timestamp.is_some() || is_uninstalled(&metadata.labels));
-    }
-    // Searching is much faster than parsing.
-    let json = as_json(value)?;
-    let text = str::from_utf8(&json).ok()?;
-    if !text.contains("deletionTimestamp") && !text.contains("uninstall") {
-        return None;
-    }
-    let metadata = serde_json::from_str::<JsonObject>(text).ok()?.metadata;
-    Some(metadata.deletion_timestamp.is_some() || is_uninstalled(&metadata.labels?))
-}
-
-fn is_uninstalled(labels: &BTreeMap<String, String>) -> bool {
-    let label = |name: &str| labels.get(name).map(String::as_str);
-    label("owner") == Some("helm")
-        && matches!(label("status"), Some("uninstalling" | "uninstalled"))
+/// Searching JSON is much faster than parsing it.
+fn may_be_marked(value: &[u8]) -> bool {
+    let has_word = |text: &str| text.contains("deletionTimestamp") || text.contains("uninstall");
+    !value.starts_with(b"{") || str::from_utf8(value).is_ok_and(has_word)
 }
 
 #[cfg(test)]

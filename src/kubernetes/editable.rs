@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use prost::encoding::{DecodeContext, bytes as bytes_field, decode_key, int64, skip_field, string};
+use prost::encoding::{DecodeContext, bytes as bytes_field, decode_key, skip_field};
 use serde_json::value::{RawValue, to_raw_value};
 
 use crate::formats::{PROTOBUF, as_json, as_protobuf};
@@ -12,18 +12,12 @@ use crate::formats::{PROTOBUF, as_json, as_protobuf};
 /// A field's number in protobuf, and its name in JSON.
 #[derive(Clone, Copy)]
 pub(crate) struct Field {
-    number: u32,
-    name: &'static str,
-}
-
-impl Field {
-    pub(crate) const fn new(number: u32, name: &'static str) -> Self {
-        Self { number, name }
-    }
+    pub(crate) number: u32,
+    pub(crate) name: &'static str,
 }
 
 /// The field of `runtime.Unknown` that contains the object.
-const BODY: Field = Field::new(2, "raw");
+const BODY: Field = Field { number: 2, name: "raw" };
 
 /// The encoded fields of a message. A method returns `None` if a nested message is damaged, or if
 /// two messages have different encodings.
@@ -34,7 +28,6 @@ pub(crate) enum Fields {
     Json(BTreeMap<String, Box<RawValue>>),
 }
 
-#[derive(Clone)]
 pub(crate) struct Editable {
     /// The `runtime.Unknown` around an object in protobuf.
     envelope: Option<Fields>,
@@ -50,10 +43,6 @@ impl Editable {
         };
         let envelope = Fields::of_protobuf(envelope)?;
         Some(Self { body: envelope.message(BODY)?, envelope: Some(envelope) })
-    }
-
-    pub(crate) fn has_encoding_of(&self, other: &Self) -> bool {
-        self.envelope.is_some() == other.envelope.is_some()
     }
 
     pub(crate) fn encode(&self) -> Option<Bytes> {
@@ -103,19 +92,12 @@ impl Fields {
         }
     }
 
+    /// `message` must have the same encoding.
     pub(crate) fn set_message(&mut self, field: Field, message: &Self) -> Option<()> {
-        match (self, message) {
-            (Self::Protobuf(fields), Self::Protobuf(_)) => {
-                let mut encoded = Vec::new();
-                bytes_field::encode(field.number, &message.encode()?, &mut encoded);
-                fields.insert(field.number, encoded);
-            }
-            (Self::Json(fields), Self::Json(nested)) => {
-                fields.insert(field.name.to_owned(), to_raw_value(nested).ok()?);
-            }
-            _ => return None,
+        match message {
+            Self::Protobuf(_) => self.set(field, &message.encode()?, bytes_field::encode),
+            Self::Json(nested) => self.set(field, nested, |_, _, _| ()),
         }
-        Some(())
     }
 
     /// Takes a field from another message, or removes the field if that message lacks it.
@@ -134,18 +116,10 @@ impl Fields {
         Some(())
     }
 
-    /// Like `copy`, for fields within the nested message `parent` of both messages.
-    pub(crate) fn copy_within(
-        &mut self,
-        parent: Field,
-        fields: &[Field],
-        from: &Self,
-    ) -> Option<()> {
+    /// Like `copy`, for a field within the nested message `parent` of both messages.
+    pub(crate) fn copy_within(&mut self, parent: Field, field: Field, from: &Self) -> Option<()> {
         let mut nested = self.message(parent)?;
-        let from = from.message(parent)?;
-        for field in fields {
-            nested.copy(*field, &from)?;
-        }
+        nested.copy(field, &from.message(parent)?)?;
         self.set_message(parent, &nested)
     }
 
@@ -156,48 +130,19 @@ impl Fields {
         }
     }
 
-    pub(crate) fn set_number(&mut self, field: Field, number: i64) -> Option<()> {
-        self.set(field, &number, |encoded| int64::encode(field.number, &number, encoded))
-    }
-
-    pub(crate) fn set_texts(&mut self, field: Field, texts: &[String]) -> Option<()> {
-        if texts.is_empty() {
-            self.remove(field);
-            return Some(());
-        }
-        self.set(field, &texts, |encoded| string::encode_repeated(field.number, texts, encoded))
-    }
-
-    pub(crate) fn set_map(&mut self, field: Field, map: &BTreeMap<String, String>) -> Option<()> {
-        if map.is_empty() {
-            self.remove(field);
-            return Some(());
-        }
-        self.set(field, map, |encoded| {
-            for (name, value) in map {
-                let mut entry = Vec::new();
-                string::encode(1, name, &mut entry);
-                string::encode(2, value, &mut entry);
-                bytes_field::encode(field.number, &entry, encoded);
-            }
-        })
-    }
-
-    fn set(
+    /// `as_protobuf` encodes the same value, with the field's number.
+    pub(crate) fn set<T: serde::Serialize + ?Sized>(
         &mut self,
         field: Field,
-        as_json: &impl serde::Serialize,
-        as_protobuf: impl FnOnce(&mut Vec<u8>),
+        value: &T,
+        as_protobuf: impl FnOnce(u32, &T, &mut Vec<u8>),
     ) -> Option<()> {
+        self.remove(field);
         match self {
             Self::Protobuf(fields) => {
-                let mut encoded = Vec::new();
-                as_protobuf(&mut encoded);
-                fields.insert(field.number, encoded);
+                as_protobuf(field.number, value, fields.entry(field.number).or_default());
             }
-            Self::Json(fields) => {
-                fields.insert(field.name.to_owned(), to_raw_value(as_json).ok()?);
-            }
+            Self::Json(fields) => drop(fields.insert(field.name.into(), to_raw_value(value).ok()?)),
         }
         Some(())
     }

@@ -1,14 +1,12 @@
 //! Reads the objects whose return has effects that an operator must know of, and the live objects
 //! that show those effects. Pure.
 
-use std::collections::BTreeSet;
-use std::fmt;
+use serde_json::Value;
 
 use crate::content::Content;
-use crate::key_layout::{ancestor, is_volume, part_from_end};
-use crate::object::{Object, claim_key_of};
+use crate::key_layout::{ancestor, is_claim, is_volume, part_from_end, resource_of};
 
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ObjectName {
     pub namespace: String,
     pub name: String,
@@ -23,15 +21,9 @@ impl ObjectName {
     }
 }
 
-impl fmt::Display for ObjectName {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.namespace, self.name)
-    }
-}
-
 /// `None` unless the value is an object of this kind. The key spares decoding other values.
 fn parse(key: &[u8], value: &[u8], directory: &str, kind: &str) -> Option<Content> {
-    if part_from_end(key, 2) != Some(directory.as_bytes()) {
+    if resource_of(key) != directory.as_bytes() {
         return None;
     }
     Content::of(value).filter(|object| object.kind() == kind)
@@ -53,122 +45,112 @@ impl Pod {
         ObjectName::of(&self.0)
     }
 
-    fn controller(&self, kind: &str) -> Option<&str> {
+    /// The key of the Deployment or the StatefulSet to which the pod at `key` belongs.
+    pub fn workload_key(&self, key: &[u8]) -> Option<Vec<u8>> {
         let mut owners = self.0.list("/metadata/ownerReferences").iter();
-        owners.find(|owner| owner["controller"] == true && owner["kind"] == kind)?["name"].as_str()
+        let owner = owners.find(|owner| owner["controller"] == true)?;
+        let (resource, name) = match (owner["kind"].as_str()?, owner["name"].as_str()?) {
+            ("ReplicaSet", name) => ("deployments", name.rsplit_once('-')?.0),
+            ("StatefulSet", name) => ("statefulsets", name),
+            _ => return None,
+        };
+        let path = format!("{resource}/{}/{name}", self.0.text("/metadata/namespace"));
+        Some([ancestor(key, 3)?, path.as_bytes()].concat())
     }
 
-    fn is_terminating(&self) -> bool {
-        self.0.has("/metadata/deletionTimestamp")
-    }
-
-    fn is_ready(&self) -> bool {
-        let mut conditions = self.0.list("/status/conditions").iter();
-        conditions.any(|condition| condition["type"] == "Ready" && condition["status"] == "True")
-    }
-
-    fn mounts_volume(&self) -> bool {
+    /// True for a Deployment's pod that may still write to its volume. A ReplicaSet replaces a
+    /// terminating pod at once, even under the strategy `Recreate`.
+    pub fn would_run_beside(&self, workload_key: &[u8]) -> bool {
         let mut volumes = self.0.list("/spec/volumes").iter();
-        volumes.any(|volume| volume["persistentVolumeClaim"].is_object())
-    }
-}
-
-pub struct Deployment {
-    name: Vec<u8>,
-}
-
-impl Deployment {
-    /// Decodes only the metadata, which is much faster.
-    pub fn parse(key: &[u8], value: &[u8]) -> Option<Self> {
-        let is_deployment = part_from_end(key, 2)? == b"deployments"
-            && Object::parse(key, value)?.group() == "apps";
-        let name = part_from_end(key, 0).filter(|_| is_deployment)?;
-        Some(Self { name: name.to_vec() })
+        resource_of(workload_key) == b"deployments"
+            && self.0.has("/metadata/deletionTimestamp")
+            && volumes.any(|volume| volume["persistentVolumeClaim"].is_object())
     }
 
-    /// True for a pod that may still write to its volume. A ReplicaSet replaces a terminating pod
-    /// at once, even under the strategy `Recreate`.
-    pub fn would_run_beside(&self, pod: &Pod) -> bool {
-        let owner = pod.controller("ReplicaSet").and_then(|name| name.rsplit_once('-'));
-        owner.is_some_and(|(deployment, _)| deployment.as_bytes() == self.name)
-            && pod.is_terminating()
-            && pod.mounts_volume()
-    }
-}
-
-pub struct StatefulSet(Content);
-
-impl StatefulSet {
-    pub fn parse(key: &[u8], value: &[u8]) -> Option<Self> {
-        parse(key, value, "statefulsets", "apps/StatefulSet").map(Self)
-    }
-
-    /// True for a pod of another template that the controller does not replace: it waits for the
-    /// pod to become ready, or replaces no pod at all.
-    pub fn would_keep(&self, pod: &Pod) -> bool {
-        let revision = pod.0.at("/metadata/labels/controller-revision-hash");
-        let own = ["/status/currentRevision", "/status/updateRevision"].map(|path| self.0.at(path));
-        let is_manual = self.0.text("/spec/updateStrategy/type") == "OnDelete";
-        pod.controller("StatefulSet") == Some(self.0.text("/metadata/name"))
-            && !own.contains(&revision)
-            && !pod.is_terminating()
-            && (is_manual || !pod.is_ready())
-    }
-}
-
-/// A CronJob that is not suspended.
-pub struct ActiveCronJob {
-    pub name: ObjectName,
-    /// The controller starts a Job at once if a run was due after this time.
-    pub scheduled_until: String,
-}
-
-impl ActiveCronJob {
-    pub fn parse(key: &[u8], value: &[u8]) -> Option<Self> {
-        let cron_job = parse(key, value, "cronjobs", "batch/CronJob")?;
-        let last_run = cron_job.at("/status/lastScheduleTime").as_str();
-        let scheduled_until = last_run.unwrap_or(cron_job.text("/metadata/creationTimestamp"));
-        (cron_job.at("/spec/suspend") != true).then(|| Self {
-            name: ObjectName::of(&cron_job),
-            scheduled_until: scheduled_until.to_owned(),
+    /// True for a pod of another template that its StatefulSet does not replace: the controller
+    /// waits for the pod to become ready, or replaces no pod at all.
+    pub fn would_be_kept_by(&self, workload_key: &[u8], workload: &[u8]) -> bool {
+        parse(workload_key, workload, "statefulsets", "apps/StatefulSet").is_some_and(|set| {
+            let revision = self.0.at("/metadata/labels/controller-revision-hash");
+            let is_manual = set.text("/spec/updateStrategy/type") == "OnDelete";
+            !revisions_of(&set).contains(&revision)
+                && !self.0.has("/metadata/deletionTimestamp")
+                && (is_manual || !self.0.has_condition("Ready"))
         })
     }
 }
 
-pub struct Service {
-    pub name: ObjectName,
-    /// Those that only one Service may have, such as "node port 30080".
-    pub addresses: BTreeSet<String>,
+fn revisions_of(stateful_set: &Content) -> [&Value; 2] {
+    ["/status/currentRevision", "/status/updateRevision"].map(|path| stateful_set.at(path))
 }
 
-impl Service {
-    pub fn parse(key: &[u8], value: &[u8]) -> Option<Self> {
-        let service = parse(key, value, "specs", "Service")?;
-        let ips = service.list("/spec/clusterIPs").iter().filter_map(|ip| ip.as_str());
-        let ips = ips.filter(|ip| *ip != "None").map(|ip| format!("cluster IP {ip}"));
-        let ports = service.list("/spec/ports").iter().map(|port| &port["nodePort"]);
-        let ports = ports.chain([service.at("/spec/healthCheckNodePort")]);
-        let ports = ports.filter_map(|port| Some(format!("node port {}", port.as_i64()?)));
-        Some(Self { name: ObjectName::of(&service), addresses: ips.chain(ports).collect() })
-    }
+/// The name of a CronJob that is not suspended.
+pub fn active_cron_job(key: &[u8], value: &[u8]) -> Option<ObjectName> {
+    let cron_job = parse(key, value, "cronjobs", "batch/CronJob")?;
+    (cron_job.at("/spec/suspend") != true).then(|| ObjectName::of(&cron_job))
 }
 
-pub(crate) fn is_retained_volume(object: &Content) -> bool {
-    object.kind() == "PersistentVolume"
-        && object.text("/spec/persistentVolumeReclaimPolicy") == "Retain"
+/// The addresses that only one Service or one Node may have, such as "node port 30080".
+pub fn addresses_of(value: &[u8]) -> Vec<String> {
+    let Some(object) = Content::of(value) else {
+        return Vec::new();
+    };
+    let texts = |path| object.list(path).iter().filter_map(|address| address.as_str());
+    let ips = texts("/spec/clusterIPs").filter(|ip| *ip != "None");
+    let ips = ips.map(|ip| format!("cluster IP {ip}"));
+    let networks = texts("/spec/podCIDRs").map(|network| format!("pod network {network}"));
+    let ports = object.list("/spec/ports").iter().map(|port| &port["nodePort"]);
+    let ports = ports.chain([object.at("/spec/healthCheckNodePort")]);
+    let ports = ports.filter_map(|port| Some(format!("node port {}", port.as_i64()?)));
+    ips.chain(networks).chain(ports).collect()
 }
 
-/// A PersistentVolume whose disk Kubernetes deletes unless this very claim exists.
-pub struct ReclaimableVolume {
-    pub claim_key: Vec<u8>,
+/// A PersistentVolume, with the claim to which it is bound, or was bound last.
+pub struct Volume {
+    /// Empty without a claim.
     pub claim_uid: String,
+    pub(crate) claim_namespace: String,
+    pub claim_key: Vec<u8>,
+    pub is_retained: bool,
+    /// Kubernetes has noticed that the claim is gone.
+    pub is_released: bool,
 }
 
-impl ReclaimableVolume {
+impl Volume {
     pub fn parse(key: &[u8], value: &[u8]) -> Option<Self> {
         let volume = is_volume(key).then(|| Content::of(value))??;
-        let claim_uid = volume.at("/spec/claimRef/uid").as_str()?.to_owned();
-        let claim_key = claim_key_of(key, value)?;
-        (!is_retained_volume(&volume)).then_some(Self { claim_key, claim_uid })
+        let namespace = volume.text("/spec/claimRef/namespace");
+        let name = volume.text("/spec/claimRef/name");
+        let path = format!("persistentvolumeclaims/{namespace}/{name}");
+        Some(Self {
+            claim_uid: volume.text("/spec/claimRef/uid").to_owned(),
+            claim_namespace: namespace.to_owned(),
+            claim_key: [ancestor(key, 2)?, path.as_bytes()].concat(),
+            is_retained: volume.text("/spec/persistentVolumeReclaimPolicy") == "Retain",
+            is_released: matches!(volume.text("/status/phase"), "Released" | "Failed"),
+        })
     }
+}
+
+/// The key of the PersistentVolume to which the claim at `key` is bound.
+pub fn volume_key_of(key: &[u8], value: &[u8]) -> Option<Vec<u8>> {
+    let claim = is_claim(key).then(|| Content::of(value))??;
+    let name = claim.at("/spec/volumeName").as_str()?;
+    Some([ancestor(key, 3)?, b"persistentvolumes/", name.as_bytes()].concat())
+}
+
+/// True for a workload with pods of two templates. No update brings those of the older one back.
+pub fn is_in_rollout(key: &[u8], value: &[u8]) -> bool {
+    let deployment = parse(key, value, "deployments", "apps/Deployment");
+    deployment
+        .is_some_and(|it| it.number("/status/updatedReplicas") < it.number("/status/replicas"))
+        || parse(key, value, "statefulsets", "apps/StatefulSet")
+            .is_some_and(|set| matches!(revisions_of(&set), [old, new] if old != new))
+}
+
+/// The versions that a CustomResourceDefinition lists. `None` if the value is no definition.
+pub fn defined_versions(definition: &[u8]) -> Option<Vec<String>> {
+    let definition = Content::of(definition)?;
+    let versions = definition.at("/spec/versions").as_array()?.iter();
+    versions.map(|version| Some(version["name"].as_str()?.to_owned())).collect()
 }

@@ -6,6 +6,7 @@
 
 use std::borrow::Cow;
 
+use chrono::DateTime;
 use etcd_syncer_base::etcd::base64;
 use itertools::Itertools as _;
 use minicbor::Decoder;
@@ -34,7 +35,16 @@ pub fn may_be_object(value: &[u8]) -> bool {
 /// The provider and the name of the key, such as `aescbc:v1:key1`, if the value is encrypted.
 pub fn encryption_key_of(value: &[u8]) -> Option<String> {
     let fields = value.strip_prefix(ENCRYPTED)?.split(|byte| *byte == b':');
-    Some(fields.take(3).map(String::from_utf8_lossy).join(":"))
+    let name = |count| fields.clone().take(count).map(String::from_utf8_lossy).join(":");
+    // k3s ends the name of a key with a time, which has two or three more colons.
+    let has_time = |name: &String| {
+        let mut starts = name.match_indices('-').map(|(place, _)| place + 1);
+        starts.any(|start| DateTime::parse_from_rfc3339(&name[start..]).is_ok())
+    };
+    let short = name(3);
+    let ends_with_hour = matches!(short.as_bytes(), [.., b'T', _, _]);
+    let long = ends_with_hour.then(|| [5, 6].map(name).into_iter().find(has_time));
+    Some(long.flatten().unwrap_or(short))
 }
 
 /// An object that is stored as JSON or CBOR. `None` also for damaged or too deeply nested CBOR.

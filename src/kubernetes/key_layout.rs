@@ -15,9 +15,27 @@ pub fn ancestor(key: &[u8], levels: usize) -> Option<&[u8]> {
     Some(&key[..=slashes.nth(levels.checked_sub(1)?)?])
 }
 
+/// The resource of a namespaced object.
+pub(crate) fn resource_of(key: &[u8]) -> &[u8] {
+    part_from_end(key, 2).unwrap_or_default()
+}
+
+/// The resource of an object without a namespace.
+pub(crate) fn cluster_resource_of(key: &[u8]) -> &[u8] {
+    part_from_end(key, 1).unwrap_or_default()
+}
+
 /// Such an object has no controller and no pods of its own, and is referred to by its name.
 pub fn is_secret_or_config_map(key: &[u8]) -> bool {
-    matches!(part_from_end(key, 2), Some(b"secrets" | b"configmaps"))
+    matches!(resource_of(key), b"secrets" | b"configmaps")
+}
+
+/// True for an object whose controller starts pods.
+pub fn is_workload(key: &[u8]) -> bool {
+    matches!(
+        resource_of(key),
+        b"cronjobs" | b"daemonsets" | b"deployments" | b"jobs" | b"replicasets" | b"statefulsets"
+    )
 }
 
 /// The keys at which the owner of a ReplicaSet, a ControllerRevision or a Job would be. A
@@ -38,11 +56,29 @@ pub fn history_owners_of(key: &[u8]) -> Vec<Vec<u8>> {
 }
 
 pub fn is_namespace(key: &[u8]) -> bool {
-    part_from_end(key, 1) == Some(b"namespaces")
+    cluster_resource_of(key) == b"namespaces"
+}
+
+/// True for a namespace or a CustomResourceDefinition, whose deletion takes other objects with it.
+pub fn is_container(key: &[u8]) -> bool {
+    is_namespace(key) || cluster_resource_of(key) == b"customresourcedefinitions"
 }
 
 pub fn is_volume(key: &[u8]) -> bool {
-    part_from_end(key, 1) == Some(b"persistentvolumes")
+    cluster_resource_of(key) == b"persistentvolumes"
+}
+
+pub fn is_claim(key: &[u8]) -> bool {
+    resource_of(key) == b"persistentvolumeclaims"
+}
+
+/// For a Service or a Node, the prefix of all objects that could have its addresses.
+pub fn address_directory_of(key: &[u8]) -> Option<&[u8]> {
+    match (resource_of(key), cluster_resource_of(key)) {
+        (b"specs", _) => ancestor(key, 2),
+        (_, b"minions") => ancestor(key, 1),
+        _ => None,
+    }
 }
 
 /// The key of a Helm release's record, without its number.
@@ -77,7 +113,7 @@ pub fn namespaces_of(key: &[u8]) -> impl Iterator<Item = Vec<u8>> {
 }
 
 /// The keys at which the CustomResourceDefinition of the object would be. They need not exist.
-pub fn definitions_of(key: &[u8]) -> impl Iterator<Item = Vec<u8>> {
+fn definitions_of(key: &[u8]) -> impl Iterator<Item = Vec<u8>> {
     readings(key)
         .map(|Reading { prefix, path }| [&prefix[..], DEFINITIONS, path[1], b".", path[0]].concat())
 }

@@ -1,7 +1,7 @@
 //! The keys and values of a Kubernetes API server, as a recovery needs to know them. Pure.
 //!
-//! `display` decodes whole objects by a generated table, for people and for decisions. No value
-//! that is written comes from that table: `update` combines the stored bytes of two objects.
+//! `display` decodes whole objects by a generated table, for people, for kubectl and for decisions.
+//! No value that is written to etcd comes from that table: `unmark` edits the stored bytes.
 
 mod category;
 mod content;
@@ -12,23 +12,28 @@ mod editable;
 mod effects;
 mod formats;
 mod key_layout;
+mod manifest;
 mod namespace;
 mod object;
-mod update;
+#[cfg(test)]
+mod tests;
+mod unmark;
 
 pub use category::Category;
-pub use controller_manager::{is_controller_manager_lease, renewal_time};
+pub use content::differs_only_in_status;
+pub use controller_manager::{Controllers, is_controller_manager_lease};
 pub use deletion_mark::DeletionMark;
-pub use display::{Decoded, differs_only_in_status};
+pub use display::Decoded;
 pub use effects::{
-    ActiveCronJob, Deployment, ObjectName, Pod, ReclaimableVolume, Service, StatefulSet,
-    pods_beside,
+    ObjectName, Pod, Volume, active_cron_job, addresses_of, defined_versions, is_in_rollout,
+    pods_beside, volume_key_of,
 };
 pub use formats::{as_json, as_protobuf, encryption_key_of, may_be_object};
 pub use key_layout::{
-    ancestor, containers_of, definitions_of, helm_release_of, history_owners_of, is_namespace,
-    is_secret_or_config_map, is_volume, namespaces_of,
+    address_directory_of, ancestor, containers_of, helm_release_of, history_owners_of, is_claim,
+    is_container, is_namespace, is_secret_or_config_map, is_volume, is_workload, namespaces_of,
 };
+pub use manifest::{ApplyOrder, Manifest};
 pub use namespace::Namespace;
-pub use object::{Object, claim_key_of, defined_versions, has_other_claim, without_owner};
-pub use update::{Obstacle, Update, Versions};
+pub use object::Object;
+pub use unmark::{without_mark, without_owners};

@@ -1,8 +1,10 @@
-//! Selects a namespace, its objects, and the volumes of its claims. Pure.
+//! Selects a namespace, its objects, the volumes of its claims, and the other objects of its Helm
+//! releases. Pure.
 
+use crate::effects::Volume;
 use crate::formats::{ENCRYPTED, may_be_object};
-use crate::key_layout::{is_namespace, is_volume, part_from_end};
-use crate::object::{Object, claim_of};
+use crate::key_layout::{is_namespace, part_from_end, resource_of};
+use crate::object::Object;
 
 const NAME_BYTES_MAX: usize = 63;
 
@@ -28,9 +30,12 @@ impl Namespace {
         is_namespace(key) && part_from_end(key, 0) == Some(self.0.as_bytes())
     }
 
-    /// False if the key alone shows that [`Self::contains`] is false.
+    /// False if the key alone shows that [`Self::contains`] is false. That spares reading the most
+    /// frequent writes, which belong to no release.
     pub fn may_contain(&self, key: &[u8]) -> bool {
-        self.is_directory_of(key) || self.is_stored_at(key) || is_volume(key)
+        self.is_directory_of(key)
+            || self.is_stored_at(key)
+            || !matches!(resource_of(key), b"events" | b"leases" | b"pods" | b"replicasets")
     }
 
     fn is_directory_of(&self, key: &[u8]) -> bool {
@@ -45,14 +50,13 @@ impl Namespace {
         if value.starts_with(ENCRYPTED) {
             return self.is_directory_of(key) || self.is_stored_at(key);
         }
-        match Object::parse(key, value).as_ref().map(Object::namespace) {
-            Some("") if is_volume(key) => {
-                claim_of(value).is_some_and(|claim| claim.namespace == self.0)
-            }
-            Some("") => self.is_stored_at(key),
-            Some(namespace) => namespace == self.0,
-            None => self.is_directory_of(key),
-        }
+        let Some(object) = Object::parse(value) else {
+            return self.is_directory_of(key);
+        };
+        object.namespace() == self.0
+            || object.namespace().is_empty() && self.is_stored_at(key)
+            || object.release_namespace() == Some(&self.0)
+            || Volume::parse(key, value).is_some_and(|volume| volume.claim_namespace == self.0)
     }
 }
 
@@ -85,6 +89,11 @@ mod tests {
                 let found = shop.contains(key.as_bytes(), object.to_string().as_bytes());
                 assert_eq!(found, expected, "{key}");
             }
+        }
+        for (release, expected) in [("shop", true), ("other", false)] {
+            let metadata = json!({"annotations": {"meta.helm.sh/release-namespace": release}});
+            let role = json!({"apiVersion": "v1", "kind": "K", "metadata": metadata}).to_string();
+            assert_eq!(shop.contains(b"/registry/clusterroles/web", role.as_bytes()), expected);
         }
         assert!(shop.contains(b"/registry/secrets/shop/token", b"k8s:enc:"));
         assert!(!shop.contains(b"/app/shop/price", b"12"));

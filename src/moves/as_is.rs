@@ -7,9 +7,10 @@ use etcd_syncer_base::etcd::ids::Revision;
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::{Message, message};
 use etcd_syncer_base::time::Timestamp;
-use etcd_syncer_command::freeze_alarms::Freezing as _;
-use etcd_syncer_command::held_lease_signals::HeldLeaseSignals;
+use etcd_syncer_command::old_primary::freeze_alarms::Freezing as _;
 use etcd_syncer_command::sites::{Choice, Surveyor, lock_choice, lower_guard, release_guard};
+use etcd_syncer_command::stream::held_lease_signals::HeldLeaseSignals;
+use etcd_syncer_config::Fencing;
 use etcd_syncer_model::ledger::checkpoint::Checkpoint;
 use etcd_syncer_model::pipeline::freeze;
 use etcd_syncer_model::pipeline::scope::Prefixes;
@@ -49,6 +50,9 @@ pub struct AsIsReport {
     pub primary: String,
     pub revision: i64,
     pub has_standby: bool,
+    /// The other cluster accepted writes, and this command has not frozen it.
+    #[serde(skip)]
+    pub has_rival: bool,
     pub on_open: Option<HookReport>,
     pub application_endpoint: Option<RouteReport>,
     pub steps: Vec<FinishedStep>,
@@ -73,7 +77,7 @@ impl AsIs {
         if let Some(other) = clusters
             .primary
             .as_ref()
-            .filter(|_| (is_refused || may_hide_refusal) && survey.topology.has_login_per_site)
+            .filter(|_| (is_refused || may_hide_refusal) && survey.topology.is_pair())
         {
             let reading = async {
                 borrowed_login =
@@ -133,7 +137,10 @@ impl AsIs {
         let mut steps = StepLog::new(&mut show);
         let current = log_if_slow("recording the choice", self.record(&mut steps)).await?;
         let has_standby = current.has_standby();
+        let mut has_rival = false;
         if !has_standby && let Err(error) = current.replace_other(&mut steps).await {
+            let state = current.survey.state(End::Source);
+            has_rival = state.is_some_and(SiteState::is_writable_candidate);
             let other = &current.survey.source.name;
             steps.warning(
                 "primary-not-frozen",
@@ -155,6 +162,7 @@ impl AsIs {
             primary: current.survey.target.name.clone(),
             revision: current.clusters.standby().await?.about().await?.revision,
             has_standby,
+            has_rival,
             on_open: moved.on_open,
             application_endpoint: moved.route,
             steps: steps.take_done(),
@@ -214,7 +222,7 @@ impl AsIs {
     /// Only a site that accepts writes can have the chosen one rejoin it.
     fn may_meet_rejoin(&self) -> bool {
         let other = self.survey.state(End::Source);
-        self.survey.topology.records_choices && other.is_some_and(SiteState::is_writable_candidate)
+        self.survey.topology.is_pair() && other.is_some_and(SiteState::is_writable_candidate)
     }
 
     async fn lock(&self, steps: &mut StepLog<'_>) -> Result<Option<HeldLeaseSignals>, Fatal> {
@@ -244,7 +252,7 @@ impl AsIs {
         if let Some(time) = self.rival_claim() {
             let lowering = async {
                 let rival = clusters.connect_primary().await?;
-                let site = survey.topology.records_choices.then_some(other.as_str());
+                let site = survey.topology.is_pair().then_some(other.as_str());
                 Ok::<_, Fatal>(lower_guard(&rival, site, &clusters.stream, time).await?)
             };
             if let Err(error) = lowering.await {
@@ -262,7 +270,7 @@ impl AsIs {
             survey,
             chosen: End::Target,
             time: survey.next_choice(clusters.clock.unix_seconds()),
-            policy: clusters.handover.guard_policy(),
+            policy: clusters.handover.guard_policy(&Prefixes::default()),
             keeps_promotion: keeps_promotion(survey),
         };
         choice.write(chosen).await.map_err(|error| error.with_hint("run this command again"))?;
@@ -312,8 +320,8 @@ impl AsIs {
         if let Some(time) = self.rival_claim() {
             release_guard(&other, &clusters.stream, time).await?;
         }
-        if !clusters.handover.fences_primary {
-            return Err(fatal![Cause::Failed, "--fence-primary is not set"]);
+        if clusters.handover.fencing == Fencing::Never {
+            return Err(fatal![Cause::Failed, "--fence-primary is off"]);
         }
         let current = clusters.surveyor().read().await;
         current.require(current.roles() == Roles::Replaced(End::Target), "freeze it")?;

@@ -21,7 +21,7 @@ use etcd_syncer_model::pipeline::plan::auth::StandbyLogin;
 use etcd_syncer_net::client::{MemberStatus, Role};
 use etcd_syncer_net::tls::{KeyPairPaths, Link, Tls, TlsSettings};
 use etcd_syncer_replica::StoredOptions;
-use rcgen::{CertificateParams, DnType, KeyPair};
+use rcgen::{CertificateParams, DistinguishedName, DnType, KeyPair};
 use tempfile::TempDir;
 use tokio::time::Instant;
 
@@ -73,19 +73,15 @@ pub async fn drill(
     connection.standby.cluster().check_password().await?;
     let bytes = standby.save(file).await?;
     let user = &clusters.standby.user;
-    let login = match clusters.standby.access {
-        StandbyLogin::Certificate => Some(certificate(directory.path(), user)?),
-        // The copy has the same password, and a loopback connection needs no TLS.
-        StandbyLogin::Password | StandbyLogin::NoPassword => None,
-    };
-    let pair = login.as_ref().map(|certificate| &certificate.pair);
-    let copy = LocalEtcd::start(options, &directory, &snapshot, pair)?;
-    let tls = login.map(|certificate| certificate.tls);
+    // With a password, the copy has the same one, and the certificate only admits this process.
+    let is_login = clusters.standby.access == StandbyLogin::Certificate;
+    let certificate = certificate(directory.path(), is_login.then_some(user))?;
+    let copy = LocalEtcd::start(options, &directory, &snapshot, &certificate)?;
     // Downloading and restoring a large database can take longer than `START_MAX`.
     let started = Instant::now();
     let standby = ClusterConfig {
         endpoints: vec![copy.url.clone()],
-        session: clusters.standby.session.as_user(user).with_tls(tls),
+        session: clusters.standby.session.as_user(user).with_tls(Some(certificate.tls)),
         // The configured peer URLs belong to the real standby.
         peer_port: None,
         ..clusters.standby.clone()
@@ -174,17 +170,22 @@ fn of_copy(step: &FinishedStep) -> FinishedStep {
     FinishedStep { kind, ..step.clone() }
 }
 
-struct LoginCertificate {
+struct Certificate {
     pair: KeyPairPaths,
     tls: Tls,
+    is_login: bool,
 }
 
-/// Creates a self-signed certificate that logs in `user`. The copy also uses it as its server
-/// certificate and as its only trusted CA.
-fn certificate(directory: &Path, user: &str) -> Result<LoginCertificate, Fatal> {
+/// Creates a self-signed certificate, which logs in `user` if there is one. The copy uses it as its
+/// server certificate and as its only trusted CA, so that no other local user can connect.
+fn certificate(directory: &Path, user: Option<&String>) -> Result<Certificate, Fatal> {
     let cannot_create = |error: rcgen::Error| failed("create a certificate", &error);
     let mut params = CertificateParams::new([HOST.to_owned()]).map_err(cannot_create)?;
-    params.distinguished_name.push(DnType::CommonName, user);
+    params.distinguished_name = DistinguishedName::new();
+    params.distinguished_name.push(DnType::OrganizationName, "etcd-syncer drill");
+    if let Some(user) = user {
+        params.distinguished_name.push(DnType::CommonName, user);
+    }
     let key = KeyPair::generate().map_err(cannot_create)?;
     let signed = params.self_signed(&key).map_err(cannot_create)?;
     let pair = KeyPairPaths { cert: directory.join("copy.crt"), key: directory.join("copy.key") };
@@ -197,7 +198,7 @@ fn certificate(directory: &Path, user: &str) -> Result<LoginCertificate, Fatal> 
         ..TlsSettings::new(Link::Standby)
     })
     .map_err(|error| fatal![Cause::Failed, "cannot use a certificate: ", error])?;
-    Ok(LoginCertificate { pair, tls })
+    Ok(Certificate { pair, tls, is_login: user.is_some() })
 }
 
 fn failed(what: &str, error: &dyn std::error::Error) -> Fatal {
@@ -212,28 +213,29 @@ struct LocalEtcd {
 }
 
 impl LocalEtcd {
-    /// Restores the snapshot and starts etcd. With `pair`, etcd accepts that certificate as a
-    /// login.
+    /// Restores the snapshot and starts etcd.
     fn start(
         options: &DrillOptions,
         directory: &TempDir,
         snapshot: &Path,
-        pair: Option<&KeyPairPaths>,
+        certificate: &Certificate,
     ) -> Result<Self, Fatal> {
         let data = directory.path().join("data");
-        let scheme = pair.map_or("http", |_| "https");
-        let client = format!("{scheme}://{HOST}:{}", free_port()?);
-        let peer = format!("http://{HOST}:{}", free_port()?);
+        let client = format!("https://{HOST}:{}", free_port()?);
+        let peer = format!("https://{HOST}:{}", free_port()?);
         restore(options, snapshot, &data, &peer)?;
         let log = directory.path().join("etcd.log");
         let output = File::create(&log).map_err(|error| failed("write a log", &error))?;
         let mut etcd = program(options, "etcd");
-        if let Some(KeyPairPaths { cert, key }) = pair {
-            etcd.arg("--client-cert-auth");
-            etcd.arg("--cert-file").arg(cert).arg("--key-file").arg(key);
-            etcd.arg("--trusted-ca-file").arg(cert);
+        let KeyPairPaths { cert, key } = &certificate.pair;
+        // etcd requires a client certificate on each port that has a trusted CA.
+        for port in ["", "peer-"] {
+            etcd.arg(format!("--{port}cert-file")).arg(cert);
+            etcd.arg(format!("--{port}key-file")).arg(key);
+            etcd.arg(format!("--{port}trusted-ca-file")).arg(cert);
         }
         let process = etcd
+            .args(certificate.is_login.then_some("--client-cert-auth"))
             .arg("--data-dir")
             .arg(&data)
             .args(["--listen-client-urls", &client])

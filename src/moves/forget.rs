@@ -6,8 +6,8 @@ use etcd_client::{Compare, CompareOp, DeleteOptions, Txn, TxnOp, TxnOpResponse};
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::plural::pluralize;
 use etcd_syncer_base::text::{Command, Escape as _, Side};
-use etcd_syncer_command::primary_status::PrimaryStatus;
-use etcd_syncer_command::standby_login::StandbyConnection;
+use etcd_syncer_command::old_primary::primary_status::PrimaryStatus;
+use etcd_syncer_command::stream::standby_login::StandbyConnection;
 use etcd_syncer_model::ledger::checkpoint::Promotion;
 use etcd_syncer_model::pipeline::plan::auth::{AuthCall, Owners, ROOT};
 use etcd_syncer_model::pipeline::reserved;
@@ -37,7 +37,7 @@ async fn selected(base: &Clusters, is_all: bool) -> Result<Vec<Clusters>, Fatal>
 }
 
 /// Removes the streams' records, and etcd-syncer's user once no stream is left. Without the
-/// records, `switch --back` can no longer reuse the old primary by writing only the differences.
+/// records, `rejoin` can no longer reuse the old primary by writing only the differences.
 pub async fn forget(
     base: &Clusters,
     is_all: bool,
@@ -72,7 +72,7 @@ pub async fn forget(
     }
     let keys = pluralize(count, "key");
     steps.progress("metadata-deleted", format!("deleted {keys} of replication metadata"));
-    if base.standby.topology().has_login_per_site {
+    if base.standby.topology().is_pair() {
         return Ok(());
     }
     let others = stream_names(&cluster).await?;
@@ -123,7 +123,7 @@ fn not_promoted(clusters: &Clusters) -> Fatal {
 
 /// Fails if one of the streams must not be forgotten.
 pub async fn check_forget(base: &Clusters, is_all: bool) -> Result<(), Fatal> {
-    if base.standby.topology().follows_roles {
+    if base.standby.topology().is_pair() {
         let survey = base.surveyor().read().await;
         let is_primary = match survey.roles() {
             Roles::Protected(primary) | Roles::Replaced(primary) => primary == End::Target,
@@ -211,7 +211,7 @@ fn deletions(clusters: &Clusters) -> Vec<TxnOp> {
     let all = reserved::stream_prefix(stream);
     let mut start = all.clone().into_bytes();
     let mut deletions = Vec::new();
-    if clusters.standby.topology().records_choices {
+    if clusters.standby.topology().is_pair() {
         for kept in [reserved::open_key(stream), reserved::site_key(stream)] {
             deletions.push(TxnOp::delete(start, Some(DeleteOptions::new().with_range(&*kept))));
             start = [&kept[..], b"\0"].concat();

@@ -36,7 +36,6 @@ pub use forget::{check_forget, forget};
 pub use move_clients::{Move, Preflight};
 pub use report::caveat::Caveat;
 pub use report::client_impact::{ClientImpact, ClientOutcome, RepeatedPuts};
-pub use report::elevated_user::ElevatedUser;
 pub use report::promotion::{
     ArchiveEnd, DataLoss, Forecast, HookReport, PromotionReport, RouteReport,
 };

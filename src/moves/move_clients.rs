@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_base::text::{Command, message};
-use etcd_syncer_command::primary_status::sort_endpoints;
+use etcd_syncer_command::old_primary::primary_status::sort_endpoints;
 use etcd_syncer_net::client::log_if_slow;
 use etcd_syncer_replica::standby::Space;
 use futures_util::future::try_join_all;
@@ -17,7 +17,6 @@ use super::context::promotion_signal::PromotionSignal;
 use super::context::streams::{Streams, Wanted, with_stream_name};
 use super::preflight::assess::{Promotable, assess};
 use super::preflight::differences::caveats;
-use super::preflight::elevated_user::elevated_user;
 use super::preflight::incoming_streams;
 use super::preflight::pause_and_space::{RewrittenSize, SAMPLE_KEYS, pause_for_order};
 use super::preflight::stranded_clients::{
@@ -387,9 +386,10 @@ async fn forecast(
     mode: Option<CatchUpMode>,
 ) -> Result<Prediction, Fatal> {
     let mut caveats = caveats(clusters, assessment, mode.is_some()).await?;
-    let elevated = elevated_user(clusters, assessment).await?;
-    caveats.extend(elevated.map(|user| Caveat::new("users", user.warning())));
     let incoming_streams = incoming_streams::find(clusters, assessment).await?;
+    if mode.is_none() && !clusters.force {
+        incoming_streams::refuse_chain(&incoming_streams)?;
+    }
     let left_behind = incoming_streams.iter().filter_map(incoming_streams::warning);
     caveats.extend(left_behind.map(|text| Caveat::new("streams", text)));
     let warnings = archive.warnings.into_iter();

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_base::text::{Command, Message, message};
-use etcd_syncer_command::freeze_alarms::Freezing as _;
+use etcd_syncer_command::old_primary::freeze_alarms::Freezing as _;
 use etcd_syncer_command::sites::Choice;
 use etcd_syncer_net::client::log_if_slow;
 use etcd_syncer_replica::standby::{Auth as _, EtcdStandby, Leases as _};
@@ -112,7 +112,7 @@ async fn confirm_repetition(
         survey,
         chosen: End::Target,
         time: survey.next_choice(clusters.clock.unix_seconds()),
-        policy: stored.unwrap_or(clusters.handover.guard_policy()),
+        policy: stored.unwrap_or(clusters.handover.guard_policy(&assessment.checkpoint.scope)),
         keeps_promotion: true,
     };
     choice.write(clusters.standby().await?.cluster()).await

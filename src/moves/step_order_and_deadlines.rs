@@ -1,7 +1,7 @@
 //! The steps of a move, each with its deadline and its rollback. Pure.
 //!
 //! `Step::sequence` selects the steps of a failover or a switchover from the table, and `run_move`
-//! has one method for each. `RejoinStep` is the same for `switch --back`.
+//! has one method for each. `RejoinStep` is the same for `rejoin`.
 
 use std::time::Duration;
 
@@ -139,7 +139,6 @@ pub(crate) enum RejoinStep {
     EndGuard,
     Install,
     Inspect,
-    AddLearner,
     MoveLearner,
     ReleaseInstances,
     WaitForInstance,
@@ -155,28 +154,24 @@ pub(crate) struct RejoinRule {
 }
 
 impl RejoinStep {
-    /// These run once, and overwrite nothing.
-    pub(crate) const FOR_ALL_STREAMS: [Self; 6] = [
+    /// The steps before `Unfreeze` overwrite nothing. Only `Unfreeze` is rolled back: once the old
+    /// primary has a checkpoint, it is a standby, and a repeated command completes it.
+    pub(crate) const ALL: [Self; 14] = [
         Self::DeleteOldLogin,
         Self::Fetch,
         Self::Freeze,
         Self::SaveLostWrites,
         Self::CheckWriters,
         Self::CreateLogin,
+        Self::SuspendGuard,
+        Self::Unfreeze,
+        Self::EndGuard,
+        Self::Install,
+        Self::Inspect,
+        Self::MoveLearner,
+        Self::ReleaseInstances,
+        Self::WaitForInstance,
     ];
-    /// These follow for one stream after another. Only `Unfreeze` is rolled back: once the old
-    /// primary has a checkpoint, it is a standby, and a repeated command completes it.
-    pub(crate) const FOR_EACH_STREAM: [Self; 5] =
-        [Self::SuspendGuard, Self::Unfreeze, Self::EndGuard, Self::Install, Self::Inspect];
-
-    /// The steps that run once, when the old primary is a complete standby.
-    pub(crate) fn after_the_data(starts_replication: bool) -> &'static [Self] {
-        if starts_replication {
-            &[Self::MoveLearner, Self::ReleaseInstances, Self::WaitForInstance]
-        } else {
-            &[Self::AddLearner]
-        }
-    }
 
     #[rustfmt::skip]
     pub(crate) fn rule(self) -> RejoinRule {
@@ -195,7 +190,6 @@ impl RejoinStep {
             Self::EndGuard =>         row(60,     false, "ending the guard of the old primary"),
             Self::Install =>          row(14_400, true,  "updating the old primary"),
             Self::Inspect =>          row(60,     false, "looking for other writers"),
-            Self::AddLearner =>       row(600,    false, "adding the learner to the primary"),
             Self::MoveLearner =>      row(600,    false, "moving the learner to the primary"),
             Self::ReleaseInstances => row(90,     false, "ending the guard"),
             Self::WaitForInstance =>  row(90,     false, "waiting for an instance to replicate"),

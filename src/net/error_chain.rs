@@ -4,8 +4,8 @@ use std::error::Error;
 
 use etcd_syncer_base::text::{Message, ToMessage, message};
 
+use crate::tls::ConnectionError;
 use crate::tls::http_client::HttpError;
-use crate::tls::{ConnectionError, Diagnosis};
 
 /// Formats an error and its chain of causes on one line.
 pub fn with_causes(error: &(dyn Error + 'static)) -> Message {
@@ -26,7 +26,6 @@ pub fn own_message(error: &(dyn Error + 'static)) -> Message {
     }
     typed::<Message>(error)
         .or_else(|| typed::<ConnectionError>(error))
-        .or_else(|| typed::<Diagnosis>(error))
         .or_else(|| typed::<HttpError>(error))
         .unwrap_or_else(|| Message::plain(error))
 }

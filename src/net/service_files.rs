@@ -1,15 +1,24 @@
-//! Keeps an instance that root has started by hand from locking the service out of its files. IO.
+//! Keeps new files private, and keeps an instance that root has started by hand from locking the
+//! service out of them. IO.
 //!
 //! The service's user is the owner of `--data-dir`. Whatever root creates in a directory of that
 //! user is given to that user.
 
-use std::fs::DirBuilder;
+use std::collections::BTreeSet;
 use std::io;
-use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, lchown};
+use std::os::unix::fs::{MetadataExt as _, lchown};
 use std::path::{Path, PathBuf};
-use std::sync::OnceLock;
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
 use etcd_syncer_base::text::{Message, message};
+use rustix::fs::Mode;
+use rustix::process::umask;
+
+/// The umask with which the process was started.
+static INHERITED_UMASK: OnceLock<Mode> = OnceLock::new();
+
+/// The files that are being written, and have yet to be given to the service's user.
+static PENDING: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
 
 /// Set only if this process runs as root, and the service as another user.
 static SERVICE_USER: OnceLock<u32> = OnceLock::new();
@@ -18,6 +27,18 @@ static SERVICE_USER: OnceLock<u32> = OnceLock::new();
 /// directory that is writable in the operator's shell.
 pub const READ_ONLY_HINT: &str = "under systemd, add the directory to the unit's ReadWritePaths, \
     and restart the service. Otherwise, mount the file system read-write";
+
+/// Makes every file and directory that this process or its children create private to its owner.
+pub fn keep_new_files_private() {
+    INHERITED_UMASK.get_or_init(|| umask(Mode::RWXG | Mode::RWXO));
+}
+
+/// Undoes [`keep_new_files_private`]. It is async-signal-safe, so a forked child may call it.
+pub fn restore_umask() {
+    if let Some(inherited) = INHERITED_UMASK.get() {
+        umask(*inherited);
+    }
+}
 
 /// Describes a failed write, with the remedy if the file system is read-only.
 pub fn write_error(error: &io::Error) -> Message {
@@ -91,6 +112,7 @@ pub fn hand_over(path: &Path) -> io::Result<()> {
     let Some(user) = SERVICE_USER.get().copied() else {
         return Ok(());
     };
+    pending().remove(path);
     let parent = path.with_file_name(".").metadata()?;
     if parent.uid() != user || path.symlink_metadata()?.uid() == user {
         return Ok(());
@@ -102,11 +124,28 @@ pub fn hand_over(path: &Path) -> io::Result<()> {
     }
 }
 
+/// Announces a file whose write may outlive its task, so that a shutdown still hands it over.
+pub fn expect_file(path: &Path) {
+    if SERVICE_USER.get().is_some() {
+        pending().insert(path.to_owned());
+    }
+}
+
+/// Hands over the files of the writes that a shutdown has interrupted.
+pub fn hand_over_pending() -> io::Result<()> {
+    let paths = std::mem::take(&mut *pending());
+    paths.iter().filter(|path| path.exists()).try_for_each(|path| hand_over(path))
+}
+
+fn pending() -> MutexGuard<'static, BTreeSet<PathBuf>> {
+    PENDING.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
 /// Creates a directory and its missing parents, which only their owner can read.
 pub fn create_private_directory(path: &Path) -> io::Result<()> {
     let is_missing = |path: &&Path| !path.as_os_str().is_empty() && !path.exists();
     let missing: Vec<&Path> = path.ancestors().take_while(is_missing).collect();
-    DirBuilder::new().recursive(true).mode(0o700).create(path)?;
+    std::fs::create_dir_all(path)?;
     missing.into_iter().rev().try_for_each(hand_over)
 }
 

@@ -21,17 +21,17 @@ use tokio_util::sync::CancellationToken;
 use super::align::aligner::Aligner;
 use super::align::keys_behind::KeysBehind;
 use super::audit::Auditor;
-use super::bulk_delete::BulkDelete;
-use super::compactor::Compactor;
-use super::exactly_once_writer::StreamWriter;
+use super::follow::compactor::Compactor;
 use super::inspect::load_ledger::StreamState;
-use super::inspect::{Claim, Contact, StandbyRetry, contact_error, first_contact, load_ledger};
-use super::legacy::revoke_leases::LegacyLeases;
+use super::inspect::{Claim, Contact, StandbyRetry, first_contact, load_ledger};
 use super::query_primary::ttl_checks::TtlChecks;
+use super::start_records::{Start, read_tenancy};
 use super::stray::{self, StrayRepair};
+use super::writer::bulk_delete::BulkDelete;
+use super::writer::exactly_once_writer::StreamWriter;
 use super::{
     AuthReconciler, LedgerCache, Replica, ReplicaControl, ReplicaOptions, ReplicaStatus,
-    RevisionMode, StoredOptions, Tenancy, inherit, pipeline,
+    RevisionMode, Tenancy, pipeline,
 };
 use crate::standby::{Guard, Leases, Standby};
 
@@ -207,10 +207,9 @@ impl<S: Standby + Leases> Claimable<S> {
             may_defer_fence,
         } = self;
         let is_first = contact.guard == Guard::EmptyScope;
-        let primary = checkpoint.primary;
+        let start = Start::of(&options, is_first, &checkpoint, &stored.state);
         let read = Box::pin(async {
-            let setup =
-                read_tenancy(&mut standby, &mut options, primary, is_first, &status).await?;
+            let setup = read_tenancy(&mut standby, &mut options, start, &status).await?;
             let verified = stray::initial_watermark(&mut standby, &options).await?;
             Ok::<_, Fatal>((setup, verified))
         });
@@ -248,7 +247,8 @@ impl<S: Standby + Leases> Claimable<S> {
         let StreamState { checkpoint, stored } = claimed.state;
         let client = writer.standby().client();
         let strays = status.strays.clone();
-        let auth = auth_reconciler(&options, &stored, &status, setup.tenancy);
+        let auth = auth_reconciler(&options, &stored, &status, setup.tenancy)
+            .sparing_own_names(setup.has_own_users);
         let mut replica = Replica {
             stray_repair: Box::new(StrayRepair::new(client, &options, verified, strays)),
             writer,
@@ -261,7 +261,6 @@ impl<S: Standby + Leases> Claimable<S> {
             auditor: Auditor::new(&options),
             ttl_checks: TtlChecks::default(),
             has_warned_of_former_record: false,
-            legacy_leases: LegacyLeases::default(),
             pipeline: pipeline(&options, txn_ops_max, stored.state),
             auth,
             options,
@@ -304,64 +303,6 @@ async fn prepare<S: Standby + Leases>(
     replica.count_keys_in_scope();
     let detached = stop.run_until_cancelled(replica.detach_keys()).await.transpose();
     detached.map_err(|error| Fatal::new(error.cause(), error))
-}
-
-#[derive(Default)]
-struct TenantSetup {
-    /// `None` if the stream owns the whole standby.
-    tenancy: Option<Box<Tenancy>>,
-    /// An instance's options if they differ from the stored ones. For a shared stream also its
-    /// mark, and its ownership record if its scope may have keys without an owner.
-    records: Vec<Write>,
-}
-
-/// Reads what a stream with a partial scope must know. A command gets the stream's stored options.
-async fn read_tenancy(
-    standby: &mut impl Standby,
-    options: &mut ReplicaOptions,
-    primary: ClusterId,
-    is_first: bool,
-    status: &ReplicaStatus,
-) -> Result<TenantSetup, Fatal> {
-    let mut retry = StandbyRetry::default();
-    let show = |error: Message| drop(status.write_error.send_replace(Some(error.into())));
-    loop {
-        let Some(cluster) = standby.client().filter(|_| !options.scope.is_whole()) else {
-            return Ok(TenantSetup::default());
-        };
-        let read = async {
-            let stored = StoredOptions::read(cluster, &options.stream).await?;
-            let compaction = options.compaction;
-            let own = options.users.map(|users| StoredOptions { users, compaction });
-            let changed_options = own.filter(|own| *own != stored);
-            options.users.get_or_insert(stored.users);
-            let mut tenancy = Tenancy::new(cluster, options, primary).map(Box::new);
-            // The first copy would hide the latest writes of other clients.
-            if is_first
-                && options.has_users()
-                && let Some(tenancy) = &mut tenancy
-            {
-                tenancy.neighbours().await?;
-            }
-            let mut records =
-                Vec::from_iter(changed_options.map(|own| own.to_write(&options.stream)));
-            if options.scope.is_shared() {
-                records.push(inherit::next_mark(cluster, &options.stream, &options.scope).await?);
-            }
-            if is_first && options.scope.is_shared() {
-                records.extend(inherit::first_record(cluster, options).await?);
-            }
-            Ok(TenantSetup { tenancy, records })
-        };
-        let wait = match read.await {
-            Ok(read) => {
-                status.write_error.send_replace(None);
-                return Ok(read);
-            }
-            Err(failure) => retry.after(contact_error(failure), standby, show)?,
-        };
-        tokio::time::sleep(wait).await;
-    }
 }
 
 fn auth_reconciler(

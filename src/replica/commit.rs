@@ -2,7 +2,7 @@
 //! and splits oversized batches. Following, snapshot installation and repairs all write through
 //! here.
 
-use etcd_syncer_base::text::message;
+use etcd_syncer_base::text::{ToMessage as _, message};
 use etcd_syncer_model::ledger::checkpoint::Checkpoint;
 use etcd_syncer_model::ledger::{Group, Ledger};
 use etcd_syncer_model::pipeline::plan::{
@@ -13,7 +13,7 @@ use etcd_syncer_model::pipeline::reserved;
 use super::align::aligner::Aligner;
 use super::align::chain::{PreparedTxn, TxnEffect};
 use super::align::detect_inexact_batch::is_exact;
-use super::exactly_once_writer::{Oversized, Written};
+use super::writer::exactly_once_writer::{Oversized, Written};
 use super::{CommitError, Replica, WriteError, unix_now};
 use crate::standby::{Failure, Leases, Link, Standby};
 
@@ -112,7 +112,7 @@ impl<S: Standby + Leases> Replica<S> {
                     self.ledger.mark_written(effect.ledger_writes);
                     self.advance(batch, effect.checkpoint, written.revision);
                     return match chunk_refused {
-                        Some(failure) if !self.ledger.shrink() => Err(CommitError::Ledger(failure)),
+                        Some(failure) if !self.ledger.shrink() => Err(ledger_refused(&failure)),
                         _ => Ok(Ok(written)),
                     };
                 }
@@ -246,4 +246,13 @@ impl<S: Standby + Leases> Replica<S> {
             self.status.follow.send_modify(|view| view.compacted = revision);
         }
     }
+}
+
+fn ledger_refused(failure: &Failure) -> CommitError {
+    CommitError::Ledger(message![
+        "cannot write the ledger: ",
+        failure.to_message().without_id(),
+        hint = "raise --max-request-bytes and --max-txn-ops on the standby to at least etcd's \
+                defaults"
+    ])
 }

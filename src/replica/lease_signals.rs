@@ -40,11 +40,11 @@ pub enum LeaseSignal {
     /// From such an instance, with the lower half of a revision of the primary that the standby
     /// lacks.
     PrimaryRevision(u32),
-    /// From `promote` or `switch` while the command is running. `run` must not exit meanwhile.
+    /// From `promote` or `switch` while the command is running.
     Promoting,
     /// From the single process that may freeze or unfreeze the old primary.
     Freezing,
-    /// From `switch --back`, while the old primary is unfrozen and has no checkpoint yet.
+    /// From `rejoin`, while the old primary is unfrozen and has no checkpoint yet.
     Rejoining,
     /// From `promote` or `switch` after the opening. An instance lowers it once it renews the
     /// leases of clients that stay on the old primary.

@@ -19,53 +19,37 @@
 //!
 //! Around this write path, the directory contains the lock between instances, the checks before the
 //! first write (`inspect`), snapshot installation, revision alignment, the audit and repair of the
-//! standby's keys, lookups on the primary, promotion, and upgrades from older releases.
+//! standby's keys, lookups on the primary, promotion, and the migration of format 3.
 //!
 //! `Replica` owns the checkpoint and the ledger, and makes every commit. Its parts (`Aligner`,
-//! `Compactor`, `Auditor`, `StrayRepair`, `TtlChecks`, `LegacyLeases` and `AuthReconciler`) keep
-//! their own state and schedule, and never commit a batch.
+//! `Compactor`, `Auditor`, `StrayRepair`, `TtlChecks` and `AuthReconciler`) keep their own state
+//! and schedule, and never commit a batch.
 #![cfg_attr(test, allow(clippy::cast_possible_truncation, clippy::cast_sign_loss))]
 
 mod align;
-mod apply_update;
 mod audit;
-mod auth_log;
-mod auth_reconciler;
-mod bulk_delete;
-mod checkpoint_edits;
+mod auth;
 mod claim;
 mod commit;
-mod commit_error;
-mod compactor;
 mod control;
-pub mod dump_state;
-mod exactly_once_writer;
+mod errors;
 mod follow;
-mod follow_auth;
-mod follow_end;
-mod follow_write;
 mod inherit;
 mod inspect;
 pub mod install;
-pub mod key_diff;
-mod key_meta;
-mod lease_attach;
+pub mod keys;
 mod lease_signals;
 mod legacy;
 pub mod lock;
-mod metrics;
-mod promoted_login;
+pub mod progress;
 mod promotion;
-mod publish_status;
 mod query_primary;
 pub mod resync;
-mod revision_verifier;
-mod shared_keys;
 pub mod standby;
-mod status;
+mod start_records;
 mod stray;
 mod tenancy;
-mod write_error;
+mod writer;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -80,14 +64,16 @@ pub use align::missing_revisions::{
 };
 pub use align::record_backlog::FILES_REPLAY_LIMIT;
 pub use audit::AuditResult;
-pub use auth_reconciler::{AuthReconciler, AuthSyncStatus};
+pub use auth::enable_before_keys::PrimaryAuth;
+pub use auth::promoted_login::{locked_out_users, promoted_user};
+pub use auth::reconciler::{AuthReconciler, AuthSyncStatus};
 pub use claim::{Claimable, ClaimedPrimary};
-pub use commit_error::CommitError;
-use compactor::Compactor;
 pub use control::ReplicaControl;
-pub use exactly_once_writer::{StreamWriter, Written};
-pub use follow::Input;
-pub use follow_end::FollowEnd;
+pub use errors::commit_error::CommitError;
+pub use errors::follow_end::FollowEnd;
+pub use errors::write_error::{WriteError, WriteFailure};
+use follow::compactor::Compactor;
+pub use follow::replication_loop::Input;
 pub use inherit::{
     Decision, Inheritance, OwnerlessKeys, StoppedStream, StoredOwnership, UnclaimedKey,
     decide_ownership, mark_streams_of_former_primary, unclaimed_keys,
@@ -102,10 +88,10 @@ pub use inspect::{
     Claim, Contact, ContactError, LedgerParts, check_no_overlap, check_not_promoted, check_scope,
     first_contact, unreadable_checkpoint_hint,
 };
-pub use key_meta::key_meta;
+pub use keys::key_meta::key_meta;
 pub use lease_signals::LeaseSignal;
-pub use metrics::Metrics;
-pub use promoted_login::{locked_out_users, promoted_user};
+pub use progress::metrics::Metrics;
+pub use progress::status_channels::{BatchStats, ReplicaStatus, ReplicationProgress};
 pub use promotion::grant_and_attach_leases::moved_leases;
 pub use promotion::lease_keeper::LeaseKeeper;
 pub use promotion::rejoin::Rejoining;
@@ -115,18 +101,19 @@ pub use promotion::seen_revisions::{Reach, SeenRevisions};
 pub use promotion::switchover_precheck::{ClientImpact, client_impact, scan_revisions};
 pub use promotion::users::{is_replaceable, restore_stream_user};
 pub use promotion::{Attached, Promoting};
-pub use revision_verifier::{Agreement, RevisionHistory, RevisionMismatch, RevisionVerifier};
-pub use status::{BatchStats, ReplicaStatus, ReplicationProgress};
+pub use query_primary::revision_verifier::{
+    Agreement, RevisionHistory, RevisionMismatch, RevisionVerifier,
+};
 pub use stray::{
     StrayStatus, Watermark, WatermarkReading, stray_file_in, temporary_stray_file, unverified_keys,
 };
 pub use tenancy::{StoredOptions, StoredOwners, Tenancy, TenantShare, update_owners};
-pub use write_error::{WriteError, WriteFailure};
+pub use writer::exactly_once_writer::{StreamWriter, Written};
 
 use etcd_syncer_base::etcd::ids::Revision;
 use etcd_syncer_model::ledger::checkpoint::{Checkpoint, Phase};
 use etcd_syncer_model::ledger::{Ledger, LedgerSizes};
-use etcd_syncer_model::pipeline::plan::auth::{StandbyLogin, UserSelection};
+use etcd_syncer_model::pipeline::plan::auth::{CannotEnable, StandbyLogin, UserSelection};
 use etcd_syncer_model::pipeline::plan::{BatchLimits, CompactionPolicy, Write};
 use etcd_syncer_model::pipeline::resolve::{Position, PrimaryState, ResolverSettings};
 use etcd_syncer_model::pipeline::scope::Scope;
@@ -142,8 +129,11 @@ pub struct ReplicaOptions {
     pub batch_ops_max: usize,
     pub batch_bytes_max: usize,
     pub compaction: CompactionPolicy,
-    /// `None` for a command, which follows the stored options, and does not replace them.
+    /// `None` keeps the selection of an existing stream. See [`StoredOptions::selection`].
     pub users: Option<UserSelection>,
+    /// False for a move or a repair. Such a command follows the stored options instead of replacing
+    /// them, and has its own confirmation for the standby's users.
+    pub is_configured: bool,
     pub revisions: RevisionMode,
     /// An aligned standby's backlog is merged if exact replay would take longer than this.
     pub exact_replay_max: ReplayLimit,
@@ -188,7 +178,6 @@ pub struct Replica<S> {
     auditor: audit::Auditor,
     stray_repair: Box<stray::StrayRepair>,
     ttl_checks: query_primary::ttl_checks::TtlChecks,
-    legacy_leases: legacy::revoke_leases::LegacyLeases,
     /// Replication has halted at an entry, and the checkpoint can still be written.
     is_halted: bool,
     /// Each write of the affected user would repeat that warning.
@@ -287,7 +276,12 @@ impl<S: Standby> Replica<S> {
         S: standby::Auth,
     {
         if !self.options.has_users() {
-            return Ok(());
+            if !self.state().auth().is_enabled() {
+                self.auth.cancel_recheck();
+                return Ok(());
+            }
+            let standby = self.writer.standby();
+            return self.auth.require_enabled(standby, CannotEnable::NotAllUsers).await;
         }
         self.writer.check_fence().await?;
         self.auth.set_guard(self.writer.written_at().unwrap_or_default());

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::{Message, ToMessage, message};
 use etcd_syncer_model::ledger::checkpoint::{self, Checkpoint, Holder};
 use etcd_syncer_model::pipeline::reserved;
@@ -15,42 +16,25 @@ use crate::unreadable_checkpoint_hint;
 #[error("{}", self.to_message())]
 pub enum ResyncError {
     Standby(#[from] Failure),
-    NoStream(String),
-    Promoted(String),
-    Unreadable {
-        stream: String,
-        why: checkpoint::CheckpointError,
-    },
-    /// A running process advances the checkpoint faster than it can be read and replaced.
-    Busy(u32),
-    NoSnapshots(String),
+    #[error(transparent)]
+    Other(#[from] Fatal),
 }
 
 impl ToMessage for ResyncError {
     fn to_message(&self) -> Message {
         match self {
             Self::Standby(failure) => message!["cannot query the standby: ", failure],
-            Self::NoStream(stream) => message![
-                "the standby has no checkpoint for stream {stream:?}, so there is nothing to \
-                 resync",
-                hint = "specify the stream with --stream"
-            ],
-            Self::Promoted(stream) => message![
-                "this cluster was promoted, so stream {stream:?} has ended and there is nothing to \
-                 resync"
-            ],
-            Self::Unreadable { stream, why } => message![
-                "cannot read the checkpoint of stream {stream:?}: {why}",
-                hint = unreadable_checkpoint_hint(stream)
-            ],
-            Self::Busy(attempts) => message![
-                "the checkpoint changed {attempts} times during the resync",
-                hint = "stop this stream's instances, then run the command again"
-            ],
-            Self::NoSnapshots(stream) => message![
-                "stream {stream:?} replicates ZooKeeper, which has no snapshots",
-                hint = "use `etcd-syncer check --repair`"
-            ],
+            Self::Other(fatal) => fatal.to_message(),
+        }
+    }
+}
+
+impl ResyncError {
+    pub fn cause(&self) -> Cause {
+        match self {
+            Self::Standby(Failure::Refused(_)) => Cause::StandbyRefuses,
+            Self::Standby(_) => Cause::Failed,
+            Self::Other(fatal) => fatal.cause,
         }
     }
 }
@@ -69,6 +53,24 @@ const LONGEST_WAIT: Duration = Duration::from_millis(200);
 pub async fn resync(mut standby: EtcdStandby, stream: &str) -> Result<Checkpoint, ResyncError> {
     standby.cluster().find_reachable_endpoint().await?;
     mark_for_resync(&mut standby, stream, None).await
+}
+
+/// Fails as `resync` would for this stream, but changes nothing.
+pub async fn check<S: Standby>(standby: &mut S, stream: &str) -> Result<(), ResyncError> {
+    let found = rewrite(standby, stream, |_| false).await?;
+    require_snapshots(&found, stream)
+}
+
+fn require_snapshots(checkpoint: &Checkpoint, stream: &str) -> Result<(), ResyncError> {
+    match checkpoint.scope.mode.traits().foreign_primary {
+        Some(_) => Err(fatal![
+            Cause::Usage,
+            "stream {stream:?} replicates ZooKeeper, which has no snapshots",
+            hint = "use `etcd-syncer check --repair`"
+        ]
+        .into()),
+        None => Ok(()),
+    }
 }
 
 /// Like `resync`, for any `Standby`. `holder` is set if the caller holds the lock.
@@ -141,21 +143,35 @@ async fn rewrite<S: Standby>(
     let mut backoff = Backoff::new(FIRST_WAIT, LONGEST_WAIT);
     for _ in 0..ATTEMPTS_MAX {
         let stored = standby.read(&key).await?;
-        let stored = stored.ok_or_else(|| ResyncError::NoStream(stream.to_owned()))?;
+        let stored = stored.ok_or_else(|| {
+            fatal![
+                Cause::Failed,
+                "the standby has no checkpoint for stream {stream:?}, so there is nothing to \
+                 resync",
+                hint = "specify the stream with --stream"
+            ]
+        })?;
         let found = Checkpoint::decode(&stored.value).map_err(|why| {
-            let stream = stream.to_owned();
             if why == checkpoint::CheckpointError::Promoted {
-                ResyncError::Promoted(stream)
+                fatal![
+                    Cause::Failed,
+                    "this cluster was promoted, so stream {stream:?} has ended and there is \
+                     nothing to resync"
+                ]
             } else {
-                ResyncError::Unreadable { stream, why }
+                fatal![
+                    Cause::ForeignCheckpoint,
+                    "cannot read the checkpoint of stream {stream:?}: {why}",
+                    hint = unreadable_checkpoint_hint(stream)
+                ]
             }
         })?;
         let mut marked = found.clone();
         if !edit(&mut marked) {
             return Ok(found);
         }
-        if marked.resync && found.scope.mode.traits().foreign_primary.is_some() {
-            return Err(ResyncError::NoSnapshots(stream.to_owned()));
+        if marked.resync {
+            require_snapshots(&found, stream)?;
         }
         marked.writer = fastrand::u64(1..);
         marked.batch = 0;
@@ -175,5 +191,10 @@ async fn rewrite<S: Standby>(
             }
         }
     }
-    Err(ResyncError::Busy(ATTEMPTS_MAX))
+    Err(fatal![
+        Cause::Failed,
+        "the checkpoint changed {ATTEMPTS_MAX} times during the resync",
+        hint = "stop this stream's instances, then run the command again"
+    ]
+    .into())
 }

@@ -87,7 +87,7 @@ impl Survey {
                     .into(),
             ];
         }
-        if !self.topology.follows_roles {
+        if !self.topology.is_pair() {
             return self.hints_for_fixed_direction();
         }
         if let Some(primary) = self.unprotected() {
@@ -99,7 +99,7 @@ impl Survey {
             if self.has_split_brain() {
                 hints.push(message![
                     "until then, freeze it with ",
-                    self.command_to("promote --fence-primary", primary)
+                    self.command_to("promote", primary)
                 ]);
             }
             return hints;
@@ -131,13 +131,12 @@ impl Survey {
     }
 
     fn hints_for_fixed_direction(&self) -> Vec<Message> {
-        let reverse = "--reverse exchanges the two clusters of a configuration file".into();
         if self.roles() != Roles::Undecided {
-            return vec![reverse];
+            return vec!["to make the old primary a standby, follow the runbook rejoin.md".into()];
         }
         let target = &self.target.name;
         let choose = Command::syncer("promote --as-is");
-        vec![message!["only if {target} has the data to keep, choose it with ", choose], reverse]
+        vec![message!["only if {target} has the data to keep, choose it with ", choose]]
     }
 
     /// The way to make a site the primary while the roles are undecided.

@@ -27,7 +27,7 @@ impl Survey {
         let roles = self.roles();
         let is_allowed = match target.contents {
             _ if self.is_one_cluster() => false,
-            Contents::Checkpoint if is_switchover && self.topology.follows_roles => {
+            Contents::Checkpoint if is_switchover && self.topology.is_pair() => {
                 !matches!(roles, Roles::Rejoining(_) | Roles::Undecided)
             }
             Contents::Checkpoint | Contents::Promoting => true,
@@ -49,7 +49,7 @@ impl Survey {
     /// True if a promotion is repeated while the old primary is unreadable. It then counts as a new
     /// failover, because an operator may have chosen the old primary in the meantime.
     pub fn repeats_blindly(&self) -> bool {
-        self.topology.records_choices
+        self.topology.is_pair()
             && self.state(Source).is_none()
             && self.unprotected() == Some(Target)
     }
@@ -57,7 +57,7 @@ impl Survey {
     /// True if the target is a standby with alarms from an earlier move, which a failover clears.
     /// With a flat file, the alarms may instead belong to a switchover to a third cluster.
     pub fn has_leftover_freeze(&self) -> bool {
-        self.topology.is_exclusive
+        self.topology.is_pair()
             && self.state(Target).is_some_and(|state| {
                 matches!(state.contents, Contents::Checkpoint | Contents::Promoting)
                     && state.alarm_by.is_some()

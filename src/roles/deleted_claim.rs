@@ -30,7 +30,7 @@ impl Survey {
         });
         let has_standby =
             matches!(self.contents(end.other()), Some(Contents::Checkpoint | Contents::Promoting));
-        self.topology.records_choices && lacks_records && !has_standby && !self.is_one_cluster()
+        self.topology.is_pair() && lacks_records && !has_standby && !self.is_one_cluster()
     }
 
     /// The writable site that counts as replaced, but may have lost the record of a later choice.

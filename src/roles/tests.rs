@@ -39,7 +39,7 @@ fn surveys() -> impl Iterator<Item = Survey> {
     iproduct!(sites("paris", 1), sites("berlin", 2)).map(|(source, target)| Survey {
         source,
         target,
-        topology: Topology::SITES,
+        topology: Topology::Pair,
         stream: "default".to_owned(),
     })
 }
@@ -48,7 +48,7 @@ fn reversed(survey: &Survey) -> Survey {
     Survey {
         source: survey.target.clone(),
         target: survey.source.clone(),
-        topology: Topology::SITES,
+        topology: Topology::Pair,
         stream: "default".to_owned(),
     }
 }

@@ -3,8 +3,8 @@
 //! [`raft`], [`watch`] and [`zookeeper`] implement [`Source`], and the daemon runs all three in
 //! one life cycle. A new source needs a directory here, its options in `config`, an arm in
 //! [`Configured`], and a row in the tables of `config/source.rs`, `ledger/checkpoint/source.rs` and
-//! `status/source_kinds.rs`. [`files`] replays snapshots and logs once and without the lock, so it
-//! does not implement the trait.
+//! `status/page/source_kinds.rs`. [`files`] replays snapshots and logs once and without the lock,
+//! so it does not implement the trait.
 #![cfg_attr(test, allow(clippy::cast_possible_truncation, clippy::wildcard_enum_match_arm))]
 
 mod blocking;
@@ -13,6 +13,7 @@ mod control;
 pub mod files;
 mod interface;
 mod phase;
+pub mod primary_auth;
 pub mod raft;
 pub mod seed;
 mod snapshot_file;

@@ -7,11 +7,19 @@ use etcd_syncer_base::etcd::ids::{Revision, Term};
 use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_config::{ClusterConfig, SourceKind};
 use etcd_syncer_model::ledger::checkpoint::RecordedSource;
+use etcd_syncer_model::pipeline::resolve::Login;
 use etcd_syncer_model::pipeline::scope::Scope;
 use etcd_syncer_model::snapshot::Contents;
 
+use super::primary_auth::root_login;
 use super::raft::fetch_snapshot::{self, DatabaseOrigin, Freshness};
 use super::watch::{self, WatchedPrimary};
+
+pub struct Fetched {
+    pub origin: DatabaseOrigin,
+    /// How root logs in, if the primary has auth enabled but the file has no users.
+    pub hidden_root: Option<Login>,
+}
 
 /// Writes the running primary's database to `file`.
 pub async fn fetch(
@@ -19,21 +27,18 @@ pub async fn fetch(
     primary: &ClusterConfig,
     file: &File,
     temp_dir: &Path,
-) -> Result<DatabaseOrigin, Fatal> {
+) -> Result<Fetched, Fatal> {
     match kind {
         SourceKind::Raft => {
             let fetched = fetch_snapshot::fetch(primary, file, Freshness::Applied, u64::MAX).await;
-            fetch_snapshot::with_root_hint(primary, fetched).await
+            let origin = fetch_snapshot::with_root_hint(primary, fetched).await?;
+            Ok(Fetched { origin, hidden_root: None })
         }
         SourceKind::Watch => copy(primary, file, temp_dir).await,
     }
 }
 
-async fn copy(
-    client: &ClusterConfig,
-    file: &File,
-    temp_dir: &Path,
-) -> Result<DatabaseOrigin, Fatal> {
+async fn copy(client: &ClusterConfig, file: &File, temp_dir: &Path) -> Result<Fetched, Fatal> {
     let primary = WatchedPrimary::discover(client, &Scope::all()).await?;
     let attempt = watch::CopyAttempt {
         temp_dir,
@@ -41,13 +46,15 @@ async fn copy(
         is_last: true,
         on_received: &|| (),
     };
+    let mut hidden_root = None;
     if let Some(why) = primary.copy(file, attempt).await?.no_snapshot {
         tracing::warn!(
             "the keys were copied with range reads, so the file has no users and no history: \
              {why}"
         );
+        hidden_root = root_login(&primary.cluster).await?;
     }
-    Ok(DatabaseOrigin::of(primary.id))
+    Ok(Fetched { origin: DatabaseOrigin::of(primary.id), hidden_root })
 }
 
 pub struct StartingPoint {

@@ -16,27 +16,26 @@ use etcd_syncer_roles::{Roles, Survey};
 use itertools::Itertools as _;
 use tokio::time::Instant;
 
-use super::application_endpoint::ApplicationEndpointPage;
-use super::board::Board;
-use super::certificates::CertificatesPage;
+use super::facts::board::Board;
+use super::facts::instance_facts::{Joined, latest};
+use super::facts::learner::LearnerStatus;
+use super::facts::readings::Readings;
 use super::health::Health;
-use super::instance_facts::{Joined, latest};
-use super::json_schema::{
-    BatchPage, BatchesPage, CheckPage, HaltedPage, LossPage, Page, ProofPage, RaftPage,
+use super::health::role_verdict::replaced_by_archive;
+use super::page::application_endpoint::ApplicationEndpointPage;
+use super::page::certificates::CertificatesPage;
+use super::page::json_schema::{
+    BatchPage, BatchesPage, CheckPage, HaltedPage, LagPage, LossPage, Page, ProofPage, RaftPage,
     RevisionPage, StatePage, TransportPage,
 };
-use super::learner::LearnerStatus;
-use super::legacy_leases::LeasesPage;
-use super::members::{MemberPage, members};
-use super::phase::Phase;
-use super::promotion::PromotionPage;
-use super::readings::Readings;
-use super::role_verdict::replaced_by_archive;
-use super::scope_keys::KeysPage;
-use super::sites::SitePage;
-use super::source::{SourcePage, SourceRow, SourceView};
-use super::state::{State, Verdict};
-use super::users::UsersPage;
+use super::page::members::{MemberPage, members};
+use super::page::phase::Phase;
+use super::page::promotion::PromotionPage;
+use super::page::scope_keys::KeysPage;
+use super::page::sites::SitePage;
+use super::page::source::{SourcePage, SourceRow, SourceView};
+use super::page::state::{State, Verdict};
+use super::page::users::UsersPage;
 
 impl ProofPage {
     fn of(proof: &RevisionVerifier, now: Instant) -> Option<Self> {
@@ -100,25 +99,11 @@ impl StatePage {
     }
 }
 
-impl LeasesPage {
-    /// Derives the figures from other fields of the page.
-    fn of(page: &Page) -> Self {
-        let changed = |kind| page.entries.get(kind).map_or(0, |tally| tally.with_effect);
-        Self {
-            held: page.primary_state.leases,
-            granted: changed("lease_grant"),
-            revoked: changed("lease_revoke"),
-            compacted: page.revision.standby_compact,
-            ..Self::default()
-        }
-    }
-}
-
 impl Page {
     pub fn of(board: &Board, now: Instant) -> Self {
         let readings = Readings::of(&board.facts, now);
         let health = Health::decide(&readings);
-        let mut page = Self::of_figures(board, &readings);
+        let mut page = Self::of_figures(board, &readings, health.lag.clone());
         page.add_health(&health, &readings);
         page.estimate_loss_and_headroom(&readings, &health, &board.write_rate());
         if let Some(promotion) = &readings.promotion {
@@ -147,18 +132,17 @@ impl Page {
                 site.advance_to(page.revision.primary, page.revision.standby);
             }
         }
-        page.leases = LeasesPage::of(&page);
         page.complete_commands(&board.facts.connections);
         page
     }
 
     /// A page that has no conclusions yet.
-    fn of_figures(board: &Board, readings: &Readings) -> Self {
+    fn of_figures(board: &Board, readings: &Readings, lag: LagPage) -> Self {
         let Readings { joined, progress, learner, proof, phase, .. } = readings;
         let now = readings.now;
         let others = &readings.checks.others;
         let write_error = readings.write_error.as_ref().map(|error| &error.message);
-        let named_sites = readings.sites.as_ref().filter(|survey| survey.topology.follows_roles);
+        let named_sites = readings.sites.as_ref().filter(|survey| survey.topology.is_pair());
         let peer_transport = joined.as_ref().map(|joined| &joined.transport);
         Self {
             version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -196,7 +180,7 @@ impl Page {
             is_voter: learner.is_voter,
             is_frozen: progress.frozen_by.is_some(),
             raft: raft(readings),
-            lag: None,
+            lag,
             loss: LossPage::default(),
             headroom: None,
             standby_space: latest(&board.standby_space),
@@ -208,7 +192,6 @@ impl Page {
             check_every_seconds: board.check_every.map(|every| every.as_secs_f64()),
             stray_writes: readings.strays.clone(),
             primary_state: StatePage::of(progress),
-            leases: LeasesPage::default(),
             snapshot: readings.snapshot.clone(),
             transport: transport(peer_transport, learner),
             standby_trouble: write_error.cloned(),
@@ -226,7 +209,6 @@ impl Page {
         self.not_ready.clone_from(&health.not_ready);
         self.not_in_sync = health.finding().map(|finding| finding.why.clone());
         self.not_in_sync_id = self.not_in_sync.as_ref().and_then(id_of);
-        self.lag = Some(health.lag.clone());
         if let (Some(survey), Some(end)) = (&readings.sites, replaced_by_archive(readings)) {
             self.sites.iter_mut().for_each(|site| site.note_replaced(&survey[end].name));
         }
@@ -282,7 +264,7 @@ impl Page {
             self.not_ready.as_mut(),
             self.not_in_sync.as_mut(),
             self.standby_trouble.as_mut(),
-            self.lag.as_mut().and_then(|lag| lag.unknown.as_mut()),
+            self.lag.unknown.as_mut(),
             self.loss.unknown.as_mut(),
             self.archive.as_mut().and_then(|archive| archive.problem.as_mut()),
         ];
@@ -405,7 +387,7 @@ mod tests {
     fn the_guards_warnings_name_the_options_of_a_site() {
         let mut board = Board::new("test", String::new(), Vec::new());
         board.facts.connections.standby.site = Some(NamedSite {
-            topology: etcd_syncer_base::topology::Topology::SITES,
+            topology: etcd_syncer_base::topology::Topology::Pair,
             name: "berlin".to_owned(),
             file: ConfigFile::default(),
         });

@@ -7,8 +7,8 @@ use std::time::Duration;
 use serde::Serialize;
 use tokio::time::Instant;
 
-use super::json_schema::Page;
-use super::phase::PhaseName;
+use super::page::json_schema::Page;
+use super::page::phase::PhaseName;
 
 /// The time span of a point.
 const EVERY: Duration = Duration::from_secs(10);

@@ -1,6 +1,6 @@
 //! The HTTP status server, for operators, Prometheus and health probes. It runs on its own thread,
-//! so that it responds even when replication is stuck. This directory contains the facts that tasks
-//! publish, the sections of the status page, the health rule, the metrics and the web page.
+//! so that it responds even when replication is stuck. `facts` has what tasks publish, `health`
+//! what follows from that, and `page` the sections of the status.
 //!
 //! ```text
 //! tasks --> InstanceFacts --> Readings --> Health --> Page --> JSON, metrics, probes, web page
@@ -17,75 +17,38 @@
 //! | `/readyz` | 200 while the instance replicates, could take over, or is promoted; else 503 |
 //! | `/insync` | 200 while the standby is verified to be in sync; else 503 with the reason |
 
-mod application_endpoint;
-mod archive;
-mod board;
 mod build_page;
-mod certificates;
 mod chart_history;
-mod checks;
-#[cfg(test)]
-mod compatibility_tests;
-mod event_sentence;
-mod events;
-mod failover_risks;
+mod facts;
 mod health;
-mod instance_facts;
-mod json_schema;
-mod learner;
-mod legacy_leases;
-mod loss_and_headroom;
-mod members;
 mod metrics;
-mod other_writers;
-mod phase;
-mod poll_primary_flags;
-mod poll_standby_space;
-mod promotion;
-mod readings;
-mod role_verdict;
-mod scope_keys;
+mod page;
 mod server;
-mod sites;
-mod snapshot;
-mod snapshot_stage;
-mod source;
-mod source_kinds;
-mod standby_space;
-mod state;
-mod stored_streams;
-mod sync_log;
-mod sync_summary;
-mod upstream;
-mod users;
-mod verdict;
 mod web;
-mod writability;
-mod write_rate;
 
-pub use application_endpoint::{Destination, Route};
-pub use archive::{ArchivePage, ArchiveSetup};
-pub use board::Board;
-pub use checks::{Checks, ClusterChecks, Others, Reach};
-pub use events::{EventPage, Events};
+pub use facts::board::Board;
+pub use facts::checks::{Checks, ClusterChecks, Others, Reach, Risk};
+pub use facts::instance_facts::{InstanceFacts, Joined, Unwritten};
+pub use facts::learner::{DiscardCounts, LearnerStatus};
+pub use facts::poll_primary_flags::poll_log_retention;
+pub use facts::poll_standby_space::poll_standby_space;
+pub use facts::stored_streams::{StoredState, StoredStream, stored_streams, waiting_lease};
+pub use facts::upstream::{FirstHop, Upstream};
+pub use health::verdict::LEARNER_NOT_ADDED;
 pub use health::{COMMIT_INDEX_KNOWN_AFTER, Health};
-pub use instance_facts::{InstanceFacts, Joined, Unwritten};
-pub use json_schema::{CheckPage, HeadroomPage, LossPage, Page, RevisionPage, RiskPage};
-pub use learner::{DiscardCounts, LearnerStatus};
-pub use members::MemberPage;
-pub use phase::{Phase, PhaseName};
-pub use poll_primary_flags::poll_log_retention;
-pub use poll_standby_space::poll_standby_space;
-pub use promotion::{LeaseLeftBehind, OldPrimaryState, PromotionPage};
-pub use scope_keys::KeysPage;
+pub use page::application_endpoint::{Destination, Route};
+pub use page::archive::{ArchivePage, ArchiveSetup};
+pub use page::events::{EventPage, Events};
+pub use page::json_schema::{CheckPage, HeadroomPage, LossPage, Page, RevisionPage, RiskPage};
+pub use page::members::MemberPage;
+pub use page::phase::{Phase, PhaseName};
+pub use page::promotion::{LeaseLeftBehind, OldPrimaryState, PromotionPage};
+pub use page::scope_keys::KeysPage;
+pub use page::sites::SitePage;
+pub use page::snapshot::SnapshotPage;
+pub use page::snapshot_stage::SnapshotStage;
+pub use page::source::{SourcePage, SourceRow, SourceView};
+pub use page::source_kinds::StatusTraits;
+pub use page::state::{Severity, State, Verdict};
+pub use page::writability::{Doubt, Proof, Writability};
 pub use server::serve;
-pub use sites::SitePage;
-pub use snapshot::SnapshotPage;
-pub use snapshot_stage::SnapshotStage;
-pub use source::{SourcePage, SourceRow, SourceView};
-pub use source_kinds::StatusTraits;
-pub use state::{Severity, State, Verdict};
-pub use stored_streams::{StoredState, StoredStream, stored_streams, waiting_lease};
-pub use upstream::{FirstHop, Upstream};
-pub use verdict::LEARNER_NOT_ADDED;
-pub use writability::{Doubt, Proof, Writability};

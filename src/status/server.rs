@@ -17,12 +17,12 @@ use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::board::Board;
 use super::chart_history::{ChartHistory, HistoryPage};
-use super::json_schema::Page;
+use super::facts::board::Board;
+use super::facts::readings::unix_now;
+use super::health::sync_log::{RiskLog, SyncLog};
 use super::metrics::Metrics;
-use super::readings::unix_now;
-use super::sync_log::{RiskLog, SyncLog};
+use super::page::json_schema::Page;
 use super::web::WebPage;
 
 /// Enough for health probes, Prometheus and a few browsers.

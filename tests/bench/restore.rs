@@ -188,7 +188,7 @@ pub(crate) async fn extend_log(
 ) -> Result<()> {
     let location = Location::parse(&archive.url).map_err(Error::msg)?;
     let mut store = Store::open(&location, STREAM).map_err(Error::msg)?;
-    if !archive.key_file.is_empty() {
+    if Path::new(&archive.key_file).is_absolute() {
         let read = |path: &Path| std::fs::read_to_string(path).map_err(Message::plain);
         let file = KeyFile::open(archive.key_file.clone().into(), read);
         store = store.encrypted_by(file.map_err(Error::msg)?);

@@ -203,7 +203,9 @@ impl Model {
             }
         }
         let names: BTreeSet<&String> = self.roles.keys().chain(wanted.roles().keys()).collect();
-        for name in names {
+        // etcd cannot delete role root while auth is enabled.
+        let is_left = |name: &&String| *name == "root" && !wanted.roles().contains_key(*name);
+        for name in names.into_iter().filter(|name| !(self.enabled && is_left(name))) {
             let have = self.roles.get(name).map(|list| effective_permissions(list));
             let goal = wanted.roles().get(name).map(|r| effective_permissions(r.permissions()));
             if have != goal {

@@ -12,6 +12,7 @@ use etcd_syncer_base::etcd::ids::Revision;
 use etcd_syncer_harness::program::assert_contains_all;
 use etcd_syncer_harness::{Archive, NEW_KEY, OLD_KEY, STREAM};
 use etcd_syncer_history::undo::{Revert, Reverted};
+use etcd_syncer_model::pipeline::resolve::Password;
 use etcd_syncer_model::snapshot::{self, DbFile};
 use serde_json::{Value, json};
 
@@ -21,6 +22,7 @@ const LINKED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/linked-archi
 const WATCHED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/watched-archive");
 const OUTRUN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/outrun-log");
 const POLLED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/polled-users");
+const HASHED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/hashed-passwords");
 const LONG_TERM: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/long-term-archive");
 const DAMAGED_MEMBER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/damaged-member");
 const ENCRYPTED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/encrypted-archive");
@@ -183,7 +185,7 @@ async fn unusable_options_are_refused_without_quoting_a_secret() -> Result<()> {
         ("archive --archive-key-file=/dev/null", "no key"),
         ("archive --archive-key-file=/dev/zero", "too large"),
         ("archive --archive-key-file=locked.age", "passphrase"),
-        ("restore out.db --until-time=14:05", "zone"),
+        ("restore out.db --until-time=14:05", "offset from UTC"),
         ("undo --until-time=5m", "--prefix"),
         ("undo --until-time=5m --prefix=", "empty"),
         ("undo --prefix=a", "--until-time"),
@@ -366,4 +368,20 @@ async fn the_verdicts_about_a_damaged_member_are_read() -> Result<()> {
     }
     let restored = archive.run(&["restore", "unconfirmed.db"]).await?;
     assert_contains_all(&restored.stderr, &["may be wrong", "no other member has confirmed"])
+}
+
+#[tokio::test]
+async fn the_hashes_in_a_log_of_etcd_3_4_become_the_users_passwords() -> Result<()> {
+    let archive = copy_of(HASHED)?;
+    archive.text(&["restore", "restored.db"]).await?;
+    let contents = snapshot::read(&DbFile::open(&archive.path("restored.db"))?)?;
+    for name in ["added", "changed"] {
+        let user = contents.auth.users().get(name).context(name)?;
+        let Password::Hash(hash) = &user.password else {
+            anyhow::bail!("{name} has no hash");
+        };
+        let hash = std::str::from_utf8(hash.expose())?;
+        ensure!(bcrypt::verify(format!("password-of-{name}"), hash)?, "{name}");
+    }
+    Ok(())
 }

@@ -130,7 +130,7 @@ async fn unreplicated_passwords_are_reported_and_retried() {
     let standby_error = watch::Sender::new(None);
     let mut reconciler = AuthReconciler::new(
         SYNCER_USER,
-        StandbyLogin::NoPassword,
+        StandbyLogin::Password,
         KnownPasswords::default(),
         view.clone(),
         standby_error,
@@ -138,7 +138,7 @@ async fn unreplicated_passwords_are_reported_and_retried() {
     let state = &history()[0];
     reconciler.reconcile_to(&mut standby.clone(), state, &key()).await.unwrap();
     let shown = view.borrow().clone().unwrap();
-    assert!(!shown.enabled && shown.shortfall.enable.is_some());
+    assert!(shown.enabled);
     let names: Vec<_> = shown.shortfall.passwords.iter().map(|p| p.0.as_str()).collect();
     assert_eq!(names, ["root", "u"]);
     let upgraded_by = Instant::now() + Duration::from_secs(60);
@@ -147,5 +147,5 @@ async fn unreplicated_passwords_are_reported_and_retried() {
     reconciler.reconcile_to(&mut standby.clone(), state, &key()).await.unwrap();
     let shown = view.borrow().clone().unwrap();
     assert_eq!(shown.shortfall.passwords, []);
-    assert_eq!(standby.state().model.differences(state), ["enabled: false"]);
+    assert_eq!(standby.state().model.differences(state), [""; 0]);
 }

@@ -2,6 +2,7 @@
 //! another stream in the same standby.
 
 use etcd_syncer_base::etcd::ids::{ClusterId, MemberId, RaftIndex, Term};
+use etcd_syncer_base::text::ToMessage as _;
 use etcd_syncer_fakes::fake_standby::FakeStandby;
 use etcd_syncer_model::ledger::checkpoint::Checkpoint;
 use etcd_syncer_model::pipeline::reserved;
@@ -57,7 +58,7 @@ async fn scope_of_an_existing_stream_cannot_change() {
         scope(&["a/", "b/"], &["a/=d/"]),
     ] {
         let error = ask(&standby, &other).await.unwrap_err();
-        assert!(matches!(error, ContactError::OtherScope { .. }), "{error}");
+        assert_eq!(error.to_message().id(), Some("scope-changed"), "{error}");
         let message = error.to_string();
         let found = before.prefixes().to_string();
         let expected = other.prefixes().to_string();

@@ -23,7 +23,6 @@ mod first_contact;
 mod harness_checks;
 mod identifiers;
 mod import_graph;
-mod library_paths;
 mod peer;
 mod real_entries;
 mod requests;

@@ -82,8 +82,8 @@ fn the_kind_of_source_is_named_in_few_places() {
     for of in ["RecordedSource", "SourceConfig", "SourceKind", "Mode", "Self"] {
         patterns.extend(["Raft", "Watch", "ZooKeeper"].map(|kind| format!("{of}::{kind}")));
     }
-    // The option `status --watch`, a module's name, and the name of a TLS connection.
-    let unrelated = ["cli/help/summaries", "command/log_filter", "net/tls/settings"];
+    // The option `status --watch`, and the name of a TLS connection.
+    let unrelated = ["cli/help/summaries", "net/tls/settings"];
     let mut sources = sources("src");
     sources.retain(|source| {
         !source.name.starts_with("source/") && !unrelated.contains(&&*source.name)
@@ -100,7 +100,7 @@ fn the_kind_of_source_is_named_in_few_places() {
         "config/zookeeper",
         "model/ledger/checkpoint/source",
         "model/pipeline/scope/prefixes",
-        "status/source_kinds",
+        "status/page/source_kinds",
     ];
     assert_eq!(found, expected);
 }
@@ -136,7 +136,6 @@ fn reads_span_few_keys() {
         ("moves/context/clusters", "the stream is promoted"),
         ("moves/steps/raise_chosen_site", "a site in a split brain has no current ledger"),
         ("replica/audit/auditor", "each page ends at a known key"),
-        ("replica/bulk_delete", "the deletion walks these keys too"),
         ("replica/inherit/marks", "one key for each shared stream"),
         ("replica/inherit/unclaimed", "the keys' owners are unknown"),
         ("replica/inspect/overlap", "the streams are unknown"),
@@ -146,6 +145,7 @@ fn reads_span_few_keys() {
         ("replica/standby/shared/mod", "the deletion walks these keys too"),
         ("replica/standby/shared/other_writers", "before the first survey"),
         ("replica/standby/shared/read", "streams and residents are unknown"),
+        ("replica/writer/bulk_delete", "the deletion walks these keys too"),
         ("source/watch/primary", "before the first copy"),
         ("source/zookeeper/check", "other writers' keys are unknown"),
         ("source/zookeeper/operator_requests", "a few requests of operators"),

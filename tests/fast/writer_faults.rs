@@ -241,7 +241,9 @@ async fn crash_at_any_call_loses_and_duplicates_nothing() {
                 let number = u64::try_from(ends.len()).unwrap() + 1;
                 match process(&standby, number).await {
                     Ended::Done => break,
-                    Ended::Failed(why @ (Error::Refused(_) | Error::TakenOver { .. })) => {
+                    Ended::Failed(
+                        why @ (Error::Refused(_) | Error::TakenOver { .. } | Error::Unsafe(_)),
+                    ) => {
                         panic!("{run}: {why}")
                     }
                     ended @ (Ended::Crashed
@@ -364,7 +366,7 @@ async fn first_contact_rejects_a_standby_that_is_the_primary() {
     assert_eq!(standby.about().await.unwrap().cluster, CLUSTER);
     let scope = Scope::all();
     let same = first_contact(&mut standby, &claim(CLUSTER, &scope)).await;
-    assert_eq!(same, Err(ContactError::SameCluster(CLUSTER)));
+    assert_eq!(same, Err(ContactError::same_cluster(CLUSTER)));
 }
 
 /// Calls that cannot carry a guard are preceded by this check of the checkpoint.

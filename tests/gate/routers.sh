@@ -13,6 +13,6 @@ source tests/gate/containers.sh
 for release in bullseye=2.2 bookworm=2.6 forky=3.2; do
   echo "Debian ${release%=*}, with HAProxy ${release#*=}"
   create_host "${release%=*}" curl,dbus,etcd-client,haproxy,openssl,procps,socat,systemd
-  cp -r deploy/haproxy fixtures/router/haproxy-0.6.0.cfg "$root/opt"
+  cp -r deploy/haproxy "$root/opt"
   under_systemd router.sh "${release#*=}"
 done

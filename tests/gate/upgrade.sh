@@ -5,8 +5,7 @@
 #
 #   tests/gate/upgrade.sh BINARY PACKAGE
 #
-# OLD_PACKAGE is the package of the previous release. The default is PACKAGE with a lower version,
-# and with a configuration file as up to 0.6.0.
+# OLD_PACKAGE is the package of the previous release. The default is PACKAGE with a lower version.
 set -euo pipefail
 binary=$(realpath "${1:?usage: $0 BINARY PACKAGE}")
 package=$(realpath "${2:?usage: $0 BINARY PACKAGE}")
@@ -18,9 +17,7 @@ source tests/gate/containers.sh
 if [[ -z $old_package ]]; then
   old_package=$work/old.deb
   dpkg-deb --raw-extract "$package" "$work/old"
-  sed -i 's/^Version: .*/Version: 0.6.0/' "$work/old/DEBIAN/control"
-  install -D -m 644 -t "$work/old/etc" deploy/etcd-syncer.yaml
-  echo /etc/etcd-syncer.yaml > "$work/old/DEBIAN/conffiles"
+  sed -i 's/^Version: .*/Version: 0.0.1/' "$work/old/DEBIAN/control"
   dpkg-deb -Znone --build "$work/old" "$old_package" > /dev/null
 fi
 

@@ -25,7 +25,7 @@ pub const NEW_KEY: &str = include_str!("../../fixtures/encrypted-archive/new.key
 #[derive(Debug)]
 pub struct Archive {
     pub url: String,
-    /// Empty without encryption.
+    /// Without encryption, this is `none` for a bucket, and empty for a directory.
     pub key_file: String,
     directory: TestDir,
 }
@@ -41,7 +41,7 @@ impl Archive {
     }
 
     pub fn at(url: String) -> Result<Self> {
-        Ok(Self { url, ..Self::in_directory()? })
+        Ok(Self { url, key_file: "none".to_owned(), ..Self::in_directory()? })
     }
 
     /// The key file starts with `OLD_KEY`.

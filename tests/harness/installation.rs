@@ -1,10 +1,10 @@
-//! Two clusters with a CA each, a certificate login and a password login, and one flat
-//! configuration file, which commands and instances read with or without `--reverse`.
+//! Two clusters with a CA each, a certificate login and a password login, and a flat configuration
+//! file for each direction. The first of these files can be converted to `sites`.
 
 use std::fmt::Write as _;
 use std::path::Path;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 
 use super::binaries::Version;
 use super::binary_under_test::binary;
@@ -14,20 +14,30 @@ use super::compare::wait_same_keys_and_values;
 use super::invocation::Invocation;
 use super::pair::clusters;
 use super::poll::{PATIENCE, eventually};
-use super::ports::ReversiblePorts;
+use super::ports::free_port;
 use super::process::{Process, read_log};
 use super::secured_cluster::Login;
 use super::test_dir::TestDir;
+use super::way_back::WayBack;
 
-const CONFIG: &str = "etcd-syncer.yaml";
-
-/// The direction in which a command reads the configuration file.
+/// The direction of a stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Direction {
     /// A is the primary.
     Forward,
     /// B is the primary.
     Reverse,
+}
+
+impl Direction {
+    const BOTH: [Self; 2] = [Self::Forward, Self::Reverse];
+
+    fn file(self) -> &'static str {
+        match self {
+            Self::Forward => "etcd-syncer.yaml",
+            Self::Reverse => "reverse.yaml",
+        }
+    }
 }
 
 pub struct Installation {
@@ -37,7 +47,8 @@ pub struct Installation {
     pub a: Cluster,
     pub b: Cluster,
     program: String,
-    ports: ReversiblePorts,
+    /// Once set, the first file and its instance serve both directions.
+    has_sites: bool,
     directory: TestDir,
 }
 
@@ -60,8 +71,8 @@ impl Installation {
         Ok(installation)
     }
 
-    /// Writes the configuration file. Both users have their default names, and B's has a password
-    /// of its own.
+    /// Writes the configuration files. Both users have their default names, and the standby's has a
+    /// password of its own.
     pub fn configure(a: Cluster, b: Cluster) -> Result<Self> {
         let installation = Self {
             forward: None,
@@ -69,50 +80,104 @@ impl Installation {
             a,
             b,
             program: binary().to_owned(),
-            ports: ReversiblePorts::reserve()?,
+            has_sites: false,
             directory: TestDir::new("installation")?,
         };
         let directory = installation.directory();
         std::fs::write(directory.join("standby-password"), "only-for-the-standby\n")?;
-        std::fs::write(directory.join(CONFIG), installation.configuration()?)?;
+        for direction in Direction::BOTH {
+            std::fs::write(
+                directory.join(direction.file()),
+                installation.configuration(direction)?,
+            )?;
+        }
         Ok(installation)
     }
 
-    fn configuration(&self) -> Result<String> {
-        let a = self.a.security().context("A is not secured")?;
-        let b = self.b.security().context("B is not secured")?;
+    fn configuration(&self, direction: Direction) -> Result<String> {
+        let primary = self.primary(direction).security().context("not secured")?;
+        let standby = self.standby(direction).security().context("not secured")?;
         let mut text = format!(
             "advertise-peer-url: https://127.0.0.1:{}\n\
              listen-status: 127.0.0.1:{}\n\
-             data-dir: data\n\
-             fence-primary: true\n\
+             data-dir: {direction:?}\n\
              primary-endpoints: {}\n\
              standby-endpoints: {}\n\
              standby-peer-urls: auto\n\
              standby-password-file: standby-password\n",
-            self.ports.peer,
-            self.ports.status,
-            self.a.endpoints(),
-            self.b.endpoints(),
+            free_port()?,
+            free_port()?,
+            self.primary(direction).endpoints(),
+            self.standby(direction).endpoints(),
         );
-        for flag in [a.primary_args()?, b.standby_args()?].concat() {
+        for flag in [primary.primary_args()?, standby.standby_args()?].concat() {
             writeln!(text, "{}", flag.trim_start_matches('-').replacen('=', ": ", 1))?;
         }
-        if let Some(file) = a.password_file()? {
+        // B has the replicated user of A.
+        if let Some(file) = self.a.security().context("not secured")?.password_file()? {
             writeln!(text, "primary-password-file: {}", file.display())?;
         }
         Ok(text)
     }
 
-    pub fn edit_file(&self, edit: impl FnOnce(String) -> String) -> Result<()> {
-        let file = self.directory().join(CONFIG);
-        let text = edit(std::fs::read_to_string(&file)?);
-        Ok(std::fs::write(file, text)?)
+    /// Edits the files of both directions.
+    pub fn edit_files(&self, edit: impl Fn(String) -> String) -> Result<()> {
+        for direction in Direction::BOTH {
+            let file = self.directory().join(direction.file());
+            std::fs::write(&file, edit(std::fs::read_to_string(&file)?))?;
+        }
+        Ok(())
+    }
+
+    /// Follows the steps that a move from A to B has printed in `report`, and returns the words of
+    /// the rejoin. The sites are then site-a and site-b.
+    pub async fn convert_as_printed(&mut self, report: &str) -> Result<String> {
+        let way = WayBack::printed_in(report)?;
+        std::fs::write(self.directory().join(&way.path), way.file)?;
+        self.has_sites = true;
+        self.stop_instance(Direction::Forward).await?;
+        self.start_instance(Direction::Forward)?;
+        Ok(way.rejoin.replace("etcd-syncer rejoin", "rejoin --yes"))
+    }
+
+    /// Fails over to B with the binary under test, while A has an unreplicated write. Then follows
+    /// the printed steps, and moves back to A.
+    pub async fn fail_over_and_return(&mut self) -> Result<()> {
+        let instance = self.forward.as_mut().context("no instance")?;
+        instance.kill()?;
+        self.a.client().await?.put("lost", "", None).await?;
+        self.a.kill(0)?;
+        self.start_instance(Direction::Forward)?;
+        self.upgrade();
+        let report = self.run(Direction::Forward, "promote --yes").await?;
+        self.b.client().await?.put("later", "", None).await?;
+
+        let rejoin = self.convert_as_printed(&report).await?;
+        self.a.spawn(0)?;
+        let frozen = eventually("A is frozen", PATIENCE, async || {
+            let deleted = self.a.client().await?.delete("absent", None).await;
+            ensure!(deleted.is_err_and(|error| error.to_string().contains("corrupt")));
+            Ok(())
+        });
+        frozen.await.with_context(|| self.log(Direction::Forward))?;
+        let rejoined = self.try_run(Direction::Reverse, &rejoin).await?;
+        rejoined.assert_success()?;
+        ensure!(rejoined.stderr.contains("1 written key: lost"), "{rejoined:?}");
+        self.wait_replicating(Direction::Reverse).await?;
+        self.run(Direction::Reverse, "switch --yes --to site-a").await?;
+        self.run(Direction::Forward, "rejoin --yes site-b").await?;
+        self.wait_replicating(Direction::Forward).await?;
+        let mut client = self.a.client().await?;
+        ensure!(client.get("later", None).await?.count() == 1);
+        ensure!(client.get("lost", None).await?.count() == 0);
+        tokio::try_join!(self.a.require_auth(), self.b.require_auth())?;
+        self.run(Direction::Forward, "check").await.map(drop)
     }
 
     /// Moves the options of the primary below the name a, and those of the standby below b.
-    pub fn adopt_sites(&self) -> Result<()> {
-        self.edit_file(|flat| {
+    pub fn adopt_sites(&mut self) -> Result<()> {
+        self.has_sites = true;
+        self.edit_files(|flat| {
             let mut lines = vec!["sites:".to_owned()];
             for (site, role) in [("a", "primary-"), ("b", "standby-")] {
                 lines.push(format!("  {site}:"));
@@ -164,12 +229,17 @@ impl Installation {
         }
     }
 
+    /// The direction whose file and instance serve `direction`.
+    fn served_by(&self, direction: Direction) -> Direction {
+        if self.has_sites { Direction::Forward } else { direction }
+    }
+
     pub fn invocation(&self, direction: Direction) -> Invocation<'_> {
         Invocation {
             program: &self.program,
             directory: self.directory(),
-            config: Path::new(CONFIG),
-            flag: (direction == Direction::Reverse).then_some("--reverse"),
+            config: Path::new(self.served_by(direction).file()),
+            has_real_margins: false,
         }
     }
 
@@ -184,25 +254,21 @@ impl Installation {
     }
 
     fn instance(&mut self, direction: Direction) -> &mut Option<Process> {
-        match direction {
+        match self.served_by(direction) {
             Direction::Forward => &mut self.forward,
             Direction::Reverse => &mut self.reverse,
         }
     }
 
-    /// Starts the service, or the instance of the failback runbook, unless it is running.
+    /// Starts the instance of a direction, unless it is running.
     pub fn start_instance(&mut self, direction: Direction) -> Result<()> {
         if let Some(process) = self.instance(direction)
             && process.exit_status()?.is_none()
         {
             return Ok(());
         }
-        let words = match direction {
-            Direction::Forward => "run --after-promotion stay",
-            Direction::Reverse => "run",
-        };
         let log = self.directory().join(format!("{direction:?}.log"));
-        let process = self.invocation(direction).start_instance(words, &log)?;
+        let process = self.invocation(direction).start_instance(&log)?;
         *self.instance(direction) = Some(process);
         Ok(())
     }
@@ -235,6 +301,7 @@ impl Installation {
     }
 
     pub fn log(&self, direction: Direction) -> String {
+        let direction = self.served_by(direction);
         let log = read_log(&self.directory().join(format!("{direction:?}.log")));
         log.unwrap_or_else(|error| error.to_string())
     }

@@ -1,5 +1,6 @@
 //! Runs etcd-syncer as an operator does: in one directory, and with the options in a file.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Command;
 
@@ -14,8 +15,7 @@ pub struct Invocation<'a> {
     pub(super) program: &'a str,
     pub(super) directory: &'a Path,
     pub(super) config: &'a Path,
-    /// A flag that follows the words of every command.
-    pub(super) flag: Option<&'a str>,
+    pub(super) has_real_margins: bool,
 }
 
 impl Invocation<'_> {
@@ -23,10 +23,11 @@ impl Invocation<'_> {
         let mut command = Command::new(self.program);
         command
             .args(words.split(' '))
-            .args(self.flag)
             .current_dir(self.directory)
-            .env("ETCD_SYNCER_CONFIG", self.config)
-            .envs(SMALL_MARGIN);
+            .env("ETCD_SYNCER_CONFIG", self.config);
+        if !self.has_real_margins {
+            command.envs(SMALL_MARGIN);
+        }
         command
     }
 
@@ -51,7 +52,12 @@ impl Invocation<'_> {
         BlockedCommand::start(self.subcommand(words))
     }
 
-    pub(super) fn start_instance(&self, words: &str, log: &Path) -> Result<Process> {
-        Process::spawn("etcd-syncer", self.command(words), log)
+    /// Like [`run_killed_at_each_step`](super::run_killed_at_each_step).
+    pub async fn run_killed_at_each_step(&self, words: &str) -> Result<BTreeSet<String>> {
+        BlockedCommand::kill_at_each_step(|| self.run_stepwise(words)).await
+    }
+
+    pub(super) fn start_instance(&self, log: &Path) -> Result<Process> {
+        Process::spawn("etcd-syncer", self.command("run"), log)
     }
 }

@@ -67,6 +67,7 @@ mod s3;
 mod s3_front;
 mod scene;
 mod secured_cluster;
+mod sites_file;
 mod source;
 pub mod sources;
 mod start_replication;
@@ -78,6 +79,7 @@ mod terminal;
 mod test_dir;
 pub mod tools;
 mod uncommitted;
+mod way_back;
 mod wording;
 mod workload;
 pub mod zookeeper;
@@ -121,11 +123,12 @@ pub use poll::{Fatal, PATIENCE, bound, eventually};
 pub use ports::free_port;
 pub use prefix_check::{PrefixCheck, compare_at_checkpoint};
 pub use process::Process;
-pub use repository::{released_fixtures, repository};
+pub use repository::repository;
 pub use s3::{S3, S3_SECRET};
 pub use s3_front::{Quirks, S3Front};
 pub use scene::{Scene, SceneOutcome};
 pub use secured_cluster::{HOST, LEARNER, Login, PASSWORD, REVOKED, SYNCER, Security};
+pub use sites_file::SitesFile;
 pub use source::Source;
 pub use start_replication::{
     attach, attach_both, attach_pair, attach_seeded, attach_within, primary_args, seed,
@@ -133,11 +136,12 @@ pub use start_replication::{
 };
 pub use subcommand::{
     BlockedCommand, SMALL_MARGIN, STREAM, command, command_without_stream, report, report_via,
-    run_killed_at_each_step, run_quoted_commands, run_until_step, run_until_step_with,
+    run_killed_at_each_step, run_quoted_commands, run_resync, run_until_step, run_until_step_with,
 };
 pub use syncer::{Host, Syncer, SyncerBuilder};
 pub use tcp_proxy::TcpProxy;
 pub use terminal::Terminal;
 pub use uncommitted::kill_with_uncommitted_puts;
+pub use way_back::WayBack;
 pub use wording::{assert_wording, assert_wording_and_numbers};
 pub use workload::{Counters, OpStream, Workload};

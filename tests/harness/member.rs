@@ -242,11 +242,17 @@ impl Member {
                 return Err(Fatal::because(&anyhow!(reason)));
             }
             let client = connect(&[self.client_url()]).await?;
-            let response = client.kv_client().get("ready", None).await?;
+            let response = match client.kv_client().get("ready", None).await {
+                // A restored database has auth enabled, and the member keeps its id.
+                Err(error) if error.to_string().contains("user name is empty") => {
+                    return Ok(self.id);
+                }
+                response => response?,
+            };
             let header = response.header().context("the response has no header")?;
-            Ok(header.member_id())
+            Ok(Some(header.member_id()))
         });
-        self.id = Some(id.await.map_err(|error| self.with_log(error))?);
+        self.id = id.await.map_err(|error| self.with_log(error))?;
         Ok(())
     }
 

@@ -82,6 +82,39 @@ impl IndexMut<Site> for NamedSites {
     }
 }
 
+/// The lines that select an instance's source.
+pub(super) fn instance_options(paris: &Cluster, source: Source) -> Result<String> {
+    let scheme = paris.security().map_or("http", |_| "https");
+    Ok(match source {
+        Source::Raft => format!("advertise-peer-url: {scheme}://127.0.0.1:{}", free_port()?),
+        Source::Watch => "source: watch\nwatch-poll-every: 1s".to_owned(),
+    })
+}
+
+/// A site's name and its connection options.
+pub(super) fn site_section(site: Site, cluster: &Cluster, source: Source) -> Result<String> {
+    let mut text = format!("  {site}:\n    endpoints: {}\n", cluster.public_endpoints());
+    let Some(security) = cluster.security() else {
+        return Ok(text);
+    };
+    let mut flags = security.primary_args()?;
+    // Otherwise the client certificate serves the peer port too.
+    if security.login == Login::Passwords && source == Source::Raft {
+        flags.extend(security.peer_args()?);
+    }
+    for flag in flags {
+        let option = flag.trim_start_matches('-').trim_start_matches("primary-");
+        writeln!(text, "    {}", option.replacen('=', ": ", 1))?;
+    }
+    if let Some(file) = security.password_file()? {
+        if security.login == Login::ProductionStandby {
+            std::fs::write(&file, format!("only-for-{site}\n"))?;
+        }
+        writeln!(text, "    password-file: {}", file.display())?;
+    }
+    Ok(text)
+}
+
 impl NamedSites {
     /// Follows the production guide: three members in each site, one CA, a login by certificate,
     /// and an HAProxy that routes to Paris.
@@ -109,17 +142,13 @@ impl NamedSites {
     pub fn configure_instance(&mut self, source: Source, options: &str) -> Result<()> {
         let data = self.path(&format!("instance-{}", self.instances.len()));
         let status_address = format!("127.0.0.1:{}", free_port()?);
-        let scheme = self[Site::Paris].security().map_or("http", |_| "https");
-        let source = match source {
-            Source::Raft => format!("advertise-peer-url: {scheme}://127.0.0.1:{}", free_port()?),
-            Source::Watch => "source: watch\nwatch-poll-every: 1s".to_owned(),
-        };
+        let instance = instance_options(&self[Site::Paris], source)?;
         // The first primary comes second, because the order must mean nothing.
         let text = format!(
-            "sites:\n{}{}{source}\nstream: {STREAM}\nlisten-status: {status_address}\n\
+            "sites:\n{}{}{instance}\nstream: {STREAM}\nlisten-status: {status_address}\n\
              data-dir: {}\nexact-replay-max: 30s\n{options}\n",
-            self.section(Site::Berlin)?,
-            self.section(Site::Paris)?,
+            self.section(Site::Berlin, source)?,
+            self.section(Site::Paris, source)?,
             data.display(),
         );
         let config = data.with_extension("yaml");
@@ -128,24 +157,9 @@ impl NamedSites {
         Ok(())
     }
 
-    fn section(&self, site: Site) -> Result<String> {
-        let mut text = format!("  {site}:\n    endpoints: {}\n", self[site].public_endpoints());
+    fn section(&self, site: Site, source: Source) -> Result<String> {
         let hook = format!("echo {site} $ON_OPEN_OLD_SITE-to-$ON_OPEN_SITE >>hooks");
-        writeln!(text, "    on-open: {hook}")?;
-        let Some(security) = self[site].security() else {
-            return Ok(text);
-        };
-        for flag in security.primary_args()? {
-            let option = flag.trim_start_matches("--primary-");
-            writeln!(text, "    {}", option.replacen('=', ": ", 1))?;
-        }
-        if let Some(file) = security.password_file()? {
-            if security.login == Login::ProductionStandby {
-                std::fs::write(&file, format!("only-for-{site}\n"))?;
-            }
-            writeln!(text, "    password-file: {}", file.display())?;
-        }
-        Ok(text)
+        Ok(format!("{}    on-open: {hook}\n", site_section(site, &self[site], source)?))
     }
 
     /// A path in the commands' working directory.
@@ -206,7 +220,7 @@ impl NamedSites {
             program: binary(),
             directory: self.terminal.directory(),
             config: &self.instances[instance].config,
-            flag: None,
+            has_real_margins: false,
         }
     }
 
@@ -307,7 +321,7 @@ impl NamedSites {
     pub fn restart_instance(&mut self, i: usize) -> Result<()> {
         self.kill_instance(i);
         let log = self.instances[i].config.with_extension("log");
-        let process = self.invocation_of(i).start_instance("run", &log)?;
+        let process = self.invocation_of(i).start_instance(&log)?;
         self.instances[i].process = Some(process);
         Ok(())
     }

@@ -41,30 +41,6 @@ fn first_ports() -> Vec<u16> {
     firsts
 }
 
-/// The ports of an instance. Those that `--reverse` derives from them are reserved too.
-pub(super) struct ReversiblePorts {
-    pub(super) peer: u16,
-    pub(super) status: u16,
-    _blocks: [Block; 2],
-}
-
-impl ReversiblePorts {
-    pub(super) fn reserve() -> Result<Self> {
-        const OFFSET: u16 = 100;
-        let found = first_ports().into_iter().find_map(|first| {
-            let ports = Self {
-                peer: first,
-                status: first + 1,
-                _blocks: [Block::at(first)?, Block::at(first + BLOCK_SIZE)?],
-            };
-            let all = [ports.peer, ports.status, ports.peer + OFFSET, ports.status + OFFSET];
-            let is_usable = |port| CANDIDATES.contains(&port) && is_free(port);
-            all.into_iter().all(is_usable).then_some(ports)
-        });
-        found.context("no two adjacent blocks of ports are free")
-    }
-}
-
 /// Returns a port that is free on 127.0.0.1, and that neither this process nor another running test
 /// process has been given.
 pub fn free_port() -> Result<u16> {

@@ -14,7 +14,7 @@ use super::pair::as_strs;
 use super::poll::{PATIENCE, eventually};
 use super::secured_cluster::Login;
 use super::start_replication::{attach_within, primary_args};
-use super::subcommand::command;
+use super::subcommand::{command, run_resync};
 use super::syncer::Syncer;
 
 const SETTLED_WITHIN: Duration = Duration::from_secs(90);
@@ -155,7 +155,7 @@ impl Scene {
         self.syncer.kill()?;
         let is_resync = reason.contains("`etcd-syncer resync");
         if is_resync {
-            command("resync", &self.standby, &[]).await?.assert_success()?;
+            run_resync(&self.standby).await?.assert_success()?;
         }
         if is_resync || reason.contains("remove") {
             // `resync` suggests re-adding the learner, so that the leader sends a snapshot

@@ -2,6 +2,7 @@
 //! every URL.
 
 use std::collections::HashMap;
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -195,6 +196,15 @@ impl Security {
     /// passed in the environment.
     pub fn standby_args(&self) -> Result<Vec<String>> {
         self.client_args("standby")
+    }
+
+    /// The variables with which `seed` learns etcd-syncer's login for this cluster as a standby.
+    pub fn standby_login(&self) -> Result<Vec<(&'static str, OsString)>> {
+        if let Some(password) = self.password() {
+            return Ok(vec![("ETCD_SYNCER_STANDBY_PASSWORD", password.into())]);
+        }
+        let Files { cert, key } = self.issue_to_syncer(SYNCER)?;
+        Ok(vec![("ETCD_SYNCER_STANDBY_CERT", cert.into()), ("ETCD_SYNCER_STANDBY_KEY", key.into())])
     }
 
     /// Like `standby_args`, for this cluster as a primary.

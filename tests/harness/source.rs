@@ -20,7 +20,7 @@ impl Source {
     }
 
     /// The arguments with which `seed` prepares a standby for this source.
-    pub(super) fn seed_args(self) -> &'static [&'static str] {
+    pub fn seed_args(self) -> &'static [&'static str] {
         match self {
             Self::Raft => &[],
             Self::Watch => &["--source=watch"],

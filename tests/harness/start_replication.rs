@@ -8,7 +8,6 @@ use anyhow::Result;
 use super::cluster::Cluster;
 use super::command_output::Capture as _;
 use super::poll::PATIENCE;
-use super::secured_cluster::Login;
 use super::source::Source;
 use super::subcommand::STREAM;
 use super::syncer::{Syncer, SyncerBuilder};
@@ -68,15 +67,12 @@ pub async fn seed(primary: &Cluster, standby: &mut Cluster, args: &[&str]) -> Re
         let password = security.password();
         seed.envs(password.map(|word| ("ETCD_SYNCER_PRIMARY_PASSWORD", word)));
     }
-    seed.kill_on_drop(true).capture().await?.assert_success()?;
-    // The seed file contains the primary's users, but auth is disabled in it.
-    standby.remember_access(false)?;
-    standby.restore(&file).await?;
-    if standby.security().is_some_and(|security| security.login != Login::ProductionStandby) {
-        standby.client().await?.auth_client().auth_enable().await?;
-        standby.remember_access(true)?;
+    if let Some(security) = standby.security() {
+        seed.envs(security.standby_login()?);
     }
-    Ok(())
+    seed.kill_on_drop(true).capture().await?.assert_success()?;
+    standby.remember_access(primary.security().is_some())?;
+    standby.restore(&file).await
 }
 
 /// Like [`attach`], with a custom builder and timeout. Also returns the time from the start of the

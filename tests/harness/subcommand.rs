@@ -70,6 +70,12 @@ pub async fn command(subcommand: &str, standby: &Cluster, args: &[&str]) -> Resu
     program(subcommand, standby, args)?.capture().await
 }
 
+/// Runs a confirmed `resync`, and discards the copy of the standby that it saves.
+pub async fn run_resync(standby: &Cluster) -> Result<CommandOutput> {
+    let directory = tempfile::tempdir()?;
+    program("resync", standby, &["--yes"])?.current_dir(directory.path()).capture().await
+}
+
 /// Runs a switchover subcommand repeatedly, and kills it whenever it prints a step for the first
 /// time, until a run completes. Returns the identifiers of the steps.
 ///
@@ -80,18 +86,8 @@ pub async fn run_killed_at_each_step(
     standby: &Cluster,
     args: &[&str],
 ) -> Result<BTreeSet<String>> {
-    let mut steps = BTreeSet::new();
-    'restart: loop {
-        let mut command = BlockedCommand::start(program(subcommand, standby, args)?)?;
-        while let Some(step) = command.next_step().await? {
-            if steps.insert(step) {
-                command.child.kill().await?;
-                continue 'restart;
-            }
-        }
-        command.finish().await?.assert_success()?;
-        return Ok(steps);
-    }
+    BlockedCommand::kill_at_each_step(|| BlockedCommand::start(program(subcommand, standby, args)?))
+        .await
 }
 
 /// A running switchover subcommand that blocks on its stderr until the test reads the next step.
@@ -137,6 +133,23 @@ impl BlockedCommand {
         command.stderr(Stdio::null());
         let lines = BufReader::new(reader).lines();
         Ok(Self { command, child, stdout, lines, stderr: String::new() })
+    }
+
+    pub(super) async fn kill_at_each_step(
+        start: impl Fn() -> Result<Self>,
+    ) -> Result<BTreeSet<String>> {
+        let mut steps = BTreeSet::new();
+        'restart: loop {
+            let mut command = start()?;
+            while let Some(step) = command.next_step().await? {
+                if steps.insert(step) {
+                    command.child.kill().await?;
+                    continue 'restart;
+                }
+            }
+            command.finish().await?.assert_success()?;
+            return Ok(steps);
+        }
     }
 
     /// Returns the identifier of the next step, or `None` if the subcommand has exited.
@@ -219,9 +232,13 @@ pub async fn run_quoted_commands(message: &str) -> Result<()> {
     let directories = directories.into_iter().flatten().map(Path::to_owned);
     let path = std::env::var_os("PATH").unwrap_or_default();
     let path = std::env::join_paths(directories.chain(std::env::split_paths(&path)))?;
+    let directory = tempfile::tempdir()?;
     for command in commands {
         let mut shell = Command::new("sh");
-        shell.args(["-c", command]).env("PATH", &path);
+        // There is no terminal, and `resync` saves a file in the current directory.
+        let answer = if command.starts_with("etcd-syncer resync") { " --yes" } else { "" };
+        shell.args(["-c", &format!("{command}{answer}")]).env("PATH", &path);
+        shell.current_dir(directory.path());
         // On a terminal, etcdctl would prompt for the password.
         shell.env("ETCDCTL_PASSWORD", PASSWORD);
         // Messages never contain passwords, so the operator has to set this variable.

@@ -52,7 +52,7 @@ done
   /opt/haproxy/create-user.sh orders --endpoints "$paris" "${as_root[@]}"
   etcd-syncer attach --to berlin --yes
 } > setup.log
-etcd-syncer run --after-promotion stay > etcd-syncer.log 2>&1 &
+etcd-syncer run > etcd-syncer.log 2>&1 &
 eventually etcd-syncer status
 
 install_router() {
@@ -81,21 +81,7 @@ has_passed_checks() {
   [[ $(curl -sS http://10.0.0.8:2389/metrics | grep -c '^etcd_route_check.* 1$') == 3 ]]
 }
 
-# HAProxy itself started the script in 0.6.0, whose configuration was for 2.6 to 3.0.
-if [[ $version == 2.6 ]]; then
-  sed -e '/server [ab][23] /d' -e "s/10.0.0.1:2379/${paris#*//}/; s/10.1.0.1:2379/${berlin#*//}/" \
-    -e 's/active default/active orders/' /opt/haproxy-0.6.0.cfg > /etc/haproxy/haproxy.cfg
-  install /opt/haproxy/etcd-route.sh /etc/haproxy
-  install -d -o haproxy /var/lib/etcd-route /etc/haproxy/etcd
-  install -o haproxy -m 600 ca.crt haproxy.crt haproxy.key /etc/haproxy/etcd
-  systemctl restart haproxy
-  eventually has_passed_checks
-  move_client paris berlin
-  move_client berlin paris
-fi
-
 prints "leads to cluster a" install_router
-[[ $(systemctl status --lines 0 --full haproxy) != *etcd-route.sh* ]] || fail "HAProxy still runs the script"
 has_passed_checks || fail "$(curl -sS http://10.0.0.8:2389/metrics)"
 move_client paris berlin
 

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Installs /new.deb on a new host, and over /old.deb with its unedited sample. Then upgrades /old.deb
-# with an edited configuration, without a terminal, and rolls back.
+# Installs /new.deb on a new host, and over an unconfigured /old.deb. Then upgrades /old.deb with a
+# configuration, without a terminal, and rolls back.
 # shellcheck source=shared.sh
 source "$(dirname "$0")/shared.sh"
 

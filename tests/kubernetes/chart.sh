@@ -35,7 +35,8 @@ defaults:
 END
 # The values below those of each test.
 base=$work/base.yaml
-monitoring='monitoring: {serviceMonitor: {enabled: true}, prometheusRule: {enabled: true}, dashboard: {enabled: true}}'
+monitoring='networkPolicy: {statusFrom: [{namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: monitoring}}}]}
+monitoring: {serviceMonitor: {enabled: true}, prometheusRule: {enabled: true}, dashboard: {enabled: true}}'
 
 # Arguments: [HELM-OPTION...]. Reads values, and prints the manifest of the release "dr".
 template() {
@@ -103,7 +104,7 @@ lint() {
 }
 
 schema_lists_every_option() {
-  local set_by_chart='advertise-(peer-url|status)|after-promotion|config|data-dir|listen-(peer-url|status)'
+  local set_by_chart='advertise-(peer-url|status)|config|data-dir|listen-(peer-url|status)'
   # The kubelet's probes have no client certificate.
   local unsupported=status-trusted-ca-file
   diff <(jq -r '.definitions.config.properties | keys[]' "$chart/values.schema.json" | sort) \
@@ -174,7 +175,7 @@ defaults:
     paris: {tls: {client: {secret: "{stream}-paris"}, peer: {secret: paris-peer}}}
     berlin: {tls: {client: {secret: ca, caOnly: true}, peer: {secret: berlin-peer}}, password: {secret: login, key: word}}
 streams:
-  raft: {tls: {status: {secret: status}}, config: {archive: "s3://b", standby-timeout: 9s}}
+  raft: {tls: {status: {secret: status}}, config: {archive: "s3://b", archive-key-file: none, standby-timeout: 9s}}
   watch: {config: {source: watch}, sites: {paris: {config: {cacert: /own.crt}}}}
   plain: {sites: {paris: {tls: null}, berlin: null, DC_2.eu: {config: {endpoints: "dc:2379"}, password: {secret: dc}}}}
   flat: {sites: null, config: {primary-endpoints: "a:2379", standby-endpoints: "b:2379"}}
@@ -213,8 +214,10 @@ jobs_with_sites() {
   render <<< '{streams: {a: {stopped: true}}, job: {stream: a, args: [rejoin, paris, --dry-run]}}'
   check "rejoin stands in for a stopped instance" "$job" '[true, "rejoin"]'
   render <<< '{streams: {a: {dataVolume: {hostPath: {path: /data}}}}, job: {stream: a, args: [rejoin, paris]}}'
-  check "a persistent volume needs no --dir" "$job" '[false, "rejoin"]'
-  rejects '{streams: {a: {persistence: {enabled: true}}}, job: {stream: a, args: [rejoin, paris]}}' "lost with the Job"
+  local volume='.[] | select(.kind == "Job") | pod.volumes[] | select(.name == "data") | del(.name)'
+  check "rejoin saves on a persistent volume" "$volume" '{hostPath: {path: "/data"}}'
+  render <<< '{streams: {a: {dataVolume: {emptyDir: {medium: Memory}}}}, job: {stream: a, args: [rejoin, paris]}}'
+  check "rejoin can recognize a volume that ends with the Job" "$volume" '{emptyDir: {}}'
 }
 
 rejections_with_sites() {
@@ -255,7 +258,7 @@ END
 watched_archive() {
   render << 'END'
 streams:
-  backup: {config: {source: watch, standby-endpoints: null, archive: "s3://b"}}
+  backup: {config: {source: watch, standby-endpoints: null, archive: "s3://b", archive-key-file: none}}
 END
   check "two instances archive a watch, and can restore in their pods" \
     'set("backup") | [.spec.replicas, pod.containers[0].workingDir]' '[2, "/var/lib/etcd-syncer"]'
@@ -323,6 +326,9 @@ rejections() {
   rejects 'streams: {a: {config: {standby-endpoints: null}}}' "streams.a: a raft stream needs config.standby-endpoints"
   rejects 'streams: {a: {config: {source: watch, primary-endpoints: ""}}}' "needs config.primary-endpoints"
   rejects 'streams: {a: {config: {standby-endpoints: null, archive: "s3://b"}}}' "set instances: 1"
+  rejects 'streams: {a: {config: {archive: "s3://b"}}}' "age-keygen -o archive.key"
+  rejects 'streams: {a: {config: {archive: "az://b?account=c"}}}' "age-keygen -o archive.key"
+  rejects '{streams: {a: {}}, monitoring: {serviceMonitor: {enabled: true}}}' networkPolicy.statusFrom
   rejects 'streams: {a: {tls: {peers: {secret: x}}}}' peers
   rejects 'streams: {a: {ports: {peer: 2391}}}' "are equal"
   rejects 'streams: {a: {hostNetwork: true}}' replica-peer-urls
@@ -341,12 +347,15 @@ chart_and_kustomize_agree() {
       (pod.containers[0] | del(.env, .volumeMounts, .imagePullPolicy, (.[] | objects | .httpGet.scheme)))),
     (.[] | select(.kind == "PodDisruptionBudget").spec | del(.selector)),
     (.[] | select(.kind == "Service").spec | del(.selector)),
-    (.[] | select(.kind == "NetworkPolicy").spec | del(.podSelector))]'
+    (.[] | select(.kind == "NetworkPolicy").spec | del(.podSelector, .ingress[].from[]?.podSelector.matchLabels))]'
   cp -r deploy/kubernetes "$work"
   yq -i '.namespace = "sync" | .namePrefix = "dr-" | .nameSuffix = "-eu"' "$overlay/kustomization.yaml"
   kustomize build "$overlay" | as_json > "$work/kustomize.json"
   render <<< 'streams: {etcd-syncer-eu: {}}'
   check "the chart (>) and the plain overlay (<) differ" "$common" "$(query "$common" "$work/kustomize.json")"
+  local admits_own_pods='.[] | select(.kind == "NetworkPolicy").spec | .ingress[1].from == [{podSelector}]'
+  check "the status port admits only the release's pods" "$admits_own_pods" true
+  [[ $(query "$admits_own_pods" "$work/kustomize.json") == true ]] || fail "the overlay's status port admits other pods"
 
   kustomize build deploy/kubernetes/overlays/kubeadm | as_json > "$work/objects.json"
   check "the kubeadm overlay's addresses" \

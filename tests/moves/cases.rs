@@ -36,26 +36,21 @@ fn assert_begins_with(scenario: Scenario, endings: &[Ending]) {
     assert!(run.endings.starts_with(endings), "{}{:?}", run.describe(), run.endings);
 }
 
-/// The usual set-up, and two that differ from it in most respects.
-fn set_ups(moves: &[Move]) -> [Scenario; 3] {
+/// The usual set-up, and three that differ from it in most respects.
+fn set_ups(moves: &[Move]) -> [Scenario; 4] {
     let usual = Scenario::of(moves);
-    let several_streams = Scenario {
-        streams: 2,
-        has_tenant_without_stream: true,
-        instances_stay: false,
-        forces_failback: true,
-        delay: 80,
-        ..usual.clone()
-    };
+    let several_streams =
+        Scenario { streams: 2, has_tenant_without_stream: true, delay: 80, ..usual.clone() };
     let older_etcd = Scenario {
         source: Source::Watch,
         version: "3.5.33",
         has_merged: true,
-        instances_stay: false,
+        has_sites: true,
         clients_stay: false,
         ..usual.clone()
     };
-    [usual, several_streams, older_etcd]
+    let forcing = Scenario { forces_failback: true, delay: 80, ..usual.clone() };
+    [usual, several_streams, older_etcd, forcing].map(Scenario::without_impossible_steps)
 }
 
 #[test]
@@ -68,6 +63,27 @@ fn single_faults_in_a_switchover() {
 #[test]
 fn single_faults_in_a_failover() {
     let base = Scenario::plain(Situation::FAILOVER);
+    assert_all_hold(at_each_call(&base, &Fault::in_moves(), SAMPLED));
+}
+
+#[test]
+fn single_faults_in_a_switchover_with_sites() {
+    let base = Scenario { has_sites: true, ..switchover() };
+    assert_all_hold(at_each_call(&base, &Fault::in_moves(), SAMPLED));
+}
+
+#[test]
+fn a_switchover_with_sites_is_repeated_after_a_reboot_during_the_freeze() {
+    let all =
+        iproduct!(SOURCES, ["raft-index-raised", "primary-frozen"], [Side::Primary, Side::Standby]);
+    assert_all_hold(all.map(|(source, step, side)| {
+        Scenario { source, has_sites: true, ..switchover() }.with(Fault::Reboot.after(step, side))
+    }));
+}
+
+#[test]
+fn single_faults_in_a_failover_with_sites() {
+    let base = Scenario { has_sites: true, ..Scenario::plain(Situation::FAILOVER) };
     assert_all_hold(at_each_call(&base, &Fault::in_moves(), SAMPLED));
 }
 

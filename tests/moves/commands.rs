@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use etcd_syncer_base::exit::{Aftermath, Fatal};
 use etcd_syncer_base::text::Side;
+use etcd_syncer_config::Fencing;
 use etcd_syncer_config::{PrimaryArgs, StandbyArgs};
 use etcd_syncer_moves::rejoin::{Rejoin, RejoinOptions, RejoinReport};
 use etcd_syncer_moves::step_timings::{FinishedStep, StepKind};
@@ -30,7 +31,7 @@ const CUTS_REMAIN: Duration = Duration::from_secs(12);
 
 pub(crate) enum Outcome {
     Moved(Vec<PromotionReport>),
-    Rejoined(Vec<RejoinReport>),
+    Rejoined(Box<RejoinReport>),
     Aborted,
     Failed(Fatal),
     Killed,
@@ -102,7 +103,7 @@ async fn execute(process: &Process, verb: Verb) -> Result<Outcome, Fatal> {
         }
         Verb::Promote { force, fence, accept_loss } => {
             options.force = force;
-            options.handover.fences_primary = fence;
+            options.handover.fencing = if fence { Fencing::Always } else { Fencing::Never };
             options.recovery.accepts_loss = accept_loss;
             Box::pin(move_clients(process, options, MoveKind::Failover)).await
         }
@@ -114,17 +115,18 @@ async fn execute(process: &Process, verb: Verb) -> Result<Outcome, Fatal> {
             Ok(Outcome::Aborted)
         }
         Verb::Failback { force } => {
-            let Clusters { standby, primary, stream, .. } = options;
+            let Clusters { standby, primary, stream, clock, .. } = options;
             let directory = process.world.failback_directory();
             let mut options = RejoinOptions::new(standby, primary.unwrap(), stream, directory);
             // The fake counts no rejected writes.
             options.quiet_period = Duration::ZERO;
             options.force = force;
-            let failback = Box::pin(Rejoin::check(options, is_all)).await?;
+            options.clock = clock;
+            let failback = Box::pin(Rejoin::check(options)).await?;
             checks::failback::confirmed(process);
             process.notes().is_confirmed = true;
-            let reports = Box::pin(failback.execute(|step| show(process, step))).await?;
-            Ok(Outcome::Rejoined(reports))
+            let report = Box::pin(failback.execute(|step| show(process, step))).await?;
+            Ok(Outcome::Rejoined(Box::new(report)))
         }
     }
 }

@@ -33,9 +33,6 @@ pub(crate) struct History {
     /// By stream.
     pub(crate) openings: BTreeMap<&'static str, Opening>,
     pub(crate) afterwards: Option<Afterwards>,
-    /// The streams whose guard has exited while the primary was lost. That is what a failover asks
-    /// for without `--fence-primary` and `--after-promotion stay`.
-    pub(crate) left_unguarded: BTreeSet<&'static str>,
     pub(crate) is_failing_back: bool,
     /// The old primary's unreplicated keys when the operator confirmed the failback.
     pub(crate) lost_keys: BTreeSet<String>,

@@ -5,10 +5,8 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd_syncer_base::exit::Cause;
-use etcd_syncer_base::text::Side;
 use etcd_syncer_config::{Config, RunArgs, SourceConfig};
-use etcd_syncer_daemon::Instance;
+use etcd_syncer_daemon::{Current, Instance, board_for};
 use etcd_syncer_source::{Configured, Context, Control, OpenSource};
 use etcd_syncer_status::Board;
 use tokio::time::sleep;
@@ -23,24 +21,22 @@ use crate::world::{Site, World};
 
 const RESTART_AFTER: Duration = Duration::from_secs(3);
 
-/// An instance that is restarted until it exits after a promotion.
-#[derive(Clone)]
+/// An instance that is restarted whenever it ends.
 pub(crate) struct Service {
-    pub(crate) name: Name,
+    name: Name,
     /// The status of its latest process.
-    pub(crate) board: Option<Arc<Board>>,
+    current: Option<Current>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Name {
-    pub(crate) primary: Site,
     pub(crate) stream: &'static str,
     number: usize,
 }
 
 impl std::fmt::Display for Name {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{}{}-from-{:?}", self.stream, self.number, self.primary)
+        write!(f, "{}{}", self.stream, self.number)
     }
 }
 
@@ -50,37 +46,41 @@ pub(crate) fn parse<T: clap::Args>(options: &[String]) -> T {
     T::from_arg_matches(&command.try_get_matches_from(options).unwrap()).unwrap()
 }
 
-/// Starts the instances of the current direction, except those that still run.
 pub(crate) fn start(world: &Arc<World>) {
-    let primary = world.site(Side::Primary);
-    let services = &mut world.state().services;
     for stream in world.streams() {
         for number in 0..world.scenario.instances {
-            let name = Name { primary, stream, number };
-            if services.iter().all(|service| service.name != name) {
-                services.push(Service { name, board: None });
-                let span = tracing::info_span!("instance", %name);
-                tokio::spawn(supervise(Arc::clone(world), name).instrument(span));
-            }
+            let name = Name { stream, number };
+            world.state().services.push(Service { name, current: None });
+            let span = tracing::info_span!("instance", %name);
+            tokio::spawn(supervise(Arc::clone(world), name).instrument(span));
         }
     }
 }
 
-/// The status of each instance of a stream in the current direction.
-pub(crate) fn boards(world: &World, stream: &str) -> Vec<Arc<Board>> {
-    let mut services = world.state().services.clone();
-    services.retain(|service| {
-        service.name.stream == stream && world.side(service.name.primary) == Side::Primary
-    });
-    services.into_iter().filter_map(|service| service.board).collect()
+/// Restarts the instances with a file that has `sites`, unless they have it already.
+pub(crate) async fn convert_to_sites(world: &World) {
+    if !std::mem::replace(&mut world.state().has_sites, true) {
+        world.kill(Role::Instance);
+        sleep(RESTART_AFTER / 2).await;
+        world.until_healed().await;
+    }
 }
 
-fn config(world: &World, name: Name) -> Config {
+/// The status of each instance of a stream.
+pub(crate) fn boards(world: &World, stream: &str) -> Vec<Arc<Board>> {
+    let services = &world.state().services;
+    let of_stream = services.iter().filter(|service| service.name.stream == stream);
+    let running = of_stream.filter_map(|service| service.current.as_ref());
+    running.map(|current| Arc::clone(current.borrow().board())).collect()
+}
+
+fn config(process: &Process, name: Name, primary: Site) -> Config {
+    let world = &process.world;
     let scenario = &world.scenario;
     let stream = name.stream;
     let mut options = vec![
-        format!("--primary-endpoints={}", name.primary.url()),
-        format!("--standby-endpoints={}", name.primary.other().url()),
+        format!("--primary-endpoints={}", primary.url()),
+        format!("--standby-endpoints={}", primary.other().url()),
         format!("--stream={stream}"),
         format!("--data-dir={}/{name}", world.directory.display()),
         // The stand-in for the learner needs no peer URLs.
@@ -88,76 +88,76 @@ fn config(world: &World, name: Name) -> Config {
     ];
     let mut add = |is_wanted: bool, option: String| options.extend(is_wanted.then_some(option));
     add(scenario.streams > 1, format!("--include-prefix=/{stream}/"));
-    add(scenario.instances_stay, "--after-promotion=stay".to_owned());
     add(scenario.start == Start::CopyWithAnyRevisions, "--revisions=any".to_owned());
     add(scenario.has_merged, "--exact-replay-max=0s".to_owned());
-    parse::<RunArgs>(&options).check().unwrap()
-}
-
-/// Starts the instance again whenever it is killed, or exits although the standby is not open.
-async fn supervise(world: Arc<World>, name: Name) {
-    let config = config(&world, name);
-    loop {
-        let process = Process::start(&world, Role::Instance, None);
-        let running = Box::pin(run(&process, name, config.clone()));
-        if let Some(cause) = process.run(running).await {
-            checks::guard::exit(&world, name);
-            // An instance of an earlier direction rightly refuses a rebuilt cluster at every start.
-            let is_refused =
-                cause == Some(Cause::StandbyNotEmpty) && world.history().is_primary_replaced();
-            // An instance that was cut off throughout the next move finds its earlier promotion.
-            let is_outdated =
-                cause == Some(Cause::AlreadyPromoted) && world.side(name.primary) != Side::Primary;
-            if is_refused || is_outdated || world.serving(name.stream) != name.primary {
-                return world.state().services.retain(|service| service.name != name);
-            }
-        }
-        world.heal_after(RESTART_AFTER);
-        sleep(RESTART_AFTER).await;
-        world.until_booted().await;
-        world.heal_after(config.lock_ttl);
-    }
-}
-
-/// Returns the cause of a failure.
-async fn run(process: &Process, name: Name, mut config: Config) -> Option<Cause> {
+    let mut config = parse::<RunArgs>(&options).check().unwrap();
     process.connect_through(config.standby.as_mut().unwrap());
     process.connect_through(config.primary.as_mut().unwrap());
     if let SourceConfig::Watch(primary, _) = &mut config.source {
         process.connect_through(primary);
     }
-    let source: Box<dyn OpenSource> = match process.world.scenario.source {
-        Source::Learner => Box::new(Learner { process: process.clone(), primary: name.primary }),
+    config.replica.site = world.state().has_sites.then(|| primary.other().name().to_owned());
+    config
+}
+
+async fn supervise(world: Arc<World>, name: Name) {
+    loop {
+        let process = Process::start(&world, Role::Instance, None);
+        let config = config(&process, name, Site::A);
+        let lock_ttl = config.lock_ttl;
+        if process.run(Box::pin(run(&process, name, config))).await.is_some() {
+            checks::guard::exit(&world, name);
+        }
+        world.heal_after(RESTART_AFTER);
+        sleep(RESTART_AFTER).await;
+        world.until_booted().await;
+        world.heal_after(lock_ttl);
+    }
+}
+
+async fn run(process: &Process, name: Name, forward: Config) {
+    let world = &process.world;
+    let has_sites = world.state().has_sites;
+    let reverse = has_sites.then(|| config(process, name, Site::B));
+    let source: Box<dyn OpenSource> = match world.scenario.source {
+        Source::Learner => Box::new(Learner { process: process.clone() }),
         Source::Watch => Box::new(Configured),
     };
-    let control = Control::new(Board::new(name.stream, String::new(), vec![]));
-    let env = Context::new(config, control, CancellationToken::new());
-    let board = Arc::clone(env.board());
-    for service in &mut process.world.state().services {
-        if service.name == name {
-            service.board = Some(Arc::clone(&board));
-        }
+    let control =
+        Control::new(board_for(&forward, &Board::new(name.stream, String::new(), vec![])));
+    let current = Current::new(Arc::clone(&control));
+    for service in world.state().services.iter_mut().filter(|service| service.name == name) {
+        service.current = Some(current.clone());
     }
+    let env = Context::new(forward, control, CancellationToken::new());
     // Ends the tasks of a killed instance.
     let _shutdown = env.stop.clone().drop_guard();
     let instance = Instance::new(env, source, &prometheus::Registry::new()).unwrap();
+    let serving = async {
+        match &reverse {
+            Some(_) => instance.follow_roles(reverse.as_ref(), &current, Instance::run).await,
+            None => instance.run().await,
+        }
+    };
     tokio::select! {
         biased;
-        exit = Box::pin(instance.run()) => {
-            tracing::info!("exited: {exit:?}");
-            exit.err().map(|error| error.cause)
-        }
-        never = read_status(&process.world, name, &board) => match never {},
+        exit = Box::pin(serving) => tracing::info!("exited: {exit:?}"),
+        never = read_status(world, &current) => match never {},
     }
 }
 
 /// Records the locks that the status lists as expired.
-async fn read_status(world: &World, name: Name, board: &Board) -> Infallible {
-    let mut page = board.facts.promotion.subscribe();
+async fn read_status(world: &World, current: &Current) -> Infallible {
+    let mut directions = current.subscribe();
     loop {
-        page.changed().await.unwrap();
+        let mut page = directions.borrow_and_update().board().facts.promotion.subscribe();
+        tokio::select! {
+            biased;
+            _ = directions.changed() => continue,
+            changed = page.changed() => changed.unwrap(),
+        }
         let page = page.borrow();
-        checks::guard::status_changed(world, name, &page);
+        checks::guard::status_changed(world, &page);
         for lease in page.leases.iter().filter(|lease| lease.has_expired) {
             world.history().warnings.extend(lease.keys.iter().cloned());
         }

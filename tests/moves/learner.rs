@@ -35,7 +35,6 @@ const SILENCE_MAX: Duration = Duration::from_millis(700);
 #[derive(Clone)]
 pub(crate) struct Learner {
     pub(crate) process: Process,
-    pub(crate) primary: Site,
 }
 
 struct LearnerSession<'a> {
@@ -58,7 +57,7 @@ impl Source for Learner {
         let version = Version::parse(self.process.world.scenario.version).unwrap();
         Ok(Box::new(LearnerSession {
             process: &self.process,
-            site: self.primary,
+            site: Site::of_url(&cx.config.primary.as_ref().unwrap().endpoints[0]),
             cx,
             rules: Rules::of(version).unwrap(),
         }))

@@ -6,7 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use etcd_syncer_base::command_hints::{ConfigFile, NamedSite};
 use etcd_syncer_base::text::Side;
+use etcd_syncer_base::topology::Topology;
 use etcd_syncer_config::ClusterConfig;
 use etcd_syncer_fakes::fake_etcd::grpc::{self, Call, Reply, Route};
 use etcd_syncer_net::client::grpc_channel::{GrpcService, Network};
@@ -29,9 +31,14 @@ pub(crate) struct Link {
 }
 
 impl Process {
-    /// Makes all clients of this configuration use the simulated network.
+    /// Makes all clients of this configuration use the simulated network, and names its site.
     pub(crate) fn connect_through(&self, config: &mut ClusterConfig) {
         config.session = config.session.clone().with_network(Arc::new(self.clone()));
+        config.connection_flags.site = self.world.state().has_sites.then(|| NamedSite {
+            topology: Topology::Pair,
+            name: Site::of_url(&config.endpoints[0]).name().to_owned(),
+            file: ConfigFile::default(),
+        });
     }
 
     pub(crate) fn link(&self, site: Site) -> Link {

@@ -29,6 +29,9 @@ pub(crate) async fn play(world: &Arc<World>) {
     if world.scenario.has_merged || world.scenario.start != Start::Together {
         checks::replication::has_other_revisions(world).await;
     }
+    if world.scenario.has_sites {
+        instances::convert_to_sites(world).await;
+    }
     for planned in &world.scenario.moves {
         *world.history() = History::default();
         let writing =
@@ -112,6 +115,7 @@ async fn fail_back(world: &Arc<World>, faults: &[Injection]) {
     }
     std::fs::create_dir(world.failback_directory()).unwrap();
     world.history().begin_failback();
+    instances::convert_to_sites(world).await;
     with_faults(world, Verb::FAILBACK, faults).await;
     if needs_cleaning_up(world) {
         Box::pin(operator::follow_advice(world, Verb::FAILBACK)).await;
@@ -120,7 +124,6 @@ async fn fail_back(world: &Arc<World>, faults: &[Injection]) {
     std::fs::remove_dir_all(world.failback_directory()).unwrap();
     clients::stop_those_left_behind(world);
     world.reverse();
-    instances::start(world);
 }
 
 /// Creates many more revisions than a copy needs, and keys at both ends of that history.

@@ -28,7 +28,7 @@ pub(crate) fn scenario(seed: u64) -> Scenario {
         streams,
         has_tenant_without_stream: streams > 1 && rng.bool(),
         instances: pick(rng, &[1, 1, 1, 1, 2]),
-        instances_stay: rng.bool(),
+        has_sites: rng.bool(),
         start,
         // Only an aligned standby merges revisions.
         has_merged: rng.u8(..10) == 0 && start != Start::CopyWithAnyRevisions,
@@ -45,7 +45,7 @@ pub(crate) fn scenario(seed: u64) -> Scenario {
         let call = rng.usize(..110 * streams);
         planned.faults.push(Fault::WriteToStandby.at(Trigger::Command(call)));
     }
-    scenario
+    scenario.without_impossible_steps()
 }
 
 fn one_move(rng: &mut Rng, streams: usize, is_last: bool) -> Move {

@@ -11,10 +11,10 @@ pub(crate) struct Scenario {
     /// One stream replicates all keys. Several have one tenant's prefix each.
     pub(crate) streams: usize,
     pub(crate) has_tenant_without_stream: bool,
-    /// For each stream and direction.
+    /// For each stream.
     pub(crate) instances: usize,
-    /// `--after-promotion stay`.
-    pub(crate) instances_stay: bool,
+    /// The file has `sites` from the first move on. Otherwise it gets them for the first failback.
+    pub(crate) has_sites: bool,
     pub(crate) start: Start,
     /// The standby has merged revisions, which the primary has since compacted.
     pub(crate) has_merged: bool,
@@ -39,7 +39,7 @@ pub(crate) struct Move {
     pub(crate) faults: Vec<Injection>,
     /// `None` if the failback follows at once.
     pub(crate) afterwards: Option<Afterwards>,
-    /// The faults of `switch --back`, or `None` if it is not run.
+    /// The faults of the rejoin, or `None` if it is not run. Several streams cannot rejoin.
     pub(crate) failback: Option<Vec<Injection>>,
 }
 
@@ -183,7 +183,7 @@ impl Scenario {
             streams: 1,
             has_tenant_without_stream: false,
             instances: 1,
-            instances_stay: true,
+            has_sites: false,
             start: Start::Together,
             has_merged: false,
             delay: 2,
@@ -199,6 +199,22 @@ impl Scenario {
     /// One move, without faults.
     pub(crate) fn plain(situation: Situation) -> Self {
         Self::of([Move::plain(situation)])
+    }
+
+    /// Leaves out what the set-up does not allow.
+    pub(crate) fn without_impossible_steps(mut self) -> Self {
+        let is_whole = self.streams == 1;
+        self.has_sites &= is_whole;
+        let mut has_sites = self.has_sites;
+        for planned in &mut self.moves {
+            planned.failback.take_if(|_| !is_whole);
+            // The cluster at a site's URL is that site: `sites` simulates its replacement.
+            if has_sites && planned.afterwards.is_some_and(Afterwards::replaces_primary) {
+                planned.afterwards = Some(Afterwards::Nothing);
+            }
+            has_sites |= planned.failback.is_some();
+        }
+        self
     }
 
     pub(crate) fn has_no_faults(&self) -> bool {

@@ -57,6 +57,8 @@ pub(crate) struct State {
     /// By id.
     pub(crate) processes: Vec<Handle>,
     pub(crate) services: Vec<Service>,
+    /// True once the configuration has been converted to `sites`.
+    pub(crate) has_sites: bool,
     pub(crate) running_commands: usize,
     /// How each command has ended.
     pub(crate) endings: Vec<Ending>,
@@ -74,6 +76,17 @@ impl Site {
             Self::A => Self::B,
             Self::B => Self::A,
         }
+    }
+
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::A => "paris",
+            Self::B => "berlin",
+        }
+    }
+
+    pub(crate) fn of_url(url: &str) -> Self {
+        [Self::A, Self::B].into_iter().find(|site| site.url() == url).unwrap()
     }
 
     pub(crate) fn url(self) -> &'static str {
@@ -98,6 +111,7 @@ impl World {
             boots_at: started,
             processes: Vec::new(),
             services: Vec::new(),
+            has_sites: false,
             running_commands: 0,
             endings: Vec::new(),
             alarm_owners: BTreeMap::new(),
@@ -184,7 +198,7 @@ impl World {
         self.history().openings.len() == self.streams().len()
     }
 
-    /// The `--dir` of `switch --back`.
+    /// The `--dir` of the rejoin.
     pub(crate) fn failback_directory(&self) -> PathBuf {
         self.directory.join("failback")
     }

@@ -126,29 +126,21 @@ async fn logins_with_one_name_and_two_passwords_fail_back_twice() -> Result<()> 
     let mut site = Installation::configure(a, b)?;
     site.seed().await?;
     site.attach().await?;
-    for _ in 0..2 {
-        site.run(Forward, "switch --yes").await?;
-        site.run(Reverse, "switch --back --yes").await?;
-        site.start_instance(Reverse)?;
-        site.wait_replicating(Reverse).await?;
-        site.run(Reverse, "switch --yes").await?;
-        site.stop_instance(Reverse).await?;
-        site.run(Forward, "switch --back --yes").await?;
-        site.run(Reverse, "detach --yes").await?;
-        site.start_instance(Forward)?;
-        site.wait_replicating(Forward).await?;
-        site.run(Forward, "check").await?;
+    let report = site.run(Forward, "switch --yes").await?;
+    site.convert_as_printed(&report).await?;
+    for (direction, standby) in [(Reverse, "site-a"), (Forward, "site-b")].repeat(2) {
+        site.run(direction, &format!("rejoin --yes {standby}")).await?;
+        site.wait_replicating(direction).await?;
+        site.run(direction, "check").await?;
+        site.run(direction, &format!("switch --yes --to {standby}")).await?;
     }
-    // An operator who overrides the logins gets the file's passwords as they are written.
-    site.run(Forward, "switch --yes").await?;
-    let overridden = "switch --back --yes --primary-user=root --standby-user=another";
-    site.run(Reverse, overridden).await.map(drop)
+    Ok(())
 }
 
 /// The certificate's user has been replicated to the standby, where it could fence the stream.
 #[tokio::test]
 async fn a_rejected_password_stops_a_move_before_its_first_change() -> Result<()> {
-    let site = Installation::production(Version::V3_6).await?;
+    let mut site = Installation::production(Version::V3_6).await?;
     std::fs::write(site.directory().join("standby-password"), "wrong")?;
     for words in ["switch --yes", "promote --force --yes", "drill"] {
         site.try_run(Forward, words).await?.assert_error(22, "login-rejected")?;

@@ -47,16 +47,13 @@ fn packages_contain_all_files_of_an_installation() -> Result<()> {
             (&format!("share/doc/etcd-syncer/{licence}"), "Apache"),
             ("share/doc/etcd-syncer/third-party-notices.txt", "of the crates"),
             ("share/doc/etcd-syncer/SECURITY.md", "vulnerability"),
-            ("share/doc/etcd-syncer/etcd-syncer.yaml", "sites:"),
-            ("share/doc/etcd-syncer/haproxy/haproxy.cfg", "listen etcd"),
-            ("share/doc/etcd-syncer/haproxy/etcd-route.sh", "#!"),
-            ("share/doc/etcd-syncer/haproxy/etcd-route.service", "[Unit]"),
+            ("share/doc/etcd-syncer/deploy/etcd-syncer.yaml", "sites:"),
+            ("share/doc/etcd-syncer/deploy/haproxy/haproxy.cfg", "listen etcd"),
+            ("share/doc/etcd-syncer/deploy/haproxy/etcd-route.sh", "#!"),
+            ("share/doc/etcd-syncer/deploy/haproxy/etcd-route.service", "[Unit]"),
             ("share/doc/etcd-syncer/README.md", "failover"),
             ("share/doc/etcd-syncer/docs/reference/guarantees.md", "RPO"),
             ("share/doc/etcd-syncer/deploy/runbooks/promote.md", "](../../docs/"),
-            ("share/doc/etcd-syncer/runbooks/promote.md", "](../docs/"),
-            ("share/doc/etcd-syncer/deploy/runbooks/halted.md", "## Replication has halted"),
-            ("share/doc/etcd-syncer/runbooks/halted.md", "## Replication has halted"),
             ("share/doc/etcd-syncer/deploy/helm/etcd-syncer/Chart.yaml", "name:"),
             ("share/man/man1/etcd-syncer-promote.1.gz", ".SH OPTIONS"),
             ("share/bash-completion/completions/etcd-syncer", "promote"),
@@ -148,12 +145,9 @@ async fn the_image_that_a_released_chart_names_is_pushed_for_both_architectures(
 
 /// Fails unless the packaged scripts are executable, and the pages' relative links lead to files.
 fn check_manual(manual: &Path) -> Result<()> {
-    for script in [
-        "deploy/helm/job.sh",
-        "deploy/haproxy/install.sh",
-        "deploy/haproxy/etcd-route.sh",
-        "haproxy/etcd-route.sh",
-    ] {
+    for script in
+        ["deploy/helm/job.sh", "deploy/haproxy/install.sh", "deploy/haproxy/etcd-route.sh"]
+    {
         run(manual, &format!("test -x {script}"))?;
     }
     for page in run(manual, "find . -name '*.md'")?.lines() {

@@ -5,7 +5,7 @@ use etcd_client::{DeleteOptions, PutOptions};
 use etcd_syncer_archive::read::{Reader, Selection};
 use etcd_syncer_archive::{Location, Store, Target};
 use etcd_syncer_harness::{Archive, Cluster, STREAM, Version, read_keys, standby};
-use etcd_syncer_history::undo::{Extent, Overwrite, Undo, UndoState};
+use etcd_syncer_history::undo::{Decision, Extent, Obstacle, Outcome, Overwrite, Reason, Undo};
 use etcd_syncer_net::client::auth_session::AuthSession;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -27,17 +27,21 @@ async fn a_key_or_lease_that_changes_after_the_preview_is_left_alone() -> Result
     let reader = Reader::open(store, None, None).await?;
     let live = standby(primary.client_endpoints(), AuthSession::new(None));
     let all = Selection::new(&[], &[]).unwrap();
-    let mut undo = Box::pin(Undo::plan(&reader, &all, Extent::Until(Target::Latest), None)).await?;
-    undo.preview(live.cluster(), Overwrite::Damaged, |_, _| ()).await?;
-    let states = |undo: &Undo| undo.items.iter().map(|item| item.state).collect::<Vec<_>>();
-    use UndoState::{Conflict, Differs, LeaseExpired, Missing, Restored};
-    ensure!(states(&undo) == [Missing, Missing, Differs, LeaseExpired, Missing, Missing]);
+    let undo =
+        Box::pin(Undo::of_archive(&reader, &all, Extent::Until(Target::Latest), None)).await?;
+    let mut plan = undo.preview(live.cluster(), Overwrite::Damaged, |_| false, |_, _| ()).await?;
+    let (create, skip) = (&Decision::CREATE, &Decision::Skip(Reason::LeaseExpired));
+    let decisions = plan.items.iter().map(|item| &item.decision);
+    ensure!(decisions.eq([create, create, &Decision::Overwrite, skip, create, create]));
     for (key, value) in [("b", "newer"), ("c", "newer"), ("f", "old")] {
         client.put(key, value, None).await?;
     }
     client.lease_revoke(late).await?;
-    undo.apply(live.cluster()).await?;
-    ensure!(states(&undo) == [Restored, Conflict, Conflict, LeaseExpired, LeaseExpired, Restored]);
+    plan.apply(live.cluster()).await?;
+    let (restored, conflict) = (&Outcome::Restored, &Outcome::Failed(Obstacle::Conflict));
+    let expired = &Outcome::Skipped(Reason::LeaseExpired);
+    let outcomes = plan.items.iter().filter_map(|item| item.outcome.as_ref());
+    ensure!(outcomes.eq([restored, conflict, conflict, expired, restored]));
     let values = read_keys(&client).await?.1.into_values().map(|stored| stored.value);
     ensure!(values.eq(["old", "newer", "newer", "old"].map(str::as_bytes)));
     Ok(())

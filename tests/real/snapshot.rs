@@ -21,7 +21,7 @@ use etcd_syncer_model::pipeline::resolve::{
 };
 use etcd_syncer_model::snapshot::bbolt::BboltError;
 use etcd_syncer_model::snapshot::{
-    Contents, DatabaseError, DbFile, FileError, FileForm, check_hash, digests, read, value,
+    Contents, DatabaseError, DbFile, FileForm, check_hash, digests, read, value,
 };
 
 /// The type, key and range end of a permission.
@@ -306,7 +306,7 @@ async fn check(version: Version) -> Result<()> {
     cluster.etcdctl(&[ROOT, "snapshot", "save", path]).await?;
     let database = cluster.database(0)?;
     let in_use = DbFile::open(&database).err().context("opened a database that is in use")?;
-    assert!(matches!(in_use, FileError::InUse(_)), "{in_use}");
+    assert!(in_use.to_string().contains("is in use by a running etcd"), "{in_use}");
     cluster.stop(0).await?;
 
     for (path, form) in [(saved, FileForm::Saved), (database, FileForm::Plain)] {
@@ -340,20 +340,20 @@ fn assert_damage_is_found(saved: &[u8], contents: &Contents) -> Result<()> {
     let mut changed = saved.to_vec();
     changed[saved.len() / 2] ^= 1;
     let error = check_hash(changed.as_slice()).err().context("changed")?;
-    assert!(matches!(error, DatabaseError::HashMismatch), "{error}");
+    assert!(error.to_string().contains("does not match its content"), "{error}");
 
     let without_hash = &saved[..saved.len() - 32];
     assert_eq!(check_hash(without_hash)?, FileForm::Plain);
     assert_eq!(read(without_hash)?.revision, contents.revision);
     let cut_hash = &saved[..saved.len() - 5];
     let error = check_hash(cut_hash).err().context("half a hash")?;
-    assert!(matches!(error, DatabaseError::OddLength(_)), "{error}");
+    assert!(error.to_string().contains("not a whole number of pages"), "{error}");
     let truncated = &saved[..saved.len() - 4096];
     let error = read(truncated).err().context("a page is missing")?;
     let is_truncated = matches!(error, DatabaseError::Bbolt(BboltError::Truncated { .. }));
     assert!(is_truncated, "{error}");
     let error = check_hash(truncated).err().context("a page is missing")?;
-    assert!(matches!(error, DatabaseError::HashMismatch), "{error}");
+    assert!(error.to_string().contains("does not match its content"), "{error}");
     Ok(())
 }
 

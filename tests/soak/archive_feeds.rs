@@ -64,7 +64,8 @@ impl Scene {
         // The leader compacts its log during an outage.
         let site = || Cluster::builder(Version::V3_6).snapshot_count(500).catch_up_entries(500);
         // With ordered writes, the largest value would not halt replication.
-        let options = format!("archive: {}\nordered-writes: off", archive.url);
+        let options =
+            format!("archive: {}\narchive-key-file: none\nordered-writes: off", archive.url);
         let mut sites =
             NamedSites::configure(clusters(site(), site()).await?, Source::Raft, &options)?;
         for _ in 1..instances {

@@ -28,6 +28,7 @@ async fn read_only_user_verifies_sync_and_detects_a_running_primary() -> Result<
         format!("--primary-endpoints={}", primary.client_endpoints()[0]),
         format!("--primary-password-file={}", password.display()),
         "--primary-user=reader".to_owned(),
+        format!("--standby-password-file={}", password.display()),
     ];
     let builder = Syncer::builder(&primary, &standby)?.args(&args);
     let (mut syncer, _) = attach_within(&primary, builder, PATIENCE).await?;

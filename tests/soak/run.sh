@@ -41,10 +41,10 @@ bounded=(
   e2e::archive::failover
   e2e::archive::failover_after_gap
   e2e::bad_input
-  e2e::leases
-  e2e::primary_upgrade
-  e2e::two_instances
-  e2e::verdict
+  e2e::faults::verdict
+  e2e::replication::leases
+  e2e::replication::primary_upgrade
+  e2e::replication::two_instances
   offline::damaged_files
 )
 

@@ -7,8 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use etcd_client::{Client, GetOptions, LeaseGrantOptions, PutOptions};
 use etcd_syncer_harness::{
-    Cluster, Pair, Syncer, Version, attach, clusters, fill, report, wait_phase,
-    wait_same_keys_and_values,
+    Cluster, Pair, Site, SitesFile, Source, Version, clusters, fill, wait_same_keys_and_values,
 };
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -68,12 +67,12 @@ async fn write(
 }
 
 struct Fixture {
-    /// Each cluster with the instance that replicates from it, once it has been the primary.
-    clusters: [(Cluster, Option<Syncer>); 2],
+    sites: SitesFile,
+    /// Paris and Berlin.
+    clusters: [Cluster; 2],
     target: watch::Sender<Option<Client>>,
     acknowledged: Vec<Acknowledged>,
     gaps: Arc<Mutex<WriteGaps>>,
-    directory: tempfile::TempDir,
 }
 
 impl Fixture {
@@ -102,14 +101,12 @@ impl Fixture {
     /// write downtime in milliseconds.
     async fn switch(&mut self, from: usize) -> Result<u128> {
         let to = 1 - from;
-        let urls = self.clusters[from].0.endpoints();
-        let args = ["--yes", "--primary-endpoints", &urls];
-        if let Some(syncer) = &mut self.clusters[from].1 {
-            let in_sync = |status: &serde_json::Value| status["not_in_sync"].is_null();
-            syncer.wait_status("in sync", SOON, in_sync).await?;
-        }
+        let names = [Site::Paris, Site::Berlin];
+        let commands = self.sites.invocation();
+        tokio::time::timeout(SOON, commands.run("status --wait")).await??;
         lock(&self.gaps).longest = Duration::ZERO;
-        let done = report("switch", &self.clusters[to].0, &args).await?;
+        let done = commands.run(&format!("switch --yes --json --to {}", names[to])).await?;
+        let done: serde_json::Value = serde_json::from_str(&done)?;
         for step in done["steps"].as_array().context("steps")? {
             if step["seconds"].as_f64() > Some(0.3) {
                 println!("  {:>6.2} s  {}", step["seconds"], step["what"]);
@@ -117,33 +114,19 @@ impl Fixture {
         }
         let clients = done["clients"].as_str();
         ensure!(matches!(clients, Some("same" | "merged" | "merged_but_locks")), "{done}");
-        let client = self.clusters[to].0.client().await?;
+        let client = self.clusters[to].client().await?;
         self.target.send_replace(Some(client));
         tokio::time::sleep(Duration::from_secs(1)).await;
         let longest = lock(&self.gaps).longest;
-        self.check(&self.clusters[to].0).await?;
+        self.check(&self.clusters[to]).await?;
 
-        let urls = self.clusters[to].0.endpoints();
-        let directory = self.directory.path().display().to_string();
-        let args = ["--back", "--yes", "--dir", &directory, "--primary-endpoints", &urls];
-        let back = report("switch", &self.clusters[from].0, &args).await?;
+        let back = self.sites.rejoin(names[from], &["--yes"]).await?;
         ensure!(back["saved"].is_null() && back["is_aligned"] == true, "{back}");
         ensure!(back["has_other_writers"] == false, "{back}");
         println!(
-            "{longest:?} without writes, {} s in the command; failback: {} revisions, {} keys",
+            "{longest:?} without writes, {} s in the command; rejoin: {} revisions, {} keys",
             done["seconds_without_writes"], back["revisions"], back["keys_written"]
         );
-        match self.clusters[to].1.take() {
-            Some(mut syncer) => {
-                syncer.respawn()?;
-                wait_phase(&mut syncer, "streaming").await?;
-                self.clusters[to].1 = Some(syncer);
-            }
-            None => {
-                let syncer = attach(&self.clusters[to].0, &self.clusters[from].0, &[]).await?;
-                self.clusters[to].1 = Some(syncer);
-            }
-        }
         Ok(longest.as_millis())
     }
 }
@@ -162,16 +145,17 @@ async fn leases(client: &Client) -> Result<()> {
 async fn switchovers_lose_no_acknowledged_write() -> Result<()> {
     let switches = setting("SWITCHES", sized(SWITCHES, 4))?;
     let (one, other) = clusters(Version::V3_5, Version::V3_6).await?;
-    let first = attach(&one, &other, &[]).await?;
+    let sites = SitesFile::write(&one, &other, Source::Raft, "exact-replay-max: 30s")?;
+    sites.invocation().run("attach --yes --to berlin").await?;
     leases(&one.client().await?).await?;
     let (target, current) = watch::channel(Some(one.client().await?));
     let gaps = Arc::new(Mutex::new(WriteGaps { last: Instant::now(), longest: Duration::ZERO }));
     let mut fixture = Fixture {
-        clusters: [(one, Some(first)), (other, None)],
+        sites: sites.started()?,
+        clusters: [one, other],
         target,
         acknowledged: (0..WRITERS).map(|_| Acknowledged::default()).collect(),
         gaps,
-        directory: tempfile::tempdir()?,
     };
     let mut writers = JoinSet::new();
     for (writer, acknowledged) in fixture.acknowledged.iter().enumerate() {
@@ -188,7 +172,7 @@ async fn switchovers_lose_no_acknowledged_write() -> Result<()> {
     }
     fixture.target.send_replace(None);
     let written: u64 = writers.join_all().await.into_iter().sum();
-    let [(one, _), (other, _)] = &fixture.clusters;
+    let [one, other] = &fixture.clusters;
     wait_same_keys_and_values(one, other, SOON).await?;
     took.sort_unstable();
     let median = took[took.len() / 2];

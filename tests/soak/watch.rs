@@ -317,10 +317,14 @@ async fn seed_as_reader(primary: &Cluster, standby: &mut Cluster) -> Result<()> 
     let password = tempfile::NamedTempFile::new()?;
     std::fs::write(&password, "word")?;
     let login = format!("--primary-password-file={}", password.path().display());
-    seed(primary, standby, &["--source=watch", &login]).await?;
+    let config = tempfile::NamedTempFile::new()?;
+    std::fs::write(&config, format!("standby-password-file: {}", password.path().display()))?;
+    let file = format!("--config={}", config.path().display());
+    seed(primary, standby, &["--source=watch", &login, &file]).await?;
+    standby.etcdctl(&["--user=etcd-syncer:word", "auth", "disable"]).await?;
     ensure!(
-        standby.client().await?.user_list().await?.users().is_empty(),
-        "the seed file has users, so it was made from a snapshot"
+        standby.client().await?.role_list().await?.roles().is_empty(),
+        "the seed file has the primary's roles, so it was made from a snapshot"
     );
     primary.etcdctl(&["--user=root:word", "auth", "disable"]).await.map(drop)
 }

@@ -74,7 +74,7 @@ plan() {
         install_later install_servers
         ;;
       # Few tests need root, and each of them checks that itself.
-      test-all | test-long | test-rest) plan setup; [[ -n ${ONLY:-} ]] || need root ;;
+      test-all | test-rest) plan setup; [[ -n ${ONLY:-} ]] || need root ;;
       lint)
         plan build
         need clippy flock git go jdk mvn node pyflakes3 rustfmt shellcheck

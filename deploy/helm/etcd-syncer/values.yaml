@@ -18,7 +18,7 @@ defaults:
 
   # The options of etcd-syncer, as in its configuration file (docs/reference/options.md). `stream` defaults to
   # the stream's name. The chart sets the listen and advertise addresses and the data directory.
-  # Recommended without `sites`: `standby-peer-urls: auto` and `fence-primary: true`.
+  # Recommended without `sites`: `standby-peer-urls: auto`.
   # For `archive` (docs/reference/stores.md), pass the credentials in `env` or use `serviceAccount`. Without
   # `sites` or `standby-endpoints`, the stream only archives, and a learner needs `instances: 1`.
   config: {}
@@ -45,6 +45,7 @@ defaults:
     standby: {secret: "", key: password}
     zookeeper: {secret: "", key: password}
   # The Secret with the key file that encrypts the archive, mounted at /etc/etcd-syncer-archive-key.
+  # A bucket needs it, unless `config` has `archive-key-file: none`.
   archiveKey: {secret: "", key: archive.key}
 
   image:
@@ -124,8 +125,10 @@ networkPolicy:
   # Who may connect to the peer port; an empty list allows everyone. Without peer TLS, list the
   # primary's members here (ipBlock).
   peerFrom: []
-  statusFrom:
-    - namespaceSelector: {}
+  # Who may connect to the status port, which shows key names, besides the release's own pods:
+  #
+  #   - namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: monitoring}}
+  statusFrom: []
 
 monitoring:
   # These two need the Prometheus operator.

@@ -1,5 +1,6 @@
 # The peer port is open to everyone, because the primary is usually outside the cluster. Without peer
-# TLS, list its members under `from` (ipBlock). The status port is open to all pods.
+# TLS, list its members under `from` (ipBlock). The status port shows key names, so it admits only
+# etcd-syncer's own pods.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -15,4 +16,6 @@ spec:
     - ports:
         - port: status
       from:
-        - namespaceSelector: {}
+        - podSelector:
+            matchLabels:
+              app.kubernetes.io/name: etcd-syncer

@@ -42,7 +42,7 @@ spec:
       containers:
         - name: etcd-syncer
           image: etcd-syncer
-          args: [run, --after-promotion, stay]
+          args: [run]
           env:
             - name: POD_NAME
               valueFrom:

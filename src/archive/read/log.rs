@@ -38,7 +38,7 @@ pub(super) struct Arrival {
     pub(super) record: Record,
     /// The index at which the log ends with this record.
     pub(super) last: u64,
-    pub(super) entries: Vec<(Fingerprint, Result<Entry, EntryError>)>,
+    pub(super) entries: Vec<(Option<Fingerprint>, Result<Entry, EntryError>)>,
 }
 
 pub(super) fn read(
@@ -102,7 +102,9 @@ fn decode(downloaded: &Downloaded) -> Result<Decoded, ReadError> {
     let arrivals = records.into_iter().map(|mut record| {
         let last = segment::last_index(&record);
         let entries = std::mem::take(&mut record.entries).into_iter();
-        let entries = entries.map(|raw| (Fingerprint::of(&raw.data), entry::decode(&raw.into())));
+        let entries = entries.map(|raw| {
+            (entry::storable_fingerprint(&raw.data).unless_withheld(), entry::decode(&raw.into()))
+        });
         Arrival { record, last, entries: entries.collect() }
     });
     Ok(Decoded { source, arrivals: arrivals.collect() })

@@ -36,7 +36,7 @@ pub(super) use predecessor::{find_origin, is_same_history};
 pub use reader::Reader;
 pub use replay::{ArchivedState, Reached};
 pub(super) use replay::{CONFIRMED_WITHIN, Replay, Until};
-pub use selection::{Selection, parse_key};
+pub use selection::Selection;
 pub use snapshot_file::{SnapshotAftermath, SnapshotFile, read_snapshot};
 pub use verify::verify;
 pub(super) use verify::{compare_with_log, differs};

@@ -24,9 +24,7 @@ use super::selection::Selection;
 use super::value_file::ValueFile;
 use crate::read_error::{Obstacle, ReadError};
 use crate::scratch::Scratch;
-
-/// etcd's default for `--bcrypt-cost`.
-const BCRYPT_COST: u32 = 10;
+use crate::users::BCRYPT_COST;
 
 pub struct PastState {
     pub state: PrimaryState,
@@ -258,7 +256,7 @@ pub(super) fn version_of(
     }
 }
 
-/// etcd 3.4 logs passwords in plain text, and each member hashes them.
+/// Hashes etcd 3.4's plaintext passwords: the empty one, and those in archives of up to 0.7.0.
 fn with_hashes(auth: &AuthState) -> io::Result<AuthState> {
     let mut hashed = auth.clone();
     for (name, user) in auth.users() {

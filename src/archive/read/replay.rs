@@ -330,7 +330,7 @@ impl Replay {
             let entry = entry.as_ref();
             let entry = entry.map_err(|error| self.undecided(source, &error, Some(UPGRADE)))?;
             let change = self.apply_entry(entry, source)?;
-            self.fingerprint = Some(*fingerprint);
+            self.fingerprint = *fingerprint;
             let request = if matches!(entry.op, Op::LeaseRevoke(_)) {
                 RequestKind::LeaseEnd
             } else {
@@ -357,7 +357,7 @@ impl Replay {
         let known = self.index().0.checked_sub(arrival.record.after).ok_or_else(broken)?;
         let known = usize::try_from(known).map_err(|_| broken())?;
         let last_known = arrival.entries[..known].last().map(|(fingerprint, _)| *fingerprint);
-        let recorded = last_known.or(arrival.record.after_fingerprint.map(Fingerprint));
+        let recorded = last_known.unwrap_or(arrival.record.after_fingerprint.map(Fingerprint));
         match recorded.zip(self.fingerprint) {
             Some((recorded, applied)) if recorded != applied => Err(broken()),
             Some(_) | None => Ok(known),

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use etcd_syncer_base::text::{Message, message, unescape};
 use etcd_syncer_kubernetes::{Category, Namespace, history_owners_of};
 use etcd_syncer_model::pipeline::reserved;
-use etcd_syncer_model::pipeline::scope::parse_prefix;
+use etcd_syncer_model::pipeline::scope::parse_key;
 use wildcard::Wildcard;
 
 /// Without any prefix, pattern or namespace, all keys. etcd-syncer's own keys are never selected.
@@ -61,10 +61,6 @@ impl Selection {
         Self { includes_history: true, ..self }
     }
 
-    pub(super) fn has_namespaces(&self) -> bool {
-        !self.namespaces.is_empty()
-    }
-
     pub fn is_everything(&self) -> bool {
         self.prefixes.is_empty() && self.patterns.is_empty() && self.namespaces.is_empty()
     }
@@ -98,36 +94,15 @@ impl Selection {
     }
 
     /// True if a prefix or a pattern is this very key.
-    pub(super) fn names(&self, key: &[u8]) -> bool {
+    pub fn names(&self, key: &[u8]) -> bool {
         let mut exact = self.patterns.iter().filter(|pattern| pattern.matches_one_key);
         self.prefixes.iter().any(|prefix| prefix == key)
             || exact.any(|pattern| pattern.wildcard.is_match(key))
     }
 }
 
-/// Accepts the escapes with which keys are printed.
-pub fn parse_key(text: &str) -> Result<Bytes, String> {
-    parse_prefix(&with_hex_escapes(text)).map_err(|why| why.to_string())
-}
-
 pub(super) fn is_reserved(key: &[u8]) -> bool {
     key.starts_with(reserved::PREFIX.as_bytes())
-}
-
-/// Rewrites the escapes of printed keys to the only form that a prefix accepts.
-fn with_hex_escapes(text: &str) -> String {
-    let mut rewritten = String::new();
-    let mut rest = text;
-    while let Some(first) = rest.chars().next() {
-        if let Some((byte, after)) = unescape(rest.as_bytes()) {
-            rewritten += &format!("\\x{byte:02x}");
-            rest = &rest[rest.len() - after.len()..];
-        } else {
-            rewritten.push(first);
-            rest = &rest[first.len_utf8()..];
-        }
-    }
-    rewritten
 }
 
 /// Replaces the escapes of printed keys, and leaves `\*` and `\?` to the pattern's syntax.

@@ -14,7 +14,7 @@ use etcd_syncer_base::text::{ToMessage, message};
 use etcd_syncer_base::time::Timestamp;
 use etcd_syncer_model::pipeline::resolve::{Change, PrimaryState};
 use etcd_syncer_model::snapshot::bbolt::PageSource as _;
-use etcd_syncer_model::snapshot::{self, Contents, DbFile, LiveKeys, LocatedChanges};
+use etcd_syncer_model::snapshot::{self, Contents, DbFile, FileForm, LiveKeys, LocatedChanges};
 use itertools::Itertools as _;
 
 use super::events::events_of;
@@ -24,7 +24,7 @@ use super::loader::{random_digest_key, state_of};
 use super::past_state::PastState;
 use super::replay::Step;
 use super::selection::Selection;
-use super::step_changes::{changes_of, unselected_deletions_of};
+use super::step_changes::changes_of;
 use super::value_file::ValueFile;
 use crate::object::Timeline;
 use crate::scratch::{Scratch, ScratchFile};
@@ -54,8 +54,14 @@ pub struct SnapshotAftermath {
 pub fn read_snapshot(path: &Path, key: &SnapshotKey) -> Result<SnapshotFile, Fatal> {
     let database = open_snapshot(path, key)
         .map_err(|why| Fatal::new(Cause::Failed, why.or_id("snapshot-unusable")))?;
-    snapshot::check_hash(&database).map_err(|error| damaged(path, &error))?;
+    let form = snapshot::check_hash(&database).map_err(|error| damaged(path, &error))?;
     let contents = snapshot::read(&database).map_err(|error| damaged(path, &error))?;
+    // etcd reuses pages, so those of a torn copy can be valid, but belong to later revisions.
+    if form == FileForm::Plain && contents.missing_revisions > 0 {
+        let gap = "its history has a gap; the file is damaged, or was copied while etcd was writing \
+                   to it";
+        return Err(damaged(path, &message!["{gap}"]));
+    }
     Ok(SnapshotFile { path: path.to_owned(), database, contents })
 }
 
@@ -95,14 +101,7 @@ impl SnapshotFile {
             is_continuous: false,
             vanished: None,
         });
-        let reports_unselected = !selection.is_everything();
-        walk.past.lists_removed_keys = reports_unselected;
         walk.run(states.last, |step| {
-            if reports_unselected
-                && let Some(lost) = unselected_deletions_of(step, TIMELINE, selection, &keys)?
-            {
-                observer.observe_unselected_deletions(&lost);
-            }
             let changes = changes_of(step, TIMELINE, selection, &mut keys)?;
             changes.map_or(Ok(()), |changes| observer.observe_with_values(&changes, step.past))
         })
@@ -161,10 +160,8 @@ impl SnapshotFile {
             .map_err(|error| damaged(&path, &error))?;
         let scratch = Scratch::of_command();
         let mut past = state_of(&contents, &digests, &digest_key, &scratch);
-        // The objects of a namespace's Helm releases can be anywhere.
-        let needs_all = selection.has_namespaces();
         let keys = digests.into_iter().zip(contents.keys.iter());
-        let needed = keys.filter(|(_, key)| needs_all || selection.may_contain(key.key));
+        let needed = keys.filter(|(_, key)| selection.may_contain(key.key));
         let places = needed.map(|(digest, key)| (digest, key.value)).collect();
         let bytes = database.size();
         let file = BufWriter::new(ScratchFile(database.into_file()));
@@ -242,5 +239,37 @@ fn request_of(change: &Change, state: &PrimaryState) -> RequestKind {
         RequestKind::RangeDeletion
     } else {
         RequestKind::Keys
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use etcd_syncer_base::etcd::pb::storagepb::KeyValue;
+    use prost::Message as _;
+
+    use super::*;
+
+    #[test]
+    fn a_copy_that_lacks_a_revision_is_refused() {
+        for (revisions, is_whole) in [([2, 3, 4], true), ([2, 3, 5], false)] {
+            let records = revisions.map(|revision| {
+                let record = KeyValue {
+                    key: revision.to_string().into(),
+                    create_revision: revision,
+                    mod_revision: revision,
+                    version: 1,
+                    ..KeyValue::default()
+                };
+                Ok((Revision(revision), record.encode_to_vec()))
+            });
+            let file = tempfile::NamedTempFile::new().unwrap();
+            let (records, leases) = (records.into_iter(), BTreeMap::new());
+            snapshot::write_compacted(Revision(2), records, &leases, None, file.as_file()).unwrap();
+            let error = read_snapshot(file.path(), &SnapshotKey::NotSet).err();
+            let is_torn = error.as_ref().map(|error| error.to_string().contains("has a gap"));
+            assert_eq!(is_torn, (!is_whole).then_some(true), "{error:?}");
+        }
     }
 }

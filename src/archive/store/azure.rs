@@ -9,7 +9,7 @@ use object_store::ObjectStore;
 use object_store::azure::{AzureConfigKey as Key, MicrosoftAzureBuilder};
 use reqwest::Url;
 
-use super::credentials::{CredentialsSource, Variables, check_is_printable};
+use super::credentials::{CredentialsSource, Variables, check_is_printable, read_text};
 use super::http::{Connector, endpoint_url};
 use super::location::Bucket;
 use super::service::{Form, Operation, Service, Transport};
@@ -113,15 +113,12 @@ impl Service for Azure {
 }
 
 fn read_file(container: &Bucket) -> Result<Option<String>, Message> {
-    let read = |path: &String| {
-        std::fs::read_to_string(path).map_err(|error| message!["cannot read {path}: {error}"])
-    };
-    container.credentials_file.as_ref().map(read).transpose()
+    container.credentials_file.as_deref().map(read_text).transpose()
 }
 
 /// The lines `NAME=VALUE` of a file that systemd or a shell could read too.
 fn variables_in(text: &str) -> Variables {
-    let lines = text.trim_start_matches('\u{feff}').lines();
+    let lines = text.lines();
     let pairs = lines.filter_map(|line| line.trim().trim_start_matches("export ").split_once('='));
     let pairs = pairs.map(|(name, value)| (name.trim(), value.trim().trim_matches(['"', '\''])));
     pairs

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use etcd_syncer_base::text::{Message, decode, message};
+
 pub(super) type Variables = BTreeMap<String, String>;
 
 /// Where a process finds the credentials for its bucket.
@@ -31,4 +33,9 @@ pub(super) fn check_is_printable(name: &str, value: &str) -> Result<(), String> 
     } else {
         Ok(())
     }
+}
+
+pub(super) fn read_text(path: &str) -> Result<String, Message> {
+    let bytes = std::fs::read(path).map_err(|error| message!["cannot read {path}: {error}"])?;
+    decode(&bytes).map_err(|why| message!["cannot read {path}: ", why])
 }

@@ -1,9 +1,9 @@
 //! The permissions and the cleaning up of an archive in a directory. IO.
 
-use std::fs::{self, Permissions};
+use std::fs;
 use std::io::{self, ErrorKind};
 use std::ops::Range;
-use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::sync::Once;
 use std::time::Duration;
@@ -13,26 +13,23 @@ use etcd_syncer_net::service_files;
 /// No writer still works on a partial file of this age.
 const ABANDONED_AFTER: Duration = Duration::from_secs(3600);
 
-/// object_store creates files by the umask, so their directory protects them from the start.
 pub(super) fn prepare(file: &Path) -> io::Result<()> {
+    service_files::expect_file(file);
     file.parent().map_or(Ok(()), service_files::create_private_directory)
 }
 
-/// Makes a new file private to the service's user. A share such as an SMB mount has fixed modes
-/// and refuses this, although the file is stored.
+/// Gives a new file to the service's user. A share such as an SMB mount has fixed modes, and
+/// ignores the umask.
 pub(super) fn protect(file: &Path) -> io::Result<()> {
     static WARNING: Once = Once::new();
-    let refusals = [ErrorKind::PermissionDenied, ErrorKind::Unsupported];
-    match fs::set_permissions(file, Permissions::from_mode(0o600)) {
-        Err(error) if refusals.contains(&error.kind()) => WARNING.call_once(|| {
+    if file.metadata()?.mode() & 0o044 != 0 {
+        WARNING.call_once(|| {
             tracing::warn!(
                 event = "archive-modes-fixed",
-                %error,
-                "the archive's file system refuses chmod, so the settings of its mount decide \
-                 who can read the archive"
+                "the archive's file system lets other users read new files, so restrict them in \
+                 the settings of its mount"
             );
-        }),
-        changed => changed?,
+        });
     }
     service_files::hand_over(file)
 }

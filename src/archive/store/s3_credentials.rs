@@ -7,7 +7,7 @@ use object_store::CredentialProvider;
 use object_store::aws::AwsCredential;
 use reqwest::Url;
 
-use super::credentials::{CredentialsSource, Variables, check_is_printable};
+use super::credentials::{CredentialsSource, Variables, check_is_printable, read_text};
 use super::location::Bucket;
 
 const KEY_ID: &str = "AWS_ACCESS_KEY_ID";
@@ -95,8 +95,7 @@ impl CredentialsFile {
 
     pub(super) fn read(&self) -> Result<Variables, String> {
         let Self { path, profile: name, .. } = self;
-        let text = std::fs::read_to_string(path);
-        let text = text.map_err(|error| format!("cannot read {path}: {error}"))?;
+        let text = read_text(path).map_err(|why| why.to_string())?;
         let keys = profile(&text, name);
         if !keys.contains_key(KEY_ID) || !keys.contains_key(SECRET_KEY) {
             return Err(format!(
@@ -126,9 +125,8 @@ impl CredentialProvider for CredentialsFile {
 
 /// One section of a credentials file, under the names of the matching variables.
 fn profile(text: &str, name: &str) -> Variables {
-    let lines = text.trim_start_matches('\u{feff}').lines();
     let header = format!("[{name}]");
-    let lines = lines.map(str::trim).skip_while(|line| *line != header).skip(1);
+    let lines = text.lines().map(str::trim).skip_while(|line| *line != header).skip(1);
     let pairs =
         lines.take_while(|line| !line.starts_with('[')).filter_map(|line| line.split_once('='));
     let pairs = pairs.map(|(key, value)| (key.trim().to_uppercase(), value.trim().to_owned()));

@@ -5,7 +5,6 @@
 //! files have no name, and the system deletes them however the process ends.
 
 mod decode;
-mod error;
 mod temporary_copy;
 #[cfg(test)]
 mod tests;
@@ -14,10 +13,9 @@ mod zip_entry;
 use std::fs::File;
 use std::path::Path;
 
-use etcd_syncer_base::text::{Message, ToMessage as _};
+use etcd_syncer_base::text::{Message, ToMessage as _, message};
 use etcd_syncer_model::snapshot::{DbFile, FileError, Packing};
 
-use self::error::UnpackError;
 use self::temporary_copy::Destination;
 use crate::KeyFile;
 use crate::scratch::Scratch;
@@ -45,18 +43,19 @@ pub fn open_snapshot(path: &Path, key: &SnapshotKey) -> Result<DbFile, Message> 
         plain => return plain.map_err(|error| error.to_message()),
     };
     tracing::info!("unpacking {}", path.display());
-    let destination = Destination { scratch: Scratch::of_command(), bytes_max: UNPACKED_BYTES_MAX };
+    let destination =
+        Destination { packed: path, scratch: Scratch::of_command(), bytes_max: UNPACKED_BYTES_MAX };
     let file = File::open(path)
-        .map_err(|why| FileError::Open { path: path.to_owned(), why }.to_message())?;
-    unpack(file, packing, key, &destination).map_err(|error| error.describe(path))
+        .map_err(|why| message![format!("cannot open {}: {why}", path.display())])?;
+    unpack(file, packing, key, &destination)
 }
 
 fn unpack(
     mut file: File,
     mut packing: Packing,
     key: &SnapshotKey,
-    destination: &Destination,
-) -> Result<DbFile, UnpackError> {
+    destination: &Destination<'_>,
+) -> Result<DbFile, Message> {
     for _ in 0..LAYERS_MAX {
         let content = decode::remove_layer(file, packing, key, destination)?;
         let Some(inner) = content.packing else {
@@ -65,5 +64,10 @@ fn unpack(
         file = content.file;
         packing = inner;
     }
-    Err(UnpackError::TooManyLayers)
+    let file = destination.packed.display();
+    Err(message![
+        "{file} has more than {LAYERS_MAX} layers of compression or encryption",
+        hint = "unpack it yourself, and pass the snapshot"
+    ]
+    .with_id("database-compressed"))
 }

@@ -1,17 +1,20 @@
 //! Copies a decoder's output into a temporary file, within the limit and the disk's free space. IO.
 
 use std::fs::File;
-use std::io::{self, Read};
+use std::io::{self, ErrorKind, Read};
 use std::os::unix::fs::FileExt as _;
+use std::path::Path;
 
+use etcd_syncer_base::text::{Message, message, printable};
 use etcd_syncer_model::snapshot::Packing;
 
-use super::error::UnpackError;
 use crate::scratch::{Scratch, check_space};
 
 const BLOCK_BYTES: usize = 1 << 20;
 
-pub(super) struct Destination {
+pub(super) struct Destination<'a> {
+    /// The user's file, which errors name.
+    pub(super) packed: &'a Path,
     pub(super) scratch: Scratch,
     pub(super) bytes_max: u64,
 }
@@ -23,14 +26,15 @@ pub(super) struct TemporaryCopy {
     pub(super) packing: Option<Packing>,
 }
 
-impl Destination {
+impl Destination<'_> {
     /// `decoder` removes the layer `outer`. The size that a format declares is optional and may be
     /// wrong, so only the real output counts.
     pub(super) fn copy(
         &self,
         decoder: &mut dyn Read,
         outer: Packing,
-    ) -> Result<TemporaryCopy, UnpackError> {
+    ) -> Result<TemporaryCopy, Message> {
+        let packed = self.packed.display();
         let failed = |error| self.failed(&error);
         let file = tempfile::tempfile_in(&self.scratch.directory).map_err(failed)?;
         let zeros = vec![0; BLOCK_BYTES];
@@ -38,8 +42,8 @@ impl Destination {
         let mut packing = None;
         let mut offset = 0;
         loop {
-            let block = read_block(decoder, &mut buffer)
-                .map_err(|why| UnpackError::Undecodable { packing: outer, why })?;
+            let block =
+                read_block(decoder, &mut buffer).map_err(|why| self.undecodable(outer, &why))?;
             if block.is_empty() {
                 break;
             }
@@ -50,11 +54,23 @@ impl Destination {
             if let Some(inner @ (Packing::Bzip2 | Packing::Lz4 | Packing::Tar | Packing::Xz)) =
                 packing
             {
-                return Err(UnpackError::UnsupportedInside { outer, inner });
+                let (inner, outer) = (inner.name(), outer.name());
+                return Err(message![
+                    "{packed} has the format {inner} inside {outer}",
+                    hint = "unpack it with {inner}, and pass the snapshot"
+                ]
+                .with_id("database-compressed"));
             }
             let bytes = block.len() as u64;
             if offset + bytes > self.bytes_max {
-                return Err(UnpackError::TooLarge { bytes_max: self.bytes_max });
+                return Err(message![
+                    format!(
+                        "{packed} unpacks to more than the limit of {} GiB",
+                        self.bytes_max >> 30
+                    ),
+                    hint = "if the snapshot is that large, unpack it yourself, and pass the result"
+                ]
+                .with_id("snapshot-too-large"));
             }
             // Zeros become a hole, which needs no space. A member's database ends with many.
             if block != zeros {
@@ -67,8 +83,26 @@ impl Destination {
         Ok(TemporaryCopy { file, packing })
     }
 
-    pub(super) fn failed(&self, error: &io::Error) -> UnpackError {
-        UnpackError::Scratch(self.scratch.failed(error).message)
+    pub(super) fn failed(&self, error: &io::Error) -> Message {
+        message![format!("cannot unpack {}: ", self.packed.display()), self.scratch.failed(error)]
+    }
+
+    pub(super) fn undecodable(&self, packing: Packing, why: &io::Error) -> Message {
+        let file = self.packed.display();
+        let format = packing.name();
+        let text = if why.kind() == ErrorKind::UnexpectedEof {
+            message!["the {format} data in {file} is truncated", hint = "copy or download it again"]
+        } else {
+            message![
+                format!(
+                    "cannot unpack the {format} data in {file}: {}",
+                    printable(&why.to_string())
+                ),
+                hint = "the file may be truncated or damaged, so copy or download it again",
+                hint = "if another program can unpack it, pass the result"
+            ]
+        };
+        text.with_id("snapshot-unpacking-failed")
     }
 }
 

@@ -57,15 +57,16 @@ fn pack(packing: Packing, content: &[u8]) -> Vec<u8> {
 }
 
 /// The key that decrypts is the second in its file.
-fn unpack_within(bytes_max: u64, packed: &[u8]) -> Result<DbFile, UnpackError> {
+fn unpack_within(bytes_max: u64, packed: &[u8]) -> Result<DbFile, Message> {
     let file = tempfile::tempfile().unwrap();
     file.write_all_at(packed, 0).unwrap();
     let key = SnapshotKey::File(key_file(|_| Ok(format!("{NEW}{OLD}"))));
-    let destination = Destination { scratch: Scratch::of_command(), bytes_max };
+    let destination =
+        Destination { packed: Path::new("packed"), scratch: Scratch::of_command(), bytes_max };
     unpack(file, Packing::of(packed).unwrap(), &key, &destination)
 }
 
-fn unpacked(packed: &[u8]) -> Result<Vec<u8>, UnpackError> {
+fn unpacked(packed: &[u8]) -> Result<Vec<u8>, Message> {
     let file = unpack_within(UNPACKED_BYTES_MAX, packed)?;
     let mut bytes = vec![0; usize::try_from(file.size()).unwrap()];
     file.read_exact_at(&mut bytes, 0).unwrap();
@@ -78,7 +79,8 @@ fn a_file_that_is_cut_anywhere_is_an_error() {
         let packed = pack(packing, &content(600));
         for length in (0..packed.len()).filter(|length| Packing::of(&packed[..*length]).is_some()) {
             let result = unpacked(&packed[..length]);
-            let is_refused = matches!(result, Err(UnpackError::Undecodable { .. }));
+            let is_refused =
+                result.as_ref().is_err_and(|error| error.id() == Some("snapshot-unpacking-failed"));
             assert!(is_refused, "{packing:?}, {length} of {} bytes: {result:?}", packed.len());
         }
     }
@@ -90,7 +92,7 @@ fn the_limit_is_exact_in_every_format() {
         let packed = pack(packing, &content(3 << 20));
         assert_eq!(unpack_within(3 << 20, &packed).unwrap().size(), 3 << 20);
         let result = unpack_within((3 << 20) - 1, &packed);
-        assert!(matches!(result, Err(UnpackError::TooLarge { .. })), "{packing:?}: {result:?}");
+        assert_eq!(result.unwrap_err().id(), Some("snapshot-too-large"), "{packing:?}");
     }
 }
 
@@ -111,7 +113,7 @@ fn the_number_of_layers_is_limited() {
     let deepest = (0..LAYERS_MAX).fold(content.clone(), |inner, _| pack(Packing::Gzip, &inner));
     assert_eq!(unpacked(&deepest).unwrap(), content);
     let result = unpacked(&pack(Packing::Gzip, &deepest));
-    assert!(matches!(result, Err(UnpackError::TooManyLayers)), "{result:?}");
+    assert!(result.unwrap_err().contains("has more than 3 layers"));
 }
 
 #[test]

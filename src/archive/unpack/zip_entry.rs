@@ -4,13 +4,14 @@
 use std::fs::File;
 use std::io::{self, BufReader, Read as _};
 
-use etcd_syncer_base::text::Escape as _;
+use etcd_syncer_base::text::{Escape as _, Message, message};
 use etcd_syncer_model::snapshot::{Packing, bbolt};
 use zip::ZipArchive;
 use zip::result::ZipError;
 
-use super::error::UnpackError;
 use super::temporary_copy::{Destination, TemporaryCopy};
+
+const NAMES_SHOWN: usize = 3;
 
 /// An entry that may be a snapshot.
 struct Candidate {
@@ -20,18 +21,32 @@ struct Candidate {
 
 pub(super) fn extract_snapshot(
     input: BufReader<File>,
-    destination: &Destination,
-) -> Result<TemporaryCopy, UnpackError> {
+    destination: &Destination<'_>,
+) -> Result<TemporaryCopy, Message> {
+    let file = destination.packed.display();
+    let undecodable = |error| {
+        let why = if let ZipError::Io(why) = error { why } else { io::Error::other(error) };
+        destination.undecodable(Packing::Zip, &why)
+    };
     let mut zip = ZipArchive::new(input).map_err(undecodable)?;
     match candidates(&mut zip).map_err(undecodable)?.as_slice() {
-        [] => Err(UnpackError::NoSnapshotInZip),
+        [] => {
+            Err(message!["the zip file {file} contains no etcd snapshot"]
+                .with_id("zip-no-snapshot"))
+        }
         [only] => {
             let mut entry = zip.by_index(only.index).map_err(undecodable)?;
             destination.copy(&mut entry, Packing::Zip)
         }
         several => {
-            let quoted_names = several.iter().map(|entry| entry.quoted_name.clone()).collect();
-            Err(UnpackError::SeveralSnapshots { quoted_names })
+            let count = several.len();
+            let names = several.iter().take(NAMES_SHOWN).map(|entry| entry.quoted_name.as_str());
+            let shown = names.collect::<Vec<_>>().join(", ");
+            Err(message![
+                "the zip file {file} has {count} possible snapshots, such as {shown}",
+                hint = "extract the one that you need, and pass it"
+            ]
+            .with_id("zip-several-snapshots"))
         }
     }
 }
@@ -48,9 +63,4 @@ fn candidates(zip: &mut ZipArchive<BufReader<File>>) -> Result<Vec<Candidate>, Z
         }
     }
     Ok(candidates)
-}
-
-fn undecodable(error: ZipError) -> UnpackError {
-    let why = if let ZipError::Io(why) = error { why } else { io::Error::other(error) };
-    UnpackError::Undecodable { packing: Packing::Zip, why }
 }

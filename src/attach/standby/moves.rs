@@ -3,9 +3,9 @@
 
 use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_base::text::{Message, message};
-use etcd_syncer_command::client_activity::ClientActivity;
-use etcd_syncer_command::login_tokens::{CURE, TokenRisk, gap_warning, version_warning};
-use etcd_syncer_command::proxy_leases::find_blocked_renewals;
+use etcd_syncer_command::old_primary::client_activity::ClientActivity;
+use etcd_syncer_command::probes::login_tokens::{CURE, TokenRisk, gap_warning, version_warning};
+use etcd_syncer_command::probes::proxy_leases::find_blocked_renewals;
 use etcd_syncer_config::{ClusterConfig, Config};
 use etcd_syncer_net::client::Role;
 use etcd_syncer_net::peer::member_flags::Flags;
@@ -24,7 +24,7 @@ pub(super) async fn check(config: &Config, standby: &ClusterConfig, report: &mut
         return;
     };
     check_as_primary(config, primary, report).await;
-    if config.topology().follows_roles {
+    if config.topology().is_pair() {
         check_as_primary(config, standby, report).await;
     }
     match find_hanging_tokens(primary, standby).await {
@@ -50,7 +50,7 @@ async fn check_as_primary(config: &Config, cluster: &ClusterConfig, report: &mut
         let remedy = format!("{USE_MEMBERS}, or set --source=watch");
         report.warning("endpoints", found, Some(remedy.into()));
     }
-    if !config.replica.scope.is_whole() && !config.topology().follows_roles {
+    if !config.replica.scope.is_whole() && !config.topology().is_pair() {
         return;
     }
     if let Some(found) = find_blocked_renewals(&members).await {

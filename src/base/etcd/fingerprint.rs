@@ -7,6 +7,13 @@
 pub struct Fingerprint(pub u64);
 
 impl Fingerprint {
+    /// Stands for the fingerprint of an entry that must have none. No entry has this length.
+    pub const WITHHELD: Self = Self(u64::MAX);
+
+    pub fn unless_withheld(self) -> Option<Self> {
+        (self != Self::WITHHELD).then_some(self)
+    }
+
     pub fn of(data: &[u8]) -> Self {
         Self(((data.len() as u64) << 32) | u64::from(crc32c::crc32c(data)))
     }

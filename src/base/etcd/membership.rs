@@ -19,6 +19,7 @@ use serde::Deserialize;
 use crate::etcd::ids::{MemberId, RaftIndex};
 use crate::etcd::member::Member;
 use crate::etcd::pb::raftpb;
+use crate::text::{Message, message};
 
 /// The effect of a conf change.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,17 +34,6 @@ pub enum MemberChange {
     Updated(MemberId, Vec<String>),
     /// etcd refused the change at apply time, for this reason.
     Refused(&'static str),
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum MembershipError {
-    #[error("conf change at index {index} has unknown type {kind}")]
-    Kind { index: RaftIndex, kind: u32 },
-    /// The context is not the member JSON that etcd writes.
-    #[error("conf change at index {index} has no readable member")]
-    Context { index: RaftIndex },
-    #[error("conf change at index {index} cannot be decoded")]
-    Bytes { index: RaftIndex },
 }
 
 /// The members as of one index of the log.
@@ -123,7 +113,7 @@ impl Membership {
         &mut self,
         index: RaftIndex,
         change: &raftpb::ConfChange,
-    ) -> Result<MemberChange, MembershipError> {
+    ) -> Result<MemberChange, Message> {
         let id = MemberId(change.node_id);
         match change.r#type {
             0 => {
@@ -133,7 +123,7 @@ impl Membership {
             1 => Ok(self.remove(id)),
             2 => Ok(self.update(id, parse(index, change)?.member.peer_urls)),
             3 => Ok(self.add(Member { is_learner: true, ..parse(index, change)?.member })),
-            kind => Err(MembershipError::Kind { index, kind }),
+            kind => Err(message!["conf change at index {index} has unknown type {kind}"]),
         }
     }
 
@@ -265,15 +255,14 @@ pub fn check(group: &eraftpb::ConfState) -> Result<(), &'static str> {
 pub const CONF_CHANGE: u32 = 1;
 
 /// Decodes the data of a conf change entry.
-pub fn conf_change(
-    index: RaftIndex,
-    data: bytes::Bytes,
-) -> Result<raftpb::ConfChange, MembershipError> {
-    prost::Message::decode(data).map_err(|_| MembershipError::Bytes { index })
+pub fn conf_change(index: RaftIndex, data: bytes::Bytes) -> Result<raftpb::ConfChange, Message> {
+    prost::Message::decode(data)
+        .map_err(|_| message!["conf change at index {index} cannot be decoded"])
 }
 
-fn parse(index: RaftIndex, change: &raftpb::ConfChange) -> Result<Context, MembershipError> {
-    serde_json::from_slice(&change.context).map_err(|_| MembershipError::Context { index })
+fn parse(index: RaftIndex, change: &raftpb::ConfChange) -> Result<Context, Message> {
+    serde_json::from_slice(&change.context)
+        .map_err(|_| message!["conf change at index {index} has no readable member"])
 }
 
 #[cfg(test)]
@@ -415,8 +404,11 @@ mod tests {
         let index = RaftIndex(9);
         assert_eq!(
             of.apply(index, &change(4, 1, "{}")),
-            Err(MembershipError::Kind { index, kind: 4 })
+            Err("conf change at index 9 has unknown type 4".into())
         );
-        assert_eq!(of.apply(index, &change(0, 1, "no")), Err(MembershipError::Context { index }));
+        assert_eq!(
+            of.apply(index, &change(0, 1, "no")),
+            Err("conf change at index 9 has no readable member".into())
+        );
     }
 }

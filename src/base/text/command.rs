@@ -83,19 +83,22 @@ impl Command {
         Self::new("etcd-syncer", words, target)
     }
 
-    /// True for `etcd-syncer promote` and `switch`, except for a failback.
+    /// True for `etcd-syncer promote` and `switch`.
     pub fn is_promotion(&self) -> bool {
-        let has = |word: &str| self.args.iter().any(|arg| arg == word);
-        (has("promote") || has("switch")) && !has("--back")
+        ["promote", "switch"].contains(&self.args[0].as_str())
+    }
+
+    /// True for an `etcd-syncer promote` that does not say whether to freeze the old primary.
+    pub fn lacks_fence_option(&self) -> bool {
+        let has = |start: &str| self.args.iter().any(|arg| arg.starts_with(start));
+        self.args[0] == "promote"
+            && !["--fence-primary", "--abort", "--forget"].into_iter().any(has)
     }
 
     /// Names the standby's site, in a command that has a direction.
     #[must_use]
     pub fn for_standby_site(self, site: &str) -> Self {
         let has = |start: &str| self.args.iter().any(|arg| arg.starts_with(start));
-        if has("--back") {
-            return Self::syncer("rejoin").arg(site);
-        }
         let has_direction =
             ["attach", "promote", "seed", "switch"].contains(&self.args[0].as_str());
         if has_direction && !has("--to=") { self.option("to", site) } else { self }
@@ -115,12 +118,6 @@ impl Command {
     #[must_use]
     pub fn arg(mut self, value: impl ToString) -> Self {
         self.args.push(value.to_string());
-        self
-    }
-
-    #[must_use]
-    pub fn without(mut self, flag: &str) -> Self {
-        self.args.retain(|arg| arg != flag);
         self
     }
 

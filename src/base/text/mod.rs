@@ -7,6 +7,7 @@
 
 mod command;
 mod duration;
+mod encoding;
 mod escape;
 mod message;
 pub mod plural;
@@ -14,6 +15,7 @@ mod several_servers;
 
 pub use command::{Command, Side, Target};
 pub use duration::parse_duration;
+pub use encoding::decode;
 pub use escape::{Escape, printable, shell_word, unescape};
 pub use message::{Message, ToMessage, message};
 pub use several_servers::{SharedError, by_cause, join_by_cause, join_failures};

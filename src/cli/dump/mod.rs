@@ -13,7 +13,7 @@ use std::io::{BufWriter, Write};
 use etcd_syncer_archive::SnapshotKey;
 use etcd_syncer_base::exit::{Cause, Exit, Fatal, fatal};
 use etcd_syncer_base::text::{Message, ToMessage};
-use etcd_syncer_command::option_sources::Sources;
+use etcd_syncer_command::arguments::option_sources::Sources;
 use etcd_syncer_config::SnapshotKeyArgs;
 
 /// What to dump.
@@ -24,7 +24,6 @@ pub(super) enum Command {
     /// Show the differences between two databases.
     Diff(diff::Args),
     /// Show a member's raft log, or a captured log.
-    #[command(alias = "log")]
     Wal(wal::Args),
 }
 

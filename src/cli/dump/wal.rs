@@ -29,7 +29,7 @@ pub(in crate::cli) struct Args {
     dir: PathBuf,
     /// Evaluate the effect of each entry as this etcd version (such as 3.5.33) applies it, starting
     /// from the first entry or from --state. A captured log records the version.
-    #[arg(long, value_name = "VERSION", value_parser = etcd_syncer_command::value_parsers::version)]
+    #[arg(long, value_name = "VERSION", value_parser = etcd_syncer_command::arguments::value_parsers::version)]
     etcd_version: Option<Version>,
     /// Evaluate the entries that follow this database: a saved snapshot, a database file, or the
     /// data directory of a stopped member.

@@ -3,7 +3,6 @@
 
 use clap::{Arg, Command};
 use etcd_syncer_config::OnlyCluster;
-use itertools::Itertools as _;
 
 use super::groups;
 use super::summaries::{SAMPLE_FILE, Summary};
@@ -12,15 +11,14 @@ use crate::cli::default_file;
 /// `-h` lists the main commands in one block.
 pub(super) fn short(program: Command) -> Command {
     let commands = groups::compact();
-    summarised(program, false).help_template(format!(
+    summarised(program).help_template(format!(
         "{{about}}\n{{usage-heading}} {{usage}}\n\n{commands}{{after-help}}"
     ))
 }
 
-/// `--help` lists every command. Scripts search it to find out whether a version accepts an option
-/// or a variable, so it ends with their names unless it is printed to a terminal.
-pub(super) fn long(mut program: Command, is_terminal: bool) -> Command {
-    // Building copies the global options to the subcommands, whose index must list them.
+/// `--help` lists every command.
+pub(super) fn long(mut program: Command) -> Command {
+    // Building copies the global options to the subcommands, whose summaries hide them.
     program.build();
     let commands = groups::with_headings(&program);
     let style = program.get_styles().get_header();
@@ -32,16 +30,15 @@ pub(super) fn long(mut program: Command, is_terminal: bool) -> Command {
     ]
     .join("\n\n");
     program
-        .mut_args(|option| if option.get_id() == "reverse" { option.hide(true) } else { option })
         .help_template(sections)
         .after_help("Each command has its own --help. For the exit codes, use --help-all.")
-        .mut_subcommands(|command| summarised(command, !is_terminal))
+        .mut_subcommands(summarised)
 }
 
 /// Replaces the help of `command` and its subcommands with their summaries.
-fn summarised(command: Command, has_index: bool) -> Command {
+fn summarised(command: Command) -> Command {
     let summary = Summary::of(&command);
-    let footer = footer(&command, has_index);
+    let footer = footer(&command);
     let cluster = OnlyCluster::of(command.get_name());
     if command.get_name() == "help" {
         return command.hide(true);
@@ -68,7 +65,7 @@ fn summarised(command: Command, has_index: bool) -> Command {
         .help_template("{about}\n{usage-heading} {usage}\n\n{all-args}{after-help}")
         .disable_version_flag(true)
         .disable_help_subcommand(true)
-        .mut_subcommands(|command| summarised(command, has_index))
+        .mut_subcommands(summarised)
 }
 
 /// Shows an option under another of its names, and still accepts the usual one.
@@ -79,7 +76,7 @@ fn with_name(option: Arg, name: Option<&'static str>) -> Arg {
     }
 }
 
-fn footer(command: &Command, has_index: bool) -> String {
+fn footer(command: &Command) -> String {
     let mut lines = vec![format!("Example:\n  {}", Summary::of(command).example)];
     if command.get_name() == "run" {
         lines.push(SAMPLE_FILE.to_owned());
@@ -94,40 +91,5 @@ fn footer(command: &Command, has_index: bool) -> String {
     if OnlyCluster::of(command.get_name()).is_some() {
         lines.push("Without a file, connect with etcdctl's options or variables.".to_owned());
     }
-    if has_index {
-        lines.push(index(command));
-    }
     lines.join("\n")
-}
-
-/// Ends a complete help with the index if it omits an option of the file, for the same scripts.
-pub(super) fn with_index_of_omitted(command: Command) -> Command {
-    if !command.get_arguments().any(|option| option.is_hide_set() && is_indexed(option)) {
-        return command;
-    }
-    let footer = command.get_after_help().map(ToString::to_string).unwrap_or_default();
-    let index = index(&command);
-    command.after_help(format!("{footer}\n{index}"))
-}
-
-fn is_indexed(option: &Arg) -> bool {
-    !option.is_positional() && (!option.is_hide_set() || option.get_env().is_some())
-}
-
-fn index(command: &Command) -> String {
-    let lines = command.get_arguments().filter(|option| is_indexed(option)).map(index_line);
-    format!("\nAll options and variables:\n{}", lines.format("\n"))
-}
-
-/// An option's names and its variables. A password has a variable beside that of its file.
-fn index_line(option: &Arg) -> String {
-    let names = option.get_long_and_visible_aliases().unwrap_or_default();
-    let mut line = format!("  --{}", names.join(", --"));
-    if let Some(variable) = option.get_env().and_then(|name| name.to_str()) {
-        line += &format!(", {variable}");
-        if let Some(prefix) = variable.strip_suffix("PASSWORD_FILE") {
-            line += &format!(", {prefix}PASSWORD");
-        }
-    }
-    line
 }

@@ -20,7 +20,7 @@ const GROUPS: [Group; 5] = [
     },
     Group { title: "Move", commands: &["switch", "promote", "rejoin", "drill"], minor: &[] },
     Group { title: "Recover", commands: &["undo", "restore", "replay"], minor: &["resync"] },
-    Group { title: "Other", commands: &[], minor: &["version", "completions", "man-pages"] },
+    Group { title: "Other", commands: &[], minor: &["version", "completions"] },
 ];
 
 /// The list for `-h`, with the titles in a column of their own to fit one screen.
@@ -58,12 +58,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_command_is_in_one_group_unless_it_is_for_zookeeper() {
+    fn every_command_is_in_one_group_unless_it_is_rarely_needed() {
         let program = crate::cli::command();
         let listed = GROUPS
             .iter()
             .flat_map(|group| [group.commands, group.minor].concat())
-            .chain(["adopt-keys", "allow-deletions", "confirm-retention"]);
+            .chain(["adopt-keys", "allow-deletions", "confirm-retention", "man-pages"]);
         let defined = program.get_subcommands().map(Command::get_name);
         assert_eq!(listed.sorted().collect_vec(), defined.sorted().collect_vec());
     }

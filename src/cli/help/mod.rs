@@ -40,17 +40,14 @@ pub(super) fn added_to(program: Command) -> Command {
 }
 
 /// Shortens the full help to the form that the arguments ask for.
-pub(super) fn as_requested(program: Command, arguments: &[OsString], is_terminal: bool) -> Command {
+pub(super) fn as_requested(program: Command, arguments: &[OsString]) -> Command {
     let has = |word: &str| arguments.iter().any(|argument| argument == word);
     if arguments.len() < 2 || has("-h") {
         return everyday::short(program);
     }
     let asks_for_help = has("--help") || arguments.get(1).is_some_and(|word| word == "help");
     if asks_for_help && !has("--help-all") {
-        return everyday::long(program, is_terminal);
-    }
-    if has("--help-all") && !is_terminal {
-        return program.mut_subcommands(everyday::with_index_of_omitted);
+        return everyday::long(program);
     }
     program
 }
@@ -130,10 +127,10 @@ mod tests {
         check(&mut program);
     }
 
-    fn printed(line: &str, is_terminal: bool) -> String {
+    fn printed(line: &str) -> String {
         let arguments: Vec<OsString> =
             ["etcd-syncer"].into_iter().chain(line.split(' ')).map(OsString::from).collect();
-        let program = as_requested(crate::cli::command().term_width(80), &arguments, is_terminal);
+        let program = as_requested(crate::cli::command().term_width(80), &arguments);
         let help = program.try_get_matches_from(arguments).unwrap_err();
         assert!(!help.use_stderr(), "{help}");
         let text = help.to_string();
@@ -144,13 +141,13 @@ mod tests {
     #[test]
     fn commands_are_grouped_and_exit_codes_are_in_the_complete_help() {
         for line in ["-h", "--help", "help"] {
-            let text = printed(line, true);
+            let text = printed(line);
             let places = ["\nSet up", "\nObserve", "\nMove", "\nRecover"]
                 .map(|title| text.find(title).expect(&text));
             assert!(places.is_sorted(), "{text}");
             assert!(!text.contains("Exit codes:") && !text.contains("ZooKeeper"), "{text}");
         }
-        assert!(printed("--help-all", true).contains("Exit codes:"));
+        assert!(printed("--help-all").contains("Exit codes:"));
     }
 
     #[test]
@@ -165,17 +162,16 @@ mod tests {
             ("status", "--json", "--standby-peer-urls"),
             ("dump wal", "--json", "--config"),
         ] {
-            let text = printed(&format!("{command} --help"), true);
+            let text = printed(&format!("{command} --help"));
             assert!(text.contains(shown) && !text.contains(left_out), "{text}");
-            assert!(printed(&format!("{command} --help-all"), true).contains(left_out));
+            assert!(printed(&format!("{command} --help-all")).contains(left_out));
         }
     }
 
     #[test]
     fn no_help_shows_what_does_not_apply() {
-        assert!(!printed("--help", true).contains("--reverse"));
-        assert!(!printed("dump --help", true).contains("Replicates"));
-        let rejoin = printed("rejoin --help-all", true);
+        assert!(!printed("dump --help").contains("Replicates"));
+        let rejoin = printed("rejoin --help-all");
         assert!(
             !rejoin.contains("--zookeeper") && !rejoin.contains("--primary-cacert"),
             "{rejoin}"
@@ -185,36 +181,8 @@ mod tests {
     #[test]
     fn the_help_of_each_command_fits_on_one_screen() {
         for command in crate::cli::command().get_subcommands() {
-            let text = printed(&format!("{} --help", command.get_name()), true);
+            let text = printed(&format!("{} --help", command.get_name()));
             assert!(text.lines().count() <= 25, "{text}");
-        }
-    }
-
-    #[test]
-    fn a_script_finds_every_option_and_variable_in_the_help() {
-        for command in crate::cli::command().get_subcommands() {
-            let name = command.get_name();
-            let text = printed(&format!("{name} --help"), false);
-            let options = command
-                .get_arguments()
-                .filter(|option| !option.is_hide_set() || option.get_env().is_some())
-                .filter_map(Arg::get_long);
-            let complete = printed(&format!("{name} --help-all"), false);
-            for option in options {
-                let flag = format!(" --{option}");
-                assert!(text.contains(&flag) && complete.contains(&flag), "{name} --{option}");
-            }
-            let words = |text: &str| {
-                Vec::from_iter(
-                    text.split(|letter: char| !letter.is_ascii_uppercase() && letter != '_')
-                        .filter(|word| word.starts_with("ETCD_SYNCER_"))
-                        .map(str::to_owned),
-                )
-            };
-            let listed = words(&text);
-            for variable in words(&complete) {
-                assert!(listed.contains(&variable), "{name}: {variable}");
-            }
         }
     }
 

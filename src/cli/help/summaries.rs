@@ -96,6 +96,7 @@ const SUBCOMMANDS: &[Summary] = &[
         about: "Show the state of the standby and the archive",
         options: &[
             ("wait", "Wait until the standby is in sync"),
+            ("strict", "Also fail on a warning that needs action"),
             ("watch", "Refresh every second"),
             ("verbose", "Add log indexes, checks and events"),
             JSON,
@@ -227,7 +228,7 @@ const SUBCOMMANDS: &[Summary] = &[
     Summary {
         command: "resync",
         about: "Rebuild the standby from a new snapshot",
-        options: &[("yes", "Do not prompt. Without a terminal, there is no prompt")],
+        options: &[("dir", "Directory for a copy of the standby"), ("yes", "Do not prompt")],
         example: "etcd-syncer resync",
     },
     Summary {

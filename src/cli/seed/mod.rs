@@ -1,9 +1,10 @@
 //! The arguments and the entry point of `etcd-syncer seed`.
 
+mod auth;
 mod distrusted_members;
 mod next_steps;
 mod quota;
-pub mod write_seed;
+mod write_seed;
 
 use std::path::{Path, PathBuf};
 
@@ -11,19 +12,19 @@ use etcd_syncer_base::command_hints::{ConnectionFlags, Connections};
 use etcd_syncer_base::etcd::ids::ClusterId;
 use etcd_syncer_base::etcd::url::with_port_offset;
 use etcd_syncer_base::exit::{Cause, Exit, Fatal, fatal};
-use etcd_syncer_base::text::{Command, Message, message};
-use etcd_syncer_command::initial_cluster::{self, Destination, InitialMember, member};
-use etcd_syncer_command::option_sources::Sources;
-use etcd_syncer_command::output;
+use etcd_syncer_base::text::{Command, Message, ToMessage as _, message};
+use etcd_syncer_command::arguments::initial_cluster::{self, Destination, InitialMember, member};
+use etcd_syncer_command::arguments::option_sources::Sources;
+use etcd_syncer_command::arguments::value_parsers::cluster;
+use etcd_syncer_command::console::output;
 use etcd_syncer_command::sites::direction::{Pair, ToSite};
-use etcd_syncer_command::value_parsers::cluster;
 use etcd_syncer_config::{
-    AUTO, ArchiveUrl, CLIENT_URLS, PEER_URLS, PrimaryArgs, SnapshotKeyArgs, SourceName, StreamArgs,
-    StreamName, TlsArgs, Urls,
+    AUTO, ArchiveUrl, CLIENT_URLS, PEER_URLS, PrimaryArgs, SnapshotKeyArgs, SourceName,
+    StandbyArgs, StreamArgs, StreamName, TlsArgs, Urls,
 };
-use etcd_syncer_model::pipeline::plan::auth::UserSelection;
 use etcd_syncer_model::pipeline::scope::Scope;
 use etcd_syncer_net::client::log_if_slow;
+use etcd_syncer_replica::{ReplicaOptions, StoredOptions};
 
 use self::distrusted_members::avoid_distrusted_members;
 use self::next_steps::{NextSteps, print};
@@ -135,17 +136,15 @@ fn check_roles(pair: &mut Pair) -> Result<CheckedRoles, Fatal> {
     })
 }
 
-/// The scope that `run` will have. Fails if a copy of the primary's records cannot serve it.
-fn scope(sources: &Sources) -> Result<Scope, Fatal> {
+/// The options that `run` will have. Fails if a copy of the primary's records cannot serve them.
+fn stream_options(sources: &Sources) -> Result<ReplicaOptions, Fatal> {
     let options = sources.shared_options::<StreamArgs>()?.check(None)?;
     let option = if options.scope.is_shared() {
         "shared"
     } else if !options.scope.prefixes().rewrite.is_empty() {
         "rewrite-prefix"
-    } else if options.users != Some(UserSelection::All) {
-        "users"
     } else {
-        return Ok(Scope::clone(&options.scope));
+        return Ok(options);
     };
     Err(fatal![
         Cause::Usage,
@@ -161,21 +160,16 @@ pub(super) fn main(
     connections: &mut Connections,
 ) -> Result<Exit, Fatal> {
     let file = sources.config_file.clone();
-    let scope = scope(sources)?;
+    let site = sources.file.direction.clone().map(|direction| direction.standby);
+    let stream = ReplicaOptions { site: site.clone(), ..stream_options(sources)? };
     let mut pair = Pair::of(sources)?;
     let roles = pair.as_mut().map(check_roles).transpose()?;
     let primary_chosen_at = roles.as_ref().and_then(|roles| roles.primary_chosen_at);
     let join_command = roles.map(|roles| roles.join_command);
-    let site = sources.file.direction.clone().map(|direction| direction.standby);
-    // Scripts rely on the names and directories in the JSON, so only the text adapts them.
-    let named_site = site.as_deref().filter(|_| !args.json);
-    let members = members(&args, named_site);
+    let members = members(&args, site.as_deref());
     let is_installed = file.as_ref().is_some_and(|file| file.path == Path::new(default_file::PATH));
-    let destination = if is_installed && !args.json {
-        Destination::Service
-    } else {
-        Destination::CurrentDirectory
-    };
+    let destination =
+        if is_installed { Destination::Service } else { Destination::CurrentDirectory };
     let no_cluster = || Fatal::new(Cause::Usage, missing_cluster_id());
     let runtime = etcd_syncer_command::runtime()?;
     let from = match args.from {
@@ -198,7 +192,12 @@ pub(super) fn main(
     let options = SeedOptions {
         site,
         primary_chosen_at,
-        scope,
+        scope: Scope::clone(&stream.scope),
+        stored: (!stream.scope.is_whole()).then(|| StoredOptions {
+            users: StoredOptions::default().selection(&stream, true),
+            compaction: stream.compaction,
+        }),
+        login: sources.shared_options::<StandbyArgs>()?.login().map_err(|why| why.to_message()),
         from,
         source: args.source.source,
         stream: args.stream.name,

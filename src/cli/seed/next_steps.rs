@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use etcd_syncer_base::command_hints::ConnectionFlags;
 use etcd_syncer_base::text::Command;
 use etcd_syncer_base::text::plural::pluralize;
-use etcd_syncer_command::initial_cluster::{
+use etcd_syncer_command::arguments::initial_cluster::{
     Destination, InitialMember, OWNER_ADVICE, SERVICE_DATA_DIR, restore_commands,
 };
 use etcd_syncer_config::SourceKind;
@@ -144,7 +144,7 @@ fn print_members(next: &NextSteps<'_>, out: &mut impl Write) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use etcd_syncer_base::etcd::ids::{ClusterId, RaftIndex, Revision, Term};
-    use etcd_syncer_command::initial_cluster::member;
+    use etcd_syncer_command::arguments::initial_cluster::member;
     use etcd_syncer_harness::report_wording::{Cases, changed, printed, strings};
 
     use super::*;

@@ -16,44 +16,51 @@ use bytes::Bytes;
 use etcd_syncer_archive::{SnapshotKey, open_snapshot};
 use etcd_syncer_base::etcd::ids::{ClusterId, RaftIndex, Revision, Term, as_text};
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
-use etcd_syncer_command::primary_status::require_one_cluster;
-use etcd_syncer_command::{output_file, partial_file};
-use etcd_syncer_config::{ClusterConfig, SourceKind};
+use etcd_syncer_base::text::Message;
+use etcd_syncer_command::files::{output_file, partial_file};
+use etcd_syncer_command::old_primary::primary_status::require_one_cluster;
+use etcd_syncer_config::{ClusterConfig, OwnLogin, SourceKind};
 use etcd_syncer_model::ledger;
 use etcd_syncer_model::ledger::checkpoint::{Checkpoint, Numbering};
+use etcd_syncer_model::pipeline::plan::auth::UserSelection;
 use etcd_syncer_model::pipeline::reserved;
 use etcd_syncer_model::pipeline::resolve::{
-    DEFAULT_LEASE_TTL_MIN, Digest, DigestKey, PrimaryState, ResolverSettings, Rules,
+    AuthState, DEFAULT_LEASE_TTL_MIN, Digest, DigestKey, PrimaryState, ResolverSettings, Rules,
 };
 use etcd_syncer_model::pipeline::scope::Scope;
 use etcd_syncer_model::snapshot::{self, Contents, DbFile, LiveKey};
 use etcd_syncer_net::client::Role;
 use etcd_syncer_replica::standby::Space;
-use etcd_syncer_replica::unix_now;
+use etcd_syncer_replica::{StoredOptions, unix_now};
 use etcd_syncer_source::raft::fetch_snapshot::DatabaseOrigin;
-use etcd_syncer_source::seed;
+use etcd_syncer_source::seed::{self, Fetched};
 
+use super::auth::auth_of_seed;
 use super::quota::Usage;
 
 #[derive(Clone, Debug)]
-pub struct SeedOptions {
-    pub from: SeedSource,
-    pub source: SourceKind,
-    pub stream: String,
+pub(super) struct SeedOptions {
+    pub(super) from: SeedSource,
+    pub(super) source: SourceKind,
+    pub(super) stream: String,
     /// The keys to copy. They keep their names.
-    pub scope: Scope,
+    pub(super) scope: Scope,
+    /// The stream's options if it has a partial scope. They are stored with its checkpoint.
+    pub(super) stored: Option<StoredOptions>,
+    /// etcd-syncer's login for the standby.
+    pub(super) login: Result<OwnLogin, Message>,
     /// The name of the standby's site, if it has one.
-    pub site: Option<String>,
+    pub(super) site: Option<String>,
     /// When the primary's site was chosen. A failover must record a later time, whatever its clock.
-    pub primary_chosen_at: Option<u64>,
-    pub output: PathBuf,
+    pub(super) primary_chosen_at: Option<u64>,
+    pub(super) output: PathBuf,
     /// Overwrite `output` if it exists.
-    pub overwrite: bool,
+    pub(super) overwrite: bool,
 }
 
 /// The source of the primary's state.
 #[derive(Clone, Debug)]
-pub enum SeedSource {
+pub(super) enum SeedSource {
     /// A new snapshot of the running primary.
     Primary(Box<ClusterConfig>),
     /// A saved snapshot. The file does not record its cluster id.
@@ -61,25 +68,25 @@ pub enum SeedSource {
 }
 
 #[derive(Clone, Debug, serde::Serialize)]
-pub struct SeedReport {
-    pub file: PathBuf,
-    pub bytes: u64,
-    pub stream: String,
+pub(super) struct SeedReport {
+    pub(super) file: PathBuf,
+    pub(super) bytes: u64,
+    pub(super) stream: String,
     #[serde(serialize_with = "as_text")]
-    pub primary: ClusterId,
+    pub(super) primary: ClusterId,
     /// The position in the primary's log from which the stream resumes.
-    pub index: RaftIndex,
-    pub term: Term,
+    pub(super) index: RaftIndex,
+    pub(super) term: Term,
     /// The revision of both the primary and the standby at that position.
-    pub revision: Revision,
-    pub keys: usize,
-    pub leases: usize,
-    pub users: usize,
+    pub(super) revision: Revision,
+    pub(super) keys: usize,
+    pub(super) leases: usize,
+    pub(super) users: usize,
     /// The `--quota-backend-bytes` that the standby needs.
-    pub quota_bytes: u64,
+    pub(super) quota_bytes: u64,
     /// The peer URLs and the client URLs of the primary's voters.
-    pub primary_peer_urls: Vec<String>,
-    pub primary_endpoints: Vec<String>,
+    pub(super) primary_peer_urls: Vec<String>,
+    pub(super) primary_endpoints: Vec<String>,
 }
 
 impl SeedOptions {
@@ -87,29 +94,30 @@ impl SeedOptions {
     ///
     /// # Errors
     /// [`Fatal`]; no file is created then, and an existing file is left unchanged.
-    pub async fn seed(&self) -> Result<SeedReport, Fatal> {
+    pub(super) async fn seed(&self) -> Result<SeedReport, Fatal> {
         if let SeedSource::Saved { file, .. } = &self.from {
             output_file::check_is_not_input(&self.output, file)?;
         }
         output_file::check(&self.output, self.overwrite)?;
-        let (source, origin) = match &self.from {
+        let (source, fetched) = match &self.from {
             SeedSource::Primary(primary) => {
                 require_one_cluster(primary, None).await?;
                 let file = output_file::unnamed(&self.output)?;
                 let temp_dir = partial_file::directory(&self.output);
-                let origin = seed::fetch(self.source, primary, &file, temp_dir).await?;
+                let fetched = seed::fetch(self.source, primary, &file, temp_dir).await?;
                 let source =
                     DbFile::of(file).map_err(|error| output_file::failed(&self.output, &error))?;
-                (source, origin)
+                (source, fetched)
             }
             SeedSource::Saved { file, key, cluster } => {
-                (open_saved(file.clone(), key.clone()).await?, DatabaseOrigin::of(*cluster))
+                let fetched = Fetched { origin: DatabaseOrigin::of(*cluster), hidden_root: None };
+                (open_saved(file.clone(), key.clone()).await?, fetched)
             }
         };
         let primary_quota = self.primary_quota().await;
         // Another thread writes, so that the caller can report that the command is still working.
         let options = self.clone();
-        tokio::task::spawn_blocking(move || options.write(&source, &origin, primary_quota))
+        tokio::task::spawn_blocking(move || options.write(&source, &fetched, primary_quota))
             .await
             .map_err(|_| Fatal::panicked())?
     }
@@ -140,10 +148,40 @@ impl SeedOptions {
         }
     }
 
+    /// A seed has all of the primary's users, whose permissions apply to every key of the standby.
+    fn check_selection(&self, primary: &AuthState) -> Result<(), Fatal> {
+        let is_all = self.stored.is_none_or(|stored| stored.users == UserSelection::All);
+        if is_all || !primary.is_used() {
+            return Ok(());
+        }
+        Err(fatal![
+            Cause::Usage,
+            "a seed has all of the primary's users, but this stream replicates only some",
+            hint = "if the standby serves only this primary, set users: all in the configuration \
+                    file, or ETCD_SYNCER_USERS=all",
+            hint = "otherwise skip the seed: `etcd-syncer attach` and `etcd-syncer run` fill an \
+                    empty standby"
+        ]
+        .with_id("seed-has-all-users"))
+    }
+
+    /// The stream's records apart from its checkpoint and its ledger.
+    fn other_records(&self) -> impl Iterator<Item = (Bytes, Bytes)> {
+        let stream = &self.stream;
+        let stored = self.stored.filter(|stored| *stored != StoredOptions::default());
+        let chosen_at = self.primary_chosen_at.map(|time| time.to_string());
+        let records = [
+            self.site.clone().map(|name| (reserved::site_key(stream), Bytes::from(name))),
+            chosen_at.map(|time| (reserved::other_open_key(stream), Bytes::from(time))),
+            stored.map(|stored| (reserved::options_key(stream), stored.encode())),
+        ];
+        records.into_iter().flatten()
+    }
+
     fn write(
         &self,
         source: &DbFile,
-        origin: &DatabaseOrigin,
+        Fetched { origin, hidden_root }: &Fetched,
         primary_quota: Option<u64>,
     ) -> Result<SeedReport, Fatal> {
         let unreadable = |error: snapshot::DatabaseError| {
@@ -151,6 +189,8 @@ impl SeedOptions {
         };
         snapshot::check_hash(source).map_err(unreadable)?;
         let mut contents = snapshot::read(source).map_err(unreadable)?;
+        self.check_selection(&contents.auth)?;
+        let auth = auth_of_seed(&contents.auth, *hidden_root, &self.login)?;
         let seed::StartingPoint { source: kind, term } =
             seed::starting_point(self.source, origin, &mut contents)?;
         let state = state(source, &contents).map_err(|error| unreadable(error.into()))?;
@@ -177,15 +217,9 @@ impl SeedOptions {
         drop(state);
         let key = reserved::checkpoint_key(&self.stream);
         records.push((key, Bytes::from(checkpoint.encode())));
-        records.extend(
-            self.site.clone().map(|name| (reserved::site_key(&self.stream), Bytes::from(name))),
-        );
-        if let Some(time) = self.primary_chosen_at {
-            let key = reserved::other_open_key(&self.stream);
-            records.push((key, Bytes::from(time.to_string())));
-        }
+        records.extend(self.other_records());
         let bytes = output_file::write(&self.output, self.overwrite, |out| {
-            snapshot::write_seed(source, &contents, &self.scope, &records, out).map(drop)
+            snapshot::write_seed(source, &contents, &self.scope, &auth, &records, out).map(drop)
         })?;
         let voters = || origin.voters(&contents);
         let is_copied = |live: &LiveKey<'_>| self.scope.contains(live.key);

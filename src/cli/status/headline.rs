@@ -3,33 +3,21 @@
 use std::time::Duration;
 
 use etcd_syncer_base::text::printable;
-use etcd_syncer_command::terminal::Screen;
+use etcd_syncer_command::console::terminal::Screen;
 use etcd_syncer_status::{Page, PhaseName, Severity, State};
 use indicatif::HumanDuration;
 
 pub(super) fn of(page: &Page, screen: Screen) -> String {
+    let headline = &page.verdict.headline;
     let text = match details(page) {
-        Some(details) => format!("{}: {details}", verdict(page)),
-        None => verdict(page).to_owned(),
+        Some(details) => format!("{headline}: {details}"),
+        None => headline.clone(),
     };
     let text = screen.wrapped(&printable(&text), 0);
     match page.verdict.severity {
         Severity::Good => screen.good(&text),
-        Severity::Calm | Severity::Busy => screen.warning(&text),
+        Severity::Busy => screen.warning(&text),
         Severity::Bad => screen.bad(&text),
-    }
-}
-
-/// An instance of an earlier version sends no headline.
-fn verdict(page: &Page) -> &str {
-    if !page.verdict.headline.is_empty() {
-        &page.verdict.headline
-    } else if page.not_in_sync.is_none() {
-        State::InSync.headline()
-    } else if page.phase == PhaseName::Waiting {
-        State::Unknown.headline()
-    } else {
-        "Not in sync"
     }
 }
 
@@ -78,7 +66,7 @@ fn primary_name(page: &Page) -> &str {
 }
 
 fn lag(page: &Page) -> String {
-    match page.lag.as_ref().filter(|lag| lag.unknown.is_none()) {
+    match page.known_lag() {
         None => "unknown".to_owned(),
         Some(lag) if lag.entries == 0 && lag.seconds <= 0.0 => "0 s".to_owned(),
         Some(lag) => time(lag.seconds),

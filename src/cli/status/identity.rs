@@ -15,8 +15,7 @@ pub(super) struct Expected {
 }
 
 impl Expected {
-    /// One common URL identifies a cluster, because members get replaced. Older versions report no
-    /// `endpoints`.
+    /// One common URL identifies a cluster, because members get replaced.
     pub(super) fn mismatch(&self, stream: &str, endpoints: &[String]) -> Option<Message> {
         if let Some(expected) = self.stream.as_ref().filter(|expected| *expected != stream) {
             let found = stream.in_quotes();
@@ -24,8 +23,7 @@ impl Expected {
             return Some(message!["runs stream {found}, not {expected}"]);
         }
         let is_used = |url: &String| endpoints.iter().any(|used| address(used) == address(url));
-        let unused =
-            self.clusters.iter().filter(|urls| !endpoints.is_empty() && !urls.iter().any(is_used));
+        let unused = self.clusters.iter().filter(|urls| !urls.iter().any(is_used));
         let url = unused.flatten().next()?;
         Some(message!["is not configured for the cluster at {url}"])
     }
@@ -49,7 +47,6 @@ mod tests {
         };
         for (stream, endpoints, is_match) in [
             ("orders", "https://b:1 http://a:2 http://a:3", true),
-            ("orders", "", true),
             ("billing", "http://a:1 http://b:1", false),
             ("orders", "http://a:1", false),
             ("orders", "http://c:1 http://b:1", false),

@@ -7,8 +7,8 @@ use std::time::{Duration, UNIX_EPOCH};
 use etcd_syncer_base::etcd::url::canonical;
 use etcd_syncer_base::text::plural::pluralize;
 use etcd_syncer_base::text::{Escape as _, Message, message};
+use etcd_syncer_command::console::terminal::Screen;
 use etcd_syncer_command::sites::table::site_table;
-use etcd_syncer_command::terminal::Screen;
 use etcd_syncer_replica::OUT_OF_REACH;
 use etcd_syncer_status::{CheckPage, EventPage, Page, PhaseName, SnapshotPage, State};
 use indicatif::{HumanBytes, HumanCount};
@@ -80,7 +80,7 @@ fn details(
         let rows = page.source.rows.iter().filter(|row| !row.is_warning).tail(free_lines(&lines));
         lines.extend(rows.map(|row| line(screen, &row.label, &row.text)));
     }
-    lines.extend(notes.iter().chain(&warnings(page)).map(|warning| {
+    lines.extend(notes.iter().chain(&warnings(page)).chain(&unverified(page)).map(|warning| {
         let text = screen.wrapped(&warning.with_hint_lines(), INDENT);
         format!("{}     {text}", screen.warning("WARNING"))
     }));
@@ -143,7 +143,7 @@ fn line(screen: Screen, label: &str, text: &Message) -> String {
 
 /// False while the figures about the primary may be outdated.
 fn is_replicating(page: &Page) -> bool {
-    page.lag.as_ref().is_some_and(|lag| lag.unknown.is_none())
+    page.known_lag().is_some()
 }
 
 fn sync_state(page: &Page, detail: Detail, screen: Screen) -> Message {
@@ -392,11 +392,20 @@ fn event_line(event: &EventPage) -> String {
         times => format!(" ({times} times)"),
     };
     let ago = time(event.seconds_ago);
-    format!("{ago} ago{times}: {}", event.readable().cause())
+    format!("{ago} ago{times}: {}", event.sentence.cause())
+}
+
+/// The reminders of certificate verification that the operator has disabled.
+fn unverified(page: &Page) -> Vec<Message> {
+    let connections = page.certificates.iter().filter(|connection| !connection.is_verified);
+    let names = connections.map(|connection| &connection.link).filter(|name| *name != "status");
+    names
+        .map(|name| message!["certificate verification is disabled for {name} connections"])
+        .collect()
 }
 
 /// The problems that need an operator, and that the verdict does not report.
-fn warnings(page: &Page) -> Vec<Message> {
+pub(super) fn warnings(page: &Page) -> Vec<Message> {
     let mut warnings: Vec<Message> = page
         .source
         .rows
@@ -426,19 +435,12 @@ fn warnings(page: &Page) -> Vec<Message> {
         ]);
     }
     for connection in &page.certificates {
-        let name = &connection.link;
-        if !connection.is_verified && name != "status" {
-            warnings.push(message!["certificate verification is disabled for {name} connections"]);
-        }
         let alarm = connection.alarm.clone();
         warnings.extend(alarm.filter(|alarm| !warnings.contains(alarm)));
     }
     let Some(users) = &page.standby_users else {
         return warnings;
     };
-    if let Some(why) = &users.enable_pending {
-        warnings.push(message!["auth is not enabled on the standby: ", why]);
-    }
     for user in &users.not_carried {
         let name = user.user.in_quotes();
         warnings.push(message!["user {name} cannot log in to the standby: ", user.why]);

@@ -8,6 +8,7 @@ mod instance_fetch;
 mod instance_text;
 mod overview_fetch;
 mod overview_text;
+mod problem;
 mod wait;
 
 use std::io::{self, IsTerminal, Write};
@@ -18,14 +19,14 @@ use std::time::Duration;
 use clap::parser::ValueSource;
 use etcd_syncer_base::exit::{Cause, Exit, Fatal};
 use etcd_syncer_base::text::{Message, message};
-use etcd_syncer_command::option_sources::Sources;
-use etcd_syncer_command::output::{ignore_broken_pipe, output_error};
+use etcd_syncer_command::arguments::option_sources::Sources;
+use etcd_syncer_command::console::output::{ignore_broken_pipe, output_error};
+use etcd_syncer_command::console::terminal::Screen;
 use etcd_syncer_command::sites::direction::Pair;
 use etcd_syncer_command::sites::table::site_table;
-use etcd_syncer_command::terminal::Screen;
 use etcd_syncer_config::{PrimaryArgs, STATUS_ADDRESS, STATUS_URL, StandbyArgs, StreamName};
 use etcd_syncer_net::client::log_if_slow;
-use etcd_syncer_status::{Page, SitePage};
+use etcd_syncer_status::SitePage;
 use futures_util::future::join_all;
 use serde_json::json;
 use tokio::time::Instant;
@@ -64,6 +65,9 @@ pub(super) struct Args {
     /// Wait until the standby is in sync, and the archive is restorable without an error.
     #[arg(long)]
     wait: bool,
+    /// Also exit with code 1, or keep waiting, while there is a warning that needs action.
+    #[arg(long)]
+    strict: bool,
     /// Also show the log's indexes and headroom, the last check, and recent events.
     #[arg(long)]
     verbose: bool,
@@ -163,10 +167,12 @@ pub(super) fn main(args: &Args, sources: &Sources) -> Result<Exit, Fatal> {
             continue;
         }
         if !args.watch {
-            if rendered.is_err() && !args.json {
-                runtime.block_on(print_roles(sources))?;
-            }
-            let Rendered { text, exit, .. } = rendered?;
+            let Rendered { text, exit, .. } = match rendered {
+                Err(error) if !args.json && runtime.block_on(print_roles(sources))? => {
+                    return Err(Fatal { cause: Cause::Failed, ..error });
+                }
+                rendered => rendered?,
+            };
             ignore_broken_pipe(writeln!(out, "{text}"))?;
             return Ok(exit);
         }
@@ -186,7 +192,7 @@ fn reason_to_wait(rendered: &Result<Rendered, Fatal>) -> Option<Message> {
     match rendered {
         Ok(rendered) if matches!(rendered.exit, Exit::Ok) => rendered.reason.clone(),
         Ok(rendered) => {
-            let of_table = || message!["not all streams are in sync"];
+            let of_table = || message!["not all streams are in sync, or one has a problem"];
             Some(rendered.reason.clone().unwrap_or_else(of_table))
         }
         Err(error) if error.message.id() == Some(OTHER_INSTANCE) => None,
@@ -194,23 +200,23 @@ fn reason_to_wait(rendered: &Result<Rendered, Fatal>) -> Option<Message> {
     }
 }
 
-/// Without an instance, the operator still needs to know which site is the primary.
-async fn print_roles(sources: &Sources) -> Result<(), Fatal> {
+/// Without an instance, the operator still needs to know which site is the primary. Returns true
+/// if both accept writes.
+async fn print_roles(sources: &Sources) -> Result<bool, Fatal> {
+    let mut has_split_brain = false;
     let text = match Pair::of(sources) {
-        Ok(None) => return Ok(()),
+        Ok(None) => return Ok(false),
         Ok(Some(mut pair)) => {
             let survey = pair.survey().await;
             let advice = pair.connections.complete(&pair.advice(&survey)).with_hint_lines();
-            let headline = if survey.has_split_brain() {
-                "SPLIT BRAIN: both clusters accept writes, and "
-            } else {
-                ""
-            };
+            has_split_brain = survey.has_split_brain();
+            let headline =
+                if has_split_brain { "SPLIT BRAIN: both clusters accept writes, and " } else { "" };
             format!("{headline}{advice}\n\n{}\n", site_table(&SitePage::both(&survey)))
         }
         Err(error) => message!["cannot read the roles: ", error].with_hint_lines(),
     };
-    ignore_broken_pipe(writeln!(io::stdout(), "{text}"))
+    ignore_broken_pipe(writeln!(io::stdout(), "{text}")).map(|()| has_split_brain)
 }
 
 fn view(args: &Args, sources: &Sources) -> Result<View, Fatal> {
@@ -252,9 +258,10 @@ fn standbys_of(files: &[PathBuf]) -> Result<Vec<Standby>, Fatal> {
     let mut standbys: Vec<Standby> = Vec::new();
     for path in files {
         let file: ConfiguredStream = parse::from_file(path, &super::command())?;
-        let config = file.standby.check().map_err(|error| {
-            Fatal::from(error).with_detail(&format!(" (in {})", path.display()))
-        })?;
+        let config = file
+            .standby
+            .check()
+            .map_err(|error| error.with_detail(&format!(" (in {})", path.display())))?;
         let is_same = |standby: &&mut Standby| {
             let mut endpoints = standby.endpoints().iter();
             endpoints.any(|url| config.endpoints.contains(url))
@@ -307,16 +314,20 @@ async fn render(args: &Args, view: &View, client: &StatusClient) -> Result<Rende
                 let detail = if args.verbose { Detail::Verbose } else { Detail::Brief };
                 instance_text::of(&page, &warnings, detail, screen)
             };
-            let exit = exit(&page);
+            let problem =
+                problem::of(&page, args.strict).or_else(|| warnings.pop().filter(|_| args.strict));
+            let failure = page.not_in_sync.or(problem);
+            let exit = if failure.is_some() { Exit::Negative } else { Exit::Ok };
             let of_archive = page.archive.and_then(|archive| archive.problem);
             let of_archive = of_archive.map(|problem| {
                 message!["the standby is in sync, but the archive is not: ", problem]
             });
-            Ok(Rendered { text, exit, reason: page.not_in_sync.or(of_archive) })
+            Ok(Rendered { text, exit, reason: failure.or(of_archive) })
         }
         View::Standby(standby) => {
             let overview =
-                log_if_slow("reading the streams", standby.overview(client, address)).await?;
+                log_if_slow("reading the streams", standby.overview(client, address, args.strict))
+                    .await?;
             let text = if args.json { pretty(&overview)? } else { overview.table(screen) };
             Ok(Rendered { text, exit: overview.exit(), reason: None })
         }
@@ -331,7 +342,7 @@ async fn render_standbys(
     client: &StatusClient,
 ) -> Result<Rendered, Fatal> {
     let address = &args.address.listen_status;
-    let queries = standbys.iter().map(|standby| standby.overview(client, address));
+    let queries = standbys.iter().map(|standby| standby.overview(client, address, args.strict));
     let overviews = log_if_slow("reading the streams", join_all(queries)).await;
     let mut tables = Vec::new();
     let mut objects = Vec::new();
@@ -357,14 +368,6 @@ async fn render_standbys(
 
 fn pretty(value: &impl serde::Serialize) -> Result<String, Fatal> {
     serde_json::to_string_pretty(value).map_err(|error| output_error(error.into()))
-}
-
-/// The exit code tells scripts whether the standby is in sync.
-fn exit(page: &Page) -> Exit {
-    match page.not_in_sync {
-        None => Exit::Ok,
-        Some(_) => Exit::Negative,
-    }
 }
 
 #[cfg(test)]

@@ -63,6 +63,7 @@ impl Standby {
         &self,
         client: &StatusClient,
         address: &str,
+        is_strict: bool,
     ) -> Result<Overview, Fatal> {
         let failed = |failure: Failure| Fatal {
             cause: Cause::CannotTell,
@@ -81,7 +82,7 @@ impl Standby {
                 let lag = revisions_behind(&stored, &primary);
                 let configured = self.expected.iter().find(|stream| stream.name == stored.name);
                 let address = configured.map_or(address, |stream| &stream.status_address);
-                let writer = find_active(client, &stored, address, &standby).await;
+                let writer = find_active(client, &stored, address, &standby, is_strict).await;
                 Stream {
                     lag_unknown: lag.as_ref().err().cloned(),
                     lag_revisions: lag.ok(),
@@ -157,6 +158,7 @@ async fn find_active(
     stream: &StoredStream,
     given: &str,
     standby: &str,
+    is_strict: bool,
 ) -> Result<WriterStatus, Message> {
     if !stream.is_locked {
         return Err("no instance is running".into());
@@ -179,7 +181,7 @@ async fn find_active(
         match page {
             Ok(page) if page.stream != stream.name => {}
             Ok(page) if page.standby_cluster_id.as_deref() == Some(standby) => {
-                return Ok(writer_status(page, address));
+                return Ok(writer_status(page, address, is_strict));
             }
             // An instance reports the standby's id only after it has reached the primary.
             Ok(page)
@@ -187,7 +189,7 @@ async fn find_active(
                     && page.phase != PhaseName::Waiting
                     && stream.status_addresses.contains(&address) =>
             {
-                found = Ok(writer_status(page, address));
+                found = Ok(writer_status(page, address, is_strict));
             }
             Err(error) if address == first && found.is_err() => found = Err(error.message),
             Ok(_) | Err(_) => {}
@@ -196,13 +198,15 @@ async fn find_active(
     found
 }
 
-fn writer_status(page: Page, address: String) -> WriterStatus {
-    let lag = page.lag.filter(|lag| lag.unknown.is_none());
+fn writer_status(page: Page, address: String, is_strict: bool) -> WriterStatus {
+    let problem = super::problem::of(&page, is_strict);
+    let lag_entries = page.known_lag().map(|lag| lag.entries);
     WriterStatus {
         url: canonical(&page.url),
         status_address: address,
         not_in_sync: page.not_in_sync,
-        lag_entries: lag.map(|lag| lag.entries),
+        problem,
+        lag_entries,
         check: page.check,
     }
 }

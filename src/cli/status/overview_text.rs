@@ -1,11 +1,9 @@
 //! Formats the streams of a standby as a table with one line each, or as JSON. Pure.
 
-use std::fmt::Write as _;
-
 use etcd_syncer_base::exit::Exit;
 use etcd_syncer_base::text::plural::pluralize;
 use etcd_syncer_base::text::{Message, printable};
-use etcd_syncer_command::terminal::Screen;
+use etcd_syncer_command::console::terminal::{self, Screen};
 use etcd_syncer_status::{CheckPage, StoredState, StoredStream};
 use serde::Serialize;
 
@@ -36,6 +34,8 @@ pub(super) struct WriterStatus {
     pub(super) url: String,
     pub(super) status_address: String,
     pub(super) not_in_sync: Option<Message>,
+    /// Why the command fails even if the stream is in sync.
+    pub(super) problem: Option<Message>,
     pub(super) lag_entries: Option<u64>,
     pub(super) check: Option<CheckPage>,
 }
@@ -86,7 +86,9 @@ impl InSync {
 impl Overview {
     /// The exit code for the worst stream. Promoted streams are ignored.
     pub(super) fn exit(&self) -> Exit {
+        let mut writers = self.streams.iter().flat_map(|stream| &stream.writer);
         match self.rows().iter().map(|row| row.in_sync).max() {
+            _ if writers.any(|writer| writer.problem.is_some()) => Exit::Negative,
             Some(InSync::Yes) => Exit::Ok,
             Some(InSync::Unknown) => Exit::Unknown,
             Some(InSync::No | InSync::Promoted) | None => Exit::Negative,
@@ -107,29 +109,13 @@ impl Overview {
 
     pub(super) fn table(&self, screen: Screen) -> String {
         let rows = self.rows();
-        let mut widths = HEADINGS.map(str::len);
+        let mut cells = Vec::from_iter(rows.first().map(|_| HEADINGS.map(str::to_owned)));
         for row in &rows {
-            for (width, cell) in widths.iter_mut().zip(&row.cells) {
-                *width = cell.chars().count().max(*width);
-            }
+            let mut painted = row.cells.clone();
+            painted[1] = row.in_sync.paint(screen, &painted[1]);
+            cells.push(painted);
         }
-        let line = |cells: [&str; HEADINGS.len()], in_sync: InSync| {
-            let mut line = String::new();
-            for (column, (cell, width)) in cells.into_iter().zip(widths).enumerate() {
-                let gap = width + 2 - cell.chars().count();
-                let cell = match column {
-                    1 => in_sync.paint(screen, cell),
-                    _ => cell.to_owned(),
-                };
-                // Writing to a String cannot fail.
-                let _ = write!(line, "{cell}{:gap$}", "");
-            }
-            line.trim_end().to_owned()
-        };
-        let mut lines = Vec::from_iter(rows.first().map(|_| line(HEADINGS, InSync::Promoted)));
-        for row in &rows {
-            lines.push(line(row.cells.each_ref().map(String::as_str), row.in_sync));
-        }
+        let mut lines = terminal::table(&cells);
         lines.push(self.summary(&rows));
         lines.join("\n")
     }
@@ -164,7 +150,7 @@ impl Stream {
             }
             (_, Some(writer)) => match &writer.not_in_sync {
                 Some(why) => verdict(InSync::No, why.cause()),
-                None => verdict(InSync::Yes, ""),
+                None => verdict(InSync::Yes, writer.problem.as_ref().map_or("", Message::cause)),
             },
             (_, None) if !self.stored.is_locked => verdict(InSync::No, error),
             (StoredState::Installing, None) => verdict(InSync::No, "a snapshot is being installed"),
@@ -234,6 +220,7 @@ mod tests {
                 url: "http://l1:2390".to_owned(),
                 status_address: "l1:2391".to_owned(),
                 not_in_sync: None,
+                problem: None,
                 lag_entries: Some(0),
                 check: None,
             }),
@@ -275,6 +262,10 @@ mod tests {
         case("no stream", Vec::new(), &[]);
         case("only a promoted stream", vec![promoted()], &[]);
         case("the others are in sync", vec![in_sync(), promoted()], &[]);
+        let misrouted = stream("misrouted", |stream| {
+            stream.writer.as_mut().unwrap().problem = Some("clients use the standby".into());
+        });
+        case("a stream is in sync, but has a problem", vec![in_sync(), misrouted], &[]);
         let unknown = vec![
             in_sync(),
             silent("locked", Streaming, true),

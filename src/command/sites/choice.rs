@@ -45,7 +45,7 @@ impl Choice<'_> {
             TxnOp::put(reserved::open_key(stream), &*time, None),
             TxnOp::put(reserved::guard_key(stream), self.policy.encode(), None),
         ];
-        if self.survey.topology.records_choices {
+        if self.survey.topology.is_pair() {
             writes.push(TxnOp::put(
                 reserved::site_key(stream),
                 &*self.survey[self.chosen].name,

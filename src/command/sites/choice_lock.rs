@@ -9,7 +9,7 @@ use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_net::client::{Cluster, Failure};
 use etcd_syncer_replica::LeaseSignal;
 
-use crate::held_lease_signals::HeldLeaseSignals;
+use crate::stream::held_lease_signals::HeldLeaseSignals;
 
 /// The lock of a killed command expires within this time.
 const WAIT_MAX: Duration = Duration::from_secs(10);

@@ -7,7 +7,7 @@ use etcd_syncer_config::{Direction, PrimaryArgs, StandbyArgs, StreamName};
 use etcd_syncer_net::client::log_if_slow;
 use etcd_syncer_roles::{Contents, End, Survey};
 
-use crate::option_sources::Sources;
+use crate::arguments::option_sources::Sources;
 use crate::sites::Surveyor;
 
 #[derive(Debug, clap::Args)]
@@ -85,7 +85,7 @@ impl Pair {
         let stream = given.or_else(|| sources.stream()).unwrap_or(args.stream.name);
         let primary = args.primary.check(args.standby.min_version())?;
         let standby = args.standby.check()?;
-        let surveyor = if standby.topology().writes_to_primary {
+        let surveyor = if standby.topology().writes_to_primary() {
             Surveyor::of_any_stream(primary.as_ref(), &standby)
         } else {
             Surveyor::new(primary.as_ref(), &standby, &stream)
@@ -99,7 +99,7 @@ impl Pair {
 
     /// The commands that change the roles need the file of the replication between the sites.
     pub fn advice(&self, survey: &Survey) -> Message {
-        if self.connections.standby.topology().writes_to_primary {
+        if self.connections.standby.topology().writes_to_primary() {
             survey.summary()
         } else {
             survey.advice()
@@ -124,7 +124,8 @@ pub fn choose(wanted: &Wanted<'_>, sources: &Sources) -> Result<End, Fatal> {
         if let Wanted::To(_) = wanted {
             return usage(message![
                 "no sites are configured",
-                hint = "pass a file that has `sites:` with --config"
+                hint = "pass a file that has `sites:` with --config",
+                hint = "to convert a flat configuration, see flat-files.md"
             ]);
         }
         return Ok(End::Source);

@@ -19,7 +19,9 @@ use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use tokio::time::{sleep, timeout};
 
 use super::record_history::{parse_time, value_at};
-use crate::freeze_alarms::{is_out_of_space, nospace_lifts_corrupt, write_blocking_members};
+use crate::old_primary::freeze_alarms::{
+    is_out_of_space, nospace_lifts_corrupt, write_blocking_members,
+};
 
 /// How long the member that responded last is asked alone.
 const HEAD_START: Duration = Duration::from_millis(300);

@@ -102,7 +102,7 @@ impl Surveyor {
             return;
         };
         let lacks_records = source.contents == Contents::Data && target.contents == Contents::Data;
-        if !survey.topology.follows_roles || !lacks_records || survey.roles() != Roles::Undecided {
+        if !survey.topology.is_pair() || !lacks_records || survey.roles() != Roles::Undecided {
             return;
         }
         let search = future::try_join(
@@ -149,8 +149,9 @@ impl Surveyor {
                 [&source, &target].map(|site| Some(site.as_ref().ok()?.state.cluster));
             let mut source = source.and_then(|reading| reading.checked(target_id));
             let target = target.and_then(|reading| reading.checked(source_id));
-            let topology = Topology::of(self.target.site.as_deref());
-            if !topology.identifies_by_name
+            let topology =
+                if self.target.site.is_some() { Topology::Pair } else { Topology::OneWay };
+            if !topology.is_pair()
                 && let (Ok(found), Ok(target)) = (&source, &target)
             {
                 source = of_this_pair(*found, target.cluster);

@@ -11,6 +11,7 @@ use etcd_syncer_net::client::{Cluster, Failure, Role};
 use tokio::time::sleep;
 
 use super::GuardContext;
+use super::duties::OldPrimaryFinding;
 use super::examine::OldPrimaryMembers;
 
 /// Each check costs the old primary a password hash, and a line in its log.
@@ -31,7 +32,8 @@ pub(super) async fn run(
     loop {
         let duties = *context.duties.borrow();
         let mut pause = WHILE_UNREACHABLE;
-        if duties.policy != Some(GuardPolicy::Freeze) || duties.is_released() {
+        if duties.policy != Some(GuardPolicy::Freeze) || duties.finding == OldPrimaryFinding::Reused
+        {
             context.page.send_modify(|page| page.login_error = None);
         } else if let Some(member) = members.serving() {
             // A new session, because a token can outlast its password.

@@ -2,24 +2,21 @@
 //! IO.
 
 use etcd_syncer_base::text::{Message, message};
-use etcd_syncer_command::freeze_alarms::nospace_lifts_corrupt;
-use etcd_syncer_command::old_primary::{Identity, Replaced, UNKNOWN_CLUSTER};
-use etcd_syncer_command::primary_status::{
+use etcd_syncer_command::old_primary::identity_and_leases::{Identity, Replaced, UNKNOWN_CLUSTER};
+use etcd_syncer_command::old_primary::primary_status::{
     Patience, PrimaryMembers, PrimaryStatus, ReportedStatus, Status,
 };
 use etcd_syncer_command::sites::Surveyor;
 use etcd_syncer_config::ClusterConfig;
 use etcd_syncer_model::ledger::HistorySample;
-use etcd_syncer_model::pipeline::freeze;
 use etcd_syncer_net::client::auth_session::AuthSession;
 use etcd_syncer_net::client::{Cluster, Failure};
 use etcd_syncer_roles::Survey;
 use etcd_syncer_status::Writability;
 use tokio::sync::watch;
-use tokio::time::Instant;
 
 use super::GuardContext;
-use super::exit_condition::OldPrimaryFinding;
+use super::duties::OldPrimaryFinding;
 
 pub(super) struct OldPrimaryMembers {
     members: PrimaryMembers,
@@ -80,7 +77,7 @@ impl OldPrimaryMembers {
         };
         let mut is_excused = false;
         let found = if primary.writability() == Writability::FROZEN {
-            Ok(Examination::of_frozen(status))
+            Ok(Examination::FROZEN)
         } else {
             // A rejoin ends its signal after it has written the records, so they are read last.
             is_excused = is_rejoining.await;
@@ -105,21 +102,13 @@ impl Examination {
         detail: None,
     };
 
+    const FROZEN: Self =
+        Self { finding: OldPrimaryFinding::Frozen, writability: Writability::FROZEN, detail: None };
+
     fn reused() -> Self {
         Self {
             finding: OldPrimaryFinding::Reused,
             writability: Writability::default(),
-            detail: None,
-        }
-    }
-
-    fn of_frozen(status: &Status) -> Self {
-        // An operator clears an alarm that etcd has raised itself.
-        let is_own = status.frozen_by.iter().any(|by| freeze::is_member(*by));
-        let can_unfreeze = nospace_lifts_corrupt(&status.version) || !is_own;
-        Self {
-            finding: OldPrimaryFinding::Frozen { can_unfreeze },
-            writability: Writability::FROZEN,
             detail: None,
         }
     }
@@ -136,9 +125,8 @@ impl Examination {
         if primary.writability() == Writability::UNVERIFIABLE {
             return Self::unverifiable(primary.problems());
         }
-        let since = Instant::now();
         Self {
-            finding: OldPrimaryFinding::Unreachable { since },
+            finding: OldPrimaryFinding::Unreachable,
             writability: primary.writability(),
             detail: Some(primary.problems()),
         }

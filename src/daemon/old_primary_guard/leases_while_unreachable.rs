@@ -11,7 +11,9 @@ use std::time::Duration;
 
 use etcd_syncer_base::etcd::ids::LeaseId;
 use etcd_syncer_base::text::{Escape as _, message};
-use etcd_syncer_command::lease_renewal_inference::{AWAITED_TTL_MAX, RenewalDetector, seconds};
+use etcd_syncer_command::old_primary::lease_renewal_inference::{
+    AWAITED_TTL_MAX, RenewalDetector, seconds,
+};
 use etcd_syncer_net::client::{Cluster, Failure};
 use etcd_syncer_status::LeaseLeftBehind;
 use tokio::time::{Instant, sleep, sleep_until};

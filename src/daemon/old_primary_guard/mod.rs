@@ -1,19 +1,19 @@
 //! Guards the old primary after a promotion has ended replication. The daemon does this because it
-//! outlives the promoting command. The submodules freeze the old primary again, renew the leases of
-//! clients that stayed there, and decide when the instance may exit. IO.
+//! outlives the promoting command. The submodules freeze the old primary again, and renew the
+//! leases of clients that stayed there. IO.
 //!
 //! ```text
-//! replication ends --> promoting --> promoted: guard the old primary --> exit (or stay)
+//! replication ends --> promoting --> promoted: guard the old primary
 //!        ^                 |                         |
-//!        +---- aborted ----+---- made a standby again by `switch --back`
+//!        +---- aborted ----+-------------------------+ a standby again
 //! ```
 //!
-//! The promotion stores the guard policy in a key of the new primary; `switch --back` and `promote
-//! --forget` delete that key. A restarted or second instance therefore behaves the same.
+//! The promotion stores the guard policy in a key of the new primary; `rejoin` and `promote
+//! --forget` end it there. A restarted or second instance therefore behaves the same.
 
 mod check_login;
+mod duties;
 mod examine;
-mod exit_condition;
 mod leases_while_unreachable;
 mod refreeze;
 mod rejected_writes;
@@ -30,7 +30,7 @@ use etcd_syncer_net::client::{Cluster, Role};
 use etcd_syncer_status::PromotionPage;
 use tokio::sync::watch;
 
-use self::exit_condition::GuardDuties;
+use self::duties::GuardDuties;
 
 pub(super) use self::start_and_end::Next;
 

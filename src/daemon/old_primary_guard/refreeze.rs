@@ -5,8 +5,8 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use etcd_syncer_base::exit::{Cause, Fatal};
-use etcd_syncer_command::freeze_alarms::Freezing as _;
-use etcd_syncer_command::old_primary;
+use etcd_syncer_command::old_primary::freeze_alarms::Freezing as _;
+use etcd_syncer_command::old_primary::identity_and_leases;
 use etcd_syncer_command::sites::Surveyor;
 use etcd_syncer_model::pipeline::freeze::{self, GuardPolicy};
 use etcd_syncer_net::client::{Cluster, Failure};
@@ -16,8 +16,8 @@ use etcd_syncer_roles::{End, Survey};
 use etcd_syncer_status::OldPrimaryState;
 
 use super::GuardContext;
+use super::duties::OldPrimaryFinding;
 use super::examine::{Examination, OldPrimaryMembers};
-use super::exit_condition::OldPrimaryFinding;
 
 /// Writes that the old primary acknowledges within this time are lost.
 const POLL_TO_FREEZE: Duration = Duration::from_millis(200);
@@ -28,7 +28,7 @@ const POLL_TO_ALERT: Duration = Duration::from_secs(1);
 pub(super) async fn guard(context: &GuardContext<'_>, members: &OldPrimaryMembers) -> Infallible {
     let mut new = EtcdStandby::new(context.new_cluster());
     let sample = loop {
-        match old_primary::read_sample(&mut new, context.stream).await {
+        match identity_and_leases::read_sample(&mut new, context.stream).await {
             Ok(sample) => break sample,
             Err(failure) => tracing::warn!(%failure, "cannot guard the old primary, retrying"),
         }
@@ -36,7 +36,7 @@ pub(super) async fn guard(context: &GuardContext<'_>, members: &OldPrimaryMember
         tokio::time::sleep(POLL_TO_ALERT).await;
     };
     loop {
-        let before = context.duties.borrow().finding();
+        let before = context.duties.borrow().finding;
         let rejoining = async {
             before != OldPrimaryFinding::Writable && is_rejoining(context, &mut new).await
         };
@@ -73,7 +73,7 @@ pub(super) async fn guard(context: &GuardContext<'_>, members: &OldPrimaryMember
     }
 }
 
-/// True while `switch --back` has unfrozen the old primary, and is about to write its checkpoint.
+/// True while `rejoin` has unfrozen the old primary, and is about to write its checkpoint.
 /// If the new primary cannot be read, a writable old primary counts as a split brain.
 async fn is_rejoining(context: &GuardContext<'_>, new: &mut EtcdStandby) -> bool {
     let name = context.last.primary.to_string();
@@ -83,11 +83,11 @@ async fn is_rejoining(context: &GuardContext<'_>, new: &mut EtcdStandby) -> bool
 }
 
 fn report(context: &GuardContext<'_>, examination: &Examination) {
-    context.duties.send_modify(|duties| duties.record(examination.finding));
+    context.duties.send_modify(|duties| duties.finding = examination.finding);
     let state = match examination.finding {
         OldPrimaryFinding::Pending | OldPrimaryFinding::Unverifiable => OldPrimaryState::Unknown,
-        OldPrimaryFinding::Unreachable { .. } => OldPrimaryState::Unreachable,
-        OldPrimaryFinding::Frozen { .. } => OldPrimaryState::Frozen,
+        OldPrimaryFinding::Unreachable => OldPrimaryState::Unreachable,
+        OldPrimaryFinding::Frozen => OldPrimaryState::Frozen,
         OldPrimaryFinding::Writable => OldPrimaryState::Writable,
         OldPrimaryFinding::Reused => OldPrimaryState::Released,
     };

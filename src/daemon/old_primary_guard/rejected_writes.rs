@@ -4,11 +4,11 @@ use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::time::Duration;
 
-use etcd_syncer_command::client_activity::ClientActivity;
+use etcd_syncer_command::old_primary::client_activity::ClientActivity;
 use etcd_syncer_config::ClusterConfig;
 
 use super::GuardContext;
-use super::exit_condition::OldPrimaryFinding;
+use super::duties::OldPrimaryFinding;
 
 const READ_EVERY: Duration = Duration::from_secs(3);
 /// The readings of the last 15 s.
@@ -19,8 +19,8 @@ pub(super) async fn publish(context: &GuardContext<'_>, primary: &ClusterConfig)
     let mut readings = VecDeque::new();
     loop {
         tokio::time::sleep(READ_EVERY).await;
-        let finding = context.duties.borrow().finding();
-        if matches!(finding, OldPrimaryFinding::Frozen { .. }) {
+        let finding = context.duties.borrow().finding;
+        if finding == OldPrimaryFinding::Frozen {
             readings.push_back(ClientActivity::read(&members).await);
         } else {
             readings.clear();

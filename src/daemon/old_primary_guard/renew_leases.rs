@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use etcd_syncer_base::etcd::ids::LeaseId;
 use etcd_syncer_base::text::{ToMessage as _, message};
-use etcd_syncer_command::lease_renewal_inference::RenewalDetector;
-use etcd_syncer_command::old_primary::observe_leases;
+use etcd_syncer_command::old_primary::identity_and_leases::observe_leases;
+use etcd_syncer_command::old_primary::lease_renewal_inference::RenewalDetector;
 use etcd_syncer_net::client::{Cluster, Failure};
 use etcd_syncer_replica::LeaseSignal;
 use etcd_syncer_replica::standby::EtcdStandby;
@@ -22,8 +22,8 @@ use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
 use tokio::time::Instant;
 
 use super::GuardContext;
+use super::duties::OldPrimaryFinding;
 use super::examine::OldPrimaryMembers;
-use super::exit_condition::OldPrimaryFinding;
 use super::leases_while_unreachable::{
     LISTED_LEASES, Outage, SILENT_AFTER, bridge_silence, listed_keys,
 };
@@ -132,10 +132,10 @@ async fn retry(context: &GuardContext<'_>, new: &Cluster, failure: &Failure) {
 impl LeaseGuard<'_> {
     async fn protect_without_contact(&mut self) -> Result<(), Failure> {
         let duties = *self.context.duties.borrow();
-        if duties.finding() == OldPrimaryFinding::Pending {
+        if duties.finding == OldPrimaryFinding::Pending {
             return Ok(());
         }
-        if duties.finding() == OldPrimaryFinding::Reused {
+        if duties.finding == OldPrimaryFinding::Reused {
             for lease in self.renewals.suspend(Instant::now()) {
                 self.renewals.forget_client(lease);
             }
@@ -289,8 +289,6 @@ impl LeaseGuard<'_> {
             None => renewals.needs_guard(Instant::now()),
         };
         let expired = self.outage.iter().flat_map(Outage::expired);
-        let duties = &self.context.duties;
-        duties.send_modify(|duties| duties.has_leases = has_leases);
         self.context.page.send_modify(|page| {
             page.leases_left_behind = renewals.left_behind();
             page.awaits_renewals = has_leases && page.leases_left_behind == 0;

@@ -1,5 +1,5 @@
 //! Follows the records of a promotion: starts the guard once the standby is open, and ends it when
-//! the instance exits or resumes replication (`--after-promotion`). IO.
+//! the instance resumes replication. IO.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -7,8 +7,8 @@ use std::time::Duration;
 use etcd_syncer_base::exit::{Cause, Exit, Fatal};
 use etcd_syncer_base::text::{Command, Message, ToMessage, message};
 use etcd_syncer_command::sites::Surveyor;
-use etcd_syncer_command::standby_login::{StandbyConnection, StandbyLogins};
-use etcd_syncer_config::{AfterPromotion, ClusterConfig};
+use etcd_syncer_command::stream::standby_login::{StandbyConnection, StandbyLogins};
+use etcd_syncer_config::ClusterConfig;
 use etcd_syncer_model::ledger::checkpoint::{Promotion, StreamRecord};
 use etcd_syncer_model::pipeline::freeze::GuardPolicy;
 use etcd_syncer_model::pipeline::reserved;
@@ -20,7 +20,7 @@ use etcd_syncer_status::{OldPrimaryState, PromotionPage};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-use super::exit_condition::GuardDuties;
+use super::duties::GuardDuties;
 use super::{GuardContext, check_login, examine, refreeze, rejected_writes, renew_leases};
 use crate::instance::Instance;
 use crate::known_members;
@@ -34,21 +34,12 @@ const FIRST_RESPONSE_WITHIN: Duration = Duration::from_secs(10);
 const RETRY_REFUSED_AFTER: Duration = Duration::from_secs(20);
 /// A command whose signal lease has expired on a busy standby grants it again within this time.
 const COMMAND_ENDED_AFTER: Duration = Duration::from_secs(2);
-/// `switch --back` has finished when the checkpoint has not changed for this long.
+/// `rejoin` has finished when the checkpoint has not changed for this long.
 const REJOINED_AFTER: Duration = Duration::from_secs(10);
 
 pub(crate) enum Next {
     Replicate,
     End(Result<Exit, Fatal>),
-}
-
-enum GuardEnd {
-    /// The promoted cluster is a standby again.
-    IsStandbyAgain,
-    RecordChanged,
-    /// The old primary has, or may have, another use by now. It may even be the live primary.
-    Released,
-    StillReplaced,
 }
 
 /// The stream's records, as read from the standby in one poll.
@@ -149,8 +140,7 @@ impl Instance {
     ) -> Next {
         let mut new = NewPrimary {
             // With a flat file, only the promotion decides.
-            default_policy: if self.context.config.fences_primary
-                && standby.topology().keeps_service_running
+            default_policy: if self.context.config.fences_primary() && standby.topology().is_pair()
             {
                 GuardPolicy::Freeze
             } else {
@@ -162,7 +152,7 @@ impl Instance {
             session: None,
         };
         let records = read_first_records(&mut new, cause).await;
-        // An abort or a failback may have undone the promotion since this instance saw it.
+        // An abort or a rejoin may have undone the promotion since this instance saw it.
         let was_promoted = matches!(cause, Cause::Promoted | Cause::AlreadyPromoted);
         let is_promoting = |records: &Records| {
             records.promotion().is_some()
@@ -187,35 +177,16 @@ impl Instance {
                 }
                 Some(_) | None => sleep(POLL_WHILE_PROMOTING).await,
             }
-            let Some(next) = self.read_records_with_retry(&mut new).await else {
-                return Next::End(ended);
-            };
-            records = next;
+            records = self.read_records_with_retry(&mut new).await;
         };
         self.context.control.report(Event::StandbyOpened);
         tracing::info!("the standby was promoted and accepts writes");
-        let exiting = message![
-            "exiting: the standby was promoted, and the guard of the old primary has ended"
-        ];
-        let message = match self.guard(&mut new, &promotion, records).await {
-            GuardEnd::IsStandbyAgain => {
-                tracing::info!("the cluster is a standby again: resuming replication");
-                return Next::Replicate;
-            }
-            GuardEnd::RecordChanged => return Next::Replicate,
-            GuardEnd::Released => exiting,
-            GuardEnd::StillReplaced => {
-                exiting.with_hint("stop the old primary's members, and do not clear its alarms")
-            }
-        };
-        tracing::info!("{message}");
-        Next::End(if cause.is_fenced() { Ok(Exit::Stopped(cause)) } else { ended })
+        self.guard(&mut new, &promotion, records).await;
+        Next::Replicate
     }
 
-    /// Retries until the records are read. Returns `None` if the cluster rejects both users and the
-    /// instance is configured to exit, as when a promotion has enabled auth and no credentials are
-    /// set.
-    async fn read_records_with_retry(&self, new: &mut NewPrimary) -> Option<Records> {
+    /// Retries until the records are read. The status shows the error meanwhile.
+    async fn read_records_with_retry(&self, new: &mut NewPrimary) -> Records {
         let mut refused_since = None;
         loop {
             let read = new.read().await;
@@ -229,17 +200,10 @@ impl Instance {
                 page.error = error;
             });
             match read {
-                Ok(records) => return Some(records),
-                Err(Failure::Refused(why)) => {
+                Ok(records) => return records,
+                Err(Failure::Refused(_)) => {
                     let since = *refused_since.get_or_insert_with(Instant::now);
                     if since.elapsed() > FIRST_RESPONSE_WITHIN {
-                        if self.context.config.after_promotion == AfterPromotion::Exit {
-                            tracing::warn!(
-                                reason = %self.context.facts().connections.complete(&why),
-                                "cannot guard the old primary"
-                            );
-                            return None;
-                        }
                         sleep(RETRY_REFUSED_AFTER).await;
                     }
                 }
@@ -249,19 +213,11 @@ impl Instance {
         }
     }
 
-    /// Guards the old primary until the instance may exit, or the promoted cluster is a standby
-    /// again.
-    async fn guard(
-        &self,
-        new: &mut NewPrimary,
-        promotion: &Promotion,
-        records: Records,
-    ) -> GuardEnd {
+    /// Guards the old primary until the promoted cluster is a standby again, or has another record.
+    async fn guard(&self, new: &mut NewPrimary, promotion: &Promotion, records: Records) {
         let Some(session) = &new.session else {
-            return GuardEnd::Released;
+            return;
         };
-        let is_planned = promotion.checkpoint.frozen.is_some();
-        let has_endpoints = self.context.config.primary.is_some();
         let context = GuardContext {
             new_primary: session.config.clone(),
             new_id: session.cluster,
@@ -269,12 +225,12 @@ impl Instance {
             stream: &self.context.config.replica.stream,
             default_policy: new.default_policy,
             page: &self.context.facts().promotion,
-            duties: watch::Sender::new(GuardDuties::new(is_planned, records.policy, has_endpoints)),
+            duties: watch::Sender::new(GuardDuties::new(records.policy)),
         };
         self.context.facts().standby.send_replace(Some(context.new_id));
         let standby = new.config.clone();
         tokio::select! {
-            end = self.supervise(new, &context, records) => end,
+            () = self.supervise(new, &context, records) => {}
             never = self.run_duties(&standby, &context) => match never {},
         }
     }
@@ -307,12 +263,7 @@ impl Instance {
         }
     }
 
-    async fn supervise(
-        &self,
-        new: &mut NewPrimary,
-        context: &GuardContext<'_>,
-        first: Records,
-    ) -> GuardEnd {
+    async fn supervise(&self, new: &mut NewPrimary, context: &GuardContext<'_>, first: Records) {
         let mut records = first;
         let mut unchanged: Option<UnchangedCheckpoint> = None;
         let mut command_seen: Option<Instant> = None;
@@ -323,7 +274,7 @@ impl Instance {
             let are_records_lost = context.duties.borrow().policy.is_some()
                 && records.stored.is_none()
                 && !records.is_forgotten
-                && !new.config.topology().records_choices;
+                && !new.config.topology().is_pair();
             // Only the records permit a freeze.
             let policy = records.policy.or(are_records_lost.then_some(GuardPolicy::Alert));
             context.duties.send_modify(|duties| {
@@ -335,23 +286,16 @@ impl Instance {
                 policy == Some(GuardPolicy::Freeze) && self.context.config.primary.is_some();
             context.page.send_modify(|page| {
                 page.keeps_frozen = freezes;
-                let error = are_records_lost.then(lost_records);
+                let error =
+                    are_records_lost.then(|| lost_records(self.context.config.fences_primary()));
                 if let Some(error) = error.as_ref().filter(|_| page.records_error.is_none()) {
                     tracing::error!("{error}");
                 }
                 page.records_error = error;
             });
-            let is_over = !has_command && context.duties.borrow().are_done(Instant::now());
-            if is_over && self.context.config.after_promotion == AfterPromotion::Exit {
-                return if context.duties.borrow().is_released() {
-                    GuardEnd::Released
-                } else {
-                    GuardEnd::StillReplaced
-                };
-            }
             // The cluster was promoted or chosen again, with another ledger.
             if records.promotion().is_some_and(|now| now.checkpoint.ledger != context.last.ledger) {
-                return GuardEnd::RecordChanged;
+                return;
             }
             if let Some(StoredRecord { record: StreamRecord::Following(_), guard }) =
                 &records.stored
@@ -362,24 +306,27 @@ impl Instance {
                     since: Instant::now(),
                 });
                 if records.is_locked || seen.since.elapsed() > REJOINED_AFTER {
-                    return GuardEnd::IsStandbyAgain;
+                    tracing::info!("the cluster is a standby again: resuming replication");
+                    return;
                 }
             }
             sleep(POLL_WHILE_PROMOTED).await;
-            match self.read_records_with_retry(new).await {
-                Some(next) => records = next,
-                None => return GuardEnd::Released,
-            }
+            records = self.read_records_with_retry(new).await;
         }
     }
 }
 
-fn lost_records() -> Message {
+fn lost_records(fences_primary: bool) -> Message {
+    let choose = if fences_primary {
+        Command::syncer("promote --as-is --fence-primary")
+    } else {
+        Command::syncer("promote --as-is --fence-primary=false")
+    };
     message![
         "the promotion's records were deleted in the new primary, so the old primary is only \
          monitored, and can no longer be frozen",
         hint = "check the new primary's data, then restore the guard with ",
-        Command::syncer("promote --as-is"),
+        choose,
         hint = "or end the guard with ",
         Command::syncer("promote --forget")
     ]

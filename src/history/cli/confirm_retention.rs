@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use etcd_syncer_archive::write::confirm_retention;
 use etcd_syncer_base::exit::{Cause, Exit, Fatal, fatal};
-use etcd_syncer_command::output;
+use etcd_syncer_command::console::output;
 
 /// Options of `confirm-retention`.
 #[derive(Debug, clap::Args)]

@@ -10,7 +10,7 @@ use etcd_syncer_base::exit::{Exit, Fatal};
 use etcd_syncer_base::text::Message;
 use etcd_syncer_base::text::plural::pluralize;
 use etcd_syncer_base::time::Timestamp;
-use etcd_syncer_command::output;
+use etcd_syncer_command::console::output;
 use indicatif::HumanBytes;
 use itertools::Itertools as _;
 

@@ -24,7 +24,7 @@ pub struct ReaderArgs {
     #[arg(long, value_name = "ID", value_parser = Timeline::parse)]
     pub(super) timeline: Option<Timeline>,
     /// Evaluate entries as this etcd version does. [default: the recorded versions]
-    #[arg(long, value_name = "VERSION", value_parser = etcd_syncer_command::value_parsers::version)]
+    #[arg(long, value_name = "VERSION", value_parser = etcd_syncer_command::arguments::value_parsers::version)]
     pub(super) primary_version: Option<Version>,
     /// Print JSON.
     #[arg(long)]
@@ -119,7 +119,7 @@ impl SnapshotArgs {
         }
         let opened = reader.url.clone().open(&reader.stream.name);
         opened.map(drop).map_err(|error| {
-            Fatal::from(error).with_hint(
+            error.with_hint(
                 "without an archive, pass a snapshot as --snapshot. A new one from `etcdctl \
                  snapshot save` has the deleted keys too, until etcd's next compaction",
             )
@@ -208,8 +208,8 @@ pub struct KeyArgs {
     /// Select the keys that match P, in which * is any text, slashes included. May be repeated.
     #[arg(long, value_name = "P")]
     pub(super) pattern: Vec<String>,
-    /// Select this Kubernetes namespace, its objects, and the volumes of its claims. May be
-    /// repeated.
+    /// Select this Kubernetes namespace, its objects, the volumes of its claims, and all objects of
+    /// its Helm releases. May be repeated.
     #[arg(long, value_name = "NAME", value_parser = Namespace::parse)]
     pub(super) namespace: Vec<Namespace>,
 }

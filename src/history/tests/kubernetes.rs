@@ -1,13 +1,14 @@
 //! Tests what `history` and `undo` leave to Kubernetes, and what they find outside of a selection.
 
+use etcd_syncer_archive::read::Observer as _;
 use etcd_syncer_base::etcd::revision_range::RevisionRange;
 use etcd_syncer_base::time::Timestamp;
 use etcd_syncer_kubernetes::Category;
 use etcd_syncer_kubernetes::DeletionMark::Present;
 
 use super::model::Model;
-use crate::history::{Deletions, Removals, Unselected};
-use crate::undo::{Overwrite, Reverted, UndoState};
+use crate::summary::{Deletions, Removals, Unselected};
+use crate::undo::{Decision, Overwrite, Reason, Revert, Reverted};
 
 const DEPLOYMENT: &str = "/registry/deployments/shop/web";
 const POD: &str = "/registry/pods/shop/web";
@@ -18,7 +19,7 @@ fn shop() -> Model {
     let mut model = Model::default();
     model.categories.extend([
         (POD, Category::Rebuilt),
-        (EVENT, Category::Transient),
+        (EVENT, Category::Rebuilt),
         (JOB, Category::UnfinishedJob),
     ]);
     for key in [DEPLOYMENT, POD, EVENT, JOB] {
@@ -28,20 +29,31 @@ fn shop() -> Model {
 }
 
 #[test]
-fn no_undo_starts_a_replaced_pod_or_a_job_that_may_have_finished() {
-    use UndoState::{Missing, Rebuilt, Transient, UnfinishedJob};
-    for (reverted, job) in [(Reverted::Deletions, Missing), (Reverted::Changes, UnfinishedJob)] {
+fn no_undo_starts_a_replaced_pod() {
+    const REBUILT: Decision = Decision::Skip(Reason::Rebuilt);
+    for reverted in [Reverted::Deletions, Reverted::Changes] {
         for overwrite in [Overwrite::None, Overwrite::Damaged, Overwrite::All] {
             let mut model = shop();
             model.overwrite = Some(overwrite);
             let first = model.next_revision();
-            for key in [DEPLOYMENT, POD, EVENT, JOB] {
-                model.delete(key);
-            }
+            model.delete(DEPLOYMENT);
+            model.delete(POD);
             let last = model.next_revision();
-            let states = model.undo(reverted, RevisionRange { first, last });
-            assert_eq!(states, [Missing, Rebuilt, Transient, job]);
+            model.delete(EVENT);
+            let decisions = model.undo(reverted, RevisionRange { first, last });
+            assert_eq!(decisions, [Decision::CREATE, REBUILT, REBUILT]);
         }
+    }
+}
+
+#[test]
+fn only_the_undo_of_its_deletion_knows_that_a_job_has_not_finished() {
+    for (reverted, expected) in [(Reverted::Deletions, false), (Reverted::Changes, true)] {
+        let mut model = shop();
+        let mut revert = Revert::new(reverted, model.next_revision());
+        model.delete(JOB);
+        revert.observe(model.log.last().unwrap()).unwrap();
+        assert_eq!(revert.into_items()[0].wanted.category.may_run_again(), expected);
     }
 }
 
@@ -52,7 +64,7 @@ fn a_rollout_is_no_deletion() {
     model.delete(POD);
     model.delete(EVENT);
     let deletions = model.deletions();
-    assert!(deletions.unusual.is_empty() && deletions.marked_earlier == 0);
+    assert!(deletions.unusual.is_empty() && model.removals().marked_earlier == 0);
 }
 
 #[test]
@@ -106,7 +118,7 @@ fn only_the_unselected_keys_around_a_deletion_are_reported() {
     let mut unselected = Unselected::default();
     for changes in &model.log {
         if changes.keys[0].key == definition {
-            removals.note(changes);
+            removals.observe(changes).unwrap();
             unselected.note_selected(changes);
         } else if changes.keys[0].after.is_none() {
             unselected.note_unselected(changes);

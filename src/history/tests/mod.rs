@@ -1,5 +1,6 @@
 //! Tests how deletions are grouped, and which value each key gets back.
 
+mod by_revision;
 mod kubernetes;
 mod model;
 mod random_accidents;
@@ -7,7 +8,9 @@ mod random_accidents;
 use etcd_syncer_base::etcd::revision_range::RevisionRange;
 use etcd_syncer_kubernetes::DeletionMark::{Absent, Hidden, Present};
 
-use super::undo::{Overwrite, Reverted, UndoState};
+use super::undo::Decision::{self, Skip};
+use super::undo::Reason::{Created, DeletedLater, Kept, Leased, Lock};
+use super::undo::{Obstacle, Overwrite, Reverted};
 use model::Model;
 
 const NAMESPACE: &str = "/registry/namespaces/shop";
@@ -70,7 +73,8 @@ fn a_slow_finalizer_joins_no_other_deletion() {
     }
     let revisions = model.deletions().unusual[1].activity.revisions;
     let states = model.undo(Reverted::Deletions, revisions);
-    assert_eq!(states, [UndoState::Missing, UndoState::Marked, UndoState::Missing]);
+    let marked = Decision::Withhold(Obstacle::MarkedEarlier);
+    assert_eq!(states, [Decision::CREATE, marked, Decision::CREATE]);
 }
 
 #[test]
@@ -95,7 +99,6 @@ fn a_steady_script_is_one_deletion_and_a_second_accident_is_another() {
 
 #[test]
 fn bad_writes_are_reverted_unless_the_key_has_changed_since() {
-    use UndoState::{Created, DeletedLater, Differs, Kept, Leased, Lock};
     let mut model = Model::default();
     let keys = ["twice", "repaired", "removed", "taken"];
     let good = keys.map(|key| model.put(key));
@@ -110,7 +113,8 @@ fn bad_writes_are_reverted_unless_the_key_has_changed_since() {
     model.put("repaired");
     model.delete("removed");
     let states = model.undo(Reverted::Changes, RevisionRange { first, last });
-    assert_eq!(states, [Differs, Kept, DeletedLater, Leased, Created, Lock]);
+    assert_eq!(states[0], Decision::Overwrite);
+    assert_eq!(states[1..], [Kept, DeletedLater, Leased, Created, Lock].map(Skip));
     assert_eq!(model.value("twice"), good[0]);
 }
 
@@ -139,8 +143,28 @@ fn an_encrypted_helm_release_returns_as_deployed() {
             model.delete(&new);
         }
         assert_eq!(model.undo_suggested(), 1);
+        if keeps_history {
+            model.undo_possible_marks();
+        }
         assert_eq!([&old, &new, POD].map(|key| model.value(key)), good, "{has_hook}");
     }
+}
+
+#[test]
+fn a_deletion_just_after_an_installation_is_no_part_of_the_uninstallation() {
+    let record = "/registry/secrets/shop/sh.helm.release.v1.web.v1";
+    let mut model = Model::default();
+    model.put("older");
+    model.put_with(record, 0, Hidden);
+    let good = [model.put(POD), model.put_with(record, 0, Hidden), None];
+    model.delete("older");
+    model.wait(60);
+    model.put_with(record, 0, Hidden);
+    model.delete(POD);
+    model.delete(record);
+    let revisions = model.deletions().unusual.pop().unwrap().activity.revisions;
+    model.undo(Reverted::Deletions, revisions);
+    assert_eq!([POD, record, "older"].map(|key| model.value(key)), good);
 }
 
 #[test]
@@ -195,21 +219,6 @@ fn a_queue_is_kept_apart_from_an_accident() {
 }
 
 #[test]
-fn a_helm_upgrade_that_deletes_an_object_is_no_uninstallation() {
-    let [old, new] = ["v1", "v2"]
-        .map(|version| format!("/registry/secrets/shop/sh.helm.release.v1.web.{version}"));
-    let mut model = Model::default();
-    model.put(POD);
-    for record in [&old, &old, &new, &new] {
-        model.put_with(record, 0, Hidden);
-    }
-    model.delete(POD);
-    model.put_with(&old, 0, Hidden);
-    model.put_with(&new, 0, Hidden);
-    assert_eq!(model.deletions().unusual[0].uninstalled, []);
-}
-
-#[test]
 fn keys_that_always_came_back_are_missed() {
     let mut model = Model::default();
     for round in 1..=7 {
@@ -245,7 +254,7 @@ fn two_bad_writes_are_undone_from_the_newest() {
     model.put("a");
     let second = RevisionRange::single(model.next_revision());
     model.put("a");
-    assert_eq!(model.undo(Reverted::Changes, first), [UndoState::Kept]);
+    assert_eq!(model.undo(Reverted::Changes, first), [Skip(Kept)]);
     model.undo(Reverted::Changes, second);
     model.undo(Reverted::Changes, first);
     assert_eq!(model.value("a"), good);
@@ -277,7 +286,7 @@ fn an_uninstalled_release_is_remembered_across_a_move() {
     model.delete(POD);
     model.put_with(record, 0, Hidden);
     model.fail_over(model.keys.clone());
-    model.undo_suggested();
+    model.undo_possible_marks();
     assert_eq!(model.value(record), good);
 }
 
@@ -370,12 +379,11 @@ fn the_key_of_an_election_is_not_restored() {
     let last = model.next_revision();
     model.delete("members/a");
     let states = model.undo(Reverted::Deletions, RevisionRange { first, last });
-    assert_eq!(states, [UndoState::Lock, UndoState::Missing]);
+    assert_eq!(states, [Skip(Lock), Decision::CREATE]);
 }
 
 #[test]
 fn overwrite_removes_only_a_lease_that_the_range_attached_to_a_permanent_key() {
-    use UndoState::{Differs, Leased};
     let mut model = Model::default();
     model.put("config");
     model.put("rewritten");
@@ -388,7 +396,7 @@ fn overwrite_removes_only_a_lease_that_the_range_attached_to_a_permanent_key() {
     model.put_with("rewritten", 7, Absent);
     model.overwrite = Some(Overwrite::All);
     let states = model.undo(Reverted::Changes, RevisionRange { first, last });
-    assert_eq!(states, [Differs, Leased, Leased]);
+    assert_eq!(states, [Decision::Overwrite, Skip(Leased), Skip(Leased)]);
 }
 
 #[test]

@@ -13,8 +13,8 @@ use etcd_syncer_base::time::Timestamp;
 use etcd_syncer_kubernetes::{Category, DeletionMark};
 use etcd_syncer_model::pipeline::resolve::Digest;
 
-use crate::history::{Deletions, Removals};
-use crate::undo::{LiveKey, Overwrite, Revert, Reverted, UndoState};
+use crate::summary::{Deletions, Removals};
+use crate::undo::{Decision, LiveKey, Overwrite, Revert, Reverted};
 
 #[derive(Default)]
 pub(super) struct Model {
@@ -133,14 +133,18 @@ impl Model {
     }
 
     pub(super) fn deletions(&self) -> Deletions {
+        Deletions::of(&self.removals(), Timestamp(0))
+    }
+
+    pub(super) fn removals(&self) -> Removals {
         let mut removals = Removals::default();
         for changes in &self.log {
             if let Some(resumption) = self.resumption_before(changes) {
                 removals.resume(&resumption);
             }
-            removals.note(changes);
+            removals.observe(changes).unwrap();
         }
-        Deletions::of(&removals, Timestamp(0))
+        removals
     }
 
     /// Runs the command for each deletion, and returns how many there were.
@@ -148,14 +152,18 @@ impl Model {
         let suggested = self.deletions().unusual;
         for deletion in &suggested {
             self.undo(Reverted::Deletions, deletion.activity.revisions);
-            for record in &deletion.uninstalled {
-                self.undo(Reverted::Changes, record.revisions);
-            }
         }
         suggested.len()
     }
 
-    pub(super) fn undo(&mut self, reverted: Reverted, revisions: RevisionRange) -> Vec<UndoState> {
+    /// Runs the commands for the encrypted objects that the deletion may have marked.
+    pub(super) fn undo_possible_marks(&mut self) {
+        for object in self.deletions().unusual.iter().flat_map(|it| &it.possibly_marked) {
+            self.undo(Reverted::Changes, object.revisions);
+        }
+    }
+
+    pub(super) fn undo(&mut self, reverted: Reverted, revisions: RevisionRange) -> Vec<Decision> {
         let mut revert = Revert::new(reverted, revisions.last);
         for changes in self.log.iter().filter(|changes| changes.revision >= revisions.first) {
             if let Some(resumption) = self.resumption_before(changes)
@@ -165,7 +173,7 @@ impl Model {
             }
             revert.observe(changes).unwrap();
         }
-        let mut states = Vec::new();
+        let mut decisions = Vec::new();
         for item in revert.into_items() {
             let live = self.keys.get(&item.key).map(|live| LiveKey {
                 created: live.created,
@@ -174,12 +182,12 @@ impl Model {
                 digest: live.digest,
                 is_marked: live.is_marked(),
             });
-            let state = item.decide(live, self.overwrite.unwrap_or(Overwrite::Damaged));
-            if state.is_pending() {
+            let decision = item.decide(live, self.overwrite.unwrap_or(Overwrite::Damaged));
+            if decision.is_write() {
                 self.write(item.key, item.wanted);
             }
-            states.push(state);
+            decisions.push(decision);
         }
-        states
+        decisions
     }
 }

@@ -13,9 +13,9 @@ use etcd_syncer_net::client::{Cluster, Failure};
 use etcd_syncer_replica::key_meta;
 use itertools::Itertools as _;
 
+use super::evidence::Replaces;
 use super::live_keys::look_up;
-use super::read_archive::Undo;
-use super::restore_or_skip::UndoState;
+use super::plan::Plan;
 use crate::past_position::PastPosition;
 
 const SAMPLE_KEYS: usize = 32;
@@ -23,17 +23,17 @@ const SAMPLE_KEYS: usize = 32;
 /// True if there is evidence that the cluster descends from the undo's past state. A request that
 /// the cluster denies is neither evidence nor an error. `reader` is `None` for a snapshot file.
 pub async fn descends(
-    undo: &Undo,
+    plan: &Plan,
     reader: Option<&Reader>,
     cluster: &Cluster,
     id: ClusterId,
     stream: &str,
 ) -> Result<bool, Fatal> {
-    let (Some(reader), PastPosition::Archive(reached)) = (reader, &undo.at) else {
-        return match compare_sample(&undo.past, cluster).await? {
+    let (Some(reader), PastPosition::Archive(reached)) = (reader, &plan.at) else {
+        return match compare_sample(&plan.past, cluster).await? {
             History::Same => Ok(true),
             History::Different => Ok(false),
-            History::Unknown => had_wanted_values(undo, cluster).await,
+            History::Unknown => had_wanted_values(plan, cluster).await,
         };
     };
     let archived = reached.timeline;
@@ -43,7 +43,7 @@ pub async fn descends(
         let mut learners = past.membership.members().filter(|member| member.is_learner);
         learners.any(|learner| members.iter().any(|member| member.id == learner.id))
     };
-    if has_learner_of(&undo.past) {
+    if has_learner_of(&plan.past) {
         return Ok(true);
     }
     let catalog = reader.whole_catalog();
@@ -70,10 +70,10 @@ pub async fn descends(
     // Without a learner, only the keys are evidence.
     let is_watched = archived.is_watch() && archived.cluster == id;
     if is_restored || is_watched {
-        let is_shared = match compare_sample(&undo.past, cluster).await? {
+        let is_shared = match compare_sample(&plan.past, cluster).await? {
             History::Same => true,
             History::Different => false,
-            History::Unknown => is_watched && had_wanted_values(undo, cluster).await?,
+            History::Unknown => is_watched && had_wanted_values(plan, cluster).await?,
         };
         if is_shared {
             return Ok(true);
@@ -88,7 +88,7 @@ pub async fn descends(
     let newest = reader.state_of_base(*successor.last_base()).await?;
     // After `detach`, only the keys are left as evidence.
     let has_no_learner = !members.iter().any(|member| member.is_learner);
-    // A restore may have dropped writes that `undo.past` has.
+    // A restore may have dropped writes that `plan.past` has.
     let is_later_cluster = !catalog.are_joined(successor.timeline(), archived);
     if has_no_learner
         && is_later_cluster
@@ -97,14 +97,15 @@ pub async fn descends(
         return Ok(true);
     }
     Ok(has_learner_of(&newest)
-        || has_no_learner && compare_sample(&undo.past, cluster).await? == History::Same)
+        || has_no_learner && compare_sample(&plan.past, cluster).await? == History::Same)
 }
 
 /// After the deletion of all keys, only the cluster's earlier revisions are left as evidence.
-async fn had_wanted_values(undo: &Undo, cluster: &Cluster) -> Result<bool, Fatal> {
-    let past = undo.items.iter().filter(|item| item.state != UndoState::Created);
+async fn had_wanted_values(plan: &Plan, cluster: &Cluster) -> Result<bool, Fatal> {
+    let past = plan.items.iter().map(|item| &item.evidence);
+    let past = past.filter(|item| item.replaces != Replaces::Created);
     for item in past.clone().take(SAMPLE_KEYS) {
-        let revision = item.wanted.modified.max(undo.at.revision());
+        let revision = item.wanted.modified.max(plan.at.revision());
         let found = match cluster.read_at(&item.key, revision.0).await {
             Ok(found) => found,
             // The revision is compacted, or the cluster has not reached it.
@@ -114,7 +115,7 @@ async fn had_wanted_values(undo: &Undo, cluster: &Cluster) -> Result<bool, Fatal
         };
         let is_archived = found.is_some_and(|old| {
             old.mod_revision == item.wanted.modified.0
-                && undo.past.state.digest_key().digest(&old.value) == item.wanted.digest
+                && plan.past.state.digest_key().digest(&old.value) == item.wanted.digest
         });
         if !is_archived {
             return Ok(false);

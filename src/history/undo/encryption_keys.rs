@@ -16,18 +16,18 @@ use etcd_syncer_net::client::Cluster;
 use itertools::Itertools as _;
 
 use super::live_keys::visit_directory;
-use super::read_archive::Undo;
+use super::plan::Plan;
 
 const OBJECTS_READ_MAX: usize = 1000;
 
 pub async fn check_encryption_keys(
-    undo: &Undo,
+    plan: &Plan,
     cluster: &Cluster,
     is_forced: bool,
 ) -> Result<(), Fatal> {
-    for (resource, mut unconfirmed) in keys_by_resource(undo)? {
+    for (resource, mut unconfirmed) in keys_by_resource(plan)? {
         let mut read = 0;
-        visit_directory(cluster, &undo.past, resource, |live| {
+        visit_directory(cluster, &plan.past, resource, |live| {
             read += 1;
             if let Some(name) = encryption_key_of(live.value()) {
                 unconfirmed.remove(&name);
@@ -72,18 +72,18 @@ pub async fn check_encryption_keys(
 }
 
 /// The names of the encryption keys that the pending objects need, by their resource's prefix.
-fn keys_by_resource(undo: &Undo) -> Result<BTreeMap<&[u8], BTreeSet<String>>, Fatal> {
-    let selected = undo.items.iter().map(|item| &item.key[..]);
+fn keys_by_resource(plan: &Plan) -> Result<BTreeMap<&[u8], BTreeSet<String>>, Fatal> {
+    let selected = plan.items.iter().map(|item| &item.evidence.key[..]);
     let selected_namespaces: HashSet<_> = selected.filter(|key| is_namespace(key)).collect();
     let exists = |namespace: Vec<u8>| {
-        selected_namespaces.contains(&namespace[..]) || undo.past.state.key(&namespace).is_some()
+        selected_namespaces.contains(&namespace[..]) || plan.past.state.key(&namespace).is_some()
     };
     let mut keys = BTreeMap::<_, BTreeSet<_>>::new();
-    for item in undo.pending().filter(|item| item.wanted.is_kubernetes) {
-        let Some(name) = encryption_key_of(&undo.past.value_of(&item.wanted)?) else {
+    for item in plan.pending().filter(|item| item.evidence.wanted.is_kubernetes) {
+        let Some(name) = encryption_key_of(&plan.past.value_of(&item.evidence.wanted)?) else {
             continue;
         };
-        let key = &item.key[..];
+        let key = &item.evidence.key[..];
         let is_namespaced = is_secret_or_config_map(key) || namespaces_of(key).any(exists);
         let resource = ancestor(key, if is_namespaced { 2 } else { 1 });
         keys.entry(resource.unwrap_or(key)).or_default().insert(name);

@@ -1,7 +1,8 @@
 //! Finds the last good value of each key that a range of revisions has damaged, and whether the key
 //! has changed since. Pure.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
+use std::mem::replace;
 
 use bytes::Bytes;
 use etcd_syncer_archive::read::{
@@ -11,7 +12,7 @@ use etcd_syncer_base::etcd::ids::Revision;
 use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_kubernetes::{Category, DeletionMark, helm_release_of};
 
-use super::restore_or_skip::{Replaces, UndoItem, UndoState};
+use super::evidence::{Evidence, Replaces};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reverted {
@@ -26,10 +27,12 @@ pub struct Revert {
     reverted: Reverted,
     last: Revision,
     is_after_range: bool,
-    items: Vec<UndoItem>,
+    items: Vec<Evidence>,
     indexes: HashMap<Bytes, usize>,
     /// The keys that have changed after their damage, by their index in `items`.
     later: HashMap<usize, Later>,
+    /// The keys that the range has created.
+    created: HashSet<Bytes>,
     /// Encrypted objects as they were before the range, in which an update may have marked them.
     unmarked: HashMap<Bytes, KeyVersion>,
 }
@@ -110,21 +113,31 @@ impl Revert {
             items: Vec::new(),
             indexes: HashMap::new(),
             later: HashMap::new(),
+            created: HashSet::new(),
             unmarked: HashMap::new(),
         }
     }
 
-    pub fn into_items(mut self) -> Vec<UndoItem> {
+    /// Observes only what has happened to these keys of a past state, such as a lock's release.
+    pub(super) fn following(items: Vec<Evidence>) -> Self {
+        let locks = items.iter().zip(0..).filter(|(item, _)| item.may_be_lock());
+        let indexes = locks.map(|(item, index)| (item.key.clone(), index)).collect();
+        Self { items, indexes, ..Self::new(Reverted::Deletions, Revision(0)) }
+    }
+
+    pub fn into_items(mut self) -> Vec<Evidence> {
         for (index, later) in self.later {
             let item = &mut self.items[index];
             item.was_recreated = later.exists && item.replaces == Replaces::Absence;
             // The undo of a later accident may have brought the bad value back.
-            if later.was_repaired || !matches!(item.replaces, Replaces::Value(_)) {
+            let is_still_bad = !later.was_repaired && matches!(item.replaces, Replaces::Value(_));
+            if !is_still_bad && item.replaces != Replaces::Anything {
                 item.replaces = Replaces::Nothing;
             }
         }
-        self.items.retain(|item| {
-            item.state != UndoState::Created || matches!(item.replaces, Replaces::Value(_))
+        self.items.retain_mut(|item| {
+            !self.created.contains(&item.key)
+                || matches!(replace(&mut item.replaces, Replaces::Created), Replaces::Value(_))
         });
         self.items
     }
@@ -162,11 +175,11 @@ impl Revert {
         if self.reverted == Reverted::Deletions && version.category == Category::UnfinishedJob {
             version.category = Category::Data;
         }
-        let mut item = UndoItem::new(change.key.clone(), version, result_of(change));
+        let mut item = Evidence::new(change.key.clone(), version, result_of(change));
         item.note_holder(change);
         item.bad_write = change.after;
         if good.is_none() {
-            item.state = UndoState::Created;
+            self.created.insert(change.key.clone());
         }
         let index = *self.indexes.entry(change.key.clone()).or_insert(self.items.len());
         self.later.remove(&index);

@@ -1,10 +1,9 @@
-//! Compares an undo's keys with a running cluster. IO.
+//! Reads the keys of a running cluster for an undo. IO.
 //!
 //! Requests name their keys, or one directory of Kubernetes objects, because a larger range would
 //! block the cluster's writes. A batch that the cluster refuses is halved until the key that causes
 //! the refusal is alone.
 
-use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
@@ -15,21 +14,17 @@ use etcd_syncer_base::etcd::pager::{Landmarks, PageSize, PageSummary, Pager};
 use etcd_syncer_base::etcd::range::KeyRange;
 use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_base::text::Escape as _;
-use etcd_syncer_kubernetes::{Category, DeletionMark, Object};
+use etcd_syncer_kubernetes::DeletionMark;
 use etcd_syncer_net::client::{Cluster, Failure, over};
-use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use itertools::Itertools as _;
 
-use super::live_object::{ReturningOwners, Values};
-use super::read_archive::Undo;
-use super::restore_or_skip::{LiveKey, Overwrite, Replaces, UndoItem, UndoState};
+use super::evidence::{Evidence, LiveKey};
 
 /// etcd's default for `--max-txn-ops`, and a third of that for `--max-request-bytes`.
 const BATCH_KEYS_MAX: usize = 128;
 const BATCH_BYTES_MAX: usize = 512 << 10;
-const CONCURRENT_READS: usize = 4;
 /// An object can have a megabyte.
-pub(super) const OBJECTS_PER_READ: usize = 16;
+const OBJECTS_PER_READ: usize = 16;
 
 /// A key, its absence, or the cluster's reason for refusing to read it.
 pub(super) type Lookup = Result<Option<KeyValue>, String>;
@@ -72,6 +67,19 @@ pub(super) async fn look_up(cluster: &Cluster, keys: &[&[u8]]) -> Result<Vec<Loo
         }
     }
     Ok(found)
+}
+
+/// Returns the value of each object. One that the user may not read counts as missing.
+pub(super) async fn read_values(
+    cluster: &Cluster,
+    keys: &[&[u8]],
+) -> Result<Vec<Option<Bytes>>, Fatal> {
+    let mut values = Vec::new();
+    for batch in keys.chunks(OBJECTS_PER_READ) {
+        let found = look_up(cluster, batch).await?.into_iter();
+        values.extend(found.map(|live| Some(live.ok()??.into_key_value().1.into())));
+    }
+    Ok(values)
 }
 
 /// Visits the live keys with a prefix, in pages that end at keys of `past`. Only warns if the user
@@ -126,119 +134,19 @@ pub(super) fn describe(past: &PastState, live: &KeyValue) -> LiveKey {
     }
 }
 
-/// The value that a range has left, unless the key was repaired since.
-fn bad_value(past: &PastState, item: &UndoItem) -> Result<Option<Bytes>, Fatal> {
-    let bad = item.bad_write.filter(|_| matches!(item.replaces, Replaces::Value(_)));
-    bad.map(|bad| past.value_of(&bad)).transpose()
-}
-
-/// Says for each item after the first whether it fits into the batch of the previous one.
-pub(super) fn batching() -> impl FnMut(&UndoItem, &UndoItem) -> bool {
-    let size = |item: &UndoItem| 2 * item.key.len() + item.wanted.value_bytes;
+/// Says for each key after the first whether it fits into the batch of the previous one.
+pub(super) fn batching() -> impl FnMut(&Evidence, &Evidence) -> bool {
+    let size = |evidence: &Evidence| 2 * evidence.key.len() + evidence.wanted.value_bytes;
     let mut keys = 0;
     let mut bytes = 0;
     move |previous, next| {
         keys += 1;
         bytes += size(previous);
-        // Two waiters with one create revision would both hold their lock.
-        let fits = keys < BATCH_KEYS_MAX
-            && bytes + size(next) <= BATCH_BYTES_MAX
-            && !next.is_named_after_lease();
+        let fits = keys < BATCH_KEYS_MAX && bytes + size(next) <= BATCH_BYTES_MAX;
         if !fits {
             keys = 0;
             bytes = 0;
         }
         fits
-    }
-}
-
-impl Undo {
-    /// Sets each item's state from the cluster's current keys, without writing any.
-    /// `visit` receives each existing key with its current value.
-    pub async fn preview(
-        &mut self,
-        cluster: &Cluster,
-        overwrite: Overwrite,
-        mut visit: impl FnMut(&UndoItem, &[u8]),
-    ) -> Result<(), Fatal> {
-        let reads = self.items.chunk_by_mut(batching()).map(|batch| async {
-            let keys = batch.iter().map(|item| &item.key[..]).collect_vec();
-            let found = look_up(cluster, &keys).await?;
-            Ok::<_, Fatal>(batch.iter_mut().zip(found))
-        });
-        let mut reads = stream::iter(reads).buffer_unordered(CONCURRENT_READS);
-        while let Some(batch) = reads.try_next().await? {
-            for (item, found) in batch {
-                match found {
-                    Ok(None) => item.state = item.decide(None, overwrite),
-                    Ok(Some(live)) => {
-                        item.live = Some(describe(&self.past, &live));
-                        item.state = item.decide(item.live, overwrite);
-                        if item.depends_on_content() {
-                            let past = self.past.value_of(&item.wanted)?;
-                            let bad = bad_value(&self.past, item)?;
-                            let values =
-                                Values { past: &past, bad: bad.as_ref(), live: live.value() };
-                            if let Some(obstacle) = item.decide_for_object(&values, overwrite) {
-                                self.errors.insert(item.key.clone(), obstacle.to_string());
-                            }
-                        }
-                        visit(item, live.value());
-                    }
-                    Err(reason) => {
-                        item.state = UndoState::Failed;
-                        self.errors.insert(item.key.clone(), reason);
-                    }
-                }
-            }
-        }
-        drop(reads);
-        self.decide_for_history(overwrite)?;
-        self.skip_expired_leases(cluster).await
-    }
-
-    fn decide_for_history(&mut self, overwrite: Overwrite) -> Result<(), Fatal> {
-        let is_open = |item: &UndoItem| {
-            item.wanted.category == Category::History && item.state == UndoState::Rebuilt
-        };
-        let records = self.items.iter().positions(is_open).collect_vec();
-        let mut owners = Vec::new();
-        if !records.is_empty() {
-            for item in self.items.iter().filter(|item| item.is_returning()) {
-                owners.extend(Object::parse(&item.key, &self.value_to_write(item)?));
-            }
-        }
-        let owners = ReturningOwners::of(owners);
-        for index in records {
-            let value = self.value_to_write(&self.items[index])?;
-            let item = &mut self.items[index];
-            if let Some(record) = Object::parse(&item.key, &value) {
-                owners.decide(item, &record, overwrite);
-            }
-        }
-        self.items.retain(|item| item.state.is_pending() || !item.is_outside_of_range());
-        Ok(())
-    }
-
-    /// A registration must not outlive its owner.
-    async fn skip_expired_leases(&mut self, cluster: &Cluster) -> Result<(), Fatal> {
-        let is_open = |state: UndoState| state.is_pending() || state == UndoState::Lock;
-        let leases: BTreeSet<_> = self
-            .items
-            .iter()
-            .filter(|item| is_open(item.state))
-            .map(|item| item.wanted.lease)
-            .filter(|lease| lease.0 != 0)
-            .collect();
-        let ttls = cluster
-            .granted_ttls(leases.into_iter().collect())
-            .await
-            .map_err(|failure| cluster.fatal("read the leases of", &failure))?;
-        for item in &mut self.items {
-            if is_open(item.state) && ttls.get(&item.wanted.lease) == Some(&None) {
-                item.state = UndoState::LeaseExpired;
-            }
-        }
-        Ok(())
     }
 }

@@ -7,36 +7,38 @@
 //! operator. A snapshot's record always ends with the file, which the preview states. No undo
 //! returns a key to a lease unless the log shows that it was not released.
 //!
-//! `last_good_value` finds each key's last good value, `restore_or_skip` decides from the live key
-//! whether to write it, `live_object` does the same from an object's content, and `write_order`
-//! orders the objects. These four are pure. `read_archive` reads the past state, `live_keys` reads
-//! the cluster, and `write_keys` writes it. The other modules protect the cluster before anything
-//! is written, or find what remains to be done.
+//! `read_archive` and `last_good_value` collect the [`Evidence`] about each key. `preview` reads
+//! the cluster, and turns that evidence into a [`Plan`] with one [`Decision`] for each key: by the
+//! rules of `evidence` for any key, and of `objects` for a Kubernetes object. `write_keys` adds the
+//! outcomes. The other modules refuse before anything is written, or find what remains to be done.
 
 mod checks;
-mod decodable;
+mod controllers;
+mod decision;
 mod descent;
+mod doubts;
 mod encryption_keys;
+mod evidence;
 mod last_good_value;
 mod live_keys;
-mod live_object;
+mod objects;
+#[cfg(test)]
+mod objects_tests;
+mod plan;
+mod preview;
 mod read_archive;
-mod related_objects;
 mod remaining_steps;
-mod restore_or_skip;
-mod volumes;
 mod write_keys;
 mod write_order;
 
-pub use checks::{
-    check_containers, check_is_not_replaced, check_is_primary, check_owners, check_space,
-    warn_of_running_controllers,
-};
-pub use decodable::check_decodable;
+pub use checks::{check_is_archived, check_is_not_replaced, check_is_primary, check_space};
+pub use controllers::{check_controllers, read_controllers};
+pub use decision::{Decision, Obstacle, Outcome, Reason};
 pub use descent::descends;
+pub use doubts::{check_is_unique, check_later_changes, check_unrelated};
 pub use encryption_keys::check_encryption_keys;
+pub use evidence::{Evidence, LiveKey, Overwrite};
 pub use last_good_value::{Revert, Reverted};
+pub use plan::{Item, Plan};
 pub use read_archive::{Extent, Undo};
-pub use related_objects::missing_objects_of_releases;
 pub use remaining_steps::{Step, remaining_steps};
-pub use restore_or_skip::{LiveKey, Overwrite, UndoItem, UndoState};

@@ -6,8 +6,7 @@
 
 use std::collections::HashMap;
 
-use etcd_syncer_kubernetes::{Object, claim_key_of, containers_of, is_secret_or_config_map};
-use itertools::Itertools as _;
+use etcd_syncer_kubernetes::{Object, Volume, containers_of, is_secret_or_config_map};
 
 /// No chain of owners is this long, except for a cycle.
 const PASSES_MAX: usize = 16;
@@ -24,19 +23,20 @@ pub(super) struct Dependencies<'a> {
 
 impl<'a> Dependencies<'a> {
     pub(super) fn of(key: &'a [u8], value: &[u8]) -> Self {
-        let object = Object::parse(key, value);
+        let object = Object::parse(value);
+        let claim = Volume::parse(key, value).map(|volume| volume.claim_key);
         Self {
             key,
             uid: object.as_ref().map(|object| object.uid().to_owned()),
             owner_uids: object.iter().flat_map(Object::owner_uids).map(str::to_owned).collect(),
-            prerequisites: containers_of(key).chain(claim_key_of(key, value)).collect(),
+            prerequisites: containers_of(key).chain(claim).collect(),
         }
     }
 }
 
-/// Takes the objects in the order of their creation, and returns their positions by round. Where
+/// Takes the objects in the order of their creation, and returns the round of each. Where
 /// encryption hides an owner, the order of creation is kept.
-pub(super) fn rounds(objects: &[Dependencies<'_>]) -> Vec<Vec<usize>> {
+pub(super) fn rounds(objects: &[Dependencies<'_>]) -> Vec<usize> {
     let by_key: HashMap<_, _> = objects.iter().map(|object| object.key).zip(0..).collect();
     let uids = objects.iter().enumerate();
     let by_uid: HashMap<_, _> =
@@ -68,12 +68,12 @@ pub(super) fn rounds(objects: &[Dependencies<'_>]) -> Vec<Vec<usize>> {
             break;
         }
     }
-    let grouped = rounds.into_iter().zip(0..).into_group_map();
-    grouped.into_iter().sorted().map(|(_, positions)| positions).collect()
+    rounds
 }
 
 #[cfg(test)]
 mod tests {
+    use itertools::Itertools as _;
     use serde_json::json;
 
     use super::{Dependencies, rounds};
@@ -92,7 +92,8 @@ mod tests {
     fn order(objects: &[(&str, String)]) -> Vec<Vec<usize>> {
         let dependencies =
             objects.iter().map(|(key, value)| Dependencies::of(key.as_bytes(), value.as_bytes()));
-        rounds(&Vec::from_iter(dependencies))
+        let grouped = rounds(&Vec::from_iter(dependencies)).into_iter().zip(0..).into_group_map();
+        grouped.into_iter().sorted().map(|(_, positions)| positions).collect()
     }
 
     #[test]

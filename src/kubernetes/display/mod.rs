@@ -5,7 +5,7 @@ mod protobuf;
 mod served_version;
 #[cfg(test)]
 mod tests;
-mod yaml;
+pub(crate) mod yaml;
 
 use etcd_syncer_base::text::Escape as _;
 use prost::Message as _;
@@ -25,7 +25,7 @@ const UNKNOWN_FIELDS: &str = "Fields that this version of etcd-syncer cannot dec
 #[derive(Debug)]
 pub struct Decoded {
     /// Without `managedFields`. `None` if the value cannot be read.
-    object: Option<Map<String, Value>>,
+    pub(crate) object: Option<Map<String, Value>>,
     /// Why the object is missing or incomplete.
     pub note: Option<String>,
 }
@@ -78,14 +78,6 @@ impl Decoded {
         })
     }
 
-    pub fn is_readable(&self) -> bool {
-        self.object.is_some()
-    }
-
-    pub(crate) fn into_object(self) -> Option<Map<String, Value>> {
-        self.object
-    }
-
     fn metadata(&mut self) -> Option<&mut Map<String, Value>> {
         self.object.as_mut()?.get_mut("metadata")?.as_object_mut()
     }
@@ -104,14 +96,4 @@ impl Decoded {
     pub fn to_yaml(&self) -> Option<String> {
         yaml::of_object(self.object.as_ref()?)
     }
-}
-
-/// True for an update that only reports the state of an object, as controllers and kubelets do.
-pub fn differs_only_in_status(before: &[u8], after: &[u8]) -> bool {
-    let without_status = |value: &[u8]| {
-        let mut object = Decoded::of(value)?.object?;
-        object.remove("status");
-        Some(object)
-    };
-    without_status(before).is_some_and(|before| Some(before) == without_status(after))
 }

@@ -4,8 +4,8 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-use super::{Decoded, differs_only_in_status};
-use crate::{Category, DeletionMark, Namespace, renewal_time};
+use super::Decoded;
+use crate::{Category, Controllers, DeletionMark, Namespace, differs_only_in_status};
 
 struct Sample {
     stored: Vec<u8>,
@@ -70,8 +70,9 @@ fn the_fields_that_decide_are_read_from_real_objects() {
 
 #[test]
 fn the_renewal_of_a_real_lease_is_read() {
-    let times = samples().into_iter().filter_map(|sample| renewal_time(&sample.stored));
-    assert_eq!(Vec::from_iter(times), [1_767_225_600]);
+    let states = |now| samples().into_iter().filter_map(move |it| Controllers::of(&it.stored, now));
+    assert!(states(1_767_225_609.0).eq([Controllers::Running]));
+    assert_eq!(states(1_767_225_610.0).count(), 0);
 }
 
 #[test]

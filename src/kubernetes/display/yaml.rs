@@ -4,7 +4,7 @@ use serde::{Serialize, Serializer};
 use serde_json::{Map, Value};
 use serde_saphyr::DoubleQuoted;
 
-pub(super) fn of_object(object: &Map<String, Value>) -> Option<String> {
+pub(crate) fn of_object(object: &Map<String, Value>) -> Option<String> {
     let options = serde_saphyr::ser_options! { folded_wrap_chars: usize::MAX };
     serde_saphyr::to_string_with_options(&Mapping(object), options).ok()
 }

@@ -14,18 +14,12 @@ pub enum PipelineError {
     Resolve(#[from] resolve::ResolveError),
     Plan(#[from] TooLarge),
     Version(#[from] UnknownVersion),
-    OutOfScope {
-        index: RaftIndex,
-        kind: &'static str,
-        key: DisplayKey,
-        /// Why the primary did not provide the value.
-        why: Box<Message>,
-    },
+    /// The entry's effect depends on something that the primary did not provide.
+    Undetermined(Message),
     BeyondLastRevision {
         index: RaftIndex,
         revision: Revision,
     },
-    Ambiguous(resolve::ResolveError, Box<Message>),
     /// A source of updates, such as a watch, has lost an earlier update.
     Gap {
         revision: Revision,
@@ -42,26 +36,11 @@ impl ToMessage for PipelineError {
                 message!["cannot build a batch: ", error].with_id("revision-too-large")
             }
             Self::Version(error) => error.to_message(),
-            Self::OutOfScope { index, kind, key, why } => message![
-                "cannot evaluate entry {index} ({kind}): it has a less-than or greater-than \
-                 comparison on the value of {key}, which is outside the stream's scope, and the \
-                 primary did not provide that value: ",
-                why.to_message()
-            ]
-            .with_id("value-out-of-scope"),
+            Self::Undetermined(why) => why.clone(),
             Self::BeyondLastRevision { index, revision } => message![
                 "entry {index} creates revision {revision}, which is past the last requested \
                  revision"
             ],
-            Self::Ambiguous(error, why) => {
-                let message = message![
-                    "querying the primary did not determine the outcome (",
-                    why.cause(),
-                    "): ",
-                    error
-                ];
-                why.hints().fold(message, Message::with_hint)
-            }
             Self::Gap { revision, key } => message![
                 "revision {revision} changes {key} in a way that is inconsistent with the key's \
                  last known state"

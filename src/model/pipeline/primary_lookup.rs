@@ -78,12 +78,15 @@ impl PrimaryLookup {
             self.pending = Some(Query::Values(keys));
             return Ok(());
         };
-        Err(PipelineError::OutOfScope {
-            index: entry.index,
-            kind: entry.op.kind(),
-            key: DisplayKey(keys.into_iter().next().unwrap_or_default()),
-            why: Box::new(why.clone()),
-        })
+        let (index, kind) = (entry.index, entry.op.kind());
+        let key = DisplayKey(keys.into_iter().next().unwrap_or_default());
+        let message = message![
+            "cannot evaluate entry {index} ({kind}): it has a less-than or greater-than comparison \
+             on the value of {key}, which is outside the stream's scope, and the primary did not \
+             provide that value: ",
+            why
+        ];
+        Err(PipelineError::Undetermined(message.with_id("value-out-of-scope")))
     }
 
     /// The permissions that show the outcome of the grant `entry`, the first of `queue`. Returns
@@ -100,7 +103,7 @@ impl PrimaryLookup {
         let Op::AuthRoleGrantPermission(grant) = &entry.op else {
             return Err(error.into());
         };
-        let halt = |why: Message| Err(PipelineError::Ambiguous(error, Box::new(why)));
+        let halt = |why: Message| Err(ambiguous(&error, &why));
         if let Some(why) = &self.failure {
             return halt(why.clone());
         }
@@ -136,7 +139,7 @@ impl PrimaryLookup {
         } else {
             1
         };
-        let halt = |why: Message| Err(PipelineError::Ambiguous(error, Box::new(why)));
+        let halt = |why: Message| Err(ambiguous(&error, &why));
         if let Some(why) = &self.failure {
             return halt(why.clone());
         }
@@ -194,4 +197,10 @@ fn may_change(op: &Op, grant: &AuthRoleGrantPermissionRequest) -> bool {
         Op::AuthRoleDelete(delete) => delete.role == grant.name,
         _ => false,
     }
+}
+
+fn ambiguous(error: &ResolveError, why: &Message) -> PipelineError {
+    let message =
+        message!["querying the primary did not determine the outcome (", why.cause(), "): ", error];
+    PipelineError::Undetermined(why.hints().fold(message, Message::with_hint))
 }

@@ -119,6 +119,11 @@ pub fn options_key(stream: &str) -> Bytes {
     format!("{PREFIX}{stream}/options").into()
 }
 
+/// An empty key that says that the standby had users or roles of its own at the first contact.
+pub fn own_users_key(stream: &str) -> Bytes {
+    format!("{PREFIX}{stream}/own-users").into()
+}
+
 /// Stores which primary owns which users and roles. It belongs to no stream.
 pub fn owners_key() -> Bytes {
     format!("{PREFIX}owners").into()

@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use etcd_syncer_base::etcd::fingerprint::Fingerprint;
 use etcd_syncer_base::etcd::ids::{MemberId, RaftIndex};
 use etcd_syncer_base::text::Message;
 
@@ -174,7 +173,7 @@ impl Resolver {
         if let Some(disagreement) = resolved.disagreement {
             self.disagreements.push((entry.index, disagreement));
         }
-        let origin = UpdateOrigin::Entry(entry.term, Fingerprint::of(&entry.data));
+        let origin = UpdateOrigin::Entry(entry.term, entry::storable_fingerprint(&entry.data));
         Some(Update {
             members,
             frozen: frozen_by(state, frozen),

@@ -336,7 +336,8 @@ fn ordering_compare_out_of_scope_halts_if_the_primary_cannot_be_queried() {
     pipeline.provide_response(Err("the reason".into()));
     for _ in 0..2 {
         let error = pipeline.poll().unwrap_err();
-        assert!(matches!(error, PipelineError::OutOfScope { .. }), "{error}");
+        let PipelineError::Undetermined(why) = &error else { panic!("{error}") };
+        assert_eq!(why.id(), Some("value-out-of-scope"));
         let message = error.to_string();
         for words in ["entry 3 (txn)", "\"b\"", "the reason"] {
             assert!(message.contains(words), "{message}");

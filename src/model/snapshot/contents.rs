@@ -21,6 +21,8 @@ pub struct Contents {
     /// The number of records in bucket `key`: key versions, tombstones, and revision bumps of a
     /// restore.
     pub records: u64,
+    /// How many revisions after the compaction have no record. etcd leaves no such gap.
+    pub missing_revisions: u64,
     pub keys: LiveKeys,
     /// Sorted by id.
     pub leases: Vec<LeaseRecord>,

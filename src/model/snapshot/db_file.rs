@@ -25,11 +25,12 @@ pub struct DbFile {
 #[derive(Debug, thiserror::Error)]
 #[error("{}", self.to_message())]
 pub enum FileError {
-    Open { path: PathBuf, why: io::Error },
-    NoFile(PathBuf),
-    Compressed { path: PathBuf, packing: Packing },
-    InUse(PathBuf),
-    Lock { path: PathBuf, why: io::Error },
+    Compressed {
+        path: PathBuf,
+        packing: Packing,
+    },
+    #[error(transparent)]
+    Other(#[from] Message),
 }
 
 const MEMBER_DATABASE: &str = "member/snap/db";
@@ -37,25 +38,12 @@ const MEMBER_DATABASE: &str = "member/snap/db";
 impl ToMessage for FileError {
     fn to_message(&self) -> Message {
         match self {
-            Self::Open { path, why } => message![format!("cannot open {}: {why}", path.display())],
-            Self::NoFile(path) if path.join(MEMBER_DATABASE).is_file() => message![
-                format!("{} is a data directory", path.display()),
-                hint = format!("pass its database, {}", path.join(MEMBER_DATABASE).display())
-            ],
-            Self::NoFile(path) => message![format!("{} is not a regular file", path.display())],
             Self::Compressed { path, packing } => message![
                 format!("{} is packed with {}", path.display(), packing.name()),
                 hint = format!("unpack it with {}, and pass the result", packing.name())
             ]
             .with_id("database-compressed"),
-            Self::InUse(path) => message![
-                format!("{} is in use by a running etcd", path.display()),
-                hint = "use `etcdctl snapshot save`, or stop that member"
-            ]
-            .with_id("database-in-use"),
-            Self::Lock { path, why } => {
-                message![format!("cannot lock {} against writes by etcd: {why}", path.display())]
-            }
+            Self::Other(why) => why.clone(),
         }
     }
 }
@@ -64,11 +52,17 @@ impl DbFile {
     /// Takes a shared lock on a file from a data directory. bbolt needs an exclusive lock, so this
     /// detects a running etcd and keeps one from starting. A saved snapshot needs no lock.
     pub fn open(path: &Path) -> Result<Self, FileError> {
-        let failed = |why| FileError::Open { path: path.to_owned(), why };
+        let shown = path.display();
+        let failed = |why: io::Error| message!["cannot open {shown}: {why}"];
         // Opening a named pipe would wait for a writer.
         let metadata = path.metadata().map_err(failed)?;
+        let database = path.join(MEMBER_DATABASE);
+        if database.is_file() {
+            let hint = format!("pass its database, {}", database.display());
+            return Err(message!["{shown} is a data directory", hint = hint].into());
+        }
         if !metadata.is_file() {
-            return Err(FileError::NoFile(path.to_owned()));
+            return Err(message!["{shown} is not a regular file"].into());
         }
         let file = File::open(path).map_err(failed)?;
         if let Some(packing) = packing(&file).map_err(failed)? {
@@ -76,13 +70,17 @@ impl DbFile {
             return Err(FileError::Compressed { path, packing });
         }
         if !matches!(FileForm::of(metadata.len()), Ok(FileForm::Saved)) {
-            match file.try_lock_shared() {
-                Ok(()) => {}
-                Err(TryLockError::WouldBlock) => return Err(FileError::InUse(path.to_owned())),
-                Err(TryLockError::Error(why)) => {
-                    return Err(FileError::Lock { path: path.to_owned(), why });
+            file.try_lock_shared().map_err(|error| match error {
+                TryLockError::WouldBlock => message![
+                    "{shown} is in use by a running etcd",
+                    hint = "use `etcdctl snapshot save`, or stop that member",
+                    hint = "history, show and undo also read a copy of this file"
+                ]
+                .with_id("database-in-use"),
+                TryLockError::Error(why) => {
+                    message!["cannot lock {shown} against writes by etcd: {why}"]
                 }
-            }
+            })?;
         }
         // Read the size again: an etcd may have grown the file and exited just before the lock.
         Ok(Self { path: Some(path.to_owned()), ..Self::of(file).map_err(failed)? })

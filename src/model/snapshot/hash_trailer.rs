@@ -7,6 +7,7 @@
 //! # Source
 //! etcd `server/etcdserver/api/v3rpc/maintenance.go`, `etcdutl/snapshot/v3_snapshot.go`.
 
+use etcd_syncer_base::text::message;
 use sha2::{Digest as _, Sha256};
 
 use super::bbolt::PageSource;
@@ -26,7 +27,12 @@ impl FileForm {
         match size % PAGE_BYTES_UNIT {
             0 => Ok(Self::Plain),
             HASH_BYTES => Ok(Self::Saved),
-            _ => Err(DatabaseError::OddLength(size)),
+            _ => Err(message![
+                "the file is truncated or is not a database: its {size} bytes are not a whole \
+                 number of pages, with or without a hash",
+                hint = "download it again"
+            ]
+            .into()),
         }
     }
 
@@ -51,7 +57,11 @@ pub fn check_hash<S: PageSource + ?Sized>(source: &S) -> Result<FileForm, Databa
     let mut stored = [0; 32];
     source.fill(&mut stored, content)?;
     if hash(source, content)? != stored {
-        return Err(DatabaseError::HashMismatch);
+        return Err(message![
+            "the SHA-256 hash at the end of the file does not match its content",
+            hint = "download it again"
+        ]
+        .into());
     }
     Ok(form)
 }

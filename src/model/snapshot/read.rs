@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use etcd_syncer_base::etcd::ids::{LeaseId, RaftIndex, Revision, Term};
+use etcd_syncer_base::text::message;
 
 use super::bbolt::{Bucket, Database, Element, Order, PageSource, Walker};
 use super::contents::{ClusterInfo, Compaction, Contents, RaftPosition};
@@ -30,6 +31,7 @@ pub fn read<S: PageSource>(source: S) -> Result<Contents, DatabaseError> {
     let keyspace = buckets.keyspace(compaction.revision())?;
     let first = Revision(1);
     let revision = first.max(keyspace.last).max(compaction.revision());
+    let since_compaction = revision.0.abs_diff(first.max(compaction.revision()).0);
     let has_lease = |id| leases.binary_search_by_key(&id, |lease| lease.id).is_ok();
     let named = keyspace.keys.iter().map(|key| key.lease);
     let orphans = named.filter(|id| *id != LeaseId(0) && !has_lease(*id)).count();
@@ -40,6 +42,7 @@ pub fn read<S: PageSource>(source: S) -> Result<Contents, DatabaseError> {
         revision,
         compaction,
         records: keyspace.records,
+        missing_revisions: since_compaction.saturating_sub(keyspace.revisions),
         keys: keyspace.keys,
         orphans: orphans as u64,
         leases,
@@ -81,6 +84,8 @@ struct Keyspace {
     keys: LiveKeys,
     reputs: Reputs,
     records: u64,
+    /// The number of revisions after the compaction.
+    revisions: u64,
     /// The revision of the newest record.
     last: Revision,
 }
@@ -111,9 +116,13 @@ impl<'a, S: PageSource> Buckets<'a, S> {
         visit: &mut dyn FnMut(Element<'_>) -> Result<(), RecordDecodeError>,
     ) -> Result<(), DatabaseError> {
         let bucket = self.unread.remove(name.as_bytes());
-        let bucket = bucket.ok_or(DatabaseError::NoBucket(name))?;
+        let bucket = bucket.ok_or_else(|| {
+            message![
+                "bucket \"{name}\" is missing: the file is not an etcd database, or is damaged"
+            ]
+        })?;
         self.walker.walk(bucket, order, |element| {
-            visit(element).map_err(|flaw| DatabaseError::record(name, element, flaw))
+            visit(element).map_err(|flaw| DatabaseError::record(name, element, &flaw))
         })
     }
 
@@ -206,10 +215,12 @@ impl<'a, S: PageSource> Buckets<'a, S> {
     fn keyspace(&mut self, compact_revision: Revision) -> Result<Keyspace, DatabaseError> {
         let mut collector = Collector::new(compact_revision);
         let mut records = 0_u64;
+        let mut revisions = 0_u64;
         let mut last = Revision(0);
         self.each("key", Order::File, |element| {
             let at = RecordKey::parse(element.key)?;
             records += 1;
+            revisions += u64::from(at.main > compact_revision && at.sub == 0);
             last = last.max(at.main);
             // `snapshot restore --bump-revision` writes an empty record to raise the revision.
             if element.value.is_empty() && !at.is_tombstone {
@@ -219,7 +230,7 @@ impl<'a, S: PageSource> Buckets<'a, S> {
             collector.take(at, &record, ValueAt::of(&record, element.value_at)?)
         })?;
         let (keys, reputs) = collector.finish();
-        Ok(Keyspace { keys, reputs, records, last })
+        Ok(Keyspace { keys, reputs, records, revisions, last })
     }
 }
 

@@ -4,8 +4,9 @@
 //! | bucket | contents |
 //! | --- | --- |
 //! | `key` | the primary's records with their history, without leases; then etcd-syncer's keys |
-//! | `authUsers`, `authRoles` | copied from the primary |
-//! | `auth` | the primary's auth revision; auth is disabled |
+//! | `authUsers` | the primary's users; with auth also etcd-syncer's own |
+//! | `authRoles` | copied from the primary |
+//! | `auth` | the primary's auth revision, and whether auth is enabled |
 //! | `meta` | the primary's compact revision |
 //! | the others | empty: `snapshot restore` adds the members, which then agree on a version |
 //!
@@ -20,11 +21,13 @@ use std::io::{self, Seek, Write};
 use bytes::Bytes;
 use etcd_syncer_base::etcd::ids::Revision;
 use etcd_syncer_base::text::{Message, ToMessage};
+use prost::Message as _;
 
 use super::bbolt::{self, BboltWriter, Database, Order, PageSource, Walker};
 use super::contents::Contents;
 use super::error::DatabaseError;
 use super::store::{self, KeyRecord, RecordKey};
+use crate::pipeline::resolve::AuthState;
 use crate::pipeline::scope::Scope;
 
 #[derive(Debug, thiserror::Error)]
@@ -53,7 +56,8 @@ impl From<bbolt::BboltError> for SeedError {
 }
 
 /// Writes the standby's database to `out`. `contents` must have been read from `source`, and `own`
-/// lists etcd-syncer's keys with their values. `scope` must not rename keys.
+/// lists etcd-syncer's keys with their values. `scope` must not rename keys. `auth` has the
+/// standby's users and its auth setting.
 ///
 /// # Errors
 /// [`SeedError`]. The output is then not a valid database.
@@ -61,6 +65,7 @@ pub fn write_seed<S: PageSource, W: Write + Seek>(
     source: S,
     contents: &Contents,
     scope: &Scope,
+    auth: &AuthState,
     own: &[(Bytes, Bytes)],
     out: W,
 ) -> Result<W, SeedError> {
@@ -70,13 +75,14 @@ pub fn write_seed<S: PageSource, W: Write + Seek>(
     for named in buckets {
         match &*named.name {
             b"key" => seed.keyspace(named.bucket, contents.revision, scope, own)?,
-            b"authUsers" => seed.copy("authUsers", named.bucket)?,
             b"authRoles" => seed.copy("authRoles", named.bucket)?,
             _ => {}
         }
     }
-    let auth_revision = contents.auth.revision().to_be_bytes();
-    seed.small("auth", &[("authEnabled", &[0]), ("authRevision", &auth_revision)])?;
+    seed.users(auth)?;
+    let auth_revision = auth.revision().to_be_bytes();
+    let is_enabled = [u8::from(auth.is_enabled())];
+    seed.small("auth", &[("authEnabled", &is_enabled), ("authRevision", &auth_revision)])?;
     let compaction = contents.compaction;
     let at = |revision: Option<Revision>| revision.map(|at| RecordKey::encode(at, 0));
     let finished = at(compaction.finished);
@@ -108,6 +114,16 @@ impl<S: PageSource, W: Write + Seek> Seed<'_, S, W> {
         bucket.finish()
     }
 
+    fn users(&mut self, auth: &AuthState) -> io::Result<()> {
+        let mut bucket = self.writer.bucket("authUsers");
+        for (name, user) in auth.users() {
+            let stored = store::stored_user(name, user)
+                .ok_or_else(|| io::Error::other("a user has no password hash"))?;
+            bucket.put(name.as_bytes(), &stored.encode_to_vec())?;
+        }
+        bucket.finish()
+    }
+
     /// Copies a bucket unchanged.
     fn copy(&mut self, name: &str, from: bbolt::Bucket) -> Result<(), SeedError> {
         let mut bucket = self.writer.bucket(name);
@@ -127,7 +143,7 @@ impl<S: PageSource, W: Write + Seek> Seed<'_, S, W> {
         let mut bucket = self.writer.bucket("key");
         let mut next_sub = 0_i64;
         self.walker.walk(from, Order::Key, |element| {
-            let flawed = |flaw| DatabaseError::record("key", element, flaw);
+            let flawed = |flaw| DatabaseError::record("key", element, &flaw);
             let at = RecordKey::parse(element.key).map_err(flawed)?;
             if at.main == revision {
                 next_sub = i64::from(at.sub) + 1;

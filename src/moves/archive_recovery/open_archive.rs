@@ -43,7 +43,7 @@ pub(super) struct OpenArchive {
 fn store_of(clusters: &Clusters) -> Result<Option<Store>, Fatal> {
     let url = clusters.recovery.archive.clone();
     let opened = url.map(|url| url.open_even_without_key(&clusters.stream));
-    Ok(opened.transpose()?)
+    opened.transpose()
 }
 
 /// `None` if no archive is configured.

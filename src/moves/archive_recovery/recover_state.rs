@@ -10,7 +10,7 @@ use etcd_syncer_archive::{ArchivedUsers, Standing, Timeline};
 use etcd_syncer_base::etcd::ids::{RaftIndex, Revision};
 use etcd_syncer_base::exit::{Cause, Fatal};
 use etcd_syncer_base::text::message;
-use etcd_syncer_command::temporary_database::TemporaryDatabase;
+use etcd_syncer_command::files::temporary_database::TemporaryDatabase;
 use etcd_syncer_model::ledger::checkpoint::Checkpoint;
 use etcd_syncer_model::pipeline::reserved;
 use etcd_syncer_model::pipeline::scope::Scope;

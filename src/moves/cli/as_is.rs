@@ -3,25 +3,44 @@
 use std::io::{self, Write as _};
 
 use etcd_syncer_base::command_hints::Connections;
-use etcd_syncer_base::exit::{Exit, Fatal};
-use etcd_syncer_command::confirm::confirm;
-use etcd_syncer_command::output::{self, output_error};
+use etcd_syncer_base::exit::{Cause, Exit, Fatal, fatal};
+use etcd_syncer_command::arguments::option_sources::Sources;
+use etcd_syncer_command::console::confirm::confirm;
+use etcd_syncer_command::console::output::{self, output_error};
 use etcd_syncer_command::sites::table::site_table;
+use etcd_syncer_config::Fencing;
 use etcd_syncer_roles::{End, Roles};
 use etcd_syncer_status::SitePage;
 
 use super::Dialogue;
 use super::move_clients::{exit_after_hook, require_route, unless_interrupted};
 use super::progress::printer;
-use super::report_text::{REJOIN, print_hook, print_route};
+use super::report_text::{print_hook, print_route};
+use super::way_back::REJOIN;
 use crate::as_is::LaterState;
+use crate::context::assessment::split_brain;
 use crate::{AsIs, Clusters};
 
 pub(super) fn main(
     args: &Dialogue,
-    clusters: Clusters,
+    mut clusters: Clusters,
+    sources: &Sources,
     connections: &Connections,
 ) -> Result<Exit, Fatal> {
+    let has_all_keys = !["include-prefix", "exclude-prefix"].iter().any(|name| sources.sets(name));
+    if clusters.handover.fencing == Fencing::IfAllKeys {
+        // The records that describe the stream's keys may be lost.
+        if has_all_keys && sources.config_file.is_none() {
+            return Err(fatal![
+                Cause::Usage,
+                "without a configuration file, it is unknown whether the stream had all keys",
+                hint = "pass --fence-primary to freeze the other cluster, or \
+                        --fence-primary=false if it serves other keys"
+            ]);
+        }
+        clusters.handover.fencing = if has_all_keys { Fencing::Always } else { Fencing::Never };
+    }
+    let replaces_other = has_all_keys || clusters.handover.fencing == Fencing::Always;
     let runtime = etcd_syncer_command::runtime()?;
     let mut plan = runtime.block_on(AsIs::check(clusters))?;
     let chosen = plan.survey.target.name.clone();
@@ -54,11 +73,14 @@ pub(super) fn main(
         writeln!(out, "\n{chosen} is the primary, at revision {}.", report.revision)?;
         print_hook(report.on_open.as_ref(), out)?;
         print_route(report.application_endpoint.as_ref(), out)?;
-        match connections.failback().filter(|_| !report.has_standby) {
+        match connections.rejoin_after_move().filter(|_| !report.has_standby) {
             Some(rejoin) => writeln!(out, "Next step: {REJOIN} `{rejoin}`"),
             None => Ok(()),
         }
     })?;
+    if report.has_rival && replaces_other {
+        return Err(split_brain());
+    }
     require_route(report.application_endpoint.iter())?;
     exit_after_hook(report.on_open.and_then(|hook| hook.error), None)
 }

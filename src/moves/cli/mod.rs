@@ -1,17 +1,18 @@
 //! The arguments of `etcd-syncer promote`, `switch` and `drill`. The submodules run a failover, a
-//! switchover or `switch --back`, and format the summary, the progress and the result.
+//! switchover or a rejoin, and format the summary, the progress and the result.
 
 mod as_is;
 mod learner;
 mod move_clients;
 mod progress;
 pub mod rejoin;
+mod rejoin_text;
 mod report_text;
 mod several;
 mod summary;
-mod switch_back;
 #[cfg(test)]
 mod tests;
+mod way_back;
 
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -19,11 +20,13 @@ use std::time::Duration;
 
 use etcd_syncer_base::command_hints::{ConfigFile, Connections};
 use etcd_syncer_base::exit::{Cause, Exit, Fatal, fatal};
-use etcd_syncer_command::confirm::confirm;
-use etcd_syncer_command::option_sources::Sources;
-use etcd_syncer_command::output::{self, output_error};
+use etcd_syncer_command::arguments::option_sources::Sources;
+use etcd_syncer_command::console::confirm::confirm;
+use etcd_syncer_command::console::output::{self, output_error};
 use etcd_syncer_command::sites::direction::{SiteArgument, Wanted};
-use etcd_syncer_config::{ArchiveUrl, FenceArgs, HookArgs, PrimaryArgs, StandbyArgs, StreamName};
+use etcd_syncer_config::{
+    ArchiveUrl, FenceArgs, Fencing, HookArgs, PrimaryArgs, RunArgs, StandbyArgs, StreamName,
+};
 use etcd_syncer_net::client::log_if_slow;
 
 use self::move_clients::run;
@@ -95,7 +98,7 @@ pub struct Promote {
     #[arg(long)]
     accept_loss: bool,
     /// Remove the stream's keys from a promoted cluster, and etcd-syncer's user if no other stream
-    /// is left. Failback with `switch --back` is then no longer possible.
+    /// is left. Without sites, the old primary can then no longer rejoin.
     #[arg(long, conflicts_with_all = ["abort", "hold"])]
     forget: bool,
     /// Make a cluster the primary with its current data, and copy nothing: when the roles are
@@ -113,20 +116,10 @@ pub struct Promote {
 /// Options of `switch`.
 #[derive(Debug, clap::Args)]
 pub struct Switch {
-    /// Start a failback: make the old primary (--standby-endpoints) the standby of the cluster that
-    /// replaced it (--primary-endpoints), by writing only the differences. Unreplicated writes on
-    /// the old primary are listed and saved first. With --reverse, also runs `attach`.
-    #[arg(long, conflicts_with_all = ["abort", "hold"])]
-    back: bool,
     /// Continue although the primary has v2 keys, or etcd-syncer could not replicate from the
-    /// standby's etcd version. With --back: although clients may still use the old primary. They
-    /// lose their locks and writes.
+    /// standby's etcd version.
     #[arg(long)]
     force: bool,
-    /// Directory for the snapshots of --back: a temporary one of the new primary, and one of the
-    /// old primary if it has unreplicated writes.
-    #[arg(long, value_name = "DIR", default_value = ".")]
-    dir: PathBuf,
     #[command(flatten)]
     common: Common,
 }
@@ -151,6 +144,17 @@ pub struct Drill {
     /// Print every step with its duration.
     #[arg(long)]
     verbose: bool,
+}
+
+/// The options that a configuration file can have.
+#[derive(Debug, clap::Args)]
+struct FileOptions {
+    #[command(flatten)]
+    run: RunArgs,
+    #[command(flatten)]
+    hook: HookArgs,
+    #[command(flatten)]
+    fence: FenceArgs,
 }
 
 impl Common {
@@ -188,7 +192,8 @@ pub fn drill(args: Drill, connections: &mut Connections) -> Result<Exit, Fatal> 
         crate::drill(&options, &drill_options, printer(args.verbose, connections)),
     );
     let report = etcd_syncer_command::runtime()?.block_on(async {
-        let stop = etcd_syncer_command::signals::stop_on_signals(std::future::ready(()))?;
+        let stop =
+            etcd_syncer_command::console::unix_signals::stop_on_signals(std::future::ready(()))?;
         let result = stop.run_until_cancelled(drill).await;
         result.unwrap_or_else(|| {
             Err(fatal![Cause::Failed, "interrupted: the copy was deleted, and nothing was changed"])
@@ -200,8 +205,7 @@ pub fn drill(args: Drill, connections: &mut Connections) -> Result<Exit, Fatal> 
 
 pub fn promote(
     args: Promote,
-    file: Option<ConfigFile>,
-    instance_data_dir: Option<PathBuf>,
+    sources: &Sources,
     connections: &mut Connections,
 ) -> Result<Exit, Fatal> {
     if args.forget {
@@ -223,16 +227,23 @@ pub fn promote(
             accepts_loss: args.accept_loss,
             archive: Some(args.archive).filter(ArchiveUrl::is_given),
         },
-        instance_data_dir,
+        instance_data_dir: sources.data_dir.clone(),
         force: args.force,
         ..options(&args.common)?
     };
-    options.handover.fences_primary = args.fence.fence_primary;
-    *connections = args.common.connections(&options, file);
+    options.handover.fencing = args.fence.fencing();
+    *connections = args.common.connections(&options, sources.config_file.clone());
+    connections.fence_primary = options.handover.fencing.setting();
     if args.as_is {
-        return as_is::main(&args.common.dialogue, options, connections);
+        return as_is::main(&args.common.dialogue, options, sources, connections);
     }
-    run(&args.common, options, connections, MoveKind::Failover)
+    run(
+        &args.common,
+        options,
+        connections,
+        MoveKind::Failover,
+        sources.settings::<Promote, FileOptions>(),
+    )
 }
 
 pub fn switch(
@@ -240,14 +251,17 @@ pub fn switch(
     sources: &Sources,
     connections: &mut Connections,
 ) -> Result<Exit, Fatal> {
-    if args.back {
-        return switch_back::main(&args, sources, connections);
-    }
     let mut options = Clusters { force: true, ..options(&args.common)? };
     options.handover.accepts_any_version = args.force;
     options.handover.abandons_v2_keys = args.force;
     *connections = args.common.connections(&options, sources.config_file.clone());
-    run(&args.common, options, connections, MoveKind::Switchover)
+    run(
+        &args.common,
+        options,
+        connections,
+        MoveKind::Switchover,
+        sources.settings::<Switch, FileOptions>(),
+    )
 }
 
 fn options(args: &Common) -> Result<Clusters, Fatal> {
@@ -257,7 +271,7 @@ fn options(args: &Common) -> Result<Clusters, Fatal> {
         handover: Handover {
             on_open: args.hook.hook(),
             application_endpoint: args.hook.application_endpoint(),
-            fences_primary: false,
+            fencing: Fencing::Never,
             accepts_any_version: false,
             abandons_v2_keys: false,
             are_clients_stopped: args.clients_stopped,
@@ -274,7 +288,7 @@ fn forget(args: &Common, options: &Clusters) -> Result<Exit, Fatal> {
         crate::check_forget(options, args.all_streams),
     ))?;
     let host = options.standby.connection_flags.host().unwrap_or_default();
-    let what = if options.standby.topology().records_choices {
+    let what = if options.standby.topology().is_pair() {
         "etcd-syncer's records of the last move"
     } else {
         "etcd-syncer's user and its keys under -etcd-syncer-meta-/"

@@ -9,15 +9,18 @@ use etcd_syncer_base::command_hints::Connections;
 use etcd_syncer_base::exit::{Cause, Exit, Fatal, fatal};
 use etcd_syncer_base::text::plural::pluralize;
 use etcd_syncer_base::text::{Command, message};
-use etcd_syncer_command::confirm::confirm;
-use etcd_syncer_command::output::{self, output_error};
-use etcd_syncer_command::signals::{stop_on_signals, survive_hangups};
+use etcd_syncer_command::console::confirm::confirm;
+use etcd_syncer_command::console::output::{self, output_error};
+use etcd_syncer_command::console::unix_signals::{stop_on_signals, survive_hangups};
+use etcd_syncer_config::Setting;
+use itertools::izip;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde::Serialize;
 
 use super::progress::{SharedProgress, printer};
 use super::summary::{Summary, row};
-use super::{Common, report_text, several};
+use super::{Common, report_text, several, way_back};
+use crate::context::assessment::split_brain;
 use crate::{
     Clusters, Forecast, Move, MoveKind, Preflight, PromotionReport, RouteReport, Streams,
     list_of_streams,
@@ -58,11 +61,13 @@ fn allow_many_connections() {
     }
 }
 
+/// `settings` are only for the way back, so an error in them does not prevent the move.
 pub(super) fn run(
     args: &Common,
     options: Clusters,
     connections: &Connections,
     kind: MoveKind,
+    settings: Result<Vec<Setting>, Fatal>,
 ) -> Result<Exit, Fatal> {
     let runtime = etcd_syncer_command::runtime()?;
     if args.all_streams {
@@ -81,7 +86,6 @@ pub(super) fn run(
     let streams = &plan.streams;
     let checks = &plan.checks;
     print_summary(args, streams, checks, kind).map_err(output_error)?;
-    warn_of_forward_hook(args, connections);
     if args.dialogue.dry_run {
         return finish_dry_run(args, streams, checks);
     }
@@ -99,7 +103,7 @@ pub(super) fn run(
         confirm(&format!("{verb} to the standby at {host}?"), &refusal)?;
     }
     let signal = runtime.block_on(plan.announce());
-    let result = runtime.block_on(execute(args, connections, &plan));
+    let result = runtime.block_on(execute(args, connections, &plan, settings));
     runtime.block_on(signal.end());
     result
 }
@@ -118,19 +122,6 @@ pub(super) async fn unless_interrupted<T>(
     ];
     let result = stop.run_until_cancelled(execution).await;
     result.unwrap_or_else(|| Err(Fatal::new(Cause::Failed, interrupted)))
-}
-
-/// `--reverse` exchanges the clusters, but cannot exchange what a script does with them.
-fn warn_of_forward_hook(args: &Common, connections: &Connections) {
-    let is_from_reversed_file = connections.config.as_ref().is_some_and(|file| {
-        file.is_reversed && !file.overridden.iter().any(|name| name == "on-open")
-    });
-    if is_from_reversed_file && args.hook.hook().is_some() {
-        tracing::warn!(
-            "WARNING: the file's on-open command runs in this direction too. Unless it reads the \
-             ON_OPEN_* variables, pass another one with --on-open, or give each site its own"
-        );
-    }
 }
 
 fn print_summary(
@@ -186,27 +177,53 @@ fn finish_dry_run(args: &Common, streams: &Streams, checks: &[Preflight]) -> Res
         "all checks passed, and nothing was changed."
     };
     writeln!(io::stderr(), "Dry run: {verdict}").map_err(output_error)?;
+    let mut all = streams.selected.iter().zip(checks);
+    if all.any(|(clusters, Preflight { assessment, .. })| {
+        assessment.is_open() && assessment.has_rival(clusters.handover.fencing)
+    }) {
+        return Err(split_brain());
+    }
     Ok(Exit::Ok)
 }
 
-async fn execute(args: &Common, connections: &Connections, plan: &Move) -> Result<Exit, Fatal> {
-    let failback = connections.failback();
+async fn execute(
+    args: &Common,
+    connections: &Connections,
+    plan: &Move,
+    settings: Result<Vec<Setting>, Fatal>,
+) -> Result<Exit, Fatal> {
     let progress =
         RefCell::new(SharedProgress::new(args.dialogue.verbose, args.all_streams, connections));
     let execution = plan.execute(|stream, step| progress.borrow_mut().show(stream, step));
     let streams = &plan.streams;
     let reports = several::with_common_figures(unless_interrupted(execution).await?);
     let printed = output::print(&json(args, streams, &reports), args.dialogue.json, |_, out| {
-        print_result(args, failback.as_ref(), streams, &reports, out)
+        print_result(args, streams, &reports, out)?;
+        way_back::print(&reports, connections, settings, out)
     });
     // The leases must be renewed even if the terminal is closed.
     if let Some(time) = args.hold {
         hold(streams, time).await?;
     }
     printed?;
+    let mut all = izip!(&streams.selected, &plan.checks, &reports);
+    if all.any(|(clusters, check, report)| leaves_rival(clusters, check, report)) {
+        return Err(split_brain());
+    }
     require_route(reports.iter().flat_map(|report| &report.application_endpoint))?;
     let site = streams.selected.first().and_then(|clusters| clusters.standby.site());
     exit_after_hook(reports.into_iter().find_map(|report| report.on_open?.error), site)
+}
+
+/// True if the command has seen the old primary accept writes, and has not frozen it.
+fn leaves_rival(clusters: &Clusters, check: &Preflight, report: &PromotionReport) -> bool {
+    let has_step = |id| report.steps.iter().any(|step| step.id == id);
+    let fencing = clusters.handover.fencing;
+    if has_step("primary-returned") {
+        return check.assessment.replaces_primary(fencing);
+    }
+    let has_frozen = has_step("primary-frozen") || report.seconds_without_writes.is_some();
+    check.assessment.has_rival(fencing) && !has_frozen
 }
 
 /// Fails if `--application-endpoint` has not reached the new primary in time.
@@ -250,7 +267,6 @@ pub(super) fn exit_after_hook(error: Option<String>, site: Option<&str>) -> Resu
 
 fn print_result(
     args: &Common,
-    failback: Option<&Command>,
     streams: &Streams,
     reports: &[PromotionReport],
     out: &mut Vec<u8>,
@@ -266,7 +282,7 @@ fn print_result(
     for (clusters, report) in streams.selected.iter().zip(reports) {
         let mut text = Vec::new();
         let flags = &clusters.standby.connection_flags;
-        report_text::print_outcome(report, flags, failback, args.dialogue.verbose, &mut text)?;
+        report_text::print_outcome(report, flags, args.dialogue.verbose, &mut text)?;
         texts.push((report.stream.as_str(), text));
     }
     out.write_all(several::merge(texts).as_bytes())

@@ -1,22 +1,18 @@
-//! The arguments, prompt and output of `etcd-syncer rejoin`.
+//! The arguments and the dialogue of `etcd-syncer rejoin`.
 
-use std::io::{self, Write};
+use std::io::{self, Write as _};
 use std::path::PathBuf;
 
 use etcd_syncer_base::command_hints::Connections;
 use etcd_syncer_base::exit::{Cause, Exit, Fatal, fatal};
-use etcd_syncer_base::text::Command;
-use etcd_syncer_command::confirm::confirm;
-use etcd_syncer_command::output;
+use etcd_syncer_command::console::confirm::confirm;
+use etcd_syncer_command::console::output::{self, output_error};
 use etcd_syncer_command::sites::direction::SiteArgument;
 use etcd_syncer_config::RunArgs;
 
 use super::progress::printer;
-use super::{Dialogue, learner, switch_back};
-use crate::rejoin::{Rejoin, RejoinOptions, RejoinReport};
-
-const OTHER_INSTANCES: &str = "Neither site lists the peer URLs of other instances. If other hosts \
-                               run one, run this on each:";
+use super::{Dialogue, learner, rejoin_text, summary};
+use crate::rejoin::{Rejoin, RejoinOptions};
 
 /// Options of `rejoin`: those of `run`, and what to do.
 #[derive(Debug, clap::Args)]
@@ -47,7 +43,6 @@ pub fn main(args: Args, connections: &mut Connections) -> Result<Exit, Fatal> {
     options.scope = config.replica.scope.prefixes().clone();
     *connections = config.connections();
     options.learner = learner::configured(config);
-    options.starts_replication = true;
     rejoin(options, &args.dialogue, connections)
 }
 
@@ -57,34 +52,41 @@ fn rejoin(
     connections: &Connections,
 ) -> Result<Exit, Fatal> {
     let runtime = etcd_syncer_command::runtime()?;
-    let plan = runtime.block_on(Rejoin::check(options, false))?;
-    if !switch_back::confirm_plan(&plan, args, false, connections)? {
+    let plan = runtime.block_on(Rejoin::check(options))?;
+    print_summary(&plan, args, connections).map_err(output_error)?;
+    if args.dry_run {
+        if args.json {
+            let found = plan.findings();
+            output::print_json(&serde_json::json!({
+                "stream": found.stream,
+                "lost_writes": found.lost_writes,
+                "warnings": plan.warnings,
+            }))?;
+        }
+        writeln!(io::stderr(), "Dry run: nothing was changed.").map_err(output_error)?;
         return Ok(Exit::Ok);
     }
-    if !args.yes && !plan.has_work() {
-        confirm(
-            "Attach the standby, and start replication?",
-            "rejoin cancelled: nothing was changed",
-        )?;
+    if !args.yes {
+        let question = if plan.has_work() {
+            let old = connections.standby.host().unwrap_or_default();
+            let new = connections.primary.host().unwrap_or_default();
+            format!("Overwrite the cluster at {old}, and make it the standby of {new}?")
+        } else {
+            "Attach the standby, and start replication?".to_owned()
+        };
+        confirm(&question, "rejoin cancelled: nothing was changed")?;
     }
-    let mut reports = runtime.block_on(plan.execute(printer(args.verbose, connections)))?;
-    let report = reports.pop().unwrap_or_default();
-    output::print(&report, args.json, |report, out| print(report, connections, out))?;
+    let report = runtime.block_on(plan.execute(printer(args.verbose, connections)))?;
+    output::print(&report, args.json, |report, out| rejoin_text::print(report, connections, out))?;
     Ok(Exit::Ok)
 }
 
-fn print(report: &RejoinReport, connections: &Connections, out: &mut impl Write) -> io::Result<()> {
-    switch_back::print(report, connections, out)?;
-    if report.may_lack_instances {
-        let attach = connections.complete(&Command::syncer("attach"));
-        writeln!(out, "{OTHER_INSTANCES} {attach}")?;
+fn print_summary(plan: &Rejoin, args: &Dialogue, connections: &Connections) -> io::Result<()> {
+    let shown = if args.dry_run { usize::MAX } else { rejoin_text::SHOWN };
+    let mut text = Vec::new();
+    rejoin_text::describe(&plan.findings(), connections, shown, &mut text)?;
+    for warning in &plan.warnings {
+        writeln!(text, "WARNING: {warning}")?;
     }
-    if report.is_replicating == Some(true) {
-        writeln!(out, "Replication is running.")
-    } else {
-        writeln!(
-            out,
-            "WARNING: NO INSTANCE REPLICATES YET. Start the service, or check its status."
-        )
-    }
+    summary::show(&String::from_utf8_lossy(&text))
 }

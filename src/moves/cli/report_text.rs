@@ -15,8 +15,6 @@ const STOP_FROZEN: &str = "stop the old primary's members, which still serve sta
                            then, keep etcd-syncer running, and let no job clear their alarms";
 const KEEP_FENCED: &str = "keep the old primary stopped: if it returns, only a running etcd-syncer \
                            whose status shows the promotion freezes it";
-const NO_STANDBY: &str = "this cluster now has no standby, nor an archive once etcd-syncer exits, \
-                          unless it had its own: set one up";
 const CLIENTS_LEFT: &str = "check with `etcd-syncer status` that no client renews a lease, writes \
                             or watches on the old primary";
 const NOT_FENCED: &str = "keep the old primary stopped: it accepts writes whenever it runs (split \
@@ -29,8 +27,6 @@ const KEEP_RUNNING: &str = "keep etcd-syncer running, which keeps the old primar
                             frozen cluster still serves stale reads";
 const KEEP_GUARDING: &str = "keep etcd-syncer running, which freezes the old primary if it can reach \
                              it with role root; a frozen cluster still serves stale reads";
-pub(super) const REJOIN: &str =
-    "the primary has NO STANDBY: once the other site runs and has no clients, run";
 const NOT_GUARDED: &str = "the old primary is no longer guarded";
 
 /// `others` is the warning about streams that still write to the cluster.
@@ -61,7 +57,6 @@ pub(super) fn print_headline(
 pub(super) fn print_outcome(
     report: &PromotionReport,
     cluster: &ConnectionFlags,
-    failback: Option<&Command>,
     is_verbose: bool,
     out: &mut impl Write,
 ) -> io::Result<()> {
@@ -87,8 +82,8 @@ pub(super) fn print_outcome(
         writeln!(out, "- {RESTART_LOGINS}")?;
     }
     let lines: &[&str] = match (report.is_planned, report.is_primary_fenced) {
-        (true, true) if cluster.topology().keeps_service_running => &[KEEP_RUNNING],
-        (false, true) if cluster.topology().keeps_service_running => &[KEEP_GUARDING],
+        (true, true) if cluster.topology().is_pair() => &[KEEP_RUNNING],
+        (false, true) if cluster.topology().is_pair() => &[KEEP_GUARDING],
         (true, true) if is_verbose => &[CLIENTS_LEFT, STOP_FROZEN],
         (true, true) => &[STOP_FROZEN],
         (true, false) => &[NOT_GUARDED],
@@ -96,12 +91,7 @@ pub(super) fn print_outcome(
         (false, false) if report.is_primary_needed => &[STILL_WRITABLE],
         (false, false) => &[NOT_FENCED],
     };
-    lines.iter().try_for_each(|line| writeln!(out, "- {line}"))?;
-    match failback.filter(|_| report.can_fail_back) {
-        Some(rejoin) if cluster.topology().follows_roles => writeln!(out, "- {REJOIN} `{rejoin}`"),
-        Some(back) => writeln!(out, "- {NO_STANDBY}, or reuse the old primary with `{back}`"),
-        None => writeln!(out, "- {NO_STANDBY}"),
-    }
+    lines.iter().try_for_each(|line| writeln!(out, "- {line}"))
 }
 
 pub(super) fn print_hook(hook: Option<&HookReport>, out: &mut impl Write) -> io::Result<()> {
@@ -187,9 +177,6 @@ fn print_warnings(
     let mut texts =
         report.lost_keys.iter().chain(&report.lost_locks).chain(&report.ownership_warnings);
     texts.try_for_each(|text| warn(text))?;
-    if let Some(user) = &report.elevated_user {
-        warn(&user.warning())?;
-    }
     let locked_out = &report.users_without_password;
     let is_root_locked_out = locked_out.iter().any(|user| user == "root");
     let own_user = report.user.as_deref().or(cluster.user.as_deref());

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use etcd_syncer_base::command_hints::Connections;
 use etcd_syncer_base::text::plural::pluralize;
-use etcd_syncer_base::text::{Escape as _, Message, ToMessage as _, by_cause, message, printable};
-use etcd_syncer_command::primary_status::{MemberResponse, QueriedMember};
-use etcd_syncer_command::terminal::Screen;
+use etcd_syncer_base::text::{Escape as _, Message, ToMessage as _, by_cause, message};
+use etcd_syncer_command::console::terminal::Screen;
+use etcd_syncer_command::old_primary::primary_status::{MemberResponse, QueriedMember};
 use etcd_syncer_model::ledger::checkpoint::{Promotion, PromotionStep};
 use etcd_syncer_replica::unix_now;
 use etcd_syncer_status::{Doubt, Proof, Writability};
@@ -71,7 +71,7 @@ impl Summary<'_> {
             row(out, "Incoming", text)?;
         }
         if let Some(hook) = &self.handover.on_open {
-            row(out, "On open", printable(&hook.command))?;
+            row(out, "On open", hook.shown())?;
         }
         for warning in self.warnings() {
             writeln!(out, "WARNING: {}", warning.with_hint_lines())?;
@@ -136,8 +136,8 @@ impl Summary<'_> {
             Writability::Writable if self.is_switchover => {
                 "accepts writes; the switchover freezes it"
             }
-            Writability::Writable if self.handover.fences_primary => {
-                "accepts writes; --fence-primary freezes it, for all keys"
+            Writability::Writable if self.fences_primary() => {
+                "accepts writes; the failover freezes it, for all keys"
             }
             Writability::Writable => "accepts writes",
             Writability::Unable(Proof::Frozen) => "frozen",
@@ -281,9 +281,13 @@ impl Summary<'_> {
         Ok(())
     }
 
+    fn fences_primary(&self) -> bool {
+        self.handover.fencing.applies_to(&self.assessment.checkpoint.scope)
+    }
+
     fn warnings(&self) -> Vec<Message> {
         let primary = &self.assessment.primary;
-        let is_frozen_later = self.is_switchover || self.handover.fences_primary;
+        let is_frozen_later = self.is_switchover || self.fences_primary();
         let split_brain = match primary.writability() {
             Writability::Unknown(Doubt::Minority) => Some(
                 "if the primary's other members are running behind a network partition, both \

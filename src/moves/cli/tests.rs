@@ -6,9 +6,10 @@ use std::time::Duration;
 use etcd_syncer_base::command_hints::{ConfigFile, Connections, NamedSite};
 use etcd_syncer_base::etcd::ids::{ClusterId, MemberId, RaftIndex, Revision, Term};
 use etcd_syncer_base::text::message;
-use etcd_syncer_command::primary_status::{
+use etcd_syncer_command::old_primary::primary_status::{
     MemberResponse, PrimaryStatus, QueriedMember, QueryError, Status,
 };
+use etcd_syncer_config::Fencing;
 use etcd_syncer_config::Hook;
 use etcd_syncer_harness::report_wording::{Cases, changed, printed};
 use etcd_syncer_model::ledger::checkpoint::{
@@ -187,8 +188,8 @@ fn summary_of_a_failover() {
     case("a survivor refuses the login", failover(&[no_login]));
     let live = || failover(&[healthy(1)]);
     case("--force: the primary is healthy, 1 entry ahead", live());
-    let fenced = live().with(|input| input.handover.fences_primary = true);
-    case("the same with --fence-primary", fenced);
+    let fenced = live().with(|input| input.handover.fencing = Fencing::IfAllKeys);
+    case("the same with the default of --fence-primary", fenced);
     let frozen = failover(&[member(0, true, &[FREEZE])]).with(|input| {
         input.assessment.checkpoint.frozen = Some(FREEZE);
         input.assessment.are_survivors_frozen = true;
@@ -226,7 +227,7 @@ fn summary_of_a_switchover() {
     }
     let warned = switchover(Same).with(|input| {
         input.handover.on_open = Some(Hook {
-            command: "move-clients \u{1b}[2J".to_owned(),
+            command: "move-clients --token=hunter2".to_owned(),
             timeout: Duration::from_secs(60),
         });
         input.locked_out.insert("alice".to_owned());
@@ -234,7 +235,7 @@ fn summary_of_a_switchover() {
         let text = message!["a caveat", hint = "its remedy"];
         input.caveats.push(Caveat::new(subject, text));
     });
-    let heading = "--on-open with a control character, a caveat, a password is not replicated";
+    let heading = "--on-open with a token, a caveat, a password is not replicated";
     cases.add(heading, &warned.text());
     let interrupted = || switchover(Same).resumed(PromotionStep::Granted);
     cases.add("repeated after an interruption", &interrupted().text());
@@ -280,7 +281,7 @@ fn internal_steps_are_printed_only_if_verbose_or_slow() {
 fn with_sites_a_step_names_the_options_of_the_file() {
     let mut connections = Connections::default();
     connections.primary.site = Some(NamedSite {
-        topology: etcd_syncer_base::topology::Topology::SITES,
+        topology: etcd_syncer_base::topology::Topology::Pair,
         name: "paris".to_owned(),
         file: ConfigFile::default(),
     });

@@ -5,7 +5,8 @@ use etcd_client::AlarmType;
 use etcd_syncer_base::etcd::ids::{ClusterId, MemberId};
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::{Command, Escape as _, Message, Side, message};
-use etcd_syncer_command::primary_status::PrimaryStatus;
+use etcd_syncer_command::old_primary::primary_status::PrimaryStatus;
+use etcd_syncer_config::Fencing;
 use etcd_syncer_model::ledger::checkpoint::{Checkpoint, Phase, Promotion};
 use etcd_syncer_replica::StoredRecord;
 use etcd_syncer_replica::standby::Leases;
@@ -53,6 +54,16 @@ impl Assessment {
         self.start() == Start::Open
     }
 
+    /// True if the primary accepts writes, and is not meant to keep serving other keys.
+    pub(crate) fn has_rival(&self, fencing: Fencing) -> bool {
+        self.primary.accepts_writes() && self.replaces_primary(fencing)
+    }
+
+    /// False if the primary is meant to keep serving the keys that the stream does not have.
+    pub(crate) fn replaces_primary(&self, fencing: Fencing) -> bool {
+        fencing == Fencing::Always || self.checkpoint.scope.has_all_keys()
+    }
+
     /// True if the primary was emptied or restored since the checkpoint.
     pub(crate) fn has_other_history(&self) -> bool {
         let mut statuses = self.primary.statuses();
@@ -97,6 +108,15 @@ impl Assessment {
 /// freeze have no effect.
 pub(crate) fn backlog(checkpoint: &Checkpoint) -> Option<u64> {
     (checkpoint.frozen.is_none() && checkpoint.backlog > 0).then_some(checkpoint.backlog)
+}
+
+pub(crate) fn split_brain() -> Fatal {
+    fatal![
+        Cause::Failed,
+        "SPLIT BRAIN: the promoted standby and the old primary both accept writes",
+        hint = "stop the old primary's members, or freeze it with ",
+        Command::syncer("promote --fence-primary")
+    ]
 }
 
 pub fn unguarded_warning() -> Message {

@@ -5,7 +5,7 @@ use etcd_client::AlarmType;
 use etcd_syncer_base::etcd::ids::{ClusterId, MemberId};
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::{Command, Message, Side, message};
-use etcd_syncer_command::freeze_alarms::{frozen_by, half_frozen_by, is_out_of_space};
+use etcd_syncer_command::old_primary::freeze_alarms::{frozen_by, half_frozen_by, is_out_of_space};
 use etcd_syncer_model::pipeline::freeze;
 use etcd_syncer_net::client::Cluster;
 

@@ -9,8 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use etcd_syncer_base::exit::Fatal;
-use etcd_syncer_command::standby_login::StandbyLogins;
-use etcd_syncer_command::temporary_database::TemporaryDatabase;
+use etcd_syncer_command::files::temporary_database::TemporaryDatabase;
+use etcd_syncer_command::stream::standby_login::StandbyLogins;
 use etcd_syncer_replica::{LedgerCache, RevisionScan};
 use tokio::sync::{MutexGuard, OnceCell, watch};
 

@@ -3,8 +3,9 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use etcd_syncer_config::{ApplicationEndpoint, ArchiveUrl, Hook};
+use etcd_syncer_config::{ApplicationEndpoint, ArchiveUrl, Fencing, Hook};
 use etcd_syncer_model::pipeline::freeze::GuardPolicy;
+use etcd_syncer_model::pipeline::scope::Prefixes;
 
 /// What a promotion must spare in a standby that others use.
 #[derive(Clone, Copy, Debug, Default)]
@@ -20,8 +21,8 @@ pub struct Sharing {
 pub struct Handover {
     pub on_open: Option<Hook>,
     pub application_endpoint: Option<ApplicationEndpoint>,
-    /// Freeze the primary if it accepts writes, now or later.
-    pub fences_primary: bool,
+    /// Whether to freeze the primary if it accepts writes, now or later.
+    pub fencing: Fencing,
     /// Switch over even if the standby's etcd version rules out a rejoin.
     pub accepts_any_version: bool,
     /// Switch over even if the primary has keys in the v2 API.
@@ -40,8 +41,8 @@ impl Handover {
         hook.chain(route).sum()
     }
 
-    pub(crate) fn guard_policy(&self) -> GuardPolicy {
-        if self.fences_primary { GuardPolicy::Freeze } else { GuardPolicy::Alert }
+    pub(crate) fn guard_policy(&self, scope: &Prefixes) -> GuardPolicy {
+        if self.fencing.applies_to(scope) { GuardPolicy::Freeze } else { GuardPolicy::Alert }
     }
 }
 

@@ -1,6 +1,6 @@
 //! The margins by which a promotion raises the standby's revision and raft index.
 
-use etcd_syncer_command::login_tokens::UNSEEN_ENTRIES;
+use etcd_syncer_command::probes::login_tokens::UNSEEN_ENTRIES;
 
 const UNSEEN_REVISIONS: u32 = 5_000;
 /// More than any standby pads within the time limit of a margin.

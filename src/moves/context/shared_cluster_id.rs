@@ -2,7 +2,7 @@
 //! same cluster id as another.
 
 use etcd_syncer_base::exit::{Fatal, fatal};
-use etcd_syncer_command::old_primary::is_old_primary;
+use etcd_syncer_command::old_primary::identity_and_leases::is_old_primary;
 use etcd_syncer_model::ledger::HistorySample;
 
 use super::clusters::Clusters;

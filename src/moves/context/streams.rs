@@ -7,9 +7,9 @@ use etcd_syncer_base::etcd::ids::ClusterId;
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::plural::pluralize;
 use etcd_syncer_base::text::{Command, Escape as _, Message, message};
-use etcd_syncer_command::primary_status::PrimaryStatus;
-use etcd_syncer_command::standby_login::StandbyConnection;
-use etcd_syncer_command::wait_for_stream::with_direction_hint;
+use etcd_syncer_command::old_primary::primary_status::PrimaryStatus;
+use etcd_syncer_command::stream::standby_login::StandbyConnection;
+use etcd_syncer_command::stream::wait_for_stream::with_direction_hint;
 use etcd_syncer_model::pipeline::plan::CompactionPolicy;
 use etcd_syncer_net::client::Failure;
 use etcd_syncer_replica::StoredOptions;
@@ -211,7 +211,7 @@ impl Streams {
                 pluralize(names.len(), "stream"),
                 list_of_streams(&names)
             ),
-            hint = "run `etcd-syncer switch --back` for each, and start its instance"
+            hint = "start a stream in this direction for each (see multiple-streams.md)"
         ])
     }
 
@@ -340,7 +340,7 @@ mod tests {
     #[test]
     fn a_missing_stream_or_a_lost_standby_suggests_the_other_direction() {
         let clusters = green_stream();
-        let suggests = |error: Fatal| error.message.hints().any(|hint| hint.contains("--reverse"));
+        let suggests = |error: Fatal| error.message.hints().any(|hint| hint.contains("swap"));
         let silent = Failure::Unknown("no response".into());
         let denied = Failure::Refused("permission denied".into());
         assert!(suggests(clusters.no_stream_error(ClusterId(1))));

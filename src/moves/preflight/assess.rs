@@ -3,11 +3,14 @@
 
 use etcd_syncer_base::etcd::ids::ClusterId;
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
-use etcd_syncer_base::text::{Command, message};
-use etcd_syncer_command::compaction_permission::check_may_compact;
-use etcd_syncer_command::old_primary::{self, Identity, Replaced, UNKNOWN_CLUSTER};
-use etcd_syncer_command::primary_status::{PrimaryStatus, QueryError, ReportedStatus};
-use etcd_syncer_command::standby_login::StandbyConnection;
+use etcd_syncer_base::text::message;
+use etcd_syncer_command::old_primary::freeze_alarms::fencing_doubt;
+use etcd_syncer_command::old_primary::identity_and_leases::{
+    self, Identity, Replaced, UNKNOWN_CLUSTER,
+};
+use etcd_syncer_command::old_primary::primary_status::{PrimaryStatus, QueryError, ReportedStatus};
+use etcd_syncer_command::probes::compaction_permission::check_may_compact;
+use etcd_syncer_command::stream::standby_login::StandbyConnection;
 use etcd_syncer_model::ledger::checkpoint::Checkpoint;
 use etcd_syncer_model::pipeline::freeze::GuardPolicy;
 use etcd_syncer_model::pipeline::plan::auth::ROOT;
@@ -21,7 +24,7 @@ use super::direction::check_direction;
 use super::last_contact::find_lost_contact;
 use crate::archive_recovery::open_archive::{ArchiveFindings, archive_can_complete, check_archive};
 use crate::archive_recovery::refuse_growing_archive;
-use crate::context::assessment::{Assessment, not_promotable, require_free_space};
+use crate::context::assessment::{Assessment, not_promotable, require_free_space, split_brain};
 use crate::context::clusters::Clusters;
 use crate::context::lost_contact::LostContact;
 use crate::step_order_and_deadlines::MoveKind;
@@ -39,7 +42,7 @@ pub(crate) struct Promotable {
 pub(crate) async fn assess(clusters: &Clusters, kind: MoveKind) -> Result<Promotable, Fatal> {
     let StandbyConnection { mut standby, cluster, .. } = clusters.connect_standby().await?;
     let stored = clusters.stored_record(&mut standby).await?;
-    if stored.is_none() && !clusters.standby.topology().follows_roles {
+    if stored.is_none() && !clusters.standby.topology().is_pair() {
         return Err(clusters.no_stream_error(cluster));
     }
     let mut primary = PrimaryStatus::query(clusters.primary.as_ref()).await;
@@ -63,7 +66,7 @@ pub(crate) async fn assess(clusters: &Clusters, kind: MoveKind) -> Result<Promot
     let are_survivors_frozen =
         is_unchanged && furthest.is_some_and(|(status, by)| status.frozen_by.contains(&by));
     // A missing instance does not prevent a failover, so an error only omits the warning.
-    let is_unguarded = clusters.handover.fences_primary
+    let is_unguarded = clusters.handover.fencing.applies_to(&checkpoint.scope)
         && promotion.is_none()
         // Until a rejoin has ended, the instances wait without the lock.
         && !checkpoint.is_rejoining()
@@ -141,12 +144,7 @@ async fn require_promotable(
     } else {
         check_primary_is_lost(clusters, assessment, standby).await?
     }
-    if clusters.handover.fences_primary && assessment.primary.accepts_writes() {
-        let primary = clusters.connect_primary().await?;
-        primary.require_root().await.map_err(|error| {
-            error.with_hint("--fence-primary needs a --primary-user with role root")
-        })?;
-    }
+    check_may_freeze(clusters, assessment).await?;
     if assessment.promotion.is_none() {
         check_emptied(clusters, assessment)?;
         check_survivor(clusters, assessment)?;
@@ -159,6 +157,27 @@ async fn require_promotable(
         }
     }
     Ok(())
+}
+
+/// Fails if a primary that accepts writes is to be frozen, and that is impossible or may stop the
+/// clients of other keys. A lost primary is never queried.
+async fn check_may_freeze(clusters: &Clusters, assessment: &Assessment) -> Result<(), Fatal> {
+    let fencing = clusters.handover.fencing;
+    let checkpoint = &assessment.checkpoint;
+    if !fencing.applies_to(&checkpoint.scope) || !assessment.primary.accepts_writes() {
+        return Ok(());
+    }
+    let primary = clusters.connect_primary().await?;
+    if checkpoint.source.traits().may_have_namespace
+        && let Some(doubt) = fencing_doubt(&primary, fencing).await
+    {
+        return Err(Fatal::new(Cause::Failed, doubt));
+    }
+    primary.require_root().await.map_err(|error| {
+        error
+            .with_hint("freezing the primary needs a --primary-user with role root")
+            .with_hint("or stop the primary's members, or pass --fence-primary=false")
+    })
 }
 
 /// Identifies the cluster at the old primary's endpoints as the guard does, so that no other is
@@ -177,12 +196,12 @@ async fn identify_old_primary(
         clusters.connect_standby().await?;
     if !primary.accepts_writes() {
         let is_own = status.frozen_by.iter().any(|by| clusters.owns_freeze(*by, new_primary));
-        return Ok(if is_own || survey.topology.identifies_by_name { found } else { last.primary });
+        return Ok(if is_own || survey.topology.is_pair() { found } else { last.primary });
     }
     let replaced = Replaced {
         survey,
         last,
-        sample: &old_primary::read_sample(&mut standby, &clusters.stream).await?,
+        sample: &identity_and_leases::read_sample(&mut standby, &clusters.stream).await?,
     };
     let old = clusters.connect_primary().await?.member(endpoint);
     let identity = replaced.identify(&old, status).await;
@@ -192,7 +211,7 @@ async fn identify_old_primary(
         Identity::Empty => QueryError::Silent("has none of the old primary's data".into()),
         Identity::Unknown => QueryError::Rejected(UNKNOWN_CLUSTER.into()),
     };
-    primary.disregard(if survey.topology.identifies_by_name { found } else { last.primary }, &why);
+    primary.disregard(if survey.topology.is_pair() { found } else { last.primary }, &why);
     Ok(last.primary)
 }
 
@@ -225,18 +244,14 @@ async fn check_still_frozen(
     assessment: &Assessment,
     standby: &mut EtcdStandby,
 ) -> Result<(), Fatal> {
-    if clusters.handover.fences_primary || !assessment.primary.accepts_writes() {
+    let fences_primary = clusters.handover.fencing.applies_to(&assessment.checkpoint.scope);
+    if fences_primary || !assessment.primary.accepts_writes() {
         return Ok(());
     }
     if read_guard_policy(standby, &clusters.stream).await? != Some(GuardPolicy::Freeze) {
         return Ok(());
     }
-    Err(fatal![
-        Cause::Failed,
-        "SPLIT BRAIN: the promoted standby and the old primary both accept writes",
-        hint = "stop the old primary's members, or freeze it with ",
-        Command::syncer("promote --fence-primary")
-    ])
+    Err(split_brain())
 }
 
 /// Fails if the standby was emptied and has not caught up with its earlier index, and neither a

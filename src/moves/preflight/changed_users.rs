@@ -3,7 +3,7 @@
 
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::{Command, Message, message};
-use etcd_syncer_command::stray_users::ReplicatedUsers;
+use etcd_syncer_command::probes::stray_users::ReplicatedUsers;
 use etcd_syncer_config::ClusterConfig;
 use etcd_syncer_replica::standby::Auth as _;
 

@@ -3,7 +3,7 @@
 
 use etcd_syncer_base::exit::{Cause, Fatal};
 use etcd_syncer_base::text::{Escape as _, Message, message};
-use etcd_syncer_command::standby_members::{find_divergence, find_missing};
+use etcd_syncer_command::probes::standby_members::{find_divergence, find_missing};
 use etcd_syncer_model::pipeline::scope::Scope;
 use etcd_syncer_net::client::Failure;
 use etcd_syncer_replica::promoted_user;
@@ -19,6 +19,11 @@ use crate::steps::refuse_stray_writes;
 
 const RESTORED: &str = "the primary has a different history, as after a restore: nothing is \
                         recovered from its members";
+
+const SHARED_USERS: &str =
+    "a shared stream does not replicate users: clients must log in as users of the standby";
+const POLLED_USERS: &str = "users are as of the watch source's last poll, unless a member provides \
+                            a snapshot. Without role root, a watch source replicates no users";
 
 /// `is_planned` is true for a switchover, which reads the users of a watched primary itself.
 pub(crate) async fn caveats(
@@ -67,13 +72,13 @@ pub(crate) async fn caveats(
     if scope.is_shared() || assessment.checkpoint.source.traits().polls_users_and_leases {
         let mut standby = clusters.standby().await?;
         let users = if scope.is_shared() {
-            Some(shared_users_caveat(standby.is_auth_enabled().await?))
+            standby.is_auth_enabled().await?.then(|| SHARED_USERS.to_owned())
         } else if is_planned && tenant_caveats.is_some() {
             None
         } else if is_planned {
             removed_users_caveat(clusters, &mut standby).await?
         } else {
-            Some(polled_users_caveat(standby.is_auth_enabled().await?))
+            standby.is_auth_enabled().await?.then(|| POLLED_USERS.to_owned())
         };
         caveats.extend(users.map(|text| Caveat::new("users", text)));
     }
@@ -136,29 +141,6 @@ async fn shadowed(
             hint = "to keep the primary's value, first delete that key in the standby"
         ]
     }))
-}
-
-fn shared_users_caveat(has_auth: bool) -> String {
-    let effect = if has_auth {
-        "clients must log in as users of the standby"
-    } else {
-        "THE STANDBY OPENS WITHOUT AUTH"
-    };
-    format!("a shared stream does not replicate users: {effect}")
-}
-
-/// Warns that a watch source has the users only as of its last poll. With role root, the watch
-/// would have enabled auth in the standby when the primary did.
-fn polled_users_caveat(has_auth: bool) -> String {
-    let effect = if has_auth {
-        "Without role root, a watch source replicates no users"
-    } else {
-        "THE STANDBY OPENS WITHOUT AUTH: the primary had none, or the source lacked role root"
-    };
-    format!(
-        "users are as of the watch source's last poll, unless a member provides a snapshot. \
-         {effect}"
-    )
 }
 
 /// Lists the standby's users that a switchover would remove. A watch without role root leaves the

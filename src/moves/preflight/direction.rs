@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use etcd_syncer_base::exit::Fatal;
-use etcd_syncer_command::primary_status::PrimaryStatus;
+use etcd_syncer_command::old_primary::primary_status::PrimaryStatus;
 use etcd_syncer_net::client::{Failure, RetryTimer};
 use etcd_syncer_roles::Survey;
 

@@ -1,6 +1,6 @@
 //! Finds the streams that write into the primary. Neither cluster is changed.
 
-use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::{Escape as _, Message, message};
 use etcd_syncer_model::ledger::IncomingStream;
 
@@ -26,10 +26,28 @@ pub(crate) async fn find(
         }
     };
     // With named sites, the records of this stream decide the roles.
-    if clusters.standby.topology().follows_roles {
+    if clusters.standby.topology().is_pair() {
         streams.retain(|stream| stream.name != clusters.stream);
     }
     Ok(streams)
+}
+
+/// Refuses a failover from a primary that was itself a standby. Only its own ledger had the leases.
+pub(crate) fn refuse_chain(streams: &[IncomingStream]) -> Result<(), Fatal> {
+    let Some(first_hop) = streams.iter().find(|stream| !stream.is_shared) else {
+        return Ok(());
+    };
+    Err(fatal![
+        Cause::Failed,
+        format!(
+            "the primary is itself the standby of stream {}, so this copy has no leases: its \
+             locks and other leased keys would never expire",
+            first_hop.name.in_quotes()
+        ),
+        hint = "if that first standby is running, promote it instead",
+        hint = "otherwise pass --force, then delete the leased keys and restart their clients"
+    ]
+    .with_id("chained-standby"))
 }
 
 /// The warning for a stream that does not follow the move.

@@ -5,7 +5,6 @@ pub(super) mod assess;
 mod changed_users;
 pub(super) mod differences;
 pub(super) mod direction;
-pub(super) mod elevated_user;
 pub(crate) mod incoming_streams;
 pub(super) mod last_contact;
 pub(super) mod other_tenants;

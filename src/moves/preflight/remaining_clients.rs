@@ -9,8 +9,10 @@ use etcd_syncer_base::etcd::ids::LeaseId;
 use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_base::text::Escape as _;
 use etcd_syncer_base::text::plural::pluralize;
-use etcd_syncer_command::lease_renewal_inference::{AWAITED_TTL_MAX, Observation, RenewalDetector};
-use etcd_syncer_command::old_primary::observe_leases;
+use etcd_syncer_command::old_primary::identity_and_leases::observe_leases;
+use etcd_syncer_command::old_primary::lease_renewal_inference::{
+    AWAITED_TTL_MAX, Observation, RenewalDetector,
+};
 use etcd_syncer_model::pipeline::resolve::PrimaryState;
 use etcd_syncer_model::pipeline::scope::Scope;
 use etcd_syncer_net::client::Cluster;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::plural::pluralize;
-use etcd_syncer_command::client_activity::ClientActivity;
+use etcd_syncer_command::old_primary::client_activity::ClientActivity;
 use etcd_syncer_net::client::{Cluster, MemberClients};
 use tokio::time::{Instant, sleep};
 

@@ -4,10 +4,10 @@
 
 use etcd_syncer_base::exit::{Cause, Fatal};
 use etcd_syncer_base::text::message;
-use etcd_syncer_command::application_endpoint::RouteProbe;
-use etcd_syncer_command::hook_syntax;
-use etcd_syncer_command::proxy_leases::find_blocked_renewals;
-use etcd_syncer_command::standby_version::find_unsupported_version;
+use etcd_syncer_command::arguments::hook_syntax;
+use etcd_syncer_command::probes::application_endpoint::RouteProbe;
+use etcd_syncer_command::probes::proxy_leases::find_blocked_renewals;
+use etcd_syncer_command::probes::standby_version::find_unsupported_version;
 
 use crate::context::assessment::Assessment;
 use crate::context::clusters::Clusters;

@@ -7,10 +7,11 @@ use bytes::Bytes;
 use etcd_client::GetOptions;
 use etcd_syncer_base::etcd::range::KeyRange;
 use etcd_syncer_base::etcd::range_set::RangeSet;
+use etcd_syncer_base::etcd::version::Version;
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::{Message, message};
-use etcd_syncer_command::primary_status::ReportedStatus;
-use etcd_syncer_command::v2_keys;
+use etcd_syncer_command::old_primary::primary_status::ReportedStatus;
+use etcd_syncer_command::probes::v2_keys;
 use etcd_syncer_model::pipeline::reserved;
 use etcd_syncer_net::client::{Failure, Role, log_if_slow, over};
 use etcd_syncer_replica::standby::shared::{KeySample, stream_names};
@@ -19,6 +20,9 @@ use etcd_syncer_replica::{LeaseSignal, read_record};
 use crate::context::assessment::Assessment;
 use crate::context::clusters::Clusters;
 use crate::report::caveat::Caveat;
+
+const V2_UNKNOWN: &str = "the primary's endpoints serve no HTTP, so its v2 keys cannot be listed: \
+                          if it runs with --enable-v2, they stay in the old primary";
 
 /// The warning about such keys, if there are any.
 pub(crate) async fn warning(
@@ -42,11 +46,15 @@ pub(crate) async fn check_v2_keys(
     is_new_switchover: bool,
 ) -> Result<Option<Caveat>, Fatal> {
     let mut listing = None;
+    let mut may_have_v2 = false;
     if let Some(primary) = &clusters.primary {
         let members = assessment.primary.members.iter();
         let responding = members.filter(|member| member.response.is_ok());
         let endpoints = Vec::from_iter(responding.map(|member| member.endpoint.clone()));
-        listing = v2_keys::list(primary.session.tls(), &endpoints).await;
+        listing = v2_keys::list(&primary.session, &endpoints).await;
+        let furthest = assessment.primary.furthest();
+        let version = furthest.and_then(|member| Version::parse(&member.status.version));
+        may_have_v2 = version.is_some_and(|version| version.major_minor() < (3, 6));
     }
     let mut standby = clusters.standby().await?;
     let signal = LeaseSignal::V2Keys.is_raised(&mut standby, &clusters.stream);
@@ -58,6 +66,7 @@ pub(crate) async fn check_v2_keys(
             let error = Fatal::new(Cause::Failed, found);
             Err(error.with_hint("to switch over without these keys, pass --force"))
         }
+        None if may_have_v2 && listing.is_none() => Ok(Some(Caveat::loss("v2", V2_UNKNOWN))),
         found => Ok(found.map(|text| Caveat::loss("v2", text))),
     }
 }

@@ -8,8 +8,8 @@ use bytes::Bytes;
 use etcd_syncer_base::etcd::ids::{LeaseId, MemberId, RaftIndex};
 use etcd_syncer_base::etcd::range::KeyRange;
 use etcd_syncer_base::exit::Fatal;
-use etcd_syncer_command::freeze_alarms::Freezing as _;
-use etcd_syncer_command::temporary_database::TemporaryDatabase;
+use etcd_syncer_command::files::temporary_database::TemporaryDatabase;
+use etcd_syncer_command::old_primary::freeze_alarms::Freezing as _;
 use etcd_syncer_model::pipeline::resolve::{Change, PrimaryState};
 use etcd_syncer_net::client::Cluster;
 use etcd_syncer_replica::{LedgerParts, promoted_user, state_at};
@@ -20,15 +20,15 @@ use super::options::RejoinOptions;
 use super::records::{ClusterPair, Records, Stage};
 use crate::preflight::remaining_clients::{ClientLeases, leases_in_scope};
 
-/// The old primary at one point in time, for all streams.
+/// The old primary at one point in time.
 pub(super) struct OldCluster {
     pub(super) frozen_by: Vec<MemberId>,
     pub(super) revision: i64,
-    /// Downloaded when the first stream needs it.
+    /// Downloaded when it is first needed.
     pub(super) database: Option<TemporaryDatabase>,
 }
 
-/// One stream's part of the old primary.
+/// The stream's part of the old primary.
 pub(super) struct Comparison {
     pub(super) state: Arc<PrimaryState>,
     /// True if the new primary's history continues from exactly this state.

@@ -1,4 +1,4 @@
-//! Downloads, reads and saves the copies of both clusters' databases for `switch --back`.
+//! Downloads, reads and saves the copies of both clusters' databases for `rejoin`.
 
 use std::fs::File;
 use std::io::{self, Seek as _};
@@ -7,8 +7,9 @@ use std::path::{Path, PathBuf};
 use etcd_syncer_base::etcd::ids::ClusterId;
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::ToMessage;
-use etcd_syncer_command::partial_file::PartialFile;
-use etcd_syncer_command::temporary_database::TemporaryDatabase;
+use etcd_syncer_command::files::durable_directory::check_durable;
+use etcd_syncer_command::files::partial_file::PartialFile;
+use etcd_syncer_command::files::temporary_database::TemporaryDatabase;
 use etcd_syncer_model::pipeline::resolve::{Digest, PrimaryState, ResolverSettings};
 use etcd_syncer_model::snapshot::{self, DatabaseError, DbFile};
 use etcd_syncer_net::client::Cluster;
@@ -59,6 +60,7 @@ pub(super) async fn save(
     cluster: ClusterId,
     revision: i64,
 ) -> Result<PathBuf, Fatal> {
+    check_durable(directory)?;
     let path = directory.join(format!("old-primary-{cluster}-{revision}.db"));
     let source = database.as_file().try_clone();
     tokio::task::spawn_blocking(move || {

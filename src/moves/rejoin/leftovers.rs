@@ -2,14 +2,13 @@
 
 use etcd_syncer_base::etcd::ids::LeaseId;
 use etcd_syncer_base::exit::Fatal;
-use etcd_syncer_command::freeze_alarms::Freezing as _;
+use etcd_syncer_command::old_primary::freeze_alarms::Freezing as _;
 use etcd_syncer_command::sites::note_other_choice;
-use etcd_syncer_model::pipeline::freeze;
 use etcd_syncer_replica::standby::Leases as _;
 use etcd_syncer_replica::{LedgerParts, state_at};
 
 use super::options::RejoinOptions;
-use super::records::{ClusterPair, Records, Stage};
+use super::records::{ClusterPair, Records};
 use crate::preflight::remaining_clients::leases_in_scope;
 
 impl RejoinOptions {
@@ -20,13 +19,8 @@ impl RejoinOptions {
         both: &mut ClusterPair,
         claimed_at: Option<u64>,
     ) -> Result<(), Fatal> {
-        // A guard may have frozen the old primary again after an interrupted command. A complete
-        // standby may also be frozen for a standby of its own.
-        let mut freezes = both.old.half_frozen_by().await?;
-        if records.stage() == Stage::Standby && !records.survey.topology.is_exclusive {
-            freezes.retain(|by| freeze::is_for(*by, both.new_id, &self.stream));
-        }
-        both.old.unfreeze(&freezes).await?;
+        // A guard may have frozen the old primary again after an interrupted command.
+        both.old.unfreeze(&both.old.half_frozen_by().await?).await?;
         if !both.old.frozen_by().await?.is_empty() {
             return Ok(());
         }
@@ -41,7 +35,7 @@ impl RejoinOptions {
         Ok(())
     }
 
-    /// The moved leases that the old primary still has, without keys. They remain if a failback is
+    /// The moved leases that the old primary still has, without keys. They remain if a rejoin is
     /// interrupted before it revokes them, and an instance then completes the standby.
     async fn leftover_leases(
         &self,

@@ -1,5 +1,4 @@
-//! Implements `rejoin` and `switch --back`: makes the old primary the standby of the cluster that
-//! replaced it.
+//! Implements `rejoin`: makes the old primary the standby of the site that replaced it.
 //!
 //! ```text
 //! Rejoin::check     records --> unreplicated writes --> limits --> remaining clients --> learner

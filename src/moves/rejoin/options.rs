@@ -1,16 +1,14 @@
-//! The options of `rejoin` and `switch --back`, as the command line passes them in.
+//! The options of `rejoin`, as the command line passes them in.
 
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::time::Clock;
 use etcd_syncer_command::sites::Surveyor;
 use etcd_syncer_config::ClusterConfig;
 use etcd_syncer_model::pipeline::scope::Prefixes;
 use etcd_syncer_roles::Survey;
-use etcd_syncer_status::{StoredState, stored_streams};
 
 use super::learner::Learner;
 use crate::Clusters;
@@ -34,11 +32,8 @@ pub struct RejoinOptions {
     /// The keys to replicate, if the new primary has no record of them.
     pub scope: Prefixes,
     pub clock: Clock,
-    /// `None` if the source needs no learner, or the operator attaches it afterwards.
+    /// `None` if the source needs no learner.
     pub learner: Option<Arc<dyn Learner>>,
-    /// Remove the old primary's learner, and have the running instances replicate. Otherwise the
-    /// operator starts an instance for the new direction.
-    pub starts_replication: bool,
     /// The login for the old primary, while that lacks the user of `standby`.
     pub(super) borrowed_login: Option<Box<BorrowedLogin>>,
 }
@@ -60,33 +55,8 @@ impl RejoinOptions {
             scope: Prefixes::default(),
             clock: Clock::system(),
             learner: None,
-            starts_replication: false,
             borrowed_login: None,
         }
-    }
-
-    /// The options for each stream that was moved from the old primary to the new one.
-    pub(super) async fn of_all_streams(&self) -> Result<Vec<Self>, Fatal> {
-        let old = self.old_primary().connect_standby().await?.cluster;
-        let new = self.as_standby(&self.primary).connect_standby().await?;
-        let new_id = new.cluster;
-        let mut stored = stored_streams(new.standby.cluster()).await?;
-        stored.retain(|stream| {
-            let primary =
-                stream.checkpoint.as_ref().map(|checkpoint| &checkpoint.primary_cluster_id);
-            let is_moved = matches!(stream.state, StoredState::Promoted | StoredState::Promoting);
-            is_moved && primary == Some(&old.to_string())
-        });
-        if stored.is_empty() {
-            return Err(fatal![
-                Cause::Failed,
-                "cluster {new_id} has no record of replacing {old}",
-                hint = "pass the old primary as --standby-endpoints, and the cluster that clients \
-                        use now as --primary-endpoints"
-            ]);
-        }
-        let options = stored.into_iter().map(|stream| Self { stream: stream.name, ..self.clone() });
-        Ok(options.collect())
     }
 
     /// Reads both clusters' records, with the new primary as the source.

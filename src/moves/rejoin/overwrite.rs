@@ -1,5 +1,5 @@
-//! The writes of `switch --back` to the old primary: makes it a standby, and installs a snapshot of
-//! the new primary in it.
+//! The writes of `rejoin` to the old primary: makes it a standby, and installs a snapshot of the
+//! new primary in it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use etcd_syncer_base::etcd::ids::{ClusterId, RaftIndex, Revision, Term};
 use etcd_syncer_base::etcd::range::KeyRange;
 use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_base::text::plural::pluralize;
-use etcd_syncer_command::freeze_alarms::Freezing as _;
+use etcd_syncer_command::old_primary::freeze_alarms::Freezing as _;
 use etcd_syncer_model::ledger::checkpoint::{Basis, Checkpoint, Numbering, Phase};
 use etcd_syncer_model::pipeline::reserved;
 use etcd_syncer_model::pipeline::resolve::{Change, KeyMeta, Lease, PrimaryState, Rules};

@@ -1,5 +1,5 @@
-//! `Rejoin`, the entry point of `rejoin` and `switch --back`, and its preflight checks. They change
-//! nothing in either cluster, and leave no file.
+//! `Rejoin`, the entry point of `rejoin`, and its preflight checks. They change nothing in either
+//! cluster, and leave no file.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,12 +7,12 @@ use std::sync::Arc;
 use etcd_syncer_attach::request_limits_at_endpoints;
 use etcd_syncer_base::etcd::ids::{ClusterId, LeaseId};
 use etcd_syncer_base::exit::Fatal;
-use etcd_syncer_command::primary_status::sort_endpoints;
-use etcd_syncer_command::temporary_database::TemporaryDatabase;
+use etcd_syncer_command::files::durable_directory::check_durable;
+use etcd_syncer_command::files::temporary_database::TemporaryDatabase;
+use etcd_syncer_command::old_primary::primary_status::sort_endpoints;
 use etcd_syncer_net::client::log_if_slow;
 use etcd_syncer_replica::standby::{Space, lock_lease_id};
 use futures_util::future::{self, OptionFuture};
-use itertools::Itertools as _;
 
 use super::compare::{Comparison, OldCluster};
 use super::database;
@@ -39,21 +39,16 @@ pub struct Rejoin {
     pub(super) both: ClusterPair,
     pub(super) old: OldCluster,
     pub(super) new_revision: i64,
-    pub(super) streams: Vec<StreamPlan>,
+    pub(super) records: Records,
+    /// `None` if the old primary is already a standby.
+    pub(super) comparison: Option<Comparison>,
     pub(super) copying: Copying,
     /// `None` while the old primary is not frozen.
     pub(super) writers: Option<RemainingWriters>,
     pub warnings: Vec<String>,
 }
 
-pub(super) struct StreamPlan {
-    pub(super) options: RejoinOptions,
-    pub(super) records: Records,
-    /// `None` if the old primary is already a standby.
-    pub(super) comparison: Option<Comparison>,
-}
-
-/// What the operator confirms for one stream.
+/// What the operator confirms.
 #[derive(Debug)]
 pub struct Findings {
     pub stream: String,
@@ -69,23 +64,18 @@ pub struct Findings {
     pub has_lost_evidence: bool,
 }
 
-impl StreamPlan {
-    pub(super) fn lost_writes(&self) -> LostWrites {
-        let comparison = self.comparison.as_ref();
-        comparison.map(|comparison| comparison.lost_writes.clone()).unwrap_or_default()
-    }
-}
-
 impl Rejoin {
-    /// Runs the preflight checks of the stream in `options`, or of all streams that were moved.
-    pub async fn check(options: RejoinOptions, is_all: bool) -> Result<Self, Fatal> {
-        let mut plan =
-            log_if_slow("querying both clusters", Self::read_records(options, is_all)).await?;
+    /// Runs the preflight checks.
+    pub async fn check(options: RejoinOptions) -> Result<Self, Fatal> {
+        let mut plan = log_if_slow("querying both clusters", Self::read_records(options)).await?;
         if plan.has_work() {
             // Fails now if the directory is not writable.
             database::create(&plan.options.dir)?;
         }
         log_if_slow("comparing both clusters", plan.compare()).await?;
+        if !plan.lost_writes().is_empty() {
+            check_durable(&plan.options.dir)?;
+        }
         let checking = plan.check_space(None);
         plan.copying = log_if_slow("checking the old primary's space", checking).await?;
         if plan.copying == Copying::CurrentKeys {
@@ -94,8 +84,8 @@ impl Rejoin {
         let checking = Box::pin(plan.check_request_limit(None));
         log_if_slow("checking the old primary's request limit", checking).await?;
         plan.warn_of_own_revisions();
-        let replaced = plan.streams.iter().flat_map(|stream| &stream.records.replaced_streams);
-        plan.warnings.extend(replaced.unique().map(|name| replaced_streams::warning(name)));
+        let replaced = plan.records.replaced_streams.iter();
+        plan.warnings.extend(replaced.map(|name| replaced_streams::warning(name)));
         log_if_slow("looking for clients of the old primary", plan.check_clients()).await?;
         if let Some(learner) = plan.options.learner.as_ref().filter(|_| plan.has_work()) {
             log_if_slow("checking the primary for the learner", learner.check()).await?;
@@ -103,51 +93,46 @@ impl Rejoin {
         Ok(plan)
     }
 
-    pub fn findings(&self) -> Vec<Findings> {
-        let findings = self.streams.iter().map(|stream| Findings {
-            stream: stream.options.stream.clone(),
+    pub fn findings(&self) -> Findings {
+        let promoted_at = &self.records.promoted_at;
+        Findings {
+            stream: self.options.stream.clone(),
             old: self.both.old_id,
             new: self.both.new_id,
             old_revision: self.old.revision,
             new_revision: self.new_revision,
-            stage: stream.records.stage(),
-            lost_writes: stream.lost_writes(),
-            has_lost_evidence: stream.records.promoted_at.frozen.is_none()
-                && self.old.revision < stream.records.promoted_at.revision.0,
-        });
-        findings.collect()
+            stage: self.records.stage(),
+            lost_writes: self.lost_writes(),
+            has_lost_evidence: promoted_at.frozen.is_none()
+                && self.old.revision < promoted_at.revision.0,
+        }
     }
 
-    /// False if the old primary is already the standby of every stream.
+    /// False if the old primary is already the standby.
     pub fn has_work(&self) -> bool {
-        self.streams.iter().any(|stream| stream.records.stage() != Stage::Standby)
+        self.records.stage() != Stage::Standby
     }
 
-    async fn read_records(mut options: RejoinOptions, is_all: bool) -> Result<Self, Fatal> {
+    pub(super) fn lost_writes(&self) -> LostWrites {
+        let comparison = self.comparison.as_ref();
+        comparison.map(|comparison| comparison.lost_writes.clone()).unwrap_or_default()
+    }
+
+    async fn read_records(mut options: RejoinOptions) -> Result<Self, Fatal> {
         future::join(sort_endpoints(&mut options.standby), sort_endpoints(&mut options.primary))
             .await;
         options.borrowed_login =
             BorrowedLogin::find(&options.standby, &options.primary, &options.stream).await;
-        if options.standby.topology().follows_roles {
-            options.survey().await.permit_rejoin()?;
-        }
+        options.survey().await.permit_rejoin()?;
         let mut both = options.connect_both().await?;
-        let selected = if is_all { options.of_all_streams().await? } else { vec![options.clone()] };
-        let mut streams = Vec::new();
-        for options in selected {
-            let survey = options.survey().await;
-            streams.push(StreamPlan {
-                records: options.read_records(survey, &mut both).await?,
-                options,
-                comparison: None,
-            });
-        }
+        let records = options.read_records(options.survey().await, &mut both).await?;
         Ok(Self {
             options,
             old: OldCluster::read(&both.old).await?,
             new_revision: both.new.revision().await?,
             both,
-            streams,
+            records,
+            comparison: None,
             copying: Copying::History,
             writers: None,
             warnings: Vec::new(),
@@ -155,10 +140,8 @@ impl Rejoin {
     }
 
     pub(super) async fn compare(&mut self) -> Result<(), Fatal> {
-        for stream in &mut self.streams {
-            stream.comparison =
-                stream.options.compare(&stream.records, &mut self.both, &mut self.old).await?;
-        }
+        self.comparison =
+            self.options.compare(&self.records, &mut self.both, &mut self.old).await?;
         Ok(())
     }
 
@@ -168,38 +151,29 @@ impl Rejoin {
         &self,
         fetched: Option<&TemporaryDatabase>,
     ) -> Result<Copying, Fatal> {
+        let Some(comparison) = &self.comparison else {
+            return Ok(Copying::History);
+        };
         let ClusterPair { old, new, .. } = &self.both;
         let space = Space::of(old, &old.status().await?).await;
         let bytes = new.status().await?.used_bytes;
-        let revisions = self.new_revision.abs_diff(self.old.revision);
-        let growth_max =
-            Growth::at_most(bytes, revisions).saturating_mul(self.streams.len() as u64);
-        let Some(space) = space.filter(|space| self.has_work() && !space.has_room_for(growth_max))
-        else {
+        let growth_max = Growth::at_most(bytes, self.new_revision.abs_diff(self.old.revision));
+        let Some(space) = space.filter(|space| !space.has_room_for(growth_max)) else {
             return Ok(Copying::History);
         };
-        if self.streams.iter().any(|stream| stream.records.scope.is_whole()) {
+        if self.records.scope.is_whole() {
             require_quota(space, bytes)?;
         }
         let file = match fetched {
             Some(file) => file,
             None => &database::download(new, &self.options.dir).await?,
         };
-        let mut growth = Growth::default();
-        for stream in &self.streams {
-            let Some(comparison) = &stream.comparison else {
-                continue;
-            };
-            let state = Arc::clone(&comparison.state);
-            let scope = stream.records.scope.clone();
-            let can_replay = self.can_replay(&stream.records, comparison);
-            let adding = database::read(file, move |source| {
-                growth.add(source, &state, &scope, can_replay)?;
-                Ok(growth)
-            });
-            growth = adding.await?;
-        }
-        growth.choose(space)
+        let state = Arc::clone(&comparison.state);
+        let scope = self.records.scope.clone();
+        let can_replay = self.can_replay(comparison);
+        let growth =
+            database::read(file, move |source| Growth::of(source, &state, &scope, can_replay));
+        growth.await?.choose(space)
     }
 
     /// Fails if a value is too large for the old primary. That is unlikely unless the new primary
@@ -208,8 +182,11 @@ impl Rejoin {
         &self,
         fetched: Option<&TemporaryDatabase>,
     ) -> Result<(), Fatal> {
+        let Some(comparison) = &self.comparison else {
+            return Ok(());
+        };
         let ClusterPair { old, new, .. } = &self.both;
-        if !self.has_work() || new.status().await?.database_bytes < TINY_DATABASE_BYTES {
+        if new.status().await?.database_bytes < TINY_DATABASE_BYTES {
             return Ok(());
         }
         let (old_limits, new_limits) =
@@ -224,21 +201,13 @@ impl Rejoin {
             None if new_limit > limit => &database::download(new, &self.options.dir).await?,
             None => return Ok(()),
         };
-        let mut largest = None;
-        for stream in &self.streams {
-            let Some(comparison) = &stream.comparison else {
-                continue;
-            };
-            let state = Arc::clone(&comparison.state);
-            let scope = stream.records.scope.clone();
-            let replays =
-                self.copying == Copying::History && self.can_replay(&stream.records, comparison);
-            let finding = database::read(file, move |source| {
-                OversizedPut::find(source, &state, &scope, replays, limit)
-            });
-            largest = largest.max(finding.await?);
-        }
-        match largest {
+        let state = Arc::clone(&comparison.state);
+        let scope = self.records.scope.clone();
+        let replays = self.copying == Copying::History && self.can_replay(comparison);
+        let largest = database::read(file, move |source| {
+            OversizedPut::find(source, &state, &scope, replays, limit)
+        });
+        match largest.await? {
             Some(put) if !self.both.old_keys.can_propose(put.request_bytes()).await => {
                 Err(put.into_error(limit, new_limit))
             }
@@ -246,12 +215,12 @@ impl Rejoin {
         }
     }
 
-    fn can_replay(&self, records: &Records, comparison: &Comparison) -> bool {
-        comparison.is_unchanged && records.can_align(self.old.revision, self.new_revision)
+    fn can_replay(&self, comparison: &Comparison) -> bool {
+        comparison.is_unchanged && self.records.can_align(self.old.revision, self.new_revision)
     }
 
     fn warn_of_own_revisions(&mut self) {
-        let records = &self.streams[0].records;
+        let records = &self.records;
         let is_aligned = records.can_align(self.old.revision, self.new_revision);
         let site = self.options.standby.site();
         let Some(site) = site.filter(|_| records.needs_ledger()) else {
@@ -273,9 +242,8 @@ impl Rejoin {
 
     async fn check_clients(&mut self) -> Result<(), Fatal> {
         self.begin_observing_writers().await;
-        let comparisons = self.streams.iter().flat_map(|stream| &stream.comparison);
-        let leases: BTreeMap<_, _> =
-            comparisons.flat_map(|comparison| comparison.leases.clone()).collect();
+        let leases = self.comparison.as_ref().map(|comparison| comparison.leases.clone());
+        let leases = leases.unwrap_or_default();
         let (renewals, writes) = future::join(
             find_renewals(&self.both.old, &leases),
             OptionFuture::from(self.writers.as_ref().map(RemainingWriters::observe)),
@@ -297,12 +265,10 @@ impl Rejoin {
     /// Explains the leases without keys that belong to the instances of other streams.
     fn name_locks<T>(&self, leases: &BTreeMap<LeaseId, T>) -> String {
         let mut text = String::new();
-        for stream in &self.streams {
-            for name in &stream.records.replaced_streams {
-                let lock = lock_lease_id(name);
-                if leases.contains_key(&lock) {
-                    text += &format!("; lease {lock} is the lock of stream {name:?}");
-                }
+        for name in &self.records.replaced_streams {
+            let lock = lock_lease_id(name);
+            if leases.contains_key(&lock) {
+                text += &format!("; lease {lock} is the lock of stream {name:?}");
             }
         }
         text
@@ -311,8 +277,8 @@ impl Rejoin {
     /// Begins to count the writes that a frozen old primary rejects. In a cluster with a
     /// checkpoint, the writers would be etcd-syncer's instances.
     pub(super) async fn begin_observing_writers(&mut self) {
-        let is_replaced = |stream: &StreamPlan| stream.records.stage() == Stage::Replaced;
-        if self.old.is_frozen() && self.writers.is_none() && self.streams.iter().all(is_replaced) {
+        let is_replaced = self.records.stage() == Stage::Replaced;
+        if self.old.is_frozen() && self.writers.is_none() && is_replaced {
             self.writers =
                 Some(RemainingWriters::begin(&self.both.old, self.options.quiet_period).await);
         }

@@ -1,12 +1,10 @@
-//! Connects to both clusters for `switch --back`, and checks by their records that the old primary
-//! may become the standby of the new one. Neither cluster is changed.
+//! Connects to both clusters for `rejoin`, and checks by their records that the old primary may
+//! become the standby of the new one. Neither cluster is changed.
 
 use etcd_client::AlarmType;
 use etcd_syncer_base::etcd::ids::{ClusterId, MemberId, RaftIndex};
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
-use etcd_syncer_base::text::{Message, message};
-use etcd_syncer_command::freeze_alarms::Freezing as _;
-use etcd_syncer_model::ledger::checkpoint::{Checkpoint, Phase, Promotion, StreamRecord};
+use etcd_syncer_model::ledger::checkpoint::{Checkpoint, Phase, StreamRecord};
 use etcd_syncer_model::pipeline::freeze;
 use etcd_syncer_model::pipeline::scope::Scope;
 use etcd_syncer_net::client::{Cluster, Role};
@@ -30,7 +28,7 @@ pub(super) struct ClusterPair {
     pub(super) new_id: ClusterId,
 }
 
-/// One stream's records in both clusters.
+/// The stream's records in both clusters.
 pub(super) struct Records {
     /// The old primary's last replicated state, from the new primary's promotion.
     pub(super) promoted_at: Checkpoint,
@@ -113,24 +111,15 @@ impl Records {
     }
 }
 
-const ROLES_HINT: &str = "the old primary, which will be overwritten, must be the standby, and the \
-                          cluster that clients use now the primary; --reverse exchanges the \
-                          two clusters of a configuration file";
-
 impl RejoinOptions {
     pub(super) async fn read_records(
         &self,
         survey: Survey,
         both: &mut ClusterPair,
     ) -> Result<Records, Fatal> {
-        let promoted_at = if survey.topology.identifies_by_name {
-            self.last_common_state(&survey, both).await?
-        } else {
-            self.promotion(&survey, both).await?.checkpoint
-        };
+        let promoted_at = self.last_common_state(&survey, both).await?;
         let states = survey.state(End::Target).zip(survey.state(End::Source));
-        let is_own = !survey.topology.identifies_by_name
-            || states.is_some_and(|(old, new)| old.follows(new));
+        let is_own = states.is_some_and(|(old, new)| old.follows(new));
         let existing = self.existing_checkpoint(both).await?.filter(|_| is_own);
         let scope = scope(&promoted_at)?;
         let replaced_streams = match existing {
@@ -163,7 +152,6 @@ impl RejoinOptions {
             return Err(fatal![
                 Cause::SameCluster,
                 "--standby-endpoints and --primary-endpoints are both cluster {old_id}",
-                hint = ROLES_HINT,
                 hint = "separate clusters from one template share their id, and need different \
                         values of --initial-cluster-token"
             ]);
@@ -180,7 +168,7 @@ impl RejoinOptions {
         })
     }
 
-    /// A named site rejoins with whatever it has. The position is 0 if the primary has no record.
+    /// A site rejoins with whatever it has. The position is 0 if the primary has no record.
     async fn last_common_state(
         &self,
         survey: &Survey,
@@ -205,71 +193,6 @@ impl RejoinOptions {
         Ok(last)
     }
 
-    /// Reads and validates the record of the promotion in which the new primary replaced the old
-    /// one.
-    async fn promotion(&self, survey: &Survey, both: &mut ClusterPair) -> Result<Promotion, Fatal> {
-        let old = both.old_id;
-        let new = both.new_id;
-        let failed = |what: Message| Fatal::new(Cause::Failed, what).with_hint(ROLES_HINT);
-        let record = self.as_standby(&self.primary).promotion(&mut both.new_keys).await?;
-        let Some(record) = record else {
-            return Err(failed(message![
-                format!(
-                    "cluster {new} has no record of replacing {old} (stream {:?})",
-                    self.stream
-                ),
-                hint = "if the record was removed with --forget, use a new, empty cluster as the \
-                        standby"
-            ]));
-        };
-        // A cluster that was chosen as it is may not know the id of the other one.
-        let is_replaced = [old, ClusterId::default()].contains(&record.checkpoint.primary);
-        if !is_replaced && !self.is_restored_old_primary(both).await? {
-            let primary = record.checkpoint.primary;
-            return Err(failed(message![
-                "cluster {new} replaced {primary}, not {old}",
-                hint = "if {old} was restored from a backup of {primary}, first repeat the \
-                        failover with --fence-primary",
-                hint = "otherwise empty {old}, and attach it as a new standby"
-            ]));
-        }
-        if !record.is_open() {
-            return Err(fatal![
-                Cause::Failed,
-                "the promotion of the new primary is not finished",
-                hint = "finish it first by repeating the command that started it"
-            ]);
-        }
-        // The clusters may have exchanged their roles several times.
-        let rival = self
-            .as_standby(&self.standby)
-            .promotion(&mut both.old_keys)
-            .await?
-            .filter(|promotion| promotion.checkpoint.primary == new);
-        survey.require(
-            rival.is_none() || End::BOTH.iter().all(|end| survey.state(*end).is_some()),
-            "verify the roles",
-        )?;
-        // The failback of another stream may have deleted the guard key, so only the times count.
-        let chosen_at = |end, promotion: &Promotion| {
-            survey.state(end).and_then(|state| state.chosen_at).unwrap_or(promotion.time)
-        };
-        let is_later = rival
-            .is_some_and(|rival| chosen_at(End::Target, &rival) >= chosen_at(End::Source, &record));
-        if is_later || !both.new.frozen_by().await?.is_empty() {
-            return Err(failed(message!["cluster {old} has since replaced {new}"]));
-        }
-        Ok(record)
-    }
-
-    /// True if the guard or `promote` has recognised the old primary under a new id and frozen it,
-    /// or an earlier failback has already made it a standby.
-    async fn is_restored_old_primary(&self, both: &mut ClusterPair) -> Result<bool, Fatal> {
-        let freezes = both.old.frozen_by().await?;
-        let is_frozen = freezes.iter().any(|by| freeze::is_for(*by, both.new_id, &self.stream));
-        Ok(is_frozen || self.existing_checkpoint(both).await?.is_some())
-    }
-
     pub(super) async fn existing_checkpoint(
         &self,
         both: &mut ClusterPair,
@@ -279,40 +202,24 @@ impl RejoinOptions {
             return Ok(None);
         };
         let is_usable = checkpoint.primary == both.new_id && !checkpoint.is_marked_diverged();
-        if self.standby.topology().identifies_by_name {
-            return Ok(is_usable.then_some(checkpoint));
-        }
-        if checkpoint.primary != both.new_id {
-            let old = both.old_id;
-            let primary = checkpoint.primary;
-            return Err(fatal![
-                Cause::ForeignCheckpoint,
-                "the old primary {old} is already the standby of {primary}"
-            ]);
-        }
-        Ok(Some(checkpoint))
+        Ok(is_usable.then_some(checkpoint))
     }
 }
 
+/// A flat stream that was converted to sites may have had a scope that sites cannot have.
 fn scope(promoted_at: &Checkpoint) -> Result<Scope, Fatal> {
-    if !promoted_at.scope.rewrite.is_empty() {
+    let prefixes = &promoted_at.scope;
+    if !prefixes.include.is_empty() || !prefixes.rewrite.is_empty() || prefixes.mode.is_shared() {
         return Err(fatal![
             Cause::ForeignCheckpoint,
-            "failback is not possible, because the stream renamed keys (--rewrite-prefix)"
-        ]);
-    }
-    if promoted_at.scope.mode.is_shared() {
-        return Err(fatal![
-            Cause::ForeignCheckpoint,
-            "failback is not possible for a shared stream (--shared), because it would also \
-             replicate the keys of other clients",
-            hint = "start a new stream into an empty cluster"
+            "a rejoin is not possible, because the promoted stream had {prefixes}",
+            hint = "start a new stream in the opposite direction (see multiple-streams.md)"
         ]);
     }
     promoted_at.checked_scope()
 }
 
-/// The members whose own NOSPACE alarms the failback clears: `etcdctl` would also end the freeze.
+/// The members whose own NOSPACE alarms the rejoin clears: `etcdctl` would also end the freeze.
 /// Fails for any other alarm that is no freeze.
 async fn clearable_alarms(old: &Cluster) -> Result<Vec<MemberId>, Fatal> {
     let mut alarms = old.alarms().await?;

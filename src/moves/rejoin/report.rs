@@ -1,4 +1,4 @@
-//! The result of a rejoin for one stream. Pure.
+//! The result of a rejoin. Pure.
 
 use std::path::PathBuf;
 
@@ -33,9 +33,8 @@ pub struct RejoinReport {
     /// True if another client still writes to the standby.
     pub has_other_writers: bool,
     pub steps: Vec<FinishedStep>,
-    /// Whether an instance has begun to replicate. `None` if the command does not wait for one.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub is_replicating: Option<bool>,
+    /// True if an instance has begun to replicate.
+    pub is_replicating: bool,
     /// True if neither cluster lists the instances, so that the new learner may lack some URLs.
     #[serde(skip)]
     pub may_lack_instances: bool,

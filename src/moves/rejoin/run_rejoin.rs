@@ -1,14 +1,14 @@
 //! Runs a confirmed rejoin, with one method for each `RejoinStep`.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use etcd_syncer_base::etcd::ids::{ClusterId, Revision};
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::{Command, Escape as _, Message, message};
-use etcd_syncer_command::freeze_alarms::Freezing as _;
-use etcd_syncer_command::held_lease_signals::HeldLeaseSignals;
+use etcd_syncer_command::files::temporary_database::TemporaryDatabase;
+use etcd_syncer_command::old_primary::freeze_alarms::Freezing as _;
 use etcd_syncer_command::sites::{Choice, lock_choice};
-use etcd_syncer_command::temporary_database::TemporaryDatabase;
+use etcd_syncer_command::stream::held_lease_signals::HeldLeaseSignals;
 use etcd_syncer_model::pipeline::freeze;
 use etcd_syncer_model::pipeline::freeze::GuardPolicy;
 use etcd_syncer_model::pipeline::plan::auth::AuthCall;
@@ -22,7 +22,7 @@ use futures_util::future::{FutureExt as _, LocalBoxFuture};
 
 use super::compare::OldCluster;
 use super::overwrite::first_checkpoint;
-use super::preflight::{NO_HISTORY, Rejoin, StreamPlan};
+use super::preflight::{NO_HISTORY, Rejoin};
 use super::records::Stage;
 use super::report::RejoinReport;
 use super::{database, guard};
@@ -33,15 +33,12 @@ use crate::step_timings::{FinishedStep, StepLog};
 struct Run<'a> {
     plan: Rejoin,
     steps: StepLog<'a>,
-    /// The position in `plan.streams` of the stream whose turn it is.
-    current: usize,
     report: RejoinReport,
-    /// `None` if the old primary is already the standby of every stream.
+    /// `None` if the old primary is already the standby.
     fetched: Option<Fetched>,
-    saved: Option<PathBuf>,
     suspension: Option<HeldLeaseSignals>,
     claimed_at: Option<u64>,
-    /// Held until a named site has its checkpoint.
+    /// Held until the site has its checkpoint.
     lock: Option<HeldLeaseSignals>,
 }
 
@@ -53,46 +50,31 @@ struct Fetched {
 }
 
 impl Rejoin {
-    /// Makes the old primary the standby of the new one, and returns a report for each stream. Data
-    /// that only the old primary has is saved to a file, and then overwritten.
+    /// Makes the old primary the standby of the new one. Data that only the old primary has is
+    /// saved to a file, and then overwritten.
     ///
     /// # Errors
     /// [`Fatal`]; running the same command again resumes the rejoin.
-    pub async fn execute(
-        self,
-        mut show: impl FnMut(&FinishedStep),
-    ) -> Result<Vec<RejoinReport>, Fatal> {
+    pub async fn execute(self, mut show: impl FnMut(&FinishedStep)) -> Result<RejoinReport, Fatal> {
+        let report = RejoinReport {
+            stream: self.options.stream.clone(),
+            standby: self.both.old_id,
+            primary: self.both.new_id,
+            ..RejoinReport::default()
+        };
         let mut run = Box::new(Run {
             plan: self,
             steps: StepLog::new(&mut show),
-            current: 0,
-            report: RejoinReport::default(),
+            report,
             fetched: None,
-            saved: None,
             suspension: None,
             claimed_at: None,
             lock: None,
         });
-        for step in RejoinStep::FOR_ALL_STREAMS {
+        for step in RejoinStep::ALL {
             run.run_step(step).await?;
         }
-        let shared_steps = run.steps.take_done();
-        let mut reports = Vec::new();
-        for current in 0..run.plan.streams.len() {
-            run.begin_stream(current);
-            for step in RejoinStep::FOR_EACH_STREAM {
-                run.run_step(step).await?;
-            }
-            run.report.steps = [shared_steps.clone(), run.steps.take_done()].concat();
-            reports.push(std::mem::take(&mut run.report));
-        }
-        // Only a command for one stream has a learner, or starts the replication.
-        run.report = from_earlier_step(reports.pop())?;
-        for step in RejoinStep::after_the_data(run.plan.options.starts_replication) {
-            run.run_step(*step).await?;
-        }
-        reports.push(run.report);
-        Ok(reports)
+        Ok(RejoinReport { steps: run.steps.take_done(), ..run.report })
     }
 }
 
@@ -121,7 +103,6 @@ impl Run<'_> {
             RejoinStep::EndGuard => self.end_guard().boxed_local(),
             RejoinStep::Install => self.install().boxed_local(),
             RejoinStep::Inspect => self.inspect().boxed_local(),
-            RejoinStep::AddLearner => self.add_learner().boxed_local(),
             RejoinStep::MoveLearner => self.move_learner().boxed_local(),
             RejoinStep::ReleaseInstances => self.release_instances().boxed_local(),
             RejoinStep::WaitForInstance => self.wait_for_instance().boxed_local(),
@@ -132,14 +113,12 @@ impl Run<'_> {
     /// root and outlasts a rotation of the password. The database is fetched afterwards, so the
     /// user does not return to the old site.
     async fn delete_old_login(&mut self) -> Result<(), Fatal> {
-        let StreamPlan { options, records, .. } = self.stream();
+        let Rejoin { options, records, .. } = &self.plan;
         let name = promoted_user(&options.standby.user);
         let primary = &options.primary;
         let is_in_use = primary.user == name || promoted_user(&primary.user) == name;
-        // With a flat file or other tenants, an unknown configuration may log in as that user.
-        let is_own = records.survey.topology.is_exclusive
-            && records.scope.is_whole()
-            && options.standby.session.credentials().is_some();
+        // With other tenants, an unknown configuration may log in as that user.
+        let is_own = records.scope.is_whole() && options.standby.session.credentials().is_some();
         if is_in_use || !is_own || !self.plan.both.new_keys.users().await?.contains(&name) {
             return Ok(());
         }
@@ -158,7 +137,7 @@ impl Run<'_> {
             return Ok(());
         }
         self.plan.new_revision = self.plan.both.new.revision().await?;
-        let options = &self.stream().options;
+        let options = &self.plan.options;
         let primary = options.as_standby(&options.primary).connect_standby().await?.config;
         let file = database::create(&options.dir)?;
         let target = fetch_target(&primary, file.as_file(), file.path(), u64::MAX).await?;
@@ -178,17 +157,15 @@ impl Run<'_> {
     /// Stops writes to an old primary that is overwritten as a whole. One that has other tenants
     /// keeps serving them.
     async fn freeze(&mut self) -> Result<(), Fatal> {
-        if self.stream().records.survey.topology.records_choices {
-            let locked = lock_choice(&self.plan.both.new, &self.plan.options.stream).await;
-            // A primary that was replaced in the meantime is frozen, and grants no lock.
-            if locked.is_err() {
-                self.require_same_records().await?;
-            }
-            self.lock = Some(locked?);
+        let locked = lock_choice(&self.plan.both.new, &self.plan.options.stream).await;
+        // A primary that was replaced in the meantime is frozen, and grants no lock.
+        if locked.is_err() {
+            self.require_same_records().await?;
         }
+        self.lock = Some(locked?);
         self.require_same_records().await?;
         self.claim_for_primary().await?;
-        let records = &self.stream().records;
+        let records = &self.plan.records;
         let is_replaced = records.stage() == Stage::Replaced && records.scope.is_whole();
         if is_replaced && self.plan.both.old.frozen_by().await?.is_empty() {
             self.raise_alarms().await?;
@@ -199,11 +176,9 @@ impl Run<'_> {
     /// Keeps the roles decided if the command is interrupted, and keeps instances from replicating
     /// until the step `ReleaseInstances`.
     async fn claim_for_primary(&mut self) -> Result<(), Fatal> {
-        let StreamPlan { options, records, .. } = self.stream();
+        let Rejoin { options, records, .. } = &self.plan;
         let survey = &records.survey;
-        if !survey.topology.records_choices
-            || survey.roles() == Roles::Protected(End::Source) && !self.plan.has_work()
-        {
+        if survey.roles() == Roles::Protected(End::Source) && !self.plan.has_work() {
             return Ok(());
         }
         let stored = survey.state(End::Source).and_then(|state| state.guard);
@@ -221,17 +196,15 @@ impl Run<'_> {
 
     async fn save_lost_writes(&mut self) -> Result<(), Fatal> {
         let plan = &mut self.plan;
-        let lost_writes =
-            |plan: &Rejoin| Vec::from_iter(plan.streams.iter().map(StreamPlan::lost_writes));
-        let confirmed = lost_writes(plan);
+        let confirmed = plan.lost_writes();
         let now = OldCluster::read(&plan.both.old).await?;
         if !plan.old.has_stayed_frozen(&now) {
             plan.old = now;
             plan.compare().await?;
         }
-        let lost = lost_writes(plan);
-        let has_loss = lost.iter().any(|writes| !writes.is_empty());
-        let Some(file) = plan.old.database.take().filter(|_| has_loss) else {
+        let lost = plan.lost_writes();
+        self.report.lost = lost.clone();
+        let Some(file) = plan.old.database.take().filter(|_| !lost.is_empty()) else {
             return Ok(());
         };
         let cluster = plan.both.old_id;
@@ -242,7 +215,7 @@ impl Run<'_> {
                         those writes too";
             self.steps.warning("more-writes-lost", what);
         }
-        self.saved = Some(path);
+        self.report.saved = Some(path);
         Ok(())
     }
 
@@ -276,14 +249,14 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Suspends the guard, and then repeats the checks. No other failback can outdate their results
+    /// Suspends the guard, and then repeats the checks. No other rejoin can outdate their results
     /// while the suspension lasts.
     async fn suspend_guard(&mut self) -> Result<(), Fatal> {
         let both = &self.plan.both;
-        let begun = guard::suspend(both, self.stream().records.promoted_at.primary).await;
+        let begun = guard::suspend(both, self.plan.records.promoted_at.primary).await;
         self.suspension = Some(begun.map_err(|why| both.new.fatal("suspend the guard in", &why))?);
         self.require_same_records().await?;
-        if self.is_frozen() {
+        if self.plan.old.is_frozen() {
             let now = OldCluster::read(&self.plan.both.old).await?;
             if !self.plan.old.has_stayed_frozen(&now) {
                 return Err(fatal![
@@ -297,10 +270,10 @@ impl Run<'_> {
     }
 
     async fn unfreeze(&mut self) -> Result<(), Fatal> {
-        let is_frozen = self.is_frozen();
+        let is_frozen = self.plan.old.is_frozen();
         let plan = &mut self.plan;
         plan.both.old.unfreeze(&plan.both.full_members).await?;
-        let StreamPlan { options, records, comparison } = &mut plan.streams[self.current];
+        let Rejoin { options, records, comparison, .. } = plan;
         let Some(comparison) = comparison.take().filter(|_| records.needs_ledger()) else {
             return options.clear_leftovers(records, &mut plan.both, self.claimed_at).await;
         };
@@ -314,16 +287,6 @@ impl Run<'_> {
     }
 
     async fn end_guard(&mut self) -> Result<(), Fatal> {
-        let records = &self.plan.streams[self.current].records;
-        let replaced = records.promoted_at.primary;
-        let both = &mut self.plan.both;
-        // A complete standby with another id says nothing about the old primary.
-        let is_old_primary = both.old_id == replaced || records.stage() != Stage::Standby;
-        if self.current == 0 && is_old_primary && !records.survey.topology.records_choices {
-            guard::delete_policies(both, replaced)
-                .await
-                .map_err(|failure| both.new.fatal("end the guard in", &failure))?;
-        }
         from_earlier_step(self.suspension.take())?.release().await;
         self.unlock().await;
         self.steps.detail("guard-ended", "ended the guard of the old primary");
@@ -331,7 +294,7 @@ impl Run<'_> {
     }
 
     async fn install(&mut self) -> Result<(), Fatal> {
-        let StreamPlan { options, records, .. } = &self.plan.streams[self.current];
+        let Rejoin { options, records, .. } = &self.plan;
         if let (Stage::Standby, Some(checkpoint)) = (records.stage(), &records.existing) {
             self.steps.progress("already-a-standby", "the old primary is already a standby");
             self.report.set_position(checkpoint);
@@ -345,19 +308,12 @@ impl Run<'_> {
 
     /// With a partial scope, the revision also counts the writes of other tenants.
     async fn inspect(&mut self) -> Result<(), Fatal> {
-        let StreamPlan { options, records, .. } = self.stream();
+        let Rejoin { options, records, .. } = &self.plan;
         let has_tenants = !records.scope.is_whole() && !self.plan.old.is_frozen();
         if records.stage() != Stage::Standby && !has_tenants {
             self.report.has_other_writers = options.has_other_writers().await?;
         }
         Ok(())
-    }
-
-    async fn add_learner(&self) -> Result<(), Fatal> {
-        match &self.plan.options.learner {
-            Some(learner) => learner.attach(&[]).await,
-            None => Ok(()),
-        }
     }
 
     async fn move_learner(&mut self) -> Result<(), Fatal> {
@@ -373,7 +329,7 @@ impl Run<'_> {
     }
 
     async fn wait_for_instance(&mut self) -> Result<(), Fatal> {
-        self.report.is_replicating = Some(self.plan.options.wait_for_instance().await?);
+        self.report.is_replicating = self.plan.options.wait_for_instance().await?;
         Ok(())
     }
 
@@ -381,7 +337,7 @@ impl Run<'_> {
     async fn clean_up(&mut self, step: RejoinStep, error: Fatal) -> Fatal {
         let mut state = Message::default();
         if step == RejoinStep::Unfreeze
-            && self.is_frozen()
+            && self.plan.old.is_frozen()
             && let Err(why) = self.freeze_unless_standby().await
         {
             let why = why.message.cause();
@@ -393,9 +349,7 @@ impl Run<'_> {
         }
         self.unlock().await;
         let error = fatal![error.cause, state, error];
-        let survey = &self.stream().records.survey;
-        let has_become_primary =
-            survey.topology.follows_roles && survey.roles().primary() == Some(End::Target);
+        let has_become_primary = self.plan.records.survey.roles().primary() == Some(End::Target);
         if has_become_primary || step == RejoinStep::CheckWriters {
             return error;
         }
@@ -409,7 +363,7 @@ impl Run<'_> {
     }
 
     async fn freeze_unless_standby(&mut self) -> Result<(), Fatal> {
-        let options = &self.plan.streams[self.current].options;
+        let options = &self.plan.options;
         match options.existing_checkpoint(&mut self.plan.both).await? {
             Some(_) => Ok(()),
             None => self.raise_alarms().await,
@@ -417,7 +371,7 @@ impl Run<'_> {
     }
 
     async fn raise_alarms(&mut self) -> Result<(), Fatal> {
-        let stream = &self.stream().options.stream;
+        let stream = &self.plan.options.stream;
         let member = freeze::member(self.plan.both.new_id, stream, fastrand::u16(..));
         self.plan.both.old.freeze_again(member).await?;
         self.steps
@@ -427,33 +381,11 @@ impl Run<'_> {
 
     /// The clusters may even have exchanged their roles while the command waited at its prompt.
     async fn require_same_records(&mut self) -> Result<(), Fatal> {
-        let stream = &mut self.plan.streams[self.current];
-        let survey = stream.options.survey().await;
-        stream.records.survey = survey.clone();
-        let now = stream.options.read_records(survey, &mut self.plan.both).await?;
-        stream.records.require_same(&now)
-    }
-
-    fn begin_stream(&mut self, current: usize) {
-        self.current = current;
-        let lost = self.stream().lost_writes();
-        self.report = RejoinReport {
-            stream: self.stream().options.stream.clone(),
-            standby: self.plan.both.old_id,
-            primary: self.plan.both.new_id,
-            saved: self.saved.clone().filter(|_| !lost.is_empty()),
-            lost,
-            ..RejoinReport::default()
-        };
-    }
-
-    fn stream(&self) -> &StreamPlan {
-        &self.plan.streams[self.current]
-    }
-
-    /// True if the old primary is frozen until the current stream's turn: the first unfreezes it.
-    fn is_frozen(&self) -> bool {
-        self.current == 0 && self.plan.old.is_frozen()
+        let plan = &mut self.plan;
+        let survey = plan.options.survey().await;
+        plan.records.survey = survey.clone();
+        let now = plan.options.read_records(survey, &mut plan.both).await?;
+        plan.records.require_same(&now)
     }
 }
 

@@ -1,4 +1,4 @@
-//! Estimates what `switch --back` adds to the old primary's database, and decides how much of the
+//! Estimates what `rejoin` adds to the old primary's database, and decides how much of the
 //! new primary's history fits. Pure.
 
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
@@ -25,7 +25,7 @@ pub(super) enum Copying {
 }
 
 /// The bytes that are written to the old primary.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug)]
 pub(super) struct Growth {
     with_history: u64,
     without_history: u64,
@@ -38,14 +38,13 @@ impl Growth {
         bytes.saturating_mul(2).saturating_add(revisions.saturating_mul(REVISION_BYTES))
     }
 
-    /// Adds a stream, whose state in the old primary is `old`. `new` is the new primary's database.
-    pub(super) fn add(
-        &mut self,
+    /// `old` is the old primary's state, and `new` the new primary's database.
+    pub(super) fn of(
         new: &impl PageSource,
         old: &PrimaryState,
         scope: &Scope,
         can_replay: bool,
-    ) -> Result<(), DatabaseError> {
+    ) -> Result<Self, DatabaseError> {
         let contents = snapshot::read(new)?;
         let digests = snapshot::digests(new, &contents.keys, old.digest_key())?;
         let record = |key: &[u8], value_bytes: u64| {
@@ -87,9 +86,10 @@ impl Growth {
                 }
             })?;
         }
-        self.with_history += always + history.max(differences);
-        self.without_history += always + differences;
-        Ok(())
+        Ok(Self {
+            with_history: always + history.max(differences),
+            without_history: always + differences,
+        })
     }
 
     /// Fails if not even the current keys fit.
@@ -148,7 +148,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn history_is_given_up_before_the_failback_is_refused() {
+    fn history_is_given_up_before_the_rejoin_is_refused() {
         let growth = Growth { with_history: 20_000_000, without_history: 1_000_000 };
         let choose = |quota| growth.choose(Space { used: 500, quota });
         assert_eq!(choose(40_000_500).unwrap(), Copying::History);

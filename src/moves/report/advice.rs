@@ -35,7 +35,7 @@ mod tests {
     #[test]
     fn only_a_switchover_may_advise_a_resync() {
         for (kind, overwrites) in [(MoveKind::Switchover, true), (MoveKind::Failover, false)] {
-            let conflict = InstallError::Older { found: Revision(1), replicated: Revision(2) };
+            let conflict = InstallError::older(Revision(1), Revision(2));
             let message = with_advice_of_move(Fatal::new(Cause::Halted, conflict), kind).message;
             assert_eq!(message.contains("resync"), overwrites, "{message}");
             assert_eq!(message.contains("--accept-loss"), !overwrites, "{message}");

@@ -3,6 +3,5 @@
 pub(super) mod advice;
 pub(super) mod caveat;
 pub(super) mod client_impact;
-pub(super) mod elevated_user;
 pub(super) mod promotion;
 pub mod step_timings;

@@ -9,7 +9,6 @@ use etcd_syncer_replica::Attached;
 
 use super::caveat::Caveat;
 use super::client_impact::{ClientImpact, RepeatedPuts};
-use super::elevated_user::ElevatedUser;
 use super::step_timings::FinishedStep;
 
 /// The findings and steps of a promotion, suitable as an audit record.
@@ -50,10 +49,12 @@ pub struct PromotionReport {
     /// True if only a part of the keys has moved, and the primary still serves the rest.
     #[serde(skip)]
     pub is_primary_needed: bool,
-    /// False for a shared stream, and for one that renames keys.
+    /// True if two sites could have the stream's scope.
     #[serde(skip)]
-    pub can_fail_back: bool,
-    pub elevated_user: Option<ElevatedUser>,
+    pub can_rejoin: bool,
+    /// The option of `run` that selects the stream's source, and its value in the checkpoint.
+    #[serde(skip)]
+    pub source_option: Option<(&'static str, String)>,
     /// False if it is unknown whether the primary accepts writes.
     pub is_primary_checked: bool,
     /// True if a running instance will freeze the old primary whenever it accepts writes.

@@ -7,9 +7,11 @@ use etcd_client::AlarmType;
 use etcd_syncer_base::etcd::ids::{ClusterId, MemberId};
 use etcd_syncer_base::exit::{Aftermath, Cause, Fatal, fatal};
 use etcd_syncer_base::text::{Command, ToMessage as _, message};
-use etcd_syncer_command::freeze_alarms::{Freezing as _, half_frozen_by, is_out_of_space};
-use etcd_syncer_command::primary_status::PrimaryStatus;
-use etcd_syncer_command::standby_login::StandbyConnection;
+use etcd_syncer_command::old_primary::freeze_alarms::{
+    Freezing as _, half_frozen_by, is_out_of_space,
+};
+use etcd_syncer_command::old_primary::primary_status::PrimaryStatus;
+use etcd_syncer_command::stream::standby_login::StandbyConnection;
 use etcd_syncer_model::ledger::checkpoint::Promotion;
 use etcd_syncer_model::pipeline::freeze;
 use etcd_syncer_replica::StoredRecord;

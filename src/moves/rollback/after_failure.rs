@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use etcd_syncer_base::exit::{Aftermath, Cause, Fatal, fatal};
 use etcd_syncer_base::text::{Command, Message, message};
-use etcd_syncer_command::freeze_alarms::{Freezing as _, frozen_by, half_frozen_by};
+use etcd_syncer_command::old_primary::freeze_alarms::{Freezing as _, frozen_by, half_frozen_by};
 use etcd_syncer_model::ledger::checkpoint::Promotion;
 use etcd_syncer_net::client::log_if_slow;
 use etcd_syncer_replica::StoredRecord;

@@ -11,7 +11,6 @@ use super::open_standby::Opened;
 use crate::context::assessment::{Assessment, backlog};
 use crate::context::clusters::Clusters;
 use crate::report::client_impact::{RepeatedPuts, lost_locks};
-use crate::report::elevated_user::ElevatedUser;
 use crate::report::promotion::PromotionReport;
 use crate::report::step_timings::StepLog;
 
@@ -35,7 +34,6 @@ pub(crate) async fn report(
     let wants_auth = promoting.state().auth().is_enabled();
     let auth = promoting.state().auth();
     let locked_out = locked_out_users(auth, promoting.unreplicated_passwords());
-    let config = &clusters.standby;
     let has_users = !checkpoint.scope.mode.is_shared();
     if has_users && has_auth && !wants_auth && auth.is_used() {
         steps.warning("auth-kept", AUTH_KEPT);
@@ -57,8 +55,10 @@ pub(crate) async fn report(
         is_open_to_anybody: false,
         is_primary_needed: assessment.primary.accepts_writes()
             && !checkpoint.checked_scope()?.is_whole(),
-        can_fail_back: has_users && checkpoint.scope.rewrite.is_empty(),
-        elevated_user: ElevatedUser::find(auth, &config.user, config.access).filter(|_| has_users),
+        can_rejoin: has_users
+            && checkpoint.scope.include.is_empty()
+            && checkpoint.scope.rewrite.is_empty(),
+        source_option: source_option(checkpoint),
         is_primary_checked: assessment.primary.writability().is_known(),
         is_primary_fenced,
         on_open: None,
@@ -90,6 +90,13 @@ fn missing_at_least(
 ) -> Option<u64> {
     let missing = assessment.missing_after(checkpoint);
     missing.filter(|missing| *missing > 0 || !clusters.force).max(backlog(checkpoint))
+}
+
+fn source_option(checkpoint: &Checkpoint) -> Option<(&'static str, String)> {
+    match checkpoint.source.traits().option_value {
+        Some(source) => Some(("source", source.to_owned())),
+        None => Some(("advertise-peer-url", checkpoint.holder.as_ref()?.url.clone())),
+    }
 }
 
 fn describe_alarm((member, alarm): &(MemberId, AlarmType)) -> String {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use etcd_syncer_base::etcd::ids::ClusterId;
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::{Command, Message, message};
-use etcd_syncer_command::primary_status::{Patience, PrimaryMembers};
+use etcd_syncer_command::old_primary::primary_status::{Patience, PrimaryMembers};
 use etcd_syncer_model::ledger::checkpoint::Checkpoint;
 use etcd_syncer_status::Writability;
 use tokio_util::task::AbortOnDropHandle;

@@ -1,7 +1,7 @@
 //! Renews leases in the standby for clients that have not moved yet: during a promotion, until an
 //! instance guards them, and for `--hold`.
 
-use etcd_syncer_command::freeze_alarms::frozen_by;
+use etcd_syncer_command::old_primary::freeze_alarms::frozen_by;
 use std::time::Duration;
 
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};

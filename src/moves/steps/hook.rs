@@ -6,10 +6,11 @@ use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
 use etcd_syncer_base::etcd::ids::ClusterId;
-use etcd_syncer_command::hook_syntax::SHELL;
+use etcd_syncer_command::arguments::hook_syntax::SHELL;
 use etcd_syncer_config::Hook;
 use etcd_syncer_model::ledger::checkpoint::Checkpoint;
 use etcd_syncer_net::client::log_if_slow;
+use etcd_syncer_net::service_files;
 use rustix::process::{Pid, Signal, kill_process_group, setsid};
 use tokio::io::AsyncReadExt as _;
 use tokio::net::unix::pipe;
@@ -95,13 +96,18 @@ async fn execute(
     exit.ok().transpose()
 }
 
-/// A shell in a new session. It has no terminal, so a prompt fails at once instead of waiting.
+/// A shell in a new session, with the operator's umask. It has no terminal, so a prompt fails at
+/// once instead of waiting.
 #[expect(unsafe_code, reason = "Rust's standard library has no stable setsid")]
 fn shell(command: &str) -> Command {
     let mut shell = Command::new(SHELL);
     shell.args(["-c", "--", command]);
-    // SAFETY: setsid is async-signal-safe, and the closure allocates nothing.
-    unsafe { shell.pre_exec(|| Ok(setsid().map(drop)?)) };
+    let prepare = || {
+        service_files::restore_umask();
+        Ok(setsid().map(drop)?)
+    };
+    // SAFETY: umask and setsid are async-signal-safe, and the closure allocates nothing.
+    unsafe { shell.pre_exec(prepare) };
     shell
 }
 
@@ -152,7 +158,7 @@ pub(super) async fn run_on_open(
 #[cfg(test)]
 mod tests {
     use etcd_syncer_base::exit::Cause;
-    use etcd_syncer_command::hook_syntax::check_hook;
+    use etcd_syncer_command::arguments::hook_syntax::check_hook;
 
     use super::*;
 

@@ -9,10 +9,10 @@ use etcd_syncer_base::etcd::ids::{LeaseId, MemberId, RaftIndex, Revision};
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::plural::pluralize;
 use etcd_syncer_base::text::{Command, Side, message};
-use etcd_syncer_command::diverged_history::diverged_history_message;
-use etcd_syncer_command::freeze_alarms::{is_out_of_space, nospace_lifts_corrupt};
-use etcd_syncer_command::wait_for_stream;
-use etcd_syncer_command::wait_for_stream::Goal;
+use etcd_syncer_command::old_primary::freeze_alarms::{is_out_of_space, nospace_lifts_corrupt};
+use etcd_syncer_command::stream::diverged_history::diverged_history_message;
+use etcd_syncer_command::stream::wait_for_stream;
+use etcd_syncer_command::stream::wait_for_stream::Goal;
 use etcd_syncer_model::pipeline::{freeze, liveness_probe, reserved};
 use etcd_syncer_net::client::{Cluster, MemberClients, log_if_slow};
 use etcd_syncer_replica::standby::{EtcdStandby, Standby as _};
@@ -77,8 +77,7 @@ pub(crate) async fn ready_to_switch(
                 Cause::Failed,
                 "this stream was promoted earlier and no longer replicates, so the standby would \
                  open without the primary's later writes",
-                hint = "make it replicate again with ",
-                Command::syncer("switch --back")
+                hint = "start a new stream in its place (see multiple-streams.md)"
             ]);
         }
         if is_stale {
@@ -86,7 +85,7 @@ pub(crate) async fn ready_to_switch(
                 Cause::Failed,
                 "the standby was promoted earlier, so nothing can be switched, and the cluster at \
                  --primary-endpoints accepts writes",
-                hint = "if that cluster is a standby by now, move clients to it with --reverse",
+                hint = "if that cluster is a standby by now, swap the --primary-* and --standby-* options",
                 hint = "otherwise this is a split brain: freeze it with ",
                 Command::syncer("promote --fence-primary")
             ]

@@ -4,7 +4,7 @@
 use etcd_syncer_base::etcd::ids::Revision;
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::{Message, message};
-use etcd_syncer_command::freeze_alarms::Freezing as _;
+use etcd_syncer_command::old_primary::freeze_alarms::Freezing as _;
 use etcd_syncer_command::sites::record_divergence;
 use etcd_syncer_net::client::log_if_slow;
 use etcd_syncer_replica::standby::EtcdStandby;
@@ -23,8 +23,8 @@ use crate::context::clusters::Clusters;
 use crate::report::promotion::ArchiveEnd;
 use crate::report::step_timings::StepLog;
 
-const NOT_GUARDED: &str = "ignored --fence-primary: the old primary was made a standby, or an \
-                           earlier version promoted this cluster";
+const NOT_GUARDED: &str = "the old primary is not guarded: it was made a standby, or an earlier \
+                           version promoted this cluster";
 
 #[derive(Debug, Default)]
 pub(crate) struct Recovered {
@@ -111,7 +111,7 @@ pub(crate) async fn take_stream(
     Ok(replica)
 }
 
-/// Freezes the primary where the operator has asked for that or the promotion relies on it.
+/// Freezes the primary where `--fence-primary` applies, or the promotion relies on it.
 pub(crate) async fn secure_primary(
     clusters: &Clusters,
     assessment: &Assessment,
@@ -119,11 +119,11 @@ pub(crate) async fn secure_primary(
     steps: &mut StepLog<'_>,
 ) -> Result<(), Fatal> {
     promoting.confirm_frozen(assessment.checkpoint.frozen);
-    if clusters.standby.topology().records_divergence && assessment.primary.accepts_writes() {
+    if clusters.standby.topology().is_pair() && assessment.primary.accepts_writes() {
         let survey = clusters.surveyor().read().await;
         mark_if_diverged(clusters, &survey, steps).await;
     }
-    if clusters.handover.fences_primary {
+    if clusters.handover.fencing.applies_to(&assessment.checkpoint.scope) {
         if !promoting.fence_primary().await? {
             steps.warning("fence-primary-ignored", NOT_GUARDED);
         } else if assessment.primary.accepts_writes() {
@@ -172,7 +172,7 @@ pub(crate) async fn mark_if_diverged(
     survey: &Survey,
     steps: &mut StepLog<'_>,
 ) {
-    if let Some(replaced) = clusters.primary.as_ref().filter(|_| survey.topology.records_divergence)
+    if let Some(replaced) = clusters.primary.as_ref().filter(|_| survey.topology.is_pair())
         && let Err(error) = record_divergence(survey, End::Source, replaced).await
     {
         let text = message!["cannot write to ", survey.source.name, ": ", error];

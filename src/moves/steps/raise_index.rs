@@ -1,10 +1,10 @@
 //! Raises the standby's raft index beyond the primary's, where clients with passwords would
-//! otherwise hang. [`etcd_syncer_command::login_tokens`] has the reason and the limits.
+//! otherwise hang. [`etcd_syncer_command::probes::login_tokens`] has the reason and the limits.
 
 use etcd_syncer_base::etcd::ids::RaftIndex;
 use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_base::text::{Message, message};
-use etcd_syncer_command::login_tokens::{
+use etcd_syncer_command::probes::login_tokens::{
     CURE, FAILOVER_ENTRIES_MAX, SWITCHOVER_ENTRIES_MAX, TokenRisk, may_await_tokens,
     version_warning,
 };

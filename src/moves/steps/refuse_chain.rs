@@ -14,8 +14,7 @@ pub(super) async fn refuse_chain(
     primary: &Cluster,
 ) -> Result<(), Fatal> {
     let scope = assessment.checkpoint.checked_scope()?;
-    let follows_roles = clusters.standby.topology().follows_roles;
-    let own_stream = follows_roles.then_some(clusters.stream.as_str());
+    let own_stream = clusters.standby.topology().is_pair().then_some(clusters.stream.as_str());
     let found = Upstream::find(primary, &scope, own_stream)
         .await
         .map_err(|failure| primary.fatal("read the streams of", &failure))?;

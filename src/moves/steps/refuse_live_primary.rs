@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::{Command, Message, message};
-use etcd_syncer_command::primary_status::PrimaryStatus;
+use etcd_syncer_command::old_primary::primary_status::PrimaryStatus;
 use etcd_syncer_replica::LeaseSignal;
 use etcd_syncer_replica::standby::{EtcdStandby, Leases as _};
 use etcd_syncer_status::Writability;

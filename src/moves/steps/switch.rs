@@ -11,9 +11,9 @@ use std::time::Duration;
 use etcd_syncer_base::etcd::ids::{MemberId, Revision};
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::{Command, Message, Side, message};
-use etcd_syncer_command::freeze_alarms::Freezing as _;
+use etcd_syncer_command::old_primary::freeze_alarms::Freezing as _;
 use etcd_syncer_command::sites::note_other_choice;
-use etcd_syncer_command::wait_for_stream::{self, CheckpointRequest};
+use etcd_syncer_command::stream::wait_for_stream::{self, CheckpointRequest};
 use etcd_syncer_model::ledger::checkpoint::{Checkpoint, Phase, Promotion};
 use etcd_syncer_net::client::Cluster;
 use etcd_syncer_replica::standby::{EtcdStandby, Leases as _, Standby as _};
@@ -89,7 +89,7 @@ impl Switchover {
         }
         if !earlier.has_any {
             // A full primary accepts no record, and is a reason for a switchover.
-            if clusters.standby.topology().records_choices
+            if clusters.standby.topology().is_pair()
                 && let Err(failure) =
                     note_other_choice(&primary, &clusters.stream, assessment.chosen_at).await
             {

@@ -4,7 +4,7 @@
 use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_base::text::Escape as _;
 use etcd_syncer_base::text::plural::pluralize;
-use etcd_syncer_command::wait_for_stream::stored_checkpoint;
+use etcd_syncer_command::stream::wait_for_stream::stored_checkpoint;
 use etcd_syncer_model::ledger::checkpoint::Promotion;
 use etcd_syncer_replica::standby::EtcdStandby;
 use etcd_syncer_replica::{Promoting, Replica, ReplicaStatus, StoredRecord, resync};
@@ -109,7 +109,7 @@ pub(crate) async fn replace_user(
         steps.detail("user-replaced", what);
     }
     // With a flat file, the new primary is reached with the old primary's password.
-    if new.is_none() && clusters.standby.topology().has_login_per_site {
+    if new.is_none() && clusters.standby.topology().is_pair() {
         promoting.set_own_password(user).await?;
     }
     Ok(())

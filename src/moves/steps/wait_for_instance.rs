@@ -5,8 +5,10 @@ use std::time::Duration;
 
 use etcd_syncer_base::etcd::ids::RaftIndex;
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
-use etcd_syncer_command::primary_status::PrimaryStatus;
-use etcd_syncer_command::wait_for_stream::{StoredCheckpoint, checkpoint, stored_checkpoint};
+use etcd_syncer_command::old_primary::primary_status::PrimaryStatus;
+use etcd_syncer_command::stream::wait_for_stream::{
+    StoredCheckpoint, checkpoint, stored_checkpoint,
+};
 use etcd_syncer_replica::LeaseSignal;
 use etcd_syncer_replica::standby::{EtcdStandby, Leases as _, lock_lease_id};
 use tokio::time::Instant;

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use etcd_syncer_base::etcd::ids::ClusterId;
-use etcd_syncer_command::application_endpoint::RouteProbe;
+use etcd_syncer_command::probes::application_endpoint::RouteProbe;
 use etcd_syncer_config::ApplicationEndpoint;
 use etcd_syncer_model::ledger::checkpoint::Checkpoint;
 use etcd_syncer_net::client::log_if_slow;

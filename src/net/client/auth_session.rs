@@ -44,7 +44,6 @@ const STALE_RECORD_FOR: Duration = Duration::from_secs(2);
 #[derive(Clone, Debug)]
 pub struct AuthSession {
     credentials: Option<Credentials>,
-    second_password: Option<Secret>,
     password_file: Option<PasswordFile>,
     second_user: Option<String>,
     tls: Option<Tls>,
@@ -67,7 +66,6 @@ impl AuthSession {
     pub fn new(credentials: Option<Credentials>) -> Self {
         Self {
             credentials,
-            second_password: None,
             password_file: None,
             second_user: None,
             tls: None,
@@ -102,12 +100,6 @@ impl AuthSession {
         self.network.as_deref()
     }
 
-    /// Sets a fallback password, which is tried if the cluster rejects the first one.
-    #[must_use]
-    pub fn with_fallback_password(self, second_password: Option<Secret>) -> Self {
-        Self { second_password, ..self }
-    }
-
     /// Sets the file that is read again whenever the cluster rejects the password.
     #[must_use]
     pub fn with_password_file(self, password_file: Option<PasswordFile>) -> Self {
@@ -128,7 +120,6 @@ impl AuthSession {
         let credentials =
             self.credentials.clone().map(|ours| Credentials { name: name.to_owned(), ..ours });
         let session = Self::new(credentials)
-            .with_fallback_password(self.second_password.clone())
             .with_password_file(self.password_file.clone())
             .with_tls(self.tls.clone());
         let is_other = self.credentials.as_ref().is_some_and(|user| user.name != name);
@@ -142,11 +133,16 @@ impl AuthSession {
         }
     }
 
+    /// Returns a session that never logs in, with the same TLS configuration.
+    #[must_use]
+    pub fn without_login(&self) -> Self {
+        Self { network: self.network.clone(), ..Self::new(None).with_tls(self.tls.clone()) }
+    }
+
     /// Returns a session with this one's TLS configuration, and the user and password of `other`.
     #[must_use]
     pub fn with_login_of(&self, other: &Self) -> Self {
         Self::new(other.credentials.clone())
-            .with_fallback_password(other.second_password.clone())
             .with_password_file(other.password_file.clone())
             .with_tls(self.tls.clone())
     }
@@ -382,7 +378,7 @@ impl AuthSession {
         Ok(LoginOutcome::Done)
     }
 
-    /// Tries `password`, then a changed password in the file, and then the fallback password.
+    /// Tries `password`, and then a changed password in the file.
     async fn authenticate(
         &self,
         connection: &Connection,
@@ -404,12 +400,7 @@ impl AuthSession {
                 file.note_accepted(changed);
             }
         }
-        match &self.second_password {
-            Some(second) if answer.as_ref().is_err_and(is_rejected) => {
-                connection.call(AUTHENTICATE, request(second)).await
-            }
-            Some(_) | None => answer,
-        }
+        answer
     }
 }
 

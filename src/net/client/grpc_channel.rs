@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use etcd_syncer_base::text::message;
 use hyper_util::rt::TokioIo;
 use tokio::time::timeout;
 use tonic::ConnectError;
@@ -76,8 +77,10 @@ impl EndpointChannel {
                 let connecting = Stream::connect(&target, tls.as_ref(), Some(b"h2"));
                 let connected = timeout(timeouts.connect, connecting).await;
                 let stream = connected.unwrap_or_else(|_| {
-                    let who = target.authority().to_owned();
-                    Err(ConnectionError::ConnectTimeout(who, timeouts.connect))
+                    let (who, limit) = (target.authority(), timeouts.connect);
+                    Err(ConnectionError::NoConnection(message![
+                        "cannot connect to {who}: timed out after {limit:?}"
+                    ]))
                 });
                 // An earlier rejection must not explain the failure of this attempt.
                 let refusal = stream.as_ref().map(Stream::refusal).unwrap_or_default();

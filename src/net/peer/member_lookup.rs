@@ -8,8 +8,9 @@
 
 use std::time::Duration;
 
-use etcd_syncer_base::etcd::ids::{ClusterId, MemberId};
+use etcd_syncer_base::etcd::ids::ClusterId;
 use etcd_syncer_base::etcd::member::Member;
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::{
     Command, Escape as _, Message, Side, ToMessage, join_by_cause, message,
 };
@@ -40,50 +41,24 @@ pub struct Enrollment {
 #[derive(Debug, thiserror::Error)]
 #[error("{}", self.to_message())]
 pub enum JoinError {
-    NoUrls,
     NotDiscovered(Message),
     NoAnswer(Causes),
-    DifferentClusters {
-        first_url: String,
-        first: ClusterId,
-        other_url: String,
-        other: ClusterId,
-    },
-    RunningMember {
-        name: String,
-        url: String,
-    },
     /// The member with the learner's URL was added without `--learner`, or was promoted later.
     Voter {
         url: String,
         found: Box<Enrollment>,
     },
-    Ambiguous {
-        first: MemberId,
-        other: MemberId,
-        url: String,
-    },
+    /// A retry cannot succeed.
+    Misconfigured(Fatal),
 }
 
 impl ToMessage for JoinError {
     fn to_message(&self) -> Message {
         match self {
-            Self::NoUrls => message!["no peer URL of the primary is set"],
             Self::NotDiscovered(why) => message!["cannot discover the primary's peer URLs: ", why]
                 .with_id("primary-unreachable"),
             Self::NoAnswer(causes) => message!["no member of the primary responds: ", causes]
                 .with_id("primary-unreachable"),
-            Self::DifferentClusters { first_url, first, other_url, other } => message![
-                "{first_url} belongs to cluster {first}, but {other_url} belongs to cluster \
-                 {other}",
-                hint = "specify the peer URLs of one cluster only"
-            ]
-            .with_id("peer-urls-of-two-clusters"),
-            Self::RunningMember { name, url } => message![
-                "{url} is the URL of {name}, a running member of the primary",
-                hint = "use a separate peer URL for etcd-syncer"
-            ]
-            .with_id("peer-url-of-running-member"),
             Self::Voter { url, found } => {
                 let us = found.identity.us;
                 message![
@@ -94,10 +69,7 @@ impl ToMessage for JoinError {
                 ]
                 .with_id("learner-is-voter")
             }
-            Self::Ambiguous { first, other, url } => message![
-                "members {first} and {other} both have the URL {url}",
-                hint = "remove the wrong member"
-            ],
+            Self::Misconfigured(fatal) => fatal.to_message(),
         }
     }
 }
@@ -141,7 +113,10 @@ pub async fn find_self(
     limit: Duration,
 ) -> Result<Lookup, JoinError> {
     if primary_peer_urls.is_empty() {
-        return Err(JoinError::NoUrls);
+        return Err(JoinError::Misconfigured(fatal![
+            Cause::Usage,
+            "no peer URL of the primary is set"
+        ]));
     }
     let mut requests: FuturesUnordered<_> = primary_peer_urls
         .iter()
@@ -201,12 +176,16 @@ fn evaluate_responses(
     if let Some((other_url, other)) =
         listings.iter().find(|(_, listing)| listing.cluster != cluster)
     {
-        return Err(JoinError::DifferentClusters {
-            first_url: first_url.clone(),
-            first: cluster,
-            other_url: other_url.clone(),
-            other: other.cluster,
-        });
+        let other = other.cluster;
+        return Err(JoinError::Misconfigured(
+            fatal![
+                Cause::ClusterMismatch,
+                "{first_url} belongs to cluster {cluster}, but {other_url} belongs to cluster \
+                 {other}",
+                hint = "specify the peer URLs of one cluster only"
+            ]
+            .with_id("peer-urls-of-two-clusters"),
+        ));
     }
     for (url, listing) in &listings {
         if let Some(us) = find_in(listing, advertised_url)? {
@@ -236,13 +215,24 @@ fn find_in<'a>(
     let Some(us) = matching.next() else {
         return Ok(None);
     };
-    let url = url.to_owned();
     if let Some(other) = matching.next() {
-        return Err(JoinError::Ambiguous { first: us.id, other: other.id, url });
+        let (first, other) = (us.id, other.id);
+        return Err(JoinError::Misconfigured(fatal![
+            Cause::NotALearner,
+            "members {first} and {other} both have the URL {url}",
+            hint = "remove the wrong member"
+        ]));
     }
     if !us.is_learner && !us.name.is_empty() {
         let name = us.name.escaped();
-        return Err(JoinError::RunningMember { name, url });
+        return Err(JoinError::Misconfigured(
+            fatal![
+                Cause::NotALearner,
+                "{url} is the URL of {name}, a running member of the primary",
+                hint = "use a separate peer URL for etcd-syncer"
+            ]
+            .with_id("peer-url-of-running-member"),
+        ));
     }
     Ok(Some(us))
 }
@@ -253,6 +243,8 @@ fn trimmed(url: &str) -> &str {
 
 #[cfg(test)]
 mod tests {
+    use etcd_syncer_base::etcd::ids::MemberId;
+
     use super::*;
 
     fn member(id: u64, url: &str, is_learner: bool) -> Member {
@@ -272,7 +264,8 @@ mod tests {
     }
 
     fn silent(url: &str) -> Response {
-        Response { url: url.into(), listing: Err(FetchError::NoCluster) }
+        let why = "not an etcd member's response: it has no cluster id";
+        Response { url: url.into(), listing: Err(FetchError::Implausible(why.into())) }
     }
 
     #[test]

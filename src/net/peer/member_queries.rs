@@ -6,7 +6,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use etcd_syncer_base::etcd::ids::{ClusterId, MemberId};
+use etcd_syncer_base::etcd::ids::ClusterId;
 use etcd_syncer_base::etcd::member::Member;
 use etcd_syncer_base::text::{Message, ToMessage, message};
 use hyper::StatusCode;
@@ -39,16 +39,8 @@ pub enum FetchError {
         text: String,
     },
     NotEtcd(#[source] serde_json::Error),
-    NoCluster,
-    NoVersion {
-        text: String,
-    },
-    NoTime {
-        text: String,
-    },
-    Twice {
-        id: MemberId,
-    },
+    /// The response is JSON, but no etcd member would send it.
+    Implausible(Message),
     Starting,
 }
 
@@ -62,14 +54,7 @@ impl ToMessage for FetchError {
             ],
             Self::Status { status, text } => message!["status {status}: {text}"],
             Self::NotEtcd(_) => message!["not an etcd member's response"],
-            Self::NoCluster => message!["not an etcd member's response: it has no cluster id"],
-            Self::NoVersion { text } => {
-                message!["not an etcd member's response: {text:?} is not a version"]
-            }
-            Self::NoTime { text } => {
-                message!["not an etcd member's response: {text:?} is not a time"]
-            }
-            Self::Twice { id } => message!["the response lists member {id} twice"],
+            Self::Implausible(why) => why.clone(),
             Self::Starting => {
                 message!["the member has just started and has not caught up with its cluster yet"]
             }
@@ -101,12 +86,14 @@ pub async fn fetch_members(
     limit: Duration,
 ) -> Result<MemberListing, FetchError> {
     let reply = fetch(tls, url, "/members", limit).await?;
-    let cluster = handshake::cluster(&reply.headers).ok_or(FetchError::NoCluster)?;
+    let cluster =
+        handshake::cluster(&reply.headers).ok_or_else(|| not_etcd("it has no cluster id"))?;
     let mut members: Vec<Member> =
         serde_json::from_slice(&reply.body).map_err(FetchError::NotEtcd)?;
     members.sort_by_key(|member| member.id);
     if let Some(pair) = members.windows(2).find(|pair| pair[0].id == pair[1].id) {
-        return Err(FetchError::Twice { id: pair[0].id });
+        let id = pair[0].id;
+        return Err(FetchError::Implausible(message!["the response lists member {id} twice"]));
     }
     if is_from_flags(&members, url) {
         return Err(FetchError::Starting);
@@ -135,7 +122,7 @@ pub async fn fetch_version(
 ) -> Result<Versions, FetchError> {
     let reply = fetch(tls, url, "/version", limit).await?;
     let json: VersionJson = serde_json::from_slice(&reply.body).map_err(FetchError::NotEtcd)?;
-    let no_version = |text: &str| FetchError::NoVersion { text: text.into() };
+    let no_version = |text: &str| not_etcd(&format!("{text:?} is not a version"));
     let server = &json.etcdserver;
     let cluster = &json.etcdcluster;
     Ok(Versions {
@@ -152,7 +139,7 @@ pub async fn fetch_clock(
 ) -> Result<SystemTime, FetchError> {
     let reply = fetch(tls, url, "/raft/probing", limit).await?;
     let json: ClockJson = serde_json::from_slice(&reply.body).map_err(FetchError::NotEtcd)?;
-    parse_time(&json.now).ok_or(FetchError::NoTime { text: json.now })
+    parse_time(&json.now).ok_or_else(|| not_etcd(&format!("{:?} is not a time", json.now)))
 }
 
 /// Parses an RFC 3339 time. Members include their UTC offset, which `humantime` does not accept.
@@ -203,6 +190,10 @@ struct VersionJson {
 struct ClockJson {
     #[serde(rename = "Now")]
     now: String,
+}
+
+fn not_etcd(why: &str) -> FetchError {
+    FetchError::Implausible(message!["not an etcd member's response: {why}"])
 }
 
 #[cfg(test)]

@@ -27,14 +27,14 @@ pub(super) struct Certificate {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Host {
+pub(super) enum Host {
     Name(String),
     Address(IpAddr),
 }
 
 /// Which end of a connection presents a certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum TlsRole {
+pub(super) enum TlsRole {
     Client,
     Server,
 }

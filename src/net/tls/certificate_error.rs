@@ -11,7 +11,7 @@ use super::certificate::{Host, TlsRole};
 /// certificate /x/tls.crt expired at ..".
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{}", self.to_message())]
-pub enum CertificateFault {
+pub(super) enum CertificateFault {
     Expired {
         at: SystemTime,
     },

@@ -10,6 +10,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use etcd_syncer_base::text::{Escape as _, message};
 use rustls::pki_types::ServerName;
 use rustls::{AlertDescription, InvalidMessage};
 use tokio::io::AsyncReadExt as _;
@@ -65,9 +66,9 @@ impl ConnectionInfo {
         found: Option<CertificateFault>,
         role: TlsRole,
     ) -> ConnectionError {
-        let who = self.who.clone();
+        let who = &self.who;
         if let Some(fault) = found {
-            return ConnectionError::RemoteCertificate { who, fault };
+            return ConnectionError::Rejected(message!["the certificate of {who} ", fault]);
         }
         let inner = error.get_ref().and_then(|inner| inner.downcast_ref());
         match inner {
@@ -75,19 +76,22 @@ impl ConnectionInfo {
                 self.explain_rejection(*alert, role)
             }
             Some(rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType)) => match role {
-                TlsRole::Client => ConnectionError::PlainServer { who },
-                TlsRole::Server => ConnectionError::PlainClient { who },
+                TlsRole::Client => ConnectionError::plain_server(who),
+                TlsRole::Server => ConnectionError::Rejected(message![
+                    "{who} uses plain HTTP, but this port uses TLS",
+                    hint = "use https:// in the URL of this port"
+                ]),
             },
-            Some(rustls::Error::NoCertificatesPresented) => {
-                ConnectionError::RemoteCertificateMissing { who }
-            }
+            Some(rustls::Error::NoCertificatesPresented) => ConnectionError::Rejected(message![
+                "{who} presented no certificate, although members of a cluster with TLS always \
+                     do"
+            ]),
             _ => self.other(error),
         }
     }
 
     pub(super) fn other(&self, why: io::Error) -> ConnectionError {
-        let who = self.who.clone();
-        ConnectionError::Other { who, why }
+        ConnectionError::other(&self.who, &why)
     }
 
     /// Explains why the remote end rejected the local certificate. Its alert has little detail, so
@@ -99,18 +103,25 @@ impl ConnectionInfo {
         };
         let Some(own) = &material.own else {
             let option = settings.link.options().cert;
-            return ConnectionError::LocalCertificateMissing { who, option };
+            return ConnectionError::Rejected(message![
+                "{who} requires a client certificate",
+                hint = "set {option}"
+            ]);
         };
-        let name = own.name.clone();
-        match material.check_own_certificate(settings, role, SystemTime::now()) {
-            Some(fault) => ConnectionError::LocalCertificate { who, name, fault },
-            None => ConnectionError::LocalCertificateUntrusted {
-                who,
-                name,
-                alert,
-                issuer: own.certificate.issuer.clone(),
-            },
+        let name = &own.name;
+        if let Some(fault) = material.check_own_certificate(settings, role, SystemTime::now()) {
+            return self.own_certificate_rejected(name, &fault);
         }
+        let issuer = own.certificate.issuer.in_quotes();
+        ConnectionError::Rejected(message![
+            "{who} rejected {name} ({alert:?})",
+            hint = "it does not trust {issuer}, the CA that signed the certificate: check that \
+                    this is the certificate for that cluster"
+        ])
+    }
+
+    fn own_certificate_rejected(&self, name: &str, fault: &CertificateFault) -> ConnectionError {
+        ConnectionError::Rejected(message![self.who, " rejected the connection: {name} ", fault])
     }
 
     /// Explains a failed handshake with a server, and probes for plain HTTP if the cause is
@@ -124,8 +135,7 @@ impl ConnectionInfo {
         if let (ConnectionError::Other { .. }, Some(remote)) = (&explained, self.remote)
             && timeout(DIAGNOSIS_TIMEOUT, speaks_http(remote)).await == Ok(true)
         {
-            let who = self.who.clone();
-            return ConnectionError::PlainServer { who };
+            return ConnectionError::plain_server(&self.who);
         }
         explained
     }
@@ -155,21 +165,21 @@ impl ConnectionInfo {
             }
             // A peer port's HTTP/1 response is lost if the client keeps sending, so probe again.
             let is_peer_port = is_grpc && speaks_only_http1(remote).await;
-            return is_peer_port.then_some(ConnectionError::PeerPort { who });
+            return is_peer_port.then(|| ConnectionError::peer_port(&who));
         };
         if let Some(error) = self.reconnect_for_alert(settings, material).await {
             return Some(error);
         }
         let own = material.own.as_ref()?;
-        let name = own.name.clone();
-        Some(match own.check_address(self.local?).await {
-            Some(fault) => ConnectionError::LocalCertificate { who, name, fault },
-            None => ConnectionError::HungUpAfterCertificate {
-                who,
-                name,
-                serial: hex(&own.certificate.serial),
-            },
-        })
+        let name = &own.name;
+        if let Some(fault) = own.check_address(self.local?).await {
+            return Some(self.own_certificate_rejected(name, &fault));
+        }
+        let serial = hex(&own.certificate.serial);
+        Some(ConnectionError::HungUpAfterCertificate(message![
+            "{who} closed the connection after receiving {name}",
+            hint = "check whether its serial number, {serial}, is in that host's revocation list"
+        ]))
     }
 
     /// Reconnects without sending data, to receive the server's TLS alert. The server sends the

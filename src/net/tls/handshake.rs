@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use etcd_syncer_base::text::message;
 use rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
@@ -26,8 +27,11 @@ impl Tls {
     ) -> Result<(TlsStream<TcpStream>, ConnectionInfo), ConnectionError> {
         let material = self.current().await;
         let host = self.settings.server_name.as_deref().unwrap_or(host);
-        let host = ServerName::try_from(host.to_owned())
-            .map_err(|_| ConnectionError::NoHost(host.to_owned()))?;
+        let host = ServerName::try_from(host.to_owned()).map_err(|_| {
+            ConnectionError::Rejected(message![
+                "{host:?} is not a valid host name for a certificate"
+            ])
+        })?;
         let verifier = Verifier::new(&material);
         let config = client(self.settings.min_version, &verifier, protocol);
         let ours = Some((Arc::clone(&self.settings), material));

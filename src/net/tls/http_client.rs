@@ -18,7 +18,7 @@ use hyper_util::rt::TokioIo;
 use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{ConnectionError, Stream, Target, Tls, UrlError};
+use super::{ConnectionError, Stream, Target, Tls};
 
 /// The largest read from a connection, which also limits the size of a response's headers.
 const RECEIVE_BUFFER_BYTES: usize = 256 << 10;
@@ -27,7 +27,7 @@ const RECEIVE_BUFFER_BYTES: usize = 256 << 10;
 #[error("{}", self.to_message())]
 pub enum HttpError {
     #[error(transparent)]
-    Url(#[from] UrlError),
+    Url(Message),
     #[error(transparent)]
     Connect(#[from] ConnectionError),
     /// The connection broke, or the server does not speak HTTP.
@@ -126,7 +126,7 @@ impl HttpCall {
         url: &'a str,
     ) -> BoxFuture<'a, Result<Exchange, HttpError>> {
         Box::pin(async move {
-            let target = Target::parse(url)?;
+            let target = Target::parse(url).map_err(HttpError::Url)?;
             let stream = Stream::connect(&target, tls, None).await?;
             let (mut sender, connection) = Builder::new()
                 .max_buf_size(RECEIVE_BUFFER_BYTES)

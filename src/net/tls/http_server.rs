@@ -1,7 +1,7 @@
 //! The HTTP/1 server for the peer port and the status port, with limits so that no client can
 //! exhaust it.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -21,7 +21,6 @@ use tokio_util::task::TaskTracker;
 use super::certificate::Certificate;
 use super::certificate_error::list;
 use super::reload::Tls;
-use super::settings::Link;
 use super::stream::Stream;
 
 /// Timeout for the handshake, and again for the request headers. Each connection serves one
@@ -56,8 +55,6 @@ pub struct HttpServer {
     /// The last error of each address, so that a repeated error is logged once.
     refusals: Mutex<HashMap<IpAddr, Message>>,
     logs_refusals: bool,
-    /// The pairs of address and certificate hosts that were already checked in warn-only mode.
-    compared: Mutex<HashSet<(IpAddr, String)>>,
 }
 
 impl HttpServer {
@@ -76,7 +73,6 @@ impl HttpServer {
             refused: AtomicU64::new(0),
             refusals: Mutex::default(),
             logs_refusals: true,
-            compared: Mutex::default(),
         }
     }
 
@@ -142,49 +138,26 @@ impl HttpServer {
         }
     }
 
-    /// Compares a peer's address with its certificate, as etcd does. That breaks setups behind NAT,
-    /// so by default a mismatch is only logged.
+    /// Compares a peer's address with its certificate, as etcd does.
     async fn check_address(
         &self,
         certificate: Option<Certificate>,
         address: IpAddr,
     ) -> Result<(), String> {
         let settings = self.tls.as_ref().map(|tls| &tls.settings);
-        let Some(settings) = settings.filter(|settings| settings.link == Link::Peer) else {
+        let verifies = settings.is_some_and(|settings| settings.verifies_client_address);
+        let Some(certificate) = certificate.filter(|_| verifies) else {
             return Ok(());
         };
-        let Some(certificate) = certificate else {
-            return Ok(());
-        };
-        let seen = (address, list(&certificate.hosts));
-        let comparing = async move {
-            if certificate.matches_address(address).await {
-                Ok(())
-            } else {
-                Err(format!(
-                    "a peer connected from {address}, but its certificate is for {}",
-                    list(&certificate.hosts)
-                ))
-            }
-        };
-        if settings.verifies_client_address {
-            let compared = timeout(HEAD_TIMEOUT, comparing).await;
-            let compared =
-                compared.unwrap_or_else(|_| Err(format!("no DNS response for {address}")));
-            return compared.map_err(|why| format!("{why}: rejected (--peer-verify-client-san)"));
+        match timeout(HEAD_TIMEOUT, certificate.matches_address(address)).await {
+            Ok(true) => Ok(()),
+            Ok(false) => Err(format!(
+                "a peer connected from {address}, but its certificate is for {}; if the members \
+                 connect through NAT, set --peer-verify-client-san=false",
+                list(&certificate.hosts)
+            )),
+            Err(_) => Err(format!("no DNS response for {address}, from which a peer connected")),
         }
-        let mut compared = lock(&self.compared);
-        if compared.len() < REFUSALS_MAX && compared.insert(seen) {
-            tokio::spawn(async move {
-                if let Err(why) = comparing.await {
-                    tracing::warn!(
-                        event = "peer-san-unverified",
-                        "{why}: accepted because --peer-verify-client-san is not set"
-                    );
-                }
-            });
-        }
-        Ok(())
     }
 
     /// Logs a connection error, unless it repeats the last error of this address.

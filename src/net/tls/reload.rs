@@ -150,6 +150,11 @@ impl Tls {
         self.settings.pair.is_some()
     }
 
+    /// The same settings for a client that presents no certificate.
+    pub fn without_certificate(&self) -> Result<Self, FilesError> {
+        Self::load(TlsSettings { pair: None, ..TlsSettings::clone(&self.settings) })
+    }
+
     pub fn files(&self) -> impl Iterator<Item = &PathBuf> {
         let settings = &*self.settings;
         let pair = settings.pair.iter().flat_map(|pair| [&pair.cert, &pair.key]);

@@ -1,6 +1,6 @@
 //! Parses a server's URL into its host, port and whether it uses TLS. Pure.
 
-use etcd_syncer_base::text::{Message, ToMessage, message};
+use etcd_syncer_base::text::{Message, message};
 use hyper::Uri;
 
 /// A parsed `http://` or `https://` URL.
@@ -12,57 +12,43 @@ pub struct Target {
     authority: String,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{}", self.to_message())]
-pub enum UrlError {
-    Malformed,
-    Port,
-    Scheme(String),
-    /// Does not quote the URL, which may contain a password.
-    Login,
-}
-
-impl ToMessage for UrlError {
-    fn to_message(&self) -> Message {
-        match self {
-            Self::Malformed => {
-                message!["expected a URL with a host, such as https://10.0.0.1:2380"]
-            }
-            Self::Port => {
-                message!["the port must be a number up to 65535, as in https://10.0.0.1:2380"]
-            }
-            Self::Scheme(scheme) => {
-                message!["the URL scheme {scheme}:// is not supported", hint = "use https or http"]
-            }
-            Self::Login => message![
-                "the URL contains a user or password, which etcd ignores",
-                hint = "remove it, and set --standby-user and --standby-password-file, or \
-                        --primary-user and --primary-password-file"
-            ],
-        }
-    }
+/// The error for a URL with a login. It does not quote the URL, which may contain a password.
+pub fn login_in_url() -> Message {
+    message![
+        "the URL contains a user or password, which etcd ignores",
+        hint = "remove it, and set --standby-user and --standby-password-file, or --primary-user \
+                and --primary-password-file"
+    ]
 }
 
 impl Target {
-    pub fn parse(url: &str) -> Result<Self, UrlError> {
+    pub fn parse(url: &str) -> Result<Self, Message> {
+        let malformed = || message!["expected a URL with a host, such as https://10.0.0.1:2380"];
         // A password may contain a slash, so look for `@` in the whole URL.
         if url.contains('@') {
-            return Err(UrlError::Login);
+            return Err(login_in_url());
         }
-        let uri: Uri = url.trim().parse().map_err(|_| UrlError::Malformed)?;
-        let (is_tls, port) = match uri.scheme_str().ok_or(UrlError::Malformed)? {
+        let uri: Uri = url.trim().parse().map_err(|_| malformed())?;
+        let (is_tls, port) = match uri.scheme_str().ok_or_else(malformed)? {
             "http" => (false, 80),
             "https" => (true, 443),
-            scheme => return Err(UrlError::Scheme(scheme.into())),
+            scheme => {
+                return Err(message![
+                    "the URL scheme {scheme}:// is not supported",
+                    hint = "use https or http"
+                ]);
+            }
         };
-        let authority = uri.authority().ok_or(UrlError::Malformed)?;
+        let authority = uri.authority().ok_or_else(malformed)?;
         let host = authority.host().trim_start_matches('[').trim_end_matches(']');
         if host.is_empty() {
-            return Err(UrlError::Malformed);
+            return Err(malformed());
         }
         let after_host = authority.as_str().strip_prefix(authority.host());
         if after_host != Some("") && authority.port_u16().is_none() {
-            return Err(UrlError::Port);
+            return Err(message![
+                "the port must be a number up to 65535, as in https://10.0.0.1:2380"
+            ]);
         }
         Ok(Self {
             host: host.into(),
@@ -100,12 +86,12 @@ mod tests {
             assert!(Target::parse(bad).is_err(), "{bad:?}");
         }
         for port in ["http://h:x", "http://h:99999", "http://h:", "http://[::1]:x"] {
-            assert_eq!(Target::parse(port), Err(UrlError::Port), "{port:?}");
+            assert!(Target::parse(port).unwrap_err().starts_with("the port must be"), "{port:?}");
         }
         for login in
             ["http://u:p@h:1", "https://p@h", "http://u:p/w@h", "u:p#w@h:1", "http://u:p w@h"]
         {
-            assert_eq!(Target::parse(login), Err(UrlError::Login), "{login:?}");
+            assert_eq!(Target::parse(login), Err(login_in_url()), "{login:?}");
         }
     }
 }

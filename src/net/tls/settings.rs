@@ -97,7 +97,7 @@ pub struct TlsSettings {
     pub allowed_names: Vec<String>,
     /// If not empty, only certificates for one of these hosts are accepted.
     pub allowed_hosts: Vec<String>,
-    /// Reject a peer whose certificate does not list its address, instead of logging a warning.
+    /// Reject a peer whose certificate does not list its address.
     pub verifies_client_address: bool,
     /// The host name to verify in servers' certificates, if it differs from the host in their URL.
     pub server_name: Option<String>,

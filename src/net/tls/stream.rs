@@ -8,6 +8,7 @@ use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use etcd_syncer_base::text::{ToMessage as _, message};
 use futures_util::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpStream, lookup_host};
@@ -17,7 +18,7 @@ use tokio_util::either::Either;
 
 use super::certificate::Certificate;
 use super::diagnose::ConnectionInfo;
-use super::error::{ConnectionError, Diagnosis};
+use super::error::ConnectionError;
 use super::protocol_probe::{ALERT, HANDSHAKE};
 use super::reload::Tls;
 use super::server_url::Target;
@@ -36,7 +37,7 @@ pub struct Stream {
 }
 
 /// Why the server rejected a connection, for callers whose library reports only that it was closed.
-pub type Refusal = Arc<OnceLock<Diagnosis>>;
+pub type Refusal = Arc<OnceLock<ConnectionError>>;
 
 type Inner = Either<TcpStream, Box<TlsStream<TcpStream>>>;
 
@@ -74,13 +75,19 @@ impl Stream {
     ) -> BoxFuture<'a, Result<Self, ConnectionError>> {
         Box::pin(async move {
             let who = target.authority();
-            let unreachable = |why| {
-                let who = who.to_owned();
-                ConnectionError::Unreachable { who, why }
+            let unreachable = |why: io::Error| ConnectionError::Unreachable {
+                who: who.to_owned(),
+                why: why.to_message(),
             };
             let addresses = lookup_host((target.host.as_str(), target.port)).await;
             let addresses: Vec<_> = addresses
-                .map_err(|why| ConnectionError::Unresolved { host: target.host.clone(), why })?
+                .map_err(|why| {
+                    ConnectionError::NoConnection(message![
+                        "cannot resolve ",
+                        target.host,
+                        ": {why}"
+                    ])
+                })?
                 .collect();
             let tcp = TcpStream::connect(addresses.as_slice()).await;
             let tcp = tcp.map_err(unreachable)?;
@@ -94,7 +101,12 @@ impl Stream {
                     let (stream, ends) = tls.connect(tcp, &target.host, who, protocol).await?;
                     (Either::Right(Box::new(stream)), ends)
                 }
-                (true, None) => return Err(ConnectionError::TlsNotConfigured(who.to_owned())),
+                (true, None) => {
+                    return Err(ConnectionError::Rejected(message![
+                        "{who} uses TLS, but TLS is not configured for this connection",
+                        hint = "set the TLS options (see --help)"
+                    ]));
+                }
             };
             let beginning = OpeningState::Waiting(Box::new(ends));
             let grpc_server = (protocol == Some(b"h2")).then(|| who.to_owned());
@@ -120,10 +132,7 @@ impl Stream {
         who: &str,
         tls: Option<&Tls>,
     ) -> Result<Option<Self>, ConnectionError> {
-        let broken = |why| {
-            let who = who.to_owned();
-            ConnectionError::Other { who, why }
-        };
+        let broken = |why| ConnectionError::other(who, &why);
         set_up(&tcp).map_err(broken)?;
         let mut first = [0];
         if tcp.peek(&mut first).await.map_err(broken)? == 0 {
@@ -132,8 +141,10 @@ impl Stream {
         let inner = match tls {
             Some(tls) => Either::Right(Box::new(tls.accept(tcp, who).await?)),
             None if first == [HANDSHAKE] => {
-                let who = who.to_owned();
-                return Err(ConnectionError::TlsClient { who });
+                return Err(ConnectionError::Rejected(message![
+                    "{who} uses TLS, but this port uses plain HTTP",
+                    hint = "use http:// in the URL of this port"
+                ]));
             }
             None => Either::Left(tcp),
         };
@@ -206,7 +217,7 @@ impl Stream {
         let error = ready!(asking.as_mut().poll(cx));
         self.beginning = OpeningState::Done;
         // The first reason wins.
-        let _ = self.refusal.set(Diagnosis::from(&error));
+        let _ = self.refusal.set(error.clone());
         Poll::Ready(Err(io::Error::new(io::ErrorKind::ConnectionRefused, error)))
     }
 
@@ -235,7 +246,7 @@ impl AsyncRead for Stream {
             && let Some(who) = this.grpc_server.take()
         {
             // An HTTP/1 response to a gRPC client indicates a peer port.
-            let _known = this.refusal.set(Diagnosis::from(&ConnectionError::PeerPort { who }));
+            let _known = this.refusal.set(ConnectionError::peer_port(&who));
         }
         let is_alert = first == Some(ALERT) && matches!(this.inner, Either::Left(_));
         if first.is_some() && !is_alert {

@@ -64,7 +64,7 @@ impl ToMessage for Disconnect {
 fn describe_error(error: &ConnectionError) -> Message {
     if let ConnectionError::TlsServer { .. } = error {
         message!["the port uses TLS", hint = "set --zookeeper-cacert"]
-    } else if let ConnectionError::HungUp { .. } | ConnectionError::HungUpAfterCertificate { .. } =
+    } else if let ConnectionError::HungUp { .. } | ConnectionError::HungUpAfterCertificate(_) =
         error
     {
         "the server closed the connection: it is starting, has no quorum, is behind the last \

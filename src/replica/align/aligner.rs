@@ -14,9 +14,9 @@ use tokio::time::Instant;
 use super::merge_policy::{BacklogSample, Decision, MergePolicy, ReplayLimit};
 use super::missing_revisions::{ALIGNED_GAP_MAX, OUT_OF_REACH};
 use super::padding::Padding;
-use crate::exactly_once_writer::StreamWriter;
+use crate::errors::write_error::WriteError;
 use crate::standby::Standby;
-use crate::write_error::WriteError;
+use crate::writer::exactly_once_writer::StreamWriter;
 
 /// The most padding (about half a second) that is written so that a leased key gets the primary's
 /// create revision. If more is owed, the key gets a different one, and a lock based on that key

@@ -16,11 +16,11 @@ use tokio::time::Instant;
 
 use super::page_read::{PageRead, TimedPage};
 use crate::ReplicaOptions;
-use crate::exactly_once_writer::StreamWriter;
-use crate::key_diff::{Difference, differences};
+use crate::errors::write_error::WriteError;
+use crate::keys::key_diff::{Difference, differences};
 use crate::standby::{Failure, KeyValue, Pages, Standby};
 use crate::stray::KEYS_PER_REPAIR;
-use crate::write_error::WriteError;
+use crate::writer::exactly_once_writer::StreamWriter;
 
 /// The interval between pages, which limits reads to about 10 MB per second.
 pub(super) const PAGE_EVERY: Duration = Duration::from_millis(100);

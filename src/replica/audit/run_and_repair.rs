@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::auditor::{AuditResult, AuditStep, PAGE_EVERY, PASSES_MAX};
-use crate::key_diff::Difference;
+use crate::keys::key_diff::Difference;
 use crate::standby::{Auth, Leases, Standby};
 use crate::stray::corrections;
 use crate::{CommitError, Replica, WriteError};

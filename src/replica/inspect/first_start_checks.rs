@@ -2,11 +2,14 @@
 //! the stream may write to it.
 
 use etcd_syncer_base::etcd::ids::ClusterId;
+use etcd_syncer_base::exit::Cause;
+use etcd_syncer_base::text::message;
 use etcd_syncer_model::ledger::checkpoint::{Checkpoint, StreamRecord};
+use etcd_syncer_model::pipeline::resolve::DisplayKey;
 use etcd_syncer_model::pipeline::scope::Scope;
 
 use super::error::{Claim, ContactError, contact_error};
-use super::overlap;
+use super::overlap::check_no_overlap;
 use super::read_checkpoint::{StoredRecord, read_record};
 use crate::align::aligner::AHEAD_MAX;
 use crate::standby::{ClusterHeader, Guard, Standby};
@@ -44,7 +47,7 @@ pub async fn first_contact<S: Standby>(
     standby.set_scope(claim.stream, claim.scope);
     let ClusterHeader { cluster, revision } = standby.about().await.map_err(contact_error)?;
     if cluster == claim.primary {
-        return Err(ContactError::SameCluster(cluster));
+        return Err(ContactError::same_cluster(cluster));
     }
     let (guard, checkpoint) = match read_active_checkpoint(standby, claim.stream).await? {
         Some(StoredRecord { record, guard }) if is_allowed_rescope(&record, claim.scope) => {
@@ -64,7 +67,12 @@ pub async fn first_contact<S: Standby>(
     // Two comparisons are needed for the checkpoint and the promotion record.
     let most = txn_ops_max.saturating_sub(2);
     if guard == Guard::EmptyScope && ranges > most {
-        return Err(ContactError::TooManyRanges { ranges, most });
+        let why = message![
+            "the scope has {ranges} key ranges on the standby, but one transaction can check at \
+             most {most}",
+            hint = "raise --max-txn-ops on the standby, or use fewer prefixes"
+        ];
+        return Err(ContactError::Unusable(Cause::StandbyRefuses, why.with_id("too-many-ranges")));
     }
     Ok(Contact { guard, checkpoint, cluster, revision, txn_ops_max })
 }
@@ -87,16 +95,19 @@ pub(crate) async fn read_active_checkpoint<S: Standby>(
     else {
         return Ok(None);
     };
-    let stream = stream.to_owned();
     match record {
         Ok(StreamRecord::Following(record)) => Ok(Some(StoredRecord { record, guard })),
-        Ok(StreamRecord::Promoted(promotion)) => Err(ContactError::Promoted {
-            cluster: standby.about().await.map_err(contact_error)?.cluster,
-            stream,
-            primary: promotion.checkpoint.primary,
-            index: promotion.checkpoint.index,
-        }),
-        Err(why) => Err(ContactError::Unreadable { stream, why }),
+        Ok(StreamRecord::Promoted(promotion)) => {
+            let cluster = standby.about().await.map_err(contact_error)?.cluster;
+            let Checkpoint { primary, index, .. } = promotion.checkpoint;
+            let why = message![
+                "standby {cluster} was promoted at index {index} of {primary} and is now a \
+                 primary, so stream {stream:?} has ended",
+                hint = "give that cluster a standby (runbook rejoin.md)"
+            ];
+            Err(ContactError::Promoted(why.with_id("standby-promoted")))
+        }
+        Err(why) => Err(ContactError::unreadable(stream, &why)),
     }
 }
 
@@ -116,22 +127,6 @@ fn rescoped(mut record: Checkpoint, claim: &Claim<'_>) -> Checkpoint {
     record
 }
 
-/// Fails if another stream writes the same keys, unless both are shared.
-pub async fn check_no_overlap<S: Standby>(
-    standby: &mut S,
-    claim: &Claim<'_>,
-) -> Result<(), ContactError> {
-    if let Some(other) = overlap::find_overlap(standby, claim).await? {
-        return Err(ContactError::OtherStream {
-            stream: claim.stream.to_owned(),
-            other: other.stream,
-            shared: other.keys,
-            time: other.time,
-        });
-    }
-    Ok(())
-}
-
 async fn check_scope_empty<S: Standby>(
     standby: &mut S,
     cluster: ClusterId,
@@ -142,38 +137,60 @@ async fn check_scope_empty<S: Standby>(
         return Ok(());
     }
     let keys = standby.foreign_keys(KEYS_SHOWN).await.map_err(contact_error)?;
-    if !keys.is_empty() {
-        return Err(ContactError::NotEmpty { cluster, stream: claim.stream.to_owned(), keys });
+    if keys.is_empty() {
+        return Ok(());
     }
-    Ok(())
+    let keys: Vec<_> = keys.into_iter().map(|key| DisplayKey(key).to_string()).collect();
+    let (keys, stream) = (keys.join(", "), claim.stream);
+    let why = message![
+        "standby {cluster} is not empty (found {keys}, ..) and has no checkpoint for stream \
+         {stream:?}",
+        hint = "use a cluster that has no keys in the stream's scope, or one restored from a seed",
+        hint = "if this cluster is your primary, swap the URLs of --standby-endpoints and \
+                --primary-endpoints, and set --primary-peer-urls to the other cluster's members"
+    ];
+    Err(ContactError::NotEmpty(cluster, why.with_id("standby-not-empty")))
 }
 
 fn check_primary_and_scope(
     record: Checkpoint,
     claim: &Claim<'_>,
 ) -> Result<Checkpoint, ContactError> {
-    let stream = claim.stream.to_owned();
-    let expected = claim.scope.prefixes();
-    if record.primary != claim.primary && record.scope.mode == expected.mode {
-        return Err(ContactError::OtherPrimary {
-            stream,
-            found: record.primary,
-            expected: claim.primary,
-        });
+    let Claim { stream, primary: expected, scope } = *claim;
+    let found = record.primary;
+    if found != expected && record.scope.mode == scope.prefixes().mode {
+        let why = if found == ClusterId::UNKNOWN {
+            message![
+                "stream {stream:?} was replayed from a snapshot without a cluster ID, so no \
+                 primary's log can continue it",
+                hint = "use an empty standby"
+            ]
+        } else {
+            message![
+                "the checkpoint of stream {stream:?} belongs to primary {found}, but the \
+                 configured primary is {expected}",
+                hint = "specify the correct primary, or use another --stream and an empty standby"
+            ]
+        };
+        let why = why.with_id("checkpoint-of-another-primary");
+        return Err(ContactError::Unusable(Cause::ForeignCheckpoint, why));
     }
-    check_scope(&record, claim.stream, claim.scope)?;
+    check_scope(&record, stream, scope)?;
     Ok(record)
 }
 
 /// Fails if an instance that is configured for `scope` cannot resume from `record`.
 pub fn check_scope(record: &Checkpoint, stream: &str, scope: &Scope) -> Result<(), ContactError> {
     let expected = scope.prefixes();
-    if record.scope != *expected && !is_allowed_rescope(record, scope) {
-        return Err(ContactError::OtherScope {
-            stream: stream.to_owned(),
-            found: record.scope.to_string(),
-            expected: expected.to_string(),
-        });
+    let found = &record.scope;
+    if found != expected && !is_allowed_rescope(record, scope) {
+        let why = message![
+            "the checkpoint of stream {stream:?} has a different scope: it was created with \
+             {found}, but this instance is configured for {expected}",
+            hint = "restore the prefix options, or use another --stream whose scope has no keys in \
+                    the standby yet"
+        ];
+        return Err(ContactError::Unusable(Cause::ForeignCheckpoint, why.with_id("scope-changed")));
     }
     Ok(())
 }

@@ -17,7 +17,6 @@ pub(super) use load_ledger::load_ledger;
 pub(super) use error::contact_error;
 pub use error::{Claim, ContactError, unreadable_checkpoint_hint};
 pub(super) use first_start_checks::read_active_checkpoint;
-pub use first_start_checks::{
-    Contact, check_no_overlap, check_not_promoted, check_scope, first_contact,
-};
+pub use first_start_checks::{Contact, check_not_promoted, check_scope, first_contact};
+pub use overlap::check_no_overlap;
 pub(super) use retry::StandbyRetry;

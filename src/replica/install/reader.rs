@@ -7,9 +7,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use etcd_syncer_base::etcd::ids::{MemberId, RaftIndex, Revision, Term};
+use etcd_syncer_base::text::{Command, message};
 use etcd_syncer_model::pipeline::plan::{Update, UpdateOrigin};
 use etcd_syncer_model::pipeline::resolve::{
-    Change, DisplayKey, Position, PrimaryState, ResolverSettings,
+    AuthState, Change, DisplayKey, Position, PrimaryState, ResolverSettings,
 };
 use etcd_syncer_model::pipeline::scope::Scope;
 use etcd_syncer_model::snapshot::bbolt::PageSource;
@@ -56,7 +57,7 @@ pub(super) struct Baseline {
 }
 
 pub(super) enum ReaderEvent {
-    Contents { keys: usize, revision: Revision },
+    Contents { keys: usize, revision: Revision, auth: Box<AuthState> },
     Update(Box<Update>, InstallCounts),
     End(Box<FinalUpdate>),
 }
@@ -108,7 +109,8 @@ fn read(
     bytes_max: usize,
     events: &mpsc::Sender<ReaderEvent>,
 ) -> Result<(), InstallError> {
-    let file = DbFile::open(&target.path)?;
+    let file = DbFile::open(&target.path)
+        .map_err(|error| InstallError::Other(message!["cannot open the snapshot: ", error]))?;
     let source = CancellableFile { file, events };
     let mut contents = snapshot::read(&source)?;
     check(&source, &contents, target, &baseline)?;
@@ -123,7 +125,8 @@ fn read(
     let revision = contents.revision;
     // The receiver is dropped when a write to the standby fails, and reports that error itself.
     let send = |event| events.blocking_send(event).is_ok();
-    send(ReaderEvent::Contents { keys, revision });
+    let auth = Box::new(contents.auth.clone());
+    send(ReaderEvent::Contents { keys, revision, auth });
     let at = |revision| Position { revision, ..Position::START };
     let replicated = at(baseline.replicated_revision.unwrap_or_default());
     let mut last = Update::new(UpdateOrigin::History, replicated, Change::default());
@@ -174,7 +177,14 @@ fn keep_polled(
     let has_older_users = contents.auth.revision() < baseline.before.auth().revision();
     // With a term, raft replication continues from the snapshot, and needs exactly its state.
     if target.term > Term(0) {
-        return if has_older_users { Err(InstallError::OlderUsers) } else { Ok(()) };
+        if has_older_users {
+            return Err(InstallError::Other(message![
+                "the database has older users and roles than the standby, so its member was \
+                 lagging",
+                hint = "use another member's database, or continue without one"
+            ]));
+        }
+        return Ok(());
     }
     if has_older_users {
         contents.auth = baseline.before.auth().clone();
@@ -205,14 +215,16 @@ fn check(
     let has_exact_index = contents.raft.term.is_some();
     if found > target.index || (has_exact_index && found != target.index) {
         let expected = target.index;
-        return Err(InstallError::Index { expected, found });
+        return Err(InstallError::Other(message![
+            "the snapshot should be at index {expected}, but its database is at {found}: it is \
+             damaged or belongs to another cluster"
+        ]));
     }
     let Some(replicated) = baseline.replicated_revision else {
         return Ok(());
     };
     if contents.revision < replicated {
-        let found = contents.revision;
-        return Err(InstallError::Older { found, replicated });
+        return Err(InstallError::older(contents.revision, replicated));
     }
     if !baseline.is_followed {
         return Ok(());
@@ -226,12 +238,20 @@ fn check(
     if found.is_none() {
         found = never_written(source, contents, before, scope)?;
     }
-    match found {
-        None => Ok(()),
-        Some(DivergentWrite { key, revision }) => {
-            Err(InstallError::Rewritten { key: DisplayKey(key), revision, replicated })
-        }
-    }
+    let Some(DivergentWrite { key, revision }) = found else {
+        return Ok(());
+    };
+    let key = DisplayKey(key);
+    let why = message![
+        "the snapshot differs from the standby in {key}, written at revision {revision} (the \
+         standby has replicated up to revision {replicated}): the primary was restored from a \
+         backup or from old files. The standby is not modified, because it may have the only copy \
+         of the lost writes",
+        hint = "to overwrite the standby with the primary's new history, run ",
+        Command::syncer("resync")
+    ]
+    .with_id("history-snapshot-differs");
+    Err(InstallError::NewHistory(why))
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use etcd_syncer_base::etcd::ids::{RaftIndex, Revision};
+use etcd_syncer_base::text::message;
 use etcd_syncer_model::ledger::checkpoint::{Basis, Numbering, Phase};
 use etcd_syncer_model::pipeline::Alignment;
 use etcd_syncer_model::pipeline::plan::{Batch, Update, UpdateOrigin};
@@ -86,7 +87,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
             Phase::Streaming => Basis::Ledger,
             Phase::Installing { basis, .. } => basis,
         };
-        let had_auth = self.state().auth().is_used();
+        let known_auth = self.state().auth().clone();
         // The keys in the ledger describe nothing if the standby is compared by content.
         let replicated =
             if basis == Basis::Content { Revision(0) } else { self.checkpoint.revision };
@@ -97,9 +98,10 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         let mut is_complete = false;
         while let Some(event) = events.recv().await {
             match event {
-                ReaderEvent::Contents { keys, revision } => {
+                ReaderEvent::Contents { keys, revision, auth } => {
                     pending.revision = revision;
                     self.check_first_copy(revision)?;
+                    self.protect_for_snapshot(&known_auth, &auth).await?;
                     self.begin_writing(&target, basis, revision, keys);
                 }
                 ReaderEvent::Update(update, tally) => {
@@ -114,7 +116,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
                     self.set_state(state);
                     // Auth must be applied before the final commit. The ledger stores no password
                     // hashes, so a later instance could not apply them.
-                    if had_auth || self.state().auth().is_used() {
+                    if known_auth.is_used() || self.state().auth().is_used() {
                         self.reconcile_auth().await?;
                     }
                     self.commit(pending.with(update, &self.options.scope)).await?;
@@ -123,9 +125,15 @@ impl<S: Standby + Auth + Leases> Replica<S> {
                 }
             }
         }
-        reader.await.map_err(|_| InstallError::Panicked)??;
+        let panicked = || {
+            InstallError::Other(message![
+                "the snapshot reader panicked",
+                hint = "see the log for details"
+            ])
+        };
+        reader.await.map_err(|_| panicked())??;
         if !is_complete {
-            return Err(InstallError::Panicked);
+            return Err(panicked());
         }
         self.aligner.end_backlog();
         self.keys_behind.review(replicated);
@@ -143,7 +151,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         }
         if self.checkpoint.holder.is_some() && self.options.scope.is_whole() {
             let source = self.checkpoint.source.seed_option();
-            return Err(InstallError::NeedsSeed(seed_needed(missing, source)));
+            return Err(InstallError::Other(seed_needed(missing, source)));
         }
         self.checkpoint.numbering = Numbering::Own;
         Ok(())

@@ -6,9 +6,9 @@ use etcd_syncer_base::etcd::pager::Landmarks;
 use etcd_syncer_model::pipeline::resolve::{KeyMeta, Position, PrimaryState, ResolverSettings};
 use etcd_syncer_model::pipeline::scope::Scope;
 
-use crate::exactly_once_writer::StreamWriter;
+use crate::errors::write_error::WriteError;
 use crate::standby::{Pages, Standby};
-use crate::write_error::WriteError;
+use crate::writer::exactly_once_writer::StreamWriter;
 
 /// Reads the standby's keys in `scope` into a state, under their names on the primary. The state
 /// has digests of the values, but no revisions.

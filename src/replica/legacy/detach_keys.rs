@@ -11,8 +11,9 @@ use etcd_syncer_model::pipeline::plan::Write;
 use etcd_syncer_model::pipeline::resolve::{Lease, PrimaryState};
 use etcd_syncer_model::pipeline::scope::Scope;
 
+use crate::keys::key_diff;
 use crate::standby::{Failure, Leases, Pages, Standby};
-use crate::{CommitError, Replica, WriteError, key_diff};
+use crate::{CommitError, Replica, WriteError};
 
 /// Keys detached in one transaction.
 const KEYS_MAX: usize = 100;

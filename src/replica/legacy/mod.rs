@@ -1,4 +1,3 @@
 //! Upgrades a standby that an older release wrote.
 
 pub(super) mod detach_keys;
-pub(super) mod revoke_leases;

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use etcd_syncer_base::etcd::ids::LeaseId;
-use etcd_syncer_base::exit::Fatal;
-use etcd_syncer_base::text::Message;
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::{Message, message};
 use etcd_syncer_model::ledger::checkpoint::Holder;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use tokio_util::sync::CancellationToken;
@@ -249,7 +249,17 @@ async fn try_acquire<S: Standby + Leases>(
         None => "the lock is held by an instance that has not written yet".to_owned(),
     };
     match next {
-        WaiterAction::GiveUp => return Err(ContactError::TakenByCommand(stream.clone())),
+        WaiterAction::GiveUp => {
+            let why = message![
+                "a replay, resync or promotion has taken over stream {stream:?} from the active \
+                 instance, so this passive instance exits too",
+                hint = "after a replay or resync, start this instance again"
+            ];
+            return Err(ContactError::Unusable(
+                Cause::Overwritten,
+                why.with_id("taken-over-by-command"),
+            ));
+        }
         WaiterAction::Take => {}
         WaiterAction::Wait => {
             let has_ended = match request.shortcut {

@@ -11,12 +11,13 @@ use etcd_syncer_model::pipeline::resolve::{Lease, PrimaryState};
 use etcd_syncer_net::client::RetryTimer;
 
 use super::{Attached, Promoting, RETRY_FOR};
-use crate::lease_attach::LeaseAttacher;
+use crate::keys::key_diff;
 use crate::promotion::lease_keeper::{LeaseKeeper, revoke_without_keys};
 use crate::standby::{
     Failure, KeyRevisions, KeyValue, Leases, Standby, lock_lease_id, unfreeze_lease_id,
 };
-use crate::{LeaseSignal, WriteError, key_diff};
+use crate::writer::lease_attach::LeaseAttacher;
+use crate::{LeaseSignal, WriteError};
 
 /// The TTL of each lease that a move grants in the new primary. The lock of a stream that writes
 /// into the old primary stays behind, or it would keep that stream from starting in the new one.

@@ -184,8 +184,7 @@ impl LeaseKeeper {
         standby: &mut S,
         wanted: &BTreeMap<LeaseId, i64>,
     ) -> Result<BTreeSet<LeaseId>, Failure> {
-        // A running instance of release 61993ad grants a revoked lease again, with its own TTL,
-        // until it notices that it is fenced. The next pass replaces that lease.
+        // Another process may grant one of the leases first. The next pass adopts or replaces it.
         for _ in 0..PASSES_MAX {
             if let Some(others) = self.grant_missing(standby, wanted).await? {
                 return Ok(others);

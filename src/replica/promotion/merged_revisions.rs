@@ -13,10 +13,10 @@ use tokio::time::Instant;
 
 use super::Promoting;
 use crate::WriteError;
-use crate::lease_attach::LeaseAttacher;
 use crate::promotion::revision_diff::{KeyDifferences, RevisionDiff, Rewrite};
 use crate::promotion::revision_scan::{Expected, RevisionScan};
 use crate::standby::{Standby, compact_within_quota};
+use crate::writer::lease_attach::LeaseAttacher;
 
 /// How long clients wait for puts in order.
 const IN_ORDER_FOR: Duration = Duration::from_secs(5);

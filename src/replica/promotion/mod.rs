@@ -44,9 +44,9 @@ use etcd_syncer_net::client::RetryTimer;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use super::exactly_once_writer::StreamWriter;
 use super::inspect::read_checkpoint::StoredRecord;
 use super::inspect::{LedgerParts, load_ledger};
+use super::writer::exactly_once_writer::StreamWriter;
 use super::{Replica, unix_now};
 use crate::WriteError;
 use crate::standby::{Failure, Standby};

@@ -1,4 +1,4 @@
-//! Turns the old primary into the standby of the cluster that replaced it, for `switch --back`.
+//! Turns the old primary into the standby of the cluster that replaced it, for `rejoin`.
 //!
 //! ```text
 //! detach keys from leases --> store the state as a ledger --> checkpoint: a snapshot is due
@@ -20,9 +20,9 @@ use etcd_syncer_model::pipeline::resolve::PrimaryState;
 use tokio::sync::watch;
 
 use crate::align::detect_inexact_batch::is_visible_to_clients;
-use crate::exactly_once_writer::StreamWriter;
-use crate::lease_attach::LeaseAttacher;
 use crate::standby::{Failure, Guard, Standby};
+use crate::writer::exactly_once_writer::StreamWriter;
+use crate::writer::lease_attach::LeaseAttacher;
 use crate::{WriteError, read_record, unix_now};
 
 #[derive(Debug)]

@@ -12,7 +12,7 @@ use etcd_syncer_net::client::MemberClients;
 use tokio::sync::watch;
 
 use super::Promoting;
-use crate::key_diff::{Difference, KeyMismatch};
+use crate::keys::key_diff::{Difference, KeyMismatch};
 use crate::standby::{Failure, Standby};
 use crate::stray::{History, KEYS_PER_REPAIR, StrayStatus, Strays, WatermarkReading};
 use crate::{Watermark, WriteError};

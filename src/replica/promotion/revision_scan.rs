@@ -14,9 +14,10 @@ use etcd_syncer_model::pipeline::scope::Scope;
 use tokio::sync::Mutex;
 
 use super::revision_diff::{Comparison, Copies, RevisionDiff};
+use crate::Watermark;
+use crate::keys::key_diff;
 use crate::standby::{Failure, KeyRevisions, Standby, read_all_revisions};
 use crate::stray::History;
-use crate::{Watermark, key_diff};
 
 /// Reading a single key takes about as long as reading this many in a page.
 const SINGLE_READ_COST: usize = 32;

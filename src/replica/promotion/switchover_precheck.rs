@@ -17,8 +17,8 @@ use super::lock_order::LockOrder;
 use super::restore_lock_order::read_lock_order;
 use super::revision_diff::{KeyDifferences, RevisionDiff, Rewrite};
 use super::revision_scan::{Expected, RevisionScan};
+use crate::auth::promoted_login::locked_out_users;
 use crate::inspect::read_ledger_unclaimed::RecordedState;
-use crate::promoted_login::locked_out_users;
 use crate::standby::{EtcdStandby, Standby};
 
 /// The differences from the primary that clients would notice after moving to the standby.

@@ -4,7 +4,7 @@ use etcd_syncer_model::pipeline::plan::auth::{AuthCall, FirstPassword, NewPasswo
 
 use super::Promoting;
 use crate::WriteError;
-use crate::promoted_login::promoted_user;
+use crate::auth::promoted_login::promoted_user;
 use crate::standby::{Auth, Failure, Standby};
 use crate::tenancy::may_enable_auth;
 

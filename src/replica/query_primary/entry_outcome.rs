@@ -16,7 +16,7 @@ use etcd_syncer_net::client::{
 };
 use itertools::Itertools as _;
 
-use crate::key_meta::key_meta;
+use crate::keys::key_meta::key_meta;
 
 pub(super) struct MemberQuery<'a> {
     pub(super) members: &'a MemberClients,

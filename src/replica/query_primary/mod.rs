@@ -3,4 +3,5 @@
 pub(super) mod entry_lookup;
 mod entry_outcome;
 mod lease_ttl;
+pub(crate) mod revision_verifier;
 pub(super) mod ttl_checks;

@@ -15,7 +15,7 @@ use etcd_syncer_net::client::{Failure, MemberClients};
 use tokio::time::Instant;
 
 /// The highest possible minimum TTL in seconds: 1.5 times etcd's longest election timeout of 50 s.
-pub(crate) const MIN_TTL_UPPER_BOUND: i64 = 75;
+const MIN_TTL_UPPER_BOUND: i64 = 75;
 /// Timeout of a query, which blocks replication.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 /// The interval between queries. It backs off while they fail.

@@ -23,7 +23,7 @@ use tokio::time::{Instant, timeout};
 
 use super::suspects::StrayWrite;
 use super::watermark::{OwnRevisions, Watermark, WatermarkReading};
-use crate::key_diff::{Difference, differences};
+use crate::keys::key_diff::{Difference, differences};
 use crate::standby::{EtcdStandby, KeyValue};
 use crate::{LedgerParts, read_recorded_state};
 
@@ -234,7 +234,7 @@ impl<'a> History<'a> {
         revision: i64,
         mut visit: impl FnMut(Difference),
     ) -> Result<(), Failure> {
-        let landmarks = crate::key_diff::landmarks(self.scope, state);
+        let landmarks = crate::keys::key_diff::landmarks(self.scope, state);
         for (_, range) in self.scope.parts() {
             let mut pager = Pager::new(range.clone(), PageSize::adaptive(100), landmarks.clone());
             while let Some(request) = pager.request() {

@@ -16,7 +16,7 @@ use tokio::sync::watch;
 use super::history::History;
 use super::save_file;
 use super::suspects::{StrayWrite, Suspects};
-use crate::key_diff::{Difference, ExpectedKey, KeyMismatch};
+use crate::keys::key_diff::{Difference, ExpectedKey, KeyMismatch};
 
 /// Keys per repair step. Batches wait during a step.
 pub(crate) const KEYS_PER_REPAIR: usize = 50;

@@ -1,8 +1,7 @@
 //! The file in which stray writes are saved before they are repaired, as one JSON object per line.
 
-use std::fs::{File, OpenOptions, Permissions};
+use std::fs::File;
 use std::io::{self, Write as _};
-use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
@@ -16,7 +15,6 @@ use super::suspects::StrayWrite;
 /// Nothing is appended once the file has this size. It is never rotated, because it may contain the
 /// only copy of the writes.
 const FILE_BYTES_MAX: u64 = 64 << 20;
-const MODE: u32 = 0o600;
 
 /// The file's path for an instance with this data directory.
 pub fn stray_file_in(data_dir: &Path) -> PathBuf {
@@ -32,16 +30,12 @@ pub fn temporary_stray_file() -> PathBuf {
 
 /// Appends all writes durably, or none.
 pub(super) fn append(path: &Path, writes: &[StrayWrite]) -> io::Result<()> {
-    let mut options = OpenOptions::new();
-    let mut file = options.append(true).create(true).mode(MODE).open(path)?;
+    let mut file = File::options().append(true).create(true).open(path)?;
     service_files::hand_over(path)?;
     let before = file.metadata()?;
     if before.len() >= FILE_BYTES_MAX {
         let full = format!("the file has reached its limit of {} MiB", FILE_BYTES_MAX >> 20);
         return Err(io::Error::other(full));
-    }
-    if before.permissions().mode() & 0o777 != MODE {
-        file.set_permissions(Permissions::from_mode(MODE))?;
     }
     let time = humantime::format_rfc3339_seconds(SystemTime::now()).to_string();
     let lines: String = writes.iter().map(|write| line(write, &time)).collect();
@@ -77,11 +71,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn writes_are_appended_to_a_private_file() {
+    fn writes_are_appended() {
         let directory = tempfile::tempdir().unwrap();
         let path = stray_file_in(directory.path());
         append(&path, &[StrayWrite::example("a\n", 5, Some("one"))]).unwrap();
-        std::fs::set_permissions(&path, Permissions::from_mode(0o644)).unwrap();
         append(&path, &[StrayWrite::example("b", 0, None)]).unwrap();
 
         let text = std::fs::read_to_string(&path).unwrap();
@@ -91,8 +84,6 @@ mod tests {
         let shown = |line: &Value| json!(fields.map(|field| &line[field]));
         assert_eq!(shown(&lines[0]), json!(["put", "a\\n", "YQo=", "b25l", 5]));
         assert_eq!(shown(&lines[1]), json!(["delete", "b", "Yg==", null, null]));
-        let mode = std::fs::metadata(&path).unwrap().permissions().mode();
-        assert_eq!(mode & 0o777, 0o600);
     }
 
     #[test]

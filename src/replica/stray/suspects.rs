@@ -10,7 +10,7 @@ use etcd_syncer_base::text::Escape as _;
 use etcd_syncer_model::pipeline::resolve::PrimaryState;
 use etcd_syncer_model::pipeline::scope::Scope;
 
-use crate::key_diff::{Difference, differences};
+use crate::keys::key_diff::{Difference, differences};
 use crate::standby::KeyValue;
 
 /// A put or delete by another client, or the state of a key after one.

@@ -17,7 +17,7 @@ use itertools::Itertools as _;
 
 use super::input::{ReplayFiles, SavedSnapshot, unreadable};
 use super::observations::{self, StateInput};
-use super::offline::{MemberDatabase, MemberDir, Recovery, RecoveryError};
+use super::offline::{MemberDatabase, MemberDir, Recovery};
 use super::one_history::{Agreement, Conflict, Observation, compare};
 
 /// How many of their last common entries two logs are compared in. Some have no request id.
@@ -246,11 +246,5 @@ impl From<Conflict> for CheckError {
 impl From<Fatal> for CheckError {
     fn from(fatal: Fatal) -> Self {
         Self::Unreadable(fatal)
-    }
-}
-
-impl From<RecoveryError> for CheckError {
-    fn from(error: RecoveryError) -> Self {
-        Self::Unreadable(error.into())
     }
 }

@@ -13,7 +13,7 @@ use etcd_syncer_model::snapshot::{self, Contents, DbFile};
 
 use super::report::PendingTail;
 use super::{ReplayFrom, ReplayOptions};
-use crate::files::offline::{MemberDir, Recovery, RecoveryError, Undetermined};
+use crate::files::offline::{MemberDir, Recovery, ResumeError, Undetermined};
 
 /// The input files of a replay, all from one primary.
 #[derive(Debug)]
@@ -84,14 +84,13 @@ impl ReplayFiles {
         let after = self.recovery.as_ref().map(|files| files.entries_after(checkpoint));
         let entries = match after.transpose() {
             Ok(entries) => entries,
-            Err(RecoveryError::NothingNew { checkpoint, bound }) => {
+            Err(ResumeError::NothingNew { checkpoint, bound }) => {
                 tracing::info!(%checkpoint, %bound, "the standby is already ahead of these files");
                 None
             }
             Err(error) => return Err(error.into()),
         };
-        let entries = entries.into_iter().flatten();
-        Ok(entries.map(|entry| entry.map_err(Fatal::from)))
+        Ok(entries.into_iter().flatten())
     }
 
     /// The etcd version that applied an entry, if it was specified or captured.
@@ -130,10 +129,7 @@ impl ReplayFiles {
     }
 
     /// The undetermined entries beyond the standby's checkpoint.
-    pub(super) fn undetermined(
-        &self,
-        checkpoint: &Checkpoint,
-    ) -> Result<Vec<PendingTail>, RecoveryError> {
+    pub(super) fn undetermined(&self, checkpoint: &Checkpoint) -> Result<Vec<PendingTail>, Fatal> {
         let Some(recovery) = &self.recovery else {
             return Ok(Vec::new());
         };
@@ -193,37 +189,10 @@ pub fn have_entries_after(dirs: &[PathBuf], checkpoint: &Checkpoint) -> Result<b
     }
     Ok(match recovery.entries_after(checkpoint) {
         Ok(mut entries) => entries.next().is_some(),
-        Err(error) => !matches!(error, RecoveryError::NothingNew { .. }),
+        Err(error) => !matches!(error, ResumeError::NothingNew { .. }),
     })
 }
 
 pub(super) fn unreadable(path: &Path, error: &snapshot::DatabaseError) -> Fatal {
     fatal![Cause::Failed, format!("{}: ", path.display()), error]
-}
-
-impl From<RecoveryError> for Fatal {
-    fn from(error: RecoveryError) -> Self {
-        use RecoveryError as E;
-        let cause = match &error {
-            E::NoDirectory => Cause::Usage,
-            E::OtherCluster { .. } => Cause::ClusterMismatch,
-            E::Installing | E::Restored { .. } | E::NothingNew { .. } | E::NotHeld { .. } => {
-                Cause::CannotResume
-            }
-            E::DatabaseFile(error) => return Self::new(Cause::DataDir, error),
-            E::Io { .. }
-            | E::Wal { .. }
-            | E::Suspect { .. }
-            | E::Database { .. }
-            | E::LogTooShort { .. }
-            | E::CommitBeyondLog { .. }
-            | E::DatabaseTooOld { .. }
-            | E::SameMember { .. }
-            | E::Contradiction { .. }
-            | E::NotAMember { .. }
-            | E::NoMembers { .. }
-            | E::Membership(_) => Cause::Failed,
-        };
-        Self::new(cause, error)
-    }
 }

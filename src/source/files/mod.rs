@@ -16,6 +16,7 @@ mod check_history;
 mod etcd_version;
 mod feed;
 mod input;
+mod later_auth;
 mod observations;
 pub mod offline;
 mod one_history;
@@ -32,8 +33,9 @@ use etcd_syncer_base::text::{Message, ToMessage, message};
 use etcd_syncer_model::pipeline;
 use etcd_syncer_model::pipeline::ApplyRules;
 use etcd_syncer_model::pipeline::resolve::{ResolverSettings, Rules};
+use etcd_syncer_replica::progress::dump_state;
 use etcd_syncer_replica::standby::EtcdStandby;
-use etcd_syncer_replica::{Claimable, ClaimedPrimary, Replica, ReplicaStatus, dump_state};
+use etcd_syncer_replica::{Claimable, ClaimedPrimary, Replica, ReplicaStatus};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -42,6 +44,7 @@ use crate::blocking::block_in_place;
 use check_history::HistoryCheck;
 use feed::FileFeed;
 use input::ReplayFiles;
+use later_auth::LaterAuth;
 use plan::{Installation, ReplayPlan};
 
 pub use input::{check_data_dirs, have_entries_after};
@@ -120,10 +123,14 @@ pub async fn run(
     }
     let tails = block_in_place(|| source.undetermined(&plan.checkpoint))?;
     let from = found.checkpoint().index;
+    let later_auth = block_in_place(|| LaterAuth::find(&source, &plan, from, &options))?;
     let status = ReplicaStatus::default();
     let mut replica = found.take(status.clone(), &stop).await?.ok_or_else(stopped)?;
+    if let Some(auth) = later_auth {
+        stop.run_until_cancelled(auth.enable(&mut replica)).await.ok_or_else(stopped)??;
+    }
     let installed = plan.install.as_ref().map(|install| install.target.index);
-    if let Some(Installation { name, target }) = plan.install {
+    if let Some(Installation { name, target, .. }) = plan.install {
         tracing::info!(index = %target.index, "installing {}", name.display());
         let is_watched = replica.checkpoint().source.is_watch();
         let installation = replica.install(target, rules);

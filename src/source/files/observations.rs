@@ -12,7 +12,7 @@ use etcd_syncer_model::pipeline::resolve::{PrimaryState, ResolverSettings, Rules
 use etcd_syncer_model::snapshot::{Contents, DbFile};
 
 use super::input::{ReplayFiles, unreadable};
-use super::offline::{ComparedKeys, MemberDir, OfflineResolver, Recovery, RecoveryError};
+use super::offline::{ComparedKeys, MemberDir, OfflineResolver, Recovery};
 use super::one_history::Observation;
 
 /// An input that has the primary's state as of one entry.
@@ -105,10 +105,7 @@ pub(super) fn of_entry(committed: &Committed) -> Observation<'static> {
 }
 
 /// What a log shows about the entry `index`, which the log need not contain.
-pub(super) fn of_log(
-    dir: &MemberDir,
-    index: RaftIndex,
-) -> Result<Observation<'static>, RecoveryError> {
+pub(super) fn of_log(dir: &MemberDir, index: RaftIndex) -> Result<Observation<'static>, Fatal> {
     let mut observation = Observation { index, ..Observation::default() };
     if (dir.wal().first()..=dir.last().index).contains(&index)
         && let Some(entry) = dir.entries(index, index)?.next()
@@ -138,7 +135,7 @@ impl ReplayFiles {
         let recovery = self.recovery.as_ref();
         let entries = || {
             let log = recovery.map(|recovery| recovery.entries_between(from, to));
-            Ok::<_, RecoveryError>(log.transpose()?.into_iter().flatten())
+            Ok::<_, Fatal>(log.transpose()?.into_iter().flatten())
         };
         let mut compared = ComparedKeys::default();
         for committed in entries()? {
@@ -171,7 +168,7 @@ impl ReplayFiles {
     }
 }
 
-fn voters_at(recovery: &Recovery, index: RaftIndex) -> Result<Option<usize>, RecoveryError> {
+fn voters_at(recovery: &Recovery, index: RaftIndex) -> Result<Option<usize>, Fatal> {
     let membership = recovery.membership_at(index)?;
     Ok(membership.map(|membership| membership.conf_state().voters.len().max(1)))
 }

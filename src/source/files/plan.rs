@@ -8,12 +8,14 @@ use etcd_syncer_base::etcd::log_position::MemberIds;
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::Command;
 use etcd_syncer_model::ledger::checkpoint::{Checkpoint, Phase};
+use etcd_syncer_model::pipeline::plan::auth::ROOT;
+use etcd_syncer_model::pipeline::resolve::Login;
 use etcd_syncer_model::snapshot::{self, Contents, DbFile};
 use etcd_syncer_replica::install::SnapshotFile;
 
 use super::ReplayOptions;
 use super::input::{ReplayFiles, unreadable};
-use crate::files::offline::{LocatedDatabase, MemberDir, RecoveryError};
+use crate::files::offline::{LocatedDatabase, MemberDir, ResumeError, unfinished_installation};
 
 #[derive(Debug)]
 pub(super) struct ReplayPlan {
@@ -28,6 +30,8 @@ pub(super) struct Installation {
     /// The file as the user knows it. `target` has the path of the unpacked copy, if there is one.
     pub(super) name: PathBuf,
     pub(super) target: SnapshotFile,
+    /// How user root logs in, if the database has that user.
+    pub(super) root: Option<Login>,
 }
 
 /// A database that may be installed.
@@ -100,7 +104,8 @@ impl ReplayPlan {
             return Err(older_database_error(&database.path, &installed, stored));
         }
         drop(source.entries(&installed)?);
-        let install = Installation { name: database.path.clone(), target };
+        let root = database.contents.auth.users().get(ROOT).map(|user| user.login);
+        let install = Installation { name: database.path.clone(), target, root };
         Ok(Self { install: Some(install), checkpoint: installed })
     }
 
@@ -148,13 +153,10 @@ fn watch_checkpoint_error(stored: &Checkpoint) -> Fatal {
 
 fn interrupted_install_error(stored: &Checkpoint) -> Fatal {
     let index = stored.index;
-    fatal![
-        Cause::CannotResume,
-        RecoveryError::Installing,
-        hint = "the database must be at entry {index} or later, and not beyond --until-index or \
-                --until-revision, if set"
-    ]
-    .with_id("installation-unfinished")
+    unfinished_installation().with_hint(format!(
+        "the database must be at entry {index} or later, and not beyond --until-index or \
+         --until-revision, if set"
+    ))
 }
 
 fn older_database_error(path: &Path, installed: &Checkpoint, stored: &Checkpoint) -> Fatal {
@@ -252,8 +254,8 @@ impl ReplayFiles {
         };
         match recovery.entries_after(stored) {
             Ok(_) => Ok(true),
-            Err(RecoveryError::NothingNew { .. }) => Ok(has_nothing_newer),
-            Err(RecoveryError::NotHeld { .. } | RecoveryError::Restored { .. }) => Ok(false),
+            Err(ResumeError::NothingNew { .. }) => Ok(has_nothing_newer),
+            Err(ResumeError::NeedsDatabase(_)) => Ok(false),
             Err(error) => Err(error.into()),
         }
     }
@@ -268,7 +270,7 @@ impl ReplayFiles {
         let MemberIds { voters, learners } = self.members_at(database, index)?;
         let readable_path = file.reopen_path();
         // The file may have been deleted or locked meanwhile.
-        DbFile::open(&readable_path).map_err(RecoveryError::from)?;
+        DbFile::open(&readable_path).map_err(|error| Fatal::new(Cause::DataDir, error))?;
         let mut dirs = dir.iter().copied().chain(self.dirs());
         let term = contents
             .raft

@@ -24,7 +24,7 @@ impl ActiveLearner<'_> {
         if state.capture.is_none() {
             let us = Metadata { member: state.member, cluster: checkpoint.primary };
             // A log belongs to one learner, and each move between sites brings a new one.
-            let directory = if self.context.config.topology().follows_roles {
+            let directory = if self.context.config.topology().is_pair() {
                 path.join(us.member.to_string())
             } else {
                 path.clone()

@@ -1,5 +1,5 @@
 //! Fetches a snapshot from a running primary, with the metadata that only a running member can
-//! report. `seed` and `switch --back` use it, as does the raft source.
+//! report. `seed` and `rejoin` use it, as does the raft source.
 //!
 //! From etcd 3.5 on, a database records the index and the term of its last entry. A database of 3.4
 //! has no term, so the term is derived from the member's status before and after the snapshot.

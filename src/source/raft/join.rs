@@ -226,12 +226,9 @@ pub(super) async fn explain_refusal(
 /// The cause of an error in joining. `None` if a retry can succeed.
 fn join_cause(error: &JoinError) -> Option<Cause> {
     match error {
-        JoinError::NoUrls => Some(Cause::Usage),
+        JoinError::Misconfigured(fatal) => Some(fatal.cause),
         JoinError::NotDiscovered(_) => None,
-        JoinError::DifferentClusters { .. } => Some(Cause::ClusterMismatch),
-        JoinError::RunningMember { .. } | JoinError::Voter { .. } | JoinError::Ambiguous { .. } => {
-            Some(Cause::NotALearner)
-        }
+        JoinError::Voter { .. } => Some(Cause::NotALearner),
         // If every URL responds, but not as a peer does, the URLs are wrong: client URLs, for
         // example.
         JoinError::NoAnswer(causes) => {
@@ -275,7 +272,7 @@ async fn look_up_and_publish(
 /// The error for a standby endpoint that is a client URL of one of the primary's members.
 fn same_cluster(config: &Config, primary: ClusterId, members: &[Member]) -> Option<Fatal> {
     let client_urls = members.iter().flat_map(|member| &member.client_urls);
-    let same = ContactError::SameCluster(primary);
+    let same = ContactError::same_cluster(primary);
     first_shared(&config.standby.as_ref()?.endpoints, client_urls)
         .map(|_| Fatal::new(Cause::SameCluster, same))
 }

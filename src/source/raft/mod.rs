@@ -20,6 +20,7 @@ mod join_advice;
 pub mod learner;
 mod member_versions;
 mod peer_listener;
+mod primary_auth;
 mod replicate;
 mod restore_check;
 mod revision_check;

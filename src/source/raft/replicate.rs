@@ -8,7 +8,7 @@ use std::time::Duration;
 use etcd_syncer_base::etcd::ids::{MemberId, RaftIndex};
 use etcd_syncer_base::etcd::log_position::LogPosition;
 use etcd_syncer_base::exit::{Cause, Fatal, Halt};
-use etcd_syncer_base::text::message;
+use etcd_syncer_base::text::{Message, message};
 use etcd_syncer_model::ledger::checkpoint;
 use etcd_syncer_model::pipeline::CommittedEntry;
 use etcd_syncer_net::peer::Inbound;
@@ -23,6 +23,7 @@ use super::archive_tap::ArchiveTap;
 use super::learner::{self, Delivery, Learner, LearnerEnd, LearnerError};
 use super::shared_state::{ActiveLearner, LearnerChannels, ReplicationState};
 use super::{join, unfinished_snapshot};
+use crate::primary_auth::protect_standby;
 use crate::{Event, NewHistory, Stop};
 
 const CHECK_EVERY: Duration = Duration::from_millis(200);
@@ -37,6 +38,13 @@ impl ActiveLearner<'_> {
         inbox: mpsc::Receiver<Inbound>,
     ) -> Result<Stop, Fatal> {
         unfinished_snapshot::discard(&self.context.config.data_dir).await;
+        if replica.checkpoint().index == RaftIndex(0) {
+            let primary = replica.checkpoint().primary;
+            let protecting = protect_standby(self.context, replica, || self.primary_auth(primary));
+            if let Err(stop) = protecting.await {
+                return Ok(stop);
+            }
+        }
         let stored = replica.checkpoint();
         let start = (stored.phase == checkpoint::Phase::Streaming).then(|| stored.log_position());
         let (learner, mut channels) = self.new_learner(state.member, stored.index, start, inbox)?;
@@ -62,7 +70,7 @@ impl ActiveLearner<'_> {
         if let LearnerEnd::Raft(LearnerError::AckedEntriesLost { believed, last, .. }) = end
             && archive_only_learner(data_dir) == Some(state.member)
         {
-            end = LearnerEnd::Raft(LearnerError::RanWithoutStandby { believed, last });
+            end = LearnerEnd::Raft(ran_without_standby(believed, last).into());
         }
         let halt = match (stop, end.halt()) {
             (Stop::Halt(halt), _) | (Stop::Cancelled, Some(halt)) => halt,
@@ -273,4 +281,15 @@ impl ActiveLearner<'_> {
         }
         halt
     }
+}
+
+/// Explains lost acknowledgements whose entries are known to have gone only to the archive.
+fn ran_without_standby(believed: RaftIndex, last: RaftIndex) -> Message {
+    message![
+        "this learner has fed the archive up to index {believed} without a standby, and a leader \
+         never resends those entries, but the standby is at index {last}",
+        hint = "run `etcd-syncer attach` with this instance's options to replace the learner, and \
+                restart etcd-syncer"
+    ]
+    .with_id("acked-entries-lost")
 }

@@ -48,7 +48,7 @@ impl RaftSource {
         is_first: bool,
     ) -> Result<Self, Fatal> {
         // With sites, each change of direction starts again, while `rejoin` may test the port.
-        let is_first = is_first && !context.config.topology().follows_roles;
+        let is_first = is_first && !context.config.topology().is_pair();
         let listener = PeerListener::bind(peers.listen, !is_first)
             .await
             .map_err(|error| cannot_listen(peers, &error))?;

@@ -24,6 +24,8 @@ pub enum Interruption {
     File(Message),
     Snapshot(Message),
     Namespace(Message),
+    /// The primary has enabled auth, and its users cannot be read.
+    AuthEnabled,
     BufferFull,
     Gap {
         last: Revision,
@@ -64,6 +66,7 @@ impl ToMessage for Interruption {
                  with --namespace: ",
                 why
             ],
+            Self::AuthEnabled => message!["the primary has enabled auth"],
             Self::BufferFull => message![
                 "the watch is closed until the standby catches up: the buffer has reached \
                  --receive-bytes-max"

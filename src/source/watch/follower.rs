@@ -5,13 +5,13 @@ use std::convert::Infallible;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use etcd_syncer_base::etcd::ids::Revision;
+use etcd_syncer_base::etcd::ids::{RaftIndex, Revision};
 use etcd_syncer_base::text::{ToMessage as _, message};
 use etcd_syncer_config::WatchSettings;
 use etcd_syncer_model::pipeline::plan::Update;
 use etcd_syncer_model::pipeline::resolve::Change;
 use etcd_syncer_net::backoff::Backoff;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::events::RevisionEvents;
@@ -36,6 +36,8 @@ pub struct Follower<'a> {
     mirror: Mutex<Mirror>,
     idle: Mutex<IdleScope>,
     updates: mpsc::UnboundedSender<Vec<Update>>,
+    /// The maximum index while the primary has auth enabled, but its users have not been read.
+    pub(super) auth_from: watch::Sender<RaftIndex>,
 }
 
 impl<'a> Follower<'a> {
@@ -45,8 +47,10 @@ impl<'a> Follower<'a> {
         mirror: Mirror,
         idle: IdleScope,
         updates: mpsc::UnboundedSender<Vec<Update>>,
+        auth_from: watch::Sender<RaftIndex>,
     ) -> Self {
-        Self { primary, options, mirror: Mutex::new(mirror), idle: Mutex::new(idle), updates }
+        let mirror = Mutex::new(mirror);
+        Self { primary, options, mirror, idle: Mutex::new(idle), updates, auth_from }
     }
 
     /// Replicates until an error that reopening the watch cannot fix. `reader` is the watch that
@@ -157,6 +161,7 @@ impl<'a> Follower<'a> {
                 Interruption::File(_)
                 | Interruption::Snapshot(_)
                 | Interruption::Namespace(_)
+                | Interruption::AuthEnabled
                 | Interruption::NeedsCopy(_)
                 | Interruption::NewHistory(_)
                 | Interruption::OtherCluster { .. } => return end,

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use etcd_client::GetOptions;
+use etcd_syncer_base::etcd::ids::RaftIndex;
 use etcd_syncer_base::etcd::pager::BoundedRange;
 use etcd_syncer_base::etcd::range::KeyRange;
 use etcd_syncer_base::text::{Message, ToMessage as _, message};
@@ -53,9 +54,17 @@ impl Follower<'_> {
     async fn user_loop(&self, users: &mut UserPoller) -> Result<Infallible, Interruption> {
         let primary = self.primary.with_own_connection();
         let is_requested = || primary.progress.borrow().is_poll_requested;
+        let has_token = || primary.cluster.session().has_token();
         loop {
             let was_requested = is_requested();
+            let had_token = has_token();
             let polled = self.poll_users(&primary, users).await;
+            if matches!(polled, Ok(Some(_)) | Err(Interruption::Refused(_)))
+                && !self.knows_of_auth()
+                && matches!(primary.auth().await, Ok(Some(_)))
+            {
+                return Err(Interruption::AuthEnabled);
+            }
             if was_requested && polled.is_ok() {
                 primary.progress.send_modify(|progress| progress.is_poll_requested = false);
             }
@@ -64,7 +73,9 @@ impl Follower<'_> {
             let pause = self
                 .publish_poll(&primary, polled, |progress| &mut progress.users)?
                 .max(users.pause);
-            while since.elapsed() < pause && (has_failed || !is_requested()) {
+            // A first login shows that the primary has just enabled auth.
+            let has_logged_in = || !had_token && has_token() && !self.knows_of_auth();
+            while since.elapsed() < pause && (has_failed || !is_requested()) && !has_logged_in() {
                 sleep(RECHECK_INTERVAL).await;
             }
         }
@@ -167,7 +178,15 @@ impl Follower<'_> {
             new => new?,
         };
         self.send_polled(|mirror| users_change(&mirror.keyless, &new)).await;
+        if *self.auth_from.borrow() == RaftIndex(u64::MAX) {
+            self.auth_from.send_replace(self.mirror().position().index);
+        }
         Ok(users.warning.clone())
+    }
+
+    /// True if the replica knows, or has been sent, that the primary has auth enabled.
+    fn knows_of_auth(&self) -> bool {
+        *self.auth_from.borrow() == RaftIndex(u64::MAX) || self.mirror().keyless.auth().is_enabled()
     }
 
     /// Compares the key count and detects compactions.

@@ -15,10 +15,12 @@ use etcd_syncer_config::ClusterConfig;
 use etcd_syncer_model::pipeline::freeze;
 use etcd_syncer_model::pipeline::scope::Scope;
 use etcd_syncer_net::client::{Cluster, Failure, KnownError, Role, Watch, over};
+use etcd_syncer_replica::PrimaryAuth;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::{Interruption, WatchProgress};
+use crate::primary_auth::root_login;
 
 const CONTACT_EVERY: Duration = Duration::from_millis(1_500);
 /// Such a database has about 10,000 keys at most.
@@ -127,6 +129,23 @@ impl WatchedPrimary {
                  and a lost event is detected only by a later audit",
                 hint = "grant --primary-user permission to read all keys"
             ]
+        })
+    }
+
+    /// `None` if the primary has auth disabled.
+    pub async fn auth(&self) -> Result<Option<PrimaryAuth>, Message> {
+        let reading = async {
+            let Some(root) = root_login(&self.cluster).await? else {
+                return Ok(None);
+            };
+            match self.cluster.try_listing_users().await {
+                Err(failure) if failure.is_access_denied() => Ok(Some(PrimaryAuth::Hidden)),
+                listed => listed.map(|()| Some(PrimaryAuth::Replicated { root })),
+            }
+        };
+        reading.await.map_err(|failure| {
+            self.cluster.switch_endpoint();
+            failure.detail()
         })
     }
 

@@ -9,6 +9,7 @@ use std::time::Duration;
 use etcd_syncer_base::etcd::ids::{RaftIndex, Revision};
 use etcd_syncer_base::exit::{Cause, Halt};
 use etcd_syncer_base::text::{Message, ToMessage, message};
+use etcd_syncer_config::Fencing;
 use etcd_syncer_model::ledger::checkpoint::{self, RecordedSource};
 use etcd_syncer_model::pipeline::resolve::Rules;
 use etcd_syncer_model::pipeline::{self, ApplyRules};
@@ -22,6 +23,7 @@ use tokio_util::sync::CancellationToken;
 use super::mirror::index_lead;
 use super::session::WatchSession;
 use super::{CopyAttempt, Follower, IdleScope, Interruption, Mirror, Reader, UserPoller, target};
+use crate::primary_auth::protect_standby;
 use crate::{Event, NewHistory, Stop, snapshot_file};
 
 const FIRST_WAIT: Duration = Duration::from_millis(100);
@@ -41,6 +43,15 @@ pub fn adopt_checkpoint(replica: &mut Replica<EtcdStandby>) {
 impl WatchSession<'_> {
     /// The endpoints expose only a namespace, which the next session follows like a prefix.
     fn reconnect_as_namespace(&self, evidence: &Interruption) -> Stop {
+        let config = &self.context.config;
+        if config.fencing == Fencing::IfAllKeys && config.fences_primary() {
+            let why = message![
+                evidence,
+                "; a failover would freeze the clients of the other keys too",
+                hint = "set --fence-primary=false, also for `promote`, and restart etcd-syncer"
+            ];
+            return Stop::Halt(Halt::new(Cause::Halted, &why.with_id("namespace-would-be-frozen")));
+        }
         tracing::warn!(
             event = "namespace-detected",
             "{evidence}; replicating only those keys, without snapshots"
@@ -73,6 +84,12 @@ impl WatchSession<'_> {
         // Each watch and each copy checks again, and reports a failure.
         if let Some(Err(error)) = self.context.unless_stopped(self.primary.check_history()).await {
             tracing::debug!(%error, "the primary's history is not confirmed yet");
+        }
+        self.context.control.replica.current_from.send_replace(RaftIndex(0));
+        if !replica.state().auth().is_enabled()
+            && let Err(stop) = protect_standby(self.context, replica, || self.primary.auth()).await
+        {
+            return stop;
         }
         let Break(stop) = self.follow_and_compare(replica).await;
         stop
@@ -123,7 +140,9 @@ impl WatchSession<'_> {
         let (updates, entries) = mpsc::unbounded_channel();
         let scope = Arc::clone(&self.context.config.replica.scope);
         let idle = IdleScope::new(scope, mirror.revision(), self.settings.catch_up_max);
-        let follower = Follower::new(&self.primary, self.settings, mirror, idle, updates);
+        let auth_from = self.context.control.replica.current_from.clone();
+        let follower =
+            Follower::new(&self.primary, self.settings, mirror, idle, updates, auth_from);
         let (_rules_sender, apply_rules) = watch::channel(Ok(ApplyRules::Fixed(Rules::newest())));
         let input = Input {
             entries,
@@ -160,6 +179,7 @@ impl WatchSession<'_> {
             (FollowEnd::Closed, Some(why @ Interruption::OtherCluster { .. })) => {
                 Break(Stop::Halt(Halt::new(Cause::ClusterMismatch, &why)))
             }
+            (FollowEnd::Closed, Some(Interruption::AuthEnabled)) => Break(Stop::Reconnect),
             (FollowEnd::Closed, Some(why)) => Continue(why.to_message()),
             (FollowEnd::Pipeline(gap @ pipeline::PipelineError::Gap { .. }), _) => {
                 Continue(gap.to_message())

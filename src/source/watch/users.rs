@@ -22,8 +22,7 @@ use super::read_snapshot::users_of;
 
 pub fn not_root_warning() -> Message {
     message![
-        "users, roles and passwords are not replicated, and this stream does not enable auth on \
-         the standby",
+        "users, roles and passwords are not replicated",
         hint = "grant role root to --primary-user"
     ]
 }

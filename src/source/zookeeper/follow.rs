@@ -16,9 +16,10 @@ use etcd_syncer_model::pipeline::resolve::Change;
 use etcd_syncer_net::backoff::Backoff;
 use etcd_syncer_net::client::Failure;
 use etcd_syncer_net::zookeeper::{Disconnect, ZooKeeperSession};
+use etcd_syncer_replica::Replica;
+use etcd_syncer_replica::keys::key_diff;
 use etcd_syncer_replica::standby::EtcdStandby;
 use etcd_syncer_replica::standby::shared::{Adoption, Copies, KeySample};
-use etcd_syncer_replica::{Replica, key_diff};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 

@@ -10,14 +10,14 @@ use etcd_syncer_model::pipeline::freeze;
 use etcd_syncer_replica::{AuditResult, StrayStatus};
 
 use super::in_sync_limits::CONTACT_LOST_AFTER;
+use super::other_writers::why_ownerless;
 use super::source_facts::{SourceFacts, Wording};
-use crate::json_schema::LagPage;
-use crate::other_writers::why_ownerless;
-use crate::phase::Phase;
-use crate::promotion::{OldPrimaryState, PromotionPage};
-use crate::readings::Readings;
-use crate::state::State;
-use crate::verdict::Finding;
+use super::verdict::Finding;
+use crate::facts::readings::Readings;
+use crate::page::json_schema::LagPage;
+use crate::page::phase::Phase;
+use crate::page::promotion::{OldPrimaryState, PromotionPage};
+use crate::page::state::State;
 
 pub(super) struct Replication {
     pub(super) not_in_sync: Option<Finding>,

@@ -9,10 +9,10 @@ use etcd_syncer_replica::RevisionVerifier;
 
 use super::in_sync_limits::LAG_MAX;
 use super::source_facts::{SourceFacts, Wording};
-use crate::readings::Readings;
-use crate::snapshot::SnapshotPage;
-use crate::state::State;
-use crate::verdict::Finding;
+use super::verdict::Finding;
+use crate::facts::readings::Readings;
+use crate::page::snapshot::SnapshotPage;
+use crate::page::state::State;
 
 /// How long a successful revision comparison stays valid. There is a new one every second while the
 /// standby keeps up.

@@ -2,16 +2,23 @@
 //! The status page, the probes, the metrics and the daemon all use this one result.
 //!
 //! 1. `source_facts` describes every source in the same terms; `learner_facts` does so for raft.
-//! 2. `rule` finds the first reason why this instance's own replication is not in sync.
+//! 2. `in_sync_rule` finds the first reason why this instance's own replication is not in sync.
 //! 3. `verdict` weighs that reason against the checks of both clusters, and adds the next step.
 //! 4. `role_verdict` overrides the result if the records of both sites contradict it.
 
+mod failover_risks;
 mod in_sync_limits;
 mod in_sync_rule;
 mod learner_facts;
+mod loss_and_headroom;
+mod other_writers;
+pub(crate) mod role_verdict;
 mod source_facts;
+pub(crate) mod sync_log;
+mod sync_summary;
 #[cfg(test)]
 mod tests;
+pub(crate) mod verdict;
 
 use tokio::time::Instant;
 
@@ -20,13 +27,13 @@ use etcd_syncer_base::text::{Message, message};
 
 use self::in_sync_rule::Replication;
 use self::source_facts::SourceFacts;
-use super::checks::{Checks, Reach};
-use super::instance_facts::InstanceFacts;
-use super::json_schema::LagPage;
-use super::readings::Readings;
-use super::role_verdict::finding_by_roles;
-use super::state::State;
-use super::verdict::{Facts, Finding};
+use super::facts::checks::{Checks, Reach};
+use super::facts::instance_facts::InstanceFacts;
+use super::facts::readings::Readings;
+use super::health::role_verdict::finding_by_roles;
+use super::health::verdict::{Facts, Finding};
+use super::page::json_schema::LagPage;
+use super::page::state::State;
 
 #[derive(Debug)]
 pub struct Health {

@@ -5,9 +5,9 @@ use std::time::Duration;
 use etcd_syncer_base::etcd::ids::MemberId;
 
 use super::in_sync_limits::LAG_MAX;
-use crate::readings::Readings;
-use crate::state::State;
-use crate::verdict::Finding;
+use super::verdict::Finding;
+use crate::facts::readings::Readings;
+use crate::page::state::State;
 
 pub(super) struct SourceFacts {
     pub(super) wording: Wording,

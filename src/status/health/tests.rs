@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use super::in_sync_limits::CONTACT_LOST_AFTER;
 use super::in_sync_rule::lag_message;
 use super::*;
-use crate::board::Board;
+use crate::facts::board::Board;
 use crate::{ArchiveSetup, Page, Phase, SourceView};
 
 /// A board that is streaming at index 12, revision 7.
@@ -265,7 +265,7 @@ fn a_lag_is_known_only_while_entries_are_replicated() {
         let page = Page::of(&board, now);
         assert!(page.known_lag().is_none(), "{page:?}");
         assert!(page.not_in_sync.is_some() && page.not_ready.is_some());
-        assert_eq!(page.lag.map(|lag| lag.entries), Some(3), "a number all the same");
+        assert_eq!(page.lag.entries, 3, "a number all the same");
     }
     board.facts.set_phase(Phase::Streaming);
     let late = now + CONTACT_LOST_AFTER * 2;
@@ -299,7 +299,7 @@ fn in_sync_requires_recent_contact_and_a_small_lag() {
         summary(&|view| view.last_heard = Some(start)),
         (
             "no: no contact with the primary for 6 s; hint: if the primary is lost, fail over with \
-             `etcd-syncer promote --fence-primary`"
+             `etcd-syncer promote`"
                 .into(),
             false
         )

@@ -2,7 +2,7 @@
 
 use super::row::Samples::{Computed, Path};
 use super::row::{Family, metric};
-use crate::archive::ArchivePage;
+use crate::page::archive::ArchivePage;
 
 pub(super) const FAMILIES: &[Family] = &[
     metric("archive_enabled", "1 with an archive.", Path("/archive")),

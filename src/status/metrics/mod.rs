@@ -2,7 +2,6 @@
 //! except for the batch histograms, which the replica fills.
 
 mod archive;
-pub(super) mod legacy;
 mod promotion;
 pub(super) mod row;
 pub(super) mod sources;
@@ -12,14 +11,12 @@ mod zookeeper;
 use prometheus::proto::MetricFamily;
 use prometheus::{CounterVec, GaugeVec, Opts, Registry};
 
-use super::json_schema::Page;
+use super::page::json_schema::Page;
 use row::{Family, Sample};
 
 #[derive(Debug)]
 pub(super) struct Metrics {
     registry: Registry,
-    /// A separate registry, because a legacy name may also be in use with other labels.
-    legacy: Registry,
     families: Vec<Registered>,
 }
 
@@ -56,35 +53,15 @@ impl Metrics {
     pub(super) fn register(registry: Registry) -> prometheus::Result<Self> {
         #[cfg(target_os = "linux")]
         registry.register(Box::new(prometheus::process_collector::ProcessCollector::for_self()))?;
-        let legacy = Registry::new();
-        let mut families = Vec::new();
-        for family in table::ALL.iter().flat_map(|(_, families)| *families) {
-            families.push(Registered::new(family, &registry)?);
-        }
-        for family in legacy::ALL {
-            families.push(Registered::new(family, &legacy)?);
-        }
-        Ok(Self { registry, legacy, families })
+        let families = table::ALL.iter().flat_map(|(_, families)| *families);
+        let families = families.map(|family| Registered::new(family, &registry));
+        let families = families.collect::<prometheus::Result<_>>()?;
+        Ok(Self { registry, families })
     }
 
     pub(super) fn gather(&self, page: &Page) -> Vec<MetricFamily> {
         self.set(page);
-        let mut served = self.registry.gather();
-        let copies = legacy::HISTOGRAMS.iter().filter_map(|(name, successor)| {
-            let mut copy =
-                served.iter().find(|family| family.name() == full_name(successor))?.clone();
-            copy.set_name(full_name(name));
-            copy.set_help(format!("Older name of {successor}."));
-            Some(copy)
-        });
-        let copies: Vec<MetricFamily> = copies.collect();
-        for mut family in self.legacy.gather().into_iter().chain(copies) {
-            match served.iter_mut().find(|other| other.name() == family.name()) {
-                Some(same) => same.mut_metric().append(family.mut_metric()),
-                None => served.push(family),
-            }
-        }
-        served
+        self.registry.gather()
     }
 
     fn set(&self, page: &Page) {
@@ -125,11 +102,7 @@ mod tests {
     use super::*;
     use crate::metrics::row::Samples;
 
-    /// The second page has the older names.
-    const GUIDE: &str = concat!(
-        include_str!("../../../docs/reference/metrics.md"),
-        include_str!("../../../docs/guides/upgrading.md")
-    );
+    const GUIDE: &str = include_str!("../../../docs/reference/metrics.md");
 
     /// Generates the guide's tables from the metric definitions.
     fn tables(all: &[(&str, &[Family])]) -> String {
@@ -151,10 +124,8 @@ mod tests {
 
     #[test]
     fn the_guide_lists_every_metric() {
-        for all in [table::ALL, &[("Deprecated names", legacy::ALL)]] {
-            let tables = tables(all);
-            assert!(GUIDE.contains(&tables), "the manual must have these tables:\n\n{tables}");
-        }
+        let tables = tables(table::ALL);
+        assert!(GUIDE.contains(&tables), "the manual must have these tables:\n\n{tables}");
     }
 
     #[test]
@@ -169,8 +140,7 @@ mod tests {
             .iter()
             .map(|family| family.name().to_owned())
             .filter(|name| name.starts_with("etcd_syncer"));
-        let older = legacy::HISTOGRAMS.iter().map(|(name, _)| full_name(name));
-        let served: BTreeSet<String> = families.chain(histograms).chain(older).collect();
+        let served: BTreeSet<String> = families.chain(histograms).collect();
         let listed: BTreeSet<String> = GUIDE
             .lines()
             .filter_map(|line| line.strip_prefix("| `"))
@@ -182,11 +152,16 @@ mod tests {
 
     /// A page with every optional section that a metric's path refers to.
     fn full_page() -> Page {
-        let mut json = json!(crate::compatibility_tests::page());
+        let recorded = include_str!("../../../fixtures/previous-status.json");
+        let mut json: serde_json::Value = serde_json::from_str(recorded).unwrap();
         json["check"] = json!({"keys": 9, "differed": 2, "left": 1, "seconds_ago": 1.0});
         json["revision"]["merged"] = json!([3, 5]);
         json["ordered_writes"] = json!({"fallback": "refused", "fallbacks": 2, "proposed": 7});
-        json["archive"] = json!({"url": "", "has_standby": true, "summary": "", "spool_bytes": 0});
+        json["snapshot"] = json!({
+            "index": 9, "stage": "received", "received_bytes": 1, "received_bytes_per_second": 1,
+            "keys": 1, "keys_compared": 1, "puts": 1, "deletes": 0, "same_value": 0,
+            "value_bytes": 1, "seconds": 1.0,
+        });
         json["promotion"] = json!(crate::PromotionPage::default());
         serde_json::from_value(json).unwrap()
     }
@@ -212,6 +187,7 @@ mod tests {
         page.snapshot = None;
         page.is_frozen = true;
         page.disagreements = vec![7, 8];
+        page.revision.primary = 66;
         page.revision.standby_compact = -1;
         page.standby_users.as_mut().unwrap().enable_pending = Some("no root".into());
         let served = Metrics::register(Registry::new()).unwrap().gather(&page);
@@ -227,7 +203,7 @@ mod tests {
             "ordered_writes_enabled 1",
             "ordered_writes_fallback 1",
             "ordered_writes_fallbacks_total 2",
-            "revision{cluster=\"primary\"} 66",
+            "primary_revision 66",
         ] {
             assert!(text.lines().any(|served| served == full_name(line)), "{line}:\n{text}");
         }

@@ -2,10 +2,10 @@
 
 use super::row::Samples::{Computed, Path, Series};
 use super::row::{Family, metric, sample};
-use crate::json_schema::Page;
-use crate::promotion::PromotionPage;
-use crate::state::State;
-use crate::writability::Writability;
+use crate::page::json_schema::Page;
+use crate::page::promotion::PromotionPage;
+use crate::page::state::State;
+use crate::page::writability::Writability;
 
 pub(super) const FAMILIES: &[Family] = &[
     metric(

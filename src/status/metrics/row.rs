@@ -5,7 +5,7 @@
 
 use serde_json::Value;
 
-use crate::json_schema::Page;
+use crate::page::json_schema::Page;
 
 /// A metric. It is a counter if its name ends in `_total`, and a gauge otherwise.
 #[derive(Debug)]

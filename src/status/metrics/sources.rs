@@ -2,7 +2,7 @@
 
 use super::row::Samples::{Computed, Series};
 use super::row::{Family, metric, sample};
-use crate::json_schema::Page;
+use crate::page::json_schema::Page;
 
 pub(crate) const SOURCE: &[Family] = &[
     metric(

@@ -1,12 +1,14 @@
 //! The table of Prometheus metrics: the name and help of each, and how its value is read from the
 //! status page. `docs/reference/metrics.md` must list the same metrics. Pure.
 
+use strum::IntoEnumIterator as _;
+
 use super::row::Samples::{Computed, Path, Paths, Series};
 use super::row::{Family, metric, sample};
-use crate::failover_risks::CHECKS as RISKS;
-use crate::json_schema::Page;
-use crate::phase::PhaseName;
-use crate::state::State;
+use crate::facts::checks::Risk;
+use crate::page::json_schema::Page;
+use crate::page::phase::PhaseName;
+use crate::page::state::State;
 
 /// Whether the standby is in sync, and its lag.
 pub(crate) const SYNC: &[Family] = &[
@@ -28,7 +30,8 @@ pub(crate) const SYNC: &[Family] = &[
         "1 while this check finds that a failover, takeover or recovery would not work.",
         Series(&["check"], |page| {
             let has = |check| page.failover_risks.iter().any(|risk| risk.check == check);
-            RISKS.map(|check| sample(vec![check], f64::from(has(check)))).into()
+            let names = Risk::iter().map(Risk::name);
+            names.map(|check| sample(vec![check], f64::from(has(check)))).collect()
         }),
     ),
     metric(
@@ -281,7 +284,7 @@ pub(crate) const CLUSTERS: &[Family] = &[
     ),
     metric(
         "standby_auth_pending",
-        "1 if auth is enabled in the primary and cannot be enabled in the standby yet.",
+        "1 if replication has halted because auth cannot be enabled in the standby.",
         Path("/standby_users/enable_pending"),
     ),
 ];

@@ -77,6 +77,7 @@ fn options(revisions: RevisionMode) -> ReplicaOptions {
         batch_bytes_max: 1 << 20,
         compaction: CompactionPolicy::Follow,
         users: None,
+        is_configured: false,
         revisions,
         exact_replay_max: FILES_REPLAY_LIMIT,
         check_every: None,

@@ -8,18 +8,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use etcd_syncer_base::etcd::ids::{LeaseId, RaftIndex};
-use etcd_syncer_base::exit::Halt;
 use etcd_syncer_fakes::fake_standby::{FakeStandby, StoredKey};
 use etcd_syncer_model::ledger::LedgerSizes;
-use etcd_syncer_model::ledger::checkpoint::{Checkpoint, Holder, PromotionStep};
+use etcd_syncer_model::ledger::checkpoint::{Checkpoint, PromotionStep};
 use etcd_syncer_model::pipeline::reserved;
 use etcd_syncer_model::pipeline::resolve::PrimaryState;
 use etcd_syncer_model::pipeline::scope::Prefixes;
 use etcd_syncer_moves::open_standby;
 use etcd_syncer_replica::SeenRevisions;
-use etcd_syncer_replica::{LedgerParts, RevisionMode, read_recorded_state, resync};
+use etcd_syncer_replica::{LedgerParts, RevisionMode, read_recorded_state};
 use etcd_syncer_source::files::offline::{MemberDir, Recovery};
-use tokio::time::sleep;
 
 use super::connection::{Counted, FaultyConnection};
 use super::instance::{self, Process, STREAM, Setup};
@@ -113,19 +111,6 @@ async fn keys_are_detached_from_old_leases_and_the_stream_resumes() {
     }
 }
 
-#[tokio::test(start_paused = true)]
-async fn old_leases_are_revoked_but_not_those_of_a_switchover() {
-    let standby = stored(WITH_LEASES, "following");
-    let granted = stored(LEASELESS, "promotion-granted").state().leases[&LeaseId(1)];
-    standby.state().leases.insert(LeaseId(1), granted);
-    assert_eq!(standby.state().leases.len(), 2);
-    let setup = Setup { sizes: LedgerSizes::default(), at_a_time: 1, revisions: RevisionMode::Any };
-    let connection = FaultyConnection::new(standby.clone(), Counted::Writes, []);
-    let mut process = Process::begin(connection, setup).await;
-    process.stream_until(Vec::new(), sleep(Duration::from_secs(1))).await;
-    assert_eq!(standby.state().leases, [(LeaseId(1), granted)].into());
-}
-
 /// The upgrade may be interrupted at any point, so a lease may expire and delete its keys first.
 #[tokio::test(start_paused = true)]
 async fn expired_keys_are_restored_by_a_snapshot() {
@@ -136,20 +121,6 @@ async fn expired_keys_are_restored_by_a_snapshot() {
     assert!(replica.checkpoint().is_by_content());
     drop(replica);
     let run = stream::resume_from(standby, "a key is gone").await;
-    stream::check_end(&run).await;
-}
-
-/// That release does not use the lock, and may still be writing when this release starts.
-#[tokio::test(start_paused = true)]
-async fn running_instance_of_an_older_release_exits() {
-    let standby = stored(WITH_LEASES, "following");
-    let old = instance::claim_standby(standby.clone()).await.unwrap();
-    let us = Holder { replica: 7, url: "http://us".to_owned(), since: 1, others: Vec::new() };
-    resync::fence_writer(&mut standby.clone(), STREAM, Some(&us)).await.unwrap();
-    assert_eq!(checkpoint(&standby).holder, Some(us));
-    let ended = old.fence(None).await.unwrap_err();
-    assert!(Halt::new(ended.cause(), &ended).ends_process(), "{ended}");
-    let run = stream::resume_from(standby, "superseded").await;
     stream::check_end(&run).await;
 }
 

@@ -342,12 +342,13 @@ async fn find_self_returns_the_learner_or_a_specific_error() {
     let is_expected = matches!(
         errors,
         [
-            FetchError::NoCluster,
+            FetchError::Implausible(_),
             FetchError::Http(HttpError::Connect(_)),
             FetchError::Http(HttpError::Url(_)),
         ]
     );
     assert!(is_expected, "{errors:?}");
+    assert!(errors[0].to_string().ends_with("it has no cluster id"), "{errors:?}");
     let error = find_self(None, &urls, "http://us:1", limit).await.unwrap_err();
     assert!(error.to_string().contains("Connection refused"), "{error}");
     assert!(matches!(error, JoinError::NoAnswer(causes) if causes.0.len() == 3));
@@ -364,7 +365,7 @@ async fn find_self_returns_the_learner_or_a_specific_error() {
     let lookup = find_self(None, &all, "http://other:1", limit).await.unwrap();
     assert!(matches!(lookup, Lookup::NotListed { cluster, .. } if cluster == CLUSTER));
     let voter = find_self(None, &all, &member.url(), limit).await.unwrap_err();
-    assert!(matches!(voter, JoinError::RunningMember { name, .. } if name == "m7"));
+    assert!(voter.to_string().contains("is the URL of m7, a running member"), "{voter}");
 }
 
 #[tokio::test]

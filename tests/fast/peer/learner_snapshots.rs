@@ -22,7 +22,7 @@ use tokio::time::timeout;
 use crate::peer::snapshots::{A_WHILE, database};
 
 fn is_unlisted(end: &LearnerEnd) -> bool {
-    matches!(end, LearnerEnd::Raft(LearnerError::SnapshotWithoutLearner { .. }))
+    matches!(end, LearnerEnd::Raft(LearnerError::Other(why)) if why.contains("does not include this learner"))
 }
 
 /// The start of a log whose members are voter 7 and the learner.

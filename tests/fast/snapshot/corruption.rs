@@ -5,7 +5,7 @@ use std::io;
 
 use etcd_syncer_fakes::snapshot::compare::{assert_equal, elements};
 use etcd_syncer_fakes::snapshot::judge::ReferenceReader;
-use etcd_syncer_model::snapshot::bbolt::{BboltError, Database, PageCorruption, PageSource};
+use etcd_syncer_model::snapshot::bbolt::{BboltError, Database, PageSource};
 use etcd_syncer_model::snapshot::{DatabaseError, read};
 use fastrand::Rng;
 
@@ -23,30 +23,25 @@ fn valid() -> Built {
     build(&shape, &history.buckets())
 }
 
-/// A predicate that matches one variant of [`PageCorruption`].
-macro_rules! flaw {
-    ($($pattern:tt)+) => {
-        |flaw| matches!(flaw, PageCorruption::$($pattern)+)
-    };
-}
-
 /// The corruption that `error` reports in a page.
 #[track_caller]
-pub(super) fn page_flaw(error: impl Into<DatabaseError>) -> PageCorruption {
+pub(super) fn page_flaw(error: impl Into<DatabaseError>) -> String {
     match error.into() {
         DatabaseError::Bbolt(BboltError::Page { flaw, .. }) => flaw,
         other => panic!("{other}"),
     }
 }
 
-/// Asserts that the changed database is rejected for the expected corruption.
+/// Asserts that the changed database is rejected for the expected corruption, in which a `*` stands
+/// for any number.
 #[track_caller]
-fn refused(is_expected: fn(PageCorruption) -> bool, change: impl FnOnce(&mut Built)) {
+fn refused(expected: &str, change: impl FnOnce(&mut Built)) {
     let mut built = valid();
     assert!(read(built.file.as_slice()).is_ok());
     change(&mut built);
     let flaw = page_flaw(read(built.file.as_slice()).map(drop).unwrap_err());
-    assert!(is_expected(flaw), "{flaw}");
+    let (start, end) = expected.split_once('*').unwrap_or((expected, ""));
+    assert!(flaw.starts_with(start) && flaw.ends_with(end), "{flaw}");
 }
 
 impl Built {
@@ -75,26 +70,28 @@ impl Built {
 fn headers_are_checked() {
     for is_leaf in [true, false] {
         let at = move |built: &Built| built.at(&built.page(is_leaf));
-        refused(flaw!(WrongId(1)), |b| b.set(at(b), &[1, 0, 0, 0]));
+        refused("its header has page id 1", |b| b.set(at(b), &[1, 0, 0, 0]));
         for flags in [0_u8, 3, 4, 0x10, 0x82] {
-            refused(flaw!(WrongKind(_)), |b| b.set(at(b) + 8, &[flags]));
+            refused("its flags are *, neither branch nor leaf", |b| b.set(at(b) + 8, &[flags]));
         }
-        refused(flaw!(WrongKind(_)), |b| b.set(at(b) + 9, &[1]));
+        refused("its flags are *, neither branch nor leaf", |b| b.set(at(b) + 9, &[1]));
         for overflow in [1 << 16, u32::MAX] {
             let overflow = overflow.to_le_bytes();
-            refused(flaw!(OverflowOutOfFile(_)), |b| b.set(at(b) + 12, &overflow));
+            refused("its * overflow pages extend past the end of the database", |b| {
+                b.set(at(b) + 12, &overflow)
+            });
         }
-        refused(flaw!(TooManyElements(_)), |b| b.set(at(b) + 10, &[200, 0]));
-        refused(flaw!(TooManyElements(_)), |b| b.set(at(b) + 10, &[0xff, 0xff]));
+        refused("its * elements do not fit in the page", |b| b.set(at(b) + 10, &[200, 0]));
+        refused("its * elements do not fit in the page", |b| b.set(at(b) + 10, &[0xff, 0xff]));
         // The claimed overflow pages are already in use.
-        refused(flaw!(ReachedTwice), |b| b.set(at(b) + 12, &[9]));
+        refused("it is referenced twice", |b| b.set(at(b) + 12, &[9]));
     }
-    refused(flaw!(NoChildren), |b| b.set(b.at(&b.page(false)) + 10, &[0]));
-    refused(flaw!(Uneven), |b| {
+    refused("it is a branch without children", |b| b.set(b.at(&b.page(false)) + 10, &[0]));
+    refused("its level mixes leaf and branch pages", |b| {
         let last = b.pages.iter().rfind(|page| page.is_leaf && page.depth > 0).unwrap();
         b.set(b.at(last) + 8, &[1]);
     });
-    refused(flaw!(Uneven), |b| {
+    refused("its level mixes leaf and branch pages", |b| {
         let branches = b.pages.iter().filter(|page| !page.is_leaf && page.depth == 1);
         let last = branches.max_by_key(|page| page.id).unwrap();
         b.set(b.at(last) + 8, &[2]);
@@ -106,17 +103,19 @@ fn elements_are_checked() {
     for (is_leaf, pos, key, value) in [(true, 4, 8, Some(12)), (false, 0, 4, None)] {
         let second = move |b: &Built| b.element_at(&b.page(is_leaf), 1);
         for step in [1_u32, u32::MAX, 1 << 30] {
-            refused(flaw!(ElementMisplaced(1)), |b| {
+            refused("element 1 does not start where the previous element ends", |b| {
                 let at = second(b) + pos;
                 b.set(at, &b.get(at).wrapping_add(step).to_le_bytes());
             });
         }
         for length in [0_u32, 32_769, u32::MAX] {
-            refused(flaw!(KeyLength(1, _)), |b| b.set(second(b) + key, &length.to_le_bytes()));
+            refused("the key of element 1 has * bytes", |b| {
+                b.set(second(b) + key, &length.to_le_bytes())
+            });
         }
-        refused(flaw!(ElementOutOfPage(1)), |b| b.set(second(b) + key, &[0, 0x10]));
+        refused("element 1 ends past the page", |b| b.set(second(b) + key, &[0, 0x10]));
         if !is_leaf {
-            refused(flaw!(ElementMisplaced(2)), |b| {
+            refused("element 2 does not start where the previous element ends", |b| {
                 let at = second(b) + key;
                 b.set(at, &(b.get(at) + 1).to_le_bytes());
             });
@@ -124,23 +123,29 @@ fn elements_are_checked() {
         if let Some(value) = value {
             for length in [1_u32 << 12, u32::MAX] {
                 let length = length.to_le_bytes();
-                refused(flaw!(ElementOutOfPage(1)), |b| b.set(second(b) + value, &length));
+                refused("element 1 ends past the page", |b| b.set(second(b) + value, &length));
             }
-            refused(flaw!(ElementFlags(1, 2)), |b| b.set(second(b), &[2]));
-            refused(flaw!(ElementFlags(1, 0x0100_0001)), |b| b.set(second(b), &[1, 0, 0, 1]));
-            refused(flaw!(NestedBucket(_)), |b| b.set(second(b), &[1]));
+            refused("the flags of element 1 are 0x2", |b| b.set(second(b), &[2]));
+            refused("the flags of element 1 are 0x1000001", |b| b.set(second(b), &[1, 0, 0, 1]));
+            refused("element * is a nested bucket, which etcd never creates", |b| {
+                b.set(second(b), &[1])
+            });
         }
         let third = move |b: &Built| b.key_at(b.element_at(&b.page(is_leaf), 2), pos);
         let first = move |b: &Built| b.key_at(b.element_at(&b.page(is_leaf), 0), pos);
-        refused(flaw!(KeyOrder(2)), |b| b.set(third(b), &[0; 8]));
-        refused(flaw!(KeyOutOfRange(_)), |b| b.set(first(b), &[0; 8]));
-        refused(flaw!(KeyOutOfRange(_)), |b| {
+        refused("the key of element 2 is not greater than the previous key", |b| {
+            b.set(third(b), &[0; 8])
+        });
+        refused("the key of element * is outside the parent page's range", |b| {
+            b.set(first(b), &[0; 8])
+        });
+        refused("the key of element * is outside the parent page's range", |b| {
             let page = b.page(is_leaf);
             let last = b.element_at(&page, page.count - 1);
             b.set(b.key_at(last, pos), &[0x7f; 8]);
         });
     }
-    refused(flaw!(NotInBucket(_)), |b| {
+    refused("element * is outside any bucket, which etcd never writes", |b| {
         // The root bucket's tree is laid out last.
         let leaf = b.pages.iter().rfind(|page| page.is_leaf).unwrap();
         b.set(b.element_at(leaf, 0), &[0]);
@@ -151,19 +156,19 @@ fn elements_are_checked() {
 fn children_are_checked() {
     let child = |b: &Built| b.element_at(&b.page(false), 1) + 8;
     for id in [0, 1, 10_000, u64::MAX] {
-        refused(flaw!(NoSuchPage), |b| b.set(child(b), &id.to_le_bytes()));
+        refused("the page does not exist", |b| b.set(child(b), &id.to_le_bytes()));
     }
-    refused(flaw!(NoSuchPage), |b| b.set(child(b), &b.high_water.to_le_bytes()));
-    refused(flaw!(ReachedTwice), |b| {
+    refused("the page does not exist", |b| b.set(child(b), &b.high_water.to_le_bytes()));
+    refused("it is referenced twice", |b| {
         let root = b.pages[b.root].id as u64;
         b.set(child(b), &root.to_le_bytes());
     });
-    refused(flaw!(ReachedTwice), |b| {
+    refused("it is referenced twice", |b| {
         let other = b.file[child(b) + 16..][..8].to_vec();
         b.set(child(b), &other);
     });
     // Page 2 is free and was never written.
-    refused(flaw!(WrongId(0)), |b| b.set(child(b), &2_u64.to_le_bytes()));
+    refused("its header has page id 0", |b| b.set(child(b), &2_u64.to_le_bytes()));
 }
 
 /// A database whose root is a chain of branches.
@@ -200,7 +205,7 @@ fn trees_deeper_than_32_levels_are_rejected() {
     };
     assert_eq!(opened(1), Ok(0));
     assert_eq!(opened(32), Ok(0));
-    assert_eq!(opened(33), Err(PageCorruption::TooDeep));
+    assert_eq!(opened(33), Err("it is more than 32 levels deep".to_owned()));
     assert!(opened(5000).is_err());
 }
 
@@ -230,7 +235,7 @@ fn a_page_that_claims_to_be_huge_is_not_loaded() {
     built.write_meta(0, meta);
     built.set(built.at(&root) + 12, &(1_u32 << 31).to_le_bytes());
     let error = read(Sparse(built.file, pages << 10)).unwrap_err();
-    assert_eq!(page_flaw(error), PageCorruption::TooLong(2_199_023_256_576));
+    assert!(page_flaw(error).starts_with("it has 2199023256576 bytes, more than the limit"));
 }
 
 /// Reads a database whose buckets were modified by `change`.

@@ -4,7 +4,6 @@ use std::path::Path;
 
 use etcd_syncer_fakes::snapshot::compare::{assert_equal, elements};
 use etcd_syncer_fakes::snapshot::judge::ReferenceReader;
-use etcd_syncer_model::snapshot::bbolt::PageCorruption;
 use etcd_syncer_model::snapshot::read;
 
 use super::corruption::page_flaw;
@@ -58,5 +57,5 @@ fn the_second_meta_page_is_found_without_the_first() {
 #[test]
 fn a_bucket_inside_a_bucket_is_refused() {
     let flaw = page_flaw(read(file("nested.db").as_slice()).unwrap_err());
-    assert!(matches!(flaw, PageCorruption::NestedBucket(_)), "{flaw}");
+    assert!(flaw.contains("is a nested bucket"), "{flaw}");
 }

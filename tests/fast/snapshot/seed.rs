@@ -56,7 +56,8 @@ fn records(primary: &ReferenceReader, contents: &Contents) -> Vec<Pair> {
 /// Writes a seed from the primary's database in `file`, and asserts that its content is as
 /// expected.
 pub(super) fn check(file: &[u8], contents: &Contents) {
-    let written = write_seed(file, contents, &Scope::all(), &own(), Cursor::new(Vec::new()));
+    let written =
+        write_seed(file, contents, &Scope::all(), &contents.auth, &own(), Cursor::new(Vec::new()));
     let written = written.unwrap().into_inner();
     let meta = contents.database;
     let [page_bytes, root] = [meta.page_bytes, meta.root].map(|n| usize::try_from(n).unwrap());
@@ -81,7 +82,7 @@ pub(super) fn check(file: &[u8], contents: &Contents) {
     assert_eq!(held.raft, Default::default());
     let ours = &held.auth;
     let theirs = &contents.auth;
-    assert!(!ours.is_enabled());
+    assert_eq!(ours.is_enabled(), theirs.is_enabled());
     assert_eq!(ours.revision(), theirs.revision());
     assert_eq!((ours.users(), ours.roles()), (theirs.users(), theirs.roles()));
 }

@@ -90,6 +90,7 @@ class Create {
 END
 eventually 120 java -cp "$ZOOKEEPER/*" Create.java
 cat > values.yaml << 'END'
+networkPolicy: {statusFrom: [{namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: monitoring}}}]}
 monitoring:
   serviceMonitor: {enabled: true}
   prometheusRule: {enabled: true}

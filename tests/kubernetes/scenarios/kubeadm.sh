@@ -58,11 +58,10 @@ last_undo() { grep '^ *etcd-syncer undo' | tail -n 1; }
 
 # Arguments: [SED-SCRIPT]. The last printed command must undo the whole accident.
 undo_deletion() {
-  follow Pause "$undo"
-  follow Find "$undo" "${1:-}" | tee history.txt
+  follow Search "$undo" "${1:-}" | tee history.txt
   ! grep "LEAVES OUT" history.txt || fail "the command is incomplete"
-  on n1 "$(last_undo < history.txt) --yes" 2>&1 | tee undo.txt
-  ! grep "is running" undo.txt || fail "the controllers are not paused"
+  follow Pause "$undo"
+  on n1 "$(last_undo < history.txt) --yes"
   follow Resume "$undo"
   expect_recovered
 }
@@ -113,7 +112,8 @@ mv "$home/n1.tar.age" .
 
 step "undo a deleted namespace"
 kubectl delete namespace shop --timeout 120s
-on n1 "$(follow Find "$undo" | last_undo) --dry-run" 2>&1 | grep "kube-controller-manager is running"
+! on n1 "$(follow Search "$undo" | last_undo) --yes" 2> refusal.txt || fail "undo has not refused"
+grep controllers-running refusal.txt
 undo_deletion
 
 step "undo a deleted CustomResourceDefinition"
@@ -124,11 +124,10 @@ step "undo a bad release"
 good=$(revision)
 kubectl -n shop set env deployment/ledger RELEASE=bad
 eventually 120 is_writing bad
-follow Pause "$undo"
-follow Find "$undo" "s/shop/shop --show-values --since 45s/" | tee history.txt
+follow Search "$undo" "s/shop/shop --show-values --since 45s/" | tee history.txt
 grep -E '^ +\+ +value: bad$' history.txt
-follow Reset "$undo" "s/1234/$good --yes/"
-follow Resume "$undo"
+! on n1 "etcd-syncer undo --namespace shop --until-revision $good --yes" > undo.txt || fail "nothing is left to kubectl"
+on n1 "$(grep '^ *kubectl replace' undo.txt)"
 expect_recovered
 
 step "show prints every object as kubectl does"

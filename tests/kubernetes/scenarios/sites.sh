@@ -122,7 +122,12 @@ eventually 60 instances_report "promoted berlin=primary paris=replaced"
 step "rejoin paris as a Job while the stream is stopped, and start the pods in the new direction"
 run_manual Stop
 eventually 60 no_instances etcd-syncer/stream=orders
-job rejoin paris --yes --dir /var/lib/etcd-syncer | tee rejoin.log
+! job rejoin paris --yes > refused.log 2>&1 || fail "rejoin saved the unreplicated write in an emptyDir"
+grep -q directory-not-durable refused.log || fail "$(cat refused.log)"
+install -d -o 65532 -g 65532 saved
+helm upgrade dr deploy/helm/etcd-syncer --reuse-values --set "streams.orders.dataVolume.hostPath.path=$PWD/saved"
+job rejoin paris --yes | tee rejoin.log
+ls saved/old-primary-*.db
 grep -q /app/only-in-paris rejoin.log || fail "rejoin did not list the unreplicated write"
 helm upgrade dr deploy/helm/etcd-syncer --values values.yaml --wait --timeout 180s
 expect_replication berlin paris

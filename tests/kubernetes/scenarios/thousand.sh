@@ -6,6 +6,7 @@ use_namespace sync
 kubectl apply --filename "$ROOT/tests/kubernetes/prometheus-operator.yaml"
 manual_block "Flat values" | yq 'del(.streams) | .defaults.stopped = true' > defaults.yaml
 {
+  echo 'networkPolicy: {statusFrom: [{namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: monitoring}}}]}'
   echo 'monitoring: {serviceMonitor: {enabled: true}, prometheusRule: {enabled: true}, dashboard: {enabled: true}}'
   echo streams:
   for number in {1..1000}; do

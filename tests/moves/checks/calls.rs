@@ -91,7 +91,15 @@ fn changed_key(process: &Process, site: Site, change: &PbKeyValue) {
         require!(world, is_copy, "{process:?} changed a key that clients use: {key}");
     }
     if world.side(site) == Side::Primary {
-        require!(world, world.history().is_failing_back, "{process:?} wrote to the primary: {key}");
+        // With sites, a switchover records its time in the primary before it freezes that.
+        let is_note = process.verb == Some(Verb::Switch)
+            && world.state().has_sites
+            && change.key == reserved::other_open_key(world.streams()[0]);
+        require!(
+            world,
+            is_note || world.history().is_failing_back,
+            "{process:?} wrote to the primary: {key}"
+        );
         return;
     }
     for stream in world.streams() {
@@ -114,11 +122,13 @@ fn raised_alarm(process: &Process, alarm: Alarm) {
     world.state().alarm_owners.entry(alarm.member).or_insert(process.id);
     let history = world.history();
     let is_permitted = match process.verb {
-        // Other tenants may still use a primary that only some keys have left.
-        Some(Verb::Failback { .. }) => world.scenario.streams == 1 || history.may_be_frozen(),
+        Some(Verb::Failback { .. }) => true,
         Some(Verb::Abort) => false,
         Some(_) => history.may_be_frozen(),
-        None => history.may_be_frozen() && !history.openings.is_empty(),
+        // With sites, an instance also freezes the old primary of an earlier, flat failover.
+        None => {
+            (history.may_be_frozen() || history.is_failing_back) && !history.openings.is_empty()
+        }
     };
     require!(world, is_permitted, "{process:?} froze the primary without permission");
     let is_rebuilt = history.afterwards == Some(Afterwards::Rebuilt);

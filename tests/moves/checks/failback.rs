@@ -1,4 +1,4 @@
-//! Checks `switch --back`. Until it has finished, `World::primary` is the old primary.
+//! Checks a rejoin. Until it has finished, `World::primary` is the old primary.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -69,30 +69,26 @@ pub(super) fn failed(process: &Process, error: &Fatal) {
     }
 }
 
-pub(super) fn succeeded(process: &Process, reports: &[RejoinReport]) {
+pub(super) fn succeeded(process: &Process, report: &RejoinReport) {
     let world = &process.world;
-    require!(world, reports.len() == world.streams().len(), "a failback omits a stream");
     leaves_only_saved_databases(world);
     let history = world.history();
     let is_unfrozen = world.primary().alarms.iter().all(|(member, _)| *member == MEMBER);
     require!(world, is_unfrozen || history.has_late_alarm, "rejoined, but with an alarm");
-    for RejoinReport { stream, revision, .. } in reports {
-        if let Some(flaw) = flaw_as_standby(&world.primary(), stream) {
-            require!(world, false, "rejoined, but the old primary {flaw}");
-        }
-        let is_guarded = has_key(&world.standby(), reserved::guard_key(stream));
-        require!(world, !is_guarded, "rejoined, but the guard is not released");
-        // An instance of the new direction may have continued already.
-        let copy = of_tenant(&world.primary().store.keys, stream);
-        let store = &world.standby().store;
-        let is_copy_of = |at| differences(&copy, &of_tenant(&store.keys_at(at), stream)).is_empty();
-        let is_copy = (revision.0..=store.revision).any(is_copy_of);
-        require!(world, is_copy, "rejoined, but the keys differ from the new primary's");
+    let RejoinReport { stream, revision, .. } = report;
+    if let Some(flaw) = flaw_as_standby(&world.primary(), stream) {
+        require!(world, false, "rejoined, but the old primary {flaw}");
     }
+    let is_guarded = has_key(&world.standby(), reserved::guard_key(stream));
+    require!(world, !is_guarded, "rejoined, but the guard is not released");
+    // An instance of the new direction may have continued already.
+    let copy = of_tenant(&world.primary().store.keys, stream);
+    let store = &world.standby().store;
+    let is_copy_of = |at| differences(&copy, &of_tenant(&store.keys_at(at), stream)).is_empty();
+    let is_copy = (revision.0..=store.revision).any(is_copy_of);
+    require!(world, is_copy, "rejoined, but the keys differ from the new primary's");
     if history.incidents.is_empty() {
-        let listed = reports
-            .iter()
-            .flat_map(|report| report.lost.written.iter().chain(&report.lost.deleted));
+        let listed = report.lost.written.iter().chain(&report.lost.deleted);
         let listed: BTreeSet<_> =
             listed.filter(|key| !is_lock(key) && !history.has_kept_stray(key)).cloned().collect();
         let lost = &history.lost_keys;
@@ -101,7 +97,7 @@ pub(super) fn succeeded(process: &Process, reports: &[RejoinReport]) {
             listed == *lost,
             "a failback lists the wrong losses: {listed:?}, not {lost:?}"
         );
-        let is_needed = reports.iter().any(|report| !report.lost.is_empty());
+        let is_needed = !report.lost.is_empty();
         require!(world, is_needed || files(world).is_empty(), "a failback leaves a needless file");
     }
 }

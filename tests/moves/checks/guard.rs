@@ -1,9 +1,8 @@
-//! Checks the instances after a move: what they do to the old primary, what their status says, and
-//! when they exit. docs/development/old-primary.md has the promises.
+//! Checks the instances after a move: what they do to the old primary, and what their status says.
+//! docs/development/old-primary.md has the promises.
 
 use std::time::Duration;
 
-use etcd_syncer_base::text::Side;
 use etcd_syncer_status::{OldPrimaryState, PromotionPage, Writability};
 use tokio::time::sleep;
 
@@ -92,10 +91,9 @@ fn shows_clients(world: &World, stream: &str, page: &PromotionPage) {
 }
 
 /// Called whenever an instance's status changes.
-pub(crate) fn status_changed(world: &World, name: Name, page: &PromotionPage) {
+pub(crate) fn status_changed(world: &World, page: &PromotionPage) {
     let history = world.history();
-    let is_current = world.side(name.primary) == Side::Primary;
-    if is_current && page.old_primary == OldPrimaryState::Writable {
+    if page.old_primary == OldPrimaryState::Writable {
         let is_quiet = history.commands == [Verb::Switch, Verb::FAILBACK]
             && history.afterwards.is_none()
             && world.scenario.has_no_faults();
@@ -105,36 +103,7 @@ pub(crate) fn status_changed(world: &World, name: Name, page: &PromotionPage) {
 
 /// Called when an instance exits by itself.
 pub(crate) fn exit(world: &World, name: Name) {
-    let history = &mut *world.history();
-    if world.side(name.primary) != Side::Primary || history.is_failing_back {
-        return;
-    }
-    let Some(opening) = history.openings.get(name.stream) else {
-        require!(world, !history.incidents.is_empty(), "an instance exited without a reason");
-        return;
-    };
-    require!(world, !world.scenario.instances_stay, "an instance exited instead of staying");
-    if history.is_primary_replaced() {
-        return;
-    }
-    let is_recent = history.revived_at.is_some_and(|at| at.elapsed() < reaction_time(world));
-    let primary = world.primary();
-    if (!primary.is_running || is_recent) && !history.must_stay_frozen(name.stream) {
-        history.left_unguarded.insert(name.stream);
-    }
-    if primary.is_running && !is_recent {
-        for lock in clients::locks(world).iter().filter(|lock| lock.stream == name.stream) {
-            // After an outage, naming an expired lock is all that the guard can do.
-            let is_named = history.were_instances_hindered() && history.has_warned_of(&lock.key);
-            let is_abandoned =
-                !is_named && lock.is_held_on_old_primary() && lock.taken_at < opening.at;
-            require!(world, !is_abandoned, "the guard exited while a client holds {}", lock.key);
-        }
-    }
-    if history.must_stay_frozen(name.stream) && !is_recent {
-        require!(world, primary.is_frozen(), "the guard exited before the old primary was frozen");
-        let can_unfreeze = primary.is_running && primary.version.starts_with("3.5.");
-        let is_early = can_unfreeze && !history.were_instances_hindered();
-        require!(world, !is_early, "the guard exited while a frozen etcd 3.5 runs");
-    }
+    let history = world.history();
+    require!(world, !history.openings.contains_key(name.stream), "an instance exited after a move");
+    require!(world, !history.incidents.is_empty(), "an instance exited without a reason");
 }

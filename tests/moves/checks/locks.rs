@@ -72,8 +72,7 @@ fn missing_lock(world: &World, lock: &Lock) {
     // From then on, another client can take the lock in the new primary.
     let free_at = expired_at(world, lock).unwrap_or(opening.at).max(opening.at);
     // The client was not using the old primary while the guard could have seen it.
-    let is_late = lock.taken_at > opening.at
-        || lock.habit == Habit::Stays && history.left_unguarded.contains(lock.stream);
+    let is_late = lock.taken_at > opening.at;
     if history.incidents.is_empty() && !is_late {
         let has_lost_session = lock.habit == Habit::Stays && lock.held_until <= free_at + GRACE;
         let has_timed_out = lock.held_until <= opening.at + GRACE;

@@ -26,7 +26,7 @@ pub(crate) fn check(process: &Process, outcome: &Outcome, was_alone: bool) {
     match outcome {
         Outcome::Moved(all) => reports::check(process, all),
         _ if !was_alone => {}
-        Outcome::Rejoined(all) => failback::succeeded(process, all),
+        Outcome::Rejoined(report) => failback::succeeded(process, report),
         Outcome::Failed(error) if process.is_failback() => failback::failed(process, error),
         Outcome::Failed(error) => {
             has_reason_to_fail(process);

@@ -140,10 +140,7 @@ pub(super) async fn status_is_true(world: &World) {
         match page.verdict.state {
             State::SplitBrain | State::RolesUndecided => true,
             State::Promoted if is_readable && !is_moving => !is_split,
-            _ => {
-                (!is_readable || is_moving)
-                    && !matches!(page.verdict.severity, Severity::Good | Severity::Calm)
-            }
+            _ => (!is_readable || is_moving) && page.verdict.severity != Severity::Good,
         }
     };
     let is_reported =

@@ -7,7 +7,7 @@ use etcd_syncer_attach::mark_standby;
 use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_base::text::Command;
 use etcd_syncer_command::sites::Surveyor;
-use etcd_syncer_config::Hook;
+use etcd_syncer_config::{Fencing, Hook};
 use etcd_syncer_moves::rejoin::{Learner as _, Rejoin, RejoinOptions};
 use etcd_syncer_moves::step_timings::FinishedStep;
 use etcd_syncer_moves::{AsIs, Clusters, Margins, Move, MoveKind};
@@ -64,7 +64,7 @@ impl Order {
             ["attach", _] => Verb::Attach,
             ["rejoin", _] => Verb::Rejoin,
             ["switch", "--abort", _] => Verb::Abort,
-            ["promote", "--fence-primary", _] => Verb::Promote,
+            ["promote", _] | ["promote", "--fence-primary", _] => Verb::Promote,
             ["promote", "--force", _] => Verb::Force,
             ["promote", .., "--accept-loss", _] => Verb::AcceptLoss,
             ["promote", "--as-is", _] => Verb::AsIs,
@@ -129,8 +129,7 @@ impl Order {
                 options.quiet_period = Duration::ZERO;
                 options.clock = clusters.clock;
                 options.learner = Some(Arc::new(ListedLearner::of(options.primary.clone())));
-                options.starts_replication = true;
-                let plan = Box::pin(Rejoin::check(options, false)).await?;
+                let plan = Box::pin(Rejoin::check(options)).await?;
                 sleep(hesitation).await;
                 Box::pin(plan.execute(show)).await.map(drop)
             }
@@ -159,7 +158,9 @@ impl Order {
         clusters.force =
             matches!(self.verb, Verb::Switch | Verb::Abort | Verb::Force | Verb::AcceptLoss);
         clusters.recovery.accepts_loss = self.verb == Verb::AcceptLoss;
-        clusters.handover.fences_primary = !matches!(self.verb, Verb::Switch | Verb::Abort);
+        if !matches!(self.verb, Verb::Switch | Verb::Abort) {
+            clusters.handover.fencing = Fencing::Always;
+        }
         clusters.handover.on_open = world.has_hooks.then(|| Hook {
             command: format!(": > '{}'", self.hook_file(world).display()),
             timeout: Duration::from_secs(10),

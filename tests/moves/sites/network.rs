@@ -81,7 +81,6 @@ impl Process {
             format!("--primary-endpoints={}", standby.other().url()),
             format!("--standby-endpoints={}", standby.url()),
             "--source=watch".to_owned(),
-            "--after-promotion=stay".to_owned(),
         ];
         let mut config = parse::<RunArgs>(&options).check().unwrap();
         self.connect_site(config.standby.as_mut().unwrap(), standby);
@@ -97,7 +96,7 @@ impl Process {
     fn connect_site(&self, config: &mut ClusterConfig, site: Site) {
         config.session = config.session.clone().with_network(Arc::new(self.clone()));
         config.connection_flags.site = Some(NamedSite {
-            topology: etcd_syncer_base::topology::Topology::SITES,
+            topology: etcd_syncer_base::topology::Topology::Pair,
             name: name(site).to_owned(),
             file: ConfigFile::default(),
         });

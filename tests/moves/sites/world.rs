@@ -100,7 +100,7 @@ impl World {
 }
 
 pub(super) fn name(site: Site) -> &'static str {
-    ["paris", "berlin"][site as usize]
+    site.name()
 }
 
 /// True for a standby that was set up at `site`, also during its promotion.

@@ -146,6 +146,36 @@ async fn only_a_misspelt_variable_is_refused() -> Result<()> {
     Ok(())
 }
 
+/// A file that repeats a default would keep it when a later release has a better one.
+#[tokio::test]
+async fn sample_config_shows_the_defaults_and_sets_none() -> Result<()> {
+    let plain = accepted(config(SAMPLE, &[], &[]).await?)?;
+    let is_unchanged = async |line: &str, replacement: &str| -> Result<bool> {
+        let changed = SAMPLE.replace(&format!("\n{line}\n"), &format!("\n{replacement}\n"));
+        let printed = config(changed, &[], &[]).await?;
+        Ok(printed.is_ok_and(|printed| values(&printed) == values(&plain)))
+    };
+    for line in SAMPLE.lines() {
+        let Some((key, _)) = line.trim_start().split_once(": ") else {
+            continue;
+        };
+        let Some(name) = key.strip_prefix('#') else {
+            ensure!(!is_unchanged(line, "").await?, "{line} is the default");
+            continue;
+        };
+        let mut defaults = plain.lines().filter(|setting| setting.ends_with("# default"));
+        let has_default = defaults.any(|setting| setting.starts_with(&format!("{name}: ")));
+        // The line of `archive-keep` is an example.
+        if has_default && name != "archive-keep" {
+            ensure!(
+                is_unchanged(line, &line.replacen('#', "", 1)).await?,
+                "{line} is not the default"
+            );
+        }
+    }
+    Ok(())
+}
+
 #[tokio::test]
 async fn sample_config_is_read_alike_in_any_encoding_or_line_ending() -> Result<()> {
     let plain = accepted(config(SAMPLE, &[], &[]).await?)?;
@@ -153,13 +183,12 @@ async fn sample_config_is_read_alike_in_any_encoding_or_line_ending() -> Result<
     let variants: [Vec<u8>; _] = [
         windows.encode_utf16().flat_map(u16::to_le_bytes).collect(),
         windows.encode_utf16().flat_map(u16::to_be_bytes).collect(),
-        SAMPLE.encode_utf16().flat_map(u16::to_le_bytes).collect(),
         windows.into(),
         SAMPLE.replace('\n', "\r").into(),
         SAMPLE.replace('\n', " \t\n\n").into(),
         SAMPLE.replace(":2379\n", ":2379,\n").into(),
         SAMPLE.replace("lib/etcd-syncer\n", "lib/etcd-syncer\u{a0}\n").into(),
-        SAMPLE.replace("batch-ops-max: 1000", "\"batch-ops-max\" : '1000'").into(),
+        SAMPLE.replace("#batch-ops-max: 1000", "\"batch-ops-max\" : '1000'").into(),
         // The output of `config` must itself be a valid configuration file.
         plain.clone().into(),
     ];
@@ -180,6 +209,7 @@ async fn config_file_error_is_reported_with_its_line() -> Result<()> {
         b"```",
         b"lock_ttl: 5s",
         b"# K\xf6ln",
+        b"#\0 \0U\0T\0F\0",
         b"\tlock-ttl: 5s",
         "lock-ttl:\u{a0}5s".as_bytes(),
         "data-dir: \u{201c}/x\u{201d}".as_bytes(),

@@ -1,4 +1,4 @@
-//! Tests how the binary handles wrong input that needs no cluster. `real/e2e/bad_input` has the
+//! Tests how the binary handles wrong input that needs no cluster. `program/e2e/bad_input` has the
 //! other cases.
 
 #![allow(

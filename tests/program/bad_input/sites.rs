@@ -11,10 +11,10 @@ advertise-peer-url: http://127.0.0.1:3
 sites:
   paris:
     endpoints: http://127.0.0.1:1
-    on-open: echo paris
+    on-open: open-paris
   berlin:
     endpoints: http://127.0.0.1:2
-    on-open: echo berlin
+    on-open: open-berlin
 lock-ttl: 7s
 ";
 
@@ -56,7 +56,7 @@ const MISTAKES: &[(usize, &str, usize, &str)] = &[
     (9, "include-prefix: /a", 9, "primary-*"),
     (9, "rewrite-prefix: /a=/b", 9, "primary-*"),
     (9, "shared: true", 9, "primary-*"),
-    (9, "after-promotion: exit", 9, "sites"),
+    (9, "on-new-history: copy", 9, "sites"),
 ];
 
 #[tokio::test]
@@ -90,8 +90,6 @@ async fn arguments_name_a_site_and_never_a_role() -> Result<()> {
         ("seed seed.db", "--to=berlin"),
         ("switch --to Berlin", "paris or berlin"),
         ("rejoin rome", "paris or berlin"),
-        ("switch --reverse", "--to"),
-        ("switch --back", "rejoin"),
         ("promote --to berlin --all-streams", "--all-streams"),
         ("config --standby-endpoints=127.0.0.1:2", "site"),
     ] {
@@ -116,13 +114,13 @@ async fn arguments_name_a_site_and_never_a_role() -> Result<()> {
 #[tokio::test]
 async fn other_spellings_and_the_output_of_config_mean_the_same() -> Result<()> {
     let printed = accepted(config(FILE, &[], &[]).await?)?;
-    let facts = ["sites:", "  paris:", "echo paris", "echo berlin", "fence-primary: true"];
+    let facts = ["sites:", "  paris:", "open-paris", "open-berlin", "fence-primary: true"];
     assert_contains_all(&printed, &facts)?;
     let windows = format!("\u{feff}{}", FILE.replace('\n', "\r\n"));
     let inline = FILE
         .replace("\n    endpoints", " {endpoints")
-        .replace("\n    on-open: echo paris", ", on-open: echo paris}")
-        .replace("\n    on-open: echo berlin", ", on-open: echo berlin}");
+        .replace("\n    on-open: open-paris", ", on-open: open-paris}")
+        .replace("\n    on-open: open-berlin", ", on-open: open-berlin}");
     let files: [Vec<u8>; 8] = [
         printed.clone().into(),
         windows.encode_utf16().flat_map(u16::to_le_bytes).collect(),

@@ -59,6 +59,7 @@ impl<'a> Scene<'a> {
             stream: "s".to_owned(),
             is_for_all_streams: false,
             peer_urls: PRINTED_URL.to_owned(),
+            fence_primary: None,
             config: None,
         };
     }
@@ -188,6 +189,11 @@ impl Scene<'_> {
     /// Runs the auth commands, then the commands printed by an instance whose user lacks the
     /// permissions for them.
     async fn users(&mut self) -> Result<()> {
+        self.client.user_add("own", "unknown", None).await?;
+        self.client.role_add("own").await?;
+        for command in ["etcdctl user delete NAME", "etcdctl role delete NAME"] {
+            self.run(command, &[("NAME", "own")]).await?;
+        }
         // The state after a promotion that could not set root's password.
         self.client.user_add("root", "unknown", None).await?;
         self.client.user_grant_role("root", "root").await?;

@@ -48,12 +48,7 @@ const ELSEWHERE: &[(&str, &str, &[&str])] = &[
     (
         "e2e/archive/kubernetes_objects.rs",
         "a_bad_release_is_readable_and_its_undo_starts_no_replaced_pod",
-        &[
-            "history --namespace",
-            "show",
-            "show --until-time",
-            "undo --namespace --until-revision --show-values",
-        ],
+        &["history --namespace", "show", "show --until-time"],
     ),
     (
         "e2e/archive/node_instances.rs",
@@ -76,7 +71,7 @@ const ELSEWHERE: &[(&str, &str, &[&str])] = &[
         "takeovers_leave_no_gap_once_the_killed_instance_is_back",
         &["archive", "archive --verify"],
     ),
-    ("e2e/check.rs", "check_members_reports_the_member_that_diverged", &["check --members"]),
+    ("e2e/setup/check.rs", "check_members_reports_the_member_that_diverged", &["check --members"]),
     (
         "e2e/sites/lost_sites.rs",
         "an_unfinished_rejoin_is_promoted_after_the_primary_was_emptied",
@@ -88,7 +83,7 @@ const ELSEWHERE: &[(&str, &str, &[&str])] = &[
         &["promote --hold"],
     ),
     (
-        "e2e/tenants.rs",
+        "e2e/setup/tenants.rs",
         "one_tenant_moves_into_a_cluster_whose_residents_keep_working",
         &["promote --force"],
     ),
@@ -118,28 +113,29 @@ const ELSEWHERE: &[(&str, &str, &[&str])] = &[
         &["run --source", "seed --source"],
     ),
     (
-        "e2e/attach.rs",
+        "e2e/setup/attach.rs",
         "mistakes_are_found_before_anything_is_changed",
         &["attach --dry-run", "detach --member"],
     ),
     (
-        "e2e/attach.rs",
+        "e2e/setup/attach.rs",
         "attach_accepts_an_instance_that_waits_at_another_url_of_the_learner",
         &["attach --replica-peer-urls"],
     ),
+    ("e2e/moves/round_trip.rs", "clients_move_to_the_standby_and_fail_back", &["promote --forget"]),
     (
-        "e2e/failback.rs",
-        "clients_move_to_the_standby_and_fail_back",
-        &["promote --forget", "switch --back"],
-    ),
-    (
-        "e2e/old_primary.rs",
-        "a_lost_primary_that_returns_is_reported_and_frozen_only_on_request",
+        "e2e/moves/old_primary.rs",
+        "a_lost_primary_that_returns_is_only_reported_while_fencing_is_off",
         &["promote --fence-primary"],
     ),
-    ("e2e/check.rs", "writes_of_other_clients_are_repaired", &["check --repair"]),
     (
-        "e2e/recover_writes.rs",
+        "e2e/moves/old_primary.rs",
+        "a_deletion_of_all_keys_does_not_end_the_guard",
+        &["promote --as-is --fence-primary"],
+    ),
+    ("e2e/setup/check.rs", "writes_of_other_clients_are_repaired", &["check --repair"]),
+    (
+        "e2e/moves/recover_writes.rs",
         "missing_writes_are_recovered_from_data_directories",
         &["promote --data-dir"],
     ),
@@ -158,14 +154,9 @@ const ELSEWHERE: &[(&str, &str, &[&str])] = &[
         "replay_stops_at_a_point_in_time",
         &["replay --data-dir --until-revision"],
     ),
+    ("e2e/setup/attach.rs", "a_second_instance_needs_only_its_own_url", &["attach --yes"]),
     (
-        "e2e/flat_failback.rs",
-        "a_flat_file_fails_back_as_the_reference_says",
-        &["switch --back --reverse", "run --reverse", "switch --reverse", "detach --reverse"],
-    ),
-    ("e2e/attach.rs", "a_second_instance_needs_only_its_own_url", &["attach --yes"]),
-    (
-        "e2e/secured.rs",
+        "e2e/setup/secured.rs",
         "the_status_address_speaks_tls_if_it_has_a_certificate",
         &["status --cacert"],
     ),

@@ -40,8 +40,7 @@ const VALUES: &[(&str, &str)] = &[
 const OTHERS: &[(&str, &str)] = &[
     // These are printed only without a file with `sites`.
     ("src/cli/seed/next_steps.rs", "run --s"),
-    ("src/moves/cli/switch_back.rs", "switch"),
-    ("src/moves/context/streams.rs", "switch --back"),
+    ("src/moves/cli/way_back.rs", "rejoin"),
     ("src/moves/context/streams.rs", "replay"),
     ("src/source/zookeeper/session.rs", "check"),
     // This one needs a third cluster: see `e2e::sites::move_preflight`.
@@ -56,7 +55,7 @@ fn connections(sites: &NamedSites) -> Connections {
     {
         flags.endpoints = vec![name.to_owned()];
         flags.site = Some(NamedSite {
-            topology: etcd_syncer_base::topology::Topology::SITES,
+            topology: etcd_syncer_base::topology::Topology::Pair,
             name: name.to_owned(),
             file: ConfigFile { path: sites.path("instance-0.yaml"), ..ConfigFile::default() },
         });

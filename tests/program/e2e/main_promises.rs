@@ -6,11 +6,13 @@ use anyhow::Result;
 use etcd_syncer_harness::{Archive, Login, Version, on};
 
 use super::archive::{restore, undo};
+use super::faults::resume;
+use super::moves::switch;
 use super::replay::saved;
+use super::replication::{aligned, differential, leases, snapshot_install, users};
+use super::setup::secured;
 use super::sites::lost_sites;
-use super::{
-    aligned, differential, leases, resume, secured, snapshot_install, switch, users, watch,
-};
+use super::watch;
 
 /// `make test` selects the version that it has found instead.
 const VERSION: &[Version] = &[Version::V3_5];

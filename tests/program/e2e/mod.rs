@@ -1,66 +1,17 @@
-//! End-to-end tests, which run the etcd-syncer binary between real etcd clusters. Each module
-//! covers one command, feature or kind of failure. `watch`, `zookeeper` and `replay` cover the
-//! sources other than raft, and `bad_input` covers misconfiguration.
+//! End-to-end tests, which run the etcd-syncer binary between real etcd clusters. `setup`,
+//! `replication`, `faults` and `moves` follow the life of a stream. `watch`, `zookeeper` and
+//! `replay` cover the sources other than raft, and `bad_input` covers misconfiguration.
 
-mod aligned;
 mod archive;
-mod attach;
-mod backlog;
 mod bad_input;
-mod chains;
-mod check;
-mod client_revisions;
-mod differential;
-mod emptied_standby;
-mod failback;
-mod failback_safety;
-mod flat_failback;
-mod halts;
-mod haproxy;
-mod in_sync;
-mod interrupted_moves;
+mod faults;
 mod kubernetes_undo;
-mod large_databases;
-mod largest_requests;
-mod leases;
-mod lock_waiters;
-mod lost_backlog;
 mod main_promises;
-mod many_leases;
-mod member_changes;
-mod mvcc_history;
-mod old_primary;
-mod ordered_writes;
+mod moves;
 mod packed_snapshots;
-mod peer_port;
-mod primary_impact;
-mod primary_in_doubt;
-mod primary_upgrade;
-mod promises_by_mode;
-mod promote;
-mod promote_safety;
-mod recover_writes;
 mod replay;
-mod restored_primary;
-mod resume;
-mod scope;
-mod secured;
-mod seed;
+mod replication;
+mod setup;
 mod sites;
-mod skipped_revisions;
-mod snapshot_install;
-mod split_brain;
-mod stray_writes;
-mod suggested_commands;
-mod switch;
-mod tenants;
-mod two_instances;
-mod uncertain_entries;
-mod unknown_patch;
-mod unusual_input;
-mod unusual_layouts;
-mod users;
-mod verdict;
-mod voter;
 mod watch;
 mod zookeeper;

@@ -32,12 +32,15 @@ restores() {
 # The command that `history` prints works in the same shell.
 restores_as_printed() {
   etcdctl snapshot save now.db
-  eval "$(etcd-syncer history --snapshot now.db --prefix /app/ | grep '^ *etcd-syncer undo --deletions' | tail -n 1)"
+  eval "$(etcd-syncer history --snapshot now.db --prefix /app/ | grep '^ *etcd-syncer undo --until-revision' | tail -n 1)"
 }
 restores restores_as_printed
 
 etcdctl del /app/c
+# That request returns once the deletion is in the database file.
+etcdctl snapshot save flushed.db
 page README.md
+replace /var/lib/etcd default.etcd
 run_section "Get deleted keys back, without any setup"
 prints saved etcdctl get /app/c
 
@@ -59,8 +62,22 @@ restores type_password
 prints "needs --primary-cacert" "${undo[@]}" --primary-endpoints $url
 prints "primary-endpoints is missing" "${undo[@]}" --primary-endpoints=
 echo "primary-endpoints: $url" > /etc/etcd-syncer.yaml
-prints "ETCDCTL_ENDPOINTS is not read" "${undo[@]}"
+prints "needs --primary-cacert" "${undo[@]}"
 restores "${undo[@]}" --endpoints $url
+
+# If a file that the command does not name has another cluster, neither is written.
+(unset "${!ETCDCTL_@}" && start_site berlin)
+echo "primary-endpoints: http://10.1.0.1:2379" | tee other.yaml > /etc/etcd-syncer.yaml
+in_berlin() { env -i PATH="$PATH" etcdctl --endpoints http://10.1.0.1:2379 "$@"; }
+etcdctl del /app/c
+prints "pass --config=/etc/etcd-syncer.yaml" "${undo[@]}" --yes
+prints "unset ETCD_SYNCER_CONFIG" env ETCD_SYNCER_CONFIG=other.yaml "${undo[@]}" --yes
+prints "may name different clusters" etcd-syncer config
+test -z "$(etcdctl get /app/c)$(in_berlin get /app/c)"
+restores "${undo[@]}" --endpoints="$ETCDCTL_ENDPOINTS"
+"${undo[@]}" --config=/etc/etcd-syncer.yaml --yes
+prints saved in_berlin get /app/c
+in_berlin del /app/c
 rm /etc/etcd-syncer.yaml
 
 # Errors use the names that the operator knows.
@@ -69,10 +86,13 @@ prints "Continuing without a cluster" env -u ETCDCTL_CACERT etcd-syncer history 
 prints "pass --primary-endpoints or --standby-endpoints" etcd-syncer switch --endpoints $url
 prints "does not read ETCDCTL_ENDPOINTS" etcd-syncer attach
 prints "/etc/etcd-syncer.yaml does not exist" etcd-syncer run
-prints "pass 2026-03-01T14:05:00\+01:00" env TZ=CET-1 etcd-syncer show /app/c --until "2026-03-01 14:05"
+prints "its offset from UTC" etcd-syncer show /app/c --until "2026-03-01 14:05"
 
-# The one cluster of `replay` is the standby.
 unset "${!ETCDCTL_@}"
-start_site berlin
-ETCDCTL_ENDPOINTS=http://10.1.0.1:2379 etcd-syncer replay --snapshot nightly.db.gz
-prints saved at_site berlin get /app/c
+# The one cluster of `replay` is the standby, which the variable alone never selects.
+replay=(etcd-syncer replay --snapshot nightly.db.gz)
+prints "never selects a standby" env ETCDCTL_ENDPOINTS=http://10.1.0.1:2379 "${replay[@]}"
+test -z "$(at_site berlin get /app/c)"
+prints "open to anyone" "${replay[@]}" --endpoints http://10.1.0.1:2379
+"${replay[@]}" --endpoints http://10.1.0.1:2379 --user etcd-syncer:secret
+prints saved at_site berlin --user etcd-syncer:secret get /app/c

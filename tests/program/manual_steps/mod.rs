@@ -39,6 +39,7 @@ scenarios! {
     service_registry needs "tests/tools/zookeeper/install.sh 3.9",
     runbooks_moves,
     runbooks_losses,
+    runbooks_kubernetes needs "tests/kubernetes/control-plane.sh",
     runbooks_alerts,
     damaged_member,
     damaged_member_with_standby,

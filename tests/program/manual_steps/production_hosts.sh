@@ -155,8 +155,7 @@ renew_as_listed() {
 start_service() {
   local prefix
   read -ra prefix < <(as_user etcd-syncer)
-  "${prefix[@]}" etcd-syncer run --config /etc/etcd-syncer.yaml \
-    --after-promotion stay >> "$top/etcd-syncer.log" 2>&1 &
+  "${prefix[@]}" etcd-syncer run --config /etc/etcd-syncer.yaml >> "$top/etcd-syncer.log" 2>&1 &
   pids[etcd-syncer]=$!
 }
 

@@ -24,7 +24,9 @@ wait_archived 9
 run_block "etcd-syncer show"
 at_site paris snapshot save nightly.db
 at_site paris del /app/c
-run_block "snapshot save now.db"
+at_site paris snapshot save flushed.db
+replace /var/lib/etcd/member paris.etcd/member
+run_block "snap/db now.db"
 run_section "From a snapshot file"
 
 page deploy/runbooks/archive-stale.md

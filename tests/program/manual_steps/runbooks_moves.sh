@@ -98,6 +98,6 @@ etcd-syncer archive --json | jq -e '.gaps == []'
 # A failover without the file, with the options that its runbook lists.
 kill_site berlin
 ETCD_SYNCER_CONFIG="" etcd-syncer promote --standby-endpoints http://10.0.0.1:2379 \
-  --primary-endpoints http://10.1.0.1:2379 --fence-primary --archive "file://$top/archive" 2>&1
+  --primary-endpoints http://10.1.0.1:2379 --archive "file://$top/archive" 2>&1
 start_site berlin
 eventually prints "corrupt cluster" at_site berlin put /late value

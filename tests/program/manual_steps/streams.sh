@@ -29,7 +29,7 @@ at_site paris user grant-role blue blue
 
 page docs/guides/multiple-streams.md
 flat_file rome 2391 > blue.yaml
-sed -n '/^source: watch/,/^fence-primary/p' "$REPOSITORY/docs/guides/multiple-streams.md" \
+sed -n '/^source: watch/,/^compaction/p' "$REPOSITORY/docs/guides/multiple-streams.md" \
   >> blue.yaml
 export ETCD_SYNCER_CONFIG=blue.yaml
 run_block "attach --dry-run"
@@ -41,7 +41,7 @@ run_block "promote --force"
 replace "etcdctl --user root" "at_site rome"
 run_block "blue readwrite /blue/"
 prints value at_site rome get /blue/key
-kill "$syncer_pid" || true # The instance may have exited after the promotion.
+kill "$syncer_pid"
 at_site paris del --prefix /blue/
 
 start_site berlin --max-request-bytes 10485760 --max-txn-ops 1024

@@ -80,7 +80,11 @@ pub(crate) fn differences(
         found.push("etcd-syncer's user lacks role root".to_owned());
     }
     let a = roles(primary, Some(reported));
-    let b = roles(standby, None);
+    let mut b = roles(standby, None);
+    // etcd cannot delete role root while auth is enabled.
+    if standby.enabled && !a.contains_key("root") {
+        b.remove("root");
+    }
     each(&mut found, "role", &a, &b);
     if primary.enabled != standby.enabled {
         found.push(format!("auth: primary {}, standby {}", primary.enabled, standby.enabled));

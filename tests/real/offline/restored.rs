@@ -6,7 +6,7 @@ use std::path::Path;
 use anyhow::{Context, Result, ensure};
 use etcd_syncer_base::etcd::ids::RaftIndex;
 use etcd_syncer_harness::{Capture as _, Cluster, Version, Workload, on};
-use etcd_syncer_source::files::offline::{MemberDir, Recovery, RecoveryError};
+use etcd_syncer_source::files::offline::{MemberDir, Recovery, ResumeError};
 use serde_json::Value;
 
 use super::dump_wal::{dump, dump_json};
@@ -65,7 +65,10 @@ async fn check(version: Version) -> Result<()> {
     let found = Recovery::of(vec![MemberDir::open(&restored)?])?;
     ensure!(found.bound() == RaftIndex(1));
     let refused = found.entries_after(&empty_checkpoint(found.cluster())).err();
-    ensure!(matches!(refused, Some(RecoveryError::Restored { .. })), "{refused:?}");
+    ensure!(
+        matches!(&refused, Some(ResumeError::NeedsDatabase(why)) if why.contains("was restored")),
+        "{refused:?}"
+    );
     let members = found.dirs()[0].membership_at(RaftIndex(1))?;
     let members = members.context("no members")?;
     let members: Vec<_> = members.members().collect();

@@ -4,9 +4,9 @@
 use anyhow::{Context, Result, ensure};
 use etcd_client::CompactionOptions;
 use etcd_syncer_base::etcd::wal::WalEnd;
+use etcd_syncer_base::exit::{Cause, Fatal};
 use etcd_syncer_harness::{Cluster, PATIENCE, Version, Workload, eventually, http_get, on};
-use etcd_syncer_model::snapshot::FileError;
-use etcd_syncer_source::files::offline::{CommitEvidence, RecoveryError};
+use etcd_syncer_source::files::offline::CommitEvidence;
 
 use super::content::Content;
 use super::load::kill_under_load;
@@ -125,8 +125,10 @@ async fn wal_written_by_every_etcd_version_is_read() -> Result<()> {
 async fn data_directory_of_a_running_member_is_refused() -> Result<()> {
     let cluster = Cluster::builder(Version::V3_6).start().await?;
     let error = recovery(&cluster, &[0]).err().context("no error")?;
-    let is_in_use =
-        matches!(error.downcast_ref(), Some(RecoveryError::DatabaseFile(FileError::InUse(_))));
-    ensure!(is_in_use, "{error:?}");
+    let error: Fatal = error.downcast()?;
+    ensure!(
+        (error.cause, error.message.id()) == (Cause::DataDir, Some("database-in-use")),
+        "{error}"
+    );
     Ok(())
 }

@@ -3,8 +3,9 @@
 
 use anyhow::{Context, Result, ensure};
 use etcd_syncer_base::etcd::wal::{self, Wal};
+use etcd_syncer_base::exit::{Cause, Fatal};
 use etcd_syncer_harness::{Cluster, Version, Workload, clusters, kill_with_uncommitted_puts, on};
-use etcd_syncer_source::files::offline::{CommitEvidence, Recovery, RecoveryError};
+use etcd_syncer_source::files::offline::{CommitEvidence, Recovery};
 
 use super::content::Content;
 use super::load::kill_under_load;
@@ -129,12 +130,14 @@ async fn mismatched_data_directories_are_refused() -> Result<()> {
         Ok(etcd_syncer_source::files::offline::MemberDir::open(cluster.data_dir(0)?)?)
     };
     let foreign = Recovery::of(vec![open(&one)?, open(&other)?]);
-    ensure!(matches!(foreign, Err(RecoveryError::OtherCluster { .. })));
+    let kind = |error: Fatal| (error.cause, error.message.id());
+    let other_cluster = Some((Cause::ClusterMismatch, Some("data-dir-of-another-cluster")));
+    ensure!(foreign.err().map(kind) == other_cluster);
     let twice = Recovery::of(vec![open(&one)?, open(&one)?]);
-    ensure!(matches!(twice, Err(RecoveryError::SameMember { .. })));
-    ensure!(matches!(Recovery::of(vec![]), Err(RecoveryError::NoDirectory)));
+    ensure!(twice.err().map(kind) == Some((Cause::Failed, Some("same-member-twice"))));
+    ensure!(Recovery::of(vec![]).err().map(kind) == Some((Cause::Usage, None)));
     let found = recovery(&one, &[0])?;
     let foreign = super::empty_checkpoint(etcd_syncer_base::etcd::ids::ClusterId(1));
-    ensure!(matches!(found.entries_after(&foreign), Err(RecoveryError::OtherCluster { .. })));
+    ensure!(found.entries_after(&foreign).err().map(Fatal::from).map(kind) == other_cluster);
     Ok(())
 }

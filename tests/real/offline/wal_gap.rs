@@ -1,9 +1,9 @@
 //! Tests recovery from a member whose WAL has a gap because it received a snapshot.
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use etcd_syncer_base::etcd::ids::{MemberId, RaftIndex};
 use etcd_syncer_harness::{Cluster, Version, Workload, on};
-use etcd_syncer_source::files::offline::RecoveryError;
+use etcd_syncer_source::files::offline::ResumeError;
 
 use super::{empty_checkpoint, recovery};
 
@@ -40,7 +40,8 @@ async fn lagging(version: Version) -> Result<()> {
     // The member cannot provide entries from the start of the log, but can from the end of the gap.
     let mut checkpoint = empty_checkpoint(alone.cluster());
     let missing = alone.entries_after(&checkpoint).err();
-    ensure!(matches!(missing, Some(RecoveryError::NotHeld { .. })), "{missing:?}");
+    let Some(ResumeError::NeedsDatabase(why)) = missing else { bail!("{missing:?}") };
+    ensure!(why.id() == Some("entry-not-in-logs"), "{why}");
     checkpoint.index = gaps[0].last;
     checkpoint.term = dir.wal().term_of(gaps[0].last).context("no term")?;
     let entries = alone.entries_after(&checkpoint)?.collect::<Result<Vec<_>, _>>()?;
@@ -59,7 +60,7 @@ async fn lagging(version: Version) -> Result<()> {
     let mut ahead = checkpoint;
     ahead.index = RaftIndex(alone.bound().0 + 1);
     ahead.voters = vec![MemberId(1)];
-    ensure!(matches!(alone.entries_after(&ahead), Err(RecoveryError::NothingNew { .. })));
+    ensure!(matches!(alone.entries_after(&ahead), Err(ResumeError::NothingNew { .. })));
     Ok(())
 }
 

@@ -12,8 +12,7 @@ use serde_json::Value;
 
 pub(crate) use self::clients::Clients;
 use etcd_syncer_harness::{
-    Cluster, Login, Pair, Syncer, Version, as_strs, attach_within, clusters, eventually,
-    primary_args, report, seed,
+    Cluster, Login, Site, SitesFile, Source, Version, clusters, eventually, seed,
 };
 
 use self::clients::{JUDGE, Verdict};
@@ -44,18 +43,17 @@ enum Disturbance {
     Pause,
 }
 
-/// The sequence of moves for one pair of clusters. Each move but the first follows a `switch
-/// --back`.
+/// The sequence of moves for one pair of clusters. Each move but the first follows a rejoin.
 const TOUR: [Move; 4] = [Move::Switch, Move::Switch, Move::Promote, Move::Switch];
 const DISTURBANCES: [Disturbance; 2] = [Disturbance::Burst, Disturbance::Pause];
 
-/// A pair with recording clients.
+/// Two sites with recording clients.
 struct Recording {
     clients: Clients,
-    /// The stopped instance for the opposite direction, once that direction has been used.
-    reverse: Option<Syncer>,
-    pair: Pair,
-    writes: Writes,
+    sites: SitesFile,
+    primary: Cluster,
+    standby: Cluster,
+    standby_site: Site,
     pause: Duration,
 }
 
@@ -67,19 +65,12 @@ enum Writes {
 }
 
 impl Writes {
-    fn args(self, standby: &Cluster) -> Result<Vec<String>> {
+    fn option(self) -> &'static str {
         match self {
-            Self::Ordered => standby.ordered_args(),
-            Self::ClientApi => Ok(Vec::new()),
+            Self::Ordered => "ordered-writes: auto",
+            Self::ClientApi => "ordered-writes: off",
         }
     }
-}
-
-/// Attaches an instance with etcd-syncer's default `--exact-replay-max`.
-async fn attach(primary: &Cluster, standby: &Cluster, writes: Writes) -> Result<Syncer> {
-    let builder = Syncer::builder(primary, standby)?.default_replay_limit();
-    let attaching = attach_within(primary, builder.args(writes.args(standby)?), SOON);
-    Ok(attaching.await?.0)
 }
 
 impl Recording {
@@ -100,53 +91,46 @@ impl Recording {
         let (mut primary, mut standby) = clusters(cluster(), cluster()).await?;
         primary.use_real_margins();
         standby.use_real_margins();
-        let mut clients = Clients::connect(&primary, &mut standby, version).await?;
+        let clients = Clients::connect(&primary, &mut standby, version).await?;
         if is_seeded {
             primary.client().await?.put("first", "", None).await?;
             seed(&primary, &mut standby, &[]).await?;
         }
-        let syncer = Box::pin(attach(&primary, &standby, writes)).await?;
-        clients.begin_paced(pause).await?;
-        Ok(Self { clients, reverse: None, writes, pause, pair: Pair { syncer, primary, standby } })
+        let sites = SitesFile::write(&primary, &standby, Source::Raft, writes.option())?;
+        sites.invocation().run("attach --yes --to berlin").await?;
+        let sites = sites.started()?;
+        let mut recording =
+            Self { clients, sites, primary, standby, standby_site: Site::Berlin, pause };
+        recording.wait_in_sync().await?;
+        recording.clients.begin_paced(pause).await?;
+        Ok(recording)
     }
 
-    async fn run(&self, subcommand: &str, args: &[&str]) -> Result<Value> {
-        let Pair { primary, standby, .. } = &self.pair;
-        let more = [primary_args(primary)?, self.writes.args(standby)?].concat();
-        let args = [&["--yes"], args, &as_strs(&more)].concat();
-        report(subcommand, standby, &args).await
+    async fn wait_in_sync(&self) -> Result<()> {
+        tokio::time::timeout(SOON, self.sites.invocation().run("status --wait")).await?.map(drop)
     }
 
     /// Makes the old primary the standby, under load. With `compacts`, the new primary
     /// first loses the history that the old one lacks.
     async fn reverse_direction(&mut self, compacts: bool) -> Result<()> {
-        self.pair.syncer.kill()?;
-        std::mem::swap(&mut self.pair.primary, &mut self.pair.standby);
+        self.standby_site = self.standby_site.other();
+        std::mem::swap(&mut self.primary, &mut self.standby);
         self.clients.begin_paced(self.pause).await?;
         if compacts {
             tokio::time::sleep(Duration::from_secs(1)).await;
-            compact(&mut self.clients, &self.pair.primary).await?;
+            compact(&mut self.clients, &self.primary).await?;
         }
-        let directory = tempfile::tempdir()?;
-        let dir = format!("--dir={}", directory.path().display());
-        self.run("switch", &["--back", &dir]).await?;
-        let next = match self.reverse.take() {
-            Some(mut syncer) => syncer.respawn().map(|()| syncer)?,
-            None => Box::pin(attach(&self.pair.primary, &self.pair.standby, self.writes)).await?,
-        };
-        self.reverse = Some(std::mem::replace(&mut self.pair.syncer, next));
-        Ok(())
+        self.sites.rejoin(self.standby_site, &["--yes"]).await.map(drop)
     }
 
     async fn disturb(&mut self, disturbance: Disturbance) -> Result<()> {
-        let in_sync = |status: &Value| status["not_in_sync"].is_null();
-        self.pair.syncer.wait_status("in sync", SOON, in_sync).await?;
+        self.wait_in_sync().await?;
         match disturbance {
             Disturbance::Burst => self.clients.burst().await,
             Disturbance::Pause => {
-                self.pair.standby.pause(0)?;
+                self.standby.pause(0)?;
                 tokio::time::sleep(outage_duration(sized(PAUSE_SECONDS, 10))?).await;
-                self.pair.standby.resume(0)
+                self.standby.resume(0)
             }
         }
     }
@@ -156,12 +140,13 @@ impl Recording {
     async fn perform(&mut self, kind: Move) -> Result<(Value, u32)> {
         let subcommand = match kind {
             Move::Switch => "switch",
-            Move::Promote => self.pair.primary.kill(0).map(|()| "promote")?,
+            Move::Promote => self.primary.kill(0).map(|()| "promote")?,
         };
         let mut attempts = 0;
         let promoted = eventually("the standby is promoted", SOON, async || {
             attempts += 1;
-            self.run(subcommand, &[]).await
+            let words = format!("{subcommand} --yes --json --to {}", self.standby_site);
+            Ok(serde_json::from_str(&self.sites.invocation().run(&words).await?)?)
         });
         Ok((promoted.await?, attempts))
     }
@@ -169,10 +154,14 @@ impl Recording {
     /// Moves the clients to the promoted standby, and checks their recorded history.
     async fn judge(&mut self, kind: Move, report: &Value) -> Result<Verdict> {
         let is_lost = matches!(kind, Move::Promote);
-        self.clients.move_to(&self.pair.standby, report, is_lost).await?;
+        self.clients.move_to(&self.standby, report, is_lost).await?;
         if is_lost {
             // The checker needs to read the old primary's history.
-            self.pair.primary.restart(0).await?;
+            self.primary.spawn(0)?;
+            eventually("the old primary serves reads", SOON, async || {
+                Ok(self.primary.client().await?.get("any", None).await?)
+            })
+            .await?;
         }
         self.clients.verdict().await
     }
@@ -233,7 +222,7 @@ async fn clients_see_a_consistent_history_across_compactions() -> Result<()> {
         }
         tokio::time::sleep(Duration::from_secs(2)).await;
         if number % 2 == 0 {
-            compact(&mut recording.clients, &recording.pair.primary).await?;
+            compact(&mut recording.clients, &recording.primary).await?;
         }
         let (report, attempts) = recording.perform(Move::Switch).await?;
         let verdict = recording.judge(Move::Switch, &report).await?;
@@ -278,7 +267,7 @@ async fn a_dropped_write_is_found() -> Result<()> {
         tokio::time::sleep(Duration::from_secs(3)).await;
         let (report, _) = recording.perform(Move::Switch).await?;
         if dropped == 1 {
-            drop_last_write(&recording.pair.primary, &recording.pair.standby).await?;
+            drop_last_write(&recording.primary, &recording.standby).await?;
         }
         let verdict = recording.judge(Move::Switch, &report).await?;
         println!("{dropped} dropped on purpose: {verdict:?}");

@@ -1,13 +1,11 @@
-//! Tests upgrades from an earlier release of etcd-syncer under load: with many leases, with both
-//! releases running at once, and to a file with `sites`. These tests need the old binary, so they
-//! run only on request:
+//! Tests upgrades from an earlier release of etcd-syncer under load: with both releases running at
+//! once, and to a file with `sites`. These tests need the old binary, so they run only on request:
 //!
 //! ```sh
 //! ETCD_SYNCER_TEST_OLD_BINARY=/path/to/etcd-syncer \
 //!   cargo test --release --test soak released:: -- --ignored --test-threads=1 --nocapture
 //! ```
 
-mod leases;
 mod mixed_releases;
 mod named_sites;
 

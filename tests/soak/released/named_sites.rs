@@ -3,46 +3,25 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use etcd_syncer_harness::Direction::{self, Forward, Reverse};
-use etcd_syncer_harness::{Installation, Version, key_differences, read_keys};
+use etcd_syncer_harness::Direction::{Forward, Reverse};
+use etcd_syncer_harness::{Installation, PATIENCE, Process, Version, key_differences, read_keys};
 
 use super::{Writers, old_binary};
 
 const PAUSES: usize = 7;
 const LOAD_BEFORE_SWITCHOVER: Duration = Duration::from_secs(3);
 
-/// Changes the file to the peer URL and the data directory of the reversed instance.
-async fn take_over_reversed_instance(pair: &Installation) -> Result<()> {
-    let members = pair.b.member_list().await?;
-    let learner = members.iter().find(|member| member.is_learner());
-    let url = &learner.context("no learner")?.peer_urls()[0];
-    pair.edit_file(|text| {
-        let text = text.replace("data-dir: data", "data-dir: data/reverse");
-        let others = text.lines().filter(|line| !line.starts_with("advertise-peer-url"));
-        format!("advertise-peer-url: {url}\n{}", Vec::from_iter(others).join("\n"))
-    })
-}
-
-async fn adopt(direction: Direction) -> Result<()> {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs ETCD_SYNCER_TEST_OLD_BINARY"]
+async fn a_forward_stream_adopts_sites_without_a_new_copy() -> Result<()> {
     let mut pair = Box::pin(Installation::production_of(&old_binary()?, Version::V3_6)).await?;
-    if direction == Reverse {
-        pair.run(Forward, "switch --yes").await?;
-        pair.run(Reverse, "switch --back --yes").await?;
-        pair.start_instance(Reverse)?;
-    }
-    pair.wait_replicating(direction).await?;
+    pair.wait_replicating(Forward).await?;
 
-    let writers = Writers::start(pair.primary(direction)).await?;
-    pair.stop_instance(Reverse).await?;
+    let writers = Writers::start(&pair.a).await?;
     pair.stop_instance(Forward).await?;
     pair.upgrade();
-    std::fs::copy(pair.directory().join("etcd-syncer.yaml"), pair.directory().join("flat.yaml"))?;
-    if direction == Reverse {
-        take_over_reversed_instance(&pair).await?;
-    }
     let logged = pair.log(Forward).len();
     pair.adopt_sites()?;
-    // From here on, `Forward` only means that no command gets --reverse.
     pair.start_instance(Forward)?;
     pair.wait_status(Forward).await?;
     ensure!(writers.stop().await? > 0);
@@ -50,34 +29,51 @@ async fn adopt(direction: Direction) -> Result<()> {
     let log = &pair.log(Forward)[logged..];
     ensure!(!log.contains("snapshot-installed"), "{log}");
 
-    let (_, before) = read_keys(&pair.primary(direction).client().await?).await?;
-    let mut moves = [("b", "a"), ("a", "b")];
-    if direction == Reverse {
-        pair.run(Forward, "detach --yes --config=flat.yaml").await?;
-        moves.reverse();
-    }
-    for (to, from) in moves {
+    let (_, before) = read_keys(&pair.a.client().await?).await?;
+    for (to, from) in [("b", "a"), ("a", "b")] {
         pair.run(Forward, &format!("switch --yes --to {to}")).await?;
         pair.run(Forward, &format!("rejoin --yes {from}")).await?;
         pair.wait_status(Forward).await?;
         pair.run(Forward, "check").await?;
     }
-    let (_, after) = read_keys(&pair.primary(direction).client().await?).await?;
+    let (_, after) = read_keys(&pair.a.client().await?).await?;
     let differences = key_differences(&before, &after);
     ensure!(differences.is_empty(), "{differences:?}");
     Ok(())
 }
 
+/// The changelog's step for an instance that runs with `--reverse`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs ETCD_SYNCER_TEST_OLD_BINARY"]
-async fn a_forward_stream_adopts_sites_without_a_new_copy() -> Result<()> {
-    Box::pin(adopt(Forward)).await
+async fn a_reversed_stream_adopts_sites_without_a_new_copy() -> Result<()> {
+    let mut pair = Box::pin(Installation::production_of(&old_binary()?, Version::V3_6)).await?;
+    pair.run(Forward, "switch --yes").await?;
+    pair.run(Forward, "switch --back --reverse --yes").await?;
+    let mut run = std::process::Command::new(old_binary()?);
+    run.args(["run", "--reverse", "--config=etcd-syncer.yaml"]).current_dir(pair.directory());
+    let mut reversed = Process::spawn("reversed", run, &pair.directory().join("reversed.log"))?;
+    tokio::time::timeout(PATIENCE, pair.run(Forward, "status --reverse --wait")).await??;
+    reversed.terminate(PATIENCE).await?;
+    pair.run(Forward, "detach --reverse --yes").await?;
+
+    pair.stop_instance(Forward).await?;
+    pair.upgrade();
+    pair.adopt_sites()?;
+    pair.start_instance(Reverse)?;
+    let report = pair.run(Reverse, "rejoin --yes --json a").await?;
+    ensure!(serde_json::from_str::<serde_json::Value>(&report)?["keys_written"] == 0, "{report}");
+    pair.wait_replicating(Reverse).await?;
+    pair.run(Reverse, "switch --yes --to a").await?;
+    pair.run(Forward, "rejoin --yes b").await?;
+    pair.wait_replicating(Forward).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs ETCD_SYNCER_TEST_OLD_BINARY"]
-async fn a_reversed_stream_adopts_sites_without_a_new_copy() -> Result<()> {
-    Box::pin(adopt(Reverse)).await
+async fn a_flat_stream_returns_from_a_failover_by_the_printed_steps() -> Result<()> {
+    let mut pair = Box::pin(Installation::production_of(&old_binary()?, Version::V3_6)).await?;
+    pair.wait_replicating(Forward).await?;
+    Box::pin(pair.fail_over_and_return()).await
 }
 
 /// The seconds without writes in one switchover under load: by the earlier release with a flat

@@ -161,6 +161,9 @@ The settings of the stream .key as JSON: its values over the defaults, and these
   {{- if and (.serviceAccount).annotations (not (.serviceAccount).name) -}}
     {{- fail (printf "streams.%s: serviceAccount.annotations has no account to apply to; hint: set serviceAccount.create to true" .key) -}}
   {{- end -}}
+  {{- if and (regexMatch "(?i)^(s3|az)://" (get .config "archive" | toString)) (not (get .config "archive-key-file")) -}}
+    {{- fail (printf "streams.%s: an archive in a bucket needs a key; hint: create it with `age-keygen -o archive.key`, put it in a Secret, and set archiveKey.secret; for an archive without encryption, set config.archive-key-file to none" .key) -}}
+  {{- end -}}
   {{- if and (.persistence).enabled .dataVolume -}}
     {{- fail (printf "streams.%s: persistence and dataVolume are both set; hint: set persistence.enabled to false, or dataVolume to null" .key) -}}
   {{- end -}}

@@ -15,9 +15,9 @@
 {{- if and $addsLearner (eq $command "attach") (not $s.stopped) }}
 {{- fail (printf "streams.%s: attach can run as a Job only while the stream is stopped; hint: set stopped to true, or use kubectl exec in pod %s-0" $s.key $s.name) }}
 {{- end }}
-{{- $keepsFiles := omit ($s.dataVolume | default dict) "name" "emptyDir" "ephemeral" }}
-{{- if and (eq $command "rejoin") (not $keepsFiles) (not (regexMatch " --(dir|dry-run|help)( |=|$)" (join " " .args))) }}
-{{- fail (printf "streams.%s: rejoin saves the site's unreplicated writes in a file, which would be lost with the Job; hint: use kubectl exec in pod %s-0, or pass --dir with a persistent volume; if --dry-run lists no writes, pass --dir /var/lib/etcd-syncer" $s.key $s.name) }}
+{{- /* rejoin refuses to save unreplicated writes in a plain emptyDir, but cannot recognize other ephemeral volumes. */}}
+{{- if and (eq $command "rejoin") (not (omit ($s.dataVolume | default dict) "name" "emptyDir" "ephemeral")) }}
+{{- $_ := unset $s "dataVolume" }}
 {{- end }}
 apiVersion: batch/v1
 kind: Job

@@ -106,7 +106,7 @@ spec:
     spec:
       {{- include "etcd-syncer.pod" $s | nindent 6 }}
       containers:
-        - args: [run, --after-promotion, stay]
+        - args: [run]
           {{- include "etcd-syncer.container" $s | nindent 10 }}
           ports:
             {{- if eq $s.source "raft" }}

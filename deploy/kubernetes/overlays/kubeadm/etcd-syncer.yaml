@@ -1,9 +1,7 @@
 # All options: docs/reference/options.md
-fence-primary: true
 primary-peer-urls: https://10.0.0.1:2380,https://10.0.0.2:2380,https://10.0.0.3:2380
 listen-peer-url: https://0.0.0.0:2390
 peer-trusted-ca-file: /etc/kubernetes/pki/etcd/ca.crt
-peer-verify-client-san: true
 peer-cert-file: /etc/kubernetes/pki/etcd/peer.crt
 peer-key-file: /etc/kubernetes/pki/etcd/peer.key
 

@@ -1,5 +1,4 @@
 # All options: docs/reference/options.md
-fence-primary: true
 primary-peer-urls: http://10.0.0.1:2380,http://10.0.0.2:2380,http://10.0.0.3:2380
 primary-endpoints: http://10.0.0.1:2379,http://10.0.0.2:2379,http://10.0.0.3:2379
 listen-peer-url: http://0.0.0.0:2390

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use etcd_syncer_base::etcd::fingerprint::Fingerprint;
 use etcd_syncer_base::etcd::ids::MemberId;
 use etcd_syncer_base::etcd::log_position::LogPosition;
 use etcd_syncer_base::etcd::pb::{archivepb, raftpb};
 use etcd_syncer_base::text::{Message, message};
 use etcd_syncer_base::time::Timestamp;
+use etcd_syncer_model::pipeline::entry::storable_fingerprint;
 use etcd_syncer_model::pipeline::resolve::Rules;
 use etcd_syncer_model::pipeline::{CommittedEntry, VersionRange};
 use tokio::sync::watch;
@@ -123,7 +123,7 @@ impl Recorder {
         };
         end.index = entry.index;
         end.term = entry.term;
-        end.fingerprint = Some(Fingerprint::of(&entry.data));
+        end.fingerprint = storable_fingerprint(&entry.data).unless_withheld();
         if let Some(members) = members {
             end.members = members.into();
         }

@@ -5,7 +5,6 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,6 +13,7 @@ use etcd_syncer_base::etcd::pb::archivepb::Record;
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::{ToMessage, message};
 use etcd_syncer_base::time::Timestamp;
+use etcd_syncer_model::pipeline::entry::without_password;
 use etcd_syncer_net::service_files;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tokio::time::Instant;
@@ -21,6 +21,7 @@ use tokio::time::Instant;
 use super::spool_file::{RecordOrigin, SpoolFile};
 use crate::object::Feed;
 use crate::segment;
+use crate::users::BCRYPT_COST;
 use crate::write::status::{ArchiveStatus, Task};
 
 /// The name of the spool's directory in the data directory.
@@ -98,6 +99,19 @@ fn dropped(why: impl ToMessage) -> Result<(), Fatal> {
     Err(Fatal::new(Cause::Failed, why).with_id("archive-spool-full"))
 }
 
+/// Runs on the spool's thread, because each hash would delay the learner by about 50 ms.
+fn without_passwords(mut record: Record) -> Result<Record, Fatal> {
+    for entry in &mut record.entries {
+        let redacted =
+            without_password(&entry.data, |password| bcrypt::hash(password, BCRYPT_COST))
+                .map_err(|error| fatal![Cause::Failed, "cannot hash a password: {error}"])?;
+        if let Some(data) = redacted {
+            entry.data = data.into();
+        }
+    }
+    Ok(record)
+}
+
 impl Spool {
     /// Starts the spool's thread. The files of earlier processes are queued for their upload.
     pub(crate) fn start(
@@ -137,7 +151,8 @@ impl Spool {
         let now = Instant::now();
         let queued = self.reserve(&record).is_some_and(|permit| {
             let job = move |state: &mut SpoolState| {
-                let appended = state.append(origin, &record, now);
+                let appended =
+                    without_passwords(record).and_then(|record| state.append(origin, &record, now));
                 Task::Spool.report(&state.status, appended);
                 drop(permit);
             };
@@ -260,7 +275,7 @@ impl SpoolState {
         service_files::create_private_directory(&self.directory)?;
         let name = SpoolFile::new(&self.directory, self.next_number, origin);
         self.next_number += 1;
-        let file = OpenOptions::new().append(true).create_new(true).mode(0o600).open(&name.path)?;
+        let file = OpenOptions::new().append(true).create_new(true).open(&name.path)?;
         service_files::hand_over(&name.path)?;
         Ok(OpenFile { name, file, due: now + IDLE_SEGMENT_EVERY, since })
     }

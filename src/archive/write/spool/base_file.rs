@@ -6,7 +6,6 @@
 
 use std::fs::{self, File};
 use std::io::{self, Seek as _};
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use etcd_syncer_base::time::Timestamp;
@@ -83,7 +82,7 @@ impl SpooledBase {
 }
 
 fn copy(mut source: &File, path: &Path) -> io::Result<()> {
-    let mut file = File::options().write(true).create_new(true).mode(0o600).open(path)?;
+    let mut file = File::options().write(true).create_new(true).open(path)?;
     check_space(&file, source.metadata()?.len())?;
     source.rewind()?;
     io::copy(&mut source, &mut file)?;

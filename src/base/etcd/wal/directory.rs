@@ -8,6 +8,7 @@ use super::error::WalError;
 use super::legacy_capture::{LegacyCaptureReader, MAGIC};
 use super::segment_name::SegmentName;
 use super::segments::{Segment, Segments};
+use crate::text::message;
 
 /// A directory of WAL files, or a single file that etcd-syncer release 61993ad captured.
 #[derive(Clone, Debug)]
@@ -48,7 +49,7 @@ impl Segments for Directory {
     type Reader = Box<dyn Read + Send + Sync>;
 
     fn names(&self) -> Result<Vec<SegmentName>, WalError> {
-        let failed = |source| WalError::Io { what: "list", path: self.location(), source };
+        let failed = |why: io::Error| message!["list ", self.location(), ": {why}"];
         if is_legacy_capture(&self.path) {
             return Ok(vec![SegmentName { sequence: 0, index: 0 }]);
         }

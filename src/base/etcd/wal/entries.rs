@@ -2,6 +2,7 @@
 //! Pure.
 
 use std::collections::VecDeque;
+use std::fmt::Display;
 
 use super::decoder::{Decoded, Decoder};
 use super::error::WalError;
@@ -12,6 +13,7 @@ use super::segment_name::SegmentName;
 use super::segments::Segments;
 use crate::etcd::ids::RaftIndex;
 use crate::etcd::pb::raftpb;
+use crate::text::message;
 
 /// An iterator over entries, which stops after the first error.
 pub struct WalEntries<'a, S: Segments> {
@@ -35,7 +37,12 @@ impl<S: Segments> Wal<S> {
         let held = (self.first(), self.last().unwrap_or_default().0);
         if first <= last && (first < held.0 || last > held.1) {
             let wanted = if first < held.0 { first } else { held.1.next() };
-            return Err(WalError::EntryNotInLog { wanted, first: held.0, last: held.1 });
+            let (first, last) = held;
+            return Err(message![
+                "the WAL does not contain entry {wanted}, only {first} to {last}",
+                hint = "start from a snapshot at index {first} or later"
+            ]
+            .into());
         }
         Ok(WalEntries::new(self, first, last))
     }
@@ -74,7 +81,7 @@ impl<'a, S: Segments> WalEntries<'a, S> {
                 Some(decoder) => decoder,
                 None => {
                     let Some(name) = self.files.pop_front() else {
-                        return Err(WalError::Changed { file: self.segments.location() });
+                        return Err(changed(self.segments.location()));
                     };
                     let decoder = open(self.segments, name, self.chain)?;
                     self.decoder.insert((name, decoder))
@@ -89,10 +96,7 @@ impl<'a, S: Segments> WalEntries<'a, S> {
                     self.decoder = None;
                     continue;
                 }
-                Decoded::Flaw(_) => {
-                    let file = name.to_string();
-                    return Err(WalError::Changed { file });
-                }
+                Decoded::Flaw(_) => return Err(changed(name)),
             };
             let ordinal = self.ordinal;
             self.ordinal += 1;
@@ -100,8 +104,7 @@ impl<'a, S: Segments> WalEntries<'a, S> {
                 continue;
             }
             if entry.index != run.first {
-                let file = name.to_string();
-                return Err(WalError::Changed { file });
+                return Err(changed(name));
             }
             if run.first == run.last {
                 self.runs.pop_front();
@@ -124,4 +127,12 @@ impl<S: Segments> Iterator for WalEntries<'_, S> {
         }
         next
     }
+}
+
+fn changed(file: impl Display) -> WalError {
+    message![
+        "WAL file {file} changed while it was being read",
+        hint = "stop the member, or copy the files first"
+    ]
+    .into()
 }

@@ -7,37 +7,29 @@ use crate::text::{Message, ToMessage, message};
 #[derive(Debug, thiserror::Error)]
 #[error("{}", self.to_message())]
 pub enum WalError {
-    Io { what: &'static str, path: String, source: std::io::Error },
-    NoFiles { path: String },
-    SameSequence { sequence: u64 },
-    Damaged { file: String, offset: u64, problem: RecordProblem },
-    EntryNotInLog { wanted: RaftIndex, first: RaftIndex, last: RaftIndex },
-    Changed { file: String },
+    NoFiles {
+        path: String,
+    },
+    Damaged {
+        file: String,
+        offset: u64,
+        problem: RecordProblem,
+    },
+    #[error(transparent)]
+    Other(#[from] Message),
 }
 
 impl ToMessage for WalError {
     fn to_message(&self) -> Message {
         match self {
-            Self::Io { what, path, source } => message!["{what} {path}: {source}"],
             Self::NoFiles { path } => message![
                 "{path} contains no WAL",
                 hint = "specify the data directory of an etcd member, or its member/wal directory"
             ],
-            Self::SameSequence { sequence } => message![
-                "two WAL files have the sequence number {sequence}",
-                hint = "keep only the file that etcd wrote"
-            ],
             Self::Damaged { file, offset, problem } => {
                 message!["WAL file {file}, offset {offset}: {problem}"]
             }
-            Self::EntryNotInLog { wanted, first, last } => message![
-                "the WAL does not contain entry {wanted}, only {first} to {last}",
-                hint = "start from a snapshot at index {first} or later"
-            ],
-            Self::Changed { file } => message![
-                "WAL file {file} changed while it was being read",
-                hint = "stop the member, or copy the files first"
-            ],
+            Self::Other(why) => why.clone(),
         }
     }
 }

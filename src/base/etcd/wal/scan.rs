@@ -14,6 +14,7 @@ use super::tail::{TailContent, after_length, after_record, scan_rest};
 use super::writer::WalWriter;
 use crate::etcd::ids::{RaftIndex, Term};
 use crate::etcd::version::Version;
+use crate::text::message;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WalEnd {
@@ -65,8 +66,12 @@ const SNAPSHOTS_MAX: usize = 4096;
 impl<S: Segments> Wal<S> {
     /// Reads all files once. Fails on any corruption that would keep etcd from starting.
     pub fn open(segments: S) -> Result<Self, WalError> {
-        let names = SegmentName::in_order(segments.names()?)
-            .map_err(|sequence| WalError::SameSequence { sequence })?;
+        let names = SegmentName::in_order(segments.names()?).map_err(|sequence| {
+            message![
+                "two WAL files have the sequence number {sequence}",
+                hint = "keep only the file that etcd wrote"
+            ]
+        })?;
         let (Some(first), Some(last)) = (names.first(), names.last()) else {
             return Err(WalError::NoFiles { path: segments.location() });
         };
@@ -202,8 +207,7 @@ pub(super) fn open<S: Segments>(
 }
 
 pub(super) fn io(name: SegmentName, what: &'static str, source: std::io::Error) -> WalError {
-    let path = name.to_string();
-    WalError::Io { what, path, source }
+    message!["{what} {name}: {source}"].into()
 }
 
 fn damaged(name: SegmentName, offset: u64, problem: RecordProblem) -> WalError {

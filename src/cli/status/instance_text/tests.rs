@@ -28,6 +28,42 @@ fn the_brief_status_has_no_indexes_or_events() {
     }
 }
 
+#[test]
+fn wrong_routes_and_lost_data_always_fail_and_other_warnings_only_if_strict() {
+    let route = |leads_to| json!({"url": "", "leads_to": leads_to, "summary": "", "warning": "a"});
+    let archive = |field: &str| {
+        let mut archive = only_archive();
+        archive[field] = json!("a");
+        archive
+    };
+    let unverified = json!({"link": "standby", "is_verified": false, "is_renewal_faulty": false});
+    for (field, value, expected) in [
+        ("failover_risks", json!([]), [false, false]),
+        ("certificates", json!([unverified]), [false, false]),
+        ("application_endpoint", route("wrong_cluster"), [true, true]),
+        ("archive", archive("warning"), [true, true]),
+        ("application_endpoint", route("nowhere"), [false, true]),
+        ("archive", archive("problem"), [false, true]),
+        ("archive", archive("lost_history"), [false, true]),
+        ("failover_risks", json!([{"check": "space", "text": "a"}]), [false, true]),
+        ("changed_settings", json!("a"), [false, true]),
+    ] {
+        let mut fields = json!(page("raft", Phase::Streaming, 0));
+        fields[field] = value.clone();
+        let page: Page = serde_json::from_value(fields).unwrap();
+        let fails = |is_strict| super::super::problem::of(&page, is_strict).is_some();
+        assert_eq!([false, true].map(fails), expected, "{field}: {value}");
+    }
+}
+
+/// The archive of an instance without a standby.
+fn only_archive() -> Value {
+    json!({
+        "url": "s3://b", "has_standby": false, "summary": "range", "spool_bytes": 0,
+        "is_starting": false, "notices": [], "keys": [],
+    })
+}
+
 /// The page of a busy stream, `silent` seconds after the last contact with the primary.
 fn page(source: &'static str, phase: Phase, silent: u64) -> Page {
     page_with(source, phase, silent, |_| ())
@@ -78,8 +114,8 @@ fn page_with(source: &'static str, phase: Phase, silent: u64, change: fn(&Board)
         time: "2026-01-31T03:12:09Z".to_owned(),
         seconds_ago: 1.0,
         level: "info".to_owned(),
-        text: text.into(),
-        sentence: Message::default(),
+        text: text.clone().into(),
+        sentence: text.into(),
         times: 2,
     };
     page.events = vec![event("a long record ".repeat(20)); 5];
@@ -191,7 +227,7 @@ fn status_while_streaming() {
             "/ordered_writes": {"fallbacks": 0, "proposed": 1}, "/check": check(0, 0),
         }],
         ["1 entry is unreplicated; 1 entry of headroom at an unknown rate", {
-            "/loss": {"entries": 1, "bytes": 2048, "seconds": 0.5},
+            "/loss": {"entries": 1, "bytes": 2048, "seconds": 0.5, "is_everything": false},
             "/headroom": {"entries": 1}, "/lag": {"entries": 1, "seconds": 0.5},
         }],
         ["no headroom; one instance; the primary's keys are not counted; no check yet", {
@@ -218,14 +254,17 @@ fn status_while_streaming() {
             "/failover_risks": [{"check": "space", "text": "a risk; hint: its remedy"}],
             "/ordered_writes": {"fallback": "the reason", "fallbacks": 1, "proposed": 0},
             "/certificates": [
-                {"link": "standby", "is_verified": false},
-                {"link": "status", "is_verified": false, "alarm": "a certificate expires"},
+                {"link": "standby", "is_verified": false, "is_renewal_faulty": false},
+                {
+                    "link": "status", "is_verified": false, "alarm": "a certificate expires",
+                    "is_renewal_faulty": false,
+                },
             ],
             "/standby_users": {
                 "auth_enabled": false, "enable_pending": "the reason", "users": 2, "roles": 1,
                 "not_carried": [{"user": "alice", "why": "the reason"}],
                 "permissions_not_carried": [{"role": "reader", "key": "b", "range_end": "a"}],
-                "our_name_is_taken": true,
+                "our_name_is_taken": true, "ownership_warnings": [],
             },
         }],
     ]);
@@ -263,23 +302,24 @@ fn the_headline_shows_a_direction_only_while_the_roles_are_clear() {
 }
 
 #[test]
-fn an_instance_of_an_earlier_version_gets_a_headline() {
-    for (silent, expected) in [(0, "In sync: "), (60, "Not in sync: ")] {
-        let fields = json!({"/verdict": etcd_syncer_status::Verdict::default()});
-        let text = text(page("raft", Phase::Streaming, silent), fields);
-        assert!(text.starts_with(expected), "{text}");
-    }
+fn an_instance_of_the_previous_release_is_shown() {
+    let recorded = include_str!("../../../../fixtures/previous-status.json");
+    let text = of(&serde_json::from_str(recorded).unwrap(), Screen::default());
+    assert!(text.starts_with("In sync: paris → berlin, lag 0 s\n"), "{text}");
 }
 
 #[test]
 fn an_archive_shows_its_range_and_certificates_their_expiry() {
     let link = |name, expires: u64| {
         let whose = format!("{name}.crt");
-        json!({"link": name, "is_verified": true, "expires": expires, "first_to_expire": whose})
+        json!({
+            "link": name, "is_verified": true, "expires": expires, "first_to_expire": whose,
+            "is_renewal_faulty": false,
+        })
     };
     let fields = json!({
         "/verdict/headline": "Archiving",
-        "/archive": {"url": "s3://b", "has_standby": false, "summary": "range", "spool_bytes": 0},
+        "/archive": only_archive(),
         "/certificates": [link("status", u64::MAX), link("peer", 86_400), link("primary", 86_401)],
     });
     let text = text(page("raft", Phase::Streaming, 0), fields);

@@ -208,7 +208,7 @@ impl Checkpoint {
         match update.origin {
             UpdateOrigin::Entry(term, fingerprint) => {
                 self.term = term;
-                self.fingerprint = Some(fingerprint);
+                self.fingerprint = fingerprint.unless_withheld();
             }
             UpdateOrigin::Installed(term) => {
                 self.source.note_installed(term);
@@ -245,7 +245,7 @@ impl Checkpoint {
         if self.phase == Phase::Streaming {
             self.index = done.index;
             self.term = done.term;
-            self.fingerprint = Some(done.fingerprint);
+            self.fingerprint = done.fingerprint.unless_withheld();
             self.revision = done.revision;
             self.ledger.next_journal = done.next_journal;
         }

@@ -37,6 +37,8 @@ pub struct SourceTraits {
     pub has_scoped_ledger: bool,
     /// Keys were read through the client API, where a proxy may add a namespace to their names.
     pub may_have_namespace: bool,
+    /// The value of `--source`, if no other option implies it.
+    pub option_value: Option<&'static str>,
 }
 
 impl RecordedSource {
@@ -50,6 +52,7 @@ impl RecordedSource {
                 polls_users_and_leases: false,
                 has_scoped_ledger: false,
                 may_have_namespace: false,
+                option_value: None,
             },
             Self::Watch(_) => SourceTraits {
                 has_raft_index: false,
@@ -59,6 +62,7 @@ impl RecordedSource {
                 polls_users_and_leases: true,
                 has_scoped_ledger: true,
                 may_have_namespace: true,
+                option_value: Some("watch"),
             },
             Self::ZooKeeper(_) => SourceTraits {
                 has_raft_index: false,
@@ -68,6 +72,7 @@ impl RecordedSource {
                 polls_users_and_leases: false,
                 has_scoped_ledger: true,
                 may_have_namespace: false,
+                option_value: None,
             },
         }
     }

@@ -3,12 +3,18 @@
 use bytes::Bytes;
 use etcd_syncer_base::etcd::pb::{etcdpb, raftpb};
 use etcd_syncer_base::etcd::schema::{self, Schema, SchemaError};
+use etcd_syncer_base::etcd::secret::Secret;
 use etcd_syncer_base::etcd::version::Version;
 use etcd_syncer_base::etcd::wire::{Wire, WireFields};
+use etcd_syncer_base::text::{Message, message};
 use prost::Message as _;
 
-use super::error::{DecodeProblem, EntryError};
+use super::error::EntryError;
 use super::{Committed, Entry, Header, Op, StrippedParts};
+
+const CHECK_VERSION: &str =
+    "check that this version of etcd-syncer supports the primary's etcd version";
+const INSPECT: &str = "inspect the entry with etcd-dump-logs";
 
 /// Decodes one committed entry.
 ///
@@ -23,9 +29,9 @@ use super::{Committed, Entry, Header, Op, StrippedParts};
 /// # Source
 /// etcd `server/etcdserver/server.go`, `applyEntryNormal`, 3.4 to 3.6; `apply/apply.go`, 3.7.
 pub fn decode(committed: &Committed) -> Result<Entry, EntryError> {
-    let Payload { header, op, left_out } = decode_payload(committed)
+    let Payload { header, op, left_out, password_hash } = decode_payload(committed)
         .map_err(|problem| EntryError { index: committed.index, problem })?;
-    Ok(Entry { index: committed.index, term: committed.term, header, op, left_out })
+    Ok(Entry { index: committed.index, term: committed.term, header, op, left_out, password_hash })
 }
 
 /// The parts of an [`Entry`] that come from its data.
@@ -33,9 +39,10 @@ struct Payload {
     header: Header,
     op: Op,
     left_out: StrippedParts,
+    password_hash: Option<Secret>,
 }
 
-fn decode_payload(committed: &Committed) -> Result<Payload, DecodeProblem> {
+fn decode_payload(committed: &Committed) -> Result<Payload, Message> {
     let data = &committed.data;
     let op = match committed.kind {
         ENTRY_NORMAL if data.is_empty() => Op::Empty,
@@ -43,42 +50,60 @@ fn decode_payload(committed: &Committed) -> Result<Payload, DecodeProblem> {
         ENTRY_NORMAL => return decode_request(data),
         ENTRY_CONF_CHANGE => decode_conf_change(committed)?,
         kind => {
-            return Err(DecodeProblem::EntryType {
-                kind,
-                name: if kind == ENTRY_CONF_CHANGE_V2 {
-                    "conf change v2"
-                } else {
-                    "not a raft entry type"
-                },
-            });
+            let name = if kind == ENTRY_CONF_CHANGE_V2 {
+                "conf change v2"
+            } else {
+                "not a raft entry type"
+            };
+            return Err(message!["unknown entry type {kind} ({name})", hint = CHECK_VERSION]);
         }
     };
-    Ok(Payload { header: Header::default(), op, left_out: StrippedParts::default() })
+    Ok(Payload {
+        header: Header::default(),
+        op,
+        left_out: StrippedParts::default(),
+        password_hash: None,
+    })
 }
 
-fn check(schema: &Schema, name: &str, data: &[u8]) -> Result<(), DecodeProblem> {
+fn check(schema: &Schema, name: &str, data: &[u8]) -> Result<(), Message> {
     schema.check(name, data).map_err(|finding| found(&finding))
 }
 
-fn found(finding: &SchemaError) -> DecodeProblem {
+fn found(finding: &SchemaError) -> Message {
     if *finding == SchemaError::TooDeep {
-        return DecodeProblem::TooDeep;
+        let levels = schema::DEPTH_MAX / 2;
+        return message![
+            "its transactions are nested more than {levels} levels deep, which etcd-syncer cannot \
+             evaluate"
+        ]
+        .with_id("nested-too-deeply");
     }
-    DecodeProblem::Content { finding: finding.to_string() }
+    invalid_content(&finding.to_string())
 }
 
-fn undecodable(what: &str, error: &prost::DecodeError) -> DecodeProblem {
-    DecodeProblem::Content { finding: format!("{what} cannot be decoded: {error}") }
+/// `finding` is the location and kind of the problem, without any of the entry's content.
+fn invalid_content(finding: &str) -> Message {
+    message![
+        finding,
+        hint = "{CHECK_VERSION}. If it does, compare the entry across the primary's members with \
+                etcd-dump-logs"
+    ]
 }
 
-fn decode_conf_change(committed: &Committed) -> Result<Op, DecodeProblem> {
+fn undecodable(what: &str, error: &prost::DecodeError) -> Message {
+    invalid_content(&format!("{what} cannot be decoded: {error}"))
+}
+
+fn decode_conf_change(committed: &Committed) -> Result<Op, Message> {
     // etcd up to 3.6 encodes zero fields explicitly, so the length check for requests is no use
     // here.
     check(&schema::RAFTPB_CONFCHANGE, "conf change", &committed.data)?;
     let change = raftpb::ConfChange::decode(committed.data.clone())
         .map_err(|error| undecodable("the conf change", &error))?;
     if change.r#type > CONF_CHANGE_TYPE_LAST {
-        return Err(DecodeProblem::ConfChangeType(change.r#type));
+        let kind = change.r#type;
+        return Err(message!["unknown conf change type {kind}", hint = CHECK_VERSION]);
     }
     Ok(Op::ConfChange(change))
 }
@@ -97,7 +122,7 @@ fn is_v2(data: &[u8]) -> bool {
     }
 }
 
-fn decode_v2(data: &Bytes) -> Result<Op, DecodeProblem> {
+fn decode_v2(data: &Bytes) -> Result<Op, Message> {
     check(&schema::ETCDPB_V2REQUEST, "v2 request", data)?;
     let request = etcdpb::V2Request::decode(data.clone())
         .map_err(|error| undecodable("the v2 request", &error))?;
@@ -118,19 +143,20 @@ fn member_name(path: &[u8], attributes: &[u8]) -> Option<String> {
     Some(attributes["name"].as_str()?.to_owned())
 }
 
-fn decode_request(data: &Bytes) -> Result<Payload, DecodeProblem> {
+fn decode_request(data: &Bytes) -> Result<Payload, Message> {
     let (stripped, left_out) = schema::ETCDPB_INTERNALRAFTREQUEST
         .strip_ignored("request", data)
         .map_err(|finding| found(&finding))?;
     let data = stripped.map_or_else(|| data.clone(), Bytes::from);
     let mut request = etcdpb::InternalRaftRequest::decode(data.clone())
         .map_err(|error| undecodable("the request", &error))?;
-    if request.encoded_len() != data.len() {
-        return Err(DecodeProblem::NotCanonical {
-            message: "the request",
-            given_bytes: data.len(),
-            encoded_bytes: request.encoded_len(),
-        });
+    let (given_bytes, encoded_bytes) = (data.len(), request.encoded_len());
+    if encoded_bytes != given_bytes {
+        return Err(message![
+            "the request is {given_bytes} bytes long, but {encoded_bytes} when re-encoded: a field \
+             is repeated, or encoded in a way that etcd does not use",
+            hint = INSPECT
+        ]);
     }
     let proposed = request.header.take().unwrap_or_default();
     let header = Header {
@@ -138,19 +164,27 @@ fn decode_request(data: &Bytes) -> Result<Payload, DecodeProblem> {
         username: proposed.username,
         auth_revision: proposed.auth_revision,
     };
+    let password_hash = request.password_hash.take().map(Secret::new);
     let op = only_request(requests(request))?;
     if header.id == 0 {
-        return Err(DecodeProblem::NoId { kind: op.kind() });
+        let kind = op.kind();
+        return Err(message![
+            "the {kind} request has no id, which crashes every etcd version",
+            hint = INSPECT
+        ]);
     }
-    Ok(Payload { header, op, left_out })
+    Ok(Payload { header, op, left_out, password_hash })
 }
 
-fn only_request(mut found: Vec<Op>) -> Result<Op, DecodeProblem> {
+fn only_request(mut found: Vec<Op>) -> Result<Op, Message> {
     if found.len() > 1 {
-        let kinds = found.iter().map(Op::kind).collect();
-        return Err(DecodeProblem::SeveralRequests { kinds });
+        let kinds = found.iter().map(Op::kind).collect::<Vec<_>>().join(", ");
+        return Err(message![
+            "the entry contains several requests ({kinds}), which no etcd version proposes",
+            hint = INSPECT
+        ]);
     }
-    found.pop().ok_or(DecodeProblem::NoRequest)
+    found.pop().ok_or_else(|| message!["the entry contains no known request", hint = CHECK_VERSION])
 }
 
 /// All request fields that are set. A valid entry has exactly one.

@@ -7,14 +7,16 @@
 mod decode;
 mod error;
 mod op;
+mod password;
 
 #[cfg(test)]
 mod tests;
 
 pub use decode::decode;
-pub use error::{DecodeProblem, EntryError};
+pub use error::EntryError;
 pub use etcd_syncer_base::etcd::schema::StrippedParts;
 pub use op::{Entry, Header, Op};
+pub use password::{storable_fingerprint, without_password};
 
 use bytes::Bytes;
 use etcd_syncer_base::etcd::ids::{RaftIndex, Term};

@@ -3,6 +3,7 @@
 use etcd_syncer_base::etcd::ids::{MemberId, RaftIndex, Term};
 use etcd_syncer_base::etcd::pb::{etcdpb, raftpb};
 use etcd_syncer_base::etcd::schema::StrippedParts;
+use etcd_syncer_base::etcd::secret::Secret;
 use etcd_syncer_base::etcd::version::Version;
 
 #[derive(Clone, Debug, PartialEq)]
@@ -13,6 +14,8 @@ pub struct Entry {
     pub header: Header,
     pub op: Op,
     pub left_out: StrippedParts,
+    /// Set in an archive, where the request has only a placeholder for its plaintext password.
+    pub password_hash: Option<Secret>,
 }
 
 /// The request id and the client's credentials, as recorded by the proposing member.

@@ -14,10 +14,10 @@ fn committed(kind: u32, data: impl Into<Bytes>) -> Committed {
     Committed { index: RaftIndex(1042), term: Term(3), kind, data: data.into() }
 }
 
-fn problem(kind: u32, data: impl Into<Bytes>) -> DecodeProblem {
+fn problem(kind: u32, data: impl Into<Bytes>) -> String {
     let error = decode(&committed(kind, data)).expect_err("is refused");
     assert_eq!(error.index, RaftIndex(1042));
-    error.problem
+    error.problem.cause().to_owned()
 }
 
 fn header() -> etcdpb::RequestHeader {
@@ -321,11 +321,10 @@ fn v2_requests_are_recognized() {
 
 #[test]
 fn malformed_v2_request_is_rejected() {
-    let content = |finding: &str| DecodeProblem::Content { finding: finding.into() };
     let method = problem(0, v2_entry("PATCH", "/0/version", "3.4.0"));
-    assert!(matches!(method, DecodeProblem::Content { .. }), "{method}");
+    assert_eq!(method, "unknown field 2 in request");
     let unknown = [v2_entry("PUT", "/0/version", "3.4.0"), vec![0x90, 1, 0]].concat();
-    assert_eq!(problem(0, unknown), content("unknown field 18 in v2 request"));
+    assert_eq!(problem(0, unknown), "unknown field 18 in v2 request");
 }
 
 #[test]
@@ -333,16 +332,13 @@ fn a_wrapped_v2_request_is_refused() {
     let inner = v2_entry("PUT", "/0/version", "3.4.0");
     let mut bytes = vec![0x08, 0x01, 0x12, u8::try_from(inner.len()).unwrap()];
     bytes.extend_from_slice(&inner);
-    assert_eq!(
-        problem(0, bytes),
-        DecodeProblem::Content { finding: "unknown field 2 in request".into() }
-    );
+    assert_eq!(problem(0, bytes), "unknown field 2 in request");
 }
 
 #[test]
 fn unknown_entry_types_are_rejected_and_reported() {
-    assert_eq!(problem(2, ""), DecodeProblem::EntryType { kind: 2, name: "conf change v2" });
-    assert_eq!(problem(3, ""), DecodeProblem::EntryType { kind: 3, name: "not a raft entry type" });
+    assert_eq!(problem(2, ""), "unknown entry type 2 (conf change v2)");
+    assert_eq!(problem(3, ""), "unknown entry type 3 (not a raft entry type)");
 }
 
 #[test]
@@ -360,18 +356,15 @@ fn conf_changes_are_read_with_and_without_zeros() {
             })
         );
     }
-    assert_eq!(problem(1, vec![0x10, 4]), DecodeProblem::ConfChangeType(4));
-    assert_eq!(
-        problem(1, vec![0x28, 4]),
-        DecodeProblem::Content { finding: "unknown field 5 in conf change".into() }
-    );
+    assert_eq!(problem(1, vec![0x10, 4]), "unknown conf change type 4");
+    assert_eq!(problem(1, vec![0x28, 4]), "unknown field 5 in conf change");
 }
 
 #[test]
 fn exactly_one_request_with_an_id_is_accepted() {
     assert_eq!(
         problem(0, with_header(Request::default()).encode_to_vec()),
-        DecodeProblem::NoRequest
+        "the entry contains no known request"
     );
     let two = with_header(Request {
         put: Some(etcdpb::PutRequest::default()),
@@ -380,10 +373,13 @@ fn exactly_one_request_with_an_id_is_accepted() {
     });
     assert_eq!(
         problem(0, two.encode_to_vec()),
-        DecodeProblem::SeveralRequests { kinds: vec!["put", "auth_status"] }
+        "the entry contains several requests (put, auth_status), which no etcd version proposes"
     );
     let nameless = Request { put: Some(etcdpb::PutRequest::default()), ..Request::default() };
-    assert_eq!(problem(0, nameless.encode_to_vec()), DecodeProblem::NoId { kind: "put" });
+    assert_eq!(
+        problem(0, nameless.encode_to_vec()),
+        "the put request has no id, which crashes every etcd version"
+    );
     let old_style = Request { id: 4, ..nameless };
     let entry = decode(&committed(0, old_style.encode_to_vec())).unwrap();
     assert_eq!(entry.header.id, 4);
@@ -391,10 +387,7 @@ fn exactly_one_request_with_an_id_is_accepted() {
 
 #[test]
 fn fields_that_no_client_can_send_are_rejected() {
-    let finding = |bytes: &[u8]| match problem(0, bytes.to_vec()) {
-        DecodeProblem::Content { finding } => finding,
-        other => panic!("{other:?}"),
-    };
+    let finding = |bytes: &[u8]| problem(0, bytes.to_vec());
     let (put, _) = &every_request()[1];
     let top = [put.encode_to_vec(), vec![0xba, 0x06, 0x01, 0x00]].concat();
     assert_eq!(finding(&top), "unknown field 103 in request");
@@ -448,21 +441,17 @@ fn non_canonical_encoding_is_rejected() {
     // The `put` field occurs twice; protobuf decoders merge the two.
     let (put, _) = &every_request()[1];
     let twice = [vec![0x22, 0x03, 0x0a, 0x01, b'a'], put.encode_to_vec()].concat();
-    assert_eq!(
-        problem(0, twice.clone()),
-        DecodeProblem::NotCanonical {
-            message: "the request",
-            given_bytes: twice.len(),
-            encoded_bytes: twice.len() - 5,
-        }
-    );
+    let lengths =
+        format!("the request is {} bytes long, but {} when", twice.len(), twice.len() - 5);
+    assert!(problem(0, twice).starts_with(&lengths));
 }
 
 #[test]
 fn nesting_has_a_limit() {
     let deepest = schema::DEPTH_MAX / 2;
     assert!(decode(&committed(0, nested(deepest).encode_to_vec())).is_ok());
-    assert_eq!(problem(0, nested(deepest + 1).encode_to_vec()), DecodeProblem::TooDeep);
+    let error = decode(&committed(0, nested(deepest + 1).encode_to_vec())).unwrap_err();
+    assert_eq!(error.problem.id(), Some("nested-too-deeply"));
 }
 
 #[test]

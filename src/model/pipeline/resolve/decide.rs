@@ -10,9 +10,9 @@ use etcd_syncer_base::etcd::pb::etcdpb::request_op::Request;
 use itertools::iproduct;
 
 use super::apply_checks::ApplyChecks;
-use super::auth::{AdminRequest, User};
+use super::auth::{AdminRequest, Password, User};
 use super::dispatch;
-use super::effect::Decision;
+use super::effect::{Decision, Effect};
 use super::error::{NoEffect, ResolveProblem};
 use super::request_class::RequestClass;
 use super::resolved::{Cause, Disagreement};
@@ -186,11 +186,23 @@ pub(super) fn decide_one(
         dispatch::decide(state, way, values, request)
     });
     match effect {
-        Ok(effect) => Ok(Decision::Effect(effect)),
+        Ok(effect) => Ok(Decision::Effect(with_archived_hash(effect, entry))),
         Err(NoEffect::Because(reason)) => Ok(Decision::Nothing(reason)),
         Err(NoEffect::Needs(keys)) => Ok(Decision::Needs(keys)),
         Err(NoEffect::Problem(problem)) => Err(problem),
     }
+}
+
+/// Replaces the placeholder that an archived entry has for its password.
+fn with_archived_hash(mut effect: Effect, entry: &Entry) -> Effect {
+    if let (Effect::Auth(change), Some(hash)) = (&mut effect, &entry.password_hash) {
+        for user in change.users.values_mut().flatten() {
+            if matches!(user.password, Password::Clear(_)) {
+                user.password = Password::Hash(hash.clone());
+            }
+        }
+    }
+    effect
 }
 
 /// True for a request that stores a name or a password. Other requests only look up names, and no

@@ -4,9 +4,11 @@
 use bytes::Bytes;
 use etcd_syncer_base::etcd::range::KeyRange;
 use etcd_syncer_base::etcd::range_set::RangeSet;
+use etcd_syncer_base::text::message;
 
-use super::error::{ScopeError, ScopeProblem};
-use super::prefixes::{Prefixes, Rewrite, starting_with};
+use super::error::ScopeError;
+use super::prefix_syntax::show;
+use super::prefixes::{Prefixes, REWRITE, Rewrite, starting_with};
 use super::validate_prefixes::everything;
 use crate::pipeline::reserved;
 
@@ -209,8 +211,13 @@ fn parts(prefixes: &Prefixes, keys: RangeSet) -> Result<Vec<Part>, ScopeError> {
     for rewrite in longest_first {
         let region = starting_with(&rewrite.from);
         if !rest.overlaps(&region) {
-            let rewrite = rewrite.clone();
-            return Err(ScopeProblem::NothingToRewrite { rewrite }.into());
+            let from = show(&rewrite.from);
+            let message = message![
+                "--rewrite-prefix {rewrite}: no key in scope starts with {from:?}, or longer \
+                 rewrites match all such keys",
+                hint = "correct or omit it"
+            ];
+            return Err(ScopeError { option: REWRITE, message });
         }
         let taken = rest.iter().filter_map(|keys| keys.intersection(&region));
         parts.extend(taken.map(|primary| Part {
@@ -229,10 +236,15 @@ fn check_targets(by_standby: &[Part]) -> Result<(), ScopeError> {
     let ours = reserved::range();
     for part in by_standby {
         if let Some(shared) = part.standby.intersection(&ours) {
-            let rewrite = part.rewrite.clone();
-            let name = shared.start().clone();
-            let key = renamed(&name, &rewrite.to, &rewrite.from);
-            return Err(ScopeProblem::Reserved { rewrite, key, name }.into());
+            let rewrite = &part.rewrite;
+            let key = show(&renamed(shared.start(), &rewrite.to, &rewrite.from));
+            let name = show(shared.start());
+            let message = message![
+                "--rewrite-prefix {rewrite}: the primary's key {key} would be {name} on the \
+                 standby, which is reserved for etcd-syncer",
+                hint = "specify a different prefix after the ="
+            ];
+            return Err(ScopeError { option: REWRITE, message });
         }
     }
     // The ranges are sorted, so if any two overlap, two adjacent ones do.
@@ -240,14 +252,16 @@ fn check_targets(by_standby: &[Part]) -> Result<(), ScopeError> {
         if let Some(shared) = first.standby.intersection(&other.standby) {
             let name = shared.start().clone();
             let origin = |part: &Part| renamed(&name, &part.rewrite.to, &part.rewrite.from);
-            let first = origin(first);
-            let other = origin(other);
-            return Err(ScopeProblem::Collision {
-                first: (&first).min(&other).clone(),
-                other: first.max(other),
-                name,
-            }
-            .into());
+            let mut keys = [origin(first), origin(other)];
+            keys.sort();
+            let [first, other] = keys.map(|key| show(&key));
+            let name = show(&name);
+            let message = message![
+                "--rewrite-prefix: the primary's keys {first} and {other} would both be {name} on \
+                 the standby",
+                hint = "exclude one of them with --exclude-prefix, or rewrite to an unused prefix"
+            ];
+            return Err(ScopeError { option: REWRITE, message });
         }
     }
     Ok(())

@@ -29,9 +29,8 @@ mod prefixes;
 #[cfg(test)]
 mod tests;
 mod validate_prefixes;
-mod warnings;
 
-pub use error::{ScopeError, ScopeProblem};
+pub use error::ScopeError;
 pub use filter_and_rewrite::Scope;
-pub use prefix_syntax::prefix as parse_prefix;
+pub use prefix_syntax::parse_key;
 pub use prefixes::{ForeignPrimary, Mode, ModeTraits, Prefixes, Rewrite, parse};

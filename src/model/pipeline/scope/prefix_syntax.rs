@@ -5,8 +5,10 @@
 //! characters are written as `\x2c` and `\x3d`.
 
 use bytes::Bytes;
+use etcd_syncer_base::text::unescape;
 
-pub fn prefix(text: &str) -> Result<Bytes, &'static str> {
+/// Accepts every escape with which keys are printed.
+pub fn parse_key(text: &str) -> Result<Bytes, &'static str> {
     if text.trim() != text {
         return Err(
             "leading or trailing whitespace is probably a mistake (write an intended space as \
@@ -16,34 +18,35 @@ pub fn prefix(text: &str) -> Result<Bytes, &'static str> {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text.as_bytes();
     while let Some((first, after)) = rest.split_first() {
-        rest = after;
-        if *first != b'\\' {
-            bytes.push(*first);
-            continue;
-        }
-        let (byte, after) = match rest {
-            [b'\\', after @ ..] => (b'\\', after),
-            [b'x', high, low, after @ ..] => (hex(*high)? << 4 | hex(*low)?, after),
-            _ => return Err(ESCAPES),
-        };
+        let (byte, after) =
+            if *first == b'\\' { unescape(rest).ok_or(ESCAPES)? } else { (*first, after) };
         bytes.push(byte);
         rest = after;
     }
     Ok(bytes.into())
 }
 
-const ESCAPES: &str = "a backslash must start \\xHH (a byte in hexadecimal) or \\\\";
-
-fn hex(digit: u8) -> Result<u8, &'static str> {
-    let value = char::from(digit).to_digit(16).ok_or(ESCAPES)?;
-    u8::try_from(value).map_err(|_| ESCAPES)
+/// Rejects an ending that shells and other tools interpret. As part of the prefix, it would make a
+/// stream replicate no key, or the keys that it was meant to exclude.
+pub(super) fn scope_prefix(text: &str) -> Result<Bytes, &'static str> {
+    if text.ends_with(['*', '"', '\'', '`']) {
+        return Err("a prefix has no wildcard or quotes, so omit the last character (write an \
+                    intended * as \\x2a, and \" as \\x22)");
+    }
+    // An escape such as `\t` is more likely a backslash that was not doubled, as in `corp\team`.
+    if text.replace(r"\\", "").replace(r"\x", "").contains('\\') {
+        return Err(ESCAPES);
+    }
+    parse_key(text)
 }
+
+const ESCAPES: &str = "a backslash must start \\xHH (a byte in hexadecimal) or \\\\";
 
 /// Escapes a key or prefix. The result is always a single line.
 pub(super) fn show(key: &[u8]) -> String {
     let shown = key.iter().map(|byte| match byte {
         b'\\' => "\\\\".to_owned(),
-        b',' | b'=' | b'\'' | b'`' => format!("\\x{byte:02x}"),
+        b',' | b'=' | b'\'' | b'`' | b'"' | b'*' => format!("\\x{byte:02x}"),
         byte if byte.is_ascii_graphic() => char::from(*byte).to_string(),
         byte => format!("\\x{byte:02x}"),
     });

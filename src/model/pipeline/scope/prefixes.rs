@@ -126,7 +126,7 @@ pub fn parse(
     let all = |option: &'static str, texts: &[String]| {
         let prefixes = texts.iter().map(|text| {
             let wrong = |why| (option, text.clone(), why);
-            prefix_syntax::prefix(text).map_err(wrong)
+            prefix_syntax::scope_prefix(text).map_err(wrong)
         });
         prefixes.collect::<Result<Vec<_>, _>>()
     };
@@ -136,8 +136,8 @@ pub fn parse(
             .split_once('=')
             .ok_or_else(|| wrong("expected FROM=TO, such as app/=copy/app/"))?;
         Ok(Rewrite {
-            from: prefix_syntax::prefix(from).map_err(wrong)?,
-            to: prefix_syntax::prefix(to).map_err(wrong)?,
+            from: prefix_syntax::scope_prefix(from).map_err(wrong)?,
+            to: prefix_syntax::scope_prefix(to).map_err(wrong)?,
         })
     });
     Ok(Prefixes {
@@ -149,6 +149,12 @@ pub fn parse(
 }
 
 impl Prefixes {
+    /// True if every key of an etcd primary is replicated, under whichever name.
+    pub fn has_all_keys(&self) -> bool {
+        let is_etcd = self.mode.traits().foreign_primary.is_none();
+        is_etcd && self.include.is_empty() && self.exclude.is_empty()
+    }
+
     /// Sorts the prefixes, and drops those that are covered by others.
     pub(super) fn canonical(mut self) -> Self {
         for prefixes in [&mut self.include, &mut self.exclude] {

@@ -361,36 +361,42 @@ fn assert_is_wrong(prefixes: &Prefixes, error: &ScopeError) {
         all.retain(|key| key.starts_with(prefix));
         all.into_iter()
     };
-    match error.problem() {
-        ScopeProblem::Collision { first, other, name } => {
-            assert_ne!(first, other);
-            for key in [first, other] {
-                assert_eq!(model(prefixes, key).as_ref(), Some(name), "{key:?}");
-            }
+    let text = error.message.cause();
+    let word_after = |words| text.split_once(words).unwrap().1.split(' ').next().unwrap();
+    let key_after = |words| parse_key(word_after(words)).unwrap();
+    // Most messages start with the option and its value.
+    let value = || word_after(" ").strip_suffix(':').unwrap();
+    let rewrite = |text: &str| prefixes.rewrite.iter().find(|r| r.to_string() == text).unwrap();
+    if text.contains("would both be") {
+        let (first, other) = (key_after(" keys "), key_after(" and "));
+        assert_ne!(first, other);
+        for key in [first, other] {
+            assert_eq!(model(prefixes, &key), Some(key_after(" both be ")), "{key:?}");
         }
-        ScopeProblem::Reserved { key, name, .. } => {
-            assert_eq!(model(prefixes, key).as_ref(), Some(name));
-            assert!(reserved::range().contains(name));
+    } else if text.contains("which is reserved") {
+        let name = key_after(" would be ");
+        assert!(reserved::range().contains(&name));
+        assert_eq!(model(prefixes, &key_after(" key ")), Some(name));
+    } else if text.contains("no key in scope starts with") {
+        let rewrite = rewrite(value());
+        let mut others = prefixes.rewrite.clone();
+        others.retain(|other| other != rewrite);
+        let without = Prefixes { rewrite: others, ..prefixes.clone() };
+        for key in begins(&rewrite.from) {
+            assert_eq!(model(prefixes, &key), model(&without, &key));
         }
-        ScopeProblem::NothingToRewrite { rewrite } => {
-            let mut others = prefixes.rewrite.clone();
-            others.retain(|other| other != rewrite);
-            let without = Prefixes { rewrite: others, ..prefixes.clone() };
-            for key in begins(&rewrite.from) {
-                assert_eq!(model(prefixes, &key), model(&without, &key));
-            }
-        }
-        ScopeProblem::NothingToExclude(prefix) => {
-            let without = Prefixes { exclude: Vec::new(), ..prefixes.clone() };
-            assert!(begins(prefix).all(|key| model(&without, &key).is_none()));
-        }
-        ScopeProblem::Excluded(prefix) | ScopeProblem::IncludesReserved(prefix) => {
-            assert!(!begins(prefix).any(|key| in_scope(&key)));
-        }
-        ScopeProblem::Nothing => assert!(!keys(3).iter().any(in_scope)),
-        ScopeProblem::NoName { rewrite } => assert!(rewrite.to.is_empty()),
-        ScopeProblem::Ambiguous(first, other) => assert_eq!(first.from, other.from),
-        ScopeProblem::Empty { .. } | ScopeProblem::TooLong { .. } => panic!("{error}"),
+    } else if text.contains("no included key has this prefix") {
+        let without = Prefixes { exclude: Vec::new(), ..prefixes.clone() };
+        assert!(begins(&parse_key(value()).unwrap()).all(|key| model(&without, &key).is_none()));
+    } else if text.starts_with("--include-prefix ") {
+        assert!(!begins(&parse_key(value()).unwrap()).any(|key| in_scope(&key)));
+    } else if text.contains("every key is excluded") {
+        assert!(!keys(3).iter().any(in_scope));
+    } else if text.contains("would have an empty name") {
+        assert!(rewrite(value()).to.is_empty());
+    } else {
+        assert!(text.ends_with(" conflict"), "{error}");
+        assert_eq!(rewrite(word_after(" ")).from, rewrite(word_after(" and ")).from);
     }
 }
 
@@ -433,4 +439,15 @@ fn enough_random_scopes_are_valid_and_have_rewrites() {
         }
     }
     assert!(good > 100 && rewriting > 25, "{good} good, {rewriting} rewriting");
+}
+
+#[test]
+fn wildcards_and_quotes_are_refused_unless_escaped() {
+    let include = |text: &str| parse(&[text.to_owned()], &[], &[]);
+    for mistyped in ["/app/*", "*", "\"/app/\"", "'/app/'"] {
+        assert!(include(mistyped).is_err(), "{mistyped}");
+        assert!(parse(&[], &[mistyped.to_owned()], &[]).is_err(), "{mistyped}");
+        assert!(parse(&[], &[], &[format!("{mistyped}=/to/")]).is_err(), "{mistyped}");
+    }
+    assert_eq!(include("/app/\\x2a").unwrap().include, ["/app/*"]);
 }

@@ -3,9 +3,11 @@
 use bytes::Bytes;
 use etcd_syncer_base::etcd::range::KeyRange;
 use etcd_syncer_base::etcd::range_set::RangeSet;
+use etcd_syncer_base::text::message;
 
-use super::error::{ScopeError, ScopeProblem};
-use super::prefixes::{EXCLUDE, INCLUDE, Prefixes, Rewrite, starting_with};
+use super::error::ScopeError;
+use super::prefix_syntax::show;
+use super::prefixes::{EXCLUDE, INCLUDE, Prefixes, REWRITE, Rewrite, starting_with};
 use crate::pipeline::reserved;
 
 /// The limit for the total length of all prefixes, which are written with every checkpoint.
@@ -16,22 +18,40 @@ impl Prefixes {
     pub(super) fn check(&self) -> Result<(), ScopeError> {
         for (option, prefixes) in [(INCLUDE, &self.include), (EXCLUDE, &self.exclude)] {
             if prefixes.iter().any(Bytes::is_empty) {
-                return Err(ScopeProblem::Empty { option }.into());
+                let message = message![
+                    "--{option}: an empty prefix matches every key",
+                    hint = "omit the option, or unset its environment variable"
+                ];
+                return Err(ScopeError { option, message });
             }
         }
         for (place, rewrite) in self.rewrite.iter().enumerate() {
             if rewrite.to.is_empty() {
-                let rewrite = rewrite.clone();
-                return Err(ScopeProblem::NoName { rewrite }.into());
+                let from = show(&rewrite.from);
+                let message = message![
+                    "--rewrite-prefix {rewrite}: the key {from:?} itself would have an empty name \
+                     on the standby",
+                    hint = "specify a prefix of at least one byte after the ="
+                ];
+                return Err(ScopeError { option: REWRITE, message });
             }
             let mut others = self.rewrite.iter().skip(place + 1);
             if let Some(other) = others.find(|other| other.from == rewrite.from) {
-                return Err(ScopeProblem::Ambiguous(rewrite.clone(), other.clone()).into());
+                let message = message![
+                    "--rewrite-prefix {rewrite} and {other} conflict",
+                    hint = "omit one of the two"
+                ];
+                return Err(ScopeError { option: REWRITE, message });
             }
         }
         let bytes = self.bytes();
         if bytes > BYTES_MAX {
-            return Err(ScopeProblem::TooLong { bytes, most: BYTES_MAX }.into());
+            let message = message![
+                "--include-prefix, --exclude-prefix and --rewrite-prefix total {bytes} bytes, but \
+                 the limit is {BYTES_MAX}",
+                hint = "use fewer or shorter prefixes"
+            ];
+            return Err(ScopeError { option: INCLUDE, message });
         }
         Ok(())
     }
@@ -49,7 +69,13 @@ impl Prefixes {
                 .flat_map(|range| range.without(&ours))
                 .collect();
             if region.is_empty() {
-                return Err(ScopeProblem::IncludesReserved(prefix.clone()).into());
+                let prefix = show(prefix);
+                let message = message![
+                    "--include-prefix {prefix}: these keys are reserved for etcd-syncer and are \
+                     never replicated",
+                    hint = "omit this prefix"
+                ];
+                return Err(ScopeError { option: INCLUDE, message });
             }
             region.into_iter().for_each(|range| keys.insert(range));
         }
@@ -60,16 +86,30 @@ impl Prefixes {
         for prefix in &self.exclude {
             let region = self.mode.region(prefix);
             if !region.iter().any(|range| included.overlaps(range)) {
-                return Err(ScopeProblem::NothingToExclude(prefix.clone()).into());
+                let prefix = show(prefix);
+                let message = message![
+                    "--exclude-prefix {prefix}: no included key has this prefix",
+                    hint = "correct or omit it"
+                ];
+                return Err(ScopeError { option: EXCLUDE, message });
             }
             region.iter().for_each(|range| keys.remove(range));
         }
         let is_left = |prefix: &&Bytes| !keys.overlaps(&starting_with(prefix));
         if let Some(prefix) = self.include.iter().find(is_left) {
-            return Err(ScopeProblem::Excluded(prefix.clone()).into());
+            let prefix = show(prefix);
+            let message = message![
+                "--include-prefix {prefix}: --exclude-prefix excludes all of these keys and takes \
+                 precedence",
+                hint = "omit one of the two"
+            ];
+            return Err(ScopeError { option: INCLUDE, message });
         }
         if keys.is_empty() {
-            return Err(ScopeProblem::Nothing.into());
+            let message = message![
+                "--exclude-prefix: every key is excluded, so there is nothing to replicate"
+            ];
+            return Err(ScopeError { option: EXCLUDE, message });
         }
         Ok(keys)
     }

@@ -1,6 +1,8 @@
 //! Reads and writes bbolt's meta pages: the first two pages of a file, of which the newer valid one
 //! is used.
 
+use etcd_syncer_base::text::message;
+
 use super::{BboltError, PageSource, u32_at, u64_at};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,9 +32,14 @@ impl Meta {
     /// bbolt `db.go`, `getPageSize`, `mmap`, `meta`.
     pub(super) fn choose<S: PageSource + ?Sized>(source: &S) -> Result<Self, BboltError> {
         let size = source.size();
-        let first = head(source, 0)?.ok_or(BboltError::TooShort(size))?;
+        let first = head(source, 0)?.ok_or_else(|| {
+            BboltError::Meta(message!["the file has only {size} bytes and is not a bbolt database"])
+        })?;
         if first.get(16..20) == Some(&BIG_ENDIAN_MAGIC) {
-            return Err(BboltError::BigEndian);
+            return Err(BboltError::Meta(message![
+                "the database was written on a big-endian machine, which is not supported",
+                hint = "take the snapshot from a member on a little-endian machine"
+            ]));
         }
         let first = Self::parse(&first);
         let second = match first {
@@ -42,7 +49,13 @@ impl Meta {
         let second =
             second.filter(|second| first.is_none_or(|m| m.page_bytes == second.page_bytes));
         let chosen = first.into_iter().chain(second).max_by_key(|meta| meta.txid);
-        chosen.ok_or(BboltError::NoMeta)?.checked(size)
+        let chosen = chosen.ok_or_else(|| {
+            BboltError::Meta(message![
+                "no valid meta page: the file is not a bbolt database, or its first pages are \
+                 damaged"
+            ])
+        })?;
+        chosen.checked(size)
     }
 
     /// Finds the second meta page by trying each page size, for a file whose first meta page is
@@ -93,13 +106,13 @@ impl Meta {
 
     fn checked(self, size: u64) -> Result<Self, BboltError> {
         if self.high_water < PAGES_MIN {
-            return Err(BboltError::Meta("fewer pages than the minimum"));
+            return Err(implausible("fewer pages than the minimum"));
         }
         if !(2..self.high_water).contains(&self.root) {
-            return Err(BboltError::Meta("a root page that does not exist"));
+            return Err(implausible("a root page that does not exist"));
         }
         let need = self.page_bytes.checked_mul(self.high_water);
-        let need = need.ok_or(BboltError::Meta("more pages than a file can have"))?;
+        let need = need.ok_or_else(|| implausible("more pages than a file can have"))?;
         if need > size {
             return Err(BboltError::Truncated { need, have: size });
         }
@@ -142,6 +155,10 @@ const PAGE_BYTES_MIN: u64 = 1024;
 const PAGE_SHIFT_MAX: u32 = 14;
 /// An empty database has two meta pages, a freelist and a root.
 const PAGES_MIN: u64 = 4;
+
+fn implausible(what: &str) -> BboltError {
+    BboltError::Meta(message!["the file is damaged: its meta page specifies {what}"])
+}
 
 #[cfg(test)]
 mod tests {

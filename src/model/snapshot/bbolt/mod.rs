@@ -31,7 +31,7 @@ mod writer;
 
 use std::io;
 
-pub use error::{BboltError, PageCorruption};
+pub use error::BboltError;
 pub use limits::PAGE_BYTES_MAX;
 pub use meta::{Meta, has_magic};
 pub use tree::{Bucket, Database, Element, NamedBucket, Order, Walker};

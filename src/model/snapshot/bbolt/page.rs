@@ -1,7 +1,7 @@
 //! Parses one branch or leaf page: its header, and its elements, each validated before it is
 //! returned.
 
-use super::{PageCorruption, u32_at, u64_at};
+use super::{u32_at, u64_at};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum PageKind {
@@ -20,23 +20,24 @@ pub(super) struct PageHeader {
 
 impl PageHeader {
     /// Parses the header at the start of `page`, and checks that it belongs to page `id`.
-    pub(super) fn parse(page: &[u8], id: u64) -> Result<Self, PageCorruption> {
+    pub(super) fn parse(page: &[u8], id: u64) -> Result<Self, String> {
         // These reads cannot fail, because no page is shorter than its header.
-        let own = u64_at(page, 0).ok_or(PageCorruption::NoSuchPage)?;
-        let flags_and_count = u32_at(page, 8).ok_or(PageCorruption::NoSuchPage)?.to_le_bytes();
-        let overflow = u32_at(page, 12).ok_or(PageCorruption::NoSuchPage)?;
+        let missing = "the page does not exist";
+        let own = u64_at(page, 0).ok_or(missing)?;
+        let flags_and_count = u32_at(page, 8).ok_or(missing)?.to_le_bytes();
+        let overflow = u32_at(page, 12).ok_or(missing)?;
         if own != id {
-            return Err(PageCorruption::WrongId(own));
+            return Err(format!("its header has page id {own}"));
         }
         let [flag_low, flag_high, count_low, count_high] = flags_and_count;
         let count = u16::from_le_bytes([count_low, count_high]);
         let kind = match u16::from_le_bytes([flag_low, flag_high]) {
             BRANCH => PageKind::Branch,
             LEAF => PageKind::Leaf,
-            other => return Err(PageCorruption::WrongKind(other)),
+            other => return Err(format!("its flags are {other:#x}, neither branch nor leaf")),
         };
         if kind == PageKind::Branch && count == 0 {
-            return Err(PageCorruption::NoChildren);
+            return Err("it is a branch without children".to_owned());
         }
         Ok(Self { kind, count, overflow })
     }
@@ -84,10 +85,10 @@ impl<'a> PageItems<'a> {
         page: &'a [u8],
         header: PageHeader,
         bounds: Bounds<'a>,
-    ) -> Result<Self, PageCorruption> {
+    ) -> Result<Self, String> {
         let data = HEADER_BYTES + ELEMENT_BYTES * usize::from(header.count);
         if data > page.len() || header.count > COUNT_MAX {
-            return Err(PageCorruption::TooManyElements(header.count));
+            return Err(format!("its {} elements do not fit in the page", header.count));
         }
         Ok(Self {
             page,
@@ -100,7 +101,7 @@ impl<'a> PageItems<'a> {
         })
     }
 
-    pub(super) fn next(&mut self) -> Result<Option<PageItem<'a>>, PageCorruption> {
+    pub(super) fn next(&mut self) -> Result<Option<PageItem<'a>>, String> {
         let index = self.next;
         if index == self.count {
             return Ok(None);
@@ -113,18 +114,18 @@ impl<'a> PageItems<'a> {
             PageKind::Leaf => [number(0), number(4), number(8), number(12)],
         };
         if flags & !BUCKET != 0 {
-            return Err(PageCorruption::ElementFlags(index, flags));
+            return Err(format!("the flags of element {index} are {flags:#x}"));
         }
         if !(1..=KEY_BYTES_MAX).contains(&key_bytes) {
-            return Err(PageCorruption::KeyLength(index, key_bytes));
+            return Err(format!("the key of element {index} has {key_bytes} bytes"));
         }
         if at.checked_add(pos as usize) != Some(self.data) {
-            return Err(PageCorruption::ElementMisplaced(index));
+            return Err(format!("element {index} does not start where the previous element ends"));
         }
         let rest = self.page.get(self.data..).unwrap_or_default();
         let parts = rest.split_at_checked(key_bytes as usize);
         let parts = parts.and_then(|(key, rest)| Some((key, rest.get(..value_bytes as usize)?)));
-        let (key, value) = parts.ok_or(PageCorruption::ElementOutOfPage(index))?;
+        let (key, value) = parts.ok_or_else(|| format!("element {index} ends past the page"))?;
         self.check_order(index, key)?;
         let value_at = self.data + key.len();
         self.data = value_at + value.len();
@@ -146,16 +147,14 @@ impl<'a> PageItems<'a> {
         self.page.len() - self.data
     }
 
-    fn check_order(&mut self, index: u16, key: &'a [u8]) -> Result<(), PageCorruption> {
-        match self.last_key.replace(key) {
-            Some(last) if last >= key => return Err(PageCorruption::KeyOrder(index)),
-            None if self.bounds.lower.is_some_and(|lower| key < lower) => {
-                return Err(PageCorruption::KeyOutOfRange(index));
-            }
-            Some(_) | None => {}
+    fn check_order(&mut self, index: u16, key: &'a [u8]) -> Result<(), String> {
+        let last = self.last_key.replace(key);
+        if last.is_some_and(|last| last >= key) {
+            return Err(format!("the key of element {index} is not greater than the previous key"));
         }
-        if self.bounds.upper.is_some_and(|upper| key >= upper) {
-            return Err(PageCorruption::KeyOutOfRange(index));
+        let is_below = last.is_none() && self.bounds.lower.is_some_and(|lower| key < lower);
+        if is_below || self.bounds.upper.is_some_and(|upper| key >= upper) {
+            return Err(format!("the key of element {index} is outside the parent page's range"));
         }
         Ok(())
     }

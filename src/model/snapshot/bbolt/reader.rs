@@ -1,9 +1,10 @@
 //! Reads pages for the tree walk, and combines the reads of pages that are close together in the
 //! file.
 
+use super::error::damaged;
 use super::limits::PAGE_BYTES_MAX;
 use super::page::{HEADER_BYTES, PageHeader};
-use super::{BboltError, PageCorruption, PageSource};
+use super::{BboltError, PageSource};
 
 /// Reads pages through one buffer.
 #[derive(Debug)]
@@ -33,15 +34,18 @@ impl<'a, S: PageSource + ?Sized> PageReader<'a, S> {
             let count = self.read_ahead_pages(id, ahead);
             self.load(id, count)?;
         }
-        let header =
-            PageHeader::parse(self.buffered(id, HEADER_BYTES), id).map_err(|flaw| flaw.of(id))?;
-        let end = id.checked_add(u64::from(header.overflow));
+        let header = PageHeader::parse(self.buffered(id, HEADER_BYTES), id)
+            .map_err(|flaw| damaged(id, flaw))?;
+        let overflow = header.overflow;
+        let end = id.checked_add(u64::from(overflow));
         if end.is_none_or(|end| end >= self.high_water) {
-            return Err(PageCorruption::OverflowOutOfFile(header.overflow).of(id));
+            let flaw = format!("its {overflow} overflow pages extend past the end of the database");
+            return Err(damaged(id, flaw));
         }
         let bytes = self.bytes_of(header);
         if bytes > PAGE_BYTES_MAX {
-            return Err(PageCorruption::TooLong(bytes).of(id));
+            let flaw = format!("it has {bytes} bytes, more than the limit of {PAGE_BYTES_MAX}");
+            return Err(damaged(id, flaw));
         }
         Ok(header)
     }

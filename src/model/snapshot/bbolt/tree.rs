@@ -1,10 +1,11 @@
 //! Opens a bbolt database, lists its buckets, and walks each bucket's B+tree level by level.
 
+use super::error::damaged;
 use super::limits::DEPTH_MAX;
 use super::page::{Bounds, HEADER_BYTES, PageHeader, PageItem, PageItems, PageKind};
 use super::reader::PageReader;
 use super::visited::Visited;
-use super::{BboltError, Meta, PageCorruption, PageSource, u64_at};
+use super::{BboltError, Meta, PageSource, u64_at};
 
 #[derive(Debug)]
 pub struct Database<S> {
@@ -69,9 +70,12 @@ impl<S: PageSource> Database<S> {
         let mut buckets = Vec::new();
         walker.walk_tree(root, Order::Key, |found| {
             if !found.item.is_bucket {
-                return Err(PageCorruption::NotInBucket(found.item.index).of(found.page));
+                let index = found.item.index;
+                let flaw =
+                    format!("element {index} is outside any bucket, which etcd never writes");
+                return Err(damaged(found.page, flaw));
             }
-            let place = BucketRoot::parse(&found).map_err(|flaw| flaw.of(found.page))?;
+            let place = BucketRoot::parse(&found).map_err(|flaw| damaged(found.page, flaw))?;
             buckets.push(NamedBucket { name: found.item.key.into(), bucket: Bucket(place) });
             Ok(())
         })?;
@@ -80,16 +84,17 @@ impl<S: PageSource> Database<S> {
 }
 
 impl BucketRoot {
-    fn parse(found: &LeafItem<'_>) -> Result<Self, PageCorruption> {
+    fn parse(found: &LeafItem<'_>) -> Result<Self, String> {
         let value = found.item.value;
-        let bad_length = PageCorruption::BucketLength(found.item.index, value.len());
-        let root = u64_at(value, 0).ok_or(bad_length)?;
+        let bad_length =
+            || format!("the bucket in element {} has {} bytes", found.item.index, value.len());
+        let root = u64_at(value, 0).ok_or_else(bad_length)?;
         match root {
             0 if value.len() >= BUCKET_BYTES + HEADER_BYTES => {
                 Ok(Self::Inline { page: found.page, at: found.value_at(), bytes: value.len() })
             }
             1.. if value.len() == BUCKET_BYTES => Ok(Self::Tree(root)),
-            _ => Err(bad_length),
+            _ => Err(bad_length()),
         }
     }
 }
@@ -126,7 +131,9 @@ impl<S: PageSource> Walker<'_, S> {
     ) -> Result<(), E> {
         let visit = |found: LeafItem<'_>| {
             if found.item.is_bucket {
-                return Err(PageCorruption::NestedBucket(found.item.index).of(found.page).into());
+                let index = found.item.index;
+                let flaw = format!("element {index} is a nested bucket, which etcd never creates");
+                return Err(damaged(found.page, flaw).into());
             }
             visit(Element {
                 key: found.item.key,
@@ -158,7 +165,7 @@ impl<S: PageSource> Walker<'_, S> {
             }
         }
         let page = level.pages.first().map_or(root, |page| page.id);
-        Err(PageCorruption::TooDeep.of(page).into())
+        Err(damaged(page, format!("it is more than {DEPTH_MAX} levels deep")).into())
     }
 
     /// For a level of leaves, visits their elements. For a level of branches, returns the level
@@ -178,9 +185,9 @@ impl<S: PageSource> Walker<'_, S> {
             }
             // In a valid B+tree, all leaves are at the same depth.
             if *kind.get_or_insert(header.kind) != header.kind {
-                return Err(PageCorruption::Uneven.of(page.id).into());
+                return Err(damaged(page.id, "its level mixes leaf and branch pages").into());
             }
-            let flawed = |flaw: PageCorruption| E::from(flaw.of(page.id));
+            let flawed = |flaw: String| E::from(damaged(page.id, flaw));
             let (bytes, at) = self.reader.page(page.id, header)?;
             let mut items = PageItems::of(bytes, header, level.bounds(page)).map_err(flawed)?;
             match header.kind {
@@ -210,30 +217,32 @@ impl<S: PageSource> Walker<'_, S> {
     ) -> Result<(), E> {
         let mut value = vec![0; bytes];
         self.reader.source.fill(&mut value, at)?;
-        let flawed = |flaw: PageCorruption| E::from(flaw.of(page));
+        let flawed = |flaw: String| E::from(damaged(page, flaw));
         let inner = value.get(BUCKET_BYTES..).unwrap_or_default();
         let at = at.saturating_add(BUCKET_BYTES as u64);
-        let header = PageHeader::parse(inner, 0).map_err(|_| flawed(PageCorruption::InlinePage))?;
-        if header.kind != PageKind::Leaf || header.overflow != 0 {
-            return Err(flawed(PageCorruption::InlinePage));
-        }
+        let is_leaf = |header: &PageHeader| header.kind == PageKind::Leaf && header.overflow == 0;
+        let header = PageHeader::parse(inner, 0).ok().filter(is_leaf);
+        let header = header
+            .ok_or_else(|| damaged(page, "the page of an inline bucket is not a single leaf"))?;
         let mut items = PageItems::of(inner, header, Bounds::default()).map_err(flawed)?;
         while let Some(item) = items.next().map_err(flawed)? {
             visit(LeafItem { page, at, item })?;
         }
         match items.rest() {
             0 => Ok(()),
-            rest => Err(flawed(PageCorruption::InlineRest(rest))),
+            rest => {
+                Err(flawed(format!("an inline bucket has {rest} bytes after its last element")))
+            }
         }
     }
 
     /// Marks a page as visited. Fails if it does not exist or was visited before.
     fn claim(&mut self, id: u64) -> Result<(), BboltError> {
         if !(2..self.high_water).contains(&id) {
-            return Err(PageCorruption::NoSuchPage.of(id));
+            return Err(damaged(id, "the page does not exist"));
         }
         if !self.visited.claim(id) {
-            return Err(PageCorruption::ReachedTwice.of(id));
+            return Err(damaged(id, "it is referenced twice"));
         }
         Ok(())
     }
@@ -270,11 +279,7 @@ impl TreeLevel {
     }
 
     /// Adds the children of a branch, and returns the index of the first child in `pages`.
-    fn take(
-        &mut self,
-        items: &mut PageItems<'_>,
-        parent: Bounds<'_>,
-    ) -> Result<usize, PageCorruption> {
+    fn take(&mut self, items: &mut PageItems<'_>, parent: Bounds<'_>) -> Result<usize, String> {
         let children = self.pages.len();
         while let Some(item) = items.next()? {
             let lower = self.add_key(item.key)?;
@@ -292,12 +297,12 @@ impl TreeLevel {
         Ok(children)
     }
 
-    fn add_key(&mut self, key: &[u8]) -> Result<u32, PageCorruption> {
+    fn add_key(&mut self, key: &[u8]) -> Result<u32, String> {
         let place = u32::try_from(self.ends.len()).ok();
         let place = place.filter(|place| *place != UNBOUNDED);
         self.keys.extend_from_slice(key);
         self.ends.push(self.keys.len());
-        place.ok_or(PageCorruption::TooWide)
+        place.ok_or_else(|| "its level has more than four billion pages".to_owned())
     }
 
     fn bounds(&self, page: &LevelPage) -> Bounds<'_> {

@@ -7,7 +7,7 @@ use etcd_syncer_replica::Attached;
 
 use super::{Common, print_result, report_text, several};
 use crate::cli::options;
-use crate::{ClientImpact, ElevatedUser, HookReport, PromotionReport, RepeatedPuts, Streams};
+use crate::{ClientImpact, HookReport, PromotionReport, RepeatedPuts, Streams};
 
 /// Standby b was promoted with the data of primary a, which was neither checked nor fenced.
 fn failover() -> PromotionReport {
@@ -33,8 +33,8 @@ fn failover() -> PromotionReport {
         tokens_hang: false,
         application_endpoint: None,
         is_primary_needed: false,
-        can_fail_back: true,
-        elevated_user: None,
+        can_rejoin: true,
+        source_option: None,
         is_primary_checked: false,
         is_primary_fenced: false,
         on_open: None,
@@ -78,7 +78,7 @@ fn result(flags: &[&str], reports: Vec<PromotionReport>, others: &[&str]) -> Str
     clusters.standby.connection_flags.user = reports[0].user.as_ref().map(|_| "etcd-syncer".into());
     let streams = Streams::example(vec![clusters; reports.len()], strings(others));
     let reports = several::with_common_figures(reports);
-    printed(|out| print_result(&args, None, &streams, &reports, out))
+    printed(|out| print_result(&args, &streams, &reports, out))
 }
 
 /// Returns a function that adds the case of one stream whose report differs from `base`.
@@ -125,11 +125,6 @@ fn result_of_a_failover() {
     case("auth could not be enabled; alice has no password", &|report| {
         report.is_open_to_anybody = true;
         report.users_without_password = strings(&["alice"]);
-    });
-    case("--standby-cert names bob, who has role reader", &|report| {
-        let name = "bob".to_owned();
-        let roles = strings(&["reader"]);
-        report.elevated_user = Some(ElevatedUser { name, roles });
     });
     drop(case);
     let copy = changed(failover(), |report| {

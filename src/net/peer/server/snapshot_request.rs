@@ -33,7 +33,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use etcd_syncer_base::text::{Message, ToMessage, message};
+use etcd_syncer_base::text::{Message, message};
 use hyper::body::Incoming;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -44,7 +44,7 @@ use crate::peer::handshake::Identity;
 use crate::peer::inbound::Inbound;
 use crate::peer::member_link::MemberLink;
 use crate::peer::message_kind::MessageKind;
-use crate::peer::snapshot::spool::{self, BLOCK_BYTES, Spool, SpoolFile, SpoolWriter};
+use crate::peer::snapshot::spool::{BLOCK_BYTES, Spool, SpoolFile, SpoolWriter};
 use crate::peer::snapshot::transfer::{OfferRefused, Transfer, start_backoff};
 use crate::peer::snapshot::{RateMeter, ReceivedSnapshot};
 use crate::peer::state::TransportState;
@@ -179,44 +179,6 @@ async fn hold_until_muted(
     }
 }
 
-#[derive(Debug, thiserror::Error)]
-#[error("{}", self.to_message())]
-enum TransferError {
-    Truncated {
-        bytes: u64,
-    },
-    Slow {
-        bytes: u64,
-        within: Duration,
-    },
-    TooLarge {
-        limit_bytes: u64,
-    },
-    Empty,
-    #[error(transparent)]
-    Spool(#[from] spool::SpoolError),
-}
-
-impl ToMessage for TransferError {
-    fn to_message(&self) -> Message {
-        match self {
-            Self::Truncated { bytes } => {
-                message!["the transfer was interrupted after {bytes} bytes"]
-            }
-            Self::Slow { bytes, within } => message![
-                "the transfer is too slow: less than {PROGRESS_BYTES_MIN} bytes arrived within \
-                 {within:?} ({bytes} in total)"
-            ],
-            Self::TooLarge { limit_bytes } => message![
-                "the database is larger than {limit_bytes} bytes",
-                hint = "if the primary's database is really that large, raise --snapshot-bytes-max"
-            ],
-            Self::Empty => message!["the snapshot contains no database"],
-            Self::Spool(error) => error.to_message(),
-        }
-    }
-}
-
 /// Detects a disconnect: hyper drops a request's future when its connection closes.
 struct DisconnectOnDrop<'a>(&'a Transfer);
 
@@ -242,7 +204,7 @@ async fn run_transfer(
                 let received = ReceivedSnapshot::new(envelope.message, file, Arc::clone(&transfer));
                 shared.notify_learner(Inbound::Snapshot(received)).await;
             }
-            Err(failure) => transfer.fail(failure.to_message()),
+            Err(failure) => transfer.fail(failure),
         }
     };
     tokio::select! {
@@ -266,12 +228,12 @@ async fn receive(
     mut body: Incoming,
     mut block: BytesMut,
     transfer: &Transfer,
-) -> Result<SpoolFile, TransferError> {
+) -> Result<SpoolFile, Message> {
     let config = &shared.config;
     let limit_bytes = config.snapshot_bytes_max;
     let within = config.snapshot_idle_timeout;
     let spool = Spool {
-        dir: config.spool.clone().ok_or(spool::SpoolError::NoDirectory)?,
+        dir: config.spool.clone().ok_or("no snapshot directory is configured")?,
         free_bytes_min: config.spool_free_bytes_min,
     };
     let mut writer = SpoolWriter::begin(spool, transfer.name());
@@ -286,7 +248,10 @@ async fn receive(
         let rate = meter.note(Instant::now(), chunk_bytes as u64);
         transfer.advance(bytes, rate);
         if bytes > limit_bytes {
-            return Err(TransferError::TooLarge { limit_bytes });
+            return Err(message![
+                "the database is larger than {limit_bytes} bytes",
+                hint = "if the primary's database is really that large, raise --snapshot-bytes-max"
+            ]);
         }
         if block.len() >= BLOCK_BYTES {
             writer.write(block.freeze()).await?;
@@ -295,16 +260,16 @@ async fn receive(
         }
         let chunk = match next_chunk(&mut body, within).await {
             Ok(Some(chunk)) => chunk,
-            Ok(None) if bytes == 0 => return Err(TransferError::Empty),
+            Ok(None) if bytes == 0 => return Err(message!["the snapshot contains no database"]),
             Ok(None) => break,
-            Err(BodyError::TimedOut) => return Err(TransferError::Slow { bytes, within }),
+            Err(BodyError::TimedOut) => return Err(too_slow(bytes, within)),
             Err(BodyError::Broken | BodyError::TooLong | BodyError::NoRoom) => {
-                return Err(TransferError::Truncated { bytes });
+                return Err(message!["the transfer was interrupted after {bytes} bytes"]);
             }
         };
         if period_start.elapsed() >= within {
             if bytes - bytes_before < PROGRESS_BYTES_MIN {
-                return Err(TransferError::Slow { bytes, within });
+                return Err(too_slow(bytes, within));
             }
             period_start = Instant::now();
             bytes_before = bytes;
@@ -315,5 +280,12 @@ async fn receive(
     if !block.is_empty() {
         writer.write(block.freeze()).await?;
     }
-    Ok(writer.finish().await?)
+    writer.finish().await
+}
+
+fn too_slow(bytes: u64, within: Duration) -> Message {
+    message![
+        "the transfer is too slow: less than {PROGRESS_BYTES_MIN} bytes arrived within {within:?} \
+         ({bytes} in total)"
+    ]
 }

@@ -10,13 +10,12 @@
 //! The leader keeps a bbolt read transaction open while it sends, which can make its database grow.
 //! So the file is not synced until the whole body has arrived.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File};
 use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use etcd_syncer_base::text::{Message, ToMessage, message};
+use etcd_syncer_base::text::{Message, message};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::task::{JoinHandle, spawn_blocking};
@@ -32,41 +31,12 @@ const BLOCKS_MAX: usize = 8;
 const PARTIAL: &str = "part";
 const COMPLETE: &str = "db";
 
-#[derive(Debug, thiserror::Error)]
-#[error("{}", self.to_message())]
-pub(crate) enum SpoolError {
-    NoDirectory,
-    NoSpace { directory: PathBuf, free_bytes: u64, free_bytes_min: u64, written_bytes: u64 },
-    Io { what: &'static str, path: PathBuf, source: io::Error },
-    Abandoned,
+fn abandoned() -> Message {
+    message!["the transfer was abandoned"]
 }
 
-impl ToMessage for SpoolError {
-    fn to_message(&self) -> Message {
-        match self {
-            Self::NoDirectory => message!["no snapshot directory is configured"],
-            Self::NoSpace { directory, free_bytes, free_bytes_min, written_bytes } => message![
-                format!(
-                    "the disk of {} is full: {free_bytes} bytes are free after {written_bytes} \
-                     were written, and {free_bytes_min} must remain free",
-                    directory.display()
-                ),
-                hint = format!(
-                    "free enough space there for the primary's whole database, plus a reserve of \
-                     {} MiB",
-                    free_bytes_min >> 20
-                )
-            ],
-            Self::Io { what, path, source } => {
-                message![format!("cannot {what} {}: {source}", path.display())]
-            }
-            Self::Abandoned => message!["the transfer was abandoned"],
-        }
-    }
-}
-
-fn io_error(what: &'static str, path: &Path) -> impl FnOnce(io::Error) -> SpoolError {
-    move |source| SpoolError::Io { what, path: path.to_owned(), source }
+fn io_error(what: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Message {
+    move |source| message![format!("cannot {what} {}: {source}", path.display())]
 }
 
 /// The file name of a transfer in the spool.
@@ -98,18 +68,12 @@ impl SpoolName {
 }
 
 /// Readable by the owner only: the spool contains the primary's data and password hashes.
-fn create_private_dir(directory: &Path) -> Result<(), SpoolError> {
+fn create_private_dir(directory: &Path) -> Result<(), Message> {
     service_files::create_private_directory(directory).map_err(io_error("create", directory))
 }
 
-fn options() -> OpenOptions {
-    let mut options = OpenOptions::new();
-    options.write(true).create_new(true).mode(0o600);
-    options
-}
-
 /// Removes spool files left by an earlier run, and returns their number.
-pub(crate) fn clear(directory: &Path) -> Result<usize, SpoolError> {
+pub(crate) fn clear(directory: &Path) -> Result<usize, Message> {
     let mut count = 0;
     create_private_dir(directory)?;
     for entry in fs::read_dir(directory).map_err(io_error("list", directory))? {
@@ -169,7 +133,7 @@ pub(crate) struct Spool {
 #[derive(Debug)]
 pub(crate) struct SpoolWriter {
     blocks: mpsc::Sender<Block>,
-    done: JoinHandle<Result<SpoolFile, SpoolError>>,
+    done: JoinHandle<Result<SpoolFile, Message>>,
 }
 
 #[derive(Debug)]
@@ -191,22 +155,22 @@ impl SpoolWriter {
     ///
     /// # Cancel safety
     /// Not cancel safe: the block may be lost, which invalidates the file.
-    pub(crate) async fn write(&mut self, block: Bytes) -> Result<(), SpoolError> {
+    pub(crate) async fn write(&mut self, block: Bytes) -> Result<(), Message> {
         if self.blocks.send(Block::Data(block)).await.is_ok() {
             return Ok(());
         }
-        self.join().await.and(Err(SpoolError::Abandoned))
+        self.join().await.and(Err(abandoned()))
     }
 
     /// Waits until the whole file is synced under its final name.
-    pub(crate) async fn finish(mut self) -> Result<SpoolFile, SpoolError> {
+    pub(crate) async fn finish(mut self) -> Result<SpoolFile, Message> {
         // If the thread has already exited, joining it returns the error.
         let _ = self.blocks.send(Block::End).await;
         self.join().await
     }
 
-    async fn join(&mut self) -> Result<SpoolFile, SpoolError> {
-        (&mut self.done).await.unwrap_or(Err(SpoolError::Abandoned))
+    async fn join(&mut self) -> Result<SpoolFile, Message> {
+        (&mut self.done).await.unwrap_or_else(|_| Err(abandoned()))
     }
 }
 
@@ -214,12 +178,12 @@ fn write(
     spool: &Spool,
     name: SpoolName,
     queue: mpsc::Receiver<Block>,
-) -> Result<SpoolFile, SpoolError> {
+) -> Result<SpoolFile, Message> {
     let directory = &spool.dir;
     create_private_dir(directory)?;
     check_space(spool, 0)?;
     let path = name.path(directory, PARTIAL);
-    let file = options().open(&path).map_err(io_error("create", &path))?;
+    let file = File::create_new(&path).map_err(io_error("create", &path))?;
     let mut spooled = SpoolFile { path, bytes: 0 };
     write_blocks(spool, &file, &mut spooled, queue)?;
     file.sync_all().map_err(io_error("sync", &spooled.path))?;
@@ -239,10 +203,10 @@ fn write_blocks(
     mut file: &File,
     spooled: &mut SpoolFile,
     mut queue: mpsc::Receiver<Block>,
-) -> Result<(), SpoolError> {
+) -> Result<(), Message> {
     loop {
         match queue.blocking_recv() {
-            None => return Err(SpoolError::Abandoned),
+            None => return Err(abandoned()),
             Some(Block::End) => return Ok(()),
             Some(Block::Data(block)) => {
                 check_space(spool, spooled.bytes)?;
@@ -256,21 +220,16 @@ fn write_blocks(
 }
 
 /// Reports a full disk like a nearly full one, because the remedy is the same.
-fn write_error(spool: &Spool, spooled: &SpoolFile, error: io::Error) -> SpoolError {
+fn write_error(spool: &Spool, spooled: &SpoolFile, error: io::Error) -> Message {
     let full = [io::ErrorKind::StorageFull, io::ErrorKind::QuotaExceeded];
     if !full.contains(&error.kind()) {
         return io_error("write", &spooled.path)(error);
     }
-    SpoolError::NoSpace {
-        directory: spool.dir.clone(),
-        free_bytes: 0,
-        free_bytes_min: spool.free_bytes_min,
-        written_bytes: spooled.bytes,
-    }
+    no_space(spool, 0, spooled.bytes)
 }
 
 /// Called for each block, because the leader does not send the size of the database.
-fn check_space(spool: &Spool, written_bytes: u64) -> Result<(), SpoolError> {
+fn check_space(spool: &Spool, written_bytes: u64) -> Result<(), Message> {
     let directory = &spool.dir;
     let disk = rustix::fs::statvfs(directory)
         .map_err(|error| io_error("check the free space of", directory)(error.into()))?;
@@ -278,18 +237,23 @@ fn check_space(spool: &Spool, written_bytes: u64) -> Result<(), SpoolError> {
     if free_bytes >= spool.free_bytes_min {
         return Ok(());
     }
-    Err(SpoolError::NoSpace {
-        directory: directory.clone(),
-        free_bytes,
-        free_bytes_min: spool.free_bytes_min,
-        written_bytes,
-    })
+    Err(no_space(spool, free_bytes, written_bytes))
+}
+
+fn no_space(spool: &Spool, free_bytes: u64, written_bytes: u64) -> Message {
+    let directory = spool.dir.display();
+    let free_bytes_min = spool.free_bytes_min;
+    let reserve = free_bytes_min >> 20;
+    message![
+        "the disk of {directory} is full: {free_bytes} bytes are free after {written_bytes} were \
+         written, and {free_bytes_min} must remain free",
+        hint = "free enough space there for the primary's whole database, plus a reserve of \
+                {reserve} MiB"
+    ]
 }
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::PermissionsExt;
-
     use etcd_syncer_base::etcd::ids::{MemberId, RaftIndex, Term};
 
     use super::*;
@@ -336,10 +300,6 @@ mod tests {
         assert_eq!(file.path(), spool.dir.join("5-1000-535b-3.db"));
         assert_eq!(fs::read(file.path()).unwrap(), b"one two");
         assert_eq!(file.bytes(), 7);
-        for (path, wanted) in [(file.path(), 0o600), (spool.dir.as_path(), 0o700)] {
-            let mode = fs::metadata(path).unwrap().permissions().mode() & 0o777;
-            assert_eq!(mode, wanted, "{}", path.display());
-        }
         drop(file);
         until(|| names(&spool).is_empty()).await;
     }
@@ -360,7 +320,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let spool = Spool { free_bytes_min: u64::MAX, ..spool(directory.path()) };
         let error = SpoolWriter::begin(spool.clone(), NAME).finish().await.unwrap_err();
-        assert!(matches!(error, SpoolError::NoSpace { .. }), "{error}");
+        assert!(error.contains(" is full: "), "{error}");
         assert!(error.to_string().contains("free enough space"), "{error}");
         assert!(names(&spool).is_empty());
     }
@@ -376,7 +336,7 @@ mod tests {
         let (blocks, queue) = mpsc::channel(2);
         blocks.try_send(Block::Data(Bytes::from_static(b"x"))).unwrap();
         let error = write_blocks(&spool, &full, &mut spooled, queue).unwrap_err();
-        assert!(matches!(error, SpoolError::NoSpace { free_bytes: 0, .. }), "{error}");
+        assert!(error.contains(" is full: 0 bytes are free"), "{error}");
     }
 
     #[tokio::test]

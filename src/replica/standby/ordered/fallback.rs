@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use etcd_syncer_base::etcd::ids::ClusterId;
-use etcd_syncer_base::text::{Message, ToMessage as _};
+use etcd_syncer_base::text::{Message, ToMessage as _, message};
 use etcd_syncer_net::backoff::Backoff;
 use etcd_syncer_net::client::{Cluster, PeerUrls};
 use etcd_syncer_net::tls::Tls;
@@ -103,7 +103,7 @@ impl PeerPort {
         self.state().cluster = Some(status.cluster);
         // A promotion deletes the configured user, so only the writer's login is known to work.
         let urls = self.urls().get(Some(cluster)).await;
-        let urls = urls.map_err(LeaderError::NotDiscovered)?;
+        let urls = urls.map_err(not_discovered)?;
         let member = Member::find_leader(&urls, self.tls(), status.cluster).await?;
         Ok(Leader::new(member, &status, read_login(cluster).await?))
     }
@@ -126,14 +126,13 @@ impl PeerPort {
             );
         }
         if !std::mem::replace(&mut state.is_retrying, true) {
-            let was_unreachable =
-                matches!(error, LeaderError::NotFound(_) | LeaderError::NotDiscovered(_));
+            let was_unreachable = matches!(error, LeaderError::NotFound(_));
             tokio::spawn(retry(Arc::downgrade(&self.0), was_unreachable));
         }
     }
 
     async fn find_leader(&self, cluster: ClusterId) -> Result<Member, LeaderError> {
-        let urls = self.urls().get(None).await.map_err(LeaderError::NotDiscovered)?;
+        let urls = self.urls().get(None).await.map_err(not_discovered)?;
         Member::find_leader(&urls, self.tls(), cluster).await
     }
 
@@ -176,4 +175,8 @@ async fn retry(shared: Weak<Shared>, mut was_unreachable: bool) {
         }
         return;
     }
+}
+
+fn not_discovered(error: Message) -> LeaderError {
+    LeaderError::NotFound(message!["cannot discover the standby's peer URLs: ", error].without_id())
 }

@@ -44,15 +44,10 @@ const RESPONSE_BYTES_MAX: usize = 256 << 10;
 #[error("{}", self.to_message())]
 pub(super) enum LeaderError {
     Status(#[from] Failure),
-    Http { url: String, error: Box<HttpError> },
-    NotPeerPort { url: String, status: StatusCode },
-    OtherCluster { url: String, found: ClusterId, expected: ClusterId },
-    NotDiscovered(Message),
-    Follower { url: String },
-    NotFound(Vec<LeaderError>),
-    Refused { url: String, status: StatusCode },
-    NotApplied,
-    NoAuthRevision,
+    Timeout(Message),
+    /// No URL is known, or none reaches the leader.
+    NotFound(Message),
+    Other(Message),
 }
 
 impl ToMessage for LeaderError {
@@ -61,36 +56,8 @@ impl ToMessage for LeaderError {
             Self::Status(failure) => {
                 message!["cannot query the standby's status: ", failure.detail().without_id()]
             }
-            Self::Http { url, error } => message!["{url}: ", with_causes(&**error).without_id()],
-            Self::NotPeerPort { url, status } => {
-                message!["{url} is not a peer URL of etcd (HTTP {status})"]
-            }
-            Self::OtherCluster { url, found, expected } => {
-                message!["{url} belongs to cluster {found}, and the standby is cluster {expected}"]
-            }
-            Self::NotDiscovered(error) => {
-                message!["cannot discover the standby's peer URLs: ", error].without_id()
-            }
-            Self::Follower { url } => message!["{url} is not the leader"],
-            Self::NotFound(errors) => {
-                let errors = join_failures(errors.iter().map(Self::to_message));
-                message!["no URL in --standby-peer-urls reaches the standby's leader (", errors]
-                    .with_detail(")")
-            }
-            Self::Refused { url, status } => message!["{url} rejected a proposal (HTTP {status})"],
-            Self::NotApplied => {
-                message!["the standby's leader accepted proposals but did not apply them"]
-            }
-            Self::NoAuthRevision => message![
-                "the standby's auth revision cannot be read, neither by a request nor from /metrics"
-            ],
+            Self::Timeout(why) | Self::NotFound(why) | Self::Other(why) => why.clone(),
         }
-    }
-}
-
-impl LeaderError {
-    pub(super) fn is_timeout(&self) -> bool {
-        matches!(self, Self::Http { error, .. } if matches!(**error, HttpError::Timeout { .. }))
     }
 }
 
@@ -115,12 +82,17 @@ impl Member {
             .send_first(tls, url, TIMEOUT, RESPONSE_BYTES_MAX)
             .await
             .map_err(|error| http_error(url, error))?;
-        let url = url.to_owned();
         let status = reply.status;
         match handshake::cluster(&reply.headers) {
-            Some(found) if found == expected => Ok(Self { url, connection, round_trip: TIMEOUT }),
-            Some(found) => Err(LeaderError::OtherCluster { url, found, expected }),
-            None => Err(LeaderError::NotPeerPort { url, status }),
+            Some(found) if found == expected => {
+                Ok(Self { url: url.to_owned(), connection, round_trip: TIMEOUT })
+            }
+            Some(found) => Err(LeaderError::Other(message![
+                "{url} belongs to cluster {found}, and the standby is cluster {expected}"
+            ])),
+            None => {
+                Err(LeaderError::Other(message!["{url} is not a peer URL of etcd (HTTP {status})"]))
+            }
         }
     }
 
@@ -143,7 +115,9 @@ impl Member {
             }
         }
         errors.sort_by_cached_key(ToString::to_string);
-        Err(LeaderError::NotFound(errors))
+        let errors = join_failures(errors.iter().map(LeaderError::to_message));
+        let why = message!["no URL in --standby-peer-urls reaches the standby's leader (", errors];
+        Err(LeaderError::NotFound(why.with_detail(")")))
     }
 
     async fn verify_leader(mut self) -> Result<Self, LeaderError> {
@@ -152,7 +126,7 @@ impl Member {
         if reply.status == StatusCode::NOT_FOUND && reply.body.starts_with(b"lease not found") {
             Ok(self)
         } else {
-            Err(LeaderError::Follower { url: self.url })
+            Err(LeaderError::Other(message![self.url, " is not the leader"]))
         }
     }
 
@@ -165,9 +139,12 @@ impl Member {
 }
 
 fn http_error(url: &str, error: HttpError) -> LeaderError {
-    let url = url.to_owned();
-    let error = Box::new(error);
-    LeaderError::Http { url, error }
+    let why = message!["{url}: ", with_causes(&error).without_id()];
+    if let HttpError::Timeout { .. } = error {
+        LeaderError::Timeout(why)
+    } else {
+        LeaderError::Other(why)
+    }
 }
 
 /// The standby's leader in one term.
@@ -215,7 +192,11 @@ pub(super) async fn read_login(cluster: &Cluster) -> Result<Login, LeaderError> 
         Err(failure) if !failure.is_permission_denied() => return Err(failure.into()),
         Ok(None) | Err(_) => member_metric(cluster, AUTH_REVISION_METRIC).await,
     };
-    let auth_revision = auth_revision.ok_or(LeaderError::NoAuthRevision)?;
+    let auth_revision = auth_revision.ok_or_else(|| {
+        LeaderError::Other(message![
+            "the standby's auth revision cannot be read, neither by a request nor from /metrics"
+        ])
+    })?;
     cluster.read_header().await?;
     Ok(Login { user, auth_revision })
 }
@@ -255,8 +236,8 @@ impl Leader {
             if status == StatusCode::NO_CONTENT {
                 return Ok(());
             }
-            let url = self.member.url.clone();
-            Err(LeaderError::Refused { url, status })
+            let url = &self.member.url;
+            Err(LeaderError::Other(message!["{url} rejected a proposal (HTTP {status})"]))
         })
     }
 }

@@ -125,7 +125,8 @@ impl OrderedWriter {
             port.note_applied(sent.proposed);
             self.has_failed = false;
         } else {
-            self.note_failure(&LeaderError::NotApplied);
+            let why = "the standby's leader accepted proposals but did not apply them";
+            self.note_failure(&LeaderError::Other(why.into()));
         }
     }
 
@@ -178,7 +179,8 @@ impl OrderedWriter {
 
     fn note_failure(&mut self, error: &LeaderError) {
         self.disconnect();
-        let is_lasting = std::mem::replace(&mut self.has_failed, true) || error.is_timeout();
+        let is_lasting = std::mem::replace(&mut self.has_failed, true)
+            || matches!(error, LeaderError::Timeout(_));
         match &self.port {
             Some(port) if is_lasting => port.fall_back(error),
             _ => tracing::debug!(%error, "a group of ordered writes failed, reconnecting"),

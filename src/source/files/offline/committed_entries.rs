@@ -5,6 +5,8 @@ use std::collections::BTreeSet;
 
 use etcd_syncer_base::etcd::ids::{ClusterId, MemberId, RaftIndex};
 use etcd_syncer_base::etcd::version::Version;
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
+use etcd_syncer_base::text::message;
 use etcd_syncer_model::ledger::checkpoint::{Checkpoint, Phase};
 use etcd_syncer_model::pipeline::CommittedEntry;
 use etcd_syncer_model::pipeline::entry::Committed;
@@ -12,7 +14,7 @@ use itertools::Itertools as _;
 
 use super::choose_log::{Candidate, Election, VoterChange, decide};
 use super::convert_entry::with_members;
-use super::error::RecoveryError;
+use super::error::{ResumeError, USE_ANOTHER_MEMBER, failed, unfinished_installation};
 use super::member_dir::{MemberDir, restored_at};
 use super::snap_dir::MemberDatabase;
 use crate::raft::learner::Membership;
@@ -34,7 +36,7 @@ pub struct Undetermined {
     pub last: RaftIndex,
 }
 
-type ReadEntry = Result<CommittedEntry, RecoveryError>;
+type ReadEntry = Result<CommittedEntry, Fatal>;
 
 /// Entries to read from one directory.
 struct LogSpan<'a> {
@@ -62,15 +64,21 @@ pub struct Recovery {
 
 impl Recovery {
     /// Fails if the directories are unrelated or contradictory, or the voters are unknown.
-    pub fn of(dirs: Vec<MemberDir>) -> Result<Self, RecoveryError> {
+    pub fn of(dirs: Vec<MemberDir>) -> Result<Self, Fatal> {
         check_identities(&dirs)?;
         // The most up-to-date log among those with the highest commit index.
         let best = dirs.iter().enumerate().max_by_key(|(_, dir)| (dir.commit(), dir.last()));
-        let (reference, dir) = best.ok_or(RecoveryError::NoDirectory)?;
+        let (reference, dir) = best.ok_or_else(no_directory)?;
         let known = dir.commit();
-        let members = dir
-            .membership_at(known)?
-            .ok_or_else(|| RecoveryError::NoMembers { dir: dir.name(), index: known })?;
+        let members = dir.membership_at(known)?.ok_or_else(|| {
+            fatal![
+                Cause::Failed,
+                dir.name(),
+                ": the cluster's membership as of entry {known} is unknown: the WAL does not go \
+                 back far enough and no .snap file is readable",
+                hint = "add the missing file, or {USE_ANOTHER_MEMBER}"
+            ]
+        })?;
         let candidates = dirs
             .iter()
             .map(|dir| candidate(dir, known, &members))
@@ -96,17 +104,19 @@ impl Recovery {
     }
 
     /// The chosen log must agree with every directory at that directory's commit index.
-    fn check_agreement(&self) -> Result<(), RecoveryError> {
+    fn check_agreement(&self) -> Result<(), Fatal> {
         let source = self.source();
         for dir in &self.dirs {
             let index = dir.commit();
             let terms = source.wal().term_of(index).zip(dir.wal().term_of(index));
             if index > source.last().index || terms.is_some_and(|(chosen, other)| chosen != other) {
-                return Err(RecoveryError::Contradiction {
-                    first: source.name(),
-                    second: dir.name(),
-                    index,
-                });
+                let (first, second) = (source.name(), dir.name());
+                return Err(fatal![
+                    Cause::Failed,
+                    "{first} and {second} disagree about committed entry {index}: one of them is \
+                     damaged, or comes from another history of the cluster",
+                    hint = "omit the directory that you do not trust"
+                ]);
             }
         }
         Ok(())
@@ -150,7 +160,7 @@ impl Recovery {
     }
 
     /// Treats the undetermined entries of the best available log as committed.
-    pub fn with_undetermined(mut self) -> Result<Self, RecoveryError> {
+    pub fn with_undetermined(mut self) -> Result<Self, Fatal> {
         if self.basis == CommitEvidence::Known {
             let dirs = self.dirs.iter().enumerate();
             let best = dirs.max_by_key(|(_, dir)| dir.last());
@@ -165,12 +175,9 @@ impl Recovery {
     pub fn tail(
         &self,
         tail: Undetermined,
-    ) -> Result<impl Iterator<Item = Result<Committed, RecoveryError>>, RecoveryError> {
-        let dir = self
-            .dirs
-            .iter()
-            .find(|dir| dir.member() == tail.member)
-            .ok_or(RecoveryError::NoDirectory)?;
+    ) -> Result<impl Iterator<Item = Result<Committed, Fatal>>, Fatal> {
+        let dir =
+            self.dirs.iter().find(|dir| dir.member() == tail.member).ok_or_else(no_directory)?;
         dir.entries(tail.first, tail.last)
     }
 
@@ -190,7 +197,7 @@ impl Recovery {
     }
 
     /// Fails if a directory belongs to a member that was removed from the cluster.
-    pub fn check_members(&self) -> Result<(), RecoveryError> {
+    pub fn check_members(&self) -> Result<(), Fatal> {
         let source = self.source();
         let index = self.known;
         let known = source.membership_at(index)?;
@@ -204,7 +211,13 @@ impl Recovery {
             let mut members = known.members().chain(latest.members());
             if members.all(|listed| listed.id != member) {
                 let dir = dir.name();
-                return Err(RecoveryError::NotAMember { dir, member, index });
+                return Err(fatal![
+                    Cause::Failed,
+                    "{dir}: member {member} is not a member of the cluster as of entry {index}: it \
+                     was removed, so its log may be missing later entries",
+                    hint = USE_ANOTHER_MEMBER
+                ]
+                .with_id("data-dir-of-removed-member"));
             }
         }
         Ok(())
@@ -229,23 +242,19 @@ impl Recovery {
     pub fn entries_after(
         &self,
         checkpoint: &Checkpoint,
-    ) -> Result<impl Iterator<Item = ReadEntry> + use<'_>, RecoveryError> {
+    ) -> Result<impl Iterator<Item = ReadEntry> + use<'_>, ResumeError> {
         let dir = self.source();
         let index = checkpoint.index;
         if checkpoint.primary != self.cluster() {
-            return Err(RecoveryError::OtherCluster {
-                dir: dir.name(),
-                found: self.cluster(),
-                wanted: checkpoint.primary,
-            });
+            return Err(other_cluster(dir, checkpoint.primary).into());
         }
         match checkpoint.phase {
             Phase::Streaming => {}
-            Phase::Installing { .. } => return Err(RecoveryError::Installing),
+            Phase::Installing { .. } => return Err(unfinished_installation().into()),
         }
         self.check_not_restored_after(index)?;
         if index > self.bound {
-            return Err(RecoveryError::NothingNew { checkpoint: index, bound: self.bound });
+            return Err(ResumeError::NothingNew { checkpoint: index, bound: self.bound });
         }
         let spans = self.spans(index.next())?;
         // The files also have the members' URLs.
@@ -261,10 +270,10 @@ impl Recovery {
         &self,
         from: RaftIndex,
         to: RaftIndex,
-    ) -> Result<impl Iterator<Item = ReadEntry> + use<'_>, RecoveryError> {
+    ) -> Result<impl Iterator<Item = ReadEntry> + use<'_>, Fatal> {
         let continued = self.check_not_restored_after(from);
         let mut spans = match continued.and_then(|()| self.spans(from.next())) {
-            Err(RecoveryError::Restored { .. } | RecoveryError::NotHeld { .. }) => Vec::new(),
+            Err(ResumeError::NeedsDatabase(_)) => Vec::new(),
             spans => spans?,
         };
         for span in &mut spans {
@@ -274,17 +283,21 @@ impl Recovery {
     }
 
     /// True if the logs contain every write since the cluster was created.
-    pub(in crate::files) fn starts_empty(&self) -> Result<bool, RecoveryError> {
+    pub(in crate::files) fn starts_empty(&self) -> Result<bool, Fatal> {
         let mut first = self.entries_between(RaftIndex(0), RaftIndex(1))?;
         Ok(first.next().is_some())
     }
 
-    fn check_not_restored_after(&self, index: RaftIndex) -> Result<(), RecoveryError> {
+    fn check_not_restored_after(&self, index: RaftIndex) -> Result<(), ResumeError> {
         for dir in &self.dirs {
             let restored = restored_at(dir.wal()).map_err(|error| dir.wal_error(error))?;
             if let Some(restored) = restored.filter(|restored| index < *restored) {
                 let dir = dir.name();
-                return Err(RecoveryError::Restored { dir, restored });
+                return Err(ResumeError::NeedsDatabase(message![
+                    "{dir}: the member was restored from a snapshot, so its log does not contain \
+                     the keys written before entry {restored}",
+                    hint = "install its database first"
+                ]));
             }
         }
         Ok(())
@@ -298,7 +311,7 @@ impl Recovery {
 
     /// Assigns index ranges to directories. Entries before the start of the chosen log come from
     /// any log in which they are committed.
-    fn spans(&self, first: RaftIndex) -> Result<Vec<LogSpan<'_>>, RecoveryError> {
+    fn spans(&self, first: RaftIndex) -> Result<Vec<LogSpan<'_>>, ResumeError> {
         let mut spans = Vec::new();
         let mut next = first;
         let log_start = self.source().wal().first();
@@ -308,7 +321,11 @@ impl Recovery {
             let Some(dir) = farthest.filter(|dir| dir.commit() >= next) else {
                 let firsts = self.dirs.iter().map(|dir| dir.wal().first());
                 let first = firsts.filter(|first| *first > next).min().unwrap_or(log_start);
-                return Err(RecoveryError::NotHeld { wanted: next, first });
+                let why = message![
+                    "entry {next} is in none of the data directories, whose logs start at {first}",
+                    hint = "install a snapshot or a member's database first"
+                ];
+                return Err(ResumeError::NeedsDatabase(why.with_id("entry-not-in-logs")));
             };
             let last = dir.commit().min(RaftIndex(log_start.0 - 1));
             spans.push(LogSpan { dir, first: next, last });
@@ -324,7 +341,7 @@ impl Recovery {
     pub(in crate::files) fn membership_at(
         &self,
         index: RaftIndex,
-    ) -> Result<Option<Membership>, RecoveryError> {
+    ) -> Result<Option<Membership>, Fatal> {
         for dir in &self.dirs {
             if self.is_committed_in(dir, index)
                 && let Some(membership) = dir.membership_at(index)?
@@ -342,21 +359,17 @@ fn read(spans: Vec<LogSpan<'_>>, mut membership: Membership) -> impl Iterator<It
         .into_iter()
         .map(|span| span.dir.entries(span.first, span.last))
         .flatten_ok()
-        .map(move |entry| Ok(with_members(&mut membership, entry??)?))
+        .map(move |entry| with_members(&mut membership, entry??).map_err(failed))
         .take_while_inclusive(Result::is_ok)
 }
 
-fn check_identities(dirs: &[MemberDir]) -> Result<(), RecoveryError> {
+fn check_identities(dirs: &[MemberDir]) -> Result<(), Fatal> {
     let Some(first) = dirs.first() else {
-        return Err(RecoveryError::NoDirectory);
+        return Err(no_directory());
     };
     for (at, dir) in (1..).zip(dirs) {
         if dir.cluster() != first.cluster() {
-            return Err(RecoveryError::OtherCluster {
-                dir: dir.name(),
-                found: dir.cluster(),
-                wanted: first.cluster(),
-            });
+            return Err(other_cluster(dir, first.cluster()));
         }
         let others = dirs.get(at..).unwrap_or_default();
         // A member has several captured logs if `--capture` was changed.
@@ -365,14 +378,34 @@ fn check_identities(dirs: &[MemberDir]) -> Result<(), RecoveryError> {
                 && !(other.wal().is_captured() && dir.wal().is_captured())
         };
         if let Some(same) = others.iter().find(is_second) {
-            return Err(RecoveryError::SameMember {
-                first: dir.name(),
-                second: same.name(),
-                member: dir.member(),
-            });
+            let (first, second, member) = (dir.name(), same.name(), dir.member());
+            return Err(fatal![
+                Cause::Failed,
+                "{first} and {second} both belong to member {member}",
+                hint = "pass only the newer one"
+            ]
+            .with_id("same-member-twice"));
         }
     }
     Ok(())
+}
+
+fn no_directory() -> Fatal {
+    fatal![
+        Cause::Usage,
+        "no data directory was specified",
+        hint = "pass at least one data directory of the primary"
+    ]
+}
+
+fn other_cluster(dir: &MemberDir, wanted: ClusterId) -> Fatal {
+    let (dir, found) = (dir.name(), dir.cluster());
+    fatal![
+        Cause::ClusterMismatch,
+        "{dir} belongs to cluster {found}, but cluster {wanted} is expected",
+        hint = "omit this directory, or select its cluster's stream with --stream"
+    ]
+    .with_id("data-dir-of-another-cluster")
 }
 
 fn voters(members: &Membership) -> BTreeSet<MemberId> {
@@ -381,11 +414,7 @@ fn voters(members: &Membership) -> BTreeSet<MemberId> {
 }
 
 /// Describes a directory for the election: its last entry, and how the voters change after `known`.
-fn candidate(
-    dir: &MemberDir,
-    known: RaftIndex,
-    members: &Membership,
-) -> Result<Candidate, RecoveryError> {
+fn candidate(dir: &MemberDir, known: RaftIndex, members: &Membership) -> Result<Candidate, Fatal> {
     let last = dir.last();
     let mut changes = Vec::new();
     if last.index > known {

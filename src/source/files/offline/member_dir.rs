@@ -7,13 +7,15 @@ use etcd_syncer_base::etcd::ids::{ClusterId, MemberId, RaftIndex};
 use etcd_syncer_base::etcd::membership::CONF_CHANGE;
 use etcd_syncer_base::etcd::pb::raftpb;
 use etcd_syncer_base::etcd::wal::{self, Directory, Segments, Wal, WalEnd};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
+use etcd_syncer_base::text::Message;
 use etcd_syncer_model::pipeline::entry::Committed;
 
 use super::choose_log::EntryId;
-use super::error::RecoveryError;
+use super::error::{USE_ANOTHER_MEMBER, failed};
 use super::snap_dir::{MemberDatabase, SnapDir};
 use super::snap_file::SnapName;
-use crate::raft::learner::{Membership, MembershipError, conf_change, conf_state_to_raft};
+use crate::raft::learner::{Membership, conf_change, conf_state_to_raft};
 
 #[derive(Debug)]
 pub struct MemberDir {
@@ -32,8 +34,8 @@ struct KnownMembership {
 impl MemberDir {
     /// Opens and checks a stopped member's data directory.
     /// Without a database, the commit index comes from the log alone.
-    pub fn open(path: &Path) -> Result<Self, RecoveryError> {
-        let wal_error = |source| RecoveryError::Wal { dir: path.display().to_string(), source };
+    pub fn open(path: &Path) -> Result<Self, Fatal> {
+        let wal_error = |error| fatal![Cause::Failed, format!("{}: ", path.display()), error];
         let snaps = SnapDir::of(path)?;
         let directory = wal::locate(path).map_err(wal_error)?;
         // Lock the database first: a running server would change the log too.
@@ -45,33 +47,50 @@ impl MemberDir {
         Ok(dir)
     }
 
-    fn check(&self) -> Result<(), RecoveryError> {
+    fn check(&self) -> Result<(), Fatal> {
         let dir = self.name();
         if let WalEnd::Suspect { file, offset, records, .. } = self.wal.end() {
-            return Err(RecoveryError::Suspect {
-                dir,
-                file: file.to_string(),
-                offset: *offset,
-                what: if *records { "there are records" } else { "there is data" },
-            });
+            let what = if *records { "there are records" } else { "there is data" };
+            return Err(fatal![
+                Cause::Failed,
+                "{dir}: WAL file {file}, offset {offset}: the log is unreadable beyond this point, \
+                 but {what} after it, which etcd would discard",
+                hint = "if the member was running, copy the files again; otherwise \
+                        {USE_ANOTHER_MEMBER}"
+            ]);
         }
         let last = self.last().index;
         let commit = self.wal.commit();
         if commit > last {
-            return Err(RecoveryError::CommitBeyondLog { dir, commit, last });
+            return Err(fatal![
+                Cause::Failed,
+                "{dir}: the log marks entry {commit} as committed, but ends at {last}: WAL files \
+                 are missing or truncated",
+                hint = USE_ANOTHER_MEMBER
+            ]);
         }
         let Some(database) = &self.database else {
             return Ok(());
         };
         let applied = database.position.index;
         if applied > last {
-            return Err(RecoveryError::LogTooShort { dir, applied, last });
+            return Err(fatal![
+                Cause::Failed,
+                "{dir}: the database has applied entry {applied}, but the log ends at {last}: WAL \
+                 files are missing or truncated",
+                hint = USE_ANOTHER_MEMBER
+            ]);
         }
         let start = self.wal.start().map_or(RaftIndex(0), |start| start.index);
         // Index 0 means that none was stored: a server that was killed early has applied nothing on
         // disk, and its log starts at the first entry.
         if applied < start && applied != RaftIndex(0) {
-            return Err(RecoveryError::DatabaseTooOld { dir, applied, start });
+            return Err(fatal![
+                Cause::Failed,
+                "{dir}: the database has applied entries only up to {applied}, but the log starts \
+                 with a snapshot at entry {start}: the files do not belong together",
+                hint = USE_ANOTHER_MEMBER
+            ]);
         }
         Ok(())
     }
@@ -111,7 +130,7 @@ impl MemberDir {
 
     /// Returns the membership at a committed entry, or `None` if the files do not reach back far
     /// enough.
-    pub fn membership_at(&self, index: RaftIndex) -> Result<Option<Membership>, RecoveryError> {
+    pub fn membership_at(&self, index: RaftIndex) -> Result<Option<Membership>, Fatal> {
         let Some(KnownMembership { index: base, mut membership }) = self.membership_base(index)?
         else {
             return Ok(None);
@@ -124,7 +143,7 @@ impl MemberDir {
 
     /// Finds an index at or before `index` at which the membership is known and from which the log
     /// continues. Prefers the newest `.snap` file, then the newest snapshot record.
-    fn membership_base(&self, index: RaftIndex) -> Result<Option<KnownMembership>, RecoveryError> {
+    fn membership_base(&self, index: RaftIndex) -> Result<Option<KnownMembership>, Fatal> {
         let first = self.wal.first();
         let reaches = |at: RaftIndex| at <= index && at.next() >= first;
         for name in self.snaps.names() {
@@ -156,12 +175,13 @@ impl MemberDir {
         &self,
         first: RaftIndex,
         last: RaftIndex,
-        mut visit: impl FnMut(RaftIndex, &raftpb::ConfChange) -> Result<(), MembershipError>,
-    ) -> Result<(), RecoveryError> {
+        mut visit: impl FnMut(RaftIndex, &raftpb::ConfChange) -> Result<(), Message>,
+    ) -> Result<(), Fatal> {
         for entry in self.entries(first, last)? {
             let entry = entry?;
             if entry.kind == CONF_CHANGE {
-                visit(entry.index, &conf_change(entry.index, entry.data)?)?;
+                let change = conf_change(entry.index, entry.data).map_err(failed)?;
+                visit(entry.index, &change).map_err(failed)?;
             }
         }
         Ok(())
@@ -171,15 +191,14 @@ impl MemberDir {
         &self,
         first: RaftIndex,
         last: RaftIndex,
-    ) -> Result<impl Iterator<Item = Result<Committed, RecoveryError>>, RecoveryError> {
-        let failed = |source| self.wal_error(source);
-        let entries = self.wal.entries(first, last).map_err(failed)?;
-        Ok(entries.map(move |entry| entry.map(Into::into).map_err(failed)))
+    ) -> Result<impl Iterator<Item = Result<Committed, Fatal>>, Fatal> {
+        let unreadable = |source| self.wal_error(source);
+        let entries = self.wal.entries(first, last).map_err(unreadable)?;
+        Ok(entries.map(move |entry| entry.map(Into::into).map_err(unreadable)))
     }
 
-    pub(super) fn wal_error(&self, source: wal::WalError) -> RecoveryError {
-        let dir = self.name();
-        RecoveryError::Wal { dir, source }
+    pub(super) fn wal_error(&self, source: wal::WalError) -> Fatal {
+        fatal![Cause::Failed, self.name(), ": ", source]
     }
 }
 

@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use etcd_syncer_base::etcd::ids::RaftIndex;
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_model::snapshot::{self, DbFile, RaftPosition};
 
-use super::error::RecoveryError;
 use super::snap_file::{SnapFile, SnapName};
 
 /// The `snap` directory of a data directory.
@@ -25,7 +25,7 @@ const SNAP_BYTES_MAX: u64 = 256 << 20;
 
 impl SnapDir {
     /// Lists the snapshots of a data directory. A missing `snap` directory counts as empty.
-    pub(super) fn of(data_dir: &Path) -> Result<Self, RecoveryError> {
+    pub(super) fn of(data_dir: &Path) -> Result<Self, Fatal> {
         let nested = data_dir.join("member/snap");
         let path = if nested.is_dir() { nested } else { data_dir.join("snap") };
         let mut names = Vec::new();
@@ -46,7 +46,7 @@ impl SnapDir {
     }
 
     /// Returns `None` if the file is too large or malformed.
-    pub(super) fn read(&self, name: SnapName) -> Result<Option<SnapFile>, RecoveryError> {
+    pub(super) fn read(&self, name: SnapName) -> Result<Option<SnapFile>, Fatal> {
         let path = self.path.join(name.to_string());
         let file = File::open(&path).map_err(|error| io("open", &path, error))?;
         let mut bytes = Vec::new();
@@ -65,10 +65,7 @@ impl SnapDir {
     ///
     /// # Source
     /// etcd `server/storage/backend.go`, `RecoverSnapshotBackend`.
-    pub(super) fn database(
-        &self,
-        start: RaftIndex,
-    ) -> Result<Option<MemberDatabase>, RecoveryError> {
+    pub(super) fn database(&self, start: RaftIndex) -> Result<Option<MemberDatabase>, Fatal> {
         let Some(database) = open_database(&self.path.join("db"))? else {
             return Ok(None);
         };
@@ -88,8 +85,7 @@ pub struct MemberDatabase {
     pub position: RaftPosition,
 }
 
-fn open_database(path: &Path) -> Result<Option<MemberDatabase>, RecoveryError> {
-    let shown = || path.display().to_string();
+fn open_database(path: &Path) -> Result<Option<MemberDatabase>, Fatal> {
     match path.try_exists() {
         Ok(true) => {}
         Ok(false) => return Ok(None),
@@ -97,14 +93,13 @@ fn open_database(path: &Path) -> Result<Option<MemberDatabase>, RecoveryError> {
         Err(error) if error.kind() == ErrorKind::NotADirectory => return Ok(None),
         Err(error) => return Err(io("find", path, error)),
     }
-    let file = DbFile::open(path)?;
+    let file = DbFile::open(path).map_err(|error| Fatal::new(Cause::DataDir, error))?;
     let position = snapshot::position(&file)
-        .map_err(|source| RecoveryError::Database { path: shown(), source: Box::new(source) })?;
+        .map_err(|error| fatal![Cause::Failed, format!("{}: ", path.display()), error])?;
     let path = path.to_owned();
     Ok(Some(MemberDatabase { path, file, position }))
 }
 
-fn io(what: &'static str, path: &Path, source: std::io::Error) -> RecoveryError {
-    let path = path.display().to_string();
-    RecoveryError::Io { what, path, source }
+fn io(what: &str, path: &Path, source: std::io::Error) -> Fatal {
+    fatal![Cause::Failed, format!("cannot {what} {}: ", path.display()), source]
 }

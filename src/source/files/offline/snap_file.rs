@@ -9,6 +9,7 @@ use etcd_syncer_base::etcd::ids::{MemberId, RaftIndex, Term};
 use etcd_syncer_base::etcd::member::Member;
 use etcd_syncer_base::etcd::pb::{raftpb, storagepb};
 use etcd_syncer_base::etcd::wal::number_pair;
+use etcd_syncer_base::text::{Message, message};
 use prost::Message as _;
 
 use super::v2_store;
@@ -34,20 +35,7 @@ pub struct SnapFile {
     pub removed: Vec<MemberId>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum SnapError {
-    #[error("cannot decode {0}: {1}")]
-    Undecodable(&'static str, String),
-    #[error("the file is empty")]
-    Empty,
-    #[error("checksum mismatch: computed {computed:08x}, expected {stated:08x}")]
-    Checksum { stated: u32, computed: u32 },
-    #[error("the file contains the snapshot of index {0}, term {1}, which does not match its name")]
-    OtherThanNamed(RaftIndex, Term),
-    /// The v2 store's tree of members is unreadable.
-    #[error("{0}")]
-    Tree(String),
-}
+const EMPTY: &str = "the file is empty";
 
 impl SnapName {
     /// Parses a file name. Returns `None` for any other file, such as a snapshot that etcd has
@@ -65,27 +53,32 @@ impl std::fmt::Display for SnapName {
 }
 
 impl SnapFile {
-    pub fn decode(name: SnapName, file: Bytes) -> Result<Self, SnapError> {
+    pub fn decode(name: SnapName, file: Bytes) -> Result<Self, Message> {
         let undecodable = |what: &'static str| {
-            move |error: prost::DecodeError| SnapError::Undecodable(what, error.to_string())
+            move |error: prost::DecodeError| message!["cannot decode {what}: {error}"]
         };
         let file = storagepb::SnapFile::decode(file).map_err(undecodable("the file"))?;
         if file.data.is_empty() || file.crc == 0 {
-            return Err(SnapError::Empty);
+            return Err(EMPTY.into());
         }
         let computed = crc32c::crc32c(&file.data);
         if computed != file.crc {
             let stated = file.crc;
-            return Err(SnapError::Checksum { stated, computed });
+            return Err(message![
+                "checksum mismatch: computed {computed:08x}, expected {stated:08x}"
+            ]);
         }
         let snapshot = raftpb::Snapshot::decode(file.data).map_err(undecodable("the snapshot"))?;
-        let metadata = snapshot.metadata.ok_or(SnapError::Empty)?;
+        let metadata = snapshot.metadata.ok_or(EMPTY)?;
         let index = RaftIndex(metadata.index);
         let term = Term(metadata.term);
         if (index, term) != (name.index, name.term) {
-            return Err(SnapError::OtherThanNamed(index, term));
+            return Err(message![
+                "the file contains the snapshot of index {index}, term {term}, which does not \
+                 match its name"
+            ]);
         }
-        let tree = v2_store::parse(&snapshot.data).map_err(SnapError::Tree)?;
+        let tree = v2_store::parse(&snapshot.data)?;
         Ok(Self {
             index,
             term,

@@ -62,7 +62,6 @@ impl Capture {
         let (retrying, retries) = blocking::channel();
         let thread = std::thread::Builder::new().name("capture".to_owned());
         thread.spawn(move || {
-            let path = capture_dir(path);
             let log = CaptureThread {
                 path: &path,
                 member,
@@ -132,22 +131,6 @@ impl Capture {
             );
         }
     }
-}
-
-/// Returns the capture directory for `--capture path`. Up to etcd-syncer 61993ad the capture was a
-/// single file, which is kept.
-fn capture_dir(path: PathBuf) -> PathBuf {
-    if !path.is_file() {
-        return path;
-    }
-    let directory = path.with_added_extension("wal");
-    tracing::warn!(
-        "--capture {} is a file in the format of an older version; leaving it unchanged and \
-         capturing to {}",
-        path.display(),
-        directory.display()
-    );
-    directory
 }
 
 /// The state of the writer thread.
@@ -287,15 +270,6 @@ mod tests {
         drop(log);
         let wal = Wal::open(Directory::new(path)).unwrap();
         assert_eq!(wal.last(), Some((RaftIndex(1), Term(1))));
-    }
-
-    #[test]
-    fn a_capture_file_of_an_older_release_is_kept() {
-        let directory = tempfile::tempdir().unwrap();
-        let file = directory.path().join("primary.log");
-        assert_eq!(capture_dir(file.clone()), file);
-        std::fs::write(&file, "old").unwrap();
-        assert_eq!(capture_dir(file), directory.path().join("primary.log.wal"));
     }
 
     #[tokio::test(start_paused = true)]

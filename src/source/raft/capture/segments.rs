@@ -8,7 +8,6 @@
 
 use std::fs::{File, TryLockError};
 use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
 use etcd_syncer_base::etcd::ids::{RaftIndex, Term};
@@ -48,52 +47,17 @@ struct OpenSegment {
 const FILE_BYTES: u64 = 64_000_000;
 
 #[derive(Debug, thiserror::Error)]
-#[error("{}", self.to_message())]
 pub(super) enum CaptureError {
     #[error(transparent)]
     Io(#[from] io::Error),
     #[error(transparent)]
     Wal(#[from] wal::WalError),
-    Locked,
-    OtherMember {
-        found: Metadata,
-        us: Metadata,
-    },
-    Damaged(SegmentName),
-    History {
-        index: RaftIndex,
-        theirs: Term,
-        ours: Term,
-    },
+    #[error(transparent)]
+    Unusable(Message),
 }
 
-impl ToMessage for CaptureError {
-    fn to_message(&self) -> Message {
-        match self {
-            Self::Io(error) => error.to_message(),
-            Self::Wal(error) => error.to_message(),
-            Self::Locked => message![
-                "another process is writing to the directory",
-                hint = "set --capture to another directory"
-            ],
-            Self::OtherMember { found, us } => message![
-                format!(
-                    "the directory contains the log of member {} of cluster {}, but this learner \
-                     is member {} of cluster {}",
-                    found.member, found.cluster, us.member, us.cluster
-                ),
-                hint = "set --capture to another directory"
-            ],
-            Self::Damaged(name) => {
-                message!["{name} is damaged", hint = "set --capture to another directory"]
-            }
-            Self::History { index, theirs, ours } => message![
-                "the captured log has term {theirs} at index {index}, but the stream has term \
-                 {ours}: the primary was restored or rebuilt",
-                hint = "set --capture to another directory"
-            ],
-        }
-    }
+fn unusable(why: impl ToMessage) -> CaptureError {
+    CaptureError::Unusable(message![why, hint = "set --capture to another directory"])
 }
 
 impl<'a> CaptureFiles<'a> {
@@ -102,7 +66,7 @@ impl<'a> CaptureFiles<'a> {
         let lock = File::create(path.join("lock"))?;
         service_files::hand_over(&path.join("lock"))?;
         lock.try_lock().map_err(|error| match error {
-            TryLockError::WouldBlock => CaptureError::Locked,
+            TryLockError::WouldBlock => unusable("another process is writing to the directory"),
             TryLockError::Error(error) => error.into(),
         })?;
         let mut files = Self {
@@ -119,7 +83,11 @@ impl<'a> CaptureFiles<'a> {
             let wal = Wal::open(last_file)?;
             let found = wal.metadata();
             if found != us {
-                return Err(CaptureError::OtherMember { found, us });
+                return Err(unusable(format!(
+                    "the directory contains the log of member {} of cluster {}, but this learner \
+                     is member {} of cluster {}",
+                    found.member, found.cluster, us.member, us.cluster
+                )));
             }
             match wal.end() {
                 WalEnd::Clean => {}
@@ -127,7 +95,7 @@ impl<'a> CaptureFiles<'a> {
                     let path = path.join(name.to_string());
                     File::options().write(true).open(path)?.set_len(*offset)?;
                 }
-                WalEnd::Suspect { .. } => return Err(CaptureError::Damaged(name)),
+                WalEnd::Suspect { .. } => return Err(unusable(format!("{name} is damaged"))),
             }
             files.writer = wal.writer();
             (files.last_index, files.last_term) = wal.last().unwrap_or_default();
@@ -156,7 +124,10 @@ impl<'a> CaptureFiles<'a> {
         }
         let ours = position.term;
         if ours < theirs || (ours != theirs && position.index == index) {
-            return Err(CaptureError::History { index, theirs, ours });
+            return Err(unusable(format!(
+                "the captured log has term {theirs} at index {index}, but the stream has term \
+                 {ours}: the primary was restored or rebuilt"
+            )));
         }
         let mut out = Vec::new();
         let mut open = match self.open.take() {
@@ -213,12 +184,7 @@ impl<'a> CaptureFiles<'a> {
         self.writer.head(position, &mut head);
         // The file gets its final name only once its header is on disk.
         let unfinished = self.path.join("next.tmp");
-        let mut file = File::options()
-            .write(true)
-            .create(true)
-            .truncate(true)
-            .mode(0o600)
-            .open(&unfinished)?;
+        let mut file = File::create(&unfinished)?;
         service_files::hand_over(&unfinished)?;
         file.write_all(&head)?;
         file.sync_data()?;
@@ -237,8 +203,6 @@ impl<'a> CaptureFiles<'a> {
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::PermissionsExt as _;
-
     use bytes::Bytes;
     use etcd_syncer_base::etcd::ids::{ClusterId, MemberId};
     use etcd_syncer_model::pipeline::entry::Committed;
@@ -297,8 +261,6 @@ mod tests {
         write(path, position(0, 0), 1..=5).unwrap();
         let file = open(path).files().next().unwrap();
         let file = path.join(file.to_string());
-        let mode = std::fs::metadata(&file).unwrap().permissions().mode();
-        assert_eq!(mode & 0o777, 0o600);
         // Tear the last write, which ends with an entry and a hard state.
         let bytes = std::fs::read(&file).unwrap();
         std::fs::write(&file, &bytes[..bytes.len() - 40]).unwrap();
@@ -341,7 +303,8 @@ mod tests {
         let path = directory.path();
         write(path, position(0, 0), 1..=5).unwrap();
         let held = CaptureFiles::open(path, US).unwrap();
-        assert!(matches!(CaptureFiles::open(path, US), Err(CaptureError::Locked)));
+        let locked = CaptureFiles::open(path, US).unwrap_err().to_string();
+        assert!(locked.starts_with("another process is writing"), "{locked}");
         drop(held);
         let other = Metadata { member: MemberId(9), ..US };
         let error = CaptureFiles::open(path, other).unwrap_err().to_string();
@@ -352,7 +315,8 @@ mod tests {
         for start in [position(5, 3), position(4, 3), position(9, 1)] {
             let next = start.index.0 + 1;
             let error = write(path, start, next..=next + 1);
-            assert!(matches!(error, Err(CaptureError::History { .. })), "{error:?}");
+            let error = error.unwrap_err().to_string();
+            assert!(error.starts_with("the captured log has term"), "{error}");
         }
         assert_eq!(indexes(&open(path)), [1, 2, 3, 4, 5]);
     }

@@ -12,24 +12,20 @@
 //! | add learner | 3 | 2 |
 
 use etcd_syncer_base::etcd::pb::raftpb;
+use etcd_syncer_base::text::{Message, message};
 use etcd_syncer_net::peer::message_kind::MessageKind;
 use raft::eraftpb;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ConvertError {
-    #[error("a learner does not exchange raft messages of type {0}")]
-    MessageType(u32),
-    /// etcd writes only types 0 (normal) and 1 (conf change), never `ConfChangeV2`.
-    #[error("entry {index} has unknown type {entry_type}")]
-    EntryType { index: u64, entry_type: u32 },
+fn unexpected_type(number: u32) -> Message {
+    message!["a learner does not exchange raft messages of type {number}"]
 }
 
-pub(crate) fn to_raft(message: raftpb::Message) -> Result<eraftpb::Message, ConvertError> {
+pub(crate) fn to_raft(message: raftpb::Message) -> Result<eraftpb::Message, Message> {
     let msg_type = match MessageKind::from_number(message.r#type) {
         Some(MessageKind::App) => eraftpb::MessageType::MsgAppend,
         Some(MessageKind::Heartbeat) => eraftpb::MessageType::MsgHeartbeat,
         Some(MessageKind::Snap) => eraftpb::MessageType::MsgSnapshot,
-        _ => return Err(ConvertError::MessageType(message.r#type)),
+        _ => return Err(unexpected_type(message.r#type)),
     };
     let entries: Vec<_> =
         message.entries.into_iter().map(entry_to_raft).collect::<Result<_, _>>()?;
@@ -74,13 +70,12 @@ pub fn conf_state_to_raft(conf_state: &raftpb::ConfState) -> eraftpb::ConfState 
     }
 }
 
-fn entry_to_raft(entry: raftpb::Entry) -> Result<eraftpb::Entry, ConvertError> {
+fn entry_to_raft(entry: raftpb::Entry) -> Result<eraftpb::Entry, Message> {
     let entry_type = match entry.r#type {
         0 => eraftpb::EntryType::EntryNormal,
         1 => eraftpb::EntryType::EntryConfChange,
-        entry_type => {
-            return Err(ConvertError::EntryType { index: entry.index, entry_type });
-        }
+        // etcd never writes `ConfChangeV2`.
+        other => return Err(message![format!("entry {} has unknown type {other}", entry.index)]),
     };
     Ok(eraftpb::Entry {
         entry_type,
@@ -93,11 +88,11 @@ fn entry_to_raft(entry: raftpb::Entry) -> Result<eraftpb::Entry, ConvertError> {
 
 /// Copies only the fields that etcd reads from a response. The commit index is omitted, and so are
 /// raft-rs's fields 13 to 16: etcd 3.6 drops the stream on raft-rs's field 14.
-pub(crate) fn from_raft(message: eraftpb::Message) -> Result<raftpb::Message, ConvertError> {
+pub(crate) fn from_raft(message: eraftpb::Message) -> Result<raftpb::Message, Message> {
     let r#type = u32::try_from(message.msg_type as i32).unwrap_or(u32::MAX);
     let responses = [MessageKind::AppResp, MessageKind::HeartbeatResp];
     if !responses.map(MessageKind::number).contains(&r#type) {
-        return Err(ConvertError::MessageType(r#type));
+        return Err(unexpected_type(r#type));
     }
     Ok(raftpb::Message {
         r#type,
@@ -147,7 +142,7 @@ mod tests {
         let taken = taken.map(MessageKind::number);
         for r#type in (0..30).filter(|kind| !taken.contains(kind)) {
             let message = raftpb::Message { r#type, ..raftpb::Message::default() };
-            assert_eq!(to_raft(message), Err(ConvertError::MessageType(r#type)));
+            assert_eq!(to_raft(message), Err(unexpected_type(r#type)));
         }
     }
 
@@ -192,12 +187,12 @@ mod tests {
         let sent = from_raft(message.clone()).unwrap();
         assert_eq!((sent.r#type, sent.index, sent.commit), (MessageKind::AppResp.number(), 5, 0));
         message.msg_type = eraftpb::MessageType::MsgRequestVote;
-        assert_eq!(from_raft(message), Err(ConvertError::MessageType(5)));
+        assert_eq!(from_raft(message), Err(unexpected_type(5)));
     }
 
     #[test]
     fn an_entry_of_an_unknown_type_is_refused_with_its_index() {
         let entry = raftpb::Entry { r#type: 2, term: 1, index: 9, data: Bytes::new() };
-        assert_eq!(entry_to_raft(entry), Err(ConvertError::EntryType { index: 9, entry_type: 2 }));
+        assert_eq!(entry_to_raft(entry), Err("entry 9 has unknown type 2".into()));
     }
 }

@@ -54,12 +54,10 @@ mod task;
 mod tests;
 
 pub use ack_gate::{Ack, AckGate};
-pub use convert::{ConvertError, conf_state_to_raft};
+pub use convert::conf_state_to_raft;
 pub use delivery::{Delivery, Installed};
 pub use error::LearnerError;
-pub use etcd_syncer_base::etcd::membership::{
-    MemberChange, Membership, MembershipError, conf_change,
-};
+pub use etcd_syncer_base::etcd::membership::{MemberChange, Membership, conf_change};
 pub use node::{Event, RaftNode, SnapshotOutcome};
 pub use receive::ReceiveBuffer;
 pub use restore_check::{NewHistory, check_member_history};

@@ -12,6 +12,7 @@ use etcd_syncer_base::etcd::log_position::{LogPosition, MemberIds};
 use etcd_syncer_base::etcd::member::Member;
 use etcd_syncer_base::etcd::membership::{self, MemberChange, Membership};
 use etcd_syncer_base::etcd::pb::raftpb;
+use etcd_syncer_base::text::{Command, message};
 use etcd_syncer_model::pipeline::CommittedEntry;
 use etcd_syncer_model::pipeline::entry::Committed;
 use etcd_syncer_net::peer::message_kind::MessageKind;
@@ -96,7 +97,10 @@ impl RaftNode {
             && let Err(why) = membership::check(&conf_state)
         {
             let index = start.index;
-            return Err(LearnerError::LogStartMembers { index, why });
+            return Err(message![
+                "cannot resume from index {index}, which has an invalid member list: {why}"
+            ]
+            .into());
         }
         let membership = Membership::new(members, &conf_state);
         let log_match = LogMatch::new(start.index, start.fingerprint);
@@ -408,10 +412,20 @@ pub(super) fn check_snapshot(us: MemberId, message: &raftpb::Message) -> Result<
     let members = convert::conf_state_to_raft(&metadata.conf_state.unwrap_or_default());
     let leader = MemberId(message.from);
     if let Err(why) = membership::check(&members) {
-        return Err(LearnerError::SnapshotMembers { leader, index, why });
+        return Err(message![
+            "leader {leader} sent a snapshot at index {index} with an invalid member list: {why}"
+        ]
+        .into());
     }
     if !members.voters.contains(&us.0) && !members.learners.contains(&us.0) {
-        return Err(LearnerError::SnapshotWithoutLearner { leader, index });
+        return Err(message![
+            "leader {leader} sent a snapshot at index {index} whose member list does not include \
+             this learner",
+            hint = "remove the learner from the primary, add it again with ",
+            Command::add_learner(),
+            ", and restart etcd-syncer"
+        ]
+        .into());
     }
     Ok(())
 }
@@ -429,7 +443,7 @@ pub(super) fn log_start_of(message: &raftpb::Message) -> LogPosition {
 }
 
 fn raft_error(what: &str, error: &raft::Error) -> LearnerError {
-    LearnerError::Raft { what: what.to_owned(), why: error.to_string() }
+    message!["raft rejected {what}: {error}"].into()
 }
 
 /// Removes the entries up to `committed` from an append, if it also contains later entries.

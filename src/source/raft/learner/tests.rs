@@ -280,10 +280,7 @@ fn unknown_entry_type_is_an_error() {
     let mut node = node();
     let entry = raftpb::Entry { r#type: 2, ..data(2, 1) };
     let error = node.handle_message(append(LEADER, 2, (0, 0), vec![entry], 1));
-    assert_eq!(
-        error,
-        Err(LearnerError::Convert(ConvertError::EntryType { index: 1, entry_type: 2 }))
-    );
+    assert_eq!(error, Err(LearnerError::Other("entry 1 has unknown type 2".into())));
 }
 
 fn group(voters: &[u64], learners: &[u64]) -> raftpb::ConfState {
@@ -434,7 +431,8 @@ fn snapshot_without_the_learner_or_with_invalid_members_fails() {
     let leader = MemberId(LEADER);
     let index = RaftIndex(400);
     let without = offer(group(&[LEADER, OTHER], &[7])).unwrap_err();
-    assert_eq!(without, LearnerError::SnapshotWithoutLearner { leader, index });
+    let unlisted = format!("leader {leader} sent a snapshot at index {index} whose member list");
+    assert!(without.to_string().starts_with(&unlisted), "{without}");
     assert!(without.to_string().contains("PRIMARY member add --learner"));
     for bad in [
         group(&[], &[US.0]),
@@ -443,7 +441,7 @@ fn snapshot_without_the_learner_or_with_invalid_members_fails() {
         group(&[LEADER, 0], &[US.0]),
     ] {
         let error = offer(bad).unwrap_err();
-        assert!(matches!(error, LearnerError::SnapshotMembers { .. }), "{error}");
+        assert!(error.to_string().contains("at index 400 with an invalid member list"), "{error}");
     }
     // A node also refuses to start with such members, on which raft-rs would abort the process.
     let start = LogPosition {
@@ -453,7 +451,7 @@ fn snapshot_without_the_learner_or_with_invalid_members_fails() {
         ..LogPosition::default()
     };
     let error = RaftNode::new(US, start, []).unwrap_err();
-    assert!(matches!(error, LearnerError::LogStartMembers { .. }), "{error}");
+    assert!(error.to_string().contains("which has an invalid member list"), "{error}");
     // A learner that was promoted to a voter is still a member.
     let promoted = offer(group(&[LEADER, US.0], &[]));
     assert_eq!(promoted, Ok(SnapshotOutcome::Needed));

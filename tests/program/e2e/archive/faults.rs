@@ -243,21 +243,16 @@ async fn a_resync_of_the_standby_starts_a_timeline(provider: Provider) -> Result
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_restore_waits_for_a_routine_upload_and_warns_of_one_that_fails() -> Result<()> {
+async fn a_restore_waits_for_a_routine_upload_and_refuses_after_one_that_fails() -> Result<()> {
     let (mut store, archive) = bucket(Provider::S3).await?;
     let primary = Cluster::builder(Version::V3_6).start().await?;
     let mut syncer = archive.attach(&primary, None, &[]).await?;
     let data_dir = format!("data-dir: {}\n", syncer.data_dir().display());
     std::fs::write(archive.path("config.yaml"), data_dir)?;
-    let warns = async || -> Result<bool> {
-        let restore = ["restore", "latest.db", "--force", "--config=config.yaml"];
-        let output = archive.run(&restore).await?;
-        output.assert_success()?;
-        Ok(output.stderr.contains("has not uploaded yet"))
-    };
+    let restore = ["restore", "latest.db", "--force", "--config=config.yaml"];
     for seed in 0..2 {
         work(&primary, seed).await?;
-        ensure!(!warns().await?);
+        archive.run(&restore).await?.assert_success()?;
     }
 
     flush_archive(&mut syncer, &primary).await?;
@@ -267,8 +262,11 @@ async fn a_restore_waits_for_a_routine_upload_and_warns_of_one_that_fails() -> R
     syncer.wait_status("the writes are pending", PATIENCE, has_spool).await?;
     syncer.kill()?;
     store.restart().await?;
-    ensure!(warns().await?);
-    Ok(())
+    let refused = archive.run(&restore).await?;
+    refused.assert_error(1, "uploads-pending")?;
+    let mut words = refused.stderr.split_whitespace();
+    let advised = words.find(|word| word.starts_with("--until-revision=")).context("no advice")?;
+    archive.run(&[&restore[..], &[advised]].concat()).await?.assert_success()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

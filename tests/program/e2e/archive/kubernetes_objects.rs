@@ -1,10 +1,13 @@
 //! `history`, `show` and `undo` with the values that a real API server has stored.
 
+use std::os::unix::fs::PermissionsExt as _;
+
 use anyhow::{Context, Result, ensure};
 use etcd_client::Client;
 use etcd_syncer_harness::program::assert_contains_all;
 use etcd_syncer_harness::{
-    Archive, Cluster, Keys, Syncer, Terminal, Version, flush_archive, read_keys, repository,
+    Archive, Cluster, CommandOutput, Keys, Syncer, Terminal, Version, flush_archive, read_keys,
+    repository,
 };
 use serde_json::{Value, json};
 
@@ -58,10 +61,14 @@ impl Scene {
         })
     }
 
-    async fn text(&self, line: &str) -> Result<String> {
+    async fn run(&self, line: &str) -> Result<CommandOutput> {
         let mut args = Vec::from_iter(line.split(' '));
         args.push(&self.endpoints);
-        self.archive.text(&args).await
+        self.archive.run(&args).await
+    }
+
+    async fn text(&self, line: &str) -> Result<String> {
+        self.run(line).await?.into_stdout()
     }
 
     async fn exists(&mut self, key: &str) -> Result<bool> {
@@ -107,12 +114,15 @@ async fn a_bad_release_is_readable_and_its_undo_starts_no_replaced_pod() -> Resu
     scene.archive.run(&["show", POD]).await?.assert_error(1, "key-not-found")?;
 
     let undo = "undo --namespace=shop --until-revision=7 --show-values --yes";
+    let before = read_keys(&scene.client).await?;
+    let output = scene.run(undo).await?;
+    output.assert_code(1)?;
     assert_contains_all(
-        &scene.text(undo).await?,
-        &["+         image: web:good", "Left to their controllers: 1 key", "Restored: 1 key"],
+        &output.stdout,
+        &["+         image: web:good", "To change with kubectl: 1 key", "kubectl replace"],
     )?;
-    ensure!(!scene.exists(POD).await? && !scene.exists(OTHER_VOLUME).await?);
-    scene.text(&format!("{undo} --pattern={POD}")).await?;
+    ensure!(read_keys(&scene.client).await? == before);
+    scene.run(&format!("{undo} --pattern={POD} --force")).await?.assert_code(1)?;
     ensure!(scene.exists(POD).await?);
 
     let tenant = "/tenant/namespaces/shop";
@@ -162,7 +172,8 @@ async fn a_reset_spares_what_the_cluster_has_done_since_and_lists_new_objects() 
     }
     let (good, _) = read_keys(&scene.client).await?;
     let claim = json!({"claimRef": {"namespace": "other", "name": "data"}});
-    let rebound = json!({"apiVersion": "v1", "kind": "Any", "metadata": {}, "spec": claim});
+    let metadata = json!({"uid": "1"});
+    let rebound = json!({"apiVersion": "v1", "kind": "Any", "metadata": metadata, "spec": claim});
     for (key, value) in [
         (&*idle, fixture("scheduled-cron-job")?),
         (&changed, fixture("bad-cron-job")?),
@@ -171,19 +182,21 @@ async fn a_reset_spares_what_the_cluster_has_done_since_and_lists_new_objects() 
     ] {
         scene.client.put(key, value, None).await?;
     }
-    let undo = format!("undo --namespace=shop --until-revision={good} --yes --json");
-    let report: Value = serde_json::from_str(&scene.text(&undo).await?)?;
+    let before = read_keys(&scene.client).await?;
+    let output =
+        scene.run(&format!("undo --namespace=shop --until-revision={good} --json")).await?;
+    output.assert_code(1)?;
+    ensure!(read_keys(&scene.client).await? == before);
+    let report = output.json()?;
     let keys = &report["keys"];
-    for (result, key) in
-        [("restored", &*changed), ("status_only", &idle), ("claimed", VOLUME), ("created", quota)]
-    {
-        ensure!(keys[result] == json!([key]), "{keys}");
-    }
-    let revision = scene.archive.wait_for(&scene.primary).await?;
-    let yaml = scene.archive.text(&["show", &changed]).await?;
-    assert_contains_all(&yaml, &["image: web:good", "lastScheduleTime"])?;
-    scene.text(&undo).await?;
-    ensure!(read_keys(&scene.client).await?.0 == revision, "a repeated undo has written");
+    ensure!(keys["replace"] == json!([VOLUME, changed]), "{keys}");
+    ensure!(keys["created"] == json!([quota]), "{keys}");
+    ensure!(keys["unchanged"].as_array().is_some_and(|keys| keys.contains(&json!(idle))), "{keys}");
+    let command = report["steps"][0]["command"].as_str().context("no step")?;
+    let file = command.strip_prefix("kubectl replace --filename=").context("no file")?;
+    ensure!(std::fs::metadata(file)?.permissions().mode() & 0o077 == 0);
+    let yaml = std::fs::read_to_string(file)?;
+    assert_contains_all(&yaml, &["image: web:good", "lastScheduleTime", "namespace: other"])?;
     assert_contains_all(&scene.text("history --namespace=shpo").await?, &["No selected key"])
 }
 

@@ -17,6 +17,7 @@ mod object_lock;
 mod policy;
 mod protection;
 pub(super) mod restore;
+mod secrets;
 mod snapshot_file;
 mod tampering;
 mod timelines;

@@ -89,10 +89,10 @@ async fn a_share_without_chmod_stores_the_backup() -> Result<()> {
     tools::require(&["root", "bindfs"])?;
     let mut primary = Cluster::builder(Version::V3_6).start().await?;
     let archive = Archive::in_directory()?;
-    let program = program_after(&archive, "bindfs --chmod-deny store store")?;
+    let program = program_after(&archive, "bindfs --chmod-deny --perms=a+r store store")?;
     let accepted = attach(&archive, &primary, &program).await?;
     accepted.assert_success()?;
-    assert_contains_all(&accepted.printed(), &["chmod"])?;
+    assert_contains_all(&accepted.printed(), &["other users"])?;
 
     let mut syncer = instance(&archive, &primary, &program)?.spawn()?;
     syncer.wait_logged("base-stored").await?;

@@ -163,6 +163,7 @@ async fn attach_warns_of_credentials_that_the_service_lacks() -> Result<()> {
             "--dry-run",
             "--json",
             "--data-dir=data",
+            "--archive-key-file=none",
             &endpoints,
             &own_url,
             "--archive",

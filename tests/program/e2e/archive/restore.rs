@@ -175,11 +175,11 @@ async fn a_restore_allows_for_the_spool_an_unstarted_member_and_an_earlier_resto
     )?;
     let restore = ["restore", "--config=file.yaml", "--force", "restored.db"];
     let warnings = async || anyhow::Ok(archive.run(&restore).await?.stderr);
-    ensure!(warnings().await?.contains("the file lacks"));
+    ensure!(warnings().await?.contains("[uploads-pending]"));
     syncer.respawn()?;
     eventually("the spool is uploaded", PATIENCE, async || {
         let warnings = warnings().await?;
-        ensure!(warnings.contains(typo) && !warnings.contains("the file lacks"), "{warnings}");
+        ensure!(warnings.contains(typo) && !warnings.contains("[uploads-pending]"), "{warnings}");
         Ok(())
     })
     .await?;

@@ -127,7 +127,10 @@ async fn three_commands_bring_a_prefix_back_without_any_backup() -> Result<()> {
         );
         let history = terminal.run(&script, "").await?;
         assert_contains_all(&history, &["revision 8  deleted  \"/app/a\"", "no times"])?;
-        terminal.paste(&history, &["undo", "--deletions=8"]).await?;
+        let advised = "etcd-syncer undo --snapshot now.db --prefix /app/ --primary-endpoints";
+        let useless = terminal.run(&format!("! {advised} {endpoints}"), "").await?;
+        assert_contains_all(&useless, &["nothing-selected", "etcd-syncer history"])?;
+        terminal.paste(&history, &["undo", "--until-revision=7"]).await?;
         let (_, mut after) = read_keys(&client).await?;
         for key in ["/app/a", "/app/b"] {
             let restored = after.remove(key.as_bytes());
@@ -208,7 +211,8 @@ async fn each_object_gets_its_own_revision_after_its_namespace_and_its_owner() -
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn undo_names_a_releases_other_objects_and_refuses_an_unused_encryption_key() -> Result<()> {
+async fn undo_includes_a_releases_other_objects_and_refuses_an_unused_encryption_key() -> Result<()>
+{
     let scene = Scene::after_accident(Version::V3_6).await?;
     let mut client = scene.primary.client().await?;
     let role = "/registry/clusterroles/web";
@@ -226,12 +230,11 @@ async fn undo_names_a_releases_other_objects_and_refuses_an_unused_encryption_ke
     let preview = scene.run_on(&scene.primary, &format!("{undo} --dry-run")).await?;
     preview.assert_success()?;
     ensure!(!preview.stderr.contains("encryption key"), "{preview:?}");
-    let (_, advice) = preview.stderr.split_once("add --pattern").context("no advice")?;
-    let pattern = advice.split_whitespace().next().context("no pattern")?;
+    assert_contains_all(&preview.stdout, &[role])?;
 
     client.put(other, "k8s:enc:aescbc:v1:new:y", None).await?;
     let before = read_keys(&client).await?;
-    let undo = format!("{undo} --pattern{pattern} --yes");
+    let undo = format!("{undo} --yes");
     scene.run_on(&scene.primary, &undo).await?.assert_error(1, "encryption-key-unused")?;
     ensure!(read_keys(&client).await? == before);
     scene.run_on(&scene.primary, &format!("{undo} --force")).await?.assert_success()?;
@@ -280,19 +283,21 @@ async fn without_times_no_earlier_update_of_a_secret_counts_as_its_deletion() ->
     client.delete(namespace, None).await?;
 
     let history = scene.history_of_now("--namespace=shop").await?;
-    scene.paste(&history, &format!("--deletions={mark}-{}", mark + 1)).await?;
+    scene.paste(&history, &format!("--until-revision={}", mark - 1)).await?;
     let (_, keys) = read_keys(&client).await?;
     ensure!(keys[secret.as_bytes()].value == rotated.as_bytes(), "{history}");
     ensure!(!keys.contains_key(revoked.as_bytes()), "{history}");
 
     // The operator may also decide that both deletions were one accident.
-    scene.paste(&history, &format!("--deletions={}-{}", mark - 1, mark + 1)).await?;
+    assert_contains_all(&history, &["LEAVES OUT 1 missing key", &format!("\n{} ", mark - 2)])?;
+    let [last, first] = [1, 2].map(|back| format!("--until-revision={}", mark - back));
+    scene.paste(&history.replace(&last, &first), &first).await?;
     ensure!(read_keys(&client).await?.1.contains_key(revoked.as_bytes()));
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn old_keys_are_not_routine_and_a_reset_lists_the_new_objects() -> Result<()> {
+async fn the_command_starts_at_the_last_deletion_and_a_reset_lists_the_new_objects() -> Result<()> {
     let scene = Scene::after_accident(Version::V3_6).await?;
     let mut client = scene.primary.client().await?;
     let old = "/registry/configmaps/shop/settings";
@@ -312,9 +317,65 @@ async fn old_keys_are_not_routine_and_a_reset_lists_the_new_objects() -> Result<
     let (last, _) = read_keys(&client).await?;
 
     let history = scene.history_of_now("--namespace=shop").await?;
-    assert_contains_all(&history, &[&format!("undo --deletions={last} ")])?;
+    assert_contains_all(&history, &[&format!("undo --until-revision={} ", last - 1)])?;
     let reset = format!("undo --snapshot=now.db --namespace=shop --until-revision={good} --json");
-    let preview = scene.run_on(&scene.primary, &format!("{reset} --dry-run")).await?.json()?;
+    let preview =
+        scene.run_on(&scene.primary, &format!("{reset} --overwrite --dry-run")).await?.json()?;
     ensure!(preview["keys"] == json!({"missing": [old], "created": [new]}), "{preview}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_snapshot_from_the_middle_of_a_deletion_restores_everything_or_fails() -> Result<()> {
+    let scene = Scene::after_accident(Version::V3_6).await?;
+    let mut client = scene.primary.client().await?;
+    let namespace = "/registry/namespaces/shop";
+    let settings = "/registry/configmaps/shop/settings";
+    client.put(namespace, object("shop", json!({})), None).await?;
+    client.put(settings, object("settings", json!({"namespace": "shop"})), None).await?;
+    let marked = object("shop", json!({"deletionTimestamp": "2026-01-01T00:00:00Z"}));
+    client.put(namespace, marked, None).await?;
+    let (mark, _) = read_keys(&client).await?;
+    let history = scene.history_of_now("--namespace=shop").await?;
+    client.delete("/registry/", Some(DeleteOptions::new().with_prefix())).await?;
+
+    let before = read_keys(&client).await?;
+    let undo = "undo --snapshot=now.db --namespace=shop --yes";
+    let of_range = scene.run_on(&scene.primary, &format!("{undo} --deletions={mark}")).await?;
+    of_range.assert_error(1, "not-restorable")?;
+    scene.run_on(&scene.primary, undo).await?.assert_code(1)?;
+    ensure!(read_keys(&client).await? == before);
+
+    // The objects return into a namespace that the operator has created again.
+    client.put(namespace, object("new", json!({})), None).await?;
+    scene.run_on(&scene.primary, undo).await?.assert_success()?;
+    ensure!(
+        client.delete("/registry/", Some(DeleteOptions::new().with_prefix())).await?.deleted() == 2
+    );
+
+    scene.paste(&history, &format!("--until-revision={}", mark - 1)).await?;
+    ensure!(read_keys(&client).await?.1.len() == before.1.len() + 2);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_long_table_of_deletions_counts_every_key_and_starts_with_the_first() -> Result<()> {
+    let scene = Scene::after_accident(Version::V3_6).await?;
+    let mut client = scene.primary.client().await?;
+    let keys = ('a'..='z').map(|kind| format!("/many/{kind}/web")).collect_vec();
+    for key in &keys {
+        client.put(&**key, "good", None).await?;
+    }
+    let (good, _) = read_keys(&client).await?;
+    for key in &keys {
+        client.delete(&**key, None).await?;
+    }
+    let history = scene.history_of_now("--prefix=/many/").await?;
+    let rows = history.lines().skip_while(|line| !line.starts_with("--until-revision")).skip(1);
+    let rows = rows
+        .take_while(|line| !line.is_empty())
+        .map(|row| row.split_whitespace().take(2).map(str::parse).collect::<Result<Vec<i64>, _>>());
+    let rows: Vec<_> = rows.try_collect()?;
+    ensure!(rows[0][0] == good && rows.iter().map(|row| row[1]).sum::<i64>() == 26, "{history}");
     Ok(())
 }

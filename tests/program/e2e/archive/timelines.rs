@@ -29,6 +29,9 @@ async fn an_emptied_primary_is_not_the_latest_state_and_its_restore_is_linked() 
 
     syncer = archive.attach(&primary, None, &[]).await?;
     ensure!(syncer.metric("etcd_syncer_archive_other_history").await? == 1.0);
+    let status = archive.run(&["status", "--listen-status", &syncer.status_address()]).await?;
+    status.assert_code(1)?;
+    assert_contains_all(&status.stdout, &["Archiving", "does not continue"])?;
     syncer.kill()?;
     archive.run(&["restore", "none.db"]).await?.assert_error(1, "timeline-ambiguous")?;
 

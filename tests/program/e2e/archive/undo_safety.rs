@@ -99,7 +99,9 @@ async fn the_printed_command_reverts_only_the_accident() -> Result<()> {
     ];
     let undo = scene.archive.suggested_undo(&args).await?;
     assert_contains_all(&undo, &["--archive-key-file"])?;
-    scene.run("undo --deletions=28 --yes").await?.assert_error(1, "marked-for-deletion")?;
+    let too_late = scene.run("undo --deletions=28 --yes --json").await?;
+    too_late.assert_code(1)?;
+    ensure!(too_late.json()?["keys"] == json!({"marked": ["/app/claim"]}), "{too_late:?}");
     let shown = Terminal::new(scene.primary.binaries()?)?.run(&undo, "yes\n").await?;
     assert_contains_all(&shown, &["/app/leader", "at revision 30"])?;
     ensure!(scene.values().await? == [CLAIM, "b", "changed"]);
@@ -259,7 +261,7 @@ async fn a_writable_primary_that_was_replaced_is_refused() -> Result<()> {
     let mut scene = Scene { syncer, archive, client, primary };
     let undo = format!("undo --until-revision=2 --yes --standby-endpoints={}", standby.endpoints());
     scene.text(&undo).await?;
-    report("promote", &standby, &["--yes", "--force"]).await?;
+    report("promote", &standby, &["--yes", "--force", "--fence-primary=false"]).await?;
     scene.delete_all().await?;
     scene.run(&undo).await?.assert_error(1, "not-the-primary")?;
     scene.text(&format!("{undo} --force")).await?;
@@ -385,7 +387,7 @@ async fn a_failover_is_noticed_after_the_prompt_and_without_the_new_primary() ->
         eventually("undo prints the text", PATIENCE, has_text).await
     };
     shows("Type yes").await?;
-    report("promote", &standby, &["--yes", "--force"]).await?;
+    report("promote", &standby, &["--yes", "--force", "--fence-primary=false"]).await?;
     std::fs::write(file("typed"), "yes\n")?;
     shows("not-the-primary").await?;
 
@@ -443,7 +445,7 @@ async fn an_object_that_the_api_server_could_not_decode_does_not_return_silently
     let definition = "/app/k8s/apiextensions.k8s.io/customresourcedefinitions/widgets.example.com";
     let defining = |names: &[&str]| {
         let versions = Vec::from_iter(names.iter().map(|name| json!({"name": name})));
-        json!({"spec": {"versions": versions}}).to_string()
+        json!({"apiVersion": "v1", "spec": {"versions": versions}}).to_string()
     };
     let widget = json!({"apiVersion": "example.com/v1beta1", "kind": "Widget", "metadata": {}});
     scene.client.put(definition, defining(&["v1beta1"]), None).await?;
@@ -458,13 +460,13 @@ async fn an_object_that_the_api_server_could_not_decode_does_not_return_silently
     scene.client.put(definition, defining(&["v1"]), None).await?;
     scene.flush().await?;
     let undo = "undo --deletions=4-8 --yes";
-    let refused = scene.run(undo).await?;
-    refused.assert_error(1, "api-version-removed")?;
-    assert_contains_all(&refused.stderr, &["v1beta1", "1 Kubernetes object"])?;
+    let incomplete = scene.run(undo).await?;
+    incomplete.assert_code(1)?;
+    assert_contains_all(&incomplete.stdout, &["v1beta1", "served: false"])?;
+    assert_contains_all(&incomplete.stderr, &["aescbc:v1:retired"])?;
+    ensure!(scene.values().await?.len() == 3);
     scene.client.put(definition, defining(&["v1", "v1beta1"]), None).await?;
-    let accepted = scene.run(undo).await?;
-    accepted.assert_success()?;
-    assert_contains_all(&accepted.stderr, &["aescbc:v1:retired"])?;
+    scene.run(undo).await?.assert_success()?;
     ensure!(scene.values().await?.len() == 4);
     Ok(())
 }

@@ -234,24 +234,27 @@ async fn a_repair_that_an_ordinary_snapshot_has_lost_works_again() -> Result<()>
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_object_is_not_restored_without_its_terminating_container() -> Result<()> {
     const OBJECT: &str = "/app/example.com/apps/shop/web";
-    const MARKED: &str = r#"{"metadata":{"deletionTimestamp":"2026"}}"#;
+    const PLAIN: &str = r#"{"apiVersion":"v1","kind":"Any","metadata":{}}"#;
+    const MARKED: &str = r#"{"apiVersion":"v1","kind":"Any","metadata":{"deletionTimestamp":"1"}}"#;
     let primary = Cluster::builder(Version::V3_6).start().await?;
     let client = &mut primary.client().await?;
     let archive = Archive::in_directory()?;
     let _syncer = archive.attach(&primary, None, &[]).await?;
     let endpoints = format!("--primary-endpoints={}", primary.endpoints());
-    client.put(OBJECT, "{}", None).await?;
+    client.put(OBJECT, PLAIN, None).await?;
     for container in [
         "/app/apiextensions.k8s.io/customresourcedefinitions/apps.example.com",
         "/app/namespaces/shop",
     ] {
-        client.put(container, "{}", None).await?;
+        client.put(container, PLAIN, None).await?;
         client.put(container, MARKED, None).await?;
         client.delete(OBJECT, None).await?;
         let last = archive.wait_for(&primary).await?;
         let range = format!("--deletions={}-{last}", last - 1);
         let alone = ["undo", "--pattern", OBJECT, &range, &endpoints, "--yes"];
-        archive.run(&alone).await?.assert_error(1, "marked-for-deletion")?;
+        let withheld = archive.run(&alone).await?;
+        withheld.assert_code(1)?;
+        assert_contains_all(&withheld.stdout, &["missing or terminating"])?;
         let keys = undo(&archive, &primary, &[&range, "--yes"]).await?;
         ensure!(keys["restored"].as_array().map(Vec::len) == Some(2), "{keys}");
     }
@@ -304,14 +307,18 @@ async fn a_dependent_of_a_recreated_owner_is_not_restored_unasked() -> Result<()
 
     let endpoints = format!("--primary-endpoints={}", primary.endpoints());
     for prefix in ["--prefix=/app/", "--prefix=/app/secrets/"] {
-        // The live owner keeps its UID even if it is overwritten.
-        let args = ["undo", prefix, "--deletions=4", "--overwrite", "--yes", &endpoints];
-        archive.run(&args).await?.assert_error(1, "owner-recreated")?;
+        let args = ["undo", prefix, "--deletions=4", "--overwrite", "--force", "--yes", "--json"];
+        let output = archive.run(&[&args[..], &[&endpoints]].concat()).await?;
+        output.assert_code(1)?;
+        ensure!(output.json()?["keys"]["withheld"] == json!([SECRET]), "{output:?}");
     }
-    let keys = undo(&archive, &primary, &["--deletions=4", "--yes", "--force"]).await?;
+    let named = ["--deletions=4", "--yes", "--force", "--pattern", SECRET];
+    let keys = undo(&archive, &primary, &named).await?;
     ensure!(keys == json!({"restored": [SECRET], "unchanged": [OWNER]}), "{keys}");
+    let restored = client.get(SECRET, None).await?;
+    ensure!(!restored.kvs()[0].value_str()?.contains("ownerReferences"), "{restored:?}");
 
-    // The other advice is to delete the new owner.
+    // Without the new owner, the old one returns too.
     delete_all(client).await?;
     let keys = undo(&archive, &primary, &["--deletions=4", "--yes", "--overwrite"]).await?;
     ensure!(keys == json!({"restored": [OWNER, SECRET]}), "{keys}");

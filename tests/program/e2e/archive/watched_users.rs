@@ -131,6 +131,8 @@ async fn fail_over(version: Version, source: Source, args: &[&str]) -> Result<Fa
         Source::Watch => archive.watch(&primary, Some(&standby)).await?,
     };
     add_users(&primary).await?;
+    // This write moves the checkpoint past the users, whose passwords the archive does not have.
+    primary.client().await?.put("key", "after the users", None).await?;
     wait_in_sync(&mut syncer, &primary).await?;
     eventually("the users are replicated", PATIENCE, async || {
         etcdctl(&standby, &["user get deleted"]).await

@@ -49,7 +49,8 @@ async fn wrong_certificates_are_reported_before_the_learner_is_added() -> Result
 /// One instance sees all the certificates, because it reloads the files.
 async fn check_wrong_certificates(version: Version) -> Result<()> {
     let primary = Cluster::builder(version).secured(Login::Certificates);
-    let (primary, standby) = clusters(primary, V3_7).await?;
+    let standby = Cluster::builder(V3_7).secured(Login::Passwords);
+    let (primary, standby) = clusters(primary, standby).await?;
     let security = primary.security().context("the primary is not secured")?;
     let builder = Syncer::builder(&primary, &standby)?;
     let early = CertificateSpec { from: SystemTime::now() + HOUR, ..valid() };

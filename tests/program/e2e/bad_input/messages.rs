@@ -94,7 +94,8 @@ async fn suggested_member_add_logs_in_when_the_primary_has_auth() -> Result<()> 
     client.user_add("root", PASSWORD, None).await?;
     client.user_grant_role("root", "root").await?;
     client.auth_enable().await?;
-    let mut syncer = Syncer::builder(&primary, &standby)?.spawn()?;
+    let builder = Syncer::builder(&primary, &standby)?;
+    let mut syncer = builder.env("ETCD_SYNCER_STANDBY_PASSWORD", PASSWORD).spawn()?;
     let endpoints = primary.endpoints();
     let url = syncer.peer_url();
     let command = format!(

@@ -8,9 +8,7 @@ use etcd_syncer_harness::{
 };
 use serde_json::Value;
 
-use super::{
-    V3_7, assert_contains_all, assert_exit_code, last_error, one_member, run, wait_streaming,
-};
+use super::{V3_7, assert_contains_all, last_error, one_member, run, wait_streaming};
 
 /// Runs `attach --dry-run` and returns its last check of the learner.
 async fn learner_check(
@@ -83,7 +81,7 @@ async fn attach_reports_a_learner_with_a_missing_url_or_of_another_stream() -> R
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn halted_instance_exits_after_a_promotion() -> Result<()> {
+async fn halted_instance_notices_a_promotion() -> Result<()> {
     let standby = Cluster::builder(Version::V3_6).secured(Login::Passwords);
     let standby = standby.extra_args(["--max-request-bytes=100000"]);
     let mut pair = Pair::start(V3_7, standby).await?;
@@ -92,10 +90,7 @@ async fn halted_instance_exits_after_a_promotion() -> Result<()> {
     wait_phase(&mut pair.syncer, "halted").await?;
     pair.primary.kill(0)?;
     command("promote", &pair.standby, &["--yes"]).await?.assert_success()?;
-    assert_exit_code(&mut pair.syncer, 18).await?;
-    let log = pair.syncer.log()?;
-    assert_wording("log-exit-after-promotion", log.lines().last().context("the log is empty")?);
-    Ok(())
+    wait_phase(&mut pair.syncer, "promoted").await
 }
 
 #[tokio::test]
@@ -103,19 +98,15 @@ async fn password_file_bom_is_ignored_and_trailing_space_is_reported() -> Result
     let standby = one_member().start().await?;
     let mut auth = standby.client().await?.auth_client();
     auth.role_add("root").await?;
-    // Earlier versions of etcd-syncer created their user with the byte order mark in the password.
-    for (user, password) in [("root", "word"), ("earlier", "\u{feff}word")] {
-        auth.user_add(user, password, None).await?;
-        auth.user_grant_role(user, "root").await?;
-    }
+    auth.user_add("root", "word", None).await?;
+    auth.user_grant_role("root", "root").await?;
     auth.auth_enable().await?;
     let directory = tempfile::tempdir()?;
     let url = &standby.client_endpoints()[0];
-    for (user, file, is_accepted) in [
-        ("root", &b"\xef\xbb\xbfword\r\n"[..], true),
-        ("earlier", b"\xef\xbb\xbfword\r\n", true),
-        ("root", b"\xff\xfew\0o\0r\0d\0\r\0\n\0", true),
-        ("root", b"word \n", false),
+    for (file, is_accepted) in [
+        (&b"\xef\xbb\xbfword\r\n"[..], true),
+        (b"\xff\xfew\0o\0r\0d\0\r\0\n\0", true),
+        (b"word \n", false),
     ] {
         std::fs::write(directory.path().join("p"), file)?;
         let args = [
@@ -123,8 +114,7 @@ async fn password_file_bom_is_ignored_and_trailing_space_is_reported() -> Result
             "--json",
             "--standby-endpoints",
             url,
-            "--standby-user",
-            user,
+            "--standby-user=root",
             "--standby-password-file=p",
         ];
         let output = run(directory.path(), &args, &[]).await?;

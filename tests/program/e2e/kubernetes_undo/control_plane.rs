@@ -5,7 +5,7 @@ use std::process::Command;
 
 use anyhow::Result;
 use etcd_syncer_harness::go_client::install;
-use etcd_syncer_harness::{ApiServer, Cluster, Process, Terminal, Version};
+use etcd_syncer_harness::{ApiServer, Cluster, Process, Terminal, Version, repository};
 
 pub(super) struct ControlPlane {
     pub(super) api: ApiServer,
@@ -19,9 +19,11 @@ impl ControlPlane {
     pub(super) async fn start() -> Result<Self> {
         let binaries = install("tests/kubernetes/control-plane.sh").await?;
         let etcd = Cluster::builder(Version::V3_6).start().await?;
+        let encryption = repository().join("tests/soak/undo/encryption.yaml");
         let flags = vec![
             format!("--etcd-servers={}", etcd.endpoints()),
             "--storage-media-type=application/vnd.kubernetes.protobuf".to_owned(),
+            format!("--encryption-provider-config={}", encryption.display()),
             // A slow run would otherwise lose the history that a later snapshot is to contain.
             "--etcd-compaction-interval=0".to_owned(),
         ];
@@ -29,6 +31,7 @@ impl ControlPlane {
         let kubeconfig = api.kubeconfig()?;
         let mut terminal = Terminal::new(etcd.binaries()?)?;
         terminal.prepend_to_path(&binaries)?;
+        terminal.prepend_to_path(&install("tests/kubernetes/tools.sh").await?)?;
         terminal.export("KUBECONFIG", kubeconfig.display().to_string());
         terminal.export("HOME", terminal.directory().display().to_string());
         terminal.export("ETCD_SYNCER_CONFIG", "");

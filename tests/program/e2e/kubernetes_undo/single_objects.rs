@@ -11,7 +11,7 @@ use super::workloads::claim;
 const SHOP: &str = "/api/v1/namespaces/shop";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn kubectl_reads_the_output_of_show_and_runs_the_advice_for_a_service() -> Result<()> {
+async fn kubectl_applies_the_output_of_show_as_it_is() -> Result<()> {
     let plane = ControlPlane::start().await?;
     let api = &plane.api;
     let service = |name: &str| {
@@ -23,37 +23,48 @@ async fn kubectl_reads_the_output_of_show_and_runs_the_advice_for_a_service() ->
     api.create(&format!("{SHOP}/services"), &service("web")).await?;
     let settings = json!({"metadata": {"name": "settings"}, "data": data});
     api.create(&format!("{SHOP}/configmaps"), &settings).await?;
+    let spec = json!({"containers": [{"name": "task", "image": "task"}]});
+    api.create(&format!("{SHOP}/pods"), &json!({"metadata": {"name": "task"}, "spec": spec}))
+        .await?;
     let mut client = plane.etcd.client().await?;
     let secret = "/registry/secrets/shop/password";
     client.put(secret, "k8s:enc:aescbc:v1:key1:ciphertext", None).await?;
     plane.save_snapshot("nightly.db").await?;
     client.delete(secret, None).await?;
 
-    let script = "etcd-syncer show --snapshot nightly.db --namespace shop > shop.yaml
-                  kubectl label --local --filename shop.yaml read=yes --output json > shop.json";
-    assert_contains_all(&plane.terminal.run(script, "").await?, &[secret, "key1"])?;
-    let objects = std::fs::read(plane.path("shop.json"))?;
-    let objects = serde_json::Deserializer::from_slice(&objects).into_iter::<Value>();
-    let objects = objects.collect::<Result<Vec<_>, _>>()?;
-    let kinds = Vec::from_iter(objects.iter().map(|object| &object["kind"]));
-    ensure!(kinds == ["ConfigMap", "Namespace", "Service"], "{objects:?}");
-    ensure!(objects[0]["data"] == data, "{}", objects[0]);
+    api.delete(&format!("{SHOP}/configmaps/settings"), &Value::Null).await?;
+    let elsewhere = ControlPlane::start().await?;
+    let nightly = plane.path("nightly.db");
+    let script = format!(
+        "etcd-syncer show --snapshot {} --namespace shop | kubectl apply --filename -",
+        nightly.display()
+    );
+    for plane in [&plane, &elsewhere] {
+        assert_contains_all(&plane.terminal.run(&script, "").await?, &[secret, "key1"])?;
+        let settings = plane.api.get(&format!("{SHOP}/configmaps/settings")).await?;
+        ensure!(settings.context("no ConfigMap")?["data"] == data);
+        ensure!(plane.api.list(&format!("{SHOP}/services")).await?.len() == 1);
+    }
+    ensure!(elsewhere.api.list(&format!("{SHOP}/pods")).await?.is_empty());
 
-    api.delete(&format!("{SHOP}/services/web"), &Value::Null).await?;
-    api.create(&format!("{SHOP}/services"), &service("other")).await?;
+    // The file for kubectl changes only the cluster that `undo` has read.
+    for plane in [&plane, &elsewhere] {
+        let patch = json!({"metadata": {"labels": {"release": "bad"}}});
+        plane.api.patch(&format!("{SHOP}/services/web"), &patch).await?;
+    }
     let undo = format!(
-        "etcd-syncer undo --snapshot nightly.db --prefix /registry/services/ --primary-endpoints {}",
+        "! etcd-syncer undo --snapshot nightly.db --prefix /registry/services/specs/shop/ \
+         --overwrite --primary-endpoints {}",
         plane.etcd.endpoints()
     );
-    let shown = plane.terminal.run(&undo, "yes\n").await?;
-    let (preview, result) = shown.split_once("Type yes").context(shown.clone())?;
-    assert_contains_all(preview, &["shop/web", "30080", "shop/other"])?;
-    let [step] = printed_commands(result, "kubectl")[..] else {
-        anyhow::bail!("not one step: {result}");
+    let shown = plane.terminal.run(&undo, "").await?;
+    let [step] = printed_commands(&shown, "kubectl")[..] else {
+        anyhow::bail!("not one step: {shown}");
     };
+    assert_contains_all(&elsewhere.terminal.run(&format!("! {step}"), "").await?, &["UID"])?;
     plane.terminal.run(step, "").await?;
-    let services = api.list(&format!("{SHOP}/services")).await?;
-    ensure!(services.len() == 1 && services[0]["metadata"]["name"] == "other", "{services:?}");
+    let web = api.get(&format!("{SHOP}/services/web")).await?.context("no Service")?;
+    ensure!(web["metadata"]["labels"].is_null(), "{web}");
     Ok(())
 }
 
@@ -66,6 +77,7 @@ async fn no_volume_is_written_in_a_way_that_would_delete_its_disk() -> Result<()
     let create_claim = async |name: &str| {
         let mut claim = claim();
         claim["metadata"]["name"] = json!(name);
+        claim["spec"]["volumeName"] = json!(name);
         api.create(&claims, &claim).await?;
         let claim = api.get(&format!("{claims}/{name}")).await?.context("no claim")?;
         anyhow::Ok(claim["metadata"]["uid"].clone())
@@ -96,17 +108,23 @@ async fn no_volume_is_written_in_a_way_that_would_delete_its_disk() -> Result<()
     api.patch(&format!("{volumes}/retained"), &retain).await?;
 
     let undo = format!(
-        "etcd-syncer undo --snapshot nightly.db --namespace shop --overwrite --yes --json \
-         --primary-endpoints {} > report.json",
+        "! etcd-syncer undo --snapshot nightly.db --namespace shop --overwrite --yes --json \
+         --primary-endpoints {} > report.json
+         etcd-syncer show --snapshot nightly.db --pattern '/registry/persistentvolumes/*' |
+         kubectl apply --filename -",
         plane.etcd.endpoints()
     );
     plane.terminal.run(&undo, "").await?;
     let report: Value = serde_json::from_slice(&std::fs::read(plane.path("report.json"))?)?;
-    ensure!(report["keys"]["unclaimed"] == json!(["/registry/persistentvolumes/orphaned"]));
+    let withheld = [
+        "persistentvolumeclaims/shop/deleted",
+        "persistentvolumes/deleted",
+        "persistentvolumes/orphaned",
+    ];
+    let withheld = withheld.map(|path| format!("/registry/{path}"));
+    ensure!(report["keys"]["withheld"] == json!(withheld), "{report}");
     let volumes = api.list(volumes).await?;
-    let policies = volumes.iter().map(|volume| {
-        [text(volume, "/metadata/name"), text(volume, "/spec/persistentVolumeReclaimPolicy")]
-    });
-    ensure!(policies.eq([["deleted", "Delete"], ["retained", "Retain"]]), "{volumes:?}");
+    let policies = volumes.iter().map(|it| text(it, "/spec/persistentVolumeReclaimPolicy"));
+    ensure!(policies.eq(["Retain"; 3]), "{volumes:?}");
     Ok(())
 }

@@ -10,6 +10,7 @@ use serde_json::json;
 
 use super::case::{Accident, Case, Source, State};
 use super::control_plane::ControlPlane;
+use super::hazards;
 use super::kubelet::{Kubelet, NODE};
 use super::operator::{AFTERWARDS, Attempt, NIGHTLY, Operator};
 use super::workloads::{Workload, widget_definition};
@@ -54,14 +55,24 @@ async fn each_workload_returns_from_each_accident_and_source() -> Result<()> {
 async fn run_table(plane: &ControlPlane, kubelet: &Kubelet) -> Result<()> {
     let api = &plane.api;
     let table = table();
+    let hazards = hazards::table(&SOURCES);
     let archive = Archive::in_directory()?;
     let _syncer = archive.attach(&plane.etcd, None, &[]).await?;
     let controllers = plane.start_controllers()?;
+    for hazard in &hazards {
+        hazard.set_up(plane).await?;
+    }
     let earlier = set_up(api, &table).await?;
     plane.save_snapshot(NIGHTLY).await?;
     let (good_revision, _) = read_keys(&plane.etcd.client().await?).await?;
 
+    for hazard in &hazards {
+        hazard.start_accident(plane).await?;
+    }
     cause_accidents(api, kubelet, &table).await?;
+    for hazard in &hazards {
+        hazard.wait_for_damage(plane).await?;
+    }
     plane.save_snapshot(AFTERWARDS).await?;
     drop(controllers);
 
@@ -73,8 +84,11 @@ async fn run_table(plane: &ControlPlane, kubelet: &Kubelet) -> Result<()> {
         refused.extend(attempt.is_refused.then_some(case));
         transcripts.insert(&case.namespace, attempt.transcript);
     }
-    for step in ["kubectl wait", "kubectl delete --namespace", "kubectl patch"] {
+    for step in ["kubectl replace", "kubectl wait", "kubectl delete --namespace", "kubectl patch"] {
         ensure!(transcripts.values().any(|text| text.contains(step)), "no case needs {step}");
+    }
+    for hazard in &hazards {
+        hazard.recover(&operator).await?;
     }
     let controllers = resume(plane, "first").await?;
     kubelet.slow_namespaces.take();
@@ -100,6 +114,9 @@ async fn run_table(plane: &ControlPlane, kubelet: &Kubelet) -> Result<()> {
             Ok(())
         });
         restored.await.with_context(|| transcripts[&case.namespace].clone())?;
+    }
+    for hazard in &hazards {
+        hazard.check(plane).await?;
     }
     Ok(())
 }

@@ -5,13 +5,13 @@ use etcd_client::{Txn, TxnOp};
 use etcd_syncer_harness::state_dump::{Dump, assert_same_state};
 use etcd_syncer_harness::{
     Cluster, Link, PATIENCE, STREAM, Syncer, Version, Workload, assert_same_keys_and_values,
-    clusters, command, on, wait_same_keys_and_values,
+    clusters, on, run_resync, wait_same_keys_and_values,
 };
 use etcd_syncer_model::ledger::checkpoint::{Checkpoint, Phase};
 use etcd_syncer_model::pipeline::reserved;
 
-use super::super::snapshot_install::fill_log;
 use super::{assert_replay_refused, keys, path, replay_report};
+use crate::e2e::replication::snapshot_install::fill_log;
 
 const KEYS: usize = 2_000;
 const VALUE_BYTES: usize = 1_000;
@@ -95,7 +95,7 @@ async fn interrupted(version: Version) -> Result<()> {
         standby_client.delete(key, None).await?;
     }
     standby_client.put("not/of/the/primary", "", None).await?;
-    command("resync", &standby, &[]).await?.assert_success()?;
+    run_resync(&standby).await?.assert_success()?;
     assert_replay_refused(&standby, &alone, unfinished, &["--data-dir"]).await?;
     replay_report(&standby, &with_dump).await?;
     primary.restart(0).await?;

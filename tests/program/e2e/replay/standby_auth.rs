@@ -64,7 +64,14 @@ async fn replay_and_resync_require_a_login_when_the_standby_has_auth() -> Result
     ensure!(users == ["alice", "root", "syncer"], "{users:?}");
 
     syncer("resync").capture().await?.assert_code(22)?;
-    syncer("resync").args(login).capture().await?.assert_success()?;
+    let saved = tempfile::tempdir()?;
+    syncer("resync")
+        .args(login)
+        .arg("--yes")
+        .current_dir(saved.path())
+        .capture()
+        .await?
+        .assert_success()?;
     syncer("replay").args(files).args(login).capture().await?.assert_success()?;
     // Log in again: the replay set the password again, which invalidates the user's tokens.
     let options = ConnectOptions::new().with_user("root", "rooted");

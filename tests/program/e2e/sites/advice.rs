@@ -118,7 +118,8 @@ async fn a_resync_needs_no_further_command_and_keeps_every_instance() -> Result<
     let mut sites = configured(Version::V3_6, Source::Raft).await?;
     sites.configure_instance(Source::Raft, "")?;
     sites.protect_paris().await?;
-    sites.run("resync --yes").await?;
+    let saved = tempfile::tempdir()?;
+    sites.run(&format!("resync --yes --dir={}", saved.path().display())).await?;
     let is_installed = |status: &serde_json::Value| status["snapshot"]["stage"] == "done";
     sites.wait_status("the resync", is_installed).await?;
     sites.wait_protected(Paris).await?;

@@ -3,7 +3,9 @@
 use anyhow::{Result, ensure};
 use etcd_syncer_harness::Site::{Berlin, Paris};
 use etcd_syncer_harness::program::assert_contains_all;
-use etcd_syncer_harness::{Cluster, Link, Login, NamedSites, Source, Version, clusters};
+use etcd_syncer_harness::{
+    Cluster, Link, Login, NamedSites, Source, Version, clusters, command_without_stream,
+};
 use serde_json::Value;
 
 async fn wait_for_route(sites: &NamedSites, leads_to: &str) -> Result<String> {
@@ -40,4 +42,23 @@ async fn a_move_fails_unless_the_address_follows_it() -> Result<()> {
     let route = &sites.report(&words).await?["application_endpoint"];
     ensure!(route["error"].is_null() && route["seconds"].as_f64() > Some(0.0), "{route}");
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_status_fails_while_the_address_leads_to_the_standby() -> Result<()> {
+    let both = clusters(Version::V3_6, Version::V3_6).await?;
+    let router = Link::to(&both.1.endpoints()).await?;
+    let options = format!("application-endpoint: {}", router.url);
+    let mut sites = NamedSites::configure(both, Source::Watch, &options)?;
+    sites.protect_paris().await?;
+    assert_contains_all(&wait_for_route(&sites, "wrong_cluster").await?, &["In sync"])?;
+    sites.try_run("status").await?.assert_code(1)?;
+    let table = command_without_stream(&sites[Berlin], &["status"]).await?;
+    table.assert_code(1)?;
+    assert_contains_all(&table.stdout, &["WRONG CLUSTER"])?;
+
+    drop(router);
+    wait_for_route(&sites, "nowhere").await?;
+    sites.run("status").await?;
+    sites.try_run("status --strict").await?.assert_code(1)
 }

@@ -5,13 +5,12 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use etcd_client::AlarmType;
 use etcd_syncer_harness::Direction::{Forward, Reverse};
-use etcd_syncer_harness::program::assert_contains_all;
 use etcd_syncer_harness::{Cluster, Installation, PATIENCE, Terminal, Version, eventually};
 use etcd_syncer_model::pipeline::reserved;
 use serde_json::Value;
 
-use super::super::old_primary::clear_alarms;
 use super::drill;
+use crate::e2e::moves::old_primary::clear_alarms;
 
 /// Several rounds of the guard, in which it must not freeze a cluster.
 const SEVERAL_ROUNDS: Duration = Duration::from_secs(4);
@@ -19,6 +18,15 @@ const SEVERAL_ROUNDS: Duration = Duration::from_secs(4);
 async fn put(cluster: &Cluster) -> Result<()> {
     cluster.client().await?.put("probe", "", None).await?;
     Ok(())
+}
+
+/// Sets up a new flat stream from B to A.
+async fn seed_a(pair: &mut Installation) -> Result<()> {
+    pair.run(Reverse, "seed a.db").await?;
+    let seed = pair.directory().join("a.db");
+    pair.a.add_arg("--max-request-bytes=10485760");
+    pair.a.restore(&seed).await?;
+    pair.run(Reverse, "attach --yes").await.map(drop)
 }
 
 /// Gives B's claim the time of A's, which would otherwise win.
@@ -44,21 +52,18 @@ async fn wait_verdict(pair: &Installation, state: &str) -> Result<Value> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_contradicted_command_is_refused_and_a_contradicted_service_alerts() -> Result<()> {
     let mut pair = Box::pin(Installation::production(Version::V3_6)).await?;
-    pair.edit_file(|text| text + "on-open: echo $ON_OPEN_STANDBY_ENDPOINTS >>routes\n")?;
+    pair.edit_files(|text| text + "on-open: echo $ON_OPEN_STANDBY_ENDPOINTS >>routes\n")?;
     pair.run(Forward, "switch --yes").await?;
     pair.try_run(Forward, &drill(&pair.b)?).await?.assert_error(1, "no-standby")?;
 
-    // Nothing replicates B yet, and the operator forgets --reverse.
-    pair.run(Reverse, "switch --back --yes").await?;
+    // Nothing replicates B yet.
+    seed_a(&mut pair).await?;
     ensure!(wait_verdict(&pair, "promoted").await?["severity"] == "busy");
-    pair.try_run(Forward, "switch --yes").await?.assert_error(1, "wrong-direction")?;
     pair.start_instance(Reverse)?;
     pair.wait_replicating(Reverse).await?;
 
     pair.b.kill(0)?;
-    let promoted = pair.try_run(Reverse, "promote --yes").await?;
-    promoted.assert_success()?;
-    assert_contains_all(&promoted.stderr, &["ON_OPEN_*"])?;
+    pair.run(Reverse, "promote --yes").await?;
 
     // After a reboot only the service runs, and nothing guards B.
     pair.stop_instance(Reverse).await?;
@@ -79,10 +84,7 @@ async fn an_outdated_guard_spares_the_rebuilt_primary() -> Result<()> {
     let mut pair = Box::pin(Installation::production(Version::V3_6)).await?;
     pair.a.kill(0)?;
     pair.run(Forward, "promote --yes").await?;
-    pair.run(Reverse, "seed a.db").await?;
-    let seed = pair.directory().join("a.db");
-    pair.a.restore(&seed).await?;
-    pair.run(Reverse, "attach --yes").await?;
+    seed_a(&mut pair).await?;
     pair.start_instance(Reverse)?;
     pair.wait_replicating(Reverse).await?;
     pair.run(Reverse, "switch --yes").await?;
@@ -117,9 +119,8 @@ async fn an_outdated_guard_spares_the_rebuilt_primary() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn adopted_sites_fence_the_primary_of_an_earlier_failover() -> Result<()> {
     let mut pair = Box::pin(Installation::production(Version::V3_6)).await?;
-    pair.edit_file(|text| text.replace("fence-primary: true\n", ""))?;
     pair.a.kill(0)?;
-    pair.run(Forward, "promote --yes").await?;
+    pair.run(Forward, "promote --fence-primary=false --yes").await?;
     pair.stop_instance(Forward).await?;
 
     pair.adopt_sites()?;

@@ -60,7 +60,8 @@ async fn a_writable_old_primary_is_frozen_and_then_observed() -> Result<()> {
     let both = clusters(Version::V3_6, Version::V3_6).await?;
     let mut sites = NamedSites::configure(both, Source::Raft, "fence-primary: false")?;
     sites.protect_paris().await?;
-    sites.report("promote --to berlin --force").await?;
+    sites.try_run("promote --to berlin --force --yes").await?.assert_code(1)?;
+    sites.put(Berlin, "open").await?;
     let writer = tokio::spawn(keep_writing(sites[Paris].client().await?));
     sites.refusal("rejoin paris --yes", REFUSAL).await?;
     ensure!(sites.put(Paris, "late").await.is_err());

@@ -29,6 +29,11 @@ async fn a_round_trip_leaves_no_stray_user_or_password() -> Result<()> {
     let report = output.json()?;
     ensure!(!report["passwords_not_compared"].is_null(), "{report}");
 
+    let output = sites.subcommand("check --max-rate=1GiB").capture().await?;
+    output.assert_code(2)?;
+    ensure!(output.stdout.contains("PASSWORDS WERE NOT COMPARED"), "{}", output.stdout);
+    sites.subcommand("check --quick").capture().await?.assert_code(1)?;
+
     // A running instance could delete this user at any time.
     sites.kill_instance(0);
     berlin.user_add("stray", "stray", None).await?;
@@ -60,6 +65,7 @@ async fn root_as_a_login_and_a_guard_without_its_role_are_reported() -> Result<(
     sites.put(Paris, "first").await?;
     sites.seed(Berlin).await?;
     sites.run("attach --yes").await?;
+    sites[Berlin].client().await?.user_change_password("root", "only-for-berlin").await?;
     let file = sites.path("instance-0.yaml");
     let text = std::fs::read_to_string(&file)?;
     std::fs::write(file, text.replace("  berlin:\n", "  berlin:\n    user: root\n"))?;

@@ -11,8 +11,8 @@ use etcd_syncer_harness::{
 use etcd_syncer_model::pipeline::reserved;
 use serde_json::Value;
 
-use super::super::old_primary::clear_alarms;
 use super::{configured, drill, failing_status};
+use crate::e2e::moves::old_primary::clear_alarms;
 
 /// Switches over, and checks what the missing standby rules out.
 async fn switch(sites: &NamedSites, to: Site) -> Result<()> {

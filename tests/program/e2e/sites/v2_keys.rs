@@ -4,8 +4,8 @@ use anyhow::{Result, ensure};
 use etcd_syncer_harness::Site::Paris;
 use etcd_syncer_harness::program::assert_contains_all;
 use etcd_syncer_harness::{
-    Capture as _, Cluster, ClusterBuilder, NamedSites, PATIENCE, Pair, Source, Version, clusters,
-    command, eventually,
+    Capture as _, Cluster, ClusterBuilder, NamedSites, PATIENCE, Pair, Source, Version, Way,
+    clusters, command, eventually,
 };
 use serde_json::Value;
 
@@ -60,6 +60,18 @@ async fn switchover_of_a_learner_needs_a_decision() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn switchover_of_a_watch_needs_a_decision() -> Result<()> {
     Box::pin(switchover_needs_a_decision(Version::V3_5, Source::Watch)).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn switchover_does_not_rule_out_keys_that_it_cannot_list() -> Result<()> {
+    let primary = with_v2_api(Version::V3_5).reached(Way::SeparateHttpPort);
+    let mut sites =
+        NamedSites::configure(clusters(primary, Version::V3_6).await?, Source::Raft, "")?;
+    sites.protect_paris().await?;
+    let report = sites.run("switch --to berlin --yes").await?;
+    assert_contains_all(&report, &["v2 keys cannot be listed"])?;
+    ensure!(!report.contains("loss: none"), "{report}");
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

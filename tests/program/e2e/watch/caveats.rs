@@ -47,9 +47,9 @@ async fn user_without_role_root_opens_the_standby_or_fails_the_dry_run() -> Resu
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn promotion_of_a_shared_stream_reports_lost_keys_and_auth() -> Result<()> {
-    let primary = Cluster::builder(Version::V3_6).secured(Login::Passwords);
-    let (mut primary, standby) = clusters(primary, Version::V3_7).await?;
+async fn promotion_of_a_shared_stream_reports_lost_keys_and_users() -> Result<()> {
+    let secured = |version| Cluster::builder(version).secured(Login::Passwords);
+    let (mut primary, standby) = clusters(secured(Version::V3_6), secured(Version::V3_7)).await?;
     primary.client().await?.put("both", "primary", None).await?;
     let mut client = standby.client().await?;
     client.put("both", "standby", None).await?;
@@ -57,12 +57,12 @@ async fn promotion_of_a_shared_stream_reports_lost_keys_and_auth() -> Result<()>
     primary.kill(0)?;
     let (_, text) = run_subcommand("promote", &standby, &["--dry-run"]).await?;
     ensure!(
-        text.contains("ARE LOST for 1 key (both)") && text.contains("OPENS WITHOUT AUTH"),
+        text.contains("ARE LOST for 1 key (both)") && text.contains("does not replicate users"),
         "{text}"
     );
     client.delete("both", None).await?;
     let done = report("promote", &standby, &["--yes"]).await?;
-    ensure!(done["is_open_to_anybody"] == true, "{done}");
+    ensure!(done["is_open_to_anybody"] == false, "{done}");
     assert_eq!(client.get("both", None).await?.kvs()[0].value(), b"primary");
     Ok(())
 }

@@ -269,32 +269,41 @@ async fn a_switchover_refuses_to_leave_a_stream_behind() -> Result<()> {
         ensure!(code == Some(0), "{text}");
     }
     drop(syncers);
-    let directory = tempfile::tempdir()?;
-    let dir = format!("--dir={}", directory.path().display());
-    let fail_back = async |(to, from): (&Cluster, &Cluster), number: usize| {
+    // The steps of "The way back" in the guide.
+    let fail_back = async |number: usize| {
         let stream = format!("s{number}");
-        let urls = endpoints(from);
-        let back = ["switch", "--back", "--yes", &dir, "--stream", &stream, &urls];
-        let (code, text) = run(to, &back).await?;
+        let (code, text) =
+            run(&new, &["promote", "--forget", "--yes", "--stream", &stream]).await?;
         ensure!(code == Some(0), "{text}");
-        let builder = Syncer::builder(from, to)?.source(Source::Watch).stream(&stream);
+        old.etcdctl(&["alarm", "disarm"]).await?;
+        old.etcdctl(&["del", "--prefix", &format!("/{number}/")]).await?;
+        let builder = Syncer::builder(&new, &old)?.source(Source::Watch).stream(&stream);
         let mut syncer = builder.args([format!("--include-prefix=/{number}/")]).spawn()?;
-        wait_in_sync(&mut syncer, from).await?;
+        wait_in_sync(&mut syncer, &new).await?;
         Ok(syncer)
     };
 
     // Only s0 replicates back.
-    let first = fail_back((&old, &new), 0).await?;
+    let _first = fail_back(0).await?;
     let switch_home = ["switch", "--all-streams", "--yes", &from_new];
     let (code, text) = run(&old, &switch_home).await?;
     ensure!(code == Some(1) && text.contains("replicate back: s1"), "{text}");
-    let second = fail_back((&old, &new), 1).await?;
+    let _second = fail_back(1).await?;
     let (code, text) = run(&old, &switch_home).await?;
     ensure!(code == Some(0), "{text}");
-    drop((first, second));
+    let found = old.client().await?.get("/1/lock", None).await?;
+    ensure!(found.kvs().first().is_some_and(|kv| kv.lease() != 0), "{found:?}");
+    Ok(())
+}
 
-    // Only s0 replicates again in the original direction, and s1 keeps its old promotion.
-    let _again = fail_back((&new, &old), 0).await?;
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_switchover_refuses_a_stream_that_was_promoted_earlier() -> Result<()> {
+    let (old, new) = clusters(Version::V3_7, Version::V3_7).await?;
+    let _syncers = streams(&old, &new, 2).await?;
+    let from_old = endpoints(&old);
+    let (code, text) =
+        run(&new, &["promote", "--stream=s1", "--force", "--yes", &from_old]).await?;
+    ensure!(code == Some(0), "{text}");
     let (code, text) = run(&new, &["switch", "--all-streams", "--yes", &from_old]).await?;
     ensure!(code == Some(1) && text.contains("stream \"s1\""), "{text}");
     old.client().await?.put("/1/key", "", None).await?;

@@ -15,7 +15,8 @@ use super::{
 /// Starts clusters in which etcd-syncer's user on the primary has only `permission`.
 async fn limited(version: Version, permission: Permission) -> Result<(Cluster, Cluster)> {
     let primary = Cluster::builder(version).secured(Login::Certificates);
-    let (primary, standby) = clusters(primary, Version::V3_7).await?;
+    let standby = Cluster::builder(Version::V3_7).secured(Login::Both);
+    let (primary, standby) = clusters(primary, standby).await?;
     let mut root = primary.client().await?;
     root.role_add("reader").await?;
     root.role_grant_permission("reader", permission).await?;
@@ -39,7 +40,7 @@ async fn a_reader_of_all_keys_seeds_and_compares_by_pages() -> Result<()> {
         )?;
         let login = primary_args(&primary)?;
         let args_with = |more: &'static str| [as_strs(&login), vec![more]].concat();
-        let args = args_with("--source=watch");
+        let args = [args_with("--source=watch"), vec!["--fence-primary=false"]].concat();
         let (is_ready, check) = attach_check(&standby, &args, ("users", "warning")).await?;
         ensure!(is_ready && check.contains("--primary-user"), "{check}");
         let mut syncer = watching(&primary, &standby, &[]).await?;
@@ -70,6 +71,21 @@ async fn a_reader_of_all_keys_seeds_and_compares_by_pages() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn attach_refuses_a_login_that_could_not_freeze_the_primary() -> Result<()> {
+    let (primary, standby) = limited(Version::V3_6, all_keys()).await?;
+    let login = primary_args(&primary)?;
+    let args = [&as_strs(&login)[..], &["--source=watch"]].concat();
+    let (is_ready, check) = attach_check(&standby, &args, ("failover", "error")).await?;
+    ensure!(!is_ready && check.contains("role root"), "{check}");
+    for option in ["--fence-primary=false", "--include-prefix=work/"] {
+        let args = [&args[..], &[option]].concat();
+        let (is_ready, text) = run_subcommand("attach", &standby, &args).await?;
+        ensure!(is_ready, "{text}");
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn switch_and_promote_report_users_that_a_reader_cannot_replicate() -> Result<()> {
     let (primary, standby) = limited(Version::V3_6, all_keys()).await?;
     let _syncer = watching(&primary, &standby, &[]).await?;
@@ -86,7 +102,7 @@ async fn switch_and_promote_report_users_that_a_reader_cannot_replicate() -> Res
     let (_, text) = run_subcommand("switch", &standby, &args).await?;
     ensure!(text.contains("THIS REMOVES \"app\""), "{text}");
     let (_, text) = run_subcommand("promote", &standby, &["--dry-run", "--force"]).await?;
-    ensure!(text.contains("OPENS WITHOUT AUTH"), "{text}");
+    ensure!(text.contains("replicates no users"), "{text}");
     Ok(())
 }
 

@@ -5,8 +5,8 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use etcd_client::{Client, ConnectOptions, GetOptions, Permission, WatchOptions};
 use etcd_syncer_harness::{
-    Cluster, GrpcProxy, PATIENCE, Source, Syncer, Version, clusters, connect, eventually, put_last,
-    wait_in_sync,
+    Cluster, GrpcProxy, Login, PATIENCE, Source, Syncer, Version, clusters, connect, eventually,
+    put_last, wait_in_sync,
 };
 
 use super::{comparisons, head_and_replicated, run_subcommand, wait_halted};
@@ -87,7 +87,8 @@ fn as_user(user: &str, proxy: &GrpcProxy, both: (&Cluster, &Cluster)) -> Result<
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_quiet_prefix_stays_in_sync_without_progress_responses() -> Result<()> {
-    let (primary, standby) = clusters(Version::V3_6, Version::V3_7).await?;
+    let standby = Cluster::builder(Version::V3_7).secured(Login::Passwords);
+    let (primary, standby) = clusters(Version::V3_6, standby).await?;
     let proxy = GrpcProxy::start(&primary, &[]).await?;
     let mut root = enable_auth(&primary).await?;
     root.put("app/a", "", None).await?;
@@ -116,7 +117,8 @@ async fn a_quiet_prefix_stays_in_sync_without_progress_responses() -> Result<()>
 /// grpc-proxy opens every watch with the token of its first watcher, which is no longer valid here.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_watch_that_does_not_open_is_reported_as_such() -> Result<()> {
-    let (primary, standby) = clusters(Version::V3_6, Version::V3_6).await?;
+    let standby = Cluster::builder(Version::V3_6).secured(Login::Passwords);
+    let (primary, standby) = clusters(Version::V3_6, standby).await?;
     let proxy = GrpcProxy::start(&primary, &[]).await?;
     let mut direct = enable_auth(&primary).await?;
     direct.put("other", "", None).await?;
@@ -153,6 +155,9 @@ async fn only_the_keys_of_a_namespace_reach_the_standby() -> Result<()> {
     tenant.put("a", "", None).await?;
     all.put("foreign/secret", "", None).await?;
     let mut syncer = through(&proxy, (&primary, &standby), &["--watch-catch-up-max=1"])?;
+    wait_halted(&mut syncer, "namespace-would-be-frozen").await?;
+    syncer.add_arg("--fence-primary=false");
+    syncer.respawn()?;
     syncer.wait_logged("namespace-detected").await?;
     tenant.put("b", "", None).await?;
     all.put("foreign/secret", "", None).await?;
@@ -170,14 +175,18 @@ async fn only_the_keys_of_a_namespace_reach_the_standby() -> Result<()> {
         if is_gap {
             tenant.delete("a", None).await?;
         }
-        syncer.respawn_with([&endpoints])?;
+        syncer.respawn_with([&endpoints, "--fence-primary=false"])?;
         assert_eq!(comparisons(&mut syncer, &primary).await?, 0);
         assert_eq!(standby_keys(&standby).await?, ["b"]);
     }
 
-    let (succeeded, text) =
-        run_subcommand("promote", &standby, &["--yes", "--force", &endpoints]).await?;
-    ensure!(succeeded && text.contains("--namespace"), "{text}");
+    let mut args = vec!["--yes", "--force", &endpoints];
+    let (succeeded, text) = run_subcommand("promote", &standby, &args).await?;
+    ensure!(!succeeded && text.contains("behind grpc-proxy"), "{text}");
+    args.push("--fence-primary=false");
+    let (_, text) = run_subcommand("promote", &standby, &args).await?;
+    ensure!(text.contains("now accepts writes") && text.contains("--namespace"), "{text}");
+    all.put("foreign/late", "", None).await?;
     assert_eq!(standby_keys(&standby).await?, ["b"]);
     Ok(())
 }
@@ -194,7 +203,11 @@ async fn a_data_directory_is_refused_for_the_standby_of_a_namespace() -> Result<
             tenant.put(*key, "", None).await?;
         }
         all.put("foreign/secret", "", None).await?;
-        let mut syncer = through(&proxy, (&primary, &standby), &["--watch-catch-up-max=1"])?;
+        let mut syncer = through(
+            &proxy,
+            (&primary, &standby),
+            &["--watch-catch-up-max=1", "--fence-primary=false"],
+        )?;
         wait_in_sync(&mut syncer, &primary).await?;
         syncer.kill()?;
         all.put("foreign/secret", "", None).await?;

@@ -4,8 +4,8 @@ use anyhow::{Result, ensure};
 use etcd_client::{AlarmAction, AlarmOptions, AlarmType, Client, ConnectOptions};
 use etcd_syncer_base::etcd::ids::ClusterId;
 use etcd_syncer_harness::{
-    Cluster, PATIENCE, Version, assert_aligned, clusters, on, read_keys, read_leases, report, seed,
-    wait_same_keys_and_values,
+    Cluster, PATIENCE, Site, SitesFile, Source, Version, assert_aligned, clusters, on, read_keys,
+    read_leases, report, seed, wait_same_keys_and_values,
 };
 use etcd_syncer_model::pipeline::freeze;
 
@@ -33,22 +33,15 @@ async fn switchover_replicates_leases_and_users_not_yet_polled() -> Result<()> {
         let leases = read_leases(&client).await?;
         let done = report("switch", &standby, &["--yes", &urls]).await?;
         ensure!(done["clients"] == "same", "{done}");
-        // Before etcd 3.6, an instance guards a frozen primary until its members stop.
-        if version >= Version::V3_6 {
-            assert_eq!(syncer.wait_exit(PATIENCE).await?, Some(18));
-        }
+        syncer.kill()?;
         let mut new = standby.client().await?;
         let moved = read_leases(&new).await?;
         ensure!(leases.iter().all(|(id, lease)| moved.get(id) == Some(lease)), "{moved:?}");
 
-        let directory = tempfile::tempdir()?;
-        let dir = format!("--dir={}", directory.path().display());
-        report("switch", &primary, &["--back", "--yes", &dir, &endpoints(&standby)]).await?;
-        let back = watching(&standby, &primary, &[]).await?;
-        // The checkpoint from `switch --back` still has the form of a learner's.
-        let (is_ready, text) =
-            run_subcommand("switch", &primary, &["--dry-run", &endpoints(&standby)]).await?;
-        ensure!(is_ready, "{text}");
+        let back = SitesFile::write(&primary, &standby, Source::Watch, "")?.started()?;
+        back.rejoin(Site::Paris, &["--yes"]).await?;
+        // The checkpoint from the rejoin still has the form of a learner's.
+        back.invocation().run("switch --dry-run --to paris").await?;
         run_workload(&standby, 2).await?;
         wait_same_keys_and_values(&standby, &primary, PATIENCE).await?;
         drop(back);

@@ -9,10 +9,11 @@ use etcd_syncer_harness::zookeeper::{
     Tree, ZooKeeper, delete, etcd, keys, provider, stream, three_writers, wait_in_sync, wait_keys,
 };
 use etcd_syncer_harness::{
-    Cluster, PATIENCE, Version, attach, clusters, command, free_port, on, report,
+    Cluster, PATIENCE, Site, SitesFile, Source, Version, attach, clusters, free_port, on, report,
+    run_resync,
 };
 
-use super::{outcome, wait_not_in_sync};
+use super::wait_not_in_sync;
 
 #[tokio::test]
 async fn two_streams_and_another_client_keep_their_own_keys() -> Result<()> {
@@ -49,7 +50,7 @@ async fn large_deletions_repairs_and_a_promotion_spare_foreign_keys() -> Result<
     wait_keys(&standby, &all).await?;
     // A new learner receives the log from its first entry, so the stream first deletes its own
     // keys.
-    command("resync", &standby, &[]).await?.assert_success()?;
+    run_resync(&standby).await?.assert_success()?;
     syncer.wait_exit(PATIENCE).await?;
     for learner in primary.member_list().await?.iter().filter(|member| member.is_learner()) {
         primary.remove_member(learner.id()).await?;
@@ -110,32 +111,32 @@ async fn a_promotion_keeps_keys_that_zookeeper_had_too() -> Result<()> {
 }
 
 #[tokio::test]
-async fn failback_is_refused_into_a_cluster_that_another_stream_writes() -> Result<()> {
+async fn a_rejoin_is_refused_into_a_cluster_that_another_stream_writes() -> Result<()> {
     let (old, new) = clusters(Version::V3_6, Version::V3_6).await?;
     let mut other = stream(&format!("127.0.0.1:{}", free_port()?), &old)?.stream("zk").spawn()?;
     wait_not_in_sync(&mut other, "zookeeper-unreachable").await?;
     let _syncer = attach(&old, &new, &[]).await?;
-    let [from_old, from_new] =
-        [&old, &new].map(|cluster| format!("--primary-endpoints={}", cluster.endpoints()));
+    let from_old = format!("--primary-endpoints={}", old.endpoints());
     report("switch", &new, &["--yes", &from_old]).await?;
-    let (code, text) = outcome("switch", &old, &["--back", "--yes", &from_new]).await?;
-    ensure!(code == Some(1) && text.contains("is the lock of stream \"zk\""), "{text}");
+    let sites = SitesFile::write(&old, &new, Source::Watch, "")?;
+    let refused = sites.try_rejoin(Site::Paris, &["--yes"]).await?;
+    let text = refused.printed();
+    ensure!(refused.code == Some(1) && text.contains("is the lock of stream \"zk\""), "{text}");
     Ok(())
 }
 
-/// The other stream's key `/dubbo` is outside the replicated prefix, and loses its record.
+/// The other stream's key `/dubbo/own` is not replicated, and loses its record.
 #[tokio::test]
-async fn a_failback_replaces_a_shared_stream_that_has_more_keys() -> Result<()> {
+async fn a_rejoin_replaces_a_shared_stream_that_has_more_keys() -> Result<()> {
     let (zookeeper, (old, new)) =
         tokio::try_join!(ZooKeeper::start("3.9"), clusters(Version::V3_6, Version::V3_6))?;
     let mut nodes = zookeeper.client().await?;
-    nodes.add(&["/dubbo", "/dubbo/before"]).await?;
+    nodes.add(&["/dubbo", "/dubbo/before", "/dubbo/own"]).await?;
     let run_feed = |site: &Cluster| stream(&zookeeper.connect_string(), site)?.stream("zk").spawn();
     let mut feed = run_feed(&old)?;
     wait_in_sync(&mut feed).await?;
-    let syncer = attach(&old, &new, &["--include-prefix=/dubbo/"]).await?;
-    let [from_old, from_new] =
-        [&old, &new].map(|cluster| format!("--primary-endpoints={}", cluster.endpoints()));
+    let syncer = attach(&old, &new, &["--exclude-prefix=/dubbo/own"]).await?;
+    let from_old = format!("--primary-endpoints={}", old.endpoints());
     report("switch", &new, &["--yes", "--force", &from_old]).await?;
     drop(syncer);
     feed = run_feed(&new)?;
@@ -143,8 +144,11 @@ async fn a_failback_replaces_a_shared_stream_that_has_more_keys() -> Result<()> 
     let tree = nodes.tree("/dubbo").await?;
     wait_keys(&new, &tree).await?;
     wait_in_sync(&mut feed).await?;
-    let (code, text) = outcome("switch", &old, &["--back", "--yes", &from_new]).await?;
-    ensure!(code == Some(0) && text.contains("stream \"zk\" has written"), "{text}");
+    let sites =
+        SitesFile::write(&old, &new, Source::Watch, "exclude-prefix: /dubbo/own")?.started()?;
+    let rejoined = sites.try_rejoin(Site::Paris, &["--yes"]).await?;
+    let text = rejoined.printed();
+    ensure!(rejoined.is_success() && text.contains("stream \"zk\" has written"), "{text}");
     ensure!(keys(&old.client().await?, "-etcd-syncer-meta-/zk/").await?.is_empty());
     wait_keys(&old, &tree).await
 }

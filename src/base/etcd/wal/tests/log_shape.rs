@@ -39,10 +39,8 @@ fn log_spanning_several_files_is_read() {
     }
     for (first, last, missing) in [(0, 3, 0), (5, 13, 13), (13, 13, 13)] {
         let entries = wal.entries(RaftIndex(first), RaftIndex(last));
-        let Err(WalError::EntryNotInLog { wanted, .. }) = entries else {
-            panic!("{first} to {last}");
-        };
-        assert_eq!(wanted, RaftIndex(missing));
+        let error = entries.err().unwrap().to_string();
+        assert!(error.contains(&format!("does not contain entry {missing},")), "{error}");
     }
 }
 

@@ -22,6 +22,7 @@
 
 mod known_passwords;
 mod owners;
+mod protection;
 mod reconcile;
 mod selection;
 mod standby_store;
@@ -30,7 +31,11 @@ mod tenant_rules;
 pub use crate::pipeline::resolve::ROOT;
 pub use known_passwords::KnownPasswords;
 pub use owners::{Owners, Version};
-pub use reconcile::{AuthNotReplicated, Plan, ReconcileOptions, StandbyLogin, reconcile};
+pub use protection::{
+    CannotEnable, StandbyLogin, check_login, check_own_names, is_limited_user, with_auth_enabled,
+    with_role_root,
+};
+pub use reconcile::{AuthNotReplicated, Plan, ReconcileOptions, reconcile};
 pub use selection::{Name, Names, UserSelection, list_of_names, names_of};
 pub use standby_store::{Permissions, Store};
 pub use tenant_rules::{Neighbour, Neighbours, Share, Tenant};

@@ -7,20 +7,10 @@ use etcd_syncer_base::text::{Message, ToMessage, message};
 
 use super::known_passwords::{StandbyPassword, may_log_in};
 use super::{
-    AuthCall, FirstPassword, KnownPasswords, Name, Names, NewPassword, Permissions, ROOT, Store,
+    AuthCall, CannotEnable, FirstPassword, KnownPasswords, Name, Names, NewPassword, Permissions,
+    ROOT, StandbyLogin, Store,
 };
 use crate::pipeline::resolve::{AuthState, DigestKey, Password, Permission, User};
-
-/// How etcd-syncer authenticates to the standby.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum StandbyLogin {
-    /// No credentials, which only works while auth is disabled.
-    NoPassword,
-    /// A client certificate whose common name is etcd-syncer's user.
-    Certificate,
-    /// A password, which etcd-syncer sets itself while auth is still disabled.
-    Password,
-}
 
 /// The inputs of a plan, apart from the two stores.
 #[derive(Clone, Copy, Debug)]
@@ -52,8 +42,8 @@ pub struct AuthNotReplicated {
     pub passwords: Vec<(String, Message)>,
     /// Permissions that the standby would reject, each with its role.
     pub permissions: Vec<(String, Permission)>,
-    /// Why auth is not yet enabled on the standby although it is on the primary.
-    pub enable: Option<Message>,
+    /// Why auth cannot be enabled on the standby although it is on the primary.
+    pub enable: Option<CannotEnable>,
     /// True if the primary has a user with the same name as etcd-syncer's own.
     pub is_own_user_taken: bool,
     /// See [`Share::warnings`](super::Share::warnings).
@@ -128,7 +118,7 @@ impl Draft<'_> {
             || wanted.is_some_and(|user| self.given.was_created_for(name, user))
     }
 
-    /// True for the root user and the root role while auth is being kept enabled.
+    /// True for the root user while auth is being kept enabled.
     fn is_kept_root(&self, name: &str) -> bool {
         self.keeps_auth() && name == ROOT
     }
@@ -163,14 +153,12 @@ impl Draft<'_> {
         }
     }
 
-    /// etcd refuses to delete the root user or role while auth is enabled, so auth is disabled
-    /// first. The primary must have done the same.
+    /// etcd refuses to delete the root user while auth is enabled, so auth is disabled first. The
+    /// primary must have done the same.
     fn disable(&mut self) {
-        let store = &self.store;
-        let root_is_another = store.users.contains_key(ROOT) && !self.keeps_user(ROOT);
-        let role_goes = store.roles.contains_key(ROOT) && !self.wanted.roles().contains_key(ROOT);
-        let is_needed = !self.wanted.is_enabled() || root_is_another || role_goes;
-        if store.enabled && is_needed && !self.keeps_auth() {
+        let root_is_another = self.store.users.contains_key(ROOT) && !self.keeps_user(ROOT);
+        let is_needed = !self.wanted.is_enabled() || root_is_another;
+        if self.store.enabled && is_needed && !self.keeps_auth() {
             self.push(AuthCall::Disable);
         }
     }
@@ -187,10 +175,11 @@ impl Draft<'_> {
     fn remove_roles(&mut self) {
         let names: Vec<String> = self.store.roles.keys().cloned().collect();
         for name in names {
-            // Deleting role root would take it away from the users of others.
-            let is_shared_root = self.options.managed.is_some() && name == ROOT;
-            let is_foreign = is_shared_root || self.is_foreign(&Name::Role(name.clone()));
-            if self.wanted.roles().contains_key(&name) || self.is_kept_root(&name) || is_foreign {
+            // Role root has no definition, and etcd refuses to delete it while auth is enabled.
+            // The users of others would also lose it.
+            let is_needed = name == ROOT && (self.store.enabled || self.options.managed.is_some());
+            let is_foreign = self.is_foreign(&Name::Role(name.clone()));
+            if self.wanted.roles().contains_key(&name) || is_needed || is_foreign {
                 continue;
             }
             let had_root = self.store.is_root(self.options.own_user);
@@ -331,12 +320,9 @@ impl Draft<'_> {
     fn enable(&mut self, was_enabled: bool) {
         let shortfall = &mut self.plan.shortfall;
         if !self.store.is_root(ROOT) {
-            shortfall.enable = Some("user root of the primary does not have role root".into());
+            shortfall.enable = Some(CannotEnable::NoRoot);
         } else if self.options.access == StandbyLogin::NoPassword && !was_enabled {
-            shortfall.enable = Some(message![
-                "no credentials for the standby are configured",
-                hint = "set --standby-password-file or --standby-cert, then restart etcd-syncer"
-            ]);
+            shortfall.enable = Some(CannotEnable::NoLogin);
         } else {
             if self.options.access == StandbyLogin::Password && !self.is_own_password_set {
                 self.push(AuthCall::SetPassword {

@@ -51,6 +51,7 @@ fn entry(index: u64, op: Op) -> Entry {
         header: Header::default(),
         op,
         left_out: StrippedParts::default(),
+        password_hash: None,
     }
 }
 

@@ -3,9 +3,10 @@
 use bytes::Bytes;
 use etcd_syncer_base::etcd::ids::{MemberId, RaftIndex, Term};
 use etcd_syncer_base::etcd::pb::{raftpb, storagepb};
+use etcd_syncer_base::text::Message;
 use prost::Message as _;
 
-use crate::files::offline::{SnapError, SnapFile, SnapName};
+use crate::files::offline::{SnapFile, SnapName, v2_store};
 
 const NAME: SnapName = SnapName { term: Term(2), index: RaftIndex(0x1f4) };
 
@@ -33,7 +34,7 @@ fn file(snapshot: &raftpb::Snapshot) -> Vec<u8> {
     storagepb::SnapFile { crc, data }.encode_to_vec()
 }
 
-fn decode(bytes: Vec<u8>) -> Result<SnapFile, SnapError> {
+fn decode(bytes: Vec<u8>) -> Result<SnapFile, Message> {
     SnapFile::decode(NAME, Bytes::from(bytes))
 }
 
@@ -72,17 +73,17 @@ fn invalid_snap_files_are_rejected() {
     let good = file(&snapshot());
     let mut flipped = good.clone();
     flipped[40] ^= 1;
-    assert!(matches!(decode(flipped), Err(SnapError::Checksum { .. })));
-    assert_eq!(decode(Vec::new()), Err(SnapError::Empty));
+    assert!(decode(flipped).unwrap_err().starts_with("checksum mismatch"));
+    assert_eq!(decode(Vec::new()), Err("the file is empty".into()));
     let undecodable = decode(good[..good.len() - 1].to_vec());
-    assert!(matches!(undecodable, Err(SnapError::Undecodable(..))));
+    assert!(undecodable.unwrap_err().starts_with("cannot decode"));
     let mut other = snapshot();
     other.metadata.as_mut().unwrap().term = 3;
-    let expected = Err(SnapError::OtherThanNamed(RaftIndex(500), Term(3)));
-    assert_eq!(decode(file(&other)), expected);
+    assert!(decode(file(&other)).unwrap_err().contains("index 500, term 3, which does not match"));
     let mut other = snapshot();
     other.data = Bytes::from_static(b"{}");
-    assert!(matches!(decode(file(&other)), Err(SnapError::Tree(_))));
+    let no_tree = v2_store::parse(&other.data).err().unwrap();
+    assert_eq!(decode(file(&other)), Err(no_tree.into()));
     other.metadata = None;
-    assert_eq!(decode(file(&other)), Err(SnapError::Empty));
+    assert_eq!(decode(file(&other)), Err("the file is empty".into()));
 }

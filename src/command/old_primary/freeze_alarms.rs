@@ -1,0 +1,167 @@
+//! Freezes and unfreezes a primary by raising and clearing etcd alarms, and determines from a list
+//! of alarms whether a cluster is frozen.
+//!
+//! A freeze is a NOSPACE and a CORRUPT alarm for the same invented member id. Only CORRUPT stops
+//! all changes to keys and leases. On etcd up to 3.5, a NOSPACE alarm that the primary raises later
+//! by itself would replace CORRUPT and allow deletes again, unless NOSPACE is already active.
+
+use std::collections::BTreeSet;
+
+use async_trait::async_trait;
+use etcd_client::{AlarmAction, AlarmType};
+use etcd_syncer_base::etcd::ids::MemberId;
+use etcd_syncer_base::etcd::version::Version;
+use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_base::text::{Message, message};
+use etcd_syncer_config::Fencing;
+use etcd_syncer_model::pipeline::freeze;
+use etcd_syncer_net::client::Cluster;
+
+/// The alarms that freeze a cluster. In this order, no write gets through afterwards on any etcd
+/// version.
+const FREEZE: [AlarmType; 2] = [AlarmType::Nospace, AlarmType::Corrupt];
+
+/// Freezes a cluster, and reads its freezes.
+#[async_trait]
+pub trait Freezing: Sync {
+    /// Raises both alarms for `member`. Once this returns, no key or lease changes in the cluster.
+    async fn freeze(&self, member: MemberId) -> Result<(), Fatal>;
+
+    /// Like `freeze`, for a cluster that may still have one alarm of an earlier freeze.
+    async fn freeze_again(&self, member: MemberId) -> Result<(), Fatal>;
+
+    /// Clears the alarms of these member ids. If no other alarm remains, the cluster accepts
+    /// writes.
+    async fn unfreeze(&self, members: &[MemberId]) -> Result<(), Fatal>;
+
+    /// The member ids of the freezes that have both alarms active.
+    async fn frozen_by(&self) -> Result<Vec<MemberId>, Fatal>;
+
+    /// Like `frozen_by`, but includes freezes with only one alarm left. From etcd 3.6 on, a single
+    /// remaining alarm still rejects writes.
+    async fn half_frozen_by(&self) -> Result<Vec<MemberId>, Fatal>;
+
+    /// True on etcd up to 3.5, where raising an alarm disables the permission checks for changes to
+    /// users and roles until the member restarts.
+    async fn alarms_disable_auth_checks(&self) -> Result<bool, Fatal>;
+}
+
+#[async_trait]
+impl Freezing for Cluster {
+    async fn freeze(&self, member: MemberId) -> Result<(), Fatal> {
+        self.set_alarms(AlarmAction::Activate, member, FREEZE).await
+    }
+
+    async fn freeze_again(&self, member: MemberId) -> Result<(), Fatal> {
+        // On etcd up to 3.5, a new alarm has no effect while an older one of its type is active.
+        if nospace_lifts_corrupt(&self.status().await?.version) {
+            self.unfreeze(&self.half_frozen_by().await?).await?;
+        }
+        self.freeze(member).await
+    }
+
+    async fn unfreeze(&self, members: &[MemberId]) -> Result<(), Fatal> {
+        for member in members {
+            let both = [AlarmType::Corrupt, AlarmType::Nospace];
+            self.set_alarms(AlarmAction::Deactivate, *member, both).await?;
+        }
+        Ok(())
+    }
+
+    async fn frozen_by(&self) -> Result<Vec<MemberId>, Fatal> {
+        Ok(frozen_by(&self.alarms().await?))
+    }
+
+    async fn half_frozen_by(&self) -> Result<Vec<MemberId>, Fatal> {
+        Ok(half_frozen_by(&self.alarms().await?))
+    }
+
+    async fn alarms_disable_auth_checks(&self) -> Result<bool, Fatal> {
+        Ok(nospace_lifts_corrupt(&self.status().await?.version))
+    }
+}
+
+/// The question for the operator, if it is unknown whether a watch of `primary` has all keys.
+pub async fn fencing_doubt(primary: &Cluster, fencing: Fencing) -> Option<Message> {
+    let is_proxy = fencing == Fencing::IfAllKeys && primary.try_member_list().await == Ok(None);
+    is_proxy.then(|| {
+        message![
+            "the primary is behind grpc-proxy, whose --namespace may hide keys, and a failover \
+             would freeze the clients of those keys too",
+            hint = "set --fence-primary=false if the proxy has a namespace, and otherwise \
+                    --fence-primary=true"
+        ]
+    })
+}
+
+/// True for etcd up to 3.5, where each alarm change replaces a member's whole apply chain, so that
+/// clearing NOSPACE lifts CORRUPT as well. Also true for an unparsable version.
+pub fn nospace_lifts_corrupt(version: &str) -> bool {
+    Version::parse(version).is_none_or(|version| version.major_minor() < (3, 6))
+}
+
+/// True for the alarm of a full member, as opposed to the same alarm of a freeze.
+pub fn is_out_of_space((member, kind): &(MemberId, AlarmType)) -> bool {
+    *kind == AlarmType::Nospace && !freeze::is_member(*member)
+}
+
+/// The member ids whose alarms prevent all changes to keys. See also [`nospace_lifts_corrupt`].
+pub fn write_blocking_members(
+    alarms: &[(MemberId, AlarmType)],
+    can_unfreeze: bool,
+) -> Vec<MemberId> {
+    // A CORRUPT alarm that etcd raised itself is effective alone on every version.
+    let is_effective = |member: &MemberId| {
+        !can_unfreeze || !freeze::is_member(*member) || frozen_by(alarms).contains(member)
+    };
+    let corrupt = alarms.iter().filter(|(_, kind)| *kind == AlarmType::Corrupt);
+    corrupt.map(|(member, _)| *member).filter(is_effective).collect()
+}
+
+/// The member ids of freezes with both alarms. etcd up to 3.5 accepts writes once either is
+/// cleared.
+pub fn frozen_by(alarms: &[(MemberId, AlarmType)]) -> Vec<MemberId> {
+    let mut members = half_frozen_by(alarms);
+    members.retain(|member| FREEZE.iter().all(|kind| alarms.contains(&(*member, *kind))));
+    members
+}
+
+/// The member ids of freezes with at least one alarm.
+pub fn half_frozen_by(alarms: &[(MemberId, AlarmType)]) -> Vec<MemberId> {
+    let members: BTreeSet<_> =
+        alarms.iter().map(|(member, _)| *member).filter(|id| freeze::is_member(*id)).collect();
+    members.into_iter().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use etcd_syncer_base::etcd::ids::ClusterId;
+
+    use super::*;
+
+    #[test]
+    fn a_primary_is_frozen_by_both_alarms_of_one_member() {
+        let [first, second] = [1, 2].map(|random| freeze::member(ClusterId(1), "s", random));
+        let [no_space, corrupt] = FREEZE;
+        for (alarms, whole, half) in [
+            (vec![(first, no_space), (first, corrupt)], vec![first], vec![first]),
+            (vec![(first, no_space)], vec![], vec![first]),
+            (vec![(first, corrupt)], vec![], vec![first]),
+            (vec![(first, no_space), (second, corrupt)], vec![], vec![first, second]),
+            (vec![(MemberId(7), no_space), (MemberId(7), corrupt)], vec![], vec![]),
+        ] {
+            assert_eq!(frozen_by(&alarms), whole, "{alarms:?}");
+            assert_eq!(half_frozen_by(&alarms), half, "{alarms:?}");
+        }
+        for (alarms, up_to_3_5, from_3_6) in [
+            (vec![(first, no_space), (first, corrupt)], true, true),
+            (vec![(first, corrupt)], false, true),
+            (vec![(first, no_space)], false, false),
+            (vec![(MemberId(7), corrupt)], true, true),
+        ] {
+            let found = [true, false]
+                .map(|can_unfreeze| !write_blocking_members(&alarms, can_unfreeze).is_empty());
+            assert_eq!(found, [up_to_3_5, from_3_6], "{alarms:?}");
+        }
+    }
+}

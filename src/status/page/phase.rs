@@ -1,0 +1,158 @@
+//! The phases of an instance, and their names in the status. `source::phase` has the transitions
+//! between them. Pure.
+
+use std::fmt;
+
+use etcd_syncer_base::exit::Halt;
+use etcd_syncer_base::text::Message;
+use serde::{Deserialize, Serialize};
+
+use super::state::State;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Phase {
+    /// Another instance holds the lock; the message says which.
+    Waiting(Message),
+    /// Looking for this instance in the primary's member list; with the reason for waiting.
+    Joining(Message),
+    /// Loading the standby's state; with the reason for waiting.
+    Contacting(Message),
+    Streaming,
+    /// Installing a snapshot, or waiting for one; with the reason for waiting.
+    Installing(Option<Message>),
+    Halted(Halt),
+    /// A promotion has ended replication, but the standby does not accept clients yet.
+    Promoting,
+    Promoted,
+}
+
+impl Phase {
+    pub fn starting() -> Self {
+        Self::Joining("starting".into())
+    }
+
+    pub(crate) fn name(&self) -> PhaseName {
+        match self {
+            Self::Waiting(_) => PhaseName::Waiting,
+            Self::Joining(_) => PhaseName::Joining,
+            Self::Contacting(_) => PhaseName::Contacting,
+            Self::Streaming => PhaseName::Streaming,
+            Self::Installing(_) => PhaseName::Installing,
+            Self::Halted(_) => PhaseName::Halted,
+            Self::Promoting => PhaseName::Promoting,
+            Self::Promoted => PhaseName::Promoted,
+        }
+    }
+
+    pub(crate) fn waiting_for(&self) -> Option<&Message> {
+        match self {
+            Self::Waiting(reason) | Self::Joining(reason) | Self::Contacting(reason) => {
+                Some(reason)
+            }
+            Self::Installing(reason) => reason.as_ref(),
+            Self::Streaming | Self::Halted(_) | Self::Promoting | Self::Promoted => None,
+        }
+    }
+
+    pub fn is_passive(&self) -> bool {
+        matches!(self, Self::Waiting(_))
+    }
+}
+
+/// A [`Phase`] without its details.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "String", into = "String")]
+pub enum PhaseName {
+    Waiting,
+    Joining,
+    Contacting,
+    Installing,
+    Streaming,
+    Halted,
+    Promoting,
+    Promoted,
+    /// A phase of another etcd-syncer release.
+    Other(String),
+}
+
+impl PhaseName {
+    /// The phases of this release.
+    pub(crate) const ALL: &[Self] = &[
+        Self::Waiting,
+        Self::Joining,
+        Self::Contacting,
+        Self::Installing,
+        Self::Streaming,
+        Self::Halted,
+        Self::Promoting,
+        Self::Promoted,
+    ];
+
+    pub fn as_str(&self) -> &str {
+        if let Self::Other(name) = self {
+            return name;
+        }
+        self.id()
+    }
+
+    /// The state of a stream that is not streaming, if nothing more is known.
+    pub(crate) fn state(&self) -> State {
+        match self {
+            Self::Joining | Self::Contacting => State::Starting,
+            Self::Installing => State::Installing,
+            Self::Halted => State::Halted,
+            Self::Promoting => State::Promoting,
+            Self::Promoted => State::Promoted,
+            Self::Waiting | Self::Streaming | Self::Other(_) => State::Unknown,
+        }
+    }
+
+    /// The identifier of a reason that has no more specific cause than this phase.
+    pub(crate) fn id(&self) -> &'static str {
+        match self {
+            Self::Waiting => "waiting",
+            Self::Joining => "joining",
+            Self::Contacting => "contacting",
+            Self::Installing => "installing",
+            Self::Streaming => "streaming",
+            Self::Halted => "halted",
+            Self::Promoting => "promoting",
+            Self::Promoted => "promoted",
+            Self::Other(_) => "other",
+        }
+    }
+}
+
+impl From<String> for PhaseName {
+    fn from(name: String) -> Self {
+        let found = Self::ALL.iter().find(|phase| phase.as_str() == name);
+        found.cloned().unwrap_or(Self::Other(name))
+    }
+}
+
+impl From<PhaseName> for String {
+    fn from(phase: PhaseName) -> Self {
+        phase.as_str().to_owned()
+    }
+}
+
+impl fmt::Display for PhaseName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(self.as_str())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn known_and_unknown_phases_round_trip_as_strings() {
+        let unknown = PhaseName::Other("draining".to_owned());
+        for phase in PhaseName::ALL.iter().chain([&unknown]) {
+            let json = serde_json::to_string(phase).unwrap();
+            assert_eq!(json, format!("\"{phase}\""));
+            assert_eq!(serde_json::from_str::<PhaseName>(&json).unwrap(), *phase);
+        }
+    }
+}

@@ -1,0 +1,183 @@
+//! The states of a stream, and how the status presents each. Pure.
+
+use serde::{Deserialize, Serialize};
+
+use super::archive::ArchivePage;
+
+/// The state of the stream, which all its instances report alike.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum State {
+    Halted,
+    /// The primary counts the learner as a voter.
+    Voter,
+    StandbyFull,
+    StandbyUnavailable,
+    PrimaryUnreachable,
+    PrimaryWithoutQuorum,
+    /// The primary is running, but nothing arrives from it.
+    Disconnected,
+    /// A switchover has frozen the primary.
+    Frozen,
+    /// The primary has no learner, as before `attach` and after `detach`.
+    Detached,
+    Starting,
+    Installing,
+    /// The standby has other keys than the primary, for another reason than lag.
+    Differs,
+    /// A member of the primary differs from the standby and from most other members.
+    MemberDiffers,
+    Unverified,
+    Behind,
+    InSync,
+    Promoting,
+    Promoted,
+    SplitBrain,
+    /// The sites' records do not show which is the primary.
+    RolesUndecided,
+    /// The archive of an instance without a standby does not advance.
+    ArchiveFailing,
+    /// A passive instance has no report from the active one. Also a state of another release.
+    #[default]
+    #[serde(other)]
+    Unknown,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Severity {
+    Good,
+    #[default]
+    Busy,
+    Bad,
+}
+
+/// The field `verdict` of the status page. The reason and the next step are in `not_in_sync`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Verdict {
+    pub state: State,
+    pub severity: Severity,
+    pub headline: String,
+}
+
+struct Presentation {
+    name: &'static str,
+    headline: &'static str,
+    severity: Severity,
+}
+
+impl State {
+    /// The states that the active instance reports to the passive ones, the worst first.
+    pub const REPORTED: [Self; 16] = [
+        Self::Halted,
+        Self::Voter,
+        Self::StandbyFull,
+        Self::StandbyUnavailable,
+        Self::PrimaryUnreachable,
+        Self::PrimaryWithoutQuorum,
+        Self::Disconnected,
+        Self::Frozen,
+        Self::Detached,
+        Self::Starting,
+        Self::Installing,
+        Self::Differs,
+        Self::MemberDiffers,
+        Self::Unverified,
+        Self::Behind,
+        Self::InSync,
+    ];
+
+    pub(crate) fn all() -> impl Iterator<Item = Self> {
+        let local = [
+            Self::Promoting,
+            Self::Promoted,
+            Self::SplitBrain,
+            Self::RolesUndecided,
+            Self::ArchiveFailing,
+        ];
+        let known = Self::REPORTED.into_iter().chain(local);
+        known.chain([Self::Unknown])
+    }
+
+    fn presentation(self) -> Presentation {
+        use Severity::{Bad, Busy, Good};
+        let row = |name, headline, severity| Presentation { name, headline, severity };
+        match self {
+            Self::Halted => row("halted", "Halted", Bad),
+            Self::Voter => row("voter", "Learner is a voter", Bad),
+            Self::StandbyFull => row("standby_full", "Standby full", Bad),
+            Self::StandbyUnavailable => row("standby_unavailable", "Standby unavailable", Bad),
+            Self::PrimaryUnreachable => row("primary_unreachable", "Primary unreachable", Bad),
+            Self::PrimaryWithoutQuorum => {
+                row("primary_without_quorum", "Primary without quorum", Bad)
+            }
+            Self::Disconnected => row("disconnected", "Disconnected from the primary", Bad),
+            Self::Frozen => row("frozen", "Primary frozen", Bad),
+            Self::Detached => row("detached", "Learner not attached", Busy),
+            Self::Starting => row("starting", "Starting", Busy),
+            Self::Installing => row("installing", "Copying the primary", Busy),
+            Self::Differs => row("differs", "Standby differs", Bad),
+            Self::MemberDiffers => row("member_differs", "A member of the primary differs", Bad),
+            Self::Unverified => row("unverified", "Not verified", Busy),
+            Self::Behind => row("behind", "Behind", Busy),
+            Self::InSync => row("in_sync", "In sync", Good),
+            Self::Promoting => row("promoting", "Promoting", Busy),
+            Self::Promoted => row("promoted", "No standby", Busy),
+            Self::RolesUndecided => row("roles_undecided", "Roles undecided", Bad),
+            Self::SplitBrain => row("split_brain", "Split brain", Bad),
+            Self::ArchiveFailing => row("archive_failing", "Archive failing", Bad),
+            Self::Unknown => row("unknown", "State unknown", Busy),
+        }
+    }
+
+    /// The name in JSON and in metrics.
+    pub fn name(self) -> &'static str {
+        self.presentation().name
+    }
+
+    pub fn headline(self) -> &'static str {
+        self.presentation().headline
+    }
+
+    pub(crate) fn is_without_primary(self) -> bool {
+        matches!(self, Self::PrimaryUnreachable | Self::PrimaryWithoutQuorum)
+    }
+}
+
+impl Verdict {
+    /// `has_warnings` is true if a failover is at risk, or if the guard reports a problem.
+    pub(crate) fn new(state: State, has_warnings: bool, archive: Option<&ArchivePage>) -> Self {
+        let Presentation { mut headline, mut severity, .. } = state.presentation();
+        if state == State::InSync {
+            if let Some(archive) = archive.filter(|archive| !archive.has_standby) {
+                headline = "Archiving";
+                if has_warnings || archive.warnings().next().is_some() {
+                    severity = Severity::Busy;
+                }
+            } else if has_warnings {
+                headline = "In sync, but a failover is at risk";
+                severity = Severity::Busy;
+            } else if archive.is_some_and(|archive| archive.problem.is_some()) {
+                headline = "In sync, but the archive is not";
+                severity = Severity::Busy;
+            }
+        } else if state == State::Promoted && has_warnings {
+            severity = Severity::Bad;
+        }
+        Self { state, severity, headline: headline.to_owned() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn json_and_metrics_use_one_name_and_tolerate_new_ones() {
+        for state in State::all() {
+            assert_eq!(serde_json::json!(state), state.name());
+        }
+        let later: State = serde_json::from_str("\"archiving\"").unwrap();
+        assert_eq!(later, State::Unknown);
+    }
+}
