@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # Enables, in HAProxy's backend "etcd", the servers of the cluster that is open for clients, and
 # disables those of the other cluster. It also takes clients off a member that has lost its leader,
-# and reports its own health in HAProxy's table "etcd-route". etcd-route.service starts it. Needs
-# etcdctl and socat, and openssl to watch its certificate.
+# follows the addresses of host names, and reports its own health in HAProxy's table "etcd-route".
+# etcd-route.service starts it. Needs etcdctl and socat, and openssl to watch its certificate.
 #
 #   etcd-route.sh SOCKET STATE_FILE STREAM
 #
@@ -22,6 +22,7 @@ scheme=http
 # The role of a cluster is the time of its opening, 0 for an original primary, or one of these.
 readonly STANDBY=-1 UNKNOWN=-2
 declare -A other=([a]=b [b]=a) role=([a]=$UNKNOWN [b]=$UNKNOWN) endpoints=() error=() failures=()
+declare -A hosts=() addresses=()
 active='' latest=0 servers='' enabled='' logged='' stored='' is_stream_missing='' report_due=0
 report_error='' certificate_warning=''
 
@@ -34,14 +35,15 @@ haproxy() {
   socat - "UNIX-CONNECT:$socket" <<< "$1"
 }
 
-# Sets servers, the endpoints of each server and each cluster, and enabled: the letters of the
-# clusters that have an enabled server.
+# Sets servers, the endpoints of each server and each cluster, the hosts and addresses of the servers
+# that have a name, and enabled: the letters of the clusters that have an enabled server.
 read_servers() {
   local table backend name address admin host port
   table=$(haproxy 'show servers state etcd' 2> /dev/null) || return
-  servers='' enabled='' endpoints=()
+  servers='' enabled='' endpoints=() hosts=()
   while read -r _ backend _ name address _ admin _ _ _ _ _ _ _ _ _ _ host port _; do
     [[ $backend == etcd && $name == [ab]* ]] || continue
+    [[ $host == - ]] || hosts[$name]=$host addresses[$name]=$address
     [[ $host != - ]] || host=$address
     [[ $host != *:* ]] || host="[$host]"
     servers+=" $name"
@@ -267,6 +269,20 @@ watch_members() {
   done
 }
 
+# HAProxy resolves a name only at its start. Its own resolver would ignore /etc/hosts, and disable
+# every server while DNS is down. Here a name that does not resolve keeps its address.
+follow_names() {
+  local name found
+  while sleep 4 && kill -0 $$ 2> /dev/null; do
+    read_servers || continue
+    for name in "${!hosts[@]}"; do
+      found=$(getent ahosts "${hosts[$name]}") || continue
+      [[ $'\n'$found != *$'\n'"${addresses[$name]} "* ]] || continue
+      echo "etcd-route: server $name: $(haproxy "set server etcd/$name addr ${found%% *}")" >&2
+    done
+  done
+}
+
 for program in etcdctl socat; do
   command -v "$program" > /dev/null || { log "$program is not installed"; exit 1; }
 done
@@ -275,6 +291,7 @@ etcdctl version &> /dev/null || export ETCDCTL_API=3
 [[ -w $(dirname "$state_file") ]] || { log "cannot write $state_file"; exit 1; }
 
 watch_members &
+follow_names &
 while :; do
   if ! read_state; then
     log "$state_file must contain a or b"

@@ -1,21 +1,24 @@
 #!/usr/bin/env bash
-# Makes this host a router, or updates it: installs the files of this directory, restarts HAProxy,
-# and waits until it routes to the primary. Run it as root.
+# Makes this host a router, or updates it: installs the files of this directory, restarts what has
+# changed, and waits until HAProxy routes to the primary. Run it as root.
 #
-#   install.sh STREAM ENDPOINTS_OF_A ENDPOINTS_OF_B
+#   install.sh STREAM ENDPOINTS_OF_A ENDPOINTS_OF_B [ADDRESS]
+#
+# Clients connect to ADDRESS, such as 127.0.0.1:23790. By default, a router keeps its address, and
+# a new one gets :2379.
 #
 # The endpoints are each site's client URLs, separated by commas. The credentials are the files
 # ca.crt, haproxy.crt, haproxy.key and haproxy.env, which are all optional. One in the current
 # directory replaces the installed one.
 set -euo pipefail
 
-if (($# != 3)); then
-  echo "usage: $0 STREAM ENDPOINTS_OF_A ENDPOINTS_OF_B" >&2
+if (($# < 3 || $# > 4)); then
+  echo "usage: $0 STREAM ENDPOINTS_OF_A ENDPOINTS_OF_B [ADDRESS]" >&2
   exit 64
 fi
-stream=$1 shipped=$(realpath "$(dirname "$0")")
+stream=$1 address=${4:-} shipped=$(realpath "$(dirname "$0")")
 readonly CONFIG=/etc/haproxy/haproxy.cfg CREDENTIALS=/etc/haproxy/etcd
-declare -A endpoints=([a]=$2 [b]=$3)
+declare -A endpoints=([a]=$2 [b]=$3) responds=()
 declare -A tls_files=([ETCDCTL_CACERT]=ca.crt [ETCDCTL_CERT]=haproxy.crt [ETCDCTL_KEY]=haproxy.key)
 staged=$(mktemp -d)
 trap 'rm -r "$staged"' EXIT
@@ -54,10 +57,30 @@ list_servers() {
   done
 }
 
+# Prints the bind lines of the proxy $1 in the file $2.
+binds_of() {
+  awk -v name="$1" '/^[a-z]/ { proxy = $2 } proxy == name && $1 == "bind"' "$2"
+}
+
+# Prints the clients' bind lines: the argument, the edited ones, or else the installed ones.
+list_binds() {
+  local binds installed=''
+  binds=$(binds_of etcd "$shipped/haproxy.cfg")
+  [[ ! -e $CONFIG ]] || installed=$(binds_of etcd "$CONFIG")
+  if [[ -n $address ]]; then
+    binds="    bind $address"
+  elif [[ $binds == "    bind :2379" && -n $installed ]]; then
+    binds=$installed
+  fi
+  echo "$binds"
+}
+
 stage_files() {
   local variable
   list_servers > servers
+  list_binds > binds
   sed -E -e "/^ +server a1 /r servers" -e '/^ +server [ab][0-9]+ /d' \
+    -e '/^listen etcd$/r binds' -e '/^listen etcd$/,/^[a-z]/{/^ +bind /d}' \
     "$shipped/haproxy.cfg" > haproxy.cfg
   haproxy -c -q -f haproxy.cfg || fail "HAProxy rejects the configuration"
   sed "/^ExecStart=/s/ default\$/ $stream/" "$shipped/etcd-route.service" > etcd-route.service
@@ -85,6 +108,22 @@ check_installed_config() {
   [[ -z $swapped ]] || fail "${swapped//$'\n'/, } would change sides; keep the order of the sites in $CONFIG"
 }
 
+# An enabled HAProxy would take a used port at the next boot, perhaps from a member of etcd.
+check_ports() {
+  local bind output status own=''
+  if systemctl is-active --quiet haproxy && [[ -e $CONFIG ]]; then
+    own=$(awk '$1 == "bind" { sub(/.*:/, "", $2); printf " %s ", $2 }' "$CONFIG")
+  fi
+  while read -r _ bind _; do
+    [[ $own != *" ${bind##*:} "* ]] || continue
+    printf 'listen probe\n    bind %s\n' "$bind" > probe.cfg
+    status=0
+    output=$(timeout 0.5 haproxy -db -dR -n 10 -f probe.cfg 2>&1) || status=$?
+    ((status == 124)) ||
+      fail "cannot listen on $bind; pass a free address as the fourth argument: $(grep ALERT <<< "$output")"
+  done < <(binds_of etcd haproxy.cfg; binds_of etcd-route haproxy.cfg)
+}
+
 # A restart with unusable credentials would end a route that still works. One site may be down.
 check_credentials() {
   local variable cluster errors='' environment=(ETCDCTL_API=3)
@@ -96,21 +135,47 @@ check_credentials() {
     fail "haproxy.crt has expired, or is not a certificate"
   for cluster in a b; do
     errors+=$'\n'$(export "${environment[@]}" && etcdctl --endpoints "${endpoints[$cluster]}" \
-      get --keys-only -- "-etcd-syncer-meta-/$stream/open" 2>&1) && return
+      get --keys-only -- "-etcd-syncer-meta-/$stream/open" 2>&1) && responds[$cluster]=yes
   done
-  fail "cannot read stream $stream in either site; check the endpoints, the credentials, and" \
+  ((${#responds[@]} > 0)) || fail "cannot read stream $stream in either site; check the endpoints, the credentials, and" \
     "that create-user.sh has run for this stream:$errors"
 }
 
-install_files() {
-  local file
+# Only a lost site may lack a name. Otherwise it is probably misspelt.
+check_names() {
+  local name host
+  while read -r _ name host; do
+    host=${host%:*}
+    [[ -z ${responds[${name:0:1}]:-} ]] || getent ahosts "${host//[][]/}" > /dev/null ||
+      fail "cannot resolve $host"
+  done < servers
+}
+
+# Installs the file $1 as $2 with further options of install, and sets changed if they differ.
+update() {
+  cmp -s "$1" "$2" || { install "${@:3}" "$1" "$2"; changed=yes; }
+}
+
+# Only a new haproxy.cfg interrupts the clients.
+install_and_restart() {
+  local file changed='' units=()
+  update haproxy.cfg "$CONFIG" -m 644 --backup=numbered
+  systemctl is-active --quiet haproxy || changed=yes
+  [[ -z $changed ]] || units+=(haproxy)
   install -d -o haproxy -m 700 "$CREDENTIALS"
   for file in "${tls_files[@]}" haproxy.env; do
-    [[ ! -e $file ]] || install -o haproxy -m 600 "$file" "$CREDENTIALS"
+    [[ ! -e $file ]] || update "$file" "$CREDENTIALS/$file" -o haproxy -m 600
   done
-  install -m 755 "$shipped/etcd-route.sh" /etc/haproxy
-  install -m 644 etcd-route.service /etc/systemd/system
-  install -m 644 --compare --backup=numbered haproxy.cfg "$CONFIG"
+  update "$shipped/etcd-route.sh" /etc/haproxy/etcd-route.sh -m 755
+  update etcd-route.service /etc/systemd/system/etcd-route.service -m 644
+  systemctl is-active --quiet etcd-route || changed=yes
+  systemctl daemon-reload
+  systemctl enable --quiet haproxy etcd-route
+  if [[ -n $changed ]]; then
+    systemctl restart "${units[@]}" etcd-route
+  else
+    echo "Nothing has changed."
+  fi
 }
 
 # Prints the cluster that has enabled servers, if the script's checks have passed too.
@@ -118,23 +183,22 @@ find_route() {
   local state check
   state=$(socat - UNIX-CONNECT:/run/haproxy/etcd.sock 2> /dev/null \
     <<< 'show table etcd-route;show servers state etcd') || return
-  for check in a b stream; do
+  for check in "${!responds[@]}" stream; do
     [[ $state == *" key=$check "* ]] || return
   done
   awk '$2 == "etcd" && $7 % 2 == 0 { print substr($4, 1, 1); found = 1; exit } END { exit !found }' <<< "$state"
 }
 
 [[ $stream =~ ^[A-Za-z0-9._-]+$ ]] || fail "'$stream' is not the name of a stream"
+[[ -z $address || $address =~ ^[][A-Za-z0-9.:*-]*:[0-9]+$ ]] || fail "expected [HOST]:PORT, but got '$address'"
 hash haproxy socat etcdctl openssl || fail "install the packages haproxy, socat, etcd-client and openssl"
 stage_credentials
 stage_files
 check_installed_config
+check_ports
 check_credentials
-
-install_files
-systemctl daemon-reload
-systemctl enable --quiet haproxy etcd-route
-systemctl restart haproxy etcd-route
+check_names
+install_and_restart
 
 deadline=$((SECONDS + 30))
 until cluster=$(find_route); do
@@ -144,4 +208,6 @@ until cluster=$(find_route); do
   fi
   sleep 0.5
 done
-echo "This router leads to cluster $cluster (${endpoints[$cluster]}), and will follow a move."
+outlook="and will follow a move"
+((${#responds[@]} == 2)) || outlook="but cannot follow a move until both sites respond"
+echo "This router leads to cluster $cluster (${endpoints[$cluster]}), $outlook."

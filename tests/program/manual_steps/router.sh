@@ -47,6 +47,8 @@ is_refused() {
 is_refused "cannot read stream orders" orders "$paris" "$berlin"
 is_refused "would change sides" default "$berlin" "$paris"
 is_refused "expected https://HOST:PORT" default "$paris" 10.1.0.1
+is_refused "cannot resolve typo.invalid" default "$paris" "$berlin,https://typo.invalid:2379"
+is_refused "cannot listen on 10.1.0.1:2380" default "$paris" "$berlin" 10.1.0.1:2380
 cp hosts/10.1.0.8/etc/haproxy/haproxy.cfg installed.cfg
 echo "listen web" >> hosts/10.1.0.8/etc/haproxy/haproxy.cfg
 is_refused "has other work .listen web" default "$paris" "$berlin"
@@ -54,9 +56,26 @@ cp installed.cfg hosts/10.1.0.8/etc/haproxy/haproxy.cfg
 eventually is_routed 10.0.0.8
 eventually is_routed 10.1.0.8
 
-# A router keeps its credentials when it is installed again.
+# A router keeps its credentials, its address and its processes when it is installed again.
 test "$(ls hosts/10.1.0.8/home)" = haproxy
-ssh 10.1.0.8 haproxy/install.sh default "$paris" "$berlin"
+sed -i 's/bind .*:2379/bind :2379/' hosts/10.1.0.8/home/haproxy/haproxy.cfg
+running=$(cat hosts/10.1.0.8/pids)
+prints "Nothing has changed" ssh 10.1.0.8 haproxy/install.sh default "$paris" "$berlin"
+test "$running" = "$(cat hosts/10.1.0.8/pids)"
+
+servers_of() {
+  socat - "UNIX-CONNECT:hosts/$1/run/haproxy/etcd.sock" <<< 'show servers state'
+}
+
+# The router starts without the name of a site, and finds its address later.
+prints "until both sites respond" ssh 10.0.0.8 haproxy/install.sh default "$paris" https://berlin.invalid:2379
+is_routed 10.0.0.8
+for address in 10.1.0.2 10.1.0.1; do
+  sed '/berlin.invalid/d' /etc/hosts > hosts.txt
+  echo "$address berlin.invalid" | cat hosts.txt - > /etc/hosts
+  eventually prints " b1 $address " servers_of 10.0.0.8
+done
+ssh 10.0.0.8 haproxy/install.sh default "$paris" "$berlin"
 
 start_prometheus << END
   - job_name: etcd-syncer

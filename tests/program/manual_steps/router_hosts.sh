@@ -16,11 +16,16 @@ exec "${@:2}"
 END
 
 mkdir /var/lib/router-programs
-printf '#!/bin/sh\n' > /var/lib/router-programs/apt-get
+# The routers share one network with the members, so each copy of the file gets its own address.
+cat > /var/lib/router-programs/apt-get << 'END'
+#!/bin/sh
+sed -i "s/bind :/bind ${ROUTER##*/}:/" haproxy/haproxy.cfg
+END
 # shellcheck disable=SC2016
 printf '#!/bin/sh\ncat "$ROUTER/log"\n' > /var/lib/router-programs/journalctl
 cat > /var/lib/router-programs/systemctl << 'END'
 #!/bin/bash -e
+[[ $1 != is-active ]] || exec test -e "$ROUTER/pids"
 [[ $1 == restart || $1 == stop ]] || exit 0
 if [[ -e $ROUTER/pids ]]; then
   xargs kill -9 < "$ROUTER/pids"
@@ -28,9 +33,7 @@ if [[ -e $ROUTER/pids ]]; then
 fi
 [[ $1 == restart ]] || exit 0
 exec >> "$ROUTER/log" 2>&1
-# The routers share one network with the members.
-sed "s/bind :/bind ${ROUTER##*/}:/" /etc/haproxy/haproxy.cfg > /run/haproxy/haproxy.cfg
-haproxy -db -f /run/haproxy/haproxy.cfg &
+haproxy -db -f /etc/haproxy/haproxy.cfg &
 echo $! >> "$ROUTER/pids"
 unit=/etc/systemd/system/etcd-route.service
 chown haproxy /var/lib/etcd-route
