@@ -2,7 +2,7 @@
 //! last free space. They have no name, so a crash leaves none behind. IO.
 
 use std::fs::File;
-use std::io::{self, BufWriter, ErrorKind, Write};
+use std::io::{self, BufWriter, ErrorKind, Seek, SeekFrom, Write};
 use std::path::PathBuf;
 
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
@@ -68,5 +68,11 @@ impl Write for ScratchFile {
 
     fn flush(&mut self) -> io::Result<()> {
         self.0.flush()
+    }
+}
+
+impl Seek for ScratchFile {
+    fn seek(&mut self, to: SeekFrom) -> io::Result<u64> {
+        self.0.seek(to)
     }
 }

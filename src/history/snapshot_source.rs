@@ -1,6 +1,7 @@
 //! A snapshot file that a command reads in place of an archive. IO.
 
 use std::path::PathBuf;
+use std::sync::OnceLock;
 
 use etcd_syncer_archive::read::{PastState, Selection, SnapshotFile, read_snapshot};
 use etcd_syncer_archive::{SnapshotKey, Target};
@@ -12,18 +13,33 @@ use crate::past_position::PastPosition;
 use crate::summary::{Removals, by_revision};
 
 /// Reading the file blocks.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub struct SnapshotSource {
     pub path: PathBuf,
     pub key: SnapshotKey,
+    /// A pipe can be read only once.
+    opened: OnceLock<SnapshotFile>,
 }
 
 impl SnapshotSource {
-    pub fn open(&self) -> Result<SnapshotFile, Fatal> {
-        read_snapshot(&self.path, &self.key)
+    pub fn new(path: PathBuf, key: SnapshotKey) -> Self {
+        Self { path, key, opened: OnceLock::new() }
     }
 
-    pub fn state_at(&self, target: Target, selection: &Selection) -> Result<PastState, Fatal> {
+    pub fn open(&self) -> Result<&SnapshotFile, Fatal> {
+        if let Some(opened) = self.opened.get() {
+            return Ok(opened);
+        }
+        let file = read_snapshot(&self.path, &self.key)?;
+        Ok(self.opened.get_or_init(|| file))
+    }
+
+    /// The state has only the `wanted` keys.
+    pub fn state_at(
+        &self,
+        target: Target,
+        wanted: &dyn Fn(&[u8]) -> bool,
+    ) -> Result<PastState, Fatal> {
         let revision = match target {
             Target::Latest => None,
             Target::Revision(revision) => Some(revision),
@@ -31,7 +47,7 @@ impl SnapshotSource {
         };
         let file = self.open()?;
         let last = file.states().last;
-        file.state_at(revision.unwrap_or(last), selection)
+        file.state_at(revision.unwrap_or(last), wanted)
     }
 
     /// For an undo that finds nothing to restore at the file's end.

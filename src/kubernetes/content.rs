@@ -11,7 +11,11 @@ pub(crate) struct Content(Value);
 impl Content {
     /// `None` unless the value is an unencrypted, intact object.
     pub(crate) fn of(value: &[u8]) -> Option<Self> {
-        Some(Self(Decoded::of(value)?.object?.into()))
+        Self::of_decoded(Decoded::of(value)?)
+    }
+
+    pub(crate) fn of_decoded(decoded: Decoded) -> Option<Self> {
+        Some(Self(decoded.object?.into()))
     }
 
     /// The field at a path such as `/spec/replicas`, or null.

@@ -24,6 +24,7 @@ pub use content::differs_only_in_status;
 pub use controller_manager::{Controllers, is_controller_manager_lease};
 pub use deletion_mark::DeletionMark;
 pub use display::Decoded;
+pub use display::yaml::may_indent;
 pub use effects::{
     ObjectName, Pod, Volume, active_cron_job, addresses_of, defined_versions, is_in_rollout,
     pods_beside, volume_key_of,

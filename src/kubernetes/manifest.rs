@@ -6,7 +6,7 @@
 use serde_json::Value;
 
 use crate::content::Content;
-use crate::display::yaml;
+use crate::display::{Decoded, yaml};
 use crate::key_layout::{cluster_resource_of, is_container, resource_of};
 
 /// The fields of any kind that the API server and the controllers write.
@@ -35,9 +35,9 @@ const SCALING_POLICY: &str = "/spec/persistentVolumeClaimRetentionPolicy/whenSca
 pub struct Manifest(Content);
 
 impl Manifest {
-    /// For `kubectl apply` in any cluster. `None` unless the value is a readable object.
-    pub fn of(value: &[u8]) -> Option<Self> {
-        Some(Self::new(Content::of(value)?, None))
+    /// For `kubectl apply` in any cluster. `None` unless the object is readable.
+    pub fn of(object: Decoded) -> Option<Self> {
+        Some(Self::new(Content::of_decoded(object)?, None))
     }
 
     /// For `kubectl replace`. The live object's UID makes that fail in any other cluster. `None` if

@@ -7,7 +7,8 @@ use serde_json::{Value, json};
 use crate::content::Content;
 use crate::editable::Editable;
 use crate::{
-    ApplyOrder, Controllers, Manifest, Object, encryption_key_of, without_mark, without_owners,
+    ApplyOrder, Controllers, Decoded, Manifest, Object, encryption_key_of, without_mark,
+    without_owners,
 };
 
 const MARK: &str = "2026-01-01T00:00:00Z";
@@ -73,7 +74,7 @@ fn a_manifest_has_no_stale_identity() {
 
     expected["metadata"] = json!({"name": "a"});
     expected.as_object_mut().unwrap().remove("status");
-    assert_eq!(handed_over(Manifest::of(&past)), expected);
+    assert_eq!(handed_over(Manifest::of(Decoded::of(&past).unwrap())), expected);
 }
 
 #[test]
@@ -94,7 +95,10 @@ fn assigned_addresses_and_bindings_are_kept() {
         assert_eq!(reverted["spec"][field], "new", "{kind}");
     }
     let headless = object("Service", "1", json!({"spec": {"clusterIP": "None"}}));
-    assert_eq!(handed_over(Manifest::of(&headless))["spec"]["clusterIP"], "None");
+    assert_eq!(
+        handed_over(Manifest::of(Decoded::of(&headless).unwrap()))["spec"]["clusterIP"],
+        "None"
+    );
 }
 
 #[test]
@@ -104,7 +108,7 @@ fn no_manifest_has_the_token_of_an_earlier_service_account() {
         object("Secret", uid, fields)
     });
     assert_eq!(Manifest::to_revert(&past, &live), None);
-    assert!(handed_over(Manifest::of(&past))["data"].is_null());
+    assert!(handed_over(Manifest::of(Decoded::of(&past).unwrap()))["data"].is_null());
 }
 
 #[test]
@@ -122,7 +126,7 @@ fn no_manifest_removes_the_protection_of_a_volume() {
         let reverted = handed_over(Manifest::to_revert(&volume(past, "a"), &volume(live, "b")));
         assert_eq!(reverted["spec"]["persistentVolumeReclaimPolicy"], expected);
     }
-    let shown = handed_over(Manifest::of(&volume("Delete", "a")));
+    let shown = handed_over(Manifest::of(Decoded::of(&volume("Delete", "a")).unwrap()));
     assert_eq!(shown["spec"]["persistentVolumeReclaimPolicy"], "Retain");
     assert_eq!(shown["spec"]["claimRef"], json!({"name": "data"}));
 }
@@ -135,7 +139,7 @@ fn no_manifest_deletes_the_claims_of_removed_replicas() {
         object("apps/StatefulSet", "1", json!({"spec": spec}))
     };
     for (manifest, expected) in [
-        (Manifest::of(&set(2)), "Retain"),
+        (Manifest::of(Decoded::of(&set(2)).unwrap()), "Retain"),
         (Manifest::to_revert(&set(2), &set(3)), "Retain"),
         (Manifest::to_revert(&set(2), &set(1)), "Delete"),
     ] {

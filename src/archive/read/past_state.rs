@@ -91,25 +91,15 @@ impl PastState {
         self.keep_values(change)
     }
 
-    /// Applies a revision whose values are at `places` in the file of this state.
-    pub(super) fn apply_stored_revision(
-        &mut self,
-        revision: Revision,
-        change: &Change,
-        places: &BTreeMap<Bytes, ValueAt>,
-    ) -> Result<(), Fatal> {
-        self.begin_change()?;
-        self.state.apply(change);
-        self.index_by_revision(revision);
+    /// Makes values readable that are at these places in the file of this state.
+    pub(super) fn locate_values(&mut self, places: impl Iterator<Item = (Digest, ValueAt)>) {
         if let Some(file) = &mut self.values {
-            for (key, place) in places {
-                if let Some(row) = change.puts.get(key) {
-                    file.locate(row.meta.digest, *place);
-                }
-            }
+            places.for_each(|(digest, place)| file.locate(digest, place));
         }
-        self.pin_new_values(change);
-        Ok(())
+    }
+
+    pub(super) fn forget_values(&mut self) {
+        self.values.iter_mut().for_each(ValueFile::forget_all);
     }
 
     /// Sets the position as the timeline of a watch counts it.
@@ -195,9 +185,11 @@ impl PastState {
     }
 
     fn read_value(&self, digest: Digest) -> io::Result<Bytes> {
-        let file = self.values.as_ref();
-        let file = file.ok_or_else(|| io::Error::other("the values were not kept"))?;
-        file.read(digest, self.state.digest_key())
+        self.file()?.read(digest, self.state.digest_key())
+    }
+
+    fn file(&self) -> io::Result<&ValueFile> {
+        self.values.as_ref().ok_or_else(|| io::Error::other("the values were not kept"))
     }
 
     /// Reads a current version, a pinned one, or one that the last change has replaced.
@@ -205,10 +197,34 @@ impl PastState {
         self.read_value(version.digest).map_err(|error| self.scratch.failed(&error))
     }
 
+    /// Each key with its value. Many times faster than [`Self::value`] for each.
+    pub fn with_values<'a>(
+        &'a self,
+        keys: impl Iterator<Item = (&'a [u8], &'a KeyMeta)>,
+    ) -> impl Iterator<Item = Result<(&'a [u8], &'a KeyMeta, Bytes), Fatal>> {
+        self.read_values(keys).map(|read| read.map_err(|error| self.scratch.failed(&error)))
+    }
+
+    fn read_values<'a>(
+        &'a self,
+        mut keys: impl Iterator<Item = (&'a [u8], &'a KeyMeta)>,
+    ) -> impl Iterator<Item = io::Result<(&'a [u8], &'a KeyMeta, Bytes)>> {
+        let parts = std::iter::from_fn(move || {
+            let mut taken = Vec::new();
+            let digests =
+                keys.by_ref().inspect(|key| taken.push(*key)).map(|(_, meta)| meta.digest);
+            let values = self.file().and_then(|it| it.read_many(digests, self.state.digest_key()));
+            let has_ended = values.as_ref().is_ok_and(Vec::is_empty);
+            (!has_ended).then(|| values.map(|values| taken.into_iter().zip(values)))
+        });
+        parts.flatten_ok().map_ok(|((key, meta), value)| (key, meta, value))
+    }
+
     pub fn versions(&self, selection: &Selection) -> Result<KeyVersions, Fatal> {
         let mut versions = Vec::new();
-        for (key, meta) in self.state.keys().filter(|(key, _)| selection.may_contain(key)) {
-            let value = self.value(meta)?;
+        let keys = self.state.keys().filter(|(key, _)| selection.may_contain(key));
+        for read in self.with_values(keys) {
+            let (key, meta, value) = read?;
             if selection.contains_with(key, &value) {
                 let version = version_of(key, meta, &value, selection);
                 versions.push((Bytes::copy_from_slice(key), version));
@@ -217,20 +233,31 @@ impl PastState {
         Ok(KeyVersions::from_iter(versions))
     }
 
+    /// The keys of [`Self::versions`]. Reads only the values that decide the selection.
+    pub fn selected(&self, selection: &Selection) -> Result<Vec<(&[u8], &KeyMeta)>, Fatal> {
+        let mut selected = Vec::new();
+        for (key, meta) in self.state.keys().filter(|(key, _)| selection.may_contain(key)) {
+            if selection.contains(key) || selection.contains_with(key, &self.value(meta)?) {
+                selected.push((key, meta));
+            }
+        }
+        Ok(selected)
+    }
+
     /// Writes a database without members or alarms. etcd starts from it at `revision`, and treats
     /// all earlier revisions as compacted.
     pub fn write_database<W: Write + Seek>(&self, revision: Revision, out: W) -> io::Result<W> {
         let keys = self.state.keys().sorted_by_key(|(_, meta)| meta.modified);
-        let records = keys.map(|(key, meta)| {
+        let records = self.read_values(keys).map_ok(|(key, meta, value)| {
             let record = storagepb::KeyValue {
                 key: Bytes::copy_from_slice(key),
                 create_revision: meta.created.0,
                 mod_revision: meta.modified.0,
                 version: meta.version,
-                value: self.read_value(meta.digest)?,
+                value,
                 lease: meta.lease.0,
             };
-            Ok((meta.modified, record.encode_to_vec()))
+            (meta.modified, record.encode_to_vec())
         });
         let ttls: BTreeMap<_, _> = self.state.leases().map(|(id, it)| (id, it.ttl())).collect();
         let auth = with_hashes(self.state.auth())?;
@@ -238,12 +265,7 @@ impl PastState {
     }
 }
 
-pub(super) fn version_of(
-    key: &[u8],
-    meta: &KeyMeta,
-    value: &[u8],
-    selection: &Selection,
-) -> KeyVersion {
+pub fn version_of(key: &[u8], meta: &KeyMeta, value: &[u8], selection: &Selection) -> KeyVersion {
     KeyVersion {
         created: meta.created,
         modified: meta.modified,

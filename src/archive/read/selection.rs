@@ -75,7 +75,7 @@ impl Selection {
     }
 
     /// True if the key is selected with some value.
-    pub(super) fn may_contain(&self, key: &[u8]) -> bool {
+    pub fn may_contain(&self, key: &[u8]) -> bool {
         let mut namespaces = self.namespaces.iter();
         self.contains(key)
             || !is_reserved(key) && namespaces.any(|namespace| namespace.may_contain(key))

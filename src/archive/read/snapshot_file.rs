@@ -3,7 +3,6 @@
 //! A snapshot contains every revision since the last compaction. Like a watch, that history shows
 //! the effects of requests, but not the requests or their users. It has no times either.
 
-use std::collections::HashMap;
 use std::io::BufWriter;
 use std::path::{Path, PathBuf};
 
@@ -12,34 +11,32 @@ use etcd_syncer_base::etcd::revision_range::RevisionRange;
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::{ToMessage, message};
 use etcd_syncer_base::time::Timestamp;
-use etcd_syncer_model::pipeline::resolve::{Change, PrimaryState};
+use etcd_syncer_model::pipeline::resolve::DigestKey;
 use etcd_syncer_model::snapshot::bbolt::PageSource as _;
-use etcd_syncer_model::snapshot::{self, Contents, DbFile, FileForm, LiveKeys, LocatedChanges};
-use itertools::Itertools as _;
+use etcd_syncer_model::snapshot::{self, Contents, DatabaseError, DbFile, FileForm, ValueReader};
 
-use super::events::events_of;
 use super::history::{Observer, history_objects};
-use super::key_changes::{KeyVersions, RequestKind, Resumption};
+use super::key_changes::{KeyVersions, Resumption};
 use super::loader::{random_digest_key, state_of};
 use super::past_state::PastState;
-use super::replay::Step;
 use super::selection::Selection;
-use super::step_changes::changes_of;
+use super::snapshot_changes::{SelectedKeys, StoredChanges};
 use super::value_file::ValueFile;
-use crate::object::Timeline;
 use crate::scratch::{Scratch, ScratchFile};
 use crate::unpack::{SnapshotKey, open_snapshot};
 
 /// The revision of a cluster without any write.
 const FIRST_REVISION: Revision = Revision(1);
-const TIMELINE: Timeline = Timeline::OF_SNAPSHOT;
 
 /// A snapshot that has been checked. A past state reads its values from the file, which is opened
 /// read-only.
+#[derive(Debug)]
 pub struct SnapshotFile {
     path: PathBuf,
     database: DbFile,
+    /// Without the keys.
     contents: Contents,
+    digest_key: DigestKey,
 }
 
 /// The end of a snapshot's history, after [`SnapshotFile::aftermath`].
@@ -55,14 +52,15 @@ pub fn read_snapshot(path: &Path, key: &SnapshotKey) -> Result<SnapshotFile, Fat
     let database = open_snapshot(path, key)
         .map_err(|why| Fatal::new(Cause::Failed, why.or_id("snapshot-unusable")))?;
     let form = snapshot::check_hash(&database).map_err(|error| damaged(path, &error))?;
-    let contents = snapshot::read(&database).map_err(|error| damaged(path, &error))?;
+    let contents = snapshot::read_keys(&database, Revision(0), &|_| false);
+    let contents = contents.map_err(|error| damaged(path, &error))?;
     // etcd reuses pages, so those of a torn copy can be valid, but belong to later revisions.
     if form == FileForm::Plain && contents.missing_revisions > 0 {
         let gap = "its history has a gap; the file is damaged, or was copied while etcd was writing \
                    to it";
         return Err(damaged(path, &message!["{gap}"]));
     }
-    Ok(SnapshotFile { path: path.to_owned(), database, contents })
+    Ok(SnapshotFile { path: path.to_owned(), database, contents, digest_key: random_digest_key() })
 }
 
 fn damaged(path: &Path, error: &impl ToMessage) -> Fatal {
@@ -77,39 +75,41 @@ impl SnapshotFile {
         RevisionRange { first, last: self.contents.revision }
     }
 
-    /// The state at a revision, which can read the values of the selected keys.
-    pub fn state_at(self, revision: Revision, selection: &Selection) -> Result<PastState, Fatal> {
+    /// The state at a revision, with only the `wanted` keys. It has the leases of the file's end.
+    pub fn state_at(
+        &self,
+        revision: Revision,
+        wanted: &dyn Fn(&[u8]) -> bool,
+    ) -> Result<PastState, Fatal> {
         self.check_has(revision)?;
-        if revision == self.contents.revision {
-            return self.last_state(selection);
-        }
-        let mut walk = self.walk()?;
-        walk.skip_to(revision)?;
-        Ok(walk.past)
+        let contents = snapshot::read_keys(&self.database, revision, wanted);
+        let mut past = self.state_of(&contents.map_err(|error| damaged(&self.path, &error))?)?;
+        past.index_by_revision(revision);
+        Ok(past)
     }
 
     /// Observes every change since the last compaction.
-    pub fn history(self, selection: &Selection, observer: &mut dyn Observer) -> Result<(), Fatal> {
-        let states = self.states();
-        let mut walk = self.walk()?;
-        walk.skip_to(states.first)?;
-        let mut keys = walk.past.versions(selection)?;
+    pub fn history(&self, selection: &Selection, observer: &mut dyn Observer) -> Result<(), Fatal> {
+        let start = self.states().first;
+        let keys = self.selected_at(start, selection)?;
         observer.resume(&Resumption {
-            keys: &keys,
+            keys: &keys.versions(),
             time: Timestamp::default(),
             rolled_back: &[],
             is_continuous: false,
             vanished: None,
         });
-        walk.run(states.last, |step| {
-            let changes = changes_of(step, TIMELINE, selection, &mut keys)?;
-            changes.map_or(Ok(()), |changes| observer.observe_with_values(&changes, step.past))
+        let mut past = self.state_of(&self.contents)?;
+        self.walk(start, keys, |stored| {
+            past.forget_values();
+            past.locate_values(stored.places.iter().copied());
+            observer.observe_with_values(&stored.changes, &past)
         })
     }
 
     /// Observes these revisions, and all that followed them in the file.
     pub fn aftermath(
-        self,
+        &self,
         selection: &Selection,
         revisions: RevisionRange,
         observer: &mut dyn Observer,
@@ -117,17 +117,17 @@ impl SnapshotFile {
         let start = Revision(revisions.first.0 - 1).max(FIRST_REVISION);
         self.check_has(start)?;
         self.check_has(revisions.last)?;
-        let end = self.contents.revision;
-        let mut walk = self.walk()?;
-        walk.skip_to(start)?;
-        let mut keys = walk.past.versions(selection)?;
-        let history_objects = history_objects(&keys);
-        walk.past.pin_values(selection, revisions.last);
-        walk.run(end, |step| {
-            let changes = changes_of(step, TIMELINE, selection, &mut keys)?;
-            changes.map_or(Ok(()), |changes| observer.observe(&changes))
+        let keys = self.selected_at(start, selection)?;
+        let history_objects = history_objects(&keys.versions());
+        let mut past = self.state_at(self.contents.revision, &|_| true)?;
+        past.locate_values(keys.places());
+        self.walk(start, keys, |stored| {
+            if stored.changes.revision <= revisions.last {
+                past.locate_values(stored.places.iter().copied());
+            }
+            observer.observe(&stored.changes)
         })?;
-        Ok(SnapshotAftermath { past: walk.past, history_objects })
+        Ok(SnapshotAftermath { past, history_objects })
     }
 
     fn check_has(&self, revision: Revision) -> Result<(), Fatal> {
@@ -152,93 +152,62 @@ impl SnapshotFile {
         Err(error.with_id("not-restorable"))
     }
 
-    /// Skips the history, which is faster.
-    fn last_state(self, selection: &Selection) -> Result<PastState, Fatal> {
-        let Self { path, database, contents } = self;
-        let digest_key = random_digest_key();
-        let digests = snapshot::digests(&database, &contents.keys, &digest_key)
-            .map_err(|error| damaged(&path, &error))?;
+    fn state_of(&self, contents: &Contents) -> Result<PastState, Fatal> {
+        let digests = snapshot::digests(&self.database, &contents.keys, &self.digest_key)
+            .map_err(|error| damaged(&self.path, &error))?;
         let scratch = Scratch::of_command();
-        let mut past = state_of(&contents, &digests, &digest_key, &scratch);
-        let keys = digests.into_iter().zip(contents.keys.iter());
-        let needed = keys.filter(|(_, key)| selection.may_contain(key.key));
-        let places = needed.map(|(digest, key)| (digest, key.value)).collect();
-        let bytes = database.size();
-        let file = BufWriter::new(ScratchFile(database.into_file()));
-        past.values = Some(ValueFile::new(file, bytes, places, scratch));
+        let mut past = state_of(contents, &digests, &self.digest_key, &scratch);
+        let places = digests.into_iter().zip(contents.keys.iter().map(|key| key.value)).collect();
+        let file = self.database.clone_file().map_err(|error| damaged(&self.path, &error))?;
+        let file = BufWriter::new(ScratchFile(file));
+        past.values = Some(ValueFile::new(file, self.database.size(), places, scratch));
         Ok(past)
     }
 
-    fn walk(self) -> Result<Walk, Fatal> {
-        let Self { path, database, contents } = self;
-        let scratch = Scratch::of_command();
-        let empty = Contents { keys: LiveKeys::default(), reputs: Vec::new(), ..contents };
-        let mut past = state_of(&empty, &[], &random_digest_key(), &scratch);
-        let bytes = database.size();
-        let file = database.into_file();
-        let database = file.try_clone().and_then(DbFile::of).map_err(|why| {
-            fatal![Cause::Failed, format!("cannot read {}: {why}", path.display())]
-        })?;
-        let file = BufWriter::new(ScratchFile(file));
-        past.values = Some(ValueFile::new(file, bytes, HashMap::new(), scratch));
-        Ok(Walk { path, database, past, reached: Revision(0) })
-    }
-}
-
-/// Applies the file's revisions in order. A compaction leaves each key's last record before it, so
-/// the state is complete from the compacted revision on.
-struct Walk {
-    path: PathBuf,
-    database: DbFile,
-    /// Has the leases of the file's end.
-    past: PastState,
-    reached: Revision,
-}
-
-impl Walk {
-    fn skip_to(&mut self, last: Revision) -> Result<(), Fatal> {
-        self.run(last, |_| Ok(()))
-    }
-
-    fn run(
-        &mut self,
-        last: Revision,
-        mut visit: impl FnMut(&Step<'_>) -> Result<(), Fatal>,
-    ) -> Result<(), Fatal> {
-        let past = &mut self.past;
-        let mut apply = |LocatedChanges { changes, values }| {
-            let revision = changes.revision;
-            let change = Change::of_events(&events_of(changes), past.state.digest_key());
-            let request = request_of(&change, &past.state);
-            past.apply_stored_revision(revision, &change, &values)?;
-            let time = Timestamp::default();
-            let step = Step { entry: None, request, change: &change, past, time, is_late: true };
-            visit(&step)
-        };
-        let mut result = Ok(());
-        snapshot::located_revisions(&self.database, self.reached, last, |located| {
-            if result.is_ok() {
-                result = apply(located);
+    /// A compaction leaves each key's last record before it, so the keys are complete from the
+    /// compacted revision on.
+    fn selected_at<'a>(
+        &'a self,
+        revision: Revision,
+        selection: &'a Selection,
+    ) -> Result<SelectedKeys<'a>, Fatal> {
+        let read = || -> Result<SelectedKeys<'a>, DatabaseError> {
+            let mut selected =
+                SelectedKeys::new(selection, &self.digest_key, &self.contents.leases);
+            if revision == FIRST_REVISION {
+                return Ok(selected);
             }
+            let keys =
+                snapshot::read_keys(&self.database, revision, &|key| selected.needs(key))?.keys;
+            let wanted = keys.iter().map(|key| (key.value, key)).collect();
+            let mut values = ValueReader::new(&self.database, wanted);
+            while let Some((key, value)) = values.next_value()? {
+                selected.restore(&key, value);
+            }
+            Ok(selected)
+        };
+        read().map_err(|error| damaged(&self.path, &error))
+    }
+
+    /// Visits the revisions after `start` that have changed a selected key.
+    fn walk(
+        &self,
+        start: Revision,
+        mut keys: SelectedKeys<'_>,
+        mut visit: impl FnMut(&StoredChanges) -> Result<(), Fatal>,
+    ) -> Result<(), Fatal> {
+        let mut result = Ok(());
+        let mut visit = |stored: StoredChanges| {
+            if result.is_ok() {
+                result = visit(&stored);
+            }
+        };
+        snapshot::records(&self.database, start, |record| {
+            keys.apply(record).into_iter().for_each(&mut visit);
         })
         .map_err(|error| damaged(&self.path, &error))?;
-        self.past.index_by_revision(last);
-        self.reached = last;
+        keys.end_revision().into_iter().for_each(visit);
         result
-    }
-}
-
-/// A guess. No undo restores a key whose lease has ended since, whatever deleted the key.
-fn request_of(change: &Change, state: &PrimaryState) -> RequestKind {
-    let deleted = change.deletes.iter().flat_map(|range| state.keys_in(range));
-    let lease = deleted.map(|(_, meta)| meta.lease).all_equal_value();
-    let has_ended = lease.is_ok_and(|lease| lease.0 != 0 && state.lease(lease).is_none());
-    if has_ended && change.puts.is_empty() {
-        RequestKind::LeaseEnd
-    } else if change.deletes.len() > 1 {
-        RequestKind::RangeDeletion
-    } else {
-        RequestKind::Keys
     }
 }
 

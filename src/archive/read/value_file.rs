@@ -8,8 +8,8 @@ use std::os::unix::fs::FileExt as _;
 
 use bytes::Bytes;
 use etcd_syncer_model::pipeline::resolve::{Digest, DigestKey};
-use etcd_syncer_model::snapshot::ValueAt;
 use etcd_syncer_model::snapshot::bbolt::PageSource;
+use etcd_syncer_model::snapshot::{ValueAt, ValueReader};
 use itertools::Itertools as _;
 
 use crate::scratch::{Scratch, ScratchFile};
@@ -17,6 +17,8 @@ use crate::scratch::{Scratch, ScratchFile};
 /// A small database is not rewritten after every few entries.
 const SLACK_BYTES: u64 = 64 << 20;
 const SLACK_VALUES: usize = 1000;
+const READ_BYTES_MAX: usize = 8 << 20;
+const READ_VALUES_MAX: usize = 100_000;
 
 pub(super) struct ValueFile {
     places: HashMap<Digest, ValueAt>,
@@ -60,6 +62,11 @@ impl ValueFile {
     /// Adds a value that the file already contains.
     pub(super) fn locate(&mut self, digest: Digest, place: ValueAt) {
         self.places.insert(digest, place);
+    }
+
+    pub(super) fn forget_all(&mut self) {
+        // Clearing a table takes time in proportion to its capacity.
+        self.places = HashMap::new();
     }
 
     pub(super) fn pin(&mut self, digest: Digest) {
@@ -134,13 +141,55 @@ impl ValueFile {
     fn read_unchecked(&self, digest: Digest) -> io::Result<Vec<u8>> {
         let ValueAt { offset, bytes } = *self.places.get(&digest).ok_or_else(lost)?;
         let mut value = vec![0; bytes as usize];
-        let buffer = self.file.buffer();
-        // A value is either in the file or in the writer's buffer.
-        match offset.checked_sub(self.bytes - buffer.len() as u64) {
-            Some(start) => PageSource::read_exact_at(buffer, &mut value, start)?,
-            None => self.file.get_ref().0.read_exact_at(&mut value, offset)?,
-        }
+        self.read_exact_at(&mut value, offset)?;
         Ok(value)
+    }
+
+    /// Like [`Self::read`] for each digest, but in the file's order, which is faster. Takes only
+    /// as many digests as one read may have.
+    pub(super) fn read_many(
+        &self,
+        digests: impl Iterator<Item = Digest>,
+        digest_key: &DigestKey,
+    ) -> io::Result<Vec<Bytes>> {
+        let mut wanted = Vec::new();
+        let mut ends = vec![0];
+        let mut bytes = 0;
+        for digest in digests {
+            let place = *self.places.get(&digest).ok_or_else(lost)?;
+            wanted.push((place, (bytes, digest)));
+            bytes += place.bytes as usize;
+            ends.push(bytes);
+            if bytes >= READ_BYTES_MAX || wanted.len() >= READ_VALUES_MAX {
+                break;
+            }
+        }
+        let mut all = vec![0; bytes];
+        let mut values = ValueReader::new(self, wanted);
+        while let Some(((start, digest), value)) = values.next_value().map_err(io::Error::other)? {
+            if digest_key.digest(value) != digest {
+                return Err(lost());
+            }
+            all[start..start + value.len()].copy_from_slice(value);
+        }
+        let all = Bytes::from(all);
+        Ok(ends.into_iter().tuple_windows().map(|(start, end)| all.slice(start..end)).collect())
+    }
+}
+
+impl PageSource for ValueFile {
+    fn size(&self) -> u64 {
+        self.bytes
+    }
+
+    /// The last bytes may still be in the writer's buffer.
+    fn read_exact_at(&self, into: &mut [u8], offset: u64) -> io::Result<()> {
+        let buffer = self.file.buffer();
+        let flushed = self.bytes - buffer.len() as u64;
+        let in_file = usize::try_from(flushed.saturating_sub(offset)).unwrap_or(usize::MAX);
+        let (from_file, from_buffer) = into.split_at_mut(in_file.min(into.len()));
+        self.file.get_ref().0.read_exact_at(from_file, offset)?;
+        PageSource::read_exact_at(buffer, from_buffer, offset.saturating_sub(flushed))
     }
 }
 

@@ -3,14 +3,13 @@
 use std::fs::File;
 use std::io::{self, BufReader, Read};
 
-use age::armor::ArmoredReader;
-use age::{DecryptError, Decryptor};
+use age::DecryptError;
 use etcd_syncer_base::text::{Message, ToMessage as _, message};
 use etcd_syncer_model::snapshot::{FileError, Packing};
 use flate2::bufread::{MultiGzDecoder, ZlibDecoder};
 
 use super::temporary_copy::{Destination, TemporaryCopy};
-use super::{SnapshotKey, zip_entry};
+use super::{SnapshotKey, age_input, zip_entry};
 
 const INPUT_BUFFER_BYTES: usize = 128 << 10;
 
@@ -22,14 +21,14 @@ pub(super) fn remove_layer(
 ) -> Result<TemporaryCopy, Message> {
     let input = BufReader::with_capacity(INPUT_BUFFER_BYTES, file);
     match packing {
-        Packing::Age => destination.copy(&mut decrypt(input, key, destination)?, packing),
-        Packing::Gzip => destination.copy(&mut MultiGzDecoder::new(input), packing),
-        Packing::Zlib => destination.copy(&mut ZlibDecoder::new(input), packing),
+        Packing::Age => destination.copy(&mut decrypt(input, key, destination)?, Some(packing)),
+        Packing::Gzip => destination.copy(&mut MultiGzDecoder::new(input), Some(packing)),
+        Packing::Zlib => destination.copy(&mut ZlibDecoder::new(input), Some(packing)),
         Packing::Zstd => {
             // By default the decoder rejects a window above 128 MiB, which bounds its memory.
             let mut decoder = zstd::Decoder::with_buffer(input)
                 .map_err(|why| destination.undecodable(packing, &why))?;
-            destination.copy(&mut decoder, packing)
+            destination.copy(&mut decoder, Some(packing))
         }
         Packing::Zip => zip_entry::extract_snapshot(input, destination),
         Packing::Bzip2 | Packing::Lz4 | Packing::Tar | Packing::Xz => {
@@ -45,7 +44,7 @@ fn decrypt(
 ) -> Result<impl Read, Message> {
     let file = destination.packed.display();
     let failed = |error| undecryptable(error, destination);
-    let decryptor = Decryptor::new_buffered(ArmoredReader::new(input)).map_err(failed)?;
+    let decryptor = age_input::open(input).map_err(failed)?;
     if decryptor.is_scrypt() {
         return Err(message![
             "{file} is encrypted with a passphrase",

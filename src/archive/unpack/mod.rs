@@ -1,9 +1,10 @@
 //! Opens a snapshot file as its owner keeps it: plain, compressed, encrypted with age, or several
-//! of these. Every command that takes such a file calls [`open_snapshot`]. IO.
+//! of these, also from a pipe. Every command that takes such a file calls [`open_snapshot`]. IO.
 //!
 //! A database is read at random offsets, so each layer is unpacked into a temporary file. Those
 //! files have no name, and the system deletes them however the process ends.
 
+mod age_input;
 mod decode;
 mod temporary_copy;
 #[cfg(test)]
@@ -11,10 +12,13 @@ mod tests;
 mod zip_entry;
 
 use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileTypeExt as _;
 use std::path::Path;
 
 use etcd_syncer_base::text::{Message, ToMessage as _, message};
 use etcd_syncer_model::snapshot::{DbFile, FileError, Packing};
+use rustix::fs::{Mode, OFlags};
 
 use self::temporary_copy::Destination;
 use crate::KeyFile;
@@ -38,16 +42,31 @@ pub enum SnapshotKey {
 /// Opens a plain file in place, and unpacks any other. Blocks until that is done. Does not check
 /// the database itself.
 pub fn open_snapshot(path: &Path, key: &SnapshotKey) -> Result<DbFile, Message> {
+    let destination =
+        Destination { packed: path, scratch: Scratch::of_command(), bytes_max: UNPACKED_BYTES_MAX };
+    let unopened = |why: io::Error| message![format!("cannot open {}: {why}", path.display())];
+    if path.metadata().is_ok_and(|metadata| metadata.file_type().is_fifo()) {
+        tracing::info!("reading the pipe {} to its end", path.display());
+        let content = destination.copy(&mut open_pipe(path).map_err(unopened)?, None)?;
+        return match content.packing {
+            Some(packing) => unpack(content.file, packing, key, &destination),
+            None => DbFile::of(content.file).map_err(|error| destination.failed(&error)),
+        };
+    }
     let packing = match DbFile::open(path) {
         Err(FileError::Compressed { packing, .. }) => packing,
         plain => return plain.map_err(|error| error.to_message()),
     };
     tracing::info!("unpacking {}", path.display());
-    let destination =
-        Destination { packed: path, scratch: Scratch::of_command(), bytes_max: UNPACKED_BYTES_MAX };
-    let file = File::open(path)
-        .map_err(|why| message![format!("cannot open {}: {why}", path.display())])?;
-    unpack(file, packing, key, &destination)
+    unpack(File::open(path).map_err(unopened)?, packing, key, &destination)
+}
+
+/// Does not wait for a writer. A pipe without one is empty.
+fn open_pipe(path: &Path) -> io::Result<File> {
+    let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC;
+    let pipe = rustix::fs::open(path, flags, Mode::empty())?;
+    rustix::fs::fcntl_setfl(&pipe, OFlags::empty())?;
+    Ok(pipe.into())
 }
 
 fn unpack(

@@ -7,6 +7,7 @@ use std::path::Path;
 
 use etcd_syncer_base::text::{Message, message, printable};
 use etcd_syncer_model::snapshot::Packing;
+use etcd_syncer_model::snapshot::bbolt::{BboltError, Database, has_magic};
 
 use crate::scratch::{Scratch, check_space};
 
@@ -27,12 +28,12 @@ pub(super) struct TemporaryCopy {
 }
 
 impl Destination<'_> {
-    /// `decoder` removes the layer `outer`. The size that a format declares is optional and may be
-    /// wrong, so only the real output counts.
+    /// `decoder` removes the layer `outer`, or else is a pipe. The size that a format declares is
+    /// optional and may be wrong, so only the real output counts.
     pub(super) fn copy(
         &self,
         decoder: &mut dyn Read,
-        outer: Packing,
+        outer: Option<Packing>,
     ) -> Result<TemporaryCopy, Message> {
         let packed = self.packed.display();
         let failed = |error| self.failed(&error);
@@ -42,24 +43,15 @@ impl Destination<'_> {
         let mut packing = None;
         let mut offset = 0;
         loop {
-            let block =
-                read_block(decoder, &mut buffer).map_err(|why| self.undecodable(outer, &why))?;
+            let block = read_block(decoder, &mut buffer).map_err(|why| match outer {
+                Some(outer) => self.undecodable(outer, &why),
+                None => message!["cannot read {packed}: {why}"],
+            })?;
+            if offset == 0 {
+                packing = self.packing_of(block, outer)?;
+            }
             if block.is_empty() {
                 break;
-            }
-            if offset == 0 {
-                packing = Packing::of(block);
-            }
-            // Refuse a compressed tar file before it is unpacked in vain.
-            if let Some(inner @ (Packing::Bzip2 | Packing::Lz4 | Packing::Tar | Packing::Xz)) =
-                packing
-            {
-                let (inner, outer) = (inner.name(), outer.name());
-                return Err(message![
-                    "{packed} has the format {inner} inside {outer}",
-                    hint = "unpack it with {inner}, and pass the snapshot"
-                ]
-                .with_id("database-compressed"));
             }
             let bytes = block.len() as u64;
             if offset + bytes > self.bytes_max {
@@ -81,6 +73,29 @@ impl Destination<'_> {
         }
         file.set_len(offset).map_err(failed)?;
         Ok(TemporaryCopy { file, packing })
+    }
+
+    /// The next layer. Refuses content that cannot be used, before it is unpacked in vain.
+    fn packing_of(&self, start: &[u8], outer: Option<Packing>) -> Result<Option<Packing>, Message> {
+        let packed = self.packed.display();
+        let outer = outer.map_or("a pipe", Packing::name);
+        match Packing::of(start) {
+            Some(inner @ (Packing::Bzip2 | Packing::Lz4 | Packing::Tar | Packing::Xz)) => {
+                let inner = inner.name();
+                Err(message![
+                    "{packed} has the format {inner} inside {outer}",
+                    hint = "unpack it with {inner}, and pass the snapshot"
+                ]
+                .with_id("database-compressed"))
+            }
+            Some(packing) => Ok(Some(packing)),
+            None => match Database::open(start) {
+                Err(BboltError::Meta(why)) if !has_magic(start) => {
+                    Err(message!["cannot use {packed}: ", why])
+                }
+                Ok(_) | Err(_) => Ok(None),
+            },
+        }
     }
 
     pub(super) fn failed(&self, error: &io::Error) -> Message {

@@ -2,6 +2,7 @@
 //! snapshots, packed by the real tools.
 
 use std::io::{Cursor, Write as _};
+use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 
 use etcd_syncer_model::snapshot::bbolt::PageSource as _;
@@ -117,6 +118,38 @@ fn the_number_of_layers_is_limited() {
 }
 
 #[test]
+fn other_content_is_refused_by_its_first_bytes() {
+    let dump = b"INSERT INTO orders VALUES (1);\n".repeat(100_000);
+    for packing in [Packing::Age, Packing::Gzip, Packing::Zlib, Packing::Zstd] {
+        let error = unpack_within(0, &pack(packing, &dump)).unwrap_err();
+        assert!(error.contains("not a bbolt database"), "{packing:?}: {error}");
+    }
+}
+
+#[test]
+fn the_header_and_the_lines_of_age_are_limited() {
+    let stanza = format!("-> other {0}\n{0}\n", "A".repeat(43));
+    let header = format!("age-encryption.org/v1\n{}", stanza.repeat(3_000));
+    let line = format!("-----BEGIN AGE ENCRYPTED FILE-----\n{}", "A".repeat(2 << 20));
+    for packed in [header, line] {
+        let error = unpacked(packed.as_bytes()).unwrap_err();
+        assert!(error.contains("does not end within 64 KiB"), "{error}");
+    }
+}
+
+#[test]
+fn a_pipe_is_read_like_a_file() {
+    let content = content(600);
+    for sent in [content.clone(), pack(Packing::Gzip, &content)] {
+        let (reader, mut writer) = io::pipe().unwrap();
+        writer.write_all(&sent).unwrap();
+        drop(writer);
+        let path = format!("/dev/fd/{}", reader.as_raw_fd());
+        assert_eq!(open_snapshot(Path::new(&path), &SnapshotKey::NotSet).unwrap().size(), 600);
+    }
+}
+
+#[test]
 fn concatenated_streams_are_one_file() {
     for packing in [Packing::Gzip, Packing::Zstd] {
         let packed = [pack(packing, &content(600)), pack(packing, b"rest")].concat();
@@ -130,6 +163,6 @@ fn zeros_are_read_back_from_a_file_without_a_name() {
     content[(2 << 20) + 1] = 1;
     let packed = pack(Packing::Zstd, &content);
     assert!(unpacked(&packed).unwrap() == content);
-    let file = unpack_within(UNPACKED_BYTES_MAX, &packed).unwrap().into_file();
+    let file = unpack_within(UNPACKED_BYTES_MAX, &packed).unwrap().clone_file().unwrap();
     assert_eq!(file.metadata().unwrap().nlink(), 0);
 }

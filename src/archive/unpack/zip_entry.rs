@@ -36,7 +36,7 @@ pub(super) fn extract_snapshot(
         }
         [only] => {
             let mut entry = zip.by_index(only.index).map_err(undecodable)?;
-            destination.copy(&mut entry, Packing::Zip)
+            destination.copy(&mut entry, Some(Packing::Zip))
         }
         several => {
             let count = several.len();

@@ -22,7 +22,12 @@ pub trait Escape {
 /// For keys: every byte that is not printable ASCII is escaped, mostly as `\xHH`.
 impl Escape for [u8] {
     fn escaped(&self) -> String {
-        without_markup(&self.escape_ascii().to_string())
+        let is_plain =
+            |byte: &u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-'..=b':' | b'_');
+        match str::from_utf8(self) {
+            Ok(text) if self.iter().all(is_plain) => text.to_owned(),
+            Ok(_) | Err(_) => without_markup(&self.escape_ascii().to_string()),
+        }
     }
 }
 
@@ -54,14 +59,19 @@ fn without_markup(text: &str) -> String {
 /// Escapes only control and invisible characters. For text that may already be escaped, or that
 /// should be shown verbatim, such as the output of a program.
 pub fn printable(text: &str) -> String {
-    let shown = text.chars().map(|c| {
-        if is_invisible(c) && c != '\t' { c.escape_debug().to_string() } else { c.to_string() }
-    });
-    shown.collect()
+    let mut shown = String::with_capacity(text.len());
+    for c in text.chars() {
+        if is_invisible(c) && c != '\t' {
+            shown.extend(c.escape_debug());
+        } else {
+            shown.push(c);
+        }
+    }
+    shown
 }
 
 fn is_invisible(c: char) -> bool {
-    c.escape_debug().len() > 1 && !"\\'\"".contains(c)
+    !(' '..='~').contains(&c) && c.escape_debug().len() > 1
 }
 
 /// Quotes one argument of a printed command, so that a shell passes it on unchanged.

@@ -76,9 +76,9 @@ impl Database {
             }
             text
         };
-        let form = FileForm::of(snapshot::bbolt::PageSource::size(&file)).map_err(failed)?;
         // Read before checking the hash: this error says which part of a truncated file is missing.
         let contents = snapshot::read(&file).map_err(failed)?;
+        let form = FileForm::of(snapshot::bbolt::PageSource::size(&file)).map_err(failed)?;
         if !skip_hash_check {
             snapshot::check_hash(&file).map_err(failed)?;
         }

@@ -105,7 +105,7 @@ impl ReaderArgs {
 
 #[derive(Debug, clap::Args)]
 pub struct SnapshotArgs {
-    /// Read this file from `etcdctl snapshot save`, in place of an archive.
+    /// Read this file or pipe from `etcdctl snapshot save`, in place of an archive.
     #[arg(long, value_name = "FILE")]
     #[arg(conflicts_with = "timeline")]
     pub(super) snapshot: Option<PathBuf>,
@@ -128,7 +128,7 @@ impl SnapshotArgs {
 
     pub(super) fn source(&self, reader: &ReaderArgs) -> Option<SnapshotSource> {
         let path = self.snapshot.clone()?;
-        Some(SnapshotSource { path, key: reader.url.snapshot_key() })
+        Some(SnapshotSource::new(path, reader.url.snapshot_key()))
     }
 }
 

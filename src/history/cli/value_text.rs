@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use etcd_syncer_base::text::{Escape as _, printable};
-use etcd_syncer_kubernetes::Decoded;
+use etcd_syncer_kubernetes::{Decoded, may_indent};
 use itertools::Itertools as _;
 use similar::TextDiff;
 
@@ -44,7 +44,7 @@ fn for_diff(value: &[u8]) -> String {
         return of_object(&decoded.without_last_applied(), value);
     }
     match serde_json::from_slice::<serde_json::Value>(value) {
-        Ok(json) if json.is_object() => format!("{json:#}"),
+        Ok(json) if json.as_object().is_some_and(may_indent) => format!("{json:#}"),
         Ok(_) | Err(_) => as_text(value),
     }
 }
@@ -92,13 +92,24 @@ fn in_short_lines(text: &str) -> String {
 mod tests {
     use serde_json::json;
 
-    use super::{diff, whole};
+    use super::{diff, for_diff, whole};
 
     #[test]
     fn a_diff_shows_a_late_difference_and_one_that_parsing_would_hide() {
         let long = |end| format!("{}{end}", "x".repeat(9600));
         assert!(diff(long("a").as_bytes(), long("b").as_bytes()).contains(&"+ b".to_owned()));
         assert_eq!(diff(b"{ }", b"{}"), ["- { }", "+ {}"]);
+    }
+
+    #[test]
+    fn a_deeply_nested_value_is_not_multiplied_by_its_indentation() {
+        let spec = (0..120).fold(json!(vec![0; 50_000]), |inner, _| json!({"a": inner}));
+        for object in [json!({"apiVersion": "v1", "spec": spec}), json!({"spec": spec})] {
+            let stored = object.to_string();
+            let text = for_diff(stored.as_bytes());
+            assert!(text.len() < 2 * stored.len());
+            assert_eq!(serde_json::from_str::<serde_json::Value>(&text).unwrap(), object);
+        }
     }
 
     #[test]

@@ -61,6 +61,8 @@ pub struct Activity {
     pub keys: usize,
     /// How many of the keys are still deleted, or marked for deletion.
     pub missing: usize,
+    /// Some keys were not followed to the end, and may have returned.
+    pub may_miss_fewer: bool,
 }
 
 impl Activity {
@@ -76,12 +78,18 @@ impl Activity {
             prefix: key.clone(),
             keys: 0,
             missing: 0,
+            may_miss_fewer: false,
         }
     }
 
     /// The start, unless the changes are those of a snapshot.
     pub fn time(&self) -> Option<Timestamp> {
         self.timeline.has_times().then_some(self.from)
+    }
+
+    pub fn describe_missing(&self) -> String {
+        let bound = if self.may_miss_fewer { "up to " } else { "" };
+        format!("{bound}{}", self.missing)
     }
 
     /// Adds the keys of a later activity.
@@ -92,6 +100,7 @@ impl Activity {
         self.is_late |= later.is_late;
         self.keys += later.keys;
         self.missing += later.missing;
+        self.may_miss_fewer |= later.may_miss_fewer;
         shorten_to_common(&mut self.prefix, &later.prefix);
     }
 

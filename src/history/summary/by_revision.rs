@@ -9,7 +9,8 @@ use etcd_syncer_kubernetes::{
 };
 
 use super::activity::Activity;
-use super::removals::{Removal, Removals};
+use super::removal::Removal;
+use super::removals::Removals;
 
 /// Oldest first.
 pub fn by_revision(removals: &Removals) -> Vec<Activity> {
@@ -18,7 +19,11 @@ pub fn by_revision(removals: &Removals) -> Vec<Activity> {
     let mut last_claim_or_namespace = None;
     for removal in &removals.all {
         let Removal { key, request, .. } = removal;
-        marked.retain(|marked| marked.ended.is_none_or(|end| end >= request.revision));
+        let exists = |marked: &&Removal| marked.ended.is_none_or(|end| end >= request.revision);
+        // The search below ends at the first, however many namespaces are being deleted.
+        if !marked.first().is_some_and(|first| exists(first) && includes(first, removal)) {
+            marked.retain(exists);
+        }
         let including = marked.iter().find(|marked| includes(marked, removal));
         let previous = deletions.last().map(|previous| previous.revisions.first);
         let starts = [
@@ -42,6 +47,8 @@ pub fn by_revision(removals: &Removals) -> Vec<Activity> {
             last_claim_or_namespace = Some(request.revision);
         }
     }
+    deletions.extend(removals.folded.all().cloned());
+    deletions.sort_by_key(|deletion| deletion.revisions.first);
     deletions
 }
 

@@ -1,12 +1,15 @@
 //! Guesses which updates of encrypted Kubernetes objects were marks for deletion. Pure.
 
+use std::cell::OnceCell;
 use std::collections::{HashMap, VecDeque};
 use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use etcd_syncer_archive::read::KeyChange;
+use etcd_syncer_base::time::Timestamp;
 use etcd_syncer_kubernetes::{DeletionMark, helm_release_of};
+use itertools::Itertools as _;
 
 use super::activity::Request;
 
@@ -29,6 +32,8 @@ pub(super) struct EncryptedUpdates {
     /// For each Helm release, the only record that an uninstallation updates.
     newest_records: HashMap<Vec<u8>, Bytes>,
     last_updated_record: Option<Bytes>,
+    /// An index of `by_key`, which is built when the log has been read.
+    by_last_update: OnceCell<Vec<(Timestamp, Bytes)>>,
 }
 
 impl EncryptedUpdates {
@@ -66,6 +71,21 @@ impl EncryptedUpdates {
         {
             update.began_hook = request.time.since(update.request.time) < HOOK_WITHIN;
         }
+    }
+
+    /// The objects whose last update was at `time` or later, in that order. Call it only after the
+    /// last change.
+    pub(super) fn last_updated_since(
+        &self,
+        time: Timestamp,
+    ) -> impl Iterator<Item = &(Timestamp, Bytes)> {
+        let objects = self.by_last_update.get_or_init(|| {
+            let objects = self.by_key.iter();
+            let times = objects
+                .filter_map(|(key, updates)| Some((updates.back()?.request.time, key.clone())));
+            times.sorted().collect()
+        });
+        objects[objects.partition_point(|(updated, _)| *updated < time)..].iter()
     }
 
     /// True for the last record that was created for a Helm release, encrypted or not.

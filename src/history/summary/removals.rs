@@ -1,6 +1,6 @@
-//! Collects each deleted key of a history, with the facts by which deletions are grouped. Pure.
+//! Collects each deleted key of a history. Pure.
 
-use std::collections::{HashMap, HashSet, VecDeque};
+use std::collections::{HashMap, HashSet};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -13,63 +13,25 @@ use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_base::time::Timestamp;
 use etcd_syncer_model::pipeline::resolve::Digest;
 
-use super::activity::{Activity, Request};
-use super::encrypted::{EncryptedUpdates, PossibleMark};
+use super::activity::Request;
+use super::encrypted::EncryptedUpdates;
+use super::folded::RoutineSums;
+use super::removal::{Removal, Replacement};
 use crate::key_path::collection;
 
+/// How many removals are collected at least before the routine ones are folded.
+const FOLDED_EVERY: usize = 10_000;
 const AGE_PRECISION: Duration = Duration::from_secs(1);
-
-/// How a deleted key has come to have another value.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Replacement {
-    /// The key was created again, perhaps with a default.
-    Created,
-    /// The new key has changed since, so a client may rely on its value.
-    ChangedAgain,
-}
-
-/// The deletion of one key.
-#[derive(Debug)]
-pub(super) struct Removal {
-    pub(super) key: Bytes,
-    /// The request that deleted the key, or that marked it for deletion.
-    pub(super) request: Rc<Request>,
-    /// `None` while the marked key exists.
-    pub(super) ended: Option<Revision>,
-    /// The last write of the marked key.
-    pub(super) last_update: Revision,
-    /// Counts the interruptions before the request, except the moves that have lost no key.
-    pub(super) stretch: usize,
-    pub(super) created: Revision,
-    pub(super) age: Duration,
-    /// When a key was last created in the same collection.
-    pub(super) last_creation: Revision,
-    /// The recent updates of an encrypted object, oldest first.
-    pub(super) possible_marks: VecDeque<PossibleMark>,
-    /// `None` for a key with a lease, whose next value is its owner's and not a default.
-    value: Option<Digest>,
-    pub(super) replacement: Option<Replacement>,
-    pub(super) is_missing: bool,
-    pub(super) is_kubernetes: bool,
-    /// The key is known to be the newest record of a Helm release.
-    pub(super) is_newest_record: bool,
-}
-
-impl Removal {
-    pub(super) fn activity(&self) -> Activity {
-        let missing = usize::from(self.is_missing);
-        Activity { keys: 1, missing, ..Activity::begin(&self.request, &self.key) }
-    }
-
-    pub(super) fn began_with_mark(&self) -> bool {
-        self.ended != Some(self.request.revision)
-    }
-}
 
 #[derive(Debug, Default)]
 pub struct Removals {
-    /// In log order.
+    /// In log order, without those in `folded`.
     pub(super) all: Vec<Removal>,
+    pub(super) folded: RoutineSums,
+    /// The length of `all` after the last folding.
+    unfolded: usize,
+    /// Routine deletions before this time are not counted.
+    since: Timestamp,
     /// Deleted keys that were marked before the log that was read.
     pub marked_earlier: usize,
     /// The index in `all` of each key that is missing or marked.
@@ -184,11 +146,29 @@ impl Observer for Removals {
                 (_, Some(after)) => self.note_put(change, after, &request),
             }
         }
+        if self.all.len() > 2 * self.unfolded + FOLDED_EVERY {
+            self.fold();
+        }
         Ok(())
     }
 }
 
 impl Removals {
+    pub fn since(since: Timestamp) -> Self {
+        Self { since, ..Self::default() }
+    }
+
+    fn fold(&mut self) {
+        let is_kept = self.folded.fold(&self.all, self.since);
+        let kept = Vec::from_iter((0..is_kept.len()).filter(|index| is_kept[*index]));
+        for indexes in [&mut self.missing, &mut self.replaced] {
+            indexes.retain(|_, index| kept.binary_search(index).map(|new| *index = new).is_ok());
+        }
+        let mut is_kept = is_kept.into_iter();
+        self.all.retain(|_| is_kept.next() == Some(true));
+        self.unfolded = self.all.len();
+    }
+
     fn note_put(&mut self, change: &KeyChange, after: KeyVersion, request: &Rc<Request>) {
         if let Some(index) = self.missing.remove(&change.key) {
             self.all[index].is_missing = false;

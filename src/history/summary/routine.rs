@@ -10,7 +10,7 @@ use std::time::Duration;
 use etcd_syncer_kubernetes::helm_release_of;
 use itertools::Itertools as _;
 
-use super::removals::Removal;
+use super::removal::Removal;
 use crate::key_path::{collection, directory, name};
 
 /// More than the accidents and undos of a bad night.
@@ -20,7 +20,7 @@ const AGE_SLACK: Duration = Duration::from_secs(4);
 const BURST_SLACK: usize = 4;
 const BURST_PAUSE_MAX: Duration = Duration::from_secs(1);
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Verdict {
     Routine,
     /// Unusually many or old keys, which were next in line, as when a queue drains its backlog.

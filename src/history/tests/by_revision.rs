@@ -26,6 +26,28 @@ fn sizes(model: &Model) -> Vec<usize> {
 }
 
 #[test]
+fn old_routine_deletions_are_kept_only_as_a_sum() {
+    let mut model = shop();
+    for job in 0..30_000 {
+        model.put(&format!("/jobs/{job}"));
+        model.delete(&format!("/jobs/{job}"));
+        if job == 100 {
+            model.delete(SETTINGS);
+        }
+    }
+    let rows = by_revision(&model.removals());
+    assert!(rows.len() < 20_000, "{}", rows.len());
+    assert_eq!(rows.iter().map(|row| row.keys).sum::<usize>(), 30_002);
+    assert!(rows.iter().any(|row| row.prefix == SETTINGS && row.describe_missing() == "1"));
+
+    let deletions = model.deletions();
+    let [routine] = &deletions.routine[..] else { panic!("{:?}", deletions.routine) };
+    let unusual: usize = deletions.unusual.iter().map(|deletion| deletion.activity.keys).sum();
+    assert!(routine.keys > 29_000 && routine.keys + unusual == 30_002, "{routine:?}");
+    assert!(routine.describe_missing().starts_with("up to "));
+}
+
+#[test]
 fn neighbours_in_one_directory_are_separate_deletions() {
     let mut model = shop();
     model.delete(SETTINGS);

@@ -81,7 +81,7 @@ impl Undo {
     ) -> Result<Self, Fatal> {
         let mut undo = match extent {
             Extent::Until(target) => {
-                let past = source.state_at(target, selection)?;
+                let past = source.state_at(target, &|_| true)?;
                 let at = source.position(past.state.position().revision);
                 Self::of_state(past, at, selection)?
             }

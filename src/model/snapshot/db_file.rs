@@ -98,9 +98,9 @@ impl DbFile {
         self.path.clone().unwrap_or_else(|| format!("/dev/fd/{}", self.file.as_raw_fd()).into())
     }
 
-    /// The file keeps its lock.
-    pub fn into_file(self) -> File {
-        self.file
+    /// The clone shares the file's lock.
+    pub fn clone_file(&self) -> io::Result<File> {
+        self.file.try_clone()
     }
 }
 

@@ -10,7 +10,7 @@
 use etcd_syncer_base::text::message;
 use sha2::{Digest as _, Sha256};
 
-use super::bbolt::PageSource;
+use super::bbolt::{BboltError, Database, PageSource};
 use super::error::DatabaseError;
 
 /// Whether a file ends in a hash, judged by its length.
@@ -28,7 +28,7 @@ impl FileForm {
             0 => Ok(Self::Plain),
             HASH_BYTES => Ok(Self::Saved),
             _ => Err(message![
-                "the file is truncated or is not a database: its {size} bytes are not a whole \
+                "the file is truncated: its {size} bytes are not a whole \
                  number of pages, with or without a hash",
                 hint = "download it again"
             ]
@@ -48,6 +48,10 @@ impl FileForm {
 /// Reads a saved snapshot completely and verifies its hash. A plain database has no hash and always
 /// passes.
 pub fn check_hash<S: PageSource + ?Sized>(source: &S) -> Result<FileForm, DatabaseError> {
+    // The length and the last bytes say nothing about a file of another format.
+    if let Err(error @ BboltError::Meta(_)) = Database::open(source) {
+        return Err(error.into());
+    }
     let size = source.size();
     let form = FileForm::of(size)?;
     let content = form.content_bytes(size);
@@ -59,7 +63,9 @@ pub fn check_hash<S: PageSource + ?Sized>(source: &S) -> Result<FileForm, Databa
     if hash(source, content)? != stored {
         return Err(message![
             "the SHA-256 hash at the end of the file does not match its content",
-            hint = "download it again"
+            hint = "download it again",
+            hint = "etcdutl hashkv changes a snapshot without harming its keys. If it has read this \
+                    one, cut the last 32 bytes off a copy, and pass that"
         ]
         .into());
     }

@@ -8,7 +8,7 @@ use etcd_syncer_base::etcd::ids::{LeaseId, Revision};
 
 use super::bbolt::{Database, Order, PageSource};
 use super::error::DatabaseError;
-use super::keys::ValueAt;
+use super::keys::{LiveKey, ValueAt};
 use super::read::Buckets;
 use super::store::{KeyRecord, RecordKey};
 
@@ -29,11 +29,13 @@ pub struct KeyVersion {
     pub value: Bytes,
 }
 
-/// The changes of one revision, with the location of each value in the file.
-#[derive(Clone, Debug)]
-pub struct LocatedChanges {
-    pub changes: RevisionChanges,
-    pub values: BTreeMap<Bytes, ValueAt>,
+/// One change of one key.
+#[derive(Clone, Copy, Debug)]
+pub struct Record<'a> {
+    pub revision: Revision,
+    pub key: &'a [u8],
+    /// The new version and its value; None for a deletion.
+    pub put: Option<(LiveKey<'a>, &'a [u8])>,
 }
 
 /// Visits each revision above `held`, in order. The history is complete unless the database is
@@ -43,50 +45,50 @@ pub fn revisions<S: PageSource>(
     held: Revision,
     mut visit: impl FnMut(RevisionChanges),
 ) -> Result<(), DatabaseError> {
-    located_revisions(source, held, Revision(i64::MAX), |located| visit(located.changes))
-}
-
-/// Like [`revisions`], up to `last`, and with the locations of the values.
-pub fn located_revisions<S: PageSource>(
-    source: S,
-    held: Revision,
-    last: Revision,
-    mut visit: impl FnMut(LocatedChanges),
-) -> Result<(), DatabaseError> {
-    let database = Database::open(source)?;
-    let mut open: Option<LocatedChanges> = None;
-    Buckets::of(&database)?.each("key", Order::Key, |element| {
-        let at = RecordKey::parse(element.key)?;
-        // The empty record that `snapshot restore --bump-revision` writes changes no key.
-        if at.main <= held || at.main > last || (element.value.is_empty() && !at.is_tombstone) {
-            return Ok(());
-        }
-        let record = KeyRecord::decode(element.value)?;
-        if let Some(made) = open.take_if(|made| made.changes.revision != at.main) {
+    let mut open: Option<RevisionChanges> = None;
+    records(source, held, |Record { revision, key, put }| {
+        if let Some(made) = open.take_if(|made| made.revision != revision) {
             visit(made);
         }
-        let made = open.get_or_insert_with(|| LocatedChanges {
-            changes: RevisionChanges { revision: at.main, keys: BTreeMap::new() },
-            values: BTreeMap::new(),
+        let version = put.map(|(live, value)| KeyVersion {
+            created: live.created,
+            modified: live.modified,
+            version: live.version,
+            lease: live.lease,
+            value: Bytes::copy_from_slice(value),
         });
-        let key = Bytes::copy_from_slice(record.key);
-        let kept = if at.is_tombstone {
-            None
-        } else {
-            record.check_put(at.main)?;
-            made.values.insert(key.clone(), ValueAt::of(&record, element.value_at)?);
-            let value = element.value.get(record.value_at..).unwrap_or_default();
-            Some(KeyVersion {
-                created: record.created,
-                modified: at.main,
-                version: record.version,
-                lease: record.lease,
-                value: Bytes::copy_from_slice(value.get(..record.value_bytes).unwrap_or_default()),
-            })
-        };
-        made.changes.keys.insert(key, kept);
-        Ok(())
+        let made = open.get_or_insert_with(|| RevisionChanges { revision, keys: BTreeMap::new() });
+        made.keys.insert(Bytes::copy_from_slice(key), version);
     })?;
     open.into_iter().for_each(visit);
     Ok(())
+}
+
+/// Like [`revisions`], but record by record, and without copying.
+pub fn records<S: PageSource>(
+    source: S,
+    held: Revision,
+    mut visit: impl FnMut(Record<'_>),
+) -> Result<(), DatabaseError> {
+    Buckets::of(&Database::open(source)?)?.each("key", Order::Key, |element| {
+        let at = RecordKey::parse(element.key)?;
+        // The empty record that `snapshot restore --bump-revision` writes changes no key.
+        if at.main <= held || (element.value.is_empty() && !at.is_tombstone) {
+            return Ok(());
+        }
+        let record = KeyRecord::decode(element.value)?;
+        record.check(at)?;
+        let live = LiveKey {
+            key: record.key,
+            created: record.created,
+            modified: at.main,
+            version: record.version,
+            lease: record.lease,
+            value: ValueAt::of(&record, element.value_at)?,
+        };
+        let value = element.value.get(record.value_at..record.value_at + record.value_bytes);
+        let put = (!at.is_tombstone).then(|| (live, value.unwrap_or_default()));
+        visit(Record { revision: at.main, key: record.key, put });
+        Ok(())
+    })
 }

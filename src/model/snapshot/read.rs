@@ -18,6 +18,15 @@ use crate::pipeline::resolve::AuthState;
 /// Bucket `key`, which is nearly all of a large file, is read sequentially. See [`LiveKeys`] for
 /// the memory that keys take. The other buckets are small, and are loaded completely.
 pub fn read<S: PageSource>(source: S) -> Result<Contents, DatabaseError> {
+    read_keys(source, Revision(i64::MAX), &|_| true)
+}
+
+/// Like [`read`], but the result has only the `wanted` keys, as they were at revision `at`.
+pub fn read_keys<S: PageSource>(
+    source: S,
+    at: Revision,
+    wanted: &dyn Fn(&[u8]) -> bool,
+) -> Result<Contents, DatabaseError> {
     let database = Database::open(source)?;
     let mut buckets = Buckets::of(&database)?;
     let (raft, storage_version, compaction) = buckets.meta()?;
@@ -28,7 +37,7 @@ pub fn read<S: PageSource>(source: S) -> Result<Contents, DatabaseError> {
     let auth = buckets.auth()?;
     let mut alarms = buckets.all("alarm", store::alarm)?;
     alarms.sort_unstable();
-    let keyspace = buckets.keyspace(compaction.revision())?;
+    let keyspace = buckets.keyspace(compaction.revision(), at, wanted)?;
     let first = Revision(1);
     let revision = first.max(keyspace.last).max(compaction.revision());
     let since_compaction = revision.0.abs_diff(first.max(compaction.revision()).0);
@@ -212,7 +221,12 @@ impl<'a, S: PageSource> Buckets<'a, S> {
         Ok(auth)
     }
 
-    fn keyspace(&mut self, compact_revision: Revision) -> Result<Keyspace, DatabaseError> {
+    fn keyspace(
+        &mut self,
+        compact_revision: Revision,
+        until: Revision,
+        wanted: &dyn Fn(&[u8]) -> bool,
+    ) -> Result<Keyspace, DatabaseError> {
         let mut collector = Collector::new(compact_revision);
         let mut records = 0_u64;
         let mut revisions = 0_u64;
@@ -227,6 +241,10 @@ impl<'a, S: PageSource> Buckets<'a, S> {
                 return Ok(());
             }
             let record = KeyRecord::decode(element.value)?;
+            record.check(at)?;
+            if at.main > until || !wanted(record.key) {
+                return Ok(());
+            }
             collector.take(at, &record, ValueAt::of(&record, element.value_at)?)
         })?;
         let (keys, reputs) = collector.finish();

@@ -317,7 +317,7 @@ impl Scene<'_> {
         self.primary.add_learner(&url).await?;
         let run = "etcd-syncer run --primary-endpoints=http://10.0.0.1:2379 \
                    --advertise-peer-url=http://10.0.0.9:2390 \
-                   --standby-endpoints=http://10.1.0.1:2379 --standby-peer-urls=auto";
+                   --standby-endpoints=http://10.1.0.1:2379";
         let values = [
             ("http://10.0.0.1:2379", "$PRIMARY"),
             ("http://10.0.0.9:2390", &url),

@@ -1,10 +1,11 @@
-//! Validates a snapshot, and compresses and encrypts it as a base. IO.
+//! Validates a snapshot, and defragments, compresses and encrypts it as a base. IO.
 
 use std::fs::File;
-use std::io::{self, BufReader, BufWriter, Seek as _};
+use std::io::{self, BufReader, Seek as _, Write as _};
 
 use etcd_syncer_base::etcd::ids::RaftIndex;
 use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_model::snapshot::bbolt::PageSource as _;
 use etcd_syncer_model::snapshot::{self, DatabaseError, DbFile, FileForm};
 
 use super::close_gap_before_watch::ArchiveGap;
@@ -60,7 +61,6 @@ impl Snapshot {
         settings: BaseSettings,
         scratch: &Scratch,
     ) -> Result<EncodedBase, BaseError> {
-        let output = scratch.create().map_err(|error| BaseError::Disk(scratch.failed(&error)))?;
         let scratch = scratch.clone();
         let task = tokio::task::spawn_blocking(move || {
             let described = settings.describe(&self).map_err(|error| {
@@ -70,11 +70,21 @@ impl Snapshot {
                     BaseError::Unusable(unreadable_snapshot(error))
                 }
             })?;
-            let stored = settings.encode(described, &self.file, output);
+            let defragmented = defragment(self.file, &scratch);
+            let stored =
+                defragmented.and_then(|saved| settings.encode(described, &saved, &scratch));
             stored.map_err(|error| BaseError::Disk(scratch.failed(&error)))
         });
         task.await.map_err(|_| BaseError::Unusable(Fatal::panicked()))?
     }
+}
+
+/// Replaces a saved snapshot with one that has no free pages.
+fn defragment(saved: File, scratch: &Scratch) -> io::Result<File> {
+    let mut copy = snapshot::write_defragmented(DbFile::of(saved)?, scratch.create()?)?;
+    let written = DbFile::of(copy.get_ref().0.try_clone()?)?;
+    copy.write_all(&snapshot::hash(&written, written.size()).map_err(DatabaseError::into_io)?)?;
+    Ok(copy.into_inner()?.0)
 }
 
 impl BaseSettings {
@@ -114,8 +124,9 @@ impl BaseSettings {
         &self,
         DescribedBase { base, backlog }: DescribedBase,
         mut saved: &File,
-        mut output: BufWriter<ScratchFile>,
+        scratch: &Scratch,
     ) -> io::Result<EncodedBase> {
+        let mut output = scratch.create()?;
         saved.rewind()?;
         let input = BufReader::with_capacity(1 << 20, saved);
         let base = self.encoder.encode(self.timeline, base, input, &mut output)?;

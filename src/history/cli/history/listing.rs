@@ -116,7 +116,7 @@ impl Observer for Listing {
 
 impl Listing {
     pub(super) fn new(since: Timestamp, until: Option<Timestamp>, format: Format) -> Self {
-        Self { since, until, format, ..Self::default() }
+        Self { since, until, format, removals: Removals::since(since), ..Self::default() }
     }
 
     fn covers(&self, time: Timestamp) -> bool {

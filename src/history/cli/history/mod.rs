@@ -112,7 +112,10 @@ impl History<'_> {
         let scan = history(&reader, &self.selection, args.since, &mut listing);
         let problems = runtime.block_on(with_progress(&reader, scan))?;
         let is_behind = coverage.doubt().is_some();
-        self.print(listing, HistorySource::Archive { reader: &reader, is_behind })?;
+        // An empty listing would say that nothing has changed.
+        if problems.is_empty() || !listing.is_empty() {
+            self.print(listing, HistorySource::Archive { reader: &reader, is_behind })?;
+        }
         if let Some(doubt) = coverage.doubt() {
             tracing::warn!("WARNING: the latest changes may not be listed, because {doubt}");
         }

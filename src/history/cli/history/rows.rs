@@ -132,7 +132,7 @@ pub(super) fn table(title: &str, rows: &[Activity]) -> Vec<String> {
             row.revisions.to_string(),
             if row.user.is_empty() { "-".to_owned() } else { row.user.in_quotes() },
             row.keys.to_string(),
-            row.missing.to_string(),
+            row.describe_missing(),
             row.prefix.in_quotes(),
         ]
     }));

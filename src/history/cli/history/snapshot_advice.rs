@@ -31,11 +31,13 @@ pub(super) fn print(advice: &Advice<'_>, removals: &Removals, end: Revision) -> 
     print_wrapped(&format!(
         "\nTo bring back what is missing since just before the last deletion:\n\n    {undo}"
     ))?;
+    let bound = if earlier.iter().any(|deletion| deletion.may_miss_fewer) { "up to " } else { "" };
     match earlier.iter().map(|deletion| deletion.missing).sum::<usize>() {
         0 => Ok(()),
         missing => print_wrapped(&format!(
-            "\nThis command LEAVES OUT {} of earlier deletions. A snapshot does not show where an \
-             accident began: if it began earlier, take --until-revision from that row.",
+            "\nThis command LEAVES OUT {bound}{} of earlier deletions. A snapshot does not show \
+             where an accident began: if it began earlier, take --until-revision from that \
+             row.",
             pluralize(missing, "missing key")
         )),
     }
@@ -64,8 +66,12 @@ fn table(deletions: &[Activity]) -> Vec<String> {
     let shown = rows.chunk_by(|_, next| !starts.contains(&next.revisions.first)).map(joined);
     let head = ["--until-revision", "KEYS", "MISSING", "COMMON PREFIX"].map(str::to_owned);
     let cells = shown.map(|row| {
-        let [keys, missing] = [row.keys, row.missing].map(|count| count.to_string());
-        [revision_before(&row), keys, missing, row.prefix.in_quotes()]
+        [
+            revision_before(&row),
+            row.keys.to_string(),
+            row.describe_missing(),
+            row.prefix.in_quotes(),
+        ]
     });
     terminal::table(&[head].into_iter().chain(cells).collect_vec())
 }

@@ -1,5 +1,7 @@
 //! What the listing and the advice of `history` say differently for an archive and for a snapshot.
 
+use std::path::Path;
+
 use etcd_syncer_archive::read::Reader;
 use etcd_syncer_archive::{SnapshotKey, Target, Timeline};
 use etcd_syncer_base::command_hints::ConfigFile;
@@ -105,7 +107,9 @@ impl HistorySource<'_> {
             Self::Archive { reader, .. } => return args.repeat_in(command, reader, config),
             Self::Snapshot { file, .. } => file,
         };
-        let command = command.option("snapshot", file.path.display());
+        // The path of a pipe means nothing to the next command.
+        let path = if file.path.is_file() { &file.path } else { Path::new("FILE") };
+        let command = command.option("snapshot", path.display());
         match &file.key {
             SnapshotKey::File(keys) => command.option("archive-key-file", keys.path.display()),
             SnapshotKey::NotSet | SnapshotKey::Unusable(_) => command,

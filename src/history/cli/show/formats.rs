@@ -2,15 +2,14 @@
 
 use std::io::{self, BufWriter, Write};
 
-use bytes::Bytes;
-use etcd_syncer_archive::read::{KeyVersion, KeyVersions, PastState};
+use etcd_syncer_archive::read::{PastState, Selection, version_of};
 use etcd_syncer_base::etcd::base64;
 use etcd_syncer_base::etcd::ids::Revision;
 use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_base::text::Escape as _;
 use etcd_syncer_command::console::output::ignore_broken_pipe;
 use etcd_syncer_kubernetes::{ApplyOrder, Category, Decoded, Manifest};
-use itertools::Itertools as _;
+use etcd_syncer_model::pipeline::resolve::KeyMeta;
 
 use crate::PastPosition;
 use crate::cli::value_text;
@@ -35,18 +34,22 @@ impl<'a> Json<'a> {
 }
 
 /// Whatever kubectl cannot or must not apply becomes a comment.
-pub(super) fn print_yaml(past: &PastState, keys: &KeyVersions) -> Result<(), Fatal> {
-    let order = |(key, version): &(&Bytes, &KeyVersion)| {
-        if version.is_kubernetes { ApplyOrder::of(key) } else { ApplyOrder::Other }
-    };
-    print_each(past, keys.iter().sorted_by_key(order), |key, version, value| {
+pub(super) fn print_yaml(
+    past: &PastState,
+    mut keys: Vec<(&[u8], &KeyMeta)>,
+    selection: &Selection,
+) -> Result<(), Fatal> {
+    keys.sort_by_cached_key(|(key, _)| ApplyOrder::of(key));
+    print_each(past, keys, |key, meta, value| {
+        let version = version_of(key, meta, value, selection);
         let heading = format!("# {}\n", key.escaped());
         // kubectl cannot create a Job as finished, so that would run again too.
         if version.category != Category::Data || version.is_kubernetes_resource(key, "jobs") {
             return format!("{heading}#   {LEFT_OUT}\n");
         }
-        let note = Decoded::of(value).and_then(|decoded| decoded.note);
-        if let Some(yaml) = Manifest::of(value).as_ref().and_then(Manifest::to_yaml) {
+        let mut decoded = Decoded::of(value);
+        let note = decoded.as_mut().and_then(|decoded| decoded.note.take());
+        if let Some(yaml) = decoded.and_then(Manifest::of).as_ref().and_then(Manifest::to_yaml) {
             let note = note.map(|note| format!("# {note}\n")).unwrap_or_default();
             return format!("---\n{heading}{note}{yaml}");
         }
@@ -60,22 +63,23 @@ pub(super) fn print_yaml(past: &PastState, keys: &KeyVersions) -> Result<(), Fat
 
 pub(super) fn print_json_lines(
     past: &PastState,
-    keys: &KeyVersions,
+    keys: Vec<(&[u8], &KeyMeta)>,
     at: &PastPosition,
 ) -> Result<(), Fatal> {
-    print_each(past, keys.iter(), |key, version, value| {
-        format!("{}\n", serde_json::json!(Json::new(at, key, version.modified, value)))
+    print_each(past, keys, |key, meta, value| {
+        format!("{}\n", serde_json::json!(Json::new(at, key, meta.modified, value)))
     })
 }
 
-fn print_each<'a>(
+fn print_each(
     past: &PastState,
-    keys: impl Iterator<Item = (&'a Bytes, &'a KeyVersion)>,
-    format: impl Fn(&[u8], &KeyVersion, &[u8]) -> String,
+    keys: Vec<(&[u8], &KeyMeta)>,
+    format: impl Fn(&[u8], &KeyMeta, &[u8]) -> String,
 ) -> Result<(), Fatal> {
-    let mut out = BufWriter::new(io::stdout().lock());
-    for (key, version) in keys {
-        let text = format(key, version, &past.value_of(version)?);
+    let mut out = BufWriter::with_capacity(1 << 16, io::stdout().lock());
+    for read in past.with_values(keys.into_iter()) {
+        let (key, meta, value) = read?;
+        let text = format(key, meta, &value);
         if let Err(error) = out.write_all(text.as_bytes()) {
             return ignore_broken_pipe(Err(error));
         }

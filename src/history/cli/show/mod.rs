@@ -73,7 +73,7 @@ pub fn main(args: &Args) -> Result<Exit, Fatal> {
 }
 
 fn print_selected(args: &Args, selection: &Selection, source: &Source) -> Result<Exit, Fatal> {
-    let keys = source.past.versions(selection)?;
+    let keys = source.past.selected(selection)?;
     let position = source.at.describe();
     if keys.is_empty() {
         let text = message!["no selected key existed {position}", hint = "check the selection"];
@@ -81,14 +81,14 @@ fn print_selected(args: &Args, selection: &Selection, source: &Source) -> Result
             .with_id("nothing-selected"));
     }
     if args.reader.json {
-        formats::print_json_lines(&source.past, &keys, &source.at)?;
+        formats::print_json_lines(&source.past, keys, &source.at)?;
     } else {
         let mut heading = format!("The {} {position}.", pluralize(keys.len(), "selected key"));
-        if keys.keys().any(|key| is_claim(key)) {
+        if keys.iter().any(|(key, _)| is_claim(key)) {
             heading += "\nkubectl cannot bind a claim to its released volume, but `undo` can.";
         }
         print_heading(args, &source.at, &heading).map_err(output_error)?;
-        formats::print_yaml(&source.past, &keys)?;
+        formats::print_yaml(&source.past, keys, selection)?;
     }
     Ok(Exit::Ok)
 }
@@ -118,7 +118,11 @@ fn print_one(args: &Args, key: &[u8], source: &Source) -> Result<Exit, Fatal> {
 async fn read(args: &Args, selection: &Selection) -> Result<Source, Fatal> {
     let target = args.target.target().unwrap_or(Target::Latest);
     if let Some(snapshot) = args.file.source(&args.reader) {
-        let past = while_reading_snapshot(|| snapshot.state_at(target, selection)).await?;
+        let is_wanted = |other: &[u8]| match &args.key {
+            Some(key) => is_similar(other, key),
+            None => selection.may_contain(other),
+        };
+        let past = while_reading_snapshot(|| snapshot.state_at(target, &is_wanted)).await?;
         let at = snapshot.position(past.state.position().revision);
         return Ok(Source { past, at });
     }
@@ -145,12 +149,16 @@ fn print_heading(args: &Args, at: &PastPosition, heading: &str) -> io::Result<()
 fn not_found(key: &[u8], source: &Source) -> Fatal {
     let mut text = message![format!("{} did not exist {}", key.in_quotes(), source.at.describe())];
     let keys = source.past.state.keys().map(|(other, _)| other);
-    let similar = keys.filter(|other| other.starts_with(key) || name(other) == name(key));
+    let similar = keys.filter(|other| is_similar(other, key));
     let similar = similar.take(SIMILAR_KEYS_SHOWN).map(<[u8]>::in_quotes).join(", ");
     if !similar.is_empty() {
         text = text.with_hint(format!("similar keys include {similar}"));
     }
     Fatal::new(Cause::Failed, with_earlier_states(text, source)).with_id("key-not-found")
+}
+
+fn is_similar(other: &[u8], key: &[u8]) -> bool {
+    other.starts_with(key) || name(other) == name(key)
 }
 
 fn with_earlier_states(text: Message, source: &Source) -> Message {

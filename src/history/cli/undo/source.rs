@@ -28,7 +28,8 @@ pub(super) async fn of_snapshot(
 ) -> Result<Reading, Fatal> {
     let mut undo = while_reading_snapshot(|| Undo::of_snapshot(source, selection, extent)).await?;
     if lists_created && undo.has_objects() && !matches!(extent, Extent::Until(Target::Latest)) {
-        let latest = while_reading_snapshot(|| source.state_at(Target::Latest, selection)).await?;
+        let read = || source.state_at(Target::Latest, &|key| selection.may_contain(key));
+        let latest = while_reading_snapshot(read).await?;
         undo.add_created_keys(&latest, selection)?;
     }
     Ok(Reading { undo, reader: None, coverage: None })

@@ -52,7 +52,9 @@ impl Meta {
         let chosen = chosen.ok_or_else(|| {
             BboltError::Meta(message![
                 "no valid meta page: the file is not a bbolt database, or its first pages are \
-                 damaged"
+                 damaged",
+                hint = "if it is a snapshot in another format, decrypt or unpack it, and pass the \
+                        result as a file or a pipe"
             ])
         })?;
         chosen.checked(size)

@@ -1,5 +1,5 @@
-//! Writes a new bbolt database sequentially to any [`Write`] and [`Seek`] output, for seeds and for
-//! snapshots built from the client API.
+//! Writes a new bbolt database sequentially to any [`Write`] and [`Seek`] output, for seeds, bases
+//! and snapshots built from the client API.
 //!
 //! ```text
 //! pages 0 and 1   meta, written last
@@ -52,10 +52,10 @@ impl<W: Write + Seek> BboltWriter<W> {
         Ok(Self { out, next_page: FREELIST_PAGE + 1, buckets: BTreeMap::new() })
     }
 
-    pub fn bucket(&mut self, name: &str) -> BucketWriter<'_, W> {
+    pub fn bucket(&mut self, name: impl AsRef<[u8]>) -> BucketWriter<'_, W> {
         BucketWriter {
             writer: self,
-            name: name.into(),
+            name: name.as_ref().into(),
             flags: 0,
             last_key: Vec::new(),
             levels: vec![PageDraft::default()],

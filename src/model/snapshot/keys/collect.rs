@@ -61,12 +61,8 @@ impl Collector {
         value: ValueAt,
     ) -> Result<(), RecordDecodeError> {
         let row = if at.is_tombstone {
-            if record.key.is_empty() {
-                return Err(RecordDecodeError::Unknown("it is a tombstone without a key"));
-            }
             KeyRow::default()
         } else {
-            record.check_put(at.main)?;
             KeyRow {
                 value: value.offset,
                 value_bytes: value.bytes,

@@ -7,7 +7,7 @@ use etcd_syncer_base::etcd::pb::storagepb;
 use etcd_syncer_base::etcd::wire::WireFields;
 use prost::Message as _;
 
-use super::{RecordDecodeError, bytes, signed};
+use super::{RecordDecodeError, RecordKey, bytes, signed};
 
 /// A `KeyValue` record, with the location of the value in place of the value. A tombstone stores
 /// only the key.
@@ -47,8 +47,16 @@ impl<'a> KeyRecord<'a> {
         Ok(found)
     }
 
-    /// Validates a put against `main`, the revision in the record's bucket key.
-    pub(in crate::snapshot) fn check_put(&self, main: Revision) -> Result<(), RecordDecodeError> {
+    /// Validates the record against its key in the bucket.
+    pub(in crate::snapshot) fn check(&self, at: RecordKey) -> Result<(), RecordDecodeError> {
+        match (at.is_tombstone, self.key) {
+            (true, []) => Err(RecordDecodeError::Unknown("it is a tombstone without a key")),
+            (true, _) => Ok(()),
+            (false, _) => self.check_put(at.main),
+        }
+    }
+
+    fn check_put(&self, main: Revision) -> Result<(), RecordDecodeError> {
         if self.key.is_empty() {
             return Err(RecordDecodeError::Unknown("it is a put without a key"));
         }

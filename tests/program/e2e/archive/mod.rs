@@ -4,6 +4,7 @@
 
 mod added_standby;
 mod azure;
+mod costs;
 mod encryption;
 mod failover;
 mod failover_after_gap;

@@ -62,7 +62,7 @@ async fn compressed_snapshots_pipes_and_padded_logs_are_named_as_such() -> Resul
 
     ensure!(Command::new("mkfifo").arg(&pipe).status()?.success());
     let output = replay_without_effect(&standby, &["--snapshot", path(&pipe)?]).await?;
-    assert_mentions(&output, 21, &["not a regular file"])?;
+    assert_mentions(&output, 21, &["only 0 bytes"])?;
     let output = replay_without_effect(&standby, &["--data-dir", path(&pipe)?]).await?;
     assert_mentions(&output, 1, &["pipe"])?;
 

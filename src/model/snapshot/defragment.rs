@@ -1,0 +1,31 @@
+//! Copies a database without its free pages, as `etcdutl defrag` does. Pure.
+//!
+//! Free pages can be nearly all of a file, and they still contain deleted values.
+
+use std::io::{self, Seek, Write};
+
+use super::bbolt::{BboltWriter, Database, Order, PageSource};
+use super::error::DatabaseError;
+use super::seed::SeedError;
+
+/// Writes every record of every bucket to `out`. The result has no hash.
+pub fn write_defragmented<S: PageSource, W: Write + Seek>(source: S, out: W) -> io::Result<W> {
+    copy(source, out).map_err(|error| match error {
+        SeedError::Read(error) => DatabaseError::into_io(error),
+        SeedError::Write(error) => error,
+    })
+}
+
+fn copy<S: PageSource, W: Write + Seek>(source: S, out: W) -> Result<W, SeedError> {
+    let database = Database::open(source)?;
+    let (mut walker, buckets) = database.buckets()?;
+    let mut writer = BboltWriter::new(out)?;
+    for named in buckets {
+        let mut bucket = writer.bucket(&named.name);
+        walker.walk(named.bucket, Order::Key, |element| {
+            Ok::<_, SeedError>(bucket.put(element.key, element.value)?)
+        })?;
+        bucket.finish()?;
+    }
+    Ok(writer.finish()?)
+}
