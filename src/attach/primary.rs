@@ -378,7 +378,6 @@ fn client(
         session: AuthSession::new(None),
         timeout: RESPONSE_TIMEOUT,
         peer_port: None,
-        has_ordered_writes_off: false,
     })
 }
 

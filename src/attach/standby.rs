@@ -202,8 +202,7 @@ async fn check_limits(
         report.warning("limits", found, None);
     }
     let members = listed.unwrap_or_default();
-    let has_ordered_writes =
-        ordered_writes::check(config, standby, contact, &members, report).await?;
+    let has_ordered_writes = ordered_writes::check(standby, contact, &members, report).await?;
     let limits = limits::of(&members, &standby.endpoints, &standby.session).await;
     let earlier_checks = report.count();
     warn_unreachable("standby", &limits.unreachable, report);

@@ -179,8 +179,6 @@ pub struct ClusterConfig {
     pub connection_flags: ConnectionFlags,
     /// Set for a standby that gets ordered writes.
     pub peer_port: Option<PeerPort>,
-    /// True if the operator has declined ordered writes.
-    pub has_ordered_writes_off: bool,
 }
 
 impl ClusterConfig {
@@ -344,7 +342,6 @@ impl StandbyArgs {
         let mut client = client.check()?;
         client.connection_flags.site = self.standby_site;
         let for_discovery = client.cluster(Role::STANDBY, Duration::ZERO);
-        client.has_ordered_writes_off = self.peers.is_off();
         client.peer_port =
             self.peers.check(for_discovery, &client.connection_flags, self.tls.min_version)?;
         Ok(client)
@@ -469,7 +466,6 @@ impl ClientOptions {
             timeout: self.timeout,
             connection_flags,
             peer_port: None,
-            has_ordered_writes_off: false,
         })
     }
 }

@@ -70,7 +70,7 @@ pub use zookeeper::{EnsembleArgs, ZooKeeperSettings};
 
 use etcd_syncer_base::command_hints::Connections;
 use etcd_syncer_net::tls::{Link, Tls};
-use etcd_syncer_replica::standby::PeerPort;
+use etcd_syncer_replica::standby::{PeerPort, PortChoice};
 
 /// Options of `run`.
 #[derive(Clone, Debug, clap::Args)]
@@ -370,7 +370,8 @@ impl Config {
     pub fn tls_configs(&self) -> Vec<Tls> {
         let clients = self.standby.iter().chain(&self.primary);
         let links = clients.filter_map(|client| client.session.tls());
-        let standby_peers = self.standby_peer_port().and_then(PeerPort::tls);
+        let port = self.standby_peer_port().filter(|port| port.choice() == PortChoice::Configured);
+        let standby_peers = port.and_then(PeerPort::tls);
         let others = [standby_peers, self.source.tls(), self.status_tls.as_ref()];
         links.chain(others.into_iter().flatten()).cloned().collect()
     }

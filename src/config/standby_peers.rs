@@ -7,9 +7,8 @@ use etcd_syncer_base::command_hints::ConnectionFlags;
 use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_net::client::{Cluster, PeerUrls};
 use etcd_syncer_net::tls::{Link, MinVersion, TlsSettings};
-use etcd_syncer_replica::standby::PeerPort;
+use etcd_syncer_replica::standby::{PeerPort, PortChoice};
 
-use super::error::needs;
 use super::tls_options::TlsOptions;
 use super::url::{self, Urls};
 use super::values::{absolute, choice};
@@ -23,9 +22,8 @@ enum OrderedWrites {
 #[derive(Clone, Debug, clap::Args)]
 #[command(next_help_heading = "Standby")]
 pub(super) struct StandbyPeerArgs {
-    /// Peer URLs of all members of the standby, or auto to read them from its member list.
-    /// Recommended: enables ordered writes, which preserve the primary's history at its full write
-    /// rate.
+    /// Peer URLs of all members of the standby for ordered writes, or auto to read them from its
+    /// member list. [default: auto, but without a warning if they are unusable]
     #[arg(
         long,
         env = "ETCD_SYNCER_STANDBY_PEER_URLS",
@@ -35,8 +33,8 @@ pub(super) struct StandbyPeerArgs {
     )]
     standby_peer_urls: Vec<Urls>,
 
-    /// Whether to write through the standby's peer port if its URLs are set, as they are by default
-    /// with sites (auto), or only through the client API (off).
+    /// Whether to write through the standby's peer port if it is usable (auto), or only through the
+    /// client API (off).
     #[arg(
         long,
         env = "ETCD_SYNCER_ORDERED_WRITES",
@@ -70,7 +68,7 @@ pub(super) struct StandbyPeerArgs {
 }
 
 impl StandbyPeerArgs {
-    pub(super) fn is_off(&self) -> bool {
+    fn is_off(&self) -> bool {
         self.ordered_writes == OrderedWrites::Off
     }
 
@@ -101,7 +99,7 @@ impl StandbyPeerArgs {
         options
     }
 
-    /// Validates the options. Returns `None` if no peer URL is set, or ordered writes are off.
+    /// Validates the options. Returns `None` if ordered writes are off, or lack a CA.
     pub(super) fn check(
         self,
         client: Cluster,
@@ -120,22 +118,23 @@ impl StandbyPeerArgs {
             skip_verify: self.standby_peer_insecure_skip_tls_verify,
             min_version,
         };
-        if urls.is_empty() {
-            let needs_urls = |option: &str| needs(option, "--standby-peer-urls");
-            return tls_options.given().map(needs_urls).map_or(Ok(None), Err);
-        }
-        let urls = url::unless_auto("standby-peer-urls", urls)?;
+        let is_default = urls.is_empty() && tls_options.given().is_none();
+        let urls = url::unless_auto("standby-peer-urls", urls)?.filter(|urls| !urls.is_empty());
         // Discovered URLs use TLS if the client URLs do, or if a peer option asks for it.
         let tls_option = tls_options.given().filter(|_| urls.is_none()).map(str::to_owned);
         let mut given = urls.as_ref().unwrap_or(&flags.endpoints).iter();
         let tls_url = given.find(|url| url.starts_with("https:")).or(tls_option.as_ref());
         let tls_options = tls_options.or_files_of(Some(flags), tls_url.is_some());
+        if is_default && tls_url.is_some() && tls_options.trusted_ca.is_none() {
+            return Ok(None);
+        }
         let tls = tls_options.load(tls_url, |settings| TlsSettings {
             revoked: self.standby_peer_crl_file,
             ..settings
         })?;
         let discovered = || PeerUrls::discovered(client, tls.is_some());
         let urls = urls.map_or_else(discovered, PeerUrls::configured);
-        Ok(Some(PeerPort::new(urls, tls)))
+        let choice = if is_default { PortChoice::Default } else { PortChoice::Configured };
+        Ok(Some(PeerPort::new(urls, tls, choice)))
     }
 }

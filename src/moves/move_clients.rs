@@ -18,7 +18,7 @@ use super::context::streams::{Streams, Wanted, with_stream_name};
 use super::preflight::assess::{Promotable, assess};
 use super::preflight::differences::caveats;
 use super::preflight::incoming_streams;
-use super::preflight::pause_and_space::{RewrittenSize, SAMPLE_KEYS, pause_for_order};
+use super::preflight::pause_and_space::{RewrittenSize, SAMPLE_KEYS, pause_for_requests};
 use super::preflight::stranded_clients::{
     check_hook, check_renewals, check_route, check_tokens, check_version,
 };
@@ -353,8 +353,11 @@ async fn check_leased_keys(
         (MoveKind::Failover, Err(why)) => Some(message!["could not check for free space: ", why]),
     };
     let mut puts = puts.into_iter();
-    let rounds = checks.iter().map(|check| check.findings.ordered_txns).sum();
-    let pause = size.pause() + pause_for_order(rounds);
+    let mut pause = size.pause();
+    if kind == MoveKind::Switchover {
+        let findings = new.iter().map(|(_, check)| &check.findings);
+        pause += pause_for_requests(&mut first.standby().await?, findings).await?;
+    }
     for Preflight { forecast, .. } in checks.iter_mut().filter(|check| check.is_new()) {
         let caveat = warning.clone().map(|text| Caveat::new("space", text));
         forecast.caveats.extend(caveat);

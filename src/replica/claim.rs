@@ -254,6 +254,7 @@ impl<S: Standby + Leases> Claimable<S> {
             writer,
             aligner: Aligner::new(standby_revision, options.exact_replay_max),
             keys_behind: KeysBehind::default(),
+            backlog: None,
             compactor: Compactor::new(options.compaction, &checkpoint, standby_revision),
             checkpoint,
             is_halted: false,

@@ -173,6 +173,7 @@ pub struct Replica<S> {
     pipeline: Pipeline,
     aligner: align::aligner::Aligner,
     keys_behind: align::keys_behind::KeysBehind,
+    backlog: Option<follow::backlog::Backlog>,
     compactor: Compactor,
     auth: AuthReconciler,
     auditor: audit::Auditor,

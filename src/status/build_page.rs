@@ -196,7 +196,8 @@ impl Page {
             transport: transport(peer_transport, learner),
             standby_trouble: write_error.cloned(),
             standby_trouble_id: write_error.and_then(id_of),
-            ordered_writes: board.peer_port.as_ref().map(PeerPort::status),
+            ordered_writes: board.peer_port.as_ref().and_then(PeerPort::reported_status),
+            needs_ordered_writes: progress.needs_ordered_writes,
             standby_users: latest(&board.facts.replica.auth).map(UsersPage::from),
             archive: readings.archive.clone(),
             changed_settings: latest(&board.changed_settings),
@@ -224,6 +225,7 @@ impl Page {
     fn add_promotion(&mut self, promotion: &PromotionPage) {
         self.check_every_seconds = None;
         self.ordered_writes = None;
+        self.needs_ordered_writes = false;
         self.promotion = Some(PromotionPage {
             summary: promotion.summarize(),
             warnings: promotion.warn(),

@@ -201,8 +201,14 @@ impl SyncerBuilder {
             .args(["--listen-status", &self.status_address()])
             .args(&self.security)
             .args(&self.args)
+            .env("ETCD_SYNCER_ORDERED_WRITES", if self.has_peer_port() { "auto" } else { "off" })
             .envs(self.envs.iter().map(|(name, value)| (name, value)));
         Process::spawn("etcd-syncer", command, &self.log_file())
+    }
+
+    /// A test covers the client API unless it names the peer port, which would bypass its proxies.
+    fn has_peer_port(&self) -> bool {
+        self.args.iter().any(|arg| arg.as_encoded_bytes().starts_with(b"--standby-peer-"))
     }
 
     /// The `host:port` of the status and metrics endpoints.

@@ -63,6 +63,7 @@ impl Real {
         self.peer_port = Some(PeerPort::new(
             etcd_syncer_net::client::PeerUrls::configured(self.cluster.peer_urls()),
             None,
+            etcd_syncer_replica::standby::PortChoice::Configured,
         ));
         self
     }

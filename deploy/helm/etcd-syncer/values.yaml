@@ -18,7 +18,6 @@ defaults:
 
   # The options of etcd-syncer, as in its configuration file (docs/reference/options.md). `stream` defaults to
   # the stream's name. The chart sets the listen and advertise addresses and the data directory.
-  # Recommended without `sites`: `standby-peer-urls: auto`.
   # For `archive` (docs/reference/stores.md), pass the credentials in `env` or use `serviceAccount`. Without
   # `sites` or `standby-endpoints`, the stream only archives, and a learner needs `instances: 1`.
   config: {}

@@ -1,13 +1,12 @@
-//! The check of `attach` for ordered writes: tests the standby's peer port if it is configured, and
-//! otherwise suggests configuring it.
+//! The check of `attach` for ordered writes: tests the standby's peer port.
 
 use etcd_syncer_base::etcd::member::Member;
 use etcd_syncer_base::etcd::url::canonical;
 use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_base::text::{Message, message, shell_word};
-use etcd_syncer_config::{ClusterConfig, Config};
+use etcd_syncer_config::ClusterConfig;
+use etcd_syncer_replica::Contact;
 use etcd_syncer_replica::standby::PeerPort;
-use etcd_syncer_replica::{Contact, RevisionMode};
 use itertools::Itertools as _;
 
 use crate::checklist::{Checklist, joined};
@@ -21,7 +20,6 @@ const REACH_PEER_PORT: &str = "open the standby's peer port to this host. With T
 /// Reports at most a warning, because the client API is enough. Returns true if ordered writes work
 /// with every leader.
 pub(super) async fn check(
-    config: &Config,
     standby: &ClusterConfig,
     contact: &Contact,
     members: &[Member],
@@ -31,13 +29,6 @@ pub(super) async fn check(
     let advertised: Vec<&String> = voters.filter_map(|voter| voter.peer_urls.first()).collect();
     let option = format!("--standby-peer-urls={}", shell_word(&advertised.iter().join(",")));
     let Some(port) = &standby.peer_port else {
-        let is_whole = config.replica.scope.is_whole();
-        if is_whole
-            && config.replica.revisions == RevisionMode::Same
-            && !standby.has_ordered_writes_off
-        {
-            suggest(report);
-        }
         return Ok(false);
     };
     let unreachable = port.unreachable(contact.cluster).await;
@@ -70,10 +61,4 @@ pub(super) async fn check(
 async fn test(standby: &ClusterConfig, port: &PeerPort) -> Result<Option<Message>, Fatal> {
     standby.open().test_ordered_writes().await?;
     Ok(port.status().fallback)
-}
-
-fn suggest(report: &mut Checklist<'_>) {
-    let found =
-        "off: above about 1,000 writes per second, revisions are merged to keep the lag low";
-    report.warning(WHAT, found, Some("add --standby-peer-urls=auto".into()));
 }

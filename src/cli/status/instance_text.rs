@@ -434,6 +434,13 @@ pub(super) fn warnings(page: &Page) -> Vec<Message> {
             why
         ]);
     }
+    if page.needs_ordered_writes {
+        warnings.push(message![
+            "the standby is behind because its transactions must keep their order, and are sent \
+             one at a time without ordered writes",
+            hint = "open the standby's peer port to this instance, or run it nearer to the standby"
+        ]);
+    }
     for connection in &page.certificates {
         let alarm = connection.alarm.clone();
         warnings.extend(alarm.filter(|alarm| !warnings.contains(alarm)));

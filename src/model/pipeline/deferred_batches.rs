@@ -44,10 +44,10 @@ impl Pipeline {
     /// batch waits if the primary is frozen, as it then changes no key, or if it would give an
     /// aligned standby a revision that the primary does not have.
     pub(super) fn batch_delay(&self) -> Option<Option<Duration>> {
-        let open = self.planner.open();
+        let open = self.open_updates();
         let (first, last) = open.first().zip(open.last())?;
         // `switch` waits for the start and the end of a freeze, so neither may be delayed.
-        if self.flush_requested || self.deferred_update().is_some() || last.frozen != self.frozen {
+        if self.flush_requested || !self.deferred.is_empty() || last.frozen != self.frozen {
             return None;
         }
         if last.frozen.is_some() {
@@ -69,13 +69,13 @@ impl Pipeline {
         (last.position.revision < next && is_small).then_some(time)
     }
 
-    /// True if an aligned standby is merging revisions to catch up, or is ahead, meaning that it
-    /// already has the last revision of the open batch.
+    /// True if an unaligned standby is delayed. Also true if an aligned one is merging revisions to
+    /// catch up, or is ahead, meaning that it already has the last revision of the open batch.
     pub(super) fn must_merge(&self) -> bool {
         let Some(Alignment::Next(next)) = self.alignment else {
-            return self.alignment.is_some();
+            return self.alignment.is_some() || self.is_delayed;
         };
-        let last = self.planner.open().last();
+        let last = self.open_updates().last();
         last.is_some_and(|last| last.position.revision < next)
     }
 
@@ -90,10 +90,17 @@ impl Pipeline {
         self.take_batch()
     }
 
-    /// Like [`Pipeline::poll_revision`], for the batch after `previous`, if that one has ended to
-    /// keep the order of a lock's candidates.
-    pub fn poll_next_candidate(&mut self, previous: &Batch) -> Option<Batch> {
-        if !previous.reorders_a_lock(&self.deferred_update()?.change) {
+    /// True if `previous` has ended to keep the order of a lock's candidates.
+    pub fn has_ended_for_a_lock(&self, previous: &Batch) -> bool {
+        let next = self.deferred_updates().next();
+        next.is_some_and(|next| previous.reorders_a_lock(&next.change, Some(&self.state)))
+    }
+
+    /// Like [`Pipeline::poll_revision`], for the batch after `previous`. An aligned standby may
+    /// need padding between batches, and a shared one a read, so they chain only candidates.
+    pub fn poll_after(&mut self, previous: &Batch) -> Option<Batch> {
+        let chains_any = self.alignment.is_none() && !self.scope.is_shared();
+        if self.deferred.is_empty() || !(chains_any || self.has_ended_for_a_lock(previous)) {
             return None;
         }
         self.fill_for_chain()?;
@@ -104,7 +111,7 @@ impl Pipeline {
     fn fill_for_chain(&mut self) -> Option<Revision> {
         // The next `poll` returns the same error.
         self.fill().ok()?;
-        let open = self.planner.open();
+        let open = self.open_updates();
         let is_plain = open.iter().all(|update| !update.change.has_auth_changes());
         is_plain.then_some(open.last()?.position.revision)
     }

@@ -33,7 +33,7 @@ use etcd_syncer_base::etcd::ids::{MemberId, RaftIndex, Revision};
 use etcd_syncer_base::text::Message;
 
 use plan::{Batch, BatchLimits, HistoryMode, Planner, Update};
-use resolve::{Disagreement, PrimaryState};
+use resolve::{Disagreement, Position, PrimaryState};
 use resolver::Resolver;
 use scope::Scope;
 use version_tracking::VersionTracker;
@@ -75,6 +75,9 @@ pub enum Polled {
 
 /// With more queued entries than this, the stream is considered to be catching up.
 const CATCH_UP_THRESHOLD_ENTRIES: usize = 2_000;
+/// The most updates that are applied to the state early, to find the candidates of locks that
+/// survive a backlog.
+const LOOK_AHEAD_MAX: usize = 20_000;
 
 #[derive(Debug)]
 pub struct Pipeline {
@@ -83,27 +86,27 @@ pub struct Pipeline {
     /// The state after the last dequeued update.
     state: PrimaryState,
     scope: Arc<Scope>,
-    next: Next,
+    /// The updates that follow the open batch, and are already applied to the state.
+    deferred: VecDeque<Deferred>,
     planner: Planner,
     policy: HistoryPolicy,
     /// The last revision to replicate.
     until: Option<Revision>,
     alignment: Option<Alignment>,
+    /// The backlog has existed for too long to write every state of a key.
+    is_delayed: bool,
     /// Flush the open batch even if its entries create no revision.
     flush_requested: bool,
     /// The freeze (by member id) that was in effect on the primary at the end of the last batch.
     frozen: Option<MemberId>,
 }
 
-/// The update that follows the open batch.
-#[derive(Debug, Default)]
-enum Next {
-    #[default]
-    Queued,
-    /// Already applied to the state, but must wait until the open batch is taken.
-    Deferred(Box<Update>),
-    /// Cannot be written. The state may already include the update, and must not be used any more.
-    Refused(PipelineError),
+#[derive(Debug)]
+struct Deferred {
+    /// After an error, the state may already include the update, and must not be used any more.
+    update: Result<Update, PipelineError>,
+    /// The resolver's range of versions at this update.
+    versions: Option<VersionRange>,
 }
 
 impl Pipeline {
@@ -118,12 +121,13 @@ impl Pipeline {
             updates: VecDeque::new(),
             frozen: state.alarms().frozen_by(),
             state,
-            next: Next::Queued,
+            deferred: VecDeque::new(),
             planner: Planner::new(limits, Arc::clone(&scope)),
             scope,
             policy,
             until: None,
             alignment: None,
+            is_delayed: false,
             flush_requested: false,
         }
     }
@@ -147,9 +151,14 @@ impl Pipeline {
         self.resolver.queue.len() + self.updates.len()
     }
 
+    /// The number of entries and updates that follow the open batch.
+    pub fn backlog(&self) -> usize {
+        self.queued() + self.deferred.len()
+    }
+
     /// The number of entries and updates that are not yet part of a returned batch.
     pub fn unwritten(&self) -> usize {
-        self.queued() + self.open_updates().len() + usize::from(self.deferred_update().is_some())
+        self.backlog() + self.open_updates().len()
     }
 
     /// Makes `poll` fail at the first entry that creates a revision above `revision`.
@@ -162,32 +171,34 @@ impl Pipeline {
         self.alignment = alignment;
     }
 
+    /// Makes [`HistoryPolicy::Auto`] treat a short backlog like a long one.
+    pub fn set_delayed(&mut self, is_delayed: bool) {
+        self.is_delayed = is_delayed;
+    }
+
     /// Makes the next `poll` flush the open batch instead of waiting for an entry with a revision.
     pub fn request_flush(&mut self) {
         self.flush_requested = true;
     }
 
     pub fn open_updates(&self) -> &[Update] {
-        self.planner.open()
+        self.planner.open().updates()
     }
 
-    fn deferred_update(&self) -> Option<&Update> {
-        match &self.next {
-            Next::Deferred(update) => Some(update),
-            Next::Queued | Next::Refused(_) => None,
-        }
+    fn deferred_updates(&self) -> impl Iterator<Item = &Update> {
+        self.deferred.iter().map_while(|deferred| deferred.update.as_ref().ok())
     }
 
     /// True if the state includes writes to keys in scope that are not yet part of a returned
     /// batch.
     pub fn has_unbatched_writes(&self) -> bool {
-        let mut all = self.open_updates().iter().chain(self.deferred_update());
+        let mut all = self.open_updates().iter().chain(self.deferred_updates());
         all.any(|update| update.change.has_writes(&self.scope))
     }
 
     /// Like `has_unbatched_writes`, for one key. `key` is the name on the primary.
     pub fn has_unbatched_write_to(&self, key: &[u8]) -> bool {
-        let mut all = self.open_updates().iter().chain(self.deferred_update());
+        let mut all = self.open_updates().iter().chain(self.deferred_updates());
         all.any(|Update { change, .. }| {
             change.puts.contains_key(key) || change.deletes.contains(key)
         })
@@ -195,7 +206,7 @@ impl Pipeline {
 
     /// True if every update that was applied to the state is part of a returned batch.
     pub fn is_fully_batched(&self) -> bool {
-        self.open_updates().is_empty() && self.deferred_update().is_none()
+        self.open_updates().is_empty() && self.deferred_updates().next().is_none()
     }
 
     pub fn push(&mut self, items: impl IntoIterator<Item: Feed>) {
@@ -215,7 +226,7 @@ impl Pipeline {
 
     /// The versions that may have applied the next entry; `None` if the rules are fixed.
     pub fn version_range(&self) -> Option<VersionRange> {
-        self.resolver.version_range()
+        self.deferred.front().map_or_else(|| self.resolver.version_range(), |next| next.versions)
     }
 
     /// The members whose version must be queried.
@@ -280,13 +291,13 @@ impl Pipeline {
         self.resolver.open_bytes = 0;
         let mut batch = self.planner.take()?;
         self.frozen = batch.updates().last().and_then(|last| last.frozen);
-        batch.versions = self.resolver.version_range();
+        batch.versions = self.version_range();
         Some(batch)
     }
 
     /// Fills the open batch until it is full, an entry must wait, or the queue is empty.
     fn fill(&mut self) -> Result<(), PipelineError> {
-        let is_behind = self.queued() > CATCH_UP_THRESHOLD_ENTRIES;
+        let is_behind = self.backlog() > CATCH_UP_THRESHOLD_ENTRIES;
         let (end, merges_leased) = match self.alignment {
             None => (None, is_behind),
             Some(Alignment::Next(next)) => (Some(next), is_behind),
@@ -295,22 +306,12 @@ impl Pipeline {
             Some(Alignment::MergeAll) => (None, true),
         };
         self.planner.align(end, merges_leased);
-        while let Some(update) = self.next_update()? {
-            let index = update.position.index;
-            let revision = update.position.revision;
-            if self.until.is_some_and(|until| until < revision) {
-                return Err(self.refuse(PipelineError::BeyondLastRevision { index, revision }));
-            }
-            let history = match self.policy {
-                // Clients never see the intermediate states of merged revisions.
-                _ if self.alignment == Some(Alignment::MergeAll) => HistoryMode::Last,
-                HistoryPolicy::Auto if is_behind || self.must_merge() => HistoryMode::Last,
-                HistoryPolicy::Keep | HistoryPolicy::Auto => HistoryMode::Keep,
-                HistoryPolicy::Last => HistoryMode::Last,
-            };
-            let pushed = self.planner.push(update, history);
-            if let Some(deferred) = pushed.map_err(|error| self.refuse(error.into()))? {
-                self.next = Next::Deferred(Box::new(deferred));
+        while let Some(Deferred { update, versions }) = self.next_update()? {
+            let outcome = update.and_then(|update| self.plan(update, is_behind, end.is_none()));
+            if let Some(update) = outcome.transpose() {
+                let refusal = update.as_ref().err().cloned();
+                self.deferred.push_front(Deferred { update, versions });
+                refusal.map_or(Ok(()), Err)?;
                 break;
             }
         }
@@ -321,22 +322,59 @@ impl Pipeline {
         Ok(())
     }
 
-    fn next_update(&mut self) -> Result<Option<Update>, PipelineError> {
-        match std::mem::take(&mut self.next) {
-            Next::Deferred(update) => return Ok(Some(*update)),
-            Next::Refused(error) => return Err(self.refuse(error)),
-            Next::Queued => {}
+    /// Adds an update to the open batch, or returns it if the batch must be written first.
+    fn plan(
+        &mut self,
+        update: Update,
+        is_behind: bool,
+        has_no_end: bool,
+    ) -> Result<Option<Update>, PipelineError> {
+        let Position { index, revision, .. } = update.position;
+        if self.until.is_some_and(|until| until < revision) {
+            return Err(PipelineError::BeyondLastRevision { index, revision });
         }
-        let Some(update) = self.updates.pop_front() else {
-            return self.resolver.next(&mut self.state, self.frozen);
+        let history = match self.policy {
+            // Clients never see the intermediate states of merged revisions.
+            _ if self.alignment == Some(Alignment::MergeAll) => HistoryMode::Last,
+            HistoryPolicy::Auto if is_behind || self.must_merge() => HistoryMode::Last,
+            HistoryPolicy::Keep | HistoryPolicy::Auto => HistoryMode::Keep,
+            HistoryPolicy::Last => HistoryMode::Last,
         };
-        let accepted = input::apply_update(&mut self.state, update);
-        accepted.map(Some).map_err(|error| self.refuse(error))
+        let may_look_ahead = has_no_end && history == HistoryMode::Last && self.until.is_none();
+        if may_look_ahead && self.planner.open().reorders_a_lock(&update.change, None) {
+            self.look_ahead();
+        }
+        Ok(self.planner.push(update, history, Some(&self.state))?)
     }
 
-    fn refuse(&mut self, error: PipelineError) -> PipelineError {
-        self.next = Next::Refused(error.clone());
-        error
+    /// Applies the backlog to the state, up to an entry that must wait, fails or changes users.
+    fn look_ahead(&mut self) {
+        let is_plain = |last: &Deferred| {
+            last.update.as_ref().is_ok_and(|update| !update.change.has_auth_changes())
+        };
+        // An entry that fails stays in the resolver's queue, and fails again in its turn.
+        while self.deferred.len() < LOOK_AHEAD_MAX
+            && self.deferred.back().is_none_or(is_plain)
+            && let Ok(Some(next)) = self.apply_next()
+        {
+            self.deferred.push_back(next);
+        }
+    }
+
+    fn next_update(&mut self) -> Result<Option<Deferred>, PipelineError> {
+        match self.deferred.pop_front() {
+            Some(next) => Ok(Some(next)),
+            None => self.apply_next(),
+        }
+    }
+
+    /// Applies the next queued entry or update to the state.
+    fn apply_next(&mut self) -> Result<Option<Deferred>, PipelineError> {
+        let update = match self.updates.pop_front() {
+            Some(update) => Some(input::apply_update(&mut self.state, update)),
+            None => self.resolver.next(&mut self.state, self.frozen)?.map(Ok),
+        };
+        Ok(update.map(|update| Deferred { update, versions: self.resolver.version_range() }))
     }
 }
 

@@ -17,7 +17,7 @@ use crate::pipeline::scope;
 const LIMITS: BatchLimits =
     BatchLimits { batch_ops_max: 100, batch_bytes_max: 1 << 20, txn_ops_max: 128 };
 
-fn settings() -> ResolverSettings {
+pub(super) fn settings() -> ResolverSettings {
     ResolverSettings {
         digest_key: DigestKey::new(&[7; 32]),
         lease_ttl_min: 2,

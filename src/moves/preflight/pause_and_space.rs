@@ -10,8 +10,10 @@ use etcd_syncer_base::text::plural::pluralize;
 use etcd_syncer_base::text::{Message, message};
 use etcd_syncer_model::pipeline::resolve::PrimaryState;
 use etcd_syncer_model::pipeline::scope::Scope;
-use etcd_syncer_replica::standby::Space;
+use etcd_syncer_replica::ClientImpact;
+use etcd_syncer_replica::standby::{EtcdStandby, Failure, Space, Standby as _};
 use indicatif::HumanBytes;
+use tokio::time::Instant;
 
 use crate::context::clusters::Clusters;
 
@@ -25,8 +27,10 @@ const RECORD_BYTES: u64 = 64;
 const PAUSE_MIN: Duration = Duration::from_millis(500);
 const MICROS_PER_KEY: u64 = 90;
 const MICROS_PER_KIB: u64 = 24;
-/// A transaction that waits for the previous one.
-const ROUND_DURATION: Duration = Duration::from_millis(1);
+/// The requests to the standby that wait for each other in any switchover.
+const SERIAL_REQUESTS: u32 = 60;
+/// What a write adds to a round trip, and what it costs in a group of ordered writes.
+const WRITE_DURATION: Duration = Duration::from_millis(1);
 
 /// The largest message that a gRPC client accepts by default.
 const MESSAGE_BYTES_MAX: u64 = 4 << 20;
@@ -121,9 +125,25 @@ impl RewrittenSize {
     }
 }
 
-/// How much longer a switchover pauses writes for this many transactions that keep an order.
-pub(crate) fn pause_for_order(rounds: usize) -> Duration {
-    ROUND_DURATION * u32::try_from(rounds).unwrap_or(u32::MAX)
+/// How much longer a switchover of streams with these findings pauses writes, because of the
+/// distance to the standby.
+pub(crate) async fn pause_for_requests(
+    standby: &mut EtcdStandby,
+    findings: impl Iterator<Item = &ClientImpact> + Clone,
+) -> Result<Duration, Failure> {
+    let lock_txns: usize = findings.clone().map(|impact| impact.lock_txns).sum();
+    let serial_txns: usize = findings.map(|impact| impact.repeated_txns).sum();
+    let mut round_trip = Duration::MAX;
+    // The first request may have to connect, and the second to wait for a busy member.
+    for _ in 0..3 {
+        let began = Instant::now();
+        standby.about().await?;
+        round_trip = round_trip.min(began.elapsed());
+    }
+    let groups = lock_txns.div_ceil(standby.probe_chain_len().await?);
+    let count = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
+    let round_trips = SERIAL_REQUESTS.saturating_add(count(groups + serial_txns));
+    Ok(round_trip * round_trips + WRITE_DURATION * count(lock_txns + serial_txns))
 }
 
 struct SampledKeys {

@@ -1,6 +1,6 @@
 //! Builds chains: consecutive batches that are sent together, each as its own transaction. The
 //! commit path uses them while ordered writes are available, for the revisions of an aligned
-//! standby and for the candidates of a lock.
+//! standby, the states of a busy key and the candidates of a lock.
 //!
 //! ```text
 //! if the checkpoint is unchanged:         write revision 11 and checkpoint 11

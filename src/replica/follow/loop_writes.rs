@@ -9,6 +9,7 @@ use etcd_syncer_model::pipeline::{Alignment, Polled};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use super::backlog::Backlog;
 use crate::align::chain::Chain;
 use crate::progress::status_channels::BatchStats;
 use crate::standby::{Auth, Leases, Standby};
@@ -18,8 +19,7 @@ use crate::{CommitError, FollowEnd, Replica, Written};
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl<S: Standby + Auth + Leases> Replica<S> {
-    /// Writes a batch. Queued revisions that need transactions of their own are chained to it: all
-    /// of them if the batch is the standby's next revision, and otherwise the candidates of locks.
+    /// Writes a batch. Queued entries that need transactions of their own are chained to it.
     pub(crate) async fn write_next(
         &mut self,
         batch: Batch,
@@ -40,10 +40,20 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         {
             chain.push(next);
         }
+        let is_for_lock = |last: &Batch| self.pipeline.has_ended_for_a_lock(last);
+        let is_for_order = is_exact || chain.batches.last().is_some_and(is_for_lock);
+        let can_chain = self.writer.standby().chain_len_max() > 1;
+        self.backlog = (self.pipeline.backlog() > 0).then(|| {
+            let mut backlog = self.backlog.unwrap_or(Backlog::begin(started));
+            backlog.note_write(started);
+            backlog.is_merged_fully |= alignment == Some(Alignment::MergeAll);
+            backlog.is_serial = !can_chain && (backlog.is_serial || is_for_order);
+            backlog
+        });
         let entries = chain.batches.iter().map(|batch| batch.updates().len()).sum();
         self.write(chain.batches, stop).await?;
         // Measure only with a backlog: a write that emptied the queue was not full, and seems slow.
-        if self.pipeline.queued() > 0 {
+        if self.pipeline.backlog() > 0 {
             match alignment {
                 Some(Alignment::Next(_)) => self.aligner.note_exact_write(entries, started),
                 Some(Alignment::Behind | Alignment::FarBehind) => {
@@ -61,7 +71,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
             let next = Revision(last.revision()?.0 + 1);
             self.pipeline.poll_revision(next)
         } else {
-            self.pipeline.poll_next_candidate(last)
+            self.pipeline.poll_after(last)
         }
     }
 

@@ -5,8 +5,8 @@
 //! are small and prompt under low load and large under high load, and no key change waits for a
 //! timer. An aligned standby gets one batch per revision, several of them in a chain.
 //!
-//! [`Replica::run_loop`] is the loop. Its writes are in `follow_write`, and its changes of users in
-//! `follow_auth`.
+//! [`Replica::run_loop`] is the loop. Its writes are in `loop_writes`, and its changes of users in
+//! `apply_auth_changes`.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -24,6 +24,7 @@ use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
+use super::backlog::Backlog;
 use super::loop_writes::shutdown_timeout;
 use crate::align::merge_policy::Decision;
 use crate::align::record_backlog::UNAPPLIED_CHECK_EVERY;
@@ -114,6 +115,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         stop: &CancellationToken,
     ) -> FollowEnd {
         input.apply_rules.mark_changed();
+        self.backlog = None;
         if let Err(end) = self.begin_following(stop).await {
             return end;
         }
@@ -359,8 +361,9 @@ impl<S: Standby + Auth + Leases> Replica<S> {
     async fn next_alignment(&mut self) -> Option<Alignment> {
         let alignment = self.aligner.alignment(&self.checkpoint)?;
         // Also consult the policy while padding is owed, so that it sees the backlog end.
-        let decision = self.decide_merge(self.pipeline.queued()).await;
+        let decision = self.decide_merge(self.pipeline.backlog()).await;
         Some(match (decision, alignment) {
+            _ if self.backlog.is_some_and(|backlog| backlog.is_merged_fully) => Alignment::MergeAll,
             (Decision::MergedFully, _) => Alignment::MergeAll,
             (Decision::Merged, Alignment::Next(_)) => Alignment::Behind,
             _ => alignment,
@@ -371,6 +374,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
     /// version.
     fn poll(&mut self, alignment: Option<Alignment>) -> Result<Polled, pipeline::PipelineError> {
         self.pipeline.align(alignment);
+        self.pipeline.set_delayed(self.backlog.is_some_and(Backlog::is_delayed));
         let polled = self.pipeline.poll();
         self.report_disagreements();
         self.report_v2_writes();

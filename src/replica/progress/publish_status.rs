@@ -2,6 +2,7 @@
 
 use etcd_syncer_model::pipeline::resolve::Cause;
 
+use crate::follow::backlog::Backlog;
 use crate::{BatchStats, Replica, Written};
 
 impl<S> Replica<S> {
@@ -60,7 +61,8 @@ impl<S> Replica<S> {
             view.merged = self.checkpoint.merged();
             view.misaligned_leased_keys = self.aligner.misaligned_leased_keys();
             view.compact_revision = self.checkpoint.compact_revision;
-            view.queued = self.pipeline.queued();
+            view.queued = self.pipeline.backlog();
+            view.needs_ordered_writes = self.backlog.is_some_and(Backlog::needs_ordered_writes);
             view.keys = state.keys().len() - own_keys;
             view.scope_keys = state.counted_keys();
             view.leased_keys = state.leased_keys();

@@ -93,6 +93,8 @@ pub struct ReplicationProgress {
     pub compacted: i64,
     /// Entries that wait to be resolved.
     pub queued: usize,
+    /// The standby is behind because its transactions are sent one at a time.
+    pub needs_ordered_writes: bool,
     /// Live keys of the primary.
     pub keys: usize,
     /// The number of keys in scope in the primary state.

@@ -25,6 +25,7 @@ pub(super) mod revision_scan;
 pub(super) mod seen_revisions;
 pub(super) mod switchover_precheck;
 pub(super) mod users;
+mod write_repairs;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

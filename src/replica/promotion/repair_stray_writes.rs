@@ -7,7 +7,6 @@ use std::path::Path;
 use bytes::Bytes;
 use etcd_syncer_base::etcd::ids::LeaseId;
 use etcd_syncer_model::ledger::checkpoint::PromotionStep;
-use etcd_syncer_model::pipeline::plan::Write;
 use etcd_syncer_net::client::MemberClients;
 use tokio::sync::watch;
 
@@ -111,31 +110,6 @@ impl<S: Standby> Promoting<S> {
             Ok(keys)
         })
         .await
-    }
-
-    /// Commits writes that the primary does not have, in one transaction or else in their order.
-    pub(super) async fn write_repairs(&mut self, writes: Vec<Write>) -> Result<(), WriteError> {
-        if writes.is_empty() {
-            return Ok(());
-        }
-        let mut parts = vec![writes];
-        while let Some(mut part) = parts.pop() {
-            // Mark the revisions as merged: clients of an aligned standby must see neither the
-            // stray writes nor their repair.
-            let next = self.writer.written_at().unwrap_or_default() + 1;
-            let checkpoint = &mut self.record.checkpoint;
-            checkpoint.note_merged(checkpoint.revision, next);
-            match self.write_step(self.record.step, part.clone()).await {
-                Err(WriteError::Refused(Failure::TooLarge(_) | Failure::TooManyOps(_)))
-                    if part.len() > 1 =>
-                {
-                    let second = part.split_off(part.len() / 2);
-                    parts.extend([second, part]);
-                }
-                written => written?,
-            }
-        }
-        Ok(())
     }
 
     /// Declares that other streams are being promoted too, whose writes and compactions are normal.

@@ -80,6 +80,7 @@ impl<S: Standby + Leases> Promoting<S> {
         let names = Vec::from_iter(keys.filter_map(|key| self.scope.to_standby(key)));
         let mut values = self.read_by_name(&names).await?;
         let mut writes = Vec::new();
+        let mut transactions = Vec::new();
         for part in rounds.iter().flat_map(|round| round.chunks(KEYS_AT_ONCE)) {
             let mut creations = Vec::new();
             let names = part.iter().filter_map(|key| self.scope.to_standby(key));
@@ -89,9 +90,10 @@ impl<S: Standby + Leases> Promoting<S> {
                 writes.push(Write::Delete(KeyRange::single(&key)));
                 creations.extend(self.creation(key, value));
             }
-            self.write_repairs(std::mem::replace(&mut writes, creations)).await?;
+            transactions.push(std::mem::replace(&mut writes, creations));
         }
-        self.write_repairs(writes).await
+        transactions.push(writes);
+        self.write_repairs_in_order(&transactions).await
     }
 }
 

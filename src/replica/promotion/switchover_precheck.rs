@@ -34,8 +34,10 @@ pub struct ClientImpact {
     /// The keys that are put again, or that have another create revision or version.
     pub merged_keys: u64,
     pub differences: KeyDifferences,
-    /// The transactions with which the promotion would keep the order of locks and other keys.
-    pub ordered_txns: usize,
+    /// The transactions with which the promotion would restore the order of locks.
+    pub lock_txns: usize,
+    /// Those with which it would put other keys again in their order.
+    pub repeated_txns: usize,
     /// Users whose passwords could not be replicated.
     pub locked_out: BTreeSet<String>,
 }
@@ -63,14 +65,14 @@ pub async fn client_impact(
         Rewrite::InOrder => diff.ordered_puts.len(),
         Rewrite::InBulk => in_rounds(&diff.ordered_puts, |key| queue_of(key)).len(),
     };
-    let ordered_txns = locks.misplaced.len() + repeated_txns;
     Ok(ClientImpact {
         misaligned_leased_keys: is_aligned.then(|| locks.lost_with(diff.misaligned_leased_keys)),
         is_merged: is_aligned && is_merged,
         rewritten_keys: [diff.bulk_puts, diff.ordered_puts].concat(),
         merged_keys: diff.merged_keys,
         differences: diff.differences,
-        ordered_txns,
+        lock_txns: locks.misplaced.len(),
+        repeated_txns,
         locked_out,
     })
 }

@@ -29,7 +29,7 @@ pub use lease_ids::{lock_lease_id, unfreeze_lease_id};
 pub use leases::Leases;
 pub use member_metric::member_metrics;
 pub use ordered::{
-    GROUP_BYTES_MAX, OVERSIZED_BYTES_MAX, OrderedStatus, OversizedProposal, PeerPort,
+    GROUP_BYTES_MAX, OVERSIZED_BYTES_MAX, OrderedStatus, OversizedProposal, PeerPort, PortChoice,
 };
 pub use pages::{Pages, read_all_revisions};
 pub use space::Space;

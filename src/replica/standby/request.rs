@@ -90,13 +90,13 @@ pub(super) struct Conditional {
     pub(super) modified: Option<i64>,
 }
 
-/// The request for `transaction`, with `ops` instead of its writes.
-pub(super) fn conditional_txn(
-    transaction: &Transaction,
+/// The request with `ops` in place of its `writes`, which follow the write of the record.
+pub(super) fn with_conditions(
+    mut request: TxnRequest,
+    writes: &[Nested<Write>],
     ops: &[Nested<Conditional>],
 ) -> TxnRequest {
-    let bare = Transaction { writes: Vec::new(), links: Vec::new(), ..transaction.clone() };
-    let mut request = txn(&bare, &[]);
+    request.success.drain(1..=writes.len());
     request.success.extend(ops.iter().map(conditional));
     request
 }

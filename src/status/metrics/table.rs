@@ -211,7 +211,11 @@ pub(crate) const CLUSTERS: &[Family] = &[
         "Last merged revision, 0 for none. A promotion compacts the standby past it.",
         Path("/revision/merged/1"),
     ),
-    metric("ordered_writes_enabled", "1 if --standby-peer-urls is set.", Path("/ordered_writes")),
+    metric(
+        "ordered_writes_enabled",
+        "1 if ordered writes work, or --standby-peer-urls is set.",
+        Path("/ordered_writes"),
+    ),
     metric(
         "ordered_writes_fallback",
         "1 while ordered writes fail, and the standby's client API is used instead.",

@@ -119,8 +119,11 @@ pub struct Page {
     pub standby_trouble: Option<Message>,
     /// The stable identifier of `standby_trouble`.
     pub standby_trouble_id: Option<String>,
-    /// `None` without `--standby-peer-urls`.
+    /// `None` if ordered writes are off, or unusable without `--standby-peer-urls`.
     pub ordered_writes: Option<OrderedStatus>,
+    /// True if the standby is behind because it gets no ordered writes.
+    #[serde(default)]
+    pub needs_ordered_writes: bool,
     /// Users and roles of the standby, once the primary has any.
     pub standby_users: Option<UsersPage>,
     /// `None` without `--archive`.

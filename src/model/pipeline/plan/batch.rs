@@ -10,7 +10,7 @@ use etcd_syncer_base::etcd::range::KeyRange;
 use super::new_candidates::NewCandidates;
 use super::{Size, Update, UpdateOrigin, Write};
 use crate::pipeline::VersionRange;
-use crate::pipeline::resolve::{Change, Value};
+use crate::pipeline::resolve::{Change, PrimaryState, Value};
 use crate::pipeline::scope::Scope;
 
 #[derive(Clone, Debug)]
@@ -49,7 +49,7 @@ impl Batch {
         let mut batches: Vec<Self> = Vec::new();
         for update in updates {
             match batches.last_mut() {
-                Some(last) if !last.reorders_a_lock(&update.change) => last.add(update),
+                Some(last) if !last.reorders_a_lock(&update.change, None) => last.add(update),
                 Some(_) | None => batches.push(Self::new(scope, [update])),
             }
         }
@@ -98,9 +98,14 @@ impl Batch {
         recreated.chain(deleted).any(|key| self.scope.contains(key))
     }
 
-    /// True if merging `later` would change the order of a lock's candidates in the standby.
-    pub(in crate::pipeline) fn reorders_a_lock(&self, later: &Change) -> bool {
-        self.new_candidates.conflict_with(&self.change, later, &self.scope)
+    /// True if merging `later` would change the order of a lock's candidates in the standby. Those
+    /// that no longer exist in `latest` are ignored.
+    pub(in crate::pipeline) fn reorders_a_lock(
+        &self,
+        later: &Change,
+        latest: Option<&PrimaryState>,
+    ) -> bool {
+        self.new_candidates.conflict_with(&self.change, later, &self.scope, latest)
     }
 
     /// The revision at which an aligned standby must write the batch, if that matters. For log

@@ -50,9 +50,6 @@ impl Batch {
         let Some(last) = self.revision() else {
             return false;
         };
-        if self.reorders_a_lock(change) {
-            return true;
-        }
         // This also applies to a revision without a net effect.
         if let Some(end) = end.filter(|_| revision > last) {
             // A standby that is ahead has already passed the needed revision, and only realigns by

@@ -11,6 +11,7 @@ use proptest::test_runner::RngSeed;
 
 use super::*;
 use crate::pipeline::resolve::{Change, Digest, KeyMeta, Position, Row, Value};
+use crate::pipeline::tests::settings;
 
 /// The create revision of each key.
 type Created = BTreeMap<Bytes, i64>;
@@ -121,8 +122,7 @@ impl Clusters {
         update
     }
 
-    /// A failover can follow any transaction, so each must leave the primary's order.
-    fn commit(&mut self, batch: &Batch) {
+    fn apply(&mut self, batch: &Batch) {
         self.transactions += 1;
         for write in batch.writes() {
             match write {
@@ -130,6 +130,11 @@ impl Clusters {
                 Write::Delete(range) => self.standby.retain(|key, _| !range.contains(key)),
             }
         }
+    }
+
+    /// Requires that the transaction leaves the primary's order.
+    fn commit(&mut self, batch: &Batch) {
+        self.apply(batch);
         let replicated = usize::try_from(batch.revision().unwrap().0).unwrap();
         assert_eq!(queues(&self.standby), queues(&self.primary[replicated - 1]));
     }
@@ -168,15 +173,38 @@ proptest! {
             let next = clusters.append(step);
             let end = batching.reach.map(|reach| next.position.revision.0.saturating_add(reach));
             planner.align(end.map(Revision), batching.merges_leased);
-            if let Some(returned) = planner.push(next, batching.history).unwrap() {
+            if let Some(returned) = planner.push(next, batching.history, None).unwrap() {
                 clusters.flush(&mut planner, batching.splits);
-                prop_assert!(planner.push(returned, batching.history).unwrap().is_none());
+                prop_assert!(planner.push(returned, batching.history, None).unwrap().is_none());
             }
             if batching.flushes {
                 clusters.flush(&mut planner, batching.splits);
             }
         }
         clusters.flush(&mut planner, false);
+    }
+
+    #[test]
+    fn a_backlog_takes_one_transaction_for_each_surviving_candidate(
+        backlogs in prop::collection::vec(prop::collection::vec(step(), 1..60), 1..4),
+    ) {
+        let mut clusters = Clusters::default();
+        let mut state = PrimaryState::new(settings(), Position::START);
+        let mut planner = planner(100);
+        for steps in backlogs {
+            let updates = Vec::from_iter(steps.into_iter().map(|step| clusters.append(step)));
+            updates.iter().for_each(|update| state.apply(&update.change));
+            let before = clusters.transactions;
+            for mut next in updates {
+                let latest = Some(&state);
+                while let Some(back) = planner.push(next, HistoryMode::Last, latest).unwrap() {
+                    clusters.apply(&planner.take().unwrap());
+                    next = back;
+                }
+            }
+            clusters.flush(&mut planner, false);
+            prop_assert!(clusters.transactions - before <= state.keys().len() as i64 + 1);
+        }
     }
 
     #[test]

@@ -34,6 +34,7 @@ use std::sync::Arc;
 use etcd_syncer_base::etcd::ids::{RaftIndex, Revision};
 use etcd_syncer_base::text::{Message, ToMessage, message};
 
+use crate::pipeline::resolve::PrimaryState;
 use crate::pipeline::scope::Scope;
 
 /// A revision that does not fit in any transaction on the standby.
@@ -92,16 +93,19 @@ impl Planner {
     }
 
     /// Adds the next update to the open batch, or returns it if the batch must be written first.
+    /// `latest` is the primary's state after this update or a later one, if it is known.
     pub fn push(
         &mut self,
         update: Update,
         history: HistoryMode,
+        latest: Option<&PrimaryState>,
     ) -> Result<Option<Update>, TooLarge> {
         let ops = update.change.writes(&self.scope).count();
         // A revision with only deletes does not have to fit in one transaction.
         let fits = ops <= self.capacity || !update.change.has_puts(&self.scope);
-        let must_end = self.open.must_end_before(&update, &self.limits, self.end, history);
-        if must_end || !fits && !self.open().is_empty() {
+        let must_end = self.open.reorders_a_lock(&update.change, latest)
+            || self.open.must_end_before(&update, &self.limits, self.end, history);
+        if must_end || !fits && !self.open.updates().is_empty() {
             return Ok(Some(update));
         }
         if !fits {
@@ -116,8 +120,8 @@ impl Planner {
         Ok(None)
     }
 
-    pub fn open(&self) -> &[Update] {
-        self.open.updates()
+    pub fn open(&self) -> &Batch {
+        &self.open
     }
 
     /// Takes the open batch, or returns `None` if it is empty.

@@ -62,7 +62,7 @@ fn update(index: u64, puts: Vec<Put>, deletes: Vec<KeyRange>) -> Update {
 }
 
 fn push(planner: &mut Planner, update: Update, history: HistoryMode) -> bool {
-    planner.push(update, history).unwrap().is_none()
+    planner.push(update, history, None).unwrap().is_none()
 }
 
 fn writes(planner: &mut Planner) -> Vec<Write> {
@@ -99,7 +99,7 @@ fn ends(end: i64, merges_leased: bool, log: &[&str]) -> Vec<u64> {
             "0" => update(index, vec![], vec![]),
             _ => update(index, vec![put(name, "")], vec![]),
         };
-        if let Some(back) = planner.push(update, HistoryMode::Last).unwrap() {
+        if let Some(back) = planner.push(update, HistoryMode::Last, None).unwrap() {
             ends.extend(
                 planner.take().and_then(|batch| Some(batch.updates().last()?.position.index.0)),
             );
@@ -237,10 +237,10 @@ fn oversized_revision_error_mentions_max_txn_ops() {
     let puts = (0..20).map(|n| put(&n.to_string(), "v")).collect();
     let mut planner = Planner::new(limits, Arc::default());
     assert!(push(&mut planner, update(6, vec![], vec![]), HistoryMode::Last));
-    let back = planner.push(update(7, puts, vec![]), HistoryMode::Last);
+    let back = planner.push(update(7, puts, vec![]), HistoryMode::Last, None);
     let back = back.unwrap().expect("what waits goes first");
     assert_eq!(planner.take().unwrap().updates().len(), 1);
-    let error = planner.push(back, HistoryMode::Last).unwrap_err();
+    let error = planner.push(back, HistoryMode::Last, None).unwrap_err();
     assert_eq!((error.index, error.ops, error.capacity), (RaftIndex(7), 20, capacity(list_max(3))));
     assert!(error.to_string().contains("--max-txn-ops"));
 }
@@ -336,9 +336,9 @@ let mut standby = strangers.clone();
         for (index, step) in (1..).zip(steps) {
             let next = effect(&expected, index, step);
             apply(&mut expected, &Batch::new(&Arc::default(), [next.clone()]));
-            if let Some(back) = planner.push(next, history).unwrap() {
+            if let Some(back) = planner.push(next, history, None).unwrap() {
                 flush(&mut planner);
-                prop_assert!(planner.push(back, history).unwrap().is_none());
+                prop_assert!(planner.push(back, history, None).unwrap().is_none());
             }
 let bound = planner.open.size();
 let exact = planner.open.change().size(&scope);

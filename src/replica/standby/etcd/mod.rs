@@ -20,10 +20,10 @@ use etcd_syncer_base::text::message;
 use etcd_syncer_model::pipeline::plan::{enough_txn_ops, list_max, nest};
 use etcd_syncer_model::pipeline::scope::Scope;
 use etcd_syncer_net::client::Cluster;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, try_join_all};
 
 use super::ordered::{GROUP_LEN_MAX, OrderedWriter, OversizedProposal, PeerPort};
-use super::shared::{Adoption, Copies};
+use super::shared::{self, Adoption, Copies};
 use super::{
     ClusterHeader, Failure, GrantedLease, KeyRevisions, KeyValue, Leases, Standby, StoredValue,
     Transaction, TxnOutcome, request,
@@ -47,6 +47,8 @@ pub struct EtcdStandby {
 
 /// The upper bound of the probe for `--max-txn-ops`.
 const TXN_OPS_PROBED_MAX: usize = 4096;
+/// Each transaction on shared keys needs a read, and those of a chain run at once.
+const SHARED_CHAIN_LEN_MAX: usize = 32;
 
 impl EtcdStandby {
     pub fn new(cluster: Cluster) -> Self {
@@ -92,32 +94,55 @@ impl EtcdStandby {
         }
     }
 
-    async fn request(&mut self, transaction: &Transaction) -> Result<TxnRequest, Failure> {
-        let Some(copies) = self.copies.clone() else {
-            return Ok(request::txn(transaction, self.scope.standby_ranges()));
-        };
-        if !transaction.links.is_empty() {
-            return Err(Failure::TooManyOps(
-                "chained transactions are not supported on shared keys".into(),
-            ));
+    /// Tests the peer port now, so that no write has to wait for it. Returns how many transactions
+    /// one round trip can carry.
+    pub async fn probe_chain_len(&mut self) -> Result<usize, Failure> {
+        let cluster = self.about().await?.cluster;
+        if let Some(port) = self.ordered.port() {
+            port.probe(cluster).await;
         }
+        Ok(self.chain_len_max())
+    }
+
+    /// The requests for a transaction and its links. On shared keys, they end before a link whose
+    /// conditions would depend on an earlier one.
+    async fn requests(
+        &mut self,
+        transaction: &Transaction,
+    ) -> Result<(TxnRequest, Vec<TxnRequest>), Failure> {
+        let links_max = self.chain_len_max() - 1;
+        let Some(copies) = self.copies.clone() else {
+            let first = request::txn(transaction, self.scope.standby_ranges());
+            return Ok((first, request::links(transaction).take(links_max).collect()));
+        };
         let limit = match self.txn_ops_max {
             Some(limit) => limit,
             None => self.txn_ops_max().await?,
         };
         self.txn_ops_max = Some(limit);
-        let ops = copies.operations(&self.cluster, &transaction.writes, self.adoption).await?;
-        let count = ops.len();
+        let links = transaction.links.iter().take(links_max).map(|link| &link.writes);
+        let independent = shared::independent(std::iter::once(&transaction.writes).chain(links));
+        let reads = independent
+            .into_iter()
+            .map(|each| copies.operations(&self.cluster, each, self.adoption));
+        let mut operations = try_join_all(reads).await?.into_iter();
         // The operations include the ledger's records, so the slots reserved for those are free for
         // the per-key conditions.
-        let ops = nest(ops, list_max(limit)).ok_or_else(|| {
+        let first = operations.next().unwrap_or_default();
+        let count = first.len();
+        let first = nest(first, list_max(limit)).ok_or_else(|| {
             let enough = enough_txn_ops(count);
             Failure::TooManyOps(message![
                 "{count}",
                 hint = "set --max-txn-ops={enough} on the standby"
             ])
         })?;
-        Ok(request::conditional_txn(transaction, &ops))
+        let later = operations.map_while(|each| nest(each, list_max(limit)));
+        let links = request::links(transaction).zip(&transaction.links).zip(later);
+        let links =
+            links.map(|((txn, link), ops)| request::with_conditions(txn, &link.writes, &ops));
+        let txn = request::txn(transaction, &[]);
+        Ok((request::with_conditions(txn, &transaction.writes, &first), links.collect()))
     }
 
     fn keys(&self) -> KeyReader<'_> {
@@ -163,15 +188,17 @@ impl Standby for EtcdStandby {
     }
 
     fn chain_len_max(&self) -> usize {
-        // The conditions on shared keys are read before each transaction.
-        if self.ordered.is_available() && self.copies.is_none() { GROUP_LEN_MAX } else { 1 }
+        match (self.ordered.is_available(), &self.copies) {
+            (false, _) => 1,
+            (true, Some(_)) => SHARED_CHAIN_LEN_MAX,
+            (true, None) => GROUP_LEN_MAX,
+        }
     }
 
     async fn write(&mut self, transaction: &Transaction) -> Result<TxnOutcome, Failure> {
-        let first = self.request(transaction).await?;
+        let (first, links) = self.requests(transaction).await?;
         self.enough_bytes = request::enough_bytes(&first);
-        let links = request::links(transaction);
-        let sent = self.ordered.send(&self.cluster, first, links).await?;
+        let sent = self.ordered.send(&self.cluster, first, links.into_iter()).await?;
         let count = sent.proposed + 1;
         let revision = sent.revision()?;
         self.ordered.confirm(&sent, sent.response.succeeded);
@@ -190,7 +217,7 @@ impl Standby for EtcdStandby {
         let Some(port) = self.ordered.port().cloned() else {
             return Ok(OversizedProposal::Impossible);
         };
-        let txn = self.request(refused).await?;
+        let (txn, _) = self.requests(refused).await?;
         Box::pin(port.propose_oversized(&self.cluster, txn, &refused.checkpoint_key)).await
     }
 

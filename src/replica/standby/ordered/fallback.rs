@@ -19,14 +19,26 @@ use super::leader::{Leader, LeaderError, LeaderStatus, Member, read_login};
 
 const FIRST_RETRY: Duration = Duration::from_millis(100);
 const LONGEST_RETRY: Duration = Duration::from_secs(5);
+/// The longest wait for a port that is not configured. Such a port may stay closed, and each
+/// attempt adds to the members' logs.
+const LONGEST_DEFAULT_RETRY: Duration = Duration::from_secs(300);
 
 #[derive(Clone, Debug)]
 pub struct PeerPort(Arc<Shared>);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PortChoice {
+    /// The operator expects ordered writes, so a fallback is a warning.
+    Configured,
+    /// The port is used if it works.
+    Default,
+}
 
 #[derive(Debug)]
 struct Shared {
     urls: PeerUrls,
     tls: Option<Tls>,
+    choice: PortChoice,
     state: Mutex<State>,
 }
 
@@ -51,14 +63,18 @@ pub struct OrderedStatus {
 }
 
 impl PeerPort {
-    pub fn new(urls: PeerUrls, tls: Option<Tls>) -> Self {
+    pub fn new(urls: PeerUrls, tls: Option<Tls>, choice: PortChoice) -> Self {
+        let longest_retry = match choice {
+            PortChoice::Configured => LONGEST_RETRY,
+            PortChoice::Default => LONGEST_DEFAULT_RETRY,
+        };
         let state = Mutex::new(State {
             status: OrderedStatus::default(),
             cluster: None,
             is_retrying: false,
-            backoff: Backoff::new(FIRST_RETRY, LONGEST_RETRY),
+            backoff: Backoff::new(FIRST_RETRY, longest_retry),
         });
-        Self(Arc::new(Shared { urls, tls, state }))
+        Self(Arc::new(Shared { urls, tls, choice, state }))
     }
 
     pub fn urls(&self) -> &PeerUrls {
@@ -69,8 +85,18 @@ impl PeerPort {
         self.0.tls.as_ref()
     }
 
+    pub fn choice(&self) -> PortChoice {
+        self.0.choice
+    }
+
     pub fn status(&self) -> OrderedStatus {
         self.state().status.clone()
+    }
+
+    /// The status, unless the port is unusable and not configured.
+    pub fn reported_status(&self) -> Option<OrderedStatus> {
+        let is_configured = self.0.choice == PortChoice::Configured;
+        Some(self.status()).filter(|status| is_configured || status.fallback.is_none())
     }
 
     /// Finds the leader without writing, so that a wrong URL or certificate is reported before the
@@ -119,11 +145,17 @@ impl PeerPort {
         let mut state = self.state();
         if state.status.fallback.replace(error.to_message()).is_none() {
             state.status.fallbacks += 1;
-            tracing::warn!(
-                event = "ordered-writes-fallback",
-                reason = %error,
-                "ordered writes failed: falling back to the standby's client API, and retrying"
-            );
+            match self.0.choice {
+                PortChoice::Configured => tracing::warn!(
+                    event = "ordered-writes-fallback",
+                    reason = %error,
+                    "ordered writes failed: falling back to the standby's client API, and retrying"
+                ),
+                PortChoice::Default => tracing::info!(
+                    reason = %error,
+                    "the standby's peer port is unusable, so all writes use the client API"
+                ),
+            }
         }
         if !std::mem::replace(&mut state.is_retrying, true) {
             let was_unreachable = matches!(error, LeaderError::NotFound(_));

@@ -22,7 +22,7 @@ mod proposal;
 mod send_group;
 mod validation;
 
-pub use fallback::{OrderedStatus, PeerPort};
+pub use fallback::{OrderedStatus, PeerPort, PortChoice};
 pub use oversized::{OVERSIZED_BYTES_MAX, OversizedProposal};
 pub use send_group::GROUP_BYTES_MAX;
 pub(super) use send_group::{GROUP_LEN_MAX, OrderedWriter, Sent};

@@ -27,6 +27,8 @@ pub(crate) use read::read_mark;
 pub use read::{Detail, OwnedKey, Pairs, first_key, more_stream_names, stream_names};
 
 use etcd_syncer_base::etcd::pager::Landmarks;
+use etcd_syncer_base::etcd::range::KeyRange;
+use etcd_syncer_base::etcd::range_set::RangeSet;
 use etcd_syncer_model::pipeline::plan::{Nested, Put, Write};
 use etcd_syncer_model::pipeline::resolve::Value;
 use etcd_syncer_net::client::{Cluster, Failure};
@@ -89,6 +91,25 @@ impl Copies {
             Ok(ops)
         })
     }
+}
+
+/// The first transactions of a chain, up to one that writes a public key of an earlier one. The
+/// conditions of these can all be read beforehand.
+pub(super) fn independent<'a>(
+    chain: impl Iterator<Item = &'a Vec<Nested<Write>>>,
+) -> Vec<&'a Vec<Nested<Write>>> {
+    let mut written = RangeSet::default();
+    let is_independent = |writes: &&Vec<Nested<Write>>| {
+        let public = flattened(writes).into_iter().filter(|write| !is_reserved(write.first_key()));
+        let ranges = Vec::from_iter(public.map(|write| match write {
+            Write::Put(put) => KeyRange::single(&put.key),
+            Write::Delete(range) => range.clone(),
+        }));
+        let overlaps = ranges.iter().any(|range| written.overlaps(range));
+        ranges.into_iter().for_each(|range| written.insert(range));
+        !overlaps
+    };
+    chain.take_while(is_independent).collect()
 }
 
 fn select(puts: &[&Put], pairs: &Pairs, is_wanted: impl Fn(&Put, Ownership) -> bool) -> Vec<Bytes> {

@@ -2,6 +2,7 @@
 
 pub(crate) mod aligned;
 mod backlog;
+mod busy_keys;
 pub(crate) mod differential;
 mod in_sync;
 mod large_databases;

@@ -534,13 +534,13 @@ async fn suggested_max_request_bytes_fits_the_largest_requests() -> Result<()> {
 }
 
 #[tokio::test]
-async fn ordered_writes_are_suggested_and_tested() -> Result<()> {
+async fn ordered_writes_are_the_default_and_are_tested() -> Result<()> {
     let (primary, mut standby) = clusters(single_member(), single_member().members(3)).await?;
     let directory = tempfile::tempdir()?;
     let urls = standby.peer_urls();
     let before = revision(&standby).await?;
     for (case, outcome, fact) in [
-        ("unset", "warning", ""),
+        ("unset", "ok", ""),
         ("all members", "ok", ""),
         ("auto", "ok", ""),
         ("a follower", "warning", "--standby-peer-urls"),
@@ -563,13 +563,7 @@ async fn ordered_writes_are_suggested_and_tested() -> Result<()> {
             let found = check["found"].to_string();
             let remedy = check["remedy"].to_string();
             ensure!(has_passed && check["outcome"] == outcome && found.contains(fact), "{check}");
-            ensure!(
-                match case {
-                    "unset" => remedy.contains("--standby-peer-urls=auto"),
-                    _ => outcome == "ok" || urls.iter().all(|url| remedy.contains(url)),
-                },
-                "{check}"
-            );
+            ensure!(outcome == "ok" || urls.iter().all(|url| remedy.contains(url)), "{check}");
             Ok(())
         });
         Box::pin(checked).await?;

@@ -1,0 +1,39 @@
+//! The state of a backlog that has outlasted a write. Pure.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+/// How long the backlog of an unaligned standby may last before intermediate states are skipped.
+const EVERY_STATE_FOR: Duration = Duration::from_millis(500);
+/// Longer than the automatic limit on exact replay, after which merging ends a backlog.
+const REPORTED_AFTER: Duration = Duration::from_secs(3);
+
+/// Exists from a write that leaves received entries behind, until one that leaves none.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Backlog {
+    since: Instant,
+    age: Duration,
+    /// A slower way must not finish such a backlog, whose entries have already waited too long.
+    pub(super) is_merged_fully: bool,
+    /// Transactions that ordered writes would have grouped were sent one at a time.
+    pub(super) is_serial: bool,
+}
+
+impl Backlog {
+    pub(super) fn begin(now: Instant) -> Self {
+        Self { since: now, age: Duration::ZERO, is_merged_fully: false, is_serial: false }
+    }
+
+    pub(super) fn note_write(&mut self, now: Instant) {
+        self.age = now - self.since;
+    }
+
+    pub(super) fn is_delayed(self) -> bool {
+        self.age > EVERY_STATE_FOR
+    }
+
+    pub(crate) fn needs_ordered_writes(self) -> bool {
+        self.is_serial && self.age > REPORTED_AFTER
+    }
+}
