@@ -5,8 +5,10 @@ use std::path::PathBuf;
 use clap::{Parser, ValueEnum};
 
 use crate::follow::Load;
+use crate::lag::Standby;
 use crate::large::Shape;
 use crate::tool::Kind;
+use crate::traffic::Traffic;
 
 /// Compares the modes of etcd-syncer with etcdctl make-mirror on this machine.
 #[derive(Debug, Parser)]
@@ -18,8 +20,8 @@ pub(crate) struct Args {
     #[arg(
         long,
         value_delimiter = ',',
-        default_value = "copy,follow,recover,large,restore,restore-day,archive-costs,\
-                         archive-age,undo,feed-change,lease-turnover,registrations,moves"
+        default_value = "copy,follow,lag,recover,large,restore,restore-day,archive-costs,\
+                         archive-age,undo,reading,feed-change,lease-turnover,registrations,moves"
     )]
     pub(crate) parts: Vec<Part>,
     #[arg(long, value_delimiter = ',', default_value = "full,paced,light")]
@@ -30,6 +32,20 @@ pub(crate) struct Args {
         default_value = "ordered,archive,any,client-api,watch,mirror"
     )]
     pub(crate) modes: Vec<Kind>,
+    /// The set-ups of the part `lag`.
+    #[arg(
+        long,
+        value_delimiter = ',',
+        default_value = "seeded,empty,filtered,shared,watch,mirror"
+    )]
+    pub(crate) standbys: Vec<Standby>,
+    /// The loads of the part `lag`.
+    #[arg(
+        long,
+        value_delimiter = ',',
+        default_value = "new-keys,hot-key,busy-lock,registrations,kubernetes"
+    )]
+    pub(crate) traffic: Vec<Traffic>,
     /// The databases of the part `large`, which needs 12 GB of memory and 10 GB of disk.
     #[arg(long, value_delimiter = ',', default_value = "few,many,kubernetes")]
     pub(crate) shapes: Vec<Shape>,
@@ -54,7 +70,7 @@ pub(crate) struct Args {
     /// The absolute path of Gardener's etcdbrctl, for the part `restore`.
     #[arg(long, value_name = "FILE")]
     pub(crate) etcdbrctl: Option<PathBuf>,
-    /// The absolute path of another etcd-syncer, for `follow`, `registrations`, `moves`,
+    /// The absolute path of another etcd-syncer, for `follow`, `lag`, `registrations`, `moves`,
     /// `restore`, `restore-day`, `archive-costs` and `undo`.
     #[arg(long, value_name = "FILE")]
     pub(crate) baseline: Option<String>,
@@ -70,6 +86,7 @@ pub(crate) struct Args {
 pub(crate) enum Part {
     Copy,
     Follow,
+    Lag,
     Recover,
     Large,
     Restore,
@@ -78,6 +95,7 @@ pub(crate) enum Part {
     ArchiveCosts,
     ArchiveAge,
     Undo,
+    Reading,
     FeedChange,
     LeaseTurnover,
     Registrations,

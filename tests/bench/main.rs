@@ -17,6 +17,8 @@
 //! 11. **Archive age** (`archive_age`). The costs of an archive of 70 days, beside one of a day.
 //! 12. **Registrations** (`registrations`). The time for many keys that look like one lock's.
 //! 13. **Moves** (`moves`). Switchovers and failovers, and the padding of an empty standby.
+//! 14. **Lag** (`lag`). Each set-up under each load, to a distant standby.
+//! 15. **Reading** (`reading`). `history` and `show` for a snapshot, beside etcd's own tools.
 //!
 //! The primary, the standby, the tool and the writers share one machine's CPUs.
 
@@ -29,11 +31,13 @@ mod copy;
 mod encryption;
 mod feed_change;
 mod follow;
+mod lag;
 mod large;
 mod lease_turnover;
 mod load;
 mod markers;
 mod moves;
+mod reading;
 mod recover;
 mod registrations;
 mod report;
@@ -41,6 +45,7 @@ mod restore;
 mod results;
 mod setup;
 mod tool;
+mod traffic;
 mod undo;
 
 use std::process::ExitCode;
@@ -98,82 +103,46 @@ async fn follow_all(args: &Args, setup: &Setup) -> Result<Vec<Follow>> {
 /// Prints progress to stderr and results to stdout.
 async fn run(args: &Args) -> Result<()> {
     let setup = Setup::new(args).await?;
-    let mut copy = Vec::new();
-    let mut follow = Vec::new();
-    let mut recover = None;
-    if args.parts.contains(&Part::Copy) {
-        copy = Box::pin(copy::run(&setup)).await?;
-    }
-    if args.parts.contains(&Part::Follow) {
-        follow = Box::pin(follow_all(args, &setup)).await?;
-    }
-    if args.parts.contains(&Part::Recover) {
-        recover = Some(Box::pin(recover::run(&setup)).await?);
-    }
-    let mut large = Vec::new();
-    if args.parts.contains(&Part::Large) {
-        for shape in &args.shapes {
-            large.push(Box::pin(large::run(&setup, *shape)).await?);
+    let baseline = args.baseline.as_deref();
+    let mut figures = Figures { conditions: setup.conditions.clone(), ..Figures::default() };
+    for part in &args.parts {
+        let setup = &setup;
+        match part {
+            Part::Copy => figures.copy = Box::pin(copy::run(setup)).await?,
+            Part::Follow => figures.follow = Box::pin(follow_all(args, setup)).await?,
+            Part::Lag => figures.lag = Box::pin(lag::run(args, setup)).await?,
+            Part::Recover => figures.recover = Some(Box::pin(recover::run(setup)).await?),
+            Part::Large => {
+                for shape in &args.shapes {
+                    figures.large.push(Box::pin(large::run(setup, *shape)).await?);
+                }
+            }
+            Part::Restore => {
+                let etcdbrctl = args.etcdbrctl.as_deref();
+                figures.restore = Box::pin(restore::run(setup, etcdbrctl, baseline)).await?;
+            }
+            Part::RestoreDay => {
+                figures.restore_day = Box::pin(archive::restore_day(setup, baseline)).await?;
+            }
+            Part::Encryption => figures.encryption = Box::pin(encryption::run(setup)).await?,
+            Part::ArchiveCosts => {
+                figures.archive_costs = Box::pin(archive::instance_costs(setup, baseline)).await?;
+            }
+            Part::ArchiveAge => figures.archive_age = Box::pin(archive_age::run(setup)).await?,
+            Part::Undo => figures.undo = Box::pin(undo::run(setup, baseline)).await?,
+            Part::Reading => figures.reading = Box::pin(reading::run(setup)).await?,
+            Part::FeedChange => {
+                figures.feed_change = Some(Box::pin(feed_change::run(setup)).await?);
+            }
+            Part::LeaseTurnover => {
+                figures.lease_turnover = Box::pin(lease_turnover::run(setup)).await?;
+            }
+            Part::Registrations => {
+                figures.registrations = Box::pin(registrations::run(setup, baseline)).await?;
+            }
+            Part::Moves => figures.moves = Box::pin(moves::run(setup, baseline)).await?,
         }
     }
-    let mut restore = Vec::new();
-    if args.parts.contains(&Part::Restore) {
-        let baseline = args.baseline.as_deref();
-        restore = Box::pin(restore::run(&setup, args.etcdbrctl.as_deref(), baseline)).await?;
-    }
-    let mut restore_day = Vec::new();
-    if args.parts.contains(&Part::RestoreDay) {
-        restore_day = Box::pin(archive::restore_day(&setup, args.baseline.as_deref())).await?;
-    }
-    let mut encryption = Vec::new();
-    if args.parts.contains(&Part::Encryption) {
-        encryption = Box::pin(encryption::run(&setup)).await?;
-    }
-    let mut archive_costs = Vec::new();
-    if args.parts.contains(&Part::ArchiveCosts) {
-        archive_costs = Box::pin(archive::instance_costs(&setup, args.baseline.as_deref())).await?;
-    }
-    let mut archive_age = Vec::new();
-    if args.parts.contains(&Part::ArchiveAge) {
-        archive_age = Box::pin(archive_age::run(&setup)).await?;
-    }
-    let mut undo = Vec::new();
-    if args.parts.contains(&Part::Undo) {
-        undo = Box::pin(undo::run(&setup, args.baseline.as_deref())).await?;
-    }
-    let mut feed_change = None;
-    if args.parts.contains(&Part::FeedChange) {
-        feed_change = Some(Box::pin(feed_change::run(&setup)).await?);
-    }
-    let mut lease_turnover = Vec::new();
-    if args.parts.contains(&Part::LeaseTurnover) {
-        lease_turnover = Box::pin(lease_turnover::run(&setup)).await?;
-    }
-    let mut registrations = Vec::new();
-    if args.parts.contains(&Part::Registrations) {
-        registrations = Box::pin(registrations::run(&setup, args.baseline.as_deref())).await?;
-    }
-    let mut moves = Vec::new();
-    if args.parts.contains(&Part::Moves) {
-        moves = Box::pin(moves::run(&setup, args.baseline.as_deref())).await?;
-    }
-    let figures = Figures {
-        moves,
-        registrations,
-        lease_turnover,
-        feed_change,
-        undo,
-        restore_day,
-        encryption,
-        archive_costs,
-        archive_age,
-        restore,
-        conditions: setup.conditions,
-        copy,
-        follow,
-        recover,
-        large,
-    };
     print_results(args, &figures)
 }
 

@@ -21,6 +21,8 @@ pub(crate) struct Lag {
     pub(crate) p50_seconds: f64,
     pub(crate) p99_seconds: f64,
     pub(crate) max_seconds: f64,
+    /// The highest lag in each half of the load, which shows whether the lag grows.
+    pub(crate) halves_seconds: Vec<f64>,
     pub(crate) markers: usize,
     /// Markers that had not arrived when the measurement ended. They count as arriving at that
     /// moment, so if there are any, the lag is underestimated.
@@ -96,6 +98,9 @@ impl Markers {
             }
         });
         let mut markers: Vec<Marker> = markers.collect();
+        let highest = |half: &[Marker]| half.iter().map(|it| it.lag_seconds).fold(0.0, f64::max);
+        let halves_seconds =
+            markers.chunks(markers.len().div_ceil(2).max(1)).map(highest).collect();
         markers.sort_unstable_by(|a, b| a.lag_seconds.total_cmp(&b.lag_seconds));
         let from = |percent: usize| {
             &markers[(markers.len() * percent / 100).min(markers.len().saturating_sub(1))..]
@@ -105,6 +110,7 @@ impl Markers {
             p50_seconds: at(50),
             p99_seconds: at(99),
             max_seconds: at(100),
+            halves_seconds,
             markers: put.len(),
             missing: put.iter().filter(|(key, _)| !seen.contains_key(key)).count(),
             slowest: from(99).to_vec(),

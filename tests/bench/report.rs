@@ -1,6 +1,7 @@
 //! Formats the benchmark's results as Markdown tables.
 
 use crate::follow::{LIGHT_RATE, Load, RATE};
+use crate::lag::Cell;
 use crate::registrations::REGISTRATIONS;
 use crate::results::{Conditions, Copy, Figures, Follow, Large, Recover};
 use crate::tool::Kind;
@@ -86,7 +87,33 @@ pub(crate) fn tables(figures: &Figures) -> String {
         parts.push(table(head, [row].into_iter()));
     }
     parts.extend(lease_and_move_tables(figures));
+    parts.extend(lag_and_reading_tables(figures));
     parts.join("\n\n")
+}
+
+fn lag_and_reading_tables(figures: &Figures) -> Vec<String> {
+    let mut parts = Vec::new();
+    if !figures.lag.is_empty() {
+        let rows = figures.lag.iter().map(|(cell, lag)| {
+            let Cell { standby, has_peer_port, traffic, program } = cell;
+            format!(
+                "{standby:?} | {has_peer_port} | {traffic:?} | {program} | {}{:.2} / {:.2} | {:.2?}",
+                if lag.missing > 0 { "over " } else { "" },
+                lag.p50_seconds,
+                lag.p99_seconds,
+                lag.halves_seconds
+            )
+        });
+        let head = "standby | peer port | load | program | lag p50 / p99, s | highest in each half";
+        parts.push(table(head, rows));
+    }
+    if !figures.reading.is_empty() {
+        let rows = figures.reading.iter().map(|cost| {
+            format!("{:?} | {} | {} | {:.3}", cost.shape, cost.keys, cost.what, cost.cpu_seconds)
+        });
+        parts.push(table("shape | keys | command | CPU, s", rows));
+    }
+    parts
 }
 
 fn lease_and_move_tables(figures: &Figures) -> Vec<String> {

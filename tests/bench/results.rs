@@ -7,11 +7,13 @@ use crate::large::Shape;
 use crate::markers::Lag;
 use crate::tool::{Kind, Usage};
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize)]
 pub(crate) struct Figures {
     pub(crate) conditions: Conditions,
     pub(crate) copy: Vec<Copy>,
     pub(crate) follow: Vec<Follow>,
+    pub(crate) lag: Vec<(crate::lag::Cell, Lag)>,
+    pub(crate) reading: Vec<crate::reading::Cost>,
     pub(crate) recover: Option<Recover>,
     pub(crate) large: Vec<Large>,
     pub(crate) feed_change: Option<crate::feed_change::FeedChange>,
@@ -26,7 +28,7 @@ pub(crate) struct Figures {
     pub(crate) restore: Vec<crate::restore::Restore>,
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Clone, Debug, Default, Serialize)]
 pub(crate) struct Conditions {
     pub(crate) etcd: String,
     pub(crate) processors: usize,

@@ -119,15 +119,24 @@ impl Tool {
                 }
                 Ok(Self::Syncer(Box::new(builder.spawn()?)))
             }
-            Kind::Mirror => {
-                let directory = tempfile::Builder::new()
-                    .prefix("etcd-syncer-mirror-")
-                    .tempdir()
-                    .context("cannot create a directory for make-mirror's log")?;
-                let process = mirror(setup, primary, standby, &directory)?;
-                Ok(Self::Mirror { process, _directory: directory })
-            }
+            Kind::Mirror => Self::mirror(setup, primary, &standby.client_address(0)?),
         }
+    }
+
+    /// make-mirror accepts a single destination, as HOST:PORT.
+    pub(crate) fn mirror(setup: &Setup, primary: &Cluster, to: &str) -> Result<Self> {
+        let directory = tempfile::Builder::new()
+            .prefix("etcd-syncer-mirror-")
+            .tempdir()
+            .context("cannot create a directory for make-mirror's log")?;
+        let mut command = Command::new(&setup.binaries.etcdctl);
+        command
+            .arg(format!("--endpoints={}", primary.endpoints()))
+            .args(["make-mirror", "--no-dest-prefix=true", to])
+            .env("ETCDCTL_API", "3")
+            .env_remove("ETCDCTL_ENDPOINTS");
+        let process = Process::spawn("make-mirror", command, &directory.path().join("log"))?;
+        Ok(Self::Mirror { process, _directory: directory })
     }
 
     /// Fails, with the tool's log, if the tool has exited.
@@ -165,22 +174,4 @@ impl Tool {
         let revision = syncer.status().await?["revision"].take();
         Ok((revision["is_aligned"] == true).then(|| !revision["merged"].is_null()))
     }
-}
-
-fn mirror(
-    setup: &Setup,
-    primary: &Cluster,
-    standby: &Cluster,
-    directory: &tempfile::TempDir,
-) -> Result<Process> {
-    // make-mirror accepts a single destination, as HOST:PORT.
-    let to = standby.client_address(0)?;
-    let mut command = Command::new(&setup.binaries.etcdctl);
-    command
-        .arg(format!("--endpoints={}", primary.endpoints()))
-        .args(["make-mirror", "--no-dest-prefix=true"])
-        .arg(to)
-        .env("ETCDCTL_API", "3")
-        .env_remove("ETCDCTL_ENDPOINTS");
-    Process::spawn("make-mirror", command, &directory.path().join("log"))
 }

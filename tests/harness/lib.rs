@@ -35,6 +35,7 @@ mod cluster;
 mod cluster_builder;
 mod command_output;
 mod compare;
+mod distance;
 mod fill;
 mod front;
 pub mod go_client;
@@ -104,6 +105,7 @@ pub use compare::{
     read_keys, read_keys_at, read_leases, read_standby_leases, wait_same,
     wait_same_keys_and_values,
 };
+pub use distance::at_distance;
 pub use fill::fill;
 pub use front::{Front, Proxy, Way};
 pub use grpc_proxy::GrpcProxy;
