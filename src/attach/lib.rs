@@ -46,6 +46,7 @@ use primary::{PrimaryConnection, PrimaryMembers};
 use reachability::TestListener;
 pub use sites::{check_logins, check_roles, mark_standby};
 pub use standby::limits::request_limits_at_endpoints;
+pub use standby::needed_flags::{NeededFlags, PrimarySettings};
 pub use watch_source::preflight as watch_preflight;
 
 use etcd_syncer_base::etcd::ids::{ClusterId, MemberId};

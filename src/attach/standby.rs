@@ -3,6 +3,7 @@
 
 pub(super) mod limits;
 mod moves;
+pub(super) mod needed_flags;
 mod ordered_writes;
 mod primary_flags;
 mod protection;

@@ -1,5 +1,5 @@
-//! Determines the request size limit and the quota of each member of a cluster for `attach` and
-//! `rejoin`, using only read requests.
+//! Determines the request size limit and the quota of each member of a cluster for `attach`,
+//! `seed` and `rejoin`, using only read requests.
 //!
 //! A member rejects an oversized gRPC message before reading it, and states the limit in the error.
 //! The probe is therefore a serializable read of an oversized key, which adds no entry to the log.
@@ -74,9 +74,13 @@ pub(super) async fn of(
 
 /// The `--max-request-bytes` at each of the cluster's endpoints that responds.
 pub async fn request_limits_at_endpoints(cluster: &Cluster) -> Vec<u64> {
+    at_endpoints(cluster).await.iter().map(|member| member.request_bytes).collect()
+}
+
+pub(super) async fn at_endpoints(cluster: &Cluster) -> Vec<RequestLimits> {
     let queries = cluster.endpoints().iter().map(|url| async {
         let member = connect_member(url, cluster.session()).await?;
-        Some(query_limits(&member, url).await?.request_bytes)
+        query_limits(&member, url).await
     });
     join_all(queries).await.into_iter().flatten().collect()
 }

@@ -29,6 +29,7 @@ pub(super) fn check_compaction(
              such flag: after a move, its database would grow until it is full",
             member.name.in_quotes()
         );
+        let flags = flags.join(" ");
         let remedy = message![
             "start the standby's members with {flags}, unless their environment sets that"
         ];
@@ -44,9 +45,8 @@ pub(super) fn check_txn_ops(
     probed: usize,
     report: &mut Checklist<'_>,
 ) {
-    let flag = |member: &RequestLimits| usize::try_from(member.flags.number("max-txn-ops")?).ok();
-    let needed = primary.iter().filter_map(flag).fold(TXN_OPS, usize::max);
-    let accepted = standby.iter().map(flag).min().flatten().unwrap_or_default().max(probed);
+    let needed = needed_txn_ops(primary);
+    let accepted = standby.iter().map(txn_ops).min().flatten().unwrap_or_default().max(probed);
     if accepted < needed {
         let found = format!("--max-txn-ops of the standby is {accepted}");
         let remedy = format!("start the standby's members with --max-txn-ops={needed}");
@@ -54,18 +54,28 @@ pub(super) fn check_txn_ops(
     }
 }
 
+pub(super) fn needed_txn_ops(primary: &[RequestLimits]) -> usize {
+    primary.iter().filter_map(txn_ops).fold(TXN_OPS, usize::max)
+}
+
+fn txn_ops(member: &RequestLimits) -> Option<usize> {
+    usize::try_from(member.flags.number("max-txn-ops")?).ok()
+}
+
 /// The flags that enable automatic compaction, if the member has them. etcd disables it for a
-/// retention of zero, in any unit.
-fn compaction_flags(flags: &Flags) -> Option<String> {
+/// retention of zero, in any unit. The values end up in scripts, so they must be plain words, as
+/// all that etcd accepts are.
+pub(super) fn compaction_flags(flags: &Flags) -> Option<[String; 2]> {
+    let is_word = |value: &&str| value.chars().all(|it| it.is_alphanumeric() || it == '.');
     let is_positive = |value: &&str| value.contains(|digit| matches!(digit, '1'..='9'));
-    let retention = flags.value(RETENTION).filter(is_positive)?.escaped();
-    let mode = flags.value("auto-compaction-mode").unwrap_or("periodic").escaped();
-    Some(format!("--auto-compaction-mode={mode} --{RETENTION}={retention}"))
+    let retention = flags.value(RETENTION).filter(is_word).filter(is_positive)?;
+    let mode = flags.value("auto-compaction-mode").filter(is_word).unwrap_or("periodic");
+    Some([format!("--auto-compaction-mode={mode}"), format!("--{RETENTION}={retention}")])
 }
 
 /// False for a member that a file or the environment configures. Any member that serves other
 /// hosts needs `listen-client-urls` from somewhere.
-fn shows_settings(flags: &Flags) -> bool {
+pub(super) fn shows_settings(flags: &Flags) -> bool {
     flags.value("config-file").is_none() && flags.value("listen-client-urls").is_some()
 }
 
@@ -84,6 +94,13 @@ mod tests {
             let found = compaction_flags(&flags(&format!("--{RETENTION} {value}")));
             assert_eq!(found.is_some(), is_enabled, "{value}");
         }
+    }
+
+    #[test]
+    fn a_forged_value_is_not_passed_on() {
+        assert_eq!(compaction_flags(&flags(&format!("--{RETENTION}=1$(x)"))), None);
+        let found = compaction_flags(&flags(&format!("--{RETENTION}=1 --auto-compaction-mode=;x")));
+        assert_eq!(found.unwrap()[0], "--auto-compaction-mode=periodic");
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 mod auth;
 mod distrusted_members;
+mod members;
 mod next_steps;
 mod quota;
 mod write_seed;
@@ -10,23 +11,23 @@ use std::path::{Path, PathBuf};
 
 use etcd_syncer_base::command_hints::{ConnectionFlags, Connections};
 use etcd_syncer_base::etcd::ids::ClusterId;
-use etcd_syncer_base::etcd::url::with_port_offset;
 use etcd_syncer_base::exit::{Cause, Exit, Fatal, fatal};
 use etcd_syncer_base::text::{Command, Message, ToMessage as _, message};
-use etcd_syncer_command::arguments::initial_cluster::{self, Destination, InitialMember, member};
+use etcd_syncer_command::arguments::initial_cluster::{self, Destination};
 use etcd_syncer_command::arguments::option_sources::Sources;
 use etcd_syncer_command::arguments::value_parsers::cluster;
 use etcd_syncer_command::console::output;
 use etcd_syncer_command::sites::direction::{Pair, ToSite};
 use etcd_syncer_config::{
-    AUTO, ArchiveUrl, CLIENT_URLS, PEER_URLS, PrimaryArgs, SnapshotKeyArgs, SourceName,
-    StandbyArgs, StreamArgs, StreamName, TlsArgs, Urls,
+    ArchiveUrl, PrimaryArgs, SnapshotKeyArgs, SourceName, StandbyArgs, StreamArgs, StreamName,
+    TlsArgs,
 };
 use etcd_syncer_model::pipeline::scope::Scope;
 use etcd_syncer_net::client::log_if_slow;
 use etcd_syncer_replica::{ReplicaOptions, StoredOptions};
 
 use self::distrusted_members::avoid_distrusted_members;
+use self::members::MemberArgs;
 use self::next_steps::{NextSteps, print};
 use self::write_seed::{SeedOptions, SeedSource};
 use super::default_file;
@@ -45,29 +46,8 @@ pub(super) struct Args {
     /// The primary's cluster ID in hexadecimal, which a saved snapshot does not contain.
     #[arg(long, value_name = "ID", value_parser = cluster, requires = "from")]
     primary_cluster_id: Option<ClusterId>,
-    /// Members of the standby in etcd's format, for the printed commands. [default: one member for
-    /// each of --standby-peer-urls or --standby-endpoints]
-    #[arg(long, value_name = "NAME=URL,..", value_delimiter = ',', value_parser = member)]
-    initial_cluster: Vec<InitialMember>,
-    /// Future client URLs of the standby, for the printed commands.
-    #[arg(
-        long,
-        env = "ETCD_SYNCER_STANDBY_ENDPOINTS",
-        value_delimiter = ',',
-        value_parser = CLIENT_URLS,
-        value_name = "URL,.."
-    )]
-    standby_endpoints: Vec<Urls>,
-    /// Future peer URLs of the standby, for the printed commands. [default: the next port after
-    /// each client URL's]
-    #[arg(
-        long,
-        env = "ETCD_SYNCER_STANDBY_PEER_URLS",
-        value_delimiter = ',',
-        value_parser = PEER_URLS,
-        value_name = "URL,.."
-    )]
-    standby_peer_urls: Vec<Urls>,
+    #[command(flatten)]
+    members: MemberArgs,
     /// Overwrite the file if it exists.
     #[arg(long)]
     force: bool,
@@ -84,28 +64,6 @@ pub(super) struct Args {
     tls: TlsArgs,
     #[command(flatten)]
     stream: StreamName,
-}
-
-/// The standby's members, with placeholders if no option describes them.
-fn members(args: &Args, site: Option<&str>) -> Vec<InitialMember> {
-    if !args.initial_cluster.is_empty() {
-        return args.initial_cluster.clone();
-    }
-    let mut urls = args.standby_peer_urls.concat();
-    urls.retain(|url| url != AUTO);
-    if urls.is_empty() {
-        let endpoints = args.standby_endpoints.concat().into_iter();
-        urls.extend(endpoints.filter_map(|url| {
-            let scheme = if url.contains("://") { "" } else { "http://" };
-            Some(format!("{scheme}{}", with_port_offset(&url, 1)?))
-        }));
-    }
-    if urls.is_empty() {
-        urls.extend((1..=3).map(|number| format!("http://HOST{number}:2380")));
-    }
-    let stem = site.unwrap_or("s");
-    let named = |(number, url)| InitialMember { name: format!("{stem}{number}"), peer_url: url };
-    (1..).zip(urls).map(named).collect()
 }
 
 struct CheckedRoles {
@@ -166,7 +124,6 @@ pub(super) fn main(
     let roles = pair.as_mut().map(check_roles).transpose()?;
     let primary_chosen_at = roles.as_ref().and_then(|roles| roles.primary_chosen_at);
     let join_command = roles.map(|roles| roles.join_command);
-    let members = members(&args, site.as_deref());
     let is_installed = file.as_ref().is_some_and(|file| file.path == Path::new(default_file::PATH));
     let destination =
         if is_installed { Destination::Service } else { Destination::CurrentDirectory };
@@ -185,7 +142,7 @@ pub(super) fn main(
             SeedSource::Primary(Box::new(runtime.block_on(avoiding)))
         }
     };
-    initial_cluster::check(&args.initial_cluster)?;
+    initial_cluster::check(&args.members.initial_cluster)?;
     if let SeedSource::Primary(primary) = &from {
         *connections = primary.primary_connections();
     }
@@ -205,16 +162,19 @@ pub(super) fn main(
         overwrite: args.force,
     };
     let report = runtime.block_on(log_if_slow("copying the primary's database", options.seed()))?;
+    // The standby's certificates may not exist yet. The report then says what it assumes.
+    let standby = sources.shared_options::<StandbyArgs>()?.check().ok();
+    let finding = args.members.find(options.site.as_deref(), standby.as_ref(), report.primary);
+    let members = runtime.block_on(finding);
     let mut next =
         NextSteps::of(&report, options.source, &members, destination, connections.primary.clone());
     if file.is_some() {
         let standby = ConnectionFlags {
-            endpoints: args.standby_endpoints.concat(),
+            endpoints: args.members.standby_endpoints.concat(),
             ..ConnectionFlags::default()
         };
         let configured =
             Connections { standby, stream: options.stream, config: file, ..connections.clone() };
-        next.has_sites = join_command.is_some();
         next.attach = join_command.or_else(|| Some(configured.connect(Command::syncer("attach"))));
         next.run = configured.connect(Command::syncer("run"));
     }

@@ -6,11 +6,12 @@ use etcd_syncer_base::command_hints::ConnectionFlags;
 use etcd_syncer_base::text::Command;
 use etcd_syncer_base::text::plural::pluralize;
 use etcd_syncer_command::arguments::initial_cluster::{
-    Destination, InitialMember, OWNER_ADVICE, SERVICE_DATA_DIR, restore_commands,
+    Destination, OWNER_ADVICE, SERVICE_DATA_DIR, restore_commands,
 };
 use etcd_syncer_config::SourceKind;
 use itertools::Itertools as _;
 
+use super::members::Members;
 use super::write_seed::SeedReport;
 
 /// The report on the written file, and the commands that turn the file into a running standby.
@@ -20,13 +21,12 @@ pub(super) struct NextSteps<'a> {
     report: &'a SeedReport,
     /// One command for each member.
     restore: Vec<Command>,
+    are_peer_urls_assumed: bool,
     /// `None` if the source needs no learner.
     add_learner: Option<Command>,
     /// Replaces `add_learner` if there is a configuration file.
     pub(super) attach: Option<Command>,
     pub(super) run: Command,
-    #[serde(skip)]
-    pub(super) has_sites: bool,
     #[serde(skip)]
     destination: Destination,
 }
@@ -35,7 +35,7 @@ impl<'a> NextSteps<'a> {
     pub(super) fn of(
         report: &'a SeedReport,
         source: SourceKind,
-        members: &[InitialMember],
+        members: &Members,
         destination: Destination,
         primary: ConnectionFlags,
     ) -> Self {
@@ -45,6 +45,7 @@ impl<'a> NextSteps<'a> {
         let is_tls = report.primary_peer_urls.iter().any(|url| url.starts_with("https:"));
         let scheme = if is_tls { "https" } else { "http" };
         let peer_urls = members
+            .list
             .iter()
             .unique_by(|member| &member.name)
             .map(|member| &member.peer_url)
@@ -67,10 +68,10 @@ impl<'a> NextSteps<'a> {
             .option("standby-peer-urls", peer_urls);
         Self {
             report,
-            restore: restore_commands(&report.file, members, &token, destination),
+            restore: restore_commands(&report.file, &members.list, &token, destination),
+            are_peer_urls_assumed: members.are_assumed,
             destination,
             attach: None,
-            has_sites: false,
             add_learner: source.needs_learner().then(|| {
                 let primary =
                     ConnectionFlags { endpoints: report.primary_endpoints.clone(), ..primary };
@@ -113,26 +114,30 @@ pub(super) fn print(next: &NextSteps<'_>, out: &mut impl Write) -> io::Result<()
 }
 
 fn print_members(next: &NextSteps<'_>, out: &mut impl Write) -> io::Result<()> {
-    let limit = if next.has_sites {
-        " and the primary's --max-request-bytes"
-    } else {
-        ". If the primary has the default request limit, add --max-request-bytes=3211264, because \
-         each write also carries a checkpoint"
-    };
+    let needed = &next.report.needed;
+    writeln!(out, "\nThe standby's members need these flags:\n\n    {}", needed.flags.join(" "))?;
+    if !needed.are_flags_complete {
+        writeln!(
+            out,
+            "\nSome of the primary's settings cannot be read. If it compacts automatically or has \
+             higher request limits, configure that too."
+        )?;
+    }
     writeln!(
         out,
-        "\nThe standby's members need --quota-backend-bytes={}{limit}.\n\n\
-         Restore the file on each member while etcd is stopped (for etcd 3.4, use `ETCDCTL_API=3 \
-         etcdctl` instead of `etcdutl`, and a directory that does not exist yet):\n",
-        next.report.quota_bytes
+        "\nRestore the file on each member while etcd is stopped (for etcd 3.4, use \
+         `ETCDCTL_API=3 etcdctl` instead of `etcdutl`, and a directory that does not exist yet):\n"
     )?;
     for restore in &next.restore {
         writeln!(out, "    {restore}")?;
     }
+    if next.are_peer_urls_assumed {
+        writeln!(out, "\nThese peer URLs are assumed. For others, give seed --initial-cluster.")?;
+    }
     match next.destination {
         Destination::Service => writeln!(
             out,
-            "\nConfigure each member with that directory and quota, and start it:\n\n    \
+            "\nConfigure each member with that directory and those flags, and start it:\n\n    \
              chown -R etcd: {SERVICE_DATA_DIR}\n    systemctl restart --no-block etcd"
         ),
         Destination::CurrentDirectory => {
@@ -143,6 +148,7 @@ fn print_members(next: &NextSteps<'_>, out: &mut impl Write) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use etcd_syncer_attach::NeededFlags;
     use etcd_syncer_base::etcd::ids::{ClusterId, RaftIndex, Revision, Term};
     use etcd_syncer_command::arguments::initial_cluster::member;
     use etcd_syncer_harness::report_wording::{Cases, changed, printed, strings};
@@ -162,22 +168,31 @@ mod tests {
             leases: 1,
             users: 0,
             quota_bytes: 3 << 30,
+            needed: NeededFlags {
+                flags: strings(&["--quota-backend-bytes=3221225472", "--max-txn-ops=200"]),
+                are_flags_complete: true,
+            },
             primary_peer_urls: strings(&["http://p:2380"]),
             primary_endpoints: strings(&["http://p:2379"]),
         }
     }
 
+    fn members(list: &[&str], are_assumed: bool) -> Members {
+        Members { list: list.iter().map(|text| member(text).unwrap()).collect(), are_assumed }
+    }
+
     #[test]
     fn report_of_a_seed() {
-        let members = ["a=http://a:2380", "b=http://b:2380"].map(|text| member(text).unwrap());
+        let hidden = changed(report(), |report| report.needed.are_flags_complete = false);
         let tls =
             changed(report(), |report| report.primary_peer_urls = strings(&["https://p:2380"]));
         let mut cases = Cases::default();
-        for (heading, report, source) in [
-            ("raft source", report(), SourceKind::Raft),
-            ("raft source; the primary's peers use TLS", tls, SourceKind::Raft),
-            ("watch source", report(), SourceKind::Watch),
+        for (heading, report, source, are_assumed) in [
+            ("raft source", report(), SourceKind::Raft, false),
+            ("raft source; the primary's peers use TLS", tls, SourceKind::Raft, false),
+            ("watch source; unknown settings and peer URLs", hidden, SourceKind::Watch, true),
         ] {
+            let members = members(&["a=http://a:2380", "b=http://b:2380"], are_assumed);
             let next = NextSteps::of(
                 &report,
                 source,
@@ -193,11 +208,10 @@ mod tests {
     #[test]
     fn each_member_gets_its_own_restore_command() {
         let report = SeedReport { primary_peer_urls: strings(&["http://p:2380;`x`'"]), ..report() };
-        let members = ["a=http://a:1", "b=http://b:1", "b=http://b:2"];
         let next = NextSteps::of(
             &report,
             SourceKind::Raft,
-            &members.map(|text| member(text).unwrap()),
+            &members(&["a=http://a:1", "b=http://b:1", "b=http://b:2"], false),
             Destination::CurrentDirectory,
             ConnectionFlags { user: Some("us".to_owned()), ..ConnectionFlags::default() },
         );

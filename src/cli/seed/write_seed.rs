@@ -14,6 +14,7 @@ use std::path::PathBuf;
 
 use bytes::Bytes;
 use etcd_syncer_archive::{SnapshotKey, open_snapshot};
+use etcd_syncer_attach::{NeededFlags, PrimarySettings};
 use etcd_syncer_base::etcd::ids::{ClusterId, RaftIndex, Revision, Term, as_text};
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::Message;
@@ -29,8 +30,6 @@ use etcd_syncer_model::pipeline::resolve::{
 };
 use etcd_syncer_model::pipeline::scope::Scope;
 use etcd_syncer_model::snapshot::{self, Contents, DbFile, LiveKey};
-use etcd_syncer_net::client::Role;
-use etcd_syncer_replica::standby::Space;
 use etcd_syncer_replica::{StoredOptions, unix_now};
 use etcd_syncer_source::raft::fetch_snapshot::DatabaseOrigin;
 use etcd_syncer_source::seed::{self, Fetched};
@@ -84,6 +83,8 @@ pub(super) struct SeedReport {
     pub(super) users: usize,
     /// The `--quota-backend-bytes` that the standby needs.
     pub(super) quota_bytes: u64,
+    #[serde(flatten)]
+    pub(super) needed: NeededFlags,
     /// The peer URLs and the client URLs of the primary's voters.
     pub(super) primary_peer_urls: Vec<String>,
     pub(super) primary_endpoints: Vec<String>,
@@ -114,22 +115,15 @@ impl SeedOptions {
                 (open_saved(file.clone(), key.clone()).await?, fetched)
             }
         };
-        let primary_quota = self.primary_quota().await;
+        let settings = match &self.from {
+            SeedSource::Primary(primary) => PrimarySettings::query(primary).await,
+            SeedSource::Saved { .. } => PrimarySettings::default(),
+        };
         // Another thread writes, so that the caller can report that the command is still working.
         let options = self.clone();
-        tokio::task::spawn_blocking(move || options.write(&source, &fetched, primary_quota))
+        tokio::task::spawn_blocking(move || options.write(&source, &fetched, &settings))
             .await
             .map_err(|_| Fatal::panicked())?
-    }
-
-    /// `None` if the quota is disabled, or cannot be read. The seed does not depend on it.
-    async fn primary_quota(&self) -> Option<u64> {
-        let SeedSource::Primary(primary) = &self.from else {
-            return None;
-        };
-        let cluster = primary.connect(Role::PRIMARY).await.ok()?;
-        let status = cluster.try_status().await.ok()?;
-        Some(Space::of(&cluster, &status).await?.quota)
     }
 
     fn quota(&self, usage: Usage, primary_quota: Option<u64>) -> u64 {
@@ -182,7 +176,7 @@ impl SeedOptions {
         &self,
         source: &DbFile,
         Fetched { origin, hidden_root }: &Fetched,
-        primary_quota: Option<u64>,
+        settings: &PrimarySettings,
     ) -> Result<SeedReport, Fatal> {
         let unreadable = |error: snapshot::DatabaseError| {
             fatal![Cause::Failed, "cannot read the primary's database: ", error]
@@ -223,6 +217,7 @@ impl SeedOptions {
         })?;
         let voters = || origin.voters(&contents);
         let is_copied = |live: &LiveKey<'_>| self.scope.contains(live.key);
+        let quota_bytes = self.quota(Usage::of(&contents, bytes), settings.quota_bytes());
         Ok(SeedReport {
             file: self.output.clone(),
             bytes,
@@ -234,7 +229,8 @@ impl SeedOptions {
             keys: contents.keys.iter().filter(is_copied).count(),
             leases: contents.leases.len(),
             users,
-            quota_bytes: self.quota(Usage::of(&contents, bytes), primary_quota),
+            quota_bytes,
+            needed: settings.for_standby(quota_bytes, self.site.is_some()),
             primary_peer_urls: voters().flat_map(|voter| voter.peer_urls.clone()).collect(),
             primary_endpoints: self
                 .endpoints(voters().flat_map(|voter| voter.client_urls.clone()).collect()),

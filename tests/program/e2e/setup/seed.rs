@@ -11,7 +11,7 @@ use etcd_syncer_harness::{
     assert_wording, attach, attach_within, binary, cases, clusters, eventually, read_leases,
     wait_same,
 };
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::e2e::replication::users::{
     ALICE_PASSWORD, AuthPair, ROOT_PASSWORD, SYNCER_PASSWORD, builder, client,
@@ -200,6 +200,29 @@ async fn seed_from_a_saved_snapshot_needs_the_cluster_id_and_term() -> Result<()
         report(&seed(&primary, &file, &forced).await?)?;
         assert_refused(&seed(&primary, Path::new("/none/x"), &from).await?, 1, "/none/x")?;
     }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn seed_prints_the_primarys_settings_and_the_peer_urls_of_a_running_standby() -> Result<()> {
+    let tuning =
+        ["--max-txn-ops=300", "--auto-compaction-mode=revision", "--auto-compaction-retention=900"];
+    let tuned = Cluster::builder(Version::V3_5).extra_args(tuning);
+    let primary = tuned.extra_args(["--max-request-bytes=2000000"]);
+    let (primary, mut standby) = clusters(primary, Version::V3_6).await?;
+    let directory = tempfile::tempdir()?;
+    let file = directory.path().join("seed.db");
+    let args = ["--force", "--standby-endpoints", &standby.endpoints()];
+    let printed = report(&seed(&primary, &file, &args).await?)?;
+    let limits = ["--quota-backend-bytes=3221225472", "--max-request-bytes=4065536"];
+    ensure!(printed["flags"] == json!([&limits[..], &tuning].concat()), "{printed}");
+    ensure!(printed["are_flags_complete"] == true && printed["are_peer_urls_assumed"] == false);
+    let urls = format!("--initial-advertise-peer-urls={} ", standby.peer_urls().concat());
+    ensure!(printed["restore"].to_string().contains(&urls), "{printed}");
+
+    standby.kill_all()?;
+    let printed = report(&seed(&primary, &file, &args).await?)?;
+    ensure!(printed["are_peer_urls_assumed"] == true, "{printed}");
     Ok(())
 }
 
