@@ -105,9 +105,19 @@ pub(super) fn explain(
         return None;
     }
     let typed = error.get(ContextKind::InvalidArg)?.to_string();
-    let command = arguments.iter().skip(1).find_map(|word| program.find_subcommand(word))?;
-    let hint = right_name(typed.strip_prefix("--")?, command)?;
+    let mut words = arguments.iter().enumerate().skip(1);
+    let (place, command) =
+        words.find_map(|(place, word)| Some((place, program.find_subcommand(word)?)))?;
     let name = command.get_name();
+    let is_typed = |word: &OsString| word.to_string_lossy().split('=').next() == Some(&typed);
+    if arguments[..place].iter().any(is_typed) {
+        return Some(fatal![
+            Cause::Usage,
+            "{typed} stands before the command",
+            hint = "write the options after `{name}`"
+        ]);
+    }
+    let hint = right_name(typed.strip_prefix("--")?, command)?;
     Some(fatal![Cause::Usage, "{name} has no option {typed}", hint = hint])
 }
 
@@ -198,6 +208,17 @@ mod tests {
         ] {
             let agrees = |verb| is_described(OnlyCluster::of(verb).unwrap(), &file, endpoints);
             assert_eq!(["undo", "resync"].map(agrees), expected, "{endpoints}");
+        }
+    }
+
+    #[test]
+    fn an_option_before_the_command_is_not_called_unknown() {
+        let program = crate::cli::command();
+        for line in ["--endpoints host:1 undo", "--endpoints=host:1 undo", "--yes undo"] {
+            let arguments = words(line);
+            let error = program.clone().try_get_matches_from(&arguments).unwrap_err();
+            let explained = explain(&error, &program, &arguments).unwrap();
+            assert!(explained.message.cause().ends_with(" stands before the command"), "{line}");
         }
     }
 
