@@ -29,7 +29,7 @@ use etcd_syncer_base::command_hints::Connections;
 use etcd_syncer_base::exit::{Cause, Exit, Fatal, fatal};
 use etcd_syncer_check::cli as check;
 use etcd_syncer_command::arguments::option_sources::Sources;
-use etcd_syncer_command::console::logging;
+use etcd_syncer_command::console::{logging, output};
 use etcd_syncer_command::sites::direction::{self, Wanted};
 use etcd_syncer_config::{OnlyCluster, Retired, lenient};
 use etcd_syncer_daemon::cli as run;
@@ -135,6 +135,18 @@ fn command() -> Definition {
 
 /// Parses the arguments and runs the command.
 pub fn main() -> Result<Exit, Fatal> {
+    // A usage error has no parsed options.
+    let mut options = std::env::args_os().take_while(|word| word != "--");
+    let wants_json = options.any(|word| word == "--json");
+    parse_and_execute().map_err(|error| {
+        if wants_json && let Err(unprinted) = output::print_json_error(&error) {
+            return error.with_hint(unprinted);
+        }
+        error
+    })
+}
+
+fn parse_and_execute() -> Result<Exit, Fatal> {
     let mut directions = parse::parse::<Cli>(command(), std::env::args_os())?.into_iter();
     let Some(mut given) = directions.next() else {
         return Ok(Exit::Ok);

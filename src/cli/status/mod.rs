@@ -20,7 +20,9 @@ use clap::parser::ValueSource;
 use etcd_syncer_base::exit::{Cause, Exit, Fatal};
 use etcd_syncer_base::text::{Message, message};
 use etcd_syncer_command::arguments::option_sources::Sources;
-use etcd_syncer_command::console::output::{ignore_broken_pipe, output_error};
+use etcd_syncer_command::console::output::{
+    error_json, ignore_broken_pipe, output_error, print_json,
+};
 use etcd_syncer_command::console::terminal::Screen;
 use etcd_syncer_command::sites::direction::Pair;
 use etcd_syncer_command::sites::table::site_table;
@@ -168,10 +170,8 @@ pub(super) fn main(args: &Args, sources: &Sources) -> Result<Exit, Fatal> {
         }
         if !args.watch {
             let Rendered { text, exit, .. } = match rendered {
-                Err(error) if !args.json && runtime.block_on(print_roles(sources))? => {
-                    return Err(Fatal { cause: Cause::Failed, ..error });
-                }
-                rendered => rendered?,
+                Ok(rendered) => rendered,
+                Err(error) => return Err(runtime.block_on(print_roles(error, args, sources))?),
             };
             ignore_broken_pipe(writeln!(out, "{text}"))?;
             return Ok(exit);
@@ -200,23 +200,33 @@ fn reason_to_wait(rendered: &Result<Rendered, Fatal>) -> Option<Message> {
     }
 }
 
-/// Without an instance, the operator still needs to know which site is the primary. Returns true
-/// if both accept writes.
-async fn print_roles(sources: &Sources) -> Result<bool, Fatal> {
-    let mut has_split_brain = false;
+/// Without an instance, the operator still needs to know which site is the primary. Returns the
+/// command's error, which has a known result if both sites accept writes.
+async fn print_roles(mut error: Fatal, args: &Args, sources: &Sources) -> Result<Fatal, Fatal> {
+    let mut sites = Vec::new();
     let text = match Pair::of(sources) {
-        Ok(None) => return Ok(false),
+        Ok(None) => return Ok(error),
         Ok(Some(mut pair)) => {
             let survey = pair.survey().await;
             let advice = pair.connections.complete(&pair.advice(&survey)).with_hint_lines();
-            has_split_brain = survey.has_split_brain();
-            let headline =
-                if has_split_brain { "SPLIT BRAIN: both clusters accept writes, and " } else { "" };
-            format!("{headline}{advice}\n\n{}\n", site_table(&SitePage::both(&survey)))
+            let mut headline = "";
+            if survey.has_split_brain() {
+                error.cause = Cause::Failed;
+                headline = "SPLIT BRAIN: both clusters accept writes, and ";
+            }
+            let both = SitePage::both(&survey);
+            let table = site_table(&both);
+            sites.extend(both);
+            format!("{headline}{advice}\n\n{table}\n")
         }
         Err(error) => message!["cannot read the roles: ", error].with_hint_lines(),
     };
-    ignore_broken_pipe(writeln!(io::stdout(), "{text}")).map(|()| has_split_brain)
+    if args.json {
+        print_json(&json!({ "error": error_json(&error), "sites": sites }))?;
+    } else {
+        ignore_broken_pipe(writeln!(io::stdout(), "{text}"))?;
+    }
+    Ok(error)
 }
 
 fn view(args: &Args, sources: &Sources) -> Result<View, Fatal> {

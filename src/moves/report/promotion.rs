@@ -2,7 +2,7 @@
 //! or JSON. Pure.
 
 use etcd_syncer_archive::Timeline;
-use etcd_syncer_base::etcd::ids::{ClusterId, RaftIndex, Revision};
+use etcd_syncer_base::etcd::ids::{ClusterId, RaftIndex, Revision, as_text};
 use etcd_syncer_base::text::Message;
 use etcd_syncer_model::ledger::IncomingStream;
 use etcd_syncer_replica::Attached;
@@ -15,7 +15,9 @@ use super::step_timings::FinishedStep;
 #[derive(Clone, Debug, serde::Serialize)]
 pub struct PromotionReport {
     pub stream: String,
+    #[serde(serialize_with = "as_text")]
     pub standby: ClusterId,
+    #[serde(serialize_with = "as_text")]
     pub primary: ClusterId,
     /// The last entry of the primary that the standby contains, and the revision after that entry.
     pub index: u64,

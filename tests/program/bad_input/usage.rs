@@ -256,3 +256,18 @@ async fn status_reports_the_address_when_no_instance_responds() -> Result<()> {
     assert_wording_and_numbers("status-no-instance", &error);
     run(directory.path(), &["status", "--listen-status", "x"], &[]).await?.assert_code(2)
 }
+
+#[tokio::test]
+async fn with_json_an_error_is_json_too() -> Result<()> {
+    let directory = tempfile::tempdir()?;
+    let status = format!("status --listen-status=127.0.0.1:{}", free_port()?);
+    for (line, code) in [(&*status, 2), ("switch --unknown", USAGE), ("undo", USAGE)] {
+        let args = Vec::from_iter(line.split(' ').chain(["--json"]));
+        let output = run(directory.path(), &args, &[]).await?;
+        output.assert_code(code)?;
+        let error = output.json()?["error"].take();
+        ensure!(error["exit_code"] == code && error["hints"].is_array(), "{output:?}");
+        assert_contains_all(&output.stderr, &[error["message"].as_str().context("no message")?])?;
+    }
+    Ok(())
+}

@@ -6,7 +6,7 @@ use std::io::{self, Write};
 
 use bytes::Bytes;
 use etcd_syncer_base::etcd::base64;
-use etcd_syncer_base::etcd::ids::ClusterId;
+use etcd_syncer_base::etcd::ids::{ClusterId, as_text};
 use etcd_syncer_base::etcd::revision_range::RevisionRange;
 use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_base::text::Escape as _;
@@ -32,6 +32,7 @@ pub(super) type CurrentValues = HashMap<Bytes, Vec<u8>>;
 /// The cluster to which `undo` writes.
 #[derive(Serialize)]
 pub(super) struct Destination {
+    #[serde(serialize_with = "as_text")]
     pub(super) cluster: ClusterId,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) site: Option<String>,

@@ -86,6 +86,7 @@ async fn the_hook_runs_when_the_standby_is_open() -> Result<()> {
     let failed = pair.try_move("switch", &failing).await?;
     failed.assert_code(1)?;
     let failed = failed.json()?;
+    ensure!(failed["standby"] == format!("{:x}", pair.standby.cluster_id().await?), "{failed}");
     ensure!(failed["on_open"]["exit_code"] == 7, "{failed}");
     ensure!(failed["on_open"]["output"] == "no route\n", "{failed}");
     let opened: u64 = open_key(&pair.standby).await?.unwrap_or_default().parse()?;

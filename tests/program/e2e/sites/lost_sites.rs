@@ -200,6 +200,20 @@ async fn an_unrelated_cluster_at_a_lost_sites_addresses_is_not_frozen() -> Resul
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_script_finds_the_primary_without_an_instance() -> Result<()> {
+    let mut sites = configured(Version::V3_6, Source::Raft).await?;
+    sites.protect_paris().await?;
+    sites.kill_instance(0);
+    let output = sites.try_run("status --json").await?;
+    output.assert_code(2)?;
+    let status = output.json()?;
+    let first = &status["sites"][0];
+    ensure!(first["name"] == "paris" && first["role"] == "primary", "{status}");
+    ensure!(status["error"]["exit_code"] == 2, "{status}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_rejoin_changes_nothing_while_the_primary_would_refuse_the_learner() -> Result<()> {
     let berlin = Cluster::builder(Version::V3_6).members(3).with_reconfig_check();
     let mut sites =
