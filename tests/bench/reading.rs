@@ -1,5 +1,5 @@
 //! The benchmark's "reading" part: the CPU time of `history` and `show` for a snapshot, beside
-//! etcd's own tools, for two shapes of data at two sizes.
+//! etcd's own tools, for three shapes of data.
 
 use std::path::Path;
 use std::process::Stdio;
@@ -20,6 +20,8 @@ const RUNS: usize = 3;
 pub(crate) enum Shape {
     /// Values of 64 bytes, under keys in no order.
     SmallKeys,
+    /// Texts of 20 lines with 50 bytes each.
+    Texts,
     Deployments,
 }
 
@@ -38,6 +40,7 @@ pub(crate) async fn run(setup: &Setup) -> Result<Vec<Cost>> {
     for (shape, keys) in [
         (Shape::SmallKeys, many),
         (Shape::SmallKeys, many / 10),
+        (Shape::Texts, many / 4),
         (Shape::Deployments, many / 10),
         (Shape::Deployments, many / 100),
     ] {
@@ -82,12 +85,17 @@ fn key(number: u64) -> String {
     format!("{PREFIX}deployments/team-{}/{name:016x}", number % 100)
 }
 
+fn letters(bytes: usize) -> Vec<u8> {
+    value(bytes).iter().map(|byte| b'a' + byte % 26).collect()
+}
+
 async fn fill(primary: &Cluster, shape: Shape, keys: u64) -> Result<()> {
     let object = std::fs::read(repository().join("fixtures/kubernetes/deployment.stored"))?;
     let client = primary.client().await?;
     let puts = stream::iter(0..keys).map(|number| {
         let value = match shape {
-            Shape::SmallKeys => value(64).iter().map(|byte| b'a' + byte % 26).collect(),
+            Shape::SmallKeys => letters(64),
+            Shape::Texts => Vec::from_iter((0..20).map(|_| letters(49))).join(&b'\n'),
             Shape::Deployments => object.clone(),
         };
         let put = Txn::new().and_then([TxnOp::put(key(number), value, None)]);
