@@ -100,9 +100,9 @@ async fn fill(primary: &Cluster, shape: Shape, keys: u64) -> Result<()> {
         };
         let put = Txn::new().and_then([TxnOp::put(key(number), value, None)]);
         let mut kv = client.kv_client();
-        async move { anyhow::Ok(drop(kv.txn(put).await?)) }
+        async move { kv.txn(put).await.map(drop) }
     });
-    puts.buffer_unordered(256).try_collect().await
+    Ok(puts.buffer_unordered(256).try_collect().await?)
 }
 
 /// The user and system time of a command, as the shell measures it.
