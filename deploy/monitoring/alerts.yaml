@@ -346,9 +346,9 @@ groups:
       - alert: EtcdSyncerNoProgress
         expr: |
           max by (namespace, job, stream) (etcd_syncer_primary_committed_index)
-            > max by (namespace, job, stream) (etcd_syncer_durable_index)
+            > max by (namespace, job, stream) (etcd_syncer_covered_index)
           and on (namespace, job, stream) sum by (namespace, job, stream) (
-            changes(etcd_syncer_durable_index[10m])
+            changes(etcd_syncer_covered_index[10m])
             + changes(etcd_syncer_snapshot_received_bytes[10m])
             + changes(etcd_syncer_snapshot_compared_keys[10m])
           ) == 0

@@ -135,7 +135,7 @@ tests:
     input_series:
       - series: etcd_syncer_primary_committed_index{job="installs"}
         values: 1000+100x60
-      - series: etcd_syncer_durable_index{job="installs"}
+      - series: etcd_syncer_covered_index{job="installs"}
         values: 500x60
       - series: etcd_syncer_snapshot_received_bytes{job="installs"}
         values: 7000x60
@@ -143,7 +143,7 @@ tests:
         values: 0+50x30 1500x30
       - series: etcd_syncer_primary_committed_index{job="rests"}
         values: 1000x60
-      - series: etcd_syncer_durable_index{job="rests"}
+      - series: etcd_syncer_covered_index{job="rests"}
         values: 1000x60
       - series: etcd_syncer_snapshot_received_bytes{job="rests"}
         values: 0x60
@@ -909,7 +909,7 @@ tests:
     input_series:
       - series: etcd_syncer_primary_committed_index{job="fleet", stream="busy"}
         values: 9000+9x400
-      - series: etcd_syncer_durable_index{job="fleet", stream="busy"}
+      - series: etcd_syncer_covered_index{job="fleet", stream="busy"}
         values: 9000+9x400
       - series: etcd_syncer_snapshot_received_bytes{job="fleet", stream="busy"}
         values: 0x400
@@ -921,7 +921,7 @@ tests:
         values: 3600x400
       - series: etcd_syncer_primary_committed_index{job="fleet", stream="stalled"}
         values: 100+9x400
-      - series: etcd_syncer_durable_index{job="fleet", stream="stalled"}
+      - series: etcd_syncer_covered_index{job="fleet", stream="stalled"}
         values: 50x400
       - series: etcd_syncer_snapshot_received_bytes{job="fleet", stream="stalled"}
         values: 0x400
@@ -1180,7 +1180,7 @@ tests:
         values: 0x30
       - series: etcd_syncer_primary_committed_index{job="down"}
         values: 9x30
-      - series: etcd_syncer_durable_index{job="down"}
+      - series: etcd_syncer_covered_index{job="down"}
         values: 5x30
       - series: etcd_syncer_snapshot_received_bytes{job="down"}
         values: 0x30
@@ -1190,7 +1190,7 @@ tests:
         values: 0x30
       - series: etcd_syncer_primary_committed_index{job="halted"}
         values: 9x30
-      - series: etcd_syncer_durable_index{job="halted"}
+      - series: etcd_syncer_covered_index{job="halted"}
         values: 5x30
       - series: etcd_syncer_snapshot_received_bytes{job="halted"}
         values: 0x30
@@ -1200,7 +1200,7 @@ tests:
         values: 1x5 0x24
       - series: etcd_syncer_primary_committed_index{job="stalled"}
         values: 5x5 9x24
-      - series: etcd_syncer_durable_index{job="stalled"}
+      - series: etcd_syncer_covered_index{job="stalled"}
         values: 0+1x5 5x24
       - series: etcd_syncer_snapshot_received_bytes{job="stalled"}
         values: 0x30

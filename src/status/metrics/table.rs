@@ -110,6 +110,11 @@ pub(crate) const LOG: &[Family] = &[
     metric("applied_index", "Last index evaluated.", Path("/raft/applied")),
     metric("durable_index", "Last index replicated to the standby.", Path("/raft/durable")),
     metric(
+        "covered_index",
+        "Index up to which the standby has every change to a key.",
+        Path("/raft/covered"),
+    ),
+    metric(
         "acknowledged_index",
         "Highest index acknowledged to a leader of the primary.",
         Path("/raft/acknowledged"),

@@ -77,6 +77,9 @@ for address in 10.1.0.2 10.1.0.1; do
 done
 ssh 10.0.0.8 haproxy/install.sh default "$paris" "$berlin"
 
+# An entry without a revision waits for the next one, which is no lack of progress.
+as_root 10.0.0.1 alarm list
+
 start_prometheus << END
   - job_name: etcd-syncer
     static_configs:
