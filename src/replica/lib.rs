@@ -173,7 +173,7 @@ pub struct Replica<S> {
     pipeline: Pipeline,
     aligner: align::aligner::Aligner,
     keys_behind: align::keys_behind::KeysBehind,
-    backlog: Option<follow::backlog::Backlog>,
+    backlog: Option<progress::backlog::Backlog>,
     compactor: Compactor,
     auth: AuthReconciler,
     auditor: audit::Auditor,

@@ -9,8 +9,8 @@ use etcd_syncer_model::pipeline::{Alignment, Polled};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::backlog::Backlog;
 use crate::align::chain::Chain;
+use crate::progress::backlog::Backlog;
 use crate::progress::status_channels::BatchStats;
 use crate::standby::{Auth, Leases, Standby};
 use crate::{CommitError, FollowEnd, Replica, Written};

@@ -2,7 +2,6 @@
 
 mod apply_auth_changes;
 mod apply_update;
-pub(crate) mod backlog;
 pub(crate) mod compactor;
 mod loop_writes;
 pub(crate) mod replication_loop;

@@ -24,10 +24,10 @@ use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
-use super::backlog::Backlog;
 use super::loop_writes::shutdown_timeout;
 use crate::align::merge_policy::Decision;
 use crate::align::record_backlog::UNAPPLIED_CHECK_EVERY;
+use crate::progress::backlog::Backlog;
 use crate::query_primary::entry_lookup::look_up;
 use crate::query_primary::revision_verifier::RevisionHistory;
 use crate::standby::{Auth, Leases, Standby};

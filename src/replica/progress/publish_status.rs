@@ -2,7 +2,7 @@
 
 use etcd_syncer_model::pipeline::resolve::Cause;
 
-use crate::follow::backlog::Backlog;
+use super::backlog::Backlog;
 use crate::{BatchStats, Replica, Written};
 
 impl<S> Replica<S> {

@@ -15,21 +15,21 @@ pub(crate) struct Backlog {
     since: Instant,
     age: Duration,
     /// A slower way must not finish such a backlog, whose entries have already waited too long.
-    pub(super) is_merged_fully: bool,
+    pub(crate) is_merged_fully: bool,
     /// Transactions that ordered writes would have grouped were sent one at a time.
-    pub(super) is_serial: bool,
+    pub(crate) is_serial: bool,
 }
 
 impl Backlog {
-    pub(super) fn begin(now: Instant) -> Self {
+    pub(crate) fn begin(now: Instant) -> Self {
         Self { since: now, age: Duration::ZERO, is_merged_fully: false, is_serial: false }
     }
 
-    pub(super) fn note_write(&mut self, now: Instant) {
+    pub(crate) fn note_write(&mut self, now: Instant) {
         self.age = now - self.since;
     }
 
-    pub(super) fn is_delayed(self) -> bool {
+    pub(crate) fn is_delayed(self) -> bool {
         self.age > EVERY_STATE_FOR
     }
 
