@@ -64,7 +64,7 @@ pub fn check_hash<S: PageSource + ?Sized>(source: &S) -> Result<FileForm, Databa
         return Err(message![
             "the SHA-256 hash at the end of the file does not match its content",
             hint = "download it again",
-            hint = "etcdutl hashkv changes a snapshot without harming its keys. If it has read this \
+            hint = "etcd's hashkv changes a snapshot without harming its keys. If it has read this \
                     one, cut the last 32 bytes off a copy, and pass that"
         ]
         .into());
