@@ -284,8 +284,8 @@ impl Scene<'_> {
         let seed = "etcd-syncer seed --to berlin seed.db";
         let shown = self.run(seed, &[(" --to berlin", "")]).await?;
         let printed = shown.lines().filter_map(|line| line.trim_end().strip_prefix("    "));
-        let [restore, attach, run] = printed.collect::<Vec<_>>()[..] else {
-            anyhow::bail!("not three commands: {shown}");
+        let [_flags, restore, attach, run] = printed.collect::<Vec<_>>()[..] else {
+            anyhow::bail!("not the flags and three commands: {shown}");
         };
         ensure!(run.starts_with("etcd-syncer run --config="), "{shown}");
         self.operator.terminal.run(&format!("{restore}\n{attach}"), "").await?;

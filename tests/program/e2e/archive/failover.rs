@@ -32,10 +32,13 @@ pub(super) fn step<'a>(report: &'a Value, id: &str) -> Result<&'a str> {
     step.and_then(|step| step["what"].as_str()).with_context(|| format!("no {id} in {report}"))
 }
 
+/// The peer port would accept a revision that exceeds the standby's request limit.
+const CLIENT_API: &str = "--ordered-writes=off";
+
 /// Runs a failover that must stop before the fence, and returns its stderr.
 pub(super) async fn stopped_failover(standby: &Cluster, archive: &Archive) -> Result<String> {
     let [url, key_file] = archive.options();
-    let output = command("promote", standby, &["--yes", &url, &key_file]).await?;
+    let output = command("promote", standby, &["--yes", CLIENT_API, &url, &key_file]).await?;
     output.assert_error(1, "recovery-incomplete")?;
     let key = reserved::checkpoint_key(STREAM);
     let stored = standby.client().await?.get(key, None).await?;
@@ -46,7 +49,7 @@ pub(super) async fn stopped_failover(standby: &Cluster, archive: &Archive) -> Re
 
 pub(super) async fn accept_loss(standby: &Cluster, archive: &Archive) -> Result<Value> {
     let [url, key_file] = archive.options();
-    report("promote", standby, &["--yes", "--accept-loss", &url, &key_file]).await
+    report("promote", standby, &["--yes", "--accept-loss", CLIENT_API, &url, &key_file]).await
 }
 
 /// The line about the archived writes that the standby lacks.
@@ -415,7 +418,7 @@ async fn fail_over_after_an_oversized_put(raises_limit: bool) -> Result<()> {
     standby.add_arg(limit.context(stderr.clone())?);
     standby.restart(0).await?;
     let url = format!("--archive={}", archive.url);
-    report("promote", &standby, &["--yes", &url]).await?;
+    report("promote", &standby, &["--yes", CLIENT_API, &url]).await?;
     let (_, keys) = read_keys(&standby.client().await?).await?;
     ensure!(keys.contains_key(&b"large"[..]) && keys.contains_key(&b"later"[..]));
     Ok(())

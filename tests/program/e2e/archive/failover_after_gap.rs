@@ -357,7 +357,9 @@ async fn the_log_is_not_applied_again_after_a_part_of_a_snapshots_history() -> R
     let link = Link::to(&scene.standby.endpoints()).await?;
     link.pause_after(100_000);
     let id = format!("--primary-cluster-id={:x}", scene.primary.cluster_id().await?);
-    let args = ["replay", "--snapshot=primary.db", &id, "--standby-endpoints", &link.url];
+    let endpoints = format!("--standby-endpoints={}", link.url);
+    // Ordered writes would bypass the link.
+    let args = ["replay", "--snapshot=primary.db", &id, &endpoints, "--ordered-writes=off"];
     tokio::select! {
         output = Box::pin(scene.archive.run(&args)) => anyhow::bail!("not held: {output:?}"),
         paused = link.wait_paused() => paused?,

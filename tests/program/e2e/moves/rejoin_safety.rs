@@ -176,12 +176,15 @@ async fn a_value_that_is_too_large_is_refused_while_the_old_primary_is_frozen() 
     for is_seeded in [true, false] {
         let small = Cluster::builder(Version::V3_6).extra_args(["--max-request-bytes=200000"]);
         let pair = Pair::builder(small, Version::V3_6).key("a", "1");
-        let mut moved = if is_seeded {
-            Moved::by(Box::pin(pair.seeded().start()).await?, "switch", &[]).await?
+        let mut pair = Box::pin(if is_seeded { pair.seeded() } else { pair }.start()).await?;
+        pair.wait_in_sync().await?;
+        if is_seeded {
+            pair.run_move("switch", &[]).await?;
         } else {
-            let args = ["--force", "--fence-primary"];
-            Moved::by(Box::pin(pair.start()).await?, "promote", &args).await?
-        };
+            pair.run_move("promote", &["--force", "--fence-primary"]).await?;
+        }
+        // The peer port would accept the value.
+        let mut moved = Moved::converted(pair, "ordered-writes: off")?;
         let mut new = moved.pair.standby.client().await?;
         let mut value = vec![0; 300_000];
         new.put("large", value.clone(), None).await?;
