@@ -29,7 +29,9 @@ fn of_object(decoded: &Decoded, value: &[u8]) -> String {
 
 /// Escapes control characters other than newlines and tabs, and bytes that are no UTF-8.
 fn as_text(value: &[u8]) -> String {
+    let is_plain = |byte: &u8| matches!(byte, b' '..=b'~' | b'\n');
     match str::from_utf8(value) {
+        Ok(text) if value.iter().all(is_plain) => text.to_owned(),
         Ok(text) => text.split('\n').map(printable).join("\n"),
         Err(_) => {
             let lines = value.split_inclusive(|byte| *byte == b'\n');
