@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use tracing::Instrument as _;
 
 use crate::checks::contents::replicated_revision;
-use crate::instances::parse;
+use crate::instances::{NO_PEER_PORT, parse};
 use crate::process::{Process, Role};
 use crate::scenario::Verb;
 use crate::world::World;
@@ -166,7 +166,8 @@ fn options(process: &Process) -> Clusters {
         true => Side::Standby,
         false => Side::Primary,
     });
-    let standby: StandbyArgs = parse(&[format!("--standby-endpoints={}", from.other().url())]);
+    let endpoints = format!("--standby-endpoints={}", from.other().url());
+    let standby: StandbyArgs = parse(&[endpoints, NO_PEER_PORT.to_owned()]);
     let primary: PrimaryArgs = parse(&[format!("--primary-endpoints={}", from.url())]);
     let mut primary = primary.check(standby.min_version()).unwrap().unwrap();
     let mut standby = standby.check().unwrap();

@@ -40,6 +40,9 @@ impl std::fmt::Display for Name {
     }
 }
 
+/// The simulated network has only client ports, so a peer port would use the real one.
+pub(crate) const NO_PEER_PORT: &str = "--ordered-writes=off";
+
 /// Parses options as the command line does.
 pub(crate) fn parse<T: clap::Args>(options: &[String]) -> T {
     let command = T::augment_args(clap::Command::new("etcd-syncer").no_binary_name(true));
@@ -85,6 +88,7 @@ fn config(process: &Process, name: Name, primary: Site) -> Config {
         format!("--data-dir={}/{name}", world.directory.display()),
         // The stand-in for the learner needs no peer URLs.
         "--source=watch".to_owned(),
+        NO_PEER_PORT.to_owned(),
     ];
     let mut add = |is_wanted: bool, option: String| options.extend(is_wanted.then_some(option));
     add(scenario.streams > 1, format!("--include-prefix=/{stream}/"));

@@ -15,7 +15,7 @@ use super::checks;
 use super::commands::Order;
 use super::service::reboot;
 use super::world::{BOTH, World, name};
-use crate::instances::parse;
+use crate::instances::{NO_PEER_PORT, parse};
 use crate::world::Site;
 
 pub(super) const DELAY: Duration = Duration::from_millis(5);
@@ -81,6 +81,7 @@ impl Process {
             format!("--primary-endpoints={}", standby.other().url()),
             format!("--standby-endpoints={}", standby.url()),
             "--source=watch".to_owned(),
+            NO_PEER_PORT.to_owned(),
         ];
         let mut config = parse::<RunArgs>(&options).check().unwrap();
         self.connect_site(config.standby.as_mut().unwrap(), standby);
