@@ -28,11 +28,8 @@ install_linters() {
 
 install_servers() {
   # 3.6.17 is the last 3.6 whose members read a peer's stream without a timeout.
-  tests/tools/etcd/install.sh 3.4 3.5 3.6 3.7 3.6.17
-  # One test needs a version without the permission check that 3.4.44 and 3.5.30 have added.
-  local version
-  version=$(tests/tools/etcd/install.sh 3.4 | cut -d' ' -f1)
-  ((${version##*.} < 44)) || tests/tools/etcd/install.sh 3.5.21
+  # 3.5.21 lacks the permission check that 3.4.44 and 3.5.30 have added.
+  tests/tools/etcd/install.sh 3.4 3.5 3.6 3.7 3.6.17 3.5.21
   tests/tools/zookeeper/install.sh
   tests/tools/s3/install.sh
   tests/tools/azure/install.sh
