@@ -14,8 +14,6 @@ use crate::tool::{Kind, Program, Tool};
 
 /// Writes per second of [`Load::Paced`].
 pub(crate) const RATE: u32 = 2_000;
-/// Writes per second of [`Load::Light`].
-pub(crate) const LIGHT_RATE: u32 = 500;
 
 const PREFIX: &str = "load/";
 /// Marker keys: the first shows that the tool is replicating before the load starts, and the last
@@ -36,6 +34,23 @@ pub(crate) enum Load {
     Paced,
     /// 500 writes a second, which leave a standby of three members spare CPU.
     Light,
+    /// 200 writes a second.
+    Slow,
+    /// 20 writes a second, at which the instance's idle work dominates.
+    Rare,
+}
+
+impl Load {
+    /// Writes per second, unless the writers run at full speed.
+    pub(crate) fn rate(self) -> Option<u32> {
+        match self {
+            Self::Full => None,
+            Self::Paced => Some(RATE),
+            Self::Light => Some(500),
+            Self::Slow => Some(200),
+            Self::Rare => Some(20),
+        }
+    }
 }
 
 pub(crate) async fn run(
@@ -44,10 +59,9 @@ pub(crate) async fn run(
     kind: Kind,
     program: Program<'_>,
 ) -> Result<Follow> {
-    let (members, until) = match load {
-        Load::Full => (1, Until::Time(setup.load_for)),
-        Load::Paced => (3, Until::Paced(setup.load_for, RATE)),
-        Load::Light => (3, Until::Paced(setup.load_for, LIGHT_RATE)),
+    let (members, until) = match load.rate() {
+        None => (1, Until::Time(setup.load_for)),
+        Some(rate) => (3, Until::Paced(setup.load_for, rate)),
     };
     let (primary, standby) = setup.pair(kind, Log::Whole, members).await?;
     let from = primary.client().await?;

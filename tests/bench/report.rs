@@ -1,6 +1,5 @@
 //! Formats the benchmark's results as Markdown tables.
 
-use crate::follow::{LIGHT_RATE, Load, RATE};
 use crate::lag::Cell;
 use crate::registrations::REGISTRATIONS;
 use crate::results::{Conditions, Copy, Figures, Follow, Large, Recover};
@@ -183,10 +182,9 @@ fn copy(copy: &Copy) -> String {
 }
 
 fn follow(row: &Follow, all: &[Follow]) -> String {
-    let load = match row.load {
-        Load::Full => "full speed, standby of 1".to_owned(),
-        Load::Paced => format!("{RATE}/s, standby of 3"),
-        Load::Light => format!("{LIGHT_RATE}/s, standby of 3"),
+    let load = match row.load.rate() {
+        None => "full speed, standby of 1".to_owned(),
+        Some(rate) => format!("{rate}/s, standby of 3"),
     };
     let any = all.iter().find(|other| {
         other.load == row.load && other.program == row.program && other.tool == Kind::Any
