@@ -29,9 +29,8 @@ impl Contents {
         for lease in &self.leases {
             state.restore_lease(lease.id, lease.ttl, lease.remaining);
         }
-        for (place, key) in self.keys.iter().enumerate() {
-            state.restore_key(key.key, key.meta(digest(place, &key)));
-        }
+        let keys = self.keys.iter().enumerate();
+        state.restore_all_keys(keys.map(|(place, key)| (key.key, key.meta(digest(place, &key)))));
         for (revision, key) in &self.reputs {
             state.restore_reput(*revision, key);
         }

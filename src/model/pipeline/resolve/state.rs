@@ -201,6 +201,19 @@ impl PrimaryState {
         self.set_key(key, meta);
     }
 
+    /// Fills a state that has only its leases. With sorted keys, this is several times faster than
+    /// [`Self::restore_key`] for each.
+    pub(crate) fn restore_all_keys<'a>(&mut self, keys: impl Iterator<Item = (&'a [u8], KeyMeta)>) {
+        debug_assert!(self.keys.is_empty() && self.counted.is_none());
+        self.keys = keys.map(|(key, meta)| (key.into(), meta)).collect();
+        for (key, meta) in self.keys.iter().filter(|(_, meta)| meta.lease != LeaseId(0)) {
+            self.leased_keys += 1;
+            if let Some(lease) = self.leases.get_mut(&meta.lease) {
+                lease.keys.insert(key.clone());
+            }
+        }
+    }
+
     /// Records that `revision`, which is above the compact revision, deleted and re-put `key`.
     pub fn restore_reput(&mut self, revision: Revision, key: &[u8]) {
         let keys = self.reputs.entry(revision).or_default();
