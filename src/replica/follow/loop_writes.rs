@@ -45,13 +45,15 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         let can_chain = self.writer.standby().chain_len_max() > 1;
         self.backlog = (self.pipeline.backlog() > 0).then(|| {
             let mut backlog = self.backlog.unwrap_or(Backlog::begin(started));
-            backlog.note_write(started);
             backlog.is_merged_fully |= alignment == Some(Alignment::MergeAll);
             backlog.is_serial = !can_chain && (backlog.is_serial || is_for_order);
             backlog
         });
         let entries = chain.batches.iter().map(|batch| batch.updates().len()).sum();
         self.write(chain.batches, stop).await?;
+        if let Some(backlog) = &mut self.backlog {
+            backlog.note_write(Instant::now());
+        }
         // Measure only with a backlog: a write that emptied the queue was not full, and seems slow.
         if self.pipeline.backlog() > 0 {
             match alignment {
