@@ -20,6 +20,8 @@ const MEMBERS: usize = 3;
 const FIRST: &str = "probe/first";
 const LAST: &str = "probe/last";
 const FOLLOWS_WITHIN: Duration = Duration::from_secs(30);
+/// An instance treats its start as an outage, whose backlog may take longer, until it is in sync.
+const REST: Duration = Duration::from_secs(3);
 const CAUGHT_UP_WITHIN: Duration = Duration::from_secs(5);
 const PREFIXES: &str = "--include-prefix=load/,marker/,probe/";
 
@@ -86,6 +88,7 @@ async fn measure(setup: &Setup, cell: Cell, program: Program<'_>) -> Result<Lag>
     let to = standby.client().await?;
     from.kv_client().put(FIRST, "", None).await?;
     load::wait_for(&to, FIRST, FOLLOWS_WITHIN).await?.context("the tool does not follow")?;
+    tokio::time::sleep(REST).await;
     let markers = Box::pin(Markers::start(from.clone(), to.clone())).await?;
     Box::pin(cell.traffic.run(&from, setup.load_for)).await?;
     markers.stop();
