@@ -8,6 +8,8 @@ use tokio::time::Instant;
 const EVERY_STATE_FOR: Duration = Duration::from_millis(500);
 /// Longer than the automatic limit on exact replay, after which merging ends a backlog.
 const REPORTED_AFTER: Duration = Duration::from_secs(3);
+/// The padding that a fully merged backlog lets accumulate.
+const POSTPONED_REVISIONS: i64 = 200;
 
 /// Exists from a write that leaves received entries behind, until one that leaves none.
 #[derive(Clone, Copy, Debug)]
@@ -31,6 +33,11 @@ impl Backlog {
 
     pub(crate) fn is_delayed(self) -> bool {
         self.age > EVERY_STATE_FOR
+    }
+
+    /// Padding after each of a lock's candidates would triple its round trips.
+    pub(crate) fn postpones_padding(self, owed: i64) -> bool {
+        self.is_merged_fully && owed < POSTPONED_REVISIONS
     }
 
     pub(crate) fn needs_ordered_writes(self) -> bool {
