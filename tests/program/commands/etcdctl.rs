@@ -140,6 +140,8 @@ impl<'a> Scene<'a> {
             Version::V3_4 => "ETCDCTL_API=3 etcdctl",
             Version::V3_5 | Version::V3_6 | Version::V3_7 => "etcdutl",
         };
+        let status = [("etcdutl", program), ("status", "status seed.db")];
+        self.run("etcdutl snapshot status", &status).await?;
         self.run(restore, &[("etcdutl", program), ("/var/lib/etcd", "standby")]).await?;
         let database = self.operator.terminal.directory().join("standby/member/snap/db");
         ensure!(database.exists(), "nothing was restored");
