@@ -141,9 +141,13 @@ pub(crate) async fn pause_for_requests(
         round_trip = round_trip.min(began.elapsed());
     }
     let groups = lock_txns.div_ceil(standby.probe_chain_len().await?);
+    Ok(time_of_requests(round_trip, groups + serial_txns, lock_txns + serial_txns))
+}
+
+/// The time for the requests of any switchover, and for `writes` in `requests` further ones.
+fn time_of_requests(round_trip: Duration, requests: usize, writes: usize) -> Duration {
     let count = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
-    let round_trips = SERIAL_REQUESTS.saturating_add(count(groups + serial_txns));
-    Ok(round_trip * round_trips + WRITE_DURATION * count(lock_txns + serial_txns))
+    round_trip * SERIAL_REQUESTS.saturating_add(count(requests)) + WRITE_DURATION * count(writes)
 }
 
 struct SampledKeys {
@@ -181,6 +185,17 @@ mod tests {
             let ratio = RewrittenSize { keys, bytes }.pause().as_secs_f64() / measured;
             assert!((1.25..3.25).contains(&ratio), "{keys} keys: {ratio}");
         }
+    }
+
+    #[test]
+    fn the_forecast_is_half_a_second_and_the_round_trips() {
+        assert_eq!(RewrittenSize::default().pause(), Duration::from_millis(500));
+        let millis = |round_trip, requests, writes| {
+            time_of_requests(Duration::from_millis(round_trip), requests, writes).as_millis()
+        };
+        assert_eq!(millis(0, 0, 0), 0);
+        assert_eq!(millis(10, 0, 0), 600);
+        assert_eq!(millis(10, 4, 500), 1_140);
     }
 
     #[test]

@@ -117,14 +117,18 @@ async fn a_switchover_reads_little_while_clients_wait() -> Result<()> {
     let mut pair = Pair { syncer, primary, standby };
     pair.wait_in_sync().await?;
     let sent = || pair.standby.metric(0, SENT);
-    let at_start = sent().await?;
     let args = pair.move_args(&[])?;
     let args = as_strs(&args);
+    // The forecast's seconds include a measured round trip, so only its keys are exact.
+    let forecast = pair.run_move("switch", &["--dry-run"]).await?;
+    let puts = &forecast["repeated_puts"];
+    ensure!(puts["leased_keys"] == 0 && puts["merged_keys"] == 0, "{forecast}");
+    let at_start = sent().await?;
     let switch = run_until_step("switch", &pair.standby, &args, "primary-frozen").await?;
     let at_freeze = sent().await?;
     let output = switch.finish().await?;
     let stderr = &output.stderr;
-    ensure!(output.is_success() && stderr.contains("up to about 0.5 s"), "{stderr}");
+    ensure!(output.is_success() && stderr.contains("corrected keys with 0 puts"), "{stderr}");
     let before = at_freeze - at_start;
     let during = sent().await? - at_freeze;
     ensure!(during < before / 4.0, "{before} bytes, then {during}");
