@@ -76,7 +76,7 @@ impl Aligner {
 
     /// The checkpoint's primary revision minus the standby's revision: negative if the standby is
     /// ahead. `None` if the standby is not aligned.
-    pub(crate) fn owed_revisions(&self, checkpoint: &Checkpoint) -> Option<i64> {
+    pub(super) fn owed_revisions(&self, checkpoint: &Checkpoint) -> Option<i64> {
         let aligned = checkpoint.is_aligned();
         aligned.then_some(checkpoint.revision.0 - self.standby_revision)
     }

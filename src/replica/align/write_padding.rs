@@ -57,7 +57,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         Ok(())
     }
 
-    fn owed_revisions(&self) -> i64 {
+    pub(crate) fn owed_revisions(&self) -> i64 {
         self.aligner.owed_revisions(&self.checkpoint).unwrap_or(0)
     }
 

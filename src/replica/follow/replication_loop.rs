@@ -288,9 +288,9 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         input.durable.send_replace(self.checkpoint.index);
         // A slice of padding follows the batch, because a busy primary leaves no idle time.
         let has_caught_up = ready.is_input_open && self.pipeline.queued() == 0;
-        let owed = self.aligner.owed_revisions(&self.checkpoint).unwrap_or(0);
+        let owed = self.owed_revisions();
         let is_postponed = self.backlog.is_some_and(|backlog| backlog.postpones_padding(owed));
-        if has_caught_up && !is_postponed && self.aligner.needs_padding(&self.checkpoint) {
+        if has_caught_up && owed > 0 && !is_postponed {
             self.pad_or_stop(stop).await?;
         }
         Ok(())
