@@ -7,7 +7,7 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 
 use super::poll::eventually;
 
@@ -57,14 +57,21 @@ impl Process {
         Ok(self.exited)
     }
 
-    /// Fails if the process has exited.
+    /// Fails if the process has exited. After `STOP`, returns only once every thread has stopped.
     pub fn signal(&mut self, signal: Signal) -> Result<()> {
         if let Some(status) = self.exit_status()? {
             bail!("{} has exited with {status}: no {signal:?} sent", self.name);
         }
         // The process is not reaped yet, so its pid cannot have been reused.
-        kill_process(Pid::from_child(&self.child), signal)
-            .with_context(|| format!("cannot send {signal:?} to {}", self.name))
+        let pid = Pid::from_child(&self.child);
+        kill_process(pid, signal)
+            .with_context(|| format!("cannot send {signal:?} to {}", self.name))?;
+        if signal == Signal::STOP {
+            // The other threads keep running until one has been scheduled to handle the signal.
+            let ends = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
+            rustix::io::retry_on_intr(|| waitid(WaitId::Pid(pid), ends))?;
+        }
+        Ok(())
     }
 
     /// Waits for the process to exit by itself.
