@@ -30,6 +30,7 @@ use super::steps::open_standby::{self, Opening, OutgoingPrimary};
 use super::steps::pacer::Pacer;
 use super::steps::prepare_switch::CatchUpMode;
 use super::steps::raise_index::{IndexGoal, RaisedIndex};
+use super::steps::refuse_changed_keys::check_after_fence;
 use super::steps::refuse_lock_waiters::{Waiters, check_final_state};
 use super::steps::switch::Switchover;
 use super::steps::target_revision::outgoing_primary;
@@ -322,7 +323,11 @@ impl<'a> Run<'a> {
 
     /// Prevents two writable clusters, by a new query directly before the opening.
     async fn check_primary(&mut self) -> Result<(), Fatal> {
-        let last = &from_earlier_step(self.promoting.as_ref())?.record().checkpoint;
+        let promoting = from_earlier_step(self.promoting.as_ref())?;
+        let last = &promoting.record().checkpoint;
+        if self.assessment.moves_stopped_keys {
+            check_after_fence(self.clusters, promoting.state(), last, false).await?;
+        }
         if let Some(switchover) = &self.switchover {
             switchover.require_frozen(last).await?;
         }

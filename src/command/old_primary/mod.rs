@@ -5,4 +5,5 @@ pub mod client_activity;
 pub mod freeze_alarms;
 pub mod identity_and_leases;
 pub mod lease_renewal_inference;
+pub mod moved_keys;
 pub mod primary_status;

@@ -9,6 +9,8 @@ pub(super) enum OldPrimaryFinding {
     Unreachable,
     Frozen,
     Writable,
+    /// The old primary accepts writes to other keys, and the moved ones are unchanged.
+    ServesOtherKeys,
     /// A server is running, and its state cannot be determined.
     Unverifiable,
     /// The old primary was wiped, or is now a standby.

@@ -8,13 +8,14 @@
 //!        +---- aborted ----+-------------------------+ a standby again
 //! ```
 //!
-//! The promotion stores the guard policy in a key of the new primary; `rejoin` and `promote
-//! --forget` end it there. A restarted or second instance therefore behaves the same.
+//! The promotion stores the guard policy in a key of the new primary; `rejoin` and `remove` end it
+//! there. A restarted or second instance therefore behaves the same.
 
 mod check_login;
 mod duties;
 mod examine;
 mod leases_while_unreachable;
+mod moved_keys_monitor;
 mod refreeze;
 mod rejected_writes;
 mod renew_leases;

@@ -18,6 +18,7 @@ use etcd_syncer_status::OldPrimaryState;
 use super::GuardContext;
 use super::duties::OldPrimaryFinding;
 use super::examine::{Examination, OldPrimaryMembers};
+use super::moved_keys_monitor::MovedKeysMonitor;
 
 /// Writes that the old primary acknowledges within this time are lost.
 const POLL_TO_FREEZE: Duration = Duration::from_millis(200);
@@ -35,19 +36,32 @@ pub(super) async fn guard(context: &GuardContext<'_>, members: &OldPrimaryMember
         new.cluster().switch_endpoint();
         tokio::time::sleep(POLL_TO_ALERT).await;
     };
+    let may_serve_others =
+        !context.last.scope.has_all_keys() && !context.new_primary.topology().is_pair();
+    let mut moved_keys = MovedKeysMonitor::default();
     loop {
         let before = context.duties.borrow().finding;
         let rejoining = async {
             before != OldPrimaryFinding::Writable && is_rejoining(context, &mut new).await
         };
-        let Some(examination) = members.examine(context, &sample, rejoining).await else {
+        let Some(mut examination) = members.examine(context, &sample, rejoining).await else {
             tokio::time::sleep(POLL_TO_FREEZE).await;
             continue;
         };
+        let freezes = context.duties.borrow().policy == Some(GuardPolicy::Freeze);
+        if examination.finding == OldPrimaryFinding::Writable
+            && may_serve_others
+            && !freezes
+            && let Some(old) = members.serving()
+        {
+            examination.detail = Box::pin(moved_keys.doubt(context, &mut new, old)).await;
+            if examination.detail.is_none() {
+                examination.finding = OldPrimaryFinding::ServesOtherKeys;
+            }
+        }
         let finding = examination.finding;
         report(context, &examination);
         let mut detail = examination.detail;
-        let freezes = context.duties.borrow().policy == Some(GuardPolicy::Freeze);
         let is_lasting = finding == before
             && matches!(finding, OldPrimaryFinding::Reused | OldPrimaryFinding::Unverifiable);
         let mut pause = if freezes && !is_lasting { POLL_TO_FREEZE } else { POLL_TO_ALERT };
@@ -61,7 +75,8 @@ pub(super) async fn guard(context: &GuardContext<'_>, members: &OldPrimaryMember
             pause = POLL_TO_ALERT;
         }
         context.page.send_modify(|page| {
-            if finding == OldPrimaryFinding::Writable && detail.is_some() && page.detail.is_none() {
+            let has_failed = freezes && finding == OldPrimaryFinding::Writable && detail.is_some();
+            if has_failed && page.detail.is_none() {
                 tracing::error!(
                     error = detail.as_deref(),
                     "cannot freeze the old primary, retrying"
@@ -89,6 +104,7 @@ fn report(context: &GuardContext<'_>, examination: &Examination) {
         OldPrimaryFinding::Unreachable => OldPrimaryState::Unreachable,
         OldPrimaryFinding::Frozen => OldPrimaryState::Frozen,
         OldPrimaryFinding::Writable => OldPrimaryState::Writable,
+        OldPrimaryFinding::ServesOtherKeys => OldPrimaryState::ServesOtherKeys,
         OldPrimaryFinding::Reused => OldPrimaryState::Released,
     };
     context.page.send_modify(|page| {
@@ -97,7 +113,7 @@ fn report(context: &GuardContext<'_>, examination: &Examination) {
         }
         let reason = examination.detail.as_deref();
         if examination.finding == OldPrimaryFinding::Writable {
-            tracing::error!("split brain: the old primary accepts writes");
+            tracing::error!(reason, "split brain: the old primary accepts writes");
         } else if examination.finding == OldPrimaryFinding::Unverifiable {
             tracing::warn!(reason, "cannot check the server at the old primary's endpoints");
         } else {

@@ -133,6 +133,9 @@ impl Summary<'_> {
             Writability::Unknown(Doubt::Unverifiable) => {
                 "NOT CHECKED: a server is running there, and may accept writes"
             }
+            Writability::Writable if self.assessment.moves_stopped_keys => {
+                "keeps serving its other keys; the moved keys are equal in both clusters"
+            }
             Writability::Writable if self.is_switchover => {
                 "accepts writes; the switchover freezes it"
             }
@@ -161,7 +164,8 @@ impl Summary<'_> {
 
     fn data_loss(&self) -> String {
         let Assessment { checkpoint, promotion, .. } = self.assessment;
-        if checkpoint.frozen.is_some() || (self.is_switchover && promotion.is_none()) {
+        let has_every_write = checkpoint.frozen.is_some() || self.assessment.moves_stopped_keys;
+        if has_every_write || (self.is_switchover && promotion.is_none()) {
             let is_granted = |promotion: &Promotion| promotion.step > PromotionStep::Fenced;
             return match promotion {
                 _ if self.has_loss_warnings() => "the keys in the warnings below",
@@ -296,10 +300,12 @@ impl Summary<'_> {
             Writability::Unknown(_) => Some(
                 "if the primary is still running, both clusters will accept writes (split brain)",
             ),
-            Writability::Writable if !is_frozen_later => Some(
-                "both clusters will accept writes (split brain), and later writes to the primary \
+            Writability::Writable if !is_frozen_later && !self.assessment.moves_stopped_keys => {
+                Some(
+                    "both clusters will accept writes (split brain), and later writes to the primary \
                  are lost",
-            ),
+                )
+            }
             Writability::Writable | Writability::Unable(_) => None,
         };
         let caveats = self

@@ -81,6 +81,7 @@ fn failover(members: &[Response]) -> Input {
         repeats_blindly: false,
         has_leftover_freeze: false,
         is_unguarded: false,
+        moves_stopped_keys: false,
         are_survivors_frozen: false,
         cluster: ClusterId(0xb),
         checkpoint: Checkpoint {

@@ -30,6 +30,9 @@ pub struct Assessment {
     pub are_survivors_frozen: bool,
     /// A failover is meant to fence the primary, and no instance holds the lock.
     pub is_unguarded: bool,
+    /// Only some keys move, and their clients are stopped. A comparison of those keys then replaces
+    /// the freeze, and the primary keeps serving the others.
+    pub moves_stopped_keys: bool,
     /// The time to record for this choice of a primary.
     pub chosen_at: u64,
     /// See [`etcd_syncer_roles::Survey::repeats_blindly`].
@@ -85,7 +88,7 @@ impl Assessment {
 
     /// The number of entries by which the primary was ahead when the checkpoint was written.
     pub fn backlog(&self) -> Option<u64> {
-        backlog(&self.checkpoint)
+        backlog(&self.checkpoint).filter(|_| !self.moves_stopped_keys)
     }
 
     /// True if a leader's snapshot was being installed when the checkpoint was written.
@@ -95,6 +98,9 @@ impl Assessment {
     }
 
     pub(crate) fn missing_after(&self, checkpoint: &Checkpoint) -> Option<u64> {
+        if self.moves_stopped_keys {
+            return Some(0);
+        }
         if self.promotion.is_some() || self.are_survivors_frozen {
             return None;
         }

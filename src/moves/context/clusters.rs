@@ -120,6 +120,13 @@ impl Clusters {
         self.user().filter(|_| !is_needed)
     }
 
+    /// True if the primary may keep serving the keys that a stream with `checkpoint` does not have.
+    pub(crate) fn may_leave_other_keys(&self, checkpoint: &Checkpoint) -> bool {
+        !checkpoint.scope.has_all_keys()
+            && !self.handover.fencing.applies_to(&checkpoint.scope)
+            && !self.standby.topology().is_pair()
+    }
+
     pub(crate) fn no_stream_error(&self, cluster: ClusterId) -> Fatal {
         let error = fatal![
             Cause::Failed,

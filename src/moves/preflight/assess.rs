@@ -30,7 +30,7 @@ use crate::context::lost_contact::LostContact;
 use crate::step_order_and_deadlines::MoveKind;
 use crate::steps::recover_entries::{can_complete, check_data_dirs_are_usable, check_survivor};
 use crate::steps::refuse_live_primary::check_primary_is_lost;
-use crate::steps::wait_for_instance;
+use crate::steps::{refuse_changed_keys, wait_for_instance};
 
 /// What the checks found about a standby that may be promoted.
 pub(crate) struct Promotable {
@@ -71,7 +71,12 @@ pub(crate) async fn assess(clusters: &Clusters, kind: MoveKind) -> Result<Promot
         // Until a rejoin has ended, the instances wait without the lock.
         && !checkpoint.is_rejoining()
         && standby.is_granted(lock_lease_id(&clusters.stream)).await == Ok(false);
+    let moves_stopped_keys = clusters.handover.are_clients_stopped
+        && !clusters.force
+        && clusters.may_leave_other_keys(&checkpoint)
+        && primary.accepts_writes();
     let mut assessment = Assessment {
+        moves_stopped_keys,
         lost_contact: LostContact::default(),
         chosen_at: survey.next_choice(clusters.clock.unix_seconds()),
         repeats_blindly: survey.repeats_blindly(),
@@ -107,7 +112,8 @@ async fn preview_archive(
     kind: MoveKind,
 ) -> Result<ArchiveFindings, Fatal> {
     let checkpoint = &assessment.checkpoint;
-    if kind == MoveKind::Switchover || assessment.is_open() || checkpoint.frozen.is_some() {
+    let has_every_write = checkpoint.frozen.is_some() || assessment.moves_stopped_keys;
+    if kind == MoveKind::Switchover || assessment.is_open() || has_every_write {
         return Ok(ArchiveFindings::default());
     }
     let is_fenced = assessment.promotion.is_some();
@@ -143,6 +149,9 @@ async fn require_promotable(
         check_still_frozen(clusters, assessment, standby).await?
     } else {
         check_primary_is_lost(clusters, assessment, standby).await?
+    }
+    if assessment.moves_stopped_keys {
+        Box::pin(refuse_changed_keys::check_before_move(clusters, assessment, standby)).await?;
     }
     check_may_freeze(clusters, assessment).await?;
     if assessment.promotion.is_none() {

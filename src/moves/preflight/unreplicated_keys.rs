@@ -45,6 +45,9 @@ pub(crate) async fn check_v2_keys(
     assessment: &Assessment,
     is_new_switchover: bool,
 ) -> Result<Option<Caveat>, Fatal> {
+    if assessment.moves_stopped_keys {
+        return Ok(None);
+    }
     let mut listing = None;
     let mut may_have_v2 = false;
     if let Some(primary) = &clusters.primary {
@@ -79,7 +82,7 @@ async fn find(clusters: &Clusters, assessment: &Assessment) -> Result<KeySample,
     let member = clusters.primary.as_ref().zip(assessment.primary.furthest());
     // The loss is unknown anyway if a failover reaches no member.
     let is_lost = !assessment.primary.has_response() && assessment.checkpoint.frozen.is_none();
-    if outside.is_empty() || is_lost {
+    if outside.is_empty() || is_lost || assessment.moves_stopped_keys {
         return Ok(KeySample::default());
     }
     let mut standby = clusters.standby().await?;

@@ -72,6 +72,8 @@ pub struct PromotionReport {
     pub repeated_puts: RepeatedPuts,
     /// A watch that has seen no revision after this one is cancelled with a "compacted" error.
     pub told_up_to: Option<i64>,
+    /// True if only some keys have moved, and the primary had no later write to them.
+    pub are_moved_keys_equal: bool,
     /// True if the primary was frozen, so that its last revision is known.
     pub is_planned: bool,
     /// From the freeze of the primary until clients can write again; None if it was not frozen.
@@ -117,10 +119,11 @@ pub enum DataLoss {
 impl PromotionReport {
     pub fn data_loss(&self) -> DataLoss {
         let is_warned = self.leases.missing > 0 || !self.lost_keys.is_empty();
+        let has_every_write = self.is_planned || self.are_moved_keys_equal;
         match self.missing_at_least {
-            _ if self.is_planned && !self.are_keys_checked => DataLoss::KeysNotChecked,
-            _ if self.is_planned && is_warned => DataLoss::OnlyAsWarned,
-            _ if self.is_planned => DataLoss::None,
+            _ if has_every_write && !self.are_keys_checked => DataLoss::KeysNotChecked,
+            _ if has_every_write && is_warned => DataLoss::OnlyAsWarned,
+            _ if has_every_write => DataLoss::None,
             Some(0) => DataLoss::NoneThatASurvivorKnows,
             Some(missing) => DataLoss::AtLeast(missing),
             None => DataLoss::Unknown,

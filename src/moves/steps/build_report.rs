@@ -47,7 +47,7 @@ pub(crate) async fn report(
         written_at: checkpoint.time,
         brought_over: 0,
         missing_at_least: missing_at_least(clusters, assessment, checkpoint),
-        missing_about: backlog(checkpoint),
+        missing_about: backlog(checkpoint).filter(|_| !assessment.moves_stopped_keys),
         leases: opened.leases,
         users_without_password: Vec::from_iter(locked_out),
         alarms: alarms.iter().map(describe_alarm).collect(),
@@ -72,6 +72,7 @@ pub(crate) async fn report(
             differences: promoting.key_differences(),
         },
         told_up_to: record.watches_cancelled_up_to().filter(|_| !promoting.keeps_history()),
+        are_moved_keys_equal: assessment.moves_stopped_keys,
         is_planned: checkpoint.frozen.is_some(),
         lost_keys: Vec::new(),
         lost_locks: lost_locks(promoting.lost_locks()),
@@ -89,6 +90,9 @@ fn missing_at_least(
     checkpoint: &Checkpoint,
 ) -> Option<u64> {
     let missing = assessment.missing_after(checkpoint);
+    if assessment.moves_stopped_keys {
+        return missing;
+    }
     missing.filter(|missing| *missing > 0 || !clusters.force).max(backlog(checkpoint))
 }
 

@@ -30,7 +30,8 @@ pub(crate) struct LostPrimary {
 impl LostPrimary {
     /// `None` if the operator accepts a writable primary, and the report relies on no freeze.
     pub(crate) fn watch(clusters: &Clusters, assessment: &Assessment) -> Option<Self> {
-        if clusters.force && assessment.checkpoint.frozen.is_none() {
+        let accepts_writable = clusters.force || assessment.moves_stopped_keys;
+        if accepts_writable && assessment.checkpoint.frozen.is_none() {
             return None;
         }
         let members = PrimaryMembers::new(clusters.primary.as_ref(), &assessment.primary);

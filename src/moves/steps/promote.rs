@@ -47,6 +47,10 @@ pub(crate) async fn recover(
 ) -> Result<Recovered, Fatal> {
     let mut standby = clusters.standby().await?;
     require_free_space(&mut standby).await?;
+    // The preflight checks have found every write in the standby, and the last step repeats that.
+    if assessment.moves_stopped_keys {
+        return Ok(Recovered::default());
+    }
     if assessment.is_unguarded {
         steps.warning("no-active-instance", unguarded_warning());
     }

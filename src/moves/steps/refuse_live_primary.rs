@@ -36,6 +36,12 @@ pub(crate) async fn check_primary_is_lost(
         Writability::Writable if is_behind(clusters, assessment).await? => {
             return Err(other_history());
         }
+        Writability::Writable if assessment.moves_stopped_keys => return Ok(()),
+        Writability::Writable if clusters.may_leave_other_keys(&assessment.checkpoint) => {
+            let hint = "to move only this stream's keys, stop their clients, and pass \
+                        --clients-stopped";
+            return Err(writable().with_hint(hint));
+        }
         Writability::Writable => return Err(writable()),
         Writability::UNVERIFIABLE => return Err(unverifiable(primary)),
         // The leader of a frozen primary still sends heartbeats.

@@ -35,7 +35,7 @@ pub struct PromotionPage {
     pub login_error: Option<Message>,
     /// Why the promotion's records cannot be read.
     pub error: Option<Message>,
-    /// Set if the promotion's records were deleted, and not by `promote --forget`.
+    /// Set if the promotion's records were deleted, and not by `remove`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub records_error: Option<Message>,
     /// A readable sentence on the old primary. `warnings` has a sentence for each problem.
@@ -53,7 +53,9 @@ pub enum OldPrimaryState {
     Unreachable,
     Frozen,
     Writable,
-    /// The old primary was made a standby or wiped, or `promote --forget` was run.
+    /// Only some keys have moved, and no client has changed those in the old primary since.
+    ServesOtherKeys,
+    /// The old primary was made a standby or wiped, or `remove` was run.
     Released,
 }
 
@@ -74,6 +76,7 @@ impl OldPrimaryState {
             Self::Unreachable => "unreachable",
             Self::Frozen => "frozen",
             Self::Writable => "writable",
+            Self::ServesOtherKeys => "serving other keys; the moved keys are unchanged there",
             Self::Released => "no longer guarded",
         }
     }

@@ -37,7 +37,12 @@ start_syncer
 wait_in_sync
 replace "etcdctl --user root" "at_site paris"
 run_block "blue read /blue/"
-run_block "promote --force"
+run_block "promote --clients-stopped"
+if grep -iE "split brain|NO STREAM|Data loss: +[^n ]" "$(grep -l "now accepts writes" .steps/*.out)" >&2; then exit 1; fi
+eventually prints "serving other keys" etcd-syncer status
+if etcd-syncer status 2>&1 | cat - etcd-syncer.log | grep -i "split brain" >&2; then exit 1; fi
+at_site paris put /blue/late value
+eventually prints 'SPLIT BRAIN.*key "/blue/late" was written' etcd-syncer status
 replace "etcdctl --user root" "at_site rome"
 run_block "blue readwrite /blue/"
 prints value at_site rome get /blue/key

@@ -33,6 +33,7 @@ fn failover() -> PromotionReport {
         tokens_hang: false,
         application_endpoint: None,
         is_primary_needed: false,
+        are_moved_keys_equal: false,
         can_rejoin: true,
         source_option: None,
         is_primary_checked: false,

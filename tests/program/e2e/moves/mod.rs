@@ -7,6 +7,7 @@ mod lock_waiters;
 mod lost_backlog;
 mod many_leases;
 pub(crate) mod old_primary;
+mod one_prefix;
 mod primary_in_doubt;
 mod promises_by_mode;
 mod promote;
