@@ -74,6 +74,9 @@ enum Command {
     Config(Box<config::Args>),
     /// Remove etcd-syncer's learner from the primary.
     Detach(attach::Detach),
+    /// Remove the learner, and etcd-syncer's keys and users, from the cluster that has the clients.
+    /// This gives up the other cluster, as at the end of a migration.
+    Remove(Box<moves::remove::Args>),
     /// Restore a standby from the primary's data directories, a saved snapshot or a captured log.
     Replay(Box<replay::Args>),
     /// Create the initial database of a standby, so that it preserves the primary's revisions.
@@ -193,6 +196,7 @@ impl Command {
             Self::Undo(_) => Wanted::FromPrimary,
             Self::History(_) => Wanted::FromPrimaryIfAny,
             Self::Detach(_) => Wanted::FromServing,
+            Self::Remove(_) => Wanted::ToRemaining,
             Self::Run(_)
             | Self::Status(_)
             | Self::Config(_)
@@ -266,6 +270,7 @@ fn execute(
         Command::Promote(args) => moves::promote(args, sources, connections),
         Command::Switch(args) => moves::switch(args, sources, connections),
         Command::Rejoin(args) => moves::rejoin::main(*args, connections),
+        Command::Remove(args) => moves::remove::main(*args, connections),
         Command::Drill(args) => moves::drill(args, connections),
         Command::Check(args) => check::main(*args, connections),
         Command::AllowDeletions(args) => allow_deletions::main(args),

@@ -1,6 +1,6 @@
 //! The commands that move clients between the clusters: `promote` (failover), `switch` (planned
-//! switchover), `rejoin` and `drill`. [`cli`] has their arguments and output, and the other modules
-//! their preflight checks, steps and reports.
+//! switchover), `rejoin`, `drill` and `remove`. [`cli`] has their arguments and output, and the
+//! other modules their preflight checks, steps and reports.
 //!
 //! All writes to the standby's data go through [`etcd_syncer_replica`]. This module recovers
 //! entries from a lost primary, freezes a running one, decides whether it is safe to continue, and
@@ -12,10 +12,10 @@ pub mod cli;
 mod context;
 pub mod drill;
 mod end_stuck_step;
-mod forget;
 mod move_clients;
 mod preflight;
 pub mod rejoin;
+mod remove;
 mod report;
 mod rollback;
 mod run_move;
@@ -32,7 +32,6 @@ pub use context::promotion_signal::PromotionSignal;
 pub use context::revision_margins::Margins;
 pub use context::streams::{Streams, list_of_streams};
 pub use drill::drill;
-pub use forget::{check_forget, forget};
 pub use move_clients::{Move, Preflight};
 pub use report::caveat::Caveat;
 pub use report::client_impact::{ClientImpact, ClientOutcome, RepeatedPuts};

@@ -51,8 +51,8 @@ pub enum LeaseSignal {
     Guard,
     /// From the single `rejoin` or `promote --as-is` that decides what becomes of the other site.
     Choosing,
-    /// From `promote --forget`, which deletes the stream's records on purpose.
-    Forgetting,
+    /// From `remove`, which deletes the stream's records on purpose.
+    Removing,
     /// From an instance that has found keys in the primary's v2 API.
     V2Keys,
 }
@@ -75,7 +75,7 @@ impl LeaseSignal {
             Self::Rejoining => format!("{stream}\0rejoining"),
             Self::Choosing => format!("{stream}\0choosing"),
             Self::Guard => format!("{stream}\0guard"),
-            Self::Forgetting => format!("{stream}\0forgetting"),
+            Self::Removing => format!("{stream}\0forgetting"),
             Self::V2Keys => format!("{stream}\0v2-keys"),
         })
     }
@@ -117,7 +117,7 @@ impl LeaseSignal {
             | Self::Freezing
             | Self::Rejoining
             | Self::Choosing
-            | Self::Forgetting
+            | Self::Removing
             | Self::V2Keys
             | Self::Guard => TTL,
         };

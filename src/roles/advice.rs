@@ -3,7 +3,7 @@
 use etcd_syncer_base::text::{Command, Message, message};
 use itertools::Itertools as _;
 
-use super::derive_roles::{Contents, End, Roles, Site, Survey};
+use super::derive_roles::{Contents, End, Roles, Site, SiteState, Survey};
 
 impl Site {
     /// Completes a sentence that starts with the site's name.
@@ -37,6 +37,11 @@ impl Survey {
             let reading = self[end].reading.as_ref();
             reading.is_err_and(|error| !error.is_misnamed)
         })
+    }
+
+    /// True if no server responds at either site.
+    fn is_unreachable(&self) -> bool {
+        self.is_unreadable() && self.refusing().is_none()
     }
 
     /// One sentence, without hints.
@@ -123,7 +128,17 @@ impl Survey {
                     self.command_to("switch --abort", primary.other())
                 ],
             ],
-            Roles::Undecided => End::BOTH.into_iter().filter_map(|end| self.choice(end)).collect(),
+            Roles::Undecided if self.is_unreachable() => {
+                vec![
+                    "if both sites are lost, restore one from a backup (runbook restore.md)".into(),
+                ]
+            }
+            Roles::Undecided => {
+                // A frozen site was replaced, so its data is the less likely choice.
+                let is_frozen = |end: &End| self.state(*end).is_some_and(SiteState::is_frozen);
+                let ends = End::BOTH.into_iter().sorted_by_key(is_frozen);
+                ends.filter_map(|end| self.choice(end)).collect()
+            }
             Roles::Protected(_) | Roles::Presumed(_) | Roles::Rejoining(_) | Roles::Replaced(_) => {
                 Vec::new()
             }

@@ -7,6 +7,9 @@ use etcd_syncer_model::pipeline::freeze::GuardPolicy;
 use super::derive_roles::End::{Source, Target};
 use super::derive_roles::{Contents, Roles, SiteState, Survey};
 
+/// The identifier of a refusal while the sites are a primary and its standby.
+pub const WRONG_DIRECTION: &str = "wrong-direction";
+
 impl Survey {
     /// Refuses a command that is not allowed, with advice. `what` completes "cannot".
     pub fn require(&self, is_allowed: bool, what: &str) -> Result<(), Fatal> {
@@ -14,7 +17,7 @@ impl Survey {
             return Ok(());
         }
         let cause = if self.is_one_cluster() { Cause::SameCluster } else { Cause::Failed };
-        Err(Fatal::new(cause, message!["cannot {what}: ", self.advice()].or_id("wrong-direction")))
+        Err(Fatal::new(cause, message!["cannot {what}: ", self.advice()].or_id(WRONG_DIRECTION)))
     }
 
     /// Checks `promote` and `switch`, which may be yesterday's command from the shell's history.

@@ -23,7 +23,7 @@ impl SiteState {
 
 impl Survey {
     /// True if the site accepts writes and has no records, and no standby shows its role instead.
-    /// No command removes the key `site` from a named site, not even `promote --forget`.
+    /// Only `remove` deletes the key `site` of a named site.
     pub fn may_have_lost_claim(&self, end: End) -> bool {
         let lacks_records = self.state(end).is_some_and(|state| {
             state.contents == Contents::Data && !state.is_named && state.alarm_by.is_none()

@@ -254,6 +254,12 @@ impl Survey {
         Some(self.state(end)?.contents)
     }
 
+    /// A site that runs, and rejects the login or the connection.
+    pub fn refusing(&self) -> Option<End> {
+        let refuses = |end: &End| self[*end].reading.as_ref().is_err_and(|why| why.is_refused);
+        End::BOTH.into_iter().find(refuses)
+    }
+
     pub fn end_of(&self, cluster: ClusterId) -> Option<End> {
         let has_id = |end: &End| self.state(*end).is_some_and(|state| state.cluster == cluster);
         End::BOTH.into_iter().find(has_id)

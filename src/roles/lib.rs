@@ -11,5 +11,6 @@ mod derive_roles;
 #[cfg(test)]
 mod tests;
 
+pub use allowed_commands::WRONG_DIRECTION;
 pub use deleted_claim::RoleClaim;
 pub use derive_roles::{Contents, End, Position, Roles, Site, SiteState, Survey, Unreadable};

@@ -124,7 +124,7 @@ fn reads_span_few_keys() {
     // The others are two watches, and two deletions of a stream's own records.
     let expected = [
         "command/sites/choice",
-        "moves/forget",
+        "moves/remove/mod",
         "net/client/kv",
         "net/client/watch",
         "replica/standby/shared/other_writers",

@@ -155,13 +155,27 @@ async fn a_rejected_password_stops_a_move_before_its_first_change() -> Result<()
     Ok(())
 }
 
-/// `--forget` removes the last user that has etcd-syncer's password.
 #[tokio::test]
 async fn the_certificate_is_used_once_no_user_has_the_password() -> Result<()> {
     let site = Installation::production(Version::V3_6).await?;
     site.run(Forward, "switch --yes").await?;
-    site.run(Forward, "promote --forget --yes").await?;
-    let users = site.b.client().await?.user_list().await?;
+    let mut root = site.b.client().await?;
+    root.user_delete("etcd-syncer-promoted").await?;
+    let users = root.user_list().await?;
     ensure!(users.users() == [HOST, "root"], "{users:?}");
-    site.try_run(Forward, "promote --dry-run").await?.assert_error(1, "no-such-stream")
+    site.try_run(Forward, "promote --dry-run --stream=other")
+        .await?
+        .assert_error(1, "no-such-stream")
+}
+
+#[tokio::test]
+async fn remove_deletes_the_users_of_the_password_and_of_the_certificate() -> Result<()> {
+    let site = Installation::production(Version::V3_6).await?;
+    site.run(Forward, "switch --yes").await?;
+    site.run(Forward, "remove --yes").await?;
+    let users = site.b.client().await?.user_list().await?;
+    ensure!(users.users() == ["root"], "{users:?}");
+    let repeated = site.try_run(Forward, "remove --yes").await?;
+    ensure!(repeated.printed().contains("it has deleted this login"), "{repeated:?}");
+    Ok(())
 }

@@ -75,7 +75,7 @@ impl Command {
         let target = match words.split(' ').next() {
             Some("detach" | "seed" | "undo") => Some(Target::Primary),
             Some("adopt-keys" | "allow-deletions" | "replay" | "resync") => Some(Target::Stream),
-            Some("attach" | "check" | "promote" | "rejoin" | "run" | "switch") => {
+            Some("attach" | "check" | "promote" | "rejoin" | "remove" | "run" | "switch") => {
                 Some(Target::StreamAndPrimary)
             }
             _ => None,
@@ -91,8 +91,7 @@ impl Command {
     /// True for an `etcd-syncer promote` that does not say whether to freeze the old primary.
     pub fn lacks_fence_option(&self) -> bool {
         let has = |start: &str| self.args.iter().any(|arg| arg.starts_with(start));
-        self.args[0] == "promote"
-            && !["--fence-primary", "--abort", "--forget"].into_iter().any(has)
+        self.args[0] == "promote" && !has("--fence-primary") && !has("--abort")
     }
 
     /// Names the standby's site, in a command that has a direction.

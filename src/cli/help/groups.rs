@@ -12,7 +12,11 @@ struct Group {
 }
 
 const GROUPS: [Group; 5] = [
-    Group { title: "Set up", commands: &["seed", "attach", "run", "config", "detach"], minor: &[] },
+    Group {
+        title: "Set up",
+        commands: &["seed", "attach", "run", "config", "detach"],
+        minor: &["remove"],
+    },
     Group {
         title: "Observe",
         commands: &["status", "check", "archive", "history", "show"],

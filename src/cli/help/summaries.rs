@@ -118,6 +118,12 @@ const SUBCOMMANDS: &[Summary] = &[
         example: "etcd-syncer detach",
     },
     Summary {
+        command: "remove",
+        about: "Remove etcd-syncer's learner, keys and users",
+        options: &[DRY_RUN, YES, ("force", "Continue although the other site is lost"), JSON],
+        example: "etcd-syncer remove",
+    },
+    Summary {
         command: "replay",
         about: "Restore a standby from data directories, a snapshot or a log",
         options: &[
@@ -159,7 +165,6 @@ const SUBCOMMANDS: &[Summary] = &[
             ON_OPEN,
             HOLD,
             ABORT,
-            ("forget", "Remove replication metadata afterwards"),
             VERBOSE,
             JSON,
         ],

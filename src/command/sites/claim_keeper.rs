@@ -7,6 +7,7 @@
 use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_model::pipeline::reserved;
 use etcd_syncer_net::client::{Cluster, Failure};
+use etcd_syncer_replica::LeaseSignal;
 use etcd_syncer_roles::{End, RoleClaim, SiteState, Survey};
 
 use super::choice::Choice;
@@ -25,7 +26,8 @@ impl ClaimKeeper {
         Self { end, settled: None }
     }
 
-    /// Restores the site's claim if it was deleted, and then reads `survey` again.
+    /// Restores the site's claim if it was deleted, and then reads `survey` again. A deletion by
+    /// `remove` is left alone.
     pub async fn restore(&mut self, surveyor: &Surveyor, survey: &mut Survey) -> Result<(), Fatal> {
         let (Some(&state), Some(cluster)) = (survey.state(self.end), surveyor.client(self.end))
         else {
@@ -61,6 +63,10 @@ impl ClaimKeeper {
     ) -> Result<Option<RoleClaim>, Failure> {
         let known = self.settled.map_or(1, |settled| settled.revision);
         if !survey.may_have_lost_claim(self.end) || state.revision <= known {
+            return Ok(None);
+        }
+        let removal = [LeaseSignal::Removing.lease(&survey.stream)];
+        if cluster.describe_leases(&removal).await?.iter().any(Option::is_some) {
             return Ok(None);
         }
         let site_key = reserved::site_key(&survey.stream);

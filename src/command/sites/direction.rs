@@ -40,6 +40,8 @@ pub enum Wanted<'a> {
     /// While the roles are undecided, the only site that has data and accepts writes will do.
     FromServing,
     ToServing,
+    /// Like `ToServing`, or else a site that rejects the login, as it does after a removal.
+    ToRemaining,
     /// The command works without a cluster too.
     FromPrimaryIfAny,
 }
@@ -124,8 +126,9 @@ pub fn choose(wanted: &Wanted<'_>, sources: &Sources) -> Result<End, Fatal> {
         if let Wanted::To(_) = wanted {
             return usage(message![
                 "no sites are configured",
-                hint = "pass a file that has `sites:` with --config",
-                hint = "to convert a flat configuration, see flat-files.md"
+                hint = "with --primary-* and --standby-* options, omit the site",
+                hint = "otherwise pass a file that has `sites:` with --config, or convert a flat \
+                        configuration (flat-files.md)"
             ]);
         }
         return Ok(End::Source);
@@ -150,6 +153,7 @@ pub fn choose(wanted: &Wanted<'_>, sources: &Sources) -> Result<End, Fatal> {
         Wanted::ToStandby => Survey::replicated,
         Wanted::ToStandbyOfMove => Survey::primary_after_abort,
         Wanted::ToServing => |survey| survey.archived(None).map(End::other),
+        Wanted::ToRemaining => |survey| survey.archived(None).or(survey.refusing()).map(End::other),
         Wanted::FromPrimary => |survey| survey.roles().primary(),
         Wanted::FromServing => |survey| survey.archived(None),
         Wanted::FromPrimaryIfAny => |survey| survey.archived(None).or(Some(End::Source)),

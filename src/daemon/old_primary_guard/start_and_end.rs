@@ -49,8 +49,8 @@ struct Records {
     has_command: bool,
     is_locked: bool,
     policy: Option<GuardPolicy>,
-    /// The records are gone, and `promote --forget` has just run.
-    is_forgotten: bool,
+    /// The records are gone, and `remove` has just run.
+    is_removed: bool,
 }
 
 /// A version of the checkpoint, and when it was first read.
@@ -93,10 +93,9 @@ impl NewPrimary {
             policy = policy.map(|stored| stored.in_effect(is_named, self.default_policy));
         }
         let is_locked = etcd.is_granted(lock_lease_id(stream)).await?;
-        let is_forgotten =
-            stored.is_none() && LeaseSignal::Forgetting.is_raised(etcd, stream).await?;
+        let is_removed = stored.is_none() && LeaseSignal::Removing.is_raised(etcd, stream).await?;
         self.session = Some(session);
-        Ok(Records { stored, has_command, is_locked, policy, is_forgotten })
+        Ok(Records { stored, has_command, is_locked, policy, is_removed })
     }
 }
 
@@ -273,7 +272,7 @@ impl Instance {
             // Named sites get deleted records back.
             let are_records_lost = context.duties.borrow().policy.is_some()
                 && records.stored.is_none()
-                && !records.is_forgotten
+                && !records.is_removed
                 && !new.config.topology().is_pair();
             // Only the records permit a freeze.
             let policy = records.policy.or(are_records_lost.then_some(GuardPolicy::Alert));
@@ -327,8 +326,8 @@ fn lost_records(fences_primary: bool) -> Message {
          monitored, and can no longer be frozen",
         hint = "check the new primary's data, then restore the guard with ",
         choose,
-        hint = "or end the guard with ",
-        Command::syncer("promote --forget")
+        hint = "or give up the old primary with ",
+        Command::syncer("remove")
     ]
 }
 

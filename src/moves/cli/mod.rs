@@ -1,5 +1,5 @@
 //! The arguments of `etcd-syncer promote`, `switch` and `drill`. The submodules run a failover, a
-//! switchover or a rejoin, and format the summary, the progress and the result.
+//! switchover, a rejoin or a removal, and format the summary, the progress and the result.
 
 mod as_is;
 mod learner;
@@ -7,6 +7,7 @@ mod move_clients;
 mod progress;
 pub mod rejoin;
 mod rejoin_text;
+pub mod remove;
 mod report_text;
 mod several;
 mod summary;
@@ -14,15 +15,13 @@ mod summary;
 mod tests;
 mod way_back;
 
-use std::io::{self, Write};
 use std::path::PathBuf;
 use std::time::Duration;
 
 use etcd_syncer_base::command_hints::{ConfigFile, Connections};
 use etcd_syncer_base::exit::{Cause, Exit, Fatal, fatal};
 use etcd_syncer_command::arguments::option_sources::Sources;
-use etcd_syncer_command::console::confirm::confirm;
-use etcd_syncer_command::console::output::{self, output_error};
+use etcd_syncer_command::console::output;
 use etcd_syncer_command::sites::direction::{SiteArgument, Wanted};
 use etcd_syncer_config::{
     ArchiveUrl, FenceArgs, Fencing, HookArgs, PrimaryArgs, RunArgs, StandbyArgs, StreamName,
@@ -58,8 +57,8 @@ struct Common {
     #[arg(long, value_name = "TIME", value_parser = etcd_syncer_config::period)]
     hold: Option<Duration>,
     /// Confirm that all clients are stopped until the move is complete. Needed if the new primary
-    /// cannot reach the revisions that they have seen, or if a waiter would take a lock that is
-    /// held.
+    /// cannot reach the revisions that they have seen, if a waiter would take a lock that is held,
+    /// or to move one prefix from a running primary.
     #[arg(long, conflicts_with = "abort")]
     clients_stopped: bool,
     #[command(flatten)]
@@ -97,13 +96,9 @@ pub struct Promote {
     /// Fail over without recovering unreplicated entries from the members at --primary-endpoints.
     #[arg(long)]
     accept_loss: bool,
-    /// Remove the stream's keys from a promoted cluster, and etcd-syncer's user if no other stream
-    /// is left. Without sites, the old primary can then no longer rejoin.
-    #[arg(long, conflicts_with_all = ["abort", "hold"])]
-    forget: bool,
     /// Make a cluster the primary with its current data, and copy nothing: when the roles are
     /// undecided, or the new primary was lost before the old one rejoined.
-    #[arg(long, conflicts_with_all = ["abort", "forget", "all_streams", "data_dir", "hold"])]
+    #[arg(long, conflicts_with_all = ["abort", "all_streams", "data_dir", "hold"])]
     as_is: bool,
     #[command(flatten)]
     common: Common,
@@ -169,7 +164,7 @@ impl Common {
 
 impl Promote {
     pub fn direction(&self) -> Wanted<'_> {
-        if self.forget { self.common.to.or(Wanted::ToServing) } else { self.common.direction() }
+        self.common.direction()
     }
 }
 
@@ -208,11 +203,6 @@ pub fn promote(
     sources: &Sources,
     connections: &mut Connections,
 ) -> Result<Exit, Fatal> {
-    if args.forget {
-        let options = Clusters { force: args.force, ..options(&args.common)? };
-        *connections = options.connections();
-        return forget(&args.common, &options);
-    }
     if args.common.standby.endpoints().is_empty() && args.archive.is_given() {
         return Err(fatal![
             Cause::Usage,
@@ -279,33 +269,4 @@ fn options(args: &Common) -> Result<Clusters, Fatal> {
         },
         ..Clusters::of_standby(standby, args.stream.name.clone())
     })
-}
-
-fn forget(args: &Common, options: &Clusters) -> Result<Exit, Fatal> {
-    let runtime = etcd_syncer_command::runtime()?;
-    runtime.block_on(log_if_slow(
-        "checking the promotion, and for clients on the old primary",
-        crate::check_forget(options, args.all_streams),
-    ))?;
-    let host = options.standby.connection_flags.host().unwrap_or_default();
-    let what = if options.standby.topology().is_pair() {
-        "etcd-syncer's records of the last move"
-    } else {
-        "etcd-syncer's user and its keys under -etcd-syncer-meta-/"
-    };
-    if args.dialogue.dry_run {
-        writeln!(io::stderr(), "Dry run: {what} would be removed.").map_err(output_error)?;
-        return Ok(Exit::Ok);
-    }
-    if !args.dialogue.yes {
-        let question = format!(
-            "Remove {what} from {host}? The guard of the old primary and its return as a standby \
-             need them."
-        );
-        confirm(&question, "nothing was removed")?;
-    }
-    let show = printer(args.dialogue.verbose, &options.connections());
-    let removal = crate::forget(options, args.all_streams, show);
-    runtime.block_on(log_if_slow("removing etcd-syncer's keys and user", removal))?;
-    Ok(Exit::Ok)
 }

@@ -13,6 +13,8 @@ use etcd_syncer_command::console::confirm::confirm;
 use etcd_syncer_command::console::output::{self, output_error};
 use etcd_syncer_command::console::unix_signals::{stop_on_signals, survive_hangups};
 use etcd_syncer_config::Setting;
+use etcd_syncer_net::client::log_if_slow;
+use etcd_syncer_roles::{End, Roles, Survey, WRONG_DIRECTION};
 use itertools::izip;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde::Serialize;
@@ -82,7 +84,14 @@ pub(super) fn run(
         );
         return runtime.block_on(rollback).map(|()| Exit::Ok);
     }
-    let plan = runtime.block_on(Move::check(options, kind, args.all_streams))?;
+    let surveyor = options.surveyor();
+    let plan = match runtime.block_on(Move::check(options, kind, args.all_streams)) {
+        Err(refusal) if refusal.message.id() == Some(WRONG_DIRECTION) => {
+            let survey = runtime.block_on(log_if_slow("reading the roles", surveyor.read()));
+            return unless_goal_holds(refusal, &survey, args.dialogue.json);
+        }
+        plan => plan?,
+    };
     let streams = &plan.streams;
     let checks = &plan.checks;
     print_summary(args, streams, checks, kind).map_err(output_error)?;
@@ -106,6 +115,17 @@ pub(super) fn run(
     let result = runtime.block_on(execute(args, connections, &plan, settings));
     runtime.block_on(signal.end());
     result
+}
+
+/// A move to a site that is the primary, and has its standby, succeeds without doing anything.
+fn unless_goal_holds(refusal: Fatal, survey: &Survey, as_json: bool) -> Result<Exit, Fatal> {
+    if !survey.topology.is_pair() || survey.roles() != Roles::Protected(End::Target) {
+        return Err(refusal);
+    }
+    output::print(&serde_json::json!({ "changed": false }), as_json, |_, out| {
+        write!(out, "Nothing was changed: {}.", survey.summary())
+    })?;
+    Ok(Exit::Ok)
 }
 
 /// Turns a signal into an error, because the primary may be frozen by then. That also kills the

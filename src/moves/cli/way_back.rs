@@ -23,7 +23,12 @@ pub(super) fn print(
     out: &mut impl Write,
 ) -> io::Result<()> {
     if let Some(rejoin) = connections.rejoin_after_move() {
-        return writeln!(out, "- {REJOIN} `{rejoin}`");
+        writeln!(out, "- {REJOIN} `{rejoin}`")?;
+        if !reports.iter().all(|report| report.is_planned) {
+            return Ok(());
+        }
+        let remove = connections.connect(Command::syncer("remove"));
+        return writeln!(out, "- or, to finish a migration and give up that site, run `{remove}`");
     }
     match (reports, settings) {
         ([report], Ok(settings)) if report.can_rejoin => {

@@ -1,5 +1,5 @@
 //! Finds the clients that still renew a lease on the old primary. The guard repeats their renewals
-//! in the new primary only until a failback or `promote --forget`. Neither cluster is changed.
+//! in the new primary only until a failback or `remove`. Neither cluster is changed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

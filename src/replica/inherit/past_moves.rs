@@ -19,7 +19,7 @@ use crate::{LedgerParts, ReplicaOptions, state_at};
 struct PastMove {
     /// The stream that was promoted.
     stream: String,
-    /// `None` after `promote --forget`.
+    /// `None` after `remove`.
     promotion: Option<Promotion>,
     /// The cluster's revision when it was opened for clients.
     opened_at: i64,

@@ -122,7 +122,6 @@ const ELSEWHERE: &[(&str, &str, &[&str])] = &[
         "attach_accepts_an_instance_that_waits_at_another_url_of_the_learner",
         &["attach --replica-peer-urls"],
     ),
-    ("e2e/moves/round_trip.rs", "clients_move_to_the_standby_and_fail_back", &["promote --forget"]),
     (
         "e2e/moves/old_primary.rs",
         "a_lost_primary_that_returns_is_only_reported_while_fencing_is_off",
@@ -178,13 +177,14 @@ const ELSEWHERE: &[(&str, &str, &[&str])] = &[
 ];
 
 /// Commands in messages that the manual's scenarios run in the situation for which they are printed.
-const IN_SCENARIOS: [&str; 9] = [
+const IN_SCENARIOS: [&str; 10] = [
     "drill",
     "promote",
     "promote --abort",
     "promote --as-is",
     "rejoin",
     "rejoin --dry-run",
+    "remove",
     "switch",
     "switch --abort",
     "switch --dry-run",
@@ -315,13 +315,13 @@ impl Scene<'_> {
         ensure!(members.len() == 1, "{members:?}");
         let url = self.peer_url.clone();
         self.primary.add_learner(&url).await?;
-        let run = "etcd-syncer run --primary-endpoints=http://10.0.0.1:2379 \
-                   --advertise-peer-url=http://10.0.0.9:2390 \
-                   --standby-endpoints=http://10.1.0.1:2379";
+        let run = "etcd-syncer run --advertise-peer-url http://10.1.0.9:2390 \
+                   --primary-endpoints http://10.0.0.1:2379 \
+                   --standby-endpoints http://10.1.0.1:2379 2> etcd-syncer.log &";
         let values = [
             ("http://10.0.0.1:2379", "$PRIMARY"),
-            ("http://10.0.0.9:2390", &url),
-            ("http://10.1.0.1:2379", "$STANDBY"),
+            ("http://10.1.0.9:2390", &url),
+            ("http://10.1.0.1:2379 2> etcd-syncer.log &", "$STANDBY"),
         ];
         self.follow(run, &values).await
     }

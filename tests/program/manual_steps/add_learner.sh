@@ -5,12 +5,23 @@ start_site paris
 start_site berlin
 at_site paris put /app/color blue
 
-page docs/guides/replace-member.md
+cat > etcd-syncer.yaml << END
+sites:
+  paris:
+    endpoints: http://10.0.0.1:2379
+  berlin:
+    endpoints: http://10.1.0.1:2379
+advertise-peer-url: http://10.1.0.9:2390
+END
+export ETCD_SYNCER_CONFIG=$PWD/etcd-syncer.yaml
+page docs/start/learner.md
 run_block "member add"
 prints "^warning +quorum" etcd-syncer attach --to berlin --dry-run
 prints "attach --to=berlin" etcd-syncer status
 members=$(at_site paris member list)
-run_block "etcd-syncer attach --to berlin"
+etcd-syncer attach --to berlin --yes
+start_syncer
+wait_in_sync
 test "$(at_site paris member list)" = "$members"
 prints blue at_site berlin get /app/color
 

@@ -77,9 +77,9 @@ replicates paris berlin
 prints later at_site berlin get /app/b
 
 page deploy/runbooks/remove.md
-stop_syncer
-replace STREAM default
 run_page
+stop_syncer
+prints "nothing to remove from paris" etcd-syncer remove
 test -z "$(at_site paris get --prefix --keys-only -- -etcd-syncer)"
 test "$(at_site paris member list | wc -l)" = 1
 prints later at_site paris get /app/b

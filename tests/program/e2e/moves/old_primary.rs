@@ -289,20 +289,20 @@ async fn a_deletion_of_all_keys_does_not_end_the_guard() -> Result<()> {
     pair.syncer.wait_status("the guard", PATIENCE, is_guarded).await?;
     pair.standby.etcdctl(&["del", "", "--from-key"]).await?;
     pair.syncer.wait_status("the loss", PATIENCE, is_reported).await?;
-    pair.try_move("promote", &["--forget"]).await?.assert_success()?;
+    pair.try_move("remove", &[]).await?.assert_success()?;
     let is_released = |status: &Value| status["promotion"]["old_primary"] == "released";
     pair.syncer.wait_status("the end of the guard", PATIENCE, is_released).await.map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_records_of_a_full_cluster_can_be_forgotten() -> Result<()> {
+async fn the_records_of_a_full_cluster_can_be_removed() -> Result<()> {
     let mut pair = Pair::start(Version::V3_6, Version::V3_6).await?;
     pair.wait_in_sync().await?;
     pair.primary.kill(0)?;
     pair.run_move("promote", &[]).await?;
     let mut new = pair.standby.client().await?;
     new.alarm(AlarmAction::Activate, AlarmType::Nospace, None).await?;
-    pair.try_move("promote", &["--forget"]).await?.assert_success()?;
+    pair.try_move("remove", &[]).await?.assert_success()?;
     ensure!(!has_key(&mut new, "-etcd-syncer-meta-/test/checkpoint").await?);
     Ok(())
 }

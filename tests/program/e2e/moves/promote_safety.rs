@@ -172,7 +172,7 @@ async fn standby_auth_is_not_disabled_while_old_entries_are_replicated() -> Resu
 
 /// etcd 3.4 accepts no password hashes, so root cannot log in to this standby.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn forget_does_not_remove_the_last_user_that_can_log_in() -> Result<()> {
+async fn remove_does_not_delete_the_last_user_that_can_log_in() -> Result<()> {
     let secured = |version| Cluster::builder(version).secured(Login::Both);
     let mut pair = Pair::start(secured(Version::V3_6), secured(Version::V3_4)).await?;
     pair.wait_in_sync().await?;
@@ -180,10 +180,10 @@ async fn forget_does_not_remove_the_last_user_that_can_log_in() -> Result<()> {
     let standby = &pair.standby;
     let promoted = report("promote", standby, &["--yes", "--force"]).await?;
     ensure!(promoted["users_without_password"].to_string().contains("root"), "{promoted}");
-    let refused = command("promote", standby, &["--forget", "--dry-run"]).await?;
+    let refused = command("remove", standby, &["--dry-run"]).await?;
     let printed = &refused.stderr;
     ensure!(!refused.is_success() && printed.contains("user passwd"), "{printed}");
-    command("promote", standby, &["--forget", "--force", "--yes"]).await?.assert_success()
+    command("remove", standby, &["--force", "--yes"]).await?.assert_success()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -120,8 +120,7 @@ async fn a_client_on_the_old_primary_is_named_or_loses_its_lease() -> Result<()>
     let moved = Moved::by(pair, "switch", &[]).await?;
     let printed = moved.refusal("clients-left-behind").await?;
     ensure!(printed.contains("\"lock\"") && !holder.is_finished(), "{printed}");
-    let forgotten = moved.pair.try_move("promote", &["--forget"]).await?;
-    let printed = forgotten.stderr;
+    let printed = moved.pair.try_move("remove", &[]).await?.stderr;
     ensure!(error_id(&printed) == Some("clients-left-behind"), "{printed}");
     moved.back(&["--yes", "--force"]).await?;
     tokio::time::timeout(PATIENCE, holder).await.context("the client keeps its lease")??

@@ -193,7 +193,7 @@ async fn check_saved(sites: &SitesFile, old: &Cluster, version: Version) -> Resu
     Ok(())
 }
 
-/// After `promote --forget`, a promoted cluster can be replicated like any other primary.
+/// After `remove`, a promoted cluster can be replicated like any other primary.
 async fn attach_new_standby(old: &mut Cluster, version: Version) -> Result<()> {
     let members = old.member_list().await?;
     let learners = members.iter().filter(|member| member.is_learner());
@@ -217,12 +217,12 @@ async fn round_trip(from: Version, to: Version) -> Result<()> {
     check_saved(&sites, &new, to).await?;
     drop(sites);
 
-    let forgotten = command("promote", &old, &["--forget", "--yes"]).await?;
-    forgotten.assert_success()?;
+    let removed = command("remove", &old, &["--yes"]).await?;
+    removed.assert_success()?;
     let client = old.client().await?;
     let (_, keys) = read_keys(&client).await?;
     let metadata = keys.keys().filter(|key| key.starts_with(META_PREFIX));
-    ensure!(metadata.count() == 0, "{forgotten:?}");
+    ensure!(metadata.count() == 0, "{removed:?}");
     let users = client.auth_client().user_list().await?;
     ensure!(users.users() == ["root"], "{users:?}");
     attach_new_standby(&mut old, to).await

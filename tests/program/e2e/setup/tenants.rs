@@ -123,14 +123,15 @@ async fn move_blue(source: &Cluster, target: &Cluster) -> Result<()> {
     let text = run(target, &preview, &from).await?;
     let is_announced = ["replaces user \"etcd-syncer\"", "freezes it, for all keys"];
     ensure!(is_announced.iter().all(|phrase| text.contains(phrase)), "{text}");
-    let args = [&as_strs(&from)[..], &["--force", "--yes"]].concat();
+    let args = [&as_strs(&from)[..], &["--clients-stopped", "--yes"]].concat();
     let done = report("promote", target, &args).await?;
+    ensure!(done["are_moved_keys_equal"] == true && done["missing_at_least"] == 0, "{done}");
     ensure!(done["clients"] == "uncompacted" && done["told_up_to"].is_null(), "{done}");
     let writable = Permission::read_write("/blue/").with_prefix();
     let mut root = log_in(target, "root", "target-secret").await?;
     root.role_grant_permission("blue", writable).await?;
     syncer.terminate()?;
-    command("promote", target, &["--forget", "--yes"]).await?.assert_success()
+    command("remove", target, &["--yes"]).await?.assert_success()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -246,9 +247,9 @@ async fn a_shared_login_stays_until_its_last_stream_is_promoted_and_forgotten() 
     drop(syncers);
 
     let mut root = new.client().await?;
-    run(&new, &["promote", "--forget", "--stream=blue", "--yes"], &[]).await?;
+    run(&new, &["remove", "--stream=blue", "--yes"], &[]).await?;
     ensure!(users(&new).await? == ["blue", "etcd-syncer-promoted", "green", "root"]);
-    run(&new, &["promote", "--forget", "--all-streams", "--yes"], &[]).await?;
+    run(&new, &["remove", "--all-streams", "--yes"], &[]).await?;
     ensure!(users(&new).await? == ["blue", "green", "root"]);
     let records = Some(GetOptions::new().with_prefix());
     ensure!(root.get("-etcd-syncer-meta-/", records).await?.count() == 0);

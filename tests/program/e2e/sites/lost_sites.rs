@@ -75,12 +75,13 @@ async fn berlin_is_rebuilt_from_a_seed(sites: &mut NamedSites) -> Result<()> {
 
 async fn paris_is_retired(sites: &NamedSites) -> Result<()> {
     sites.report("switch --to berlin").await?;
-    sites.run("promote --forget --yes").await?;
+    sites.wait_role(Paris, "replaced", "frozen").await?;
+    ensure!(sites.report("remove").await?["changed"] == true);
+    // The instance still runs, and must not take the deletion for an accident.
+    tokio::time::sleep(Duration::from_secs(3)).await;
     let (_, keys) = read_keys(&sites[Berlin].client().await?).await?;
-    let records = keys.keys().filter_map(|key| key.strip_prefix(META_PREFIX));
-    let records = Vec::from_iter(records.map(String::from_utf8_lossy));
-    let kept = ["open", "site"].map(|name| format!("{STREAM}/{name}"));
-    ensure!(records == kept, "{records:?}");
+    ensure!(!keys.keys().any(|key| key.starts_with(META_PREFIX)), "{keys:?}");
+    ensure!(sites[Paris].member_list().await?.iter().all(|member| !member.is_learner()));
     ensure!(sites.put(Paris, "late").await.is_err());
     sites.put(Berlin, "alone").await
 }
@@ -98,7 +99,7 @@ pub(in crate::e2e) async fn lose_each_site(version: Version) -> Result<()> {
     paris_is_retired(&sites).await?;
     // Berlin claims nothing any more, so the roles are undecided.
     sites.empty(Paris).await?;
-    sites.run("promote --forget --yes").await?;
+    ensure!(sites.report("remove").await?["changed"] == false);
     sites.assert_hooks(&[Berlin, Paris, Berlin])
 }
 

@@ -39,9 +39,11 @@ async fn rejoin(sites: &NamedSites, old: Site) -> Result<()> {
     let status = failing_status(sites, "promoted").await?;
     sites.paste(&status, &["rejoin"]).await?;
     sites.wait_protected(primary).await?;
-    for stale in ["switch --yes --to", "promote --yes --to", "rejoin --yes"] {
-        sites.refusal(&format!("{stale} {primary}"), "wrong-direction").await?;
+    for stale in ["switch --to", "promote --to"] {
+        let report = sites.report(&format!("{stale} {primary}")).await?;
+        ensure!(report["changed"] == false, "{report}");
     }
+    sites.refusal(&format!("rejoin --yes {primary}"), "wrong-direction").await?;
     sites.run("status").await?;
     sites.run("check").await.map(drop)
 }

@@ -272,8 +272,7 @@ async fn a_switchover_refuses_to_leave_a_stream_behind() -> Result<()> {
     // The steps of "The way back" in the guide.
     let fail_back = async |number: usize| {
         let stream = format!("s{number}");
-        let (code, text) =
-            run(&new, &["promote", "--forget", "--yes", "--stream", &stream]).await?;
+        let (code, text) = run(&new, &["remove", "--yes", "--stream", &stream]).await?;
         ensure!(code == Some(0), "{text}");
         old.etcdctl(&["alarm", "disarm"]).await?;
         old.etcdctl(&["del", "--prefix", &format!("/{number}/")]).await?;
@@ -323,7 +322,7 @@ async fn an_abort_never_unfreezes_the_primary_of_a_forgotten_stream() -> Result<
     let (code, text) = run(&standby, &["switch", "--all-streams", "--yes", &from]).await?;
     ensure!(code == Some(0) && text.contains("Only the keys of s0"), "{text}");
     drop(moved);
-    let (code, text) = run(&standby, &["promote", "--forget", "--stream=s0", "--yes"]).await?;
+    let (code, text) = run(&standby, &["remove", "--stream=s0", "--yes"]).await?;
     ensure!(code == Some(0), "{text}");
     let (code, text) = run(&standby, &["switch", "--all-streams", "--abort", &from]).await?;
     ensure!(code == Some(11), "{text}");

@@ -220,7 +220,7 @@ async fn the_keys_of_a_stream_that_has_not_followed_a_move_have_no_owner() -> Re
     wait_in_sync(&mut registry.feed).await.map(drop)
 }
 
-/// With flat options, `promote --forget` deletes every record of the move.
+/// `remove` deletes every record of the move.
 #[tokio::test]
 async fn a_stream_asks_after_a_move_that_was_forgotten() -> Result<()> {
     let (zookeeper, (old, new)) =
@@ -233,7 +233,7 @@ async fn a_stream_asks_after_a_move_that_was_forgotten() -> Result<()> {
     let syncer = attach(&old, &new, &[]).await?;
     report("switch", &new, &["--yes", &format!("--primary-endpoints={}", old.endpoints())]).await?;
     drop(syncer);
-    command("promote", &new, &["--forget", "--yes"]).await?.assert_success()?;
+    command("remove", &new, &["--yes"]).await?.assert_success()?;
     nodes.send([delete("/dubbo/dies")]).await?;
     let mut after = feed(&zookeeper.connect_string(), &new)?;
     wait_not_in_sync(&mut after, "ownership-unknown").await?;

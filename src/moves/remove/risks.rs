@@ -1,0 +1,163 @@
+//! The checks before a removal, which ends the guard of the old primary and deletes a login with
+//! role root. Neither cluster is changed.
+
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::{Command, Message, Side, message};
+use etcd_syncer_command::old_primary::primary_status::PrimaryStatus;
+use etcd_syncer_model::ledger::checkpoint::Promotion;
+use etcd_syncer_model::pipeline::plan::auth::ROOT;
+use etcd_syncer_replica::{
+    LedgerParts, Promoting, StoredRecord, is_replaceable, read_guard_policy, state_at,
+};
+use etcd_syncer_roles::{End, Roles};
+use etcd_syncer_status::Writability;
+use futures_util::future::{self, OptionFuture};
+
+use super::{Removal, RemovedStream};
+use crate::context::clusters::Clusters;
+use crate::preflight::remaining_clients::{ClientLeases, find_renewals, leases_in_scope};
+use crate::preflight::remaining_writers::{
+    ObservedWriters, RemainingWriters, default_quiet_period,
+};
+
+/// Returns warnings, which include the risks that `--force` accepts. Without that option, the error
+/// has all risks, so that accepting one does not hide another.
+pub(super) async fn check(base: &Clusters, removal: &Removal) -> Result<Vec<Message>, Fatal> {
+    let mut risks = Vec::new();
+    if base.standby.topology().is_pair() {
+        risks.extend(check_roles(base, removal.plan.keys > 0).await?);
+    }
+    let mut promoted = Vec::new();
+    for RemovedStream { clusters, promotion } in &removal.streams {
+        promoted.extend(promotion.as_ref().map(|stored| (clusters, stored)));
+    }
+    let clients = remaining_clients(base, &promoted).await?;
+    risks.extend(clients.found.map(|found| {
+        let risk = message![
+            "{found}",
+            hint = "move or stop those clients",
+            hint = "with --force, their locks can get two owners"
+        ];
+        risk.with_id("clients-left-behind")
+    }));
+    for (clusters, stored) in promoted {
+        if let Some(risk) = root_lockout(clusters, stored, &removal.plan.users).await? {
+            risks.push(risk);
+            break;
+        }
+    }
+    let mut risks = risks.into_iter();
+    let first = if base.force { None } else { risks.next() };
+    let Some(first) = first else {
+        return Ok(risks.chain(clients.unknown.map(Message::plain)).collect());
+    };
+    let all = risks.fold(first, |all, risk| all.with_hint(message!["also, ", risk]));
+    Err(Fatal::new(Cause::Failed, all))
+}
+
+/// Fails unless the remaining site is the primary. Returns the risk if the other one may be too.
+async fn check_roles(base: &Clusters, has_records: bool) -> Result<Option<Message>, Fatal> {
+    let survey = base.surveyor().read().await;
+    let roles = survey.roles();
+    let is_primary = match roles {
+        Roles::Protected(primary) | Roles::Replaced(primary) | Roles::Presumed(primary) => {
+            primary == End::Target
+        }
+        // Deleting the records leaves the roles undecided, also if the removal is interrupted.
+        Roles::Undecided => survey.serves_alone(End::Target) || !has_records,
+        Roles::Rejoining(_) | Roles::Moving(_) => false,
+    };
+    survey.require(is_primary, "remove etcd-syncer")?;
+    let other = &survey.source.name;
+    Ok(if let Roles::Presumed(_) = roles {
+        Some(message![
+            survey.summary(),
+            hint = "start {other}, so that it can be checked for clients and writes",
+            hint = "if it is permanently lost, pass --force: nothing freezes it if it returns"
+        ])
+    } else if survey.has_split_brain() {
+        let risk = message![
+            "SPLIT BRAIN: {other} accepts writes too",
+            hint = "freeze it with ",
+            Command::syncer("promote")
+        ];
+        Some(risk.with_id("split-brain"))
+    } else {
+        None
+    })
+}
+
+/// Finds the clients of a guarded old primary. The guard protects their locks until the removal.
+async fn remaining_clients(
+    base: &Clusters,
+    promoted: &[(&Clusters, &StoredRecord<Promotion>)],
+) -> Result<ObservedWriters, Fatal> {
+    let mut connection = base.connect_standby().await?;
+    let standby = &mut connection.standby;
+    let mut guarded = Vec::new();
+    for (clusters, stored) in promoted.iter().filter(|(clusters, _)| clusters.primary.is_some()) {
+        if read_guard_policy(standby, &clusters.stream).await?.is_some() {
+            guarded.push((&clusters.stream, &stored.record.checkpoint));
+        }
+    }
+    if guarded.is_empty() {
+        return Ok(ObservedWriters::default());
+    }
+    let mut primary = PrimaryStatus::query(base.primary.as_ref()).await;
+    primary.disregard_new_primary(connection.cluster);
+    let Some(member) = primary.serving() else {
+        return Ok(ObservedWriters::default());
+    };
+    let old = base.connect_primary().await?;
+    let is_frozen = primary.writability() == Writability::FROZEN;
+    let writers = is_frozen.then(|| RemainingWriters::begin(&old, default_quiet_period()));
+    let writers = OptionFuture::from(writers).await;
+    let mut leases = ClientLeases::new();
+    for (stream, last) in guarded {
+        let state = state_at(standby, stream, last, LedgerParts::Everything).await?;
+        leases.extend(leases_in_scope(&state, &last.checked_scope()?));
+    }
+    let (renewals, writes) = future::join(
+        find_renewals(&old.member(member.endpoint), &leases),
+        OptionFuture::from(writers.as_ref().map(RemainingWriters::observe)),
+    )
+    .await;
+    let observed = writes.unwrap_or_default();
+    Ok(ObservedWriters { found: renewals?.or(observed.found), ..observed })
+}
+
+/// The risk that `deleted` has the only user with role root that can log in.
+async fn root_lockout(
+    clusters: &Clusters,
+    stored: &StoredRecord<Promotion>,
+    deleted: &[String],
+) -> Result<Option<Message>, Fatal> {
+    let mut connection = clusters.connect_standby().await?;
+    let login = connection.config.session.user().unwrap_or_default();
+    if !deleted.contains(&login) || !is_replaceable(&mut connection.standby, &login).await? {
+        return Ok(None);
+    }
+    let mut remaining = connection.standby.cluster().users().await?;
+    remaining.retain(|user| !deleted.contains(user));
+    // Resuming a finished promotion only reads.
+    let promoted =
+        Promoting::resume(connection.standby, &clusters.stream, stored.clone(), fastrand::u64(1..))
+            .await?;
+    let locked_out = promoted.unreplicated_passwords();
+    let has_other_admin = promoted.state().auth().users().iter().any(|(name, user)| {
+        let is_admin = user.roles.iter().any(|role| role == ROOT);
+        is_admin && !locked_out.contains(name) && remaining.contains(name)
+    });
+    if !locked_out.contains(ROOT) || has_other_admin {
+        return Ok(None);
+    }
+    let change = Command::etcdctl(Side::Standby, "user passwd root");
+    let risk = message![
+        "the password of user root was not replicated, and etcd-syncer's user is the only other \
+         one with role root",
+        hint = "first run ",
+        clusters.standby.connection_flags.connect_as(Some(&login), change),
+        ", then run this command again with --force"
+    ];
+    Ok(Some(risk.with_id("root-locked-out")))
+}

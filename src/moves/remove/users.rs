@@ -1,0 +1,98 @@
+//! Finds and deletes etcd-syncer's users in the cluster that remains.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_base::text::{Escape as _, Message, message};
+use etcd_syncer_config::ClusterConfig;
+use etcd_syncer_model::pipeline::plan::auth::{AuthCall, ROOT};
+use etcd_syncer_net::client::{Cluster, Role};
+use etcd_syncer_replica::promoted_user;
+use etcd_syncer_replica::standby::{Auth as _, EtcdStandby};
+use itertools::Itertools as _;
+
+use crate::context::clusters::Clusters;
+
+/// A login with another name may also be an administrator's or an application's.
+const OWN_PREFIX: &str = "etcd-syncer";
+
+#[derive(Debug, Default)]
+pub(super) struct FoundUsers {
+    pub(super) own: Vec<String>,
+    /// The warnings about logins that are kept.
+    pub(super) warnings: Vec<Message>,
+}
+
+pub(super) async fn find(clusters: &Clusters, cluster: &Cluster) -> Result<FoundUsers, Fatal> {
+    let mut logins = BTreeSet::new();
+    for config in clusters.primary.iter().chain([&clusters.standby]) {
+        logins.insert(config.user.clone());
+        logins.extend(config.session.certificate_user());
+    }
+    match cluster.users().await {
+        Ok(existing) => Ok(classify(&logins, existing)),
+        Err(failure) if failure.is_permission_denied() => Ok(FoundUsers {
+            own: Vec::new(),
+            warnings: vec!["etcd-syncer's user is kept, because it lacks role root".into()],
+        }),
+        Err(failure) => Err(failure.into()),
+    }
+}
+
+fn classify(logins: &BTreeSet<String>, existing: Vec<String>) -> FoundUsers {
+    let mut found = FoundUsers::default();
+    for user in existing {
+        let is_login = logins.contains(&user);
+        let is_from_promotion = logins.iter().any(|login| promoted_user(login) == user);
+        if is_from_promotion || is_login && user.starts_with(OWN_PREFIX) {
+            found.own.push(user);
+        } else if is_login && user != ROOT {
+            let user = user.in_quotes();
+            found.warnings.push(message![
+                "user {user} is kept, because its name does not start with {OWN_PREFIX}",
+                hint = "delete it if only etcd-syncer has used it"
+            ]);
+        }
+    }
+    found
+}
+
+/// A user that deletes itself can send no further requests, so `login` is deleted last.
+pub(super) async fn delete(
+    standby: &mut EtcdStandby,
+    users: &[String],
+    login: Option<String>,
+) -> Result<(), Fatal> {
+    for user in users.iter().sorted_by_key(|user| Some(*user) == login.as_ref()) {
+        let deletion = AuthCall::DeleteUser { name: user.clone() };
+        standby.change_auth(&[deletion]).await.pop().transpose()?;
+    }
+    Ok(())
+}
+
+/// True if etcd reports that the certificate's user does not exist. It rejects the password of a
+/// deleted user like a wrong one.
+pub(super) async fn is_login_deleted(config: &ClusterConfig) -> bool {
+    if config.session.credentials().is_some() || !config.user.starts_with(OWN_PREFIX) {
+        return false;
+    }
+    let cluster = config.cluster(Role::STANDBY, Duration::from_secs(2));
+    cluster.try_listing_users().await.is_err_and(|failure| failure.is_name_unknown())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_logins_with_the_own_name_and_users_from_a_promotion_are_deleted() {
+        let logins = ["root", "admin", "etcd-syncer-host"].map(str::to_owned).into();
+        let existing =
+            ["admin", "admin-promoted", "app", "etcd-syncer-host", "etcd-syncer-other", "root"];
+        let found = classify(&logins, existing.map(str::to_owned).into());
+        assert_eq!(found.own, ["admin-promoted", "etcd-syncer-host"]);
+        assert_eq!(found.warnings.len(), 1);
+        assert!(found.warnings[0].contains("user \"admin\" is kept"), "{found:?}");
+    }
+}
