@@ -38,8 +38,8 @@ pub(super) struct Surroundings {
     encrypted_names: HashSet<Vec<u8>>,
     /// The keys of the objects that return from a deletion with their past content, by UID.
     returning: HashMap<String, Bytes>,
-    /// The selected volumes that are missing, but whose disks Kubernetes has kept.
-    pub(super) retained_volumes: HashSet<Bytes>,
+    /// The missing volumes that are to return, and whose disks Kubernetes has kept.
+    retained_volumes: HashSet<Bytes>,
     pub(super) taken_addresses: HashSet<String>,
 }
 
@@ -57,6 +57,18 @@ impl Surroundings {
         let container = value.as_deref().filter(|_| is_container(&key));
         self.versions.extend(container.and_then(defined_versions).map(|list| (key.clone(), list)));
         self.values.insert(key, value);
+    }
+
+    /// Notes a deleted volume, which is decided only after its claim.
+    pub(super) fn expect_volume(
+        &mut self,
+        evidence: &Evidence,
+        volume: &Volume,
+        overwrite: Overwrite,
+    ) {
+        if volume.is_retained && evidence.decide(None, overwrite).is_write() {
+            self.retained_volumes.insert(evidence.key.clone());
+        }
     }
 
     /// An object's namespace, definition, owners and claim must have been decided before it.

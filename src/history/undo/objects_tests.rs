@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use etcd_syncer_archive::read::KeyVersion;
 use etcd_syncer_base::etcd::ids::{LeaseId, Revision};
-use etcd_syncer_kubernetes::{Category, DeletionMark, Object};
+use etcd_syncer_kubernetes::{Category, DeletionMark, Object, Volume};
 use etcd_syncer_model::pipeline::resolve::Digest;
 use serde_json::{Value, json};
 
@@ -35,6 +35,23 @@ fn owned_by(kind: &str, name: &str, uid: &str) -> Value {
     json!({"metadata": {"name": "data", "ownerReferences": [owner]}})
 }
 
+fn digest(number: u8) -> Digest {
+    Digest::from_bytes([number; 16])
+}
+
+fn version(path: &str, past: &Bytes) -> KeyVersion {
+    KeyVersion {
+        created: Revision(2),
+        modified: Revision(2),
+        lease: LeaseId(0),
+        digest: digest(1),
+        mark: DeletionMark::of(past),
+        is_kubernetes: true,
+        category: Category::of(&key(path), past),
+        value_bytes: past.len(),
+    }
+}
+
 #[derive(Default)]
 struct Cluster {
     surroundings: Surroundings,
@@ -56,17 +73,6 @@ impl Cluster {
         live: Option<&Bytes>,
         how: Overwrite,
     ) -> Decision {
-        let digest = |number: u8| Digest::from_bytes([number; 16]);
-        let wanted = KeyVersion {
-            created: Revision(2),
-            modified: Revision(2),
-            lease: LeaseId(0),
-            digest: digest(1),
-            mark: DeletionMark::of(past),
-            is_kubernetes: true,
-            category: Category::of(&key(path), past),
-            value_bytes: past.len(),
-        };
         let describe = |value: &Bytes| LiveKey {
             created: Revision(2 + i64::from(self.is_recreated)),
             modified: Revision(3),
@@ -75,7 +81,7 @@ impl Cluster {
             is_marked: DeletionMark::of(value) == DeletionMark::Present,
         };
         let candidate = Candidate {
-            evidence: &Evidence::new(key(path), wanted, Replaces::Anything),
+            evidence: &Evidence::new(key(path), version(path, past), Replaces::Anything),
             past: past.clone(),
             bad: None,
             live: live.map(|value| (describe(value), value.clone())),
@@ -169,6 +175,21 @@ fn a_claim_returns_only_to_its_own_disk() {
     let decision =
         Cluster::default().decide(CLAIM, &claim("claim", "disk"), Some(&live), Overwrite::Marks);
     assert_eq!(decision, Withhold(Obstacle::Recreated));
+}
+
+#[test]
+fn a_claim_does_not_return_without_its_retained_volume() {
+    let past = volume("Retain", "Bound", "claim");
+    let retained = Volume::parse(&key(VOLUME), &past).unwrap();
+    // With `Replaces::Nothing`, the volume was deleted after the accident, and is skipped.
+    for (replaces, expected) in
+        [(Replaces::Absence, Decision::CREATE), (Replaces::Nothing, Withhold(Obstacle::DiskGone))]
+    {
+        let mut cluster = Cluster::with(VOLUME, None);
+        let evidence = Evidence::new(key(VOLUME), version(VOLUME, &past), replaces);
+        cluster.surroundings.expect_volume(&evidence, &retained, Overwrite::Marks);
+        assert_eq!(cluster.create(CLAIM, &claim("claim", "disk")), expected, "{replaces:?}");
+    }
 }
 
 #[test]

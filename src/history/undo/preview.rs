@@ -67,7 +67,7 @@ impl Undo {
             }
         }
         drop(reads);
-        let surroundings = read_surroundings(cluster, &past, &keys, &candidates).await?;
+        let surroundings = read_surroundings(cluster, &past, &keys, &candidates, overwrite).await?;
         let mut objects = decide_objects(surroundings, &candidates, overwrite);
         let ended_leases = ended_leases(cluster, &keys, &found).await?;
         let mut items = Vec::with_capacity(keys.len());
@@ -118,6 +118,7 @@ async fn read_surroundings(
     past: &PastState,
     keys: &[Evidence],
     candidates: &[Candidate<'_>],
+    overwrite: Overwrite,
 ) -> Result<Surroundings, Fatal> {
     let mut surroundings = Surroundings::default();
     let objects = keys.iter().filter(|evidence| evidence.wanted.is_kubernetes);
@@ -127,14 +128,15 @@ async fn read_surroundings(
     let mut owner_names = HashSet::new();
     let mut address_directories = BTreeSet::new();
     let deleted = candidates.iter().filter(|it| it.live.as_ref().is_none_or(|it| it.0.is_marked));
-    for Candidate { evidence: Evidence { key, .. }, past: value, .. } in deleted {
+    for Candidate { evidence, past: value, .. } in deleted {
+        let key = &evidence.key;
         related.extend(containers_of(key).filter(is_known));
         related.extend(volume_key_of(key, value));
         let object = Object::parse(value);
         owner_names.extend(object.iter().flat_map(Object::owner_names).map(<[u8]>::to_vec));
         address_directories.extend(address_directory_of(key));
         if let Some(volume) = Volume::parse(key, value) {
-            surroundings.retained_volumes.extend(volume.is_retained.then(|| key.clone()));
+            surroundings.expect_volume(evidence, &volume, overwrite);
             related.insert(volume.claim_key);
         }
     }
