@@ -2,10 +2,18 @@
 
 use etcd_syncer_base::etcd::url::canonical;
 use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_model::ledger::checkpoint::{RecordedLearner, StreamRecord};
 use etcd_syncer_net::client::Role;
 
 use super::learner::Learner;
 use super::options::RejoinOptions;
+
+/// The instances as of the primary's promotion.
+struct RecordedInstances {
+    learner: RecordedLearner,
+    /// Empty if an interrupted or aborted move was the last writer before the promotion.
+    urls: Vec<String>,
+}
 
 impl RejoinOptions {
     /// The old learner is removed last, because it lists the URLs of all instances. A rebuilt site
@@ -14,10 +22,12 @@ impl RejoinOptions {
     pub(super) async fn move_learner(&self, learner: &dyn Learner) -> Result<bool, Fatal> {
         let standby = self.standby.connect(Role::STANDBY).await?;
         let members = standby.member_list().await?;
-        let recorded = self.recorded_instances().await?;
+        let RecordedInstances { learner: recorded_id, urls: recorded } =
+            self.recorded_instances().await?;
         let old = members.iter().find(|member| {
             let mut urls = learner.urls().iter().chain(&recorded);
-            member.is_learner && urls.any(|url| member.has_peer_url(url))
+            let is_recorded = recorded_id == RecordedLearner::Member(member.id);
+            member.is_learner && (is_recorded || urls.any(|url| member.has_peer_url(url)))
         });
         let urls = old.map_or(&recorded, |old| &old.peer_urls);
         // A list without this instance is from before the instances were moved.
@@ -38,12 +48,15 @@ impl RejoinOptions {
         }))
     }
 
-    /// The peer URLs of the instances, as of the primary's promotion.
-    async fn recorded_instances(&self) -> Result<Vec<String>, Fatal> {
+    async fn recorded_instances(&self) -> Result<RecordedInstances, Fatal> {
         let primary = self.as_standby(&self.primary);
         let mut keys = primary.standby().await?;
         let record = primary.record(&mut keys).await?;
-        let holder = record.and_then(|record| record.checkpoint().holder.clone());
-        Ok(holder.map_or_else(Vec::new, |holder| [vec![holder.url], holder.others].concat()))
+        let checkpoint = record.as_ref().map(StreamRecord::checkpoint);
+        let holder = checkpoint.and_then(|checkpoint| checkpoint.holder.clone());
+        Ok(RecordedInstances {
+            learner: checkpoint.map_or(RecordedLearner::None, |checkpoint| checkpoint.member),
+            urls: holder.map_or_else(Vec::new, |holder| [vec![holder.url], holder.others].concat()),
+        })
     }
 }

@@ -10,7 +10,7 @@ use etcd_syncer_harness::Site::{Berlin, Paris};
 use etcd_syncer_harness::{
     Cluster, Keys, Login, META_PREFIX, PASSWORD, PATIENCE, Pair, SitesFile, Source, Version,
     as_strs, attach, cases, command, error_id, eventually, read_keys, run_killed_at_each_step,
-    wait_same_keys_and_values,
+    run_until_step, wait_same_keys_and_values,
 };
 use rustix::process::Signal;
 use serde_json::json;
@@ -239,5 +239,25 @@ async fn clients_move_to_the_standby_and_fail_back() -> Result<()> {
     for (from, to) in cases(&pairs) {
         Box::pin(round_trip(*from, *to)).await?;
     }
+    Ok(())
+}
+
+/// After an abort, the checkpoint has the learner's id, but not its URL.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_rejoin_from_another_host_frees_the_learner_slot_after_an_aborted_move() -> Result<()> {
+    let mut pair = Pair::start(Version::V3_6, Version::V3_6).await?;
+    pair.primary.client().await?.put("key", "", None).await?;
+    pair.wait_in_sync().await?;
+    pair.syncer.kill()?;
+    let args = pair.move_args(&["--force"])?;
+    let fenced =
+        run_until_step("promote", &pair.standby, &as_strs(&args), "standby-fenced").await?;
+    fenced.kill().await?;
+    pair.try_move("promote", &["--abort"]).await?.assert_success()?;
+    pair.run_move("promote", &["--force"]).await?;
+    let sites = SitesFile::write(&pair.primary, &pair.standby, Source::Raft, "")?.started()?;
+    sites.rejoin(Paris, &["--yes"]).await?;
+    let members = pair.primary.member_list().await?;
+    ensure!(members.iter().all(|member| !member.is_learner()), "{members:?}");
     Ok(())
 }
