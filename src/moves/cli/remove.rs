@@ -81,6 +81,9 @@ pub fn main(args: Args, connections: &mut Connections) -> Result<Exit, Fatal> {
     };
     print_summary(&removal.plan, connections).map_err(output_error)?;
     if removal.plan.is_empty() {
+        if !args.dry_run {
+            runtime.block_on(removal.announce())?;
+        }
         return print_unchanged(
             &removal.plan,
             &format!("There is nothing to remove from {cluster}."),

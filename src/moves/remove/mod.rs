@@ -153,6 +153,15 @@ impl Removal {
         Ok(())
     }
 
+    /// For an empty plan: an instance may still guard the old primary, if a client has deleted the
+    /// records.
+    pub(crate) async fn announce(&mut self) -> Result<(), Fatal> {
+        for stream in &self.streams {
+            stream.announce(&mut self.connection.standby).await?;
+        }
+        Ok(())
+    }
+
     /// Deletes the users last, so that an interrupted removal can log in again.
     pub(crate) async fn execute(&mut self) -> Result<(), Fatal> {
         if let Some((cluster, learner)) =
@@ -172,6 +181,15 @@ impl Removal {
 }
 
 impl RemovedStream {
+    /// A running instance would otherwise take the missing records for an accident.
+    async fn announce(&self, standby: &mut EtcdStandby) -> Result<(), Fatal> {
+        match LeaseSignal::Removing.raise(standby, &self.clusters.stream).await {
+            // A full cluster grants no lease, but still deletes keys.
+            Ok(()) | Err(Failure::NoSpace(_)) => Ok(()),
+            Err(failure) => Err(failure.into()),
+        }
+    }
+
     async fn delete_records(&self, standby: &mut EtcdStandby) -> Result<(), Fatal> {
         let stream = &self.clusters.stream;
         if let Some(StoredRecord { record, .. }) = &self.promotion {
@@ -179,12 +197,7 @@ impl RemovedStream {
             mark_streams_of_former_primary(standby, stream, &record.checkpoint).await?;
             update_owners(standby.cluster(), |owners| owners.release(primary, stream)).await?;
         }
-        // A running instance would otherwise take the deletion for an accident.
-        match LeaseSignal::Removing.raise(standby, stream).await {
-            // A full cluster grants no lease, but still deletes keys.
-            Ok(()) | Err(Failure::NoSpace(_)) => {}
-            Err(failure) => return Err(failure.into()),
-        }
+        self.announce(standby).await?;
         // A missing key has mod revision 0.
         let written = match self.promotion.as_ref().map(|stored| stored.guard) {
             Some(Guard::WrittenAt(revision)) => revision,

@@ -205,11 +205,14 @@ async fn by_default_a_failover_freezes_the_old_primary_only_if_it_has_all_keys()
         let promoted = pair.run_move("promote", &[]).await?;
         ensure!(promoted["is_primary_fenced"] == is_frozen, "{scope}: {promoted}");
         pair.primary.spawn(0)?;
-        let state = if is_frozen { "frozen" } else { "writable" };
+        let state = if is_frozen { "frozen" } else { "serves_other_keys" };
         wait_guard(&mut pair, state, is_frozen.into()).await?;
         pair.run_move("promote", &[]).await?;
-        let written = pair.primary.client().await?.put("late", "", None).await;
+        let written = pair.primary.client().await?.put("a/late", "", None).await;
         ensure!(written.is_err() == is_frozen, "{scope}: {written:?}");
+        if !is_frozen {
+            wait_guard(&mut pair, "writable", 0).await?;
+        }
     }
     Ok(())
 }
