@@ -49,9 +49,10 @@ pub(super) async fn guard(context: &GuardContext<'_>, members: &OldPrimaryMember
             continue;
         };
         let freezes = context.duties.borrow().policy == Some(GuardPolicy::Freeze);
+        let has_other_keys = may_serve_others && !freezes;
+        context.page.send_modify(|page| page.has_other_keys = has_other_keys);
         if examination.finding == OldPrimaryFinding::Writable
-            && may_serve_others
-            && !freezes
+            && has_other_keys
             && let Some(old) = members.serving()
         {
             examination.detail = Box::pin(moved_keys.doubt(context, &mut new, old)).await;

@@ -80,6 +80,35 @@ fn is_overdue(seen: Observation) -> bool {
     seen.remaining < 0 || seen.granted - seen.remaining > awaited
 }
 
+/// The sentence about leases whose clients may still be there, because their TTLs are too long for
+/// [`find_renewals`] to wait for a renewal.
+pub(crate) async fn find_undecided(
+    old: &Cluster,
+    leases: &ClientLeases,
+) -> Result<Option<String>, Fatal> {
+    let ids = Vec::from_iter(leases.keys().copied());
+    let observed = observe_leases(old, &ids)
+        .await
+        .map_err(|failure| old.fatal("read the leases of", &failure))?;
+    let alive = observed.into_iter().flatten();
+    let waits = alive.filter_map(|seen| seconds_until_missed(seen.granted, seen.remaining));
+    let waits = Vec::from_iter(waits);
+    Ok(waits.iter().max().map(|seconds| {
+        format!(
+            "clients may still renew {} on the old primary, which shows within {}",
+            pluralize(waits.len(), "lease"),
+            humantime::format_duration(Duration::from_secs(seconds.unsigned_abs()))
+        )
+    }))
+}
+
+/// The time until a lease has missed a renewal. etcd's clients renew it after a third of its TTL.
+fn seconds_until_missed(granted: i64, remaining: i64) -> Option<i64> {
+    let silence_max = (granted / 2 + 2).min(granted / 3 + 5);
+    let left = silence_max + 1 - (granted - remaining);
+    (remaining >= 0 && left > 0).then_some(left)
+}
+
 /// The leases with keys in `scope`, each with the first of those keys.
 pub(crate) fn leases_in_scope(state: &PrimaryState, scope: &Scope) -> ClientLeases {
     let leases = state.leases().filter_map(|(id, lease)| {
@@ -87,4 +116,18 @@ pub(crate) fn leases_in_scope(state: &PrimaryState, scope: &Scope) -> ClientLeas
         Some((id, Some(Bytes::copy_from_slice(key))))
     });
     leases.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lease_is_undecided_until_a_third_of_its_ttl_has_passed() {
+        assert_eq!(seconds_until_missed(60, 34), None);
+        assert_eq!(seconds_until_missed(90, 64), Some(10));
+        assert_eq!(seconds_until_missed(90, 54), None);
+        assert_eq!(seconds_until_missed(900, 894), Some(300));
+        assert_eq!(seconds_until_missed(900, -1), None);
+    }
 }

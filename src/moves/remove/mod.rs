@@ -113,12 +113,16 @@ impl Removal {
             let promotion = finished_promotion(&clusters, standby).await?;
             self.streams.push(RemovedStream { clusters, promotion });
         }
-        let mut promotions = self.streams.iter().flat_map(|stream| &stream.promotion);
-        self.plan.retires_other = base.standby.topology().is_pair()
-            || promotions.any(|stored| stored.record.checkpoint.scope.has_all_keys());
+        let mut is_whole_cluster = base.standby.topology().is_pair();
+        self.plan.retires_other = is_whole_cluster;
+        for stored in self.streams.iter().flat_map(|stream| &stream.promotion) {
+            let last = &stored.record.checkpoint;
+            is_whole_cluster |= last.checked_scope()?.is_whole();
+            self.plan.retires_other |= last.scope.has_all_keys();
+        }
         self.is_last = others.is_empty();
         if self.is_last {
-            let found = users::find(base, standby.cluster()).await?;
+            let found = users::find(base, standby.cluster(), is_whole_cluster).await?;
             self.plan.users = found.own;
             self.plan.warnings.extend(found.warnings);
         } else if base.standby.session.has_user() {
@@ -237,8 +241,9 @@ async fn finished_promotion(
         return Err(fatal![
             Cause::Failed,
             "stream {stream} is not promoted: this cluster is still a standby",
-            hint = "to give up the standby, stop etcd-syncer, and run ",
-            Command::syncer("detach")
+            hint = "to give up the standby, stop etcd-syncer, and remove any learner with ",
+            Command::syncer("detach"),
+            hint = "if others use this cluster, cancel the move as multiple-streams.md describes"
         ]);
     };
     if promotion.record.is_open() {

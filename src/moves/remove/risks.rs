@@ -15,10 +15,10 @@ use futures_util::future::{self, OptionFuture};
 
 use super::{Removal, RemovedStream};
 use crate::context::clusters::Clusters;
-use crate::preflight::remaining_clients::{ClientLeases, find_renewals, leases_in_scope};
-use crate::preflight::remaining_writers::{
-    ObservedWriters, RemainingWriters, default_quiet_period,
+use crate::preflight::remaining_clients::{
+    ClientLeases, find_renewals, find_undecided, leases_in_scope,
 };
+use crate::preflight::remaining_writers::{RemainingWriters, default_quiet_period};
 
 /// Returns warnings, which include the risks that `--force` accepts. Without that option, the error
 /// has all risks, so that accepting one does not hide another.
@@ -32,14 +32,7 @@ pub(super) async fn check(base: &Clusters, removal: &Removal) -> Result<Vec<Mess
         promoted.extend(promotion.as_ref().map(|stored| (clusters, stored)));
     }
     let clients = remaining_clients(base, &promoted).await?;
-    risks.extend(clients.found.map(|found| {
-        let risk = message![
-            "{found}",
-            hint = "move or stop those clients",
-            hint = "with --force, their locks can get two owners"
-        ];
-        risk.with_id("clients-left-behind")
-    }));
+    risks.extend(clients.risk);
     for (clusters, stored) in promoted {
         if let Some(risk) = root_lockout(clusters, stored, &removal.plan.users).await? {
             risks.push(risk);
@@ -49,7 +42,7 @@ pub(super) async fn check(base: &Clusters, removal: &Removal) -> Result<Vec<Mess
     let mut risks = risks.into_iter();
     let first = if base.force { None } else { risks.next() };
     let Some(first) = first else {
-        return Ok(risks.chain(clients.unknown.map(Message::plain)).collect());
+        return Ok(risks.chain(clients.blind_spot.map(Message::plain)).collect());
     };
     let all = risks.fold(first, |all, risk| all.with_hint(message!["also, ", risk]));
     Err(Fatal::new(Cause::Failed, all))
@@ -87,11 +80,18 @@ async fn check_roles(base: &Clusters, has_records: bool) -> Result<Option<Messag
     })
 }
 
+#[derive(Default)]
+struct RemainingClients {
+    risk: Option<Message>,
+    /// Why clients that only try to write cannot be ruled out. The removal does them no harm.
+    blind_spot: Option<String>,
+}
+
 /// Finds the clients of a guarded old primary. The guard protects their locks until the removal.
 async fn remaining_clients(
     base: &Clusters,
     promoted: &[(&Clusters, &StoredRecord<Promotion>)],
-) -> Result<ObservedWriters, Fatal> {
+) -> Result<RemainingClients, Fatal> {
     let mut connection = base.connect_standby().await?;
     let standby = &mut connection.standby;
     let mut guarded = Vec::new();
@@ -101,12 +101,12 @@ async fn remaining_clients(
         }
     }
     if guarded.is_empty() {
-        return Ok(ObservedWriters::default());
+        return Ok(RemainingClients::default());
     }
     let mut primary = PrimaryStatus::query(base.primary.as_ref()).await;
     primary.disregard_new_primary(connection.cluster);
     let Some(member) = primary.serving() else {
-        return Ok(ObservedWriters::default());
+        return Ok(RemainingClients::default());
     };
     let old = base.connect_primary().await?;
     let is_frozen = primary.writability() == Writability::FROZEN;
@@ -117,13 +117,26 @@ async fn remaining_clients(
         let state = state_at(standby, stream, last, LedgerParts::Everything).await?;
         leases.extend(leases_in_scope(&state, &last.checked_scope()?));
     }
+    let member = old.member(member.endpoint);
     let (renewals, writes) = future::join(
-        find_renewals(&old.member(member.endpoint), &leases),
+        find_renewals(&member, &leases),
         OptionFuture::from(writers.as_ref().map(RemainingWriters::observe)),
     )
     .await;
     let observed = writes.unwrap_or_default();
-    Ok(ObservedWriters { found: renewals?.or(observed.found), ..observed })
+    let risk = if let Some(found) = renewals?.or(observed.found) {
+        Some(
+            message!["{found}", hint = "move or stop those clients"].with_id("clients-left-behind"),
+        )
+    } else {
+        let undecided = find_undecided(&member, &leases).await?;
+        let hint = "run this command again after that time";
+        undecided.map(|leases| message!["{leases}", hint = hint].with_id("clients-unknown"))
+    };
+    Ok(RemainingClients {
+        risk: risk.map(|risk| risk.with_hint("with --force, their locks can get two owners")),
+        blind_spot: observed.unknown,
+    })
 }
 
 /// The risk that `deleted` has the only user with role root that can log in.

@@ -24,14 +24,20 @@ pub(super) struct FoundUsers {
     pub(super) warnings: Vec<Message>,
 }
 
-pub(super) async fn find(clusters: &Clusters, cluster: &Cluster) -> Result<FoundUsers, Fatal> {
+/// Unless the stream had the whole cluster, that cluster may have a backup or a standby of its own,
+/// with the same login.
+pub(super) async fn find(
+    clusters: &Clusters,
+    cluster: &Cluster,
+    is_whole_cluster: bool,
+) -> Result<FoundUsers, Fatal> {
     let mut logins = BTreeSet::new();
     for config in clusters.primary.iter().chain([&clusters.standby]) {
         logins.insert(config.user.clone());
         logins.extend(config.session.certificate_user());
     }
     match cluster.users().await {
-        Ok(existing) => Ok(classify(&logins, existing)),
+        Ok(existing) => Ok(classify(&logins, existing, is_whole_cluster)),
         Err(failure) if failure.is_permission_denied() => Ok(FoundUsers {
             own: Vec::new(),
             warnings: vec!["etcd-syncer's user is kept, because it lacks role root".into()],
@@ -40,18 +46,24 @@ pub(super) async fn find(clusters: &Clusters, cluster: &Cluster) -> Result<Found
     }
 }
 
-fn classify(logins: &BTreeSet<String>, existing: Vec<String>) -> FoundUsers {
+fn classify(
+    logins: &BTreeSet<String>,
+    existing: Vec<String>,
+    is_whole_cluster: bool,
+) -> FoundUsers {
     let mut found = FoundUsers::default();
-    for user in existing {
-        let is_login = logins.contains(&user);
+    for user in existing.into_iter().filter(|user| user != ROOT) {
         let is_from_promotion = logins.iter().any(|login| promoted_user(login) == user);
-        if is_from_promotion || is_login && user.starts_with(OWN_PREFIX) {
+        if !is_from_promotion && !logins.contains(&user) {
+            continue;
+        }
+        if is_whole_cluster && (is_from_promotion || user.starts_with(OWN_PREFIX)) {
             found.own.push(user);
-        } else if is_login && user != ROOT {
+        } else {
             let user = user.in_quotes();
             found.warnings.push(message![
-                "user {user} is kept, because its name does not start with {OWN_PREFIX}",
-                hint = "delete it if only etcd-syncer has used it"
+                "user {user} is kept, because others may log in with it",
+                hint = "delete it unless a client, a backup or another stream uses it"
             ]);
         }
     }
@@ -90,9 +102,13 @@ mod tests {
         let logins = ["root", "admin", "etcd-syncer-host"].map(str::to_owned).into();
         let existing =
             ["admin", "admin-promoted", "app", "etcd-syncer-host", "etcd-syncer-other", "root"];
-        let found = classify(&logins, existing.map(str::to_owned).into());
+        let found = classify(&logins, existing.map(str::to_owned).into(), true);
         assert_eq!(found.own, ["admin-promoted", "etcd-syncer-host"]);
         assert_eq!(found.warnings.len(), 1);
         assert!(found.warnings[0].contains("user \"admin\" is kept"), "{found:?}");
+
+        let among_tenants = classify(&logins, existing.map(str::to_owned).into(), false);
+        assert!(among_tenants.own.is_empty(), "{among_tenants:?}");
+        assert_eq!(among_tenants.warnings.len(), 3);
     }
 }

@@ -16,6 +16,9 @@ pub struct PromotionPage {
     pub detail: Option<Message>,
     /// True if the guard freezes the old primary whenever it accepts writes.
     pub keeps_frozen: bool,
+    /// True if the old primary is meant to keep serving keys that have not moved.
+    #[serde(skip)]
+    pub has_other_keys: bool,
     /// How often this instance has frozen the old primary.
     pub freezes: u64,
     /// How many leases clients still renew on the old primary.
@@ -120,10 +123,15 @@ impl PromotionPage {
     pub(crate) fn warn(&self) -> Vec<Message> {
         let mut warnings = Vec::new();
         if self.old_primary == OldPrimaryState::Writable {
+            let remedy = if self.has_other_keys {
+                "stop the clients that write the moved keys there"
+            } else {
+                "stop its members"
+            };
             warnings.push(message![
                 "SPLIT BRAIN: the old primary accepts writes",
                 self.detail_after_colon(),
-                hint = "stop its members"
+                hint = remedy
             ]);
         }
         if self.writability == Writability::UNVERIFIABLE {

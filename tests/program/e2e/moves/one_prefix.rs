@@ -82,7 +82,8 @@ async fn move_blue(pair: &mut Pair) -> Result<()> {
     ensure!(!status.to_string().contains("SPLIT BRAIN"), "{status}");
     old.delete("/blue/key", None).await?;
     let status = wait_guard(pair, "writable", 0).await?;
-    ensure!(status["promotion"]["warnings"].to_string().contains("was deleted"), "{status}");
+    let warnings = status["promotion"]["warnings"].to_string();
+    ensure!(warnings.contains("was deleted") && warnings.contains("stop the clients"), "{status}");
     pair.try_move("promote", &[STOPPED]).await?.assert_error(1, "keys-still-written")
 }
 

@@ -2,6 +2,7 @@
 //! clients, respects its quota, and cleans up.
 
 use anyhow::{Context as _, Result, ensure};
+use etcd_client::PutOptions;
 use etcd_syncer_harness::Site::Paris;
 use etcd_syncer_harness::{
     Cluster, CommandOutput, PATIENCE, Pair, SitesFile, Source, Version, error_id, eventually,
@@ -124,6 +125,21 @@ async fn a_client_on_the_old_primary_is_named_or_loses_its_lease() -> Result<()>
     ensure!(error_id(&printed) == Some("clients-left-behind"), "{printed}");
     moved.back(&["--yes", "--force"]).await?;
     tokio::time::timeout(PATIENCE, holder).await.context("the client keeps its lease")??
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn remove_refuses_while_a_lease_is_not_due_for_renewal() -> Result<()> {
+    let mut pair = Pair::start(Version::V3_6, Version::V3_6).await?;
+    let mut old = pair.primary.client().await?;
+    let lease = old.lease_grant(900, None).await?.id();
+    old.put("lock", "", Some(PutOptions::new().with_lease(lease))).await?;
+    pair.wait_in_sync().await?;
+    pair.run_move("switch", &[]).await?;
+    pair.try_move("remove", &[]).await?.assert_error(1, "clients-unknown")?;
+    let forced = pair.run_move("remove", &["--force"]).await?;
+    ensure!(forced["changed"] == true, "{forced}");
+    ensure!(forced["warnings"].to_string().contains("may still renew 1 lease"), "{forced}");
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -152,7 +152,7 @@ async fn one_tenant_moves_into_a_cluster_whose_residents_keep_working() -> Resul
         failed = work_as_resident(&target, "pink") => failed?,
     }
     let listed = log_in(&target, "root", "target-secret").await?.user_list().await?;
-    ensure!(listed.users() == ["blue", "pink", "red", "root"]);
+    ensure!(listed.users() == ["blue", "etcd-syncer-promoted", "pink", "red", "root"]);
     let old = GetOptions::new().with_revision(first);
     let old = as_tenant(&target, "red").await?.get("/red/key", Some(old)).await?;
     ensure!(old.kvs()[0].value() == b"old");
@@ -227,7 +227,7 @@ async fn a_stream_that_is_cut_off_does_not_restore_older_users() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_shared_login_stays_until_its_last_stream_is_promoted_and_forgotten() -> Result<()> {
+async fn a_shared_login_stays_until_its_last_stream_is_promoted() -> Result<()> {
     let (old, new) = secured().await?;
     let mut syncers = Vec::new();
     for name in ["blue", "green"] {
@@ -249,8 +249,12 @@ async fn a_shared_login_stays_until_its_last_stream_is_promoted_and_forgotten() 
     let mut root = new.client().await?;
     run(&new, &["remove", "--stream=blue", "--yes"], &[]).await?;
     ensure!(users(&new).await? == ["blue", "etcd-syncer-promoted", "green", "root"]);
-    run(&new, &["remove", "--all-streams", "--yes"], &[]).await?;
-    ensure!(users(&new).await? == ["blue", "green", "root"]);
+    // The cluster's own backup may log in as that user.
+    for _repetition in 0..2 {
+        let text = run(&new, &["remove", "--all-streams", "--yes"], &[]).await?;
+        ensure!(text.contains("user \"etcd-syncer-promoted\" is kept"), "{text}");
+        ensure!(users(&new).await? == ["blue", "etcd-syncer-promoted", "green", "root"]);
+    }
     let records = Some(GetOptions::new().with_prefix());
     ensure!(root.get("-etcd-syncer-meta-/", records).await?.count() == 0);
     Ok(())
