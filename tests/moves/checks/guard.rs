@@ -1,12 +1,13 @@
 //! Checks the instances after a move: what they do to the old primary, and what their status says.
 //! docs/development/old-primary.md has the promises.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use etcd_syncer_status::{OldPrimaryState, PromotionPage, Writability};
 use tokio::time::sleep;
 
-use super::contents::has_key;
+use super::contents::{has_key, is_lock, replicated_revision, tenant_of};
 use crate::clients::{self, Habit, MEDIUM_TTL};
 use crate::instances::{self, Name};
 use crate::scenario::{Afterwards, Verb};
@@ -46,7 +47,7 @@ pub(crate) fn settled(world: &World) {
     for stream in world.streams() {
         for board in instances::boards(world, stream) {
             let page = board.facts.promotion.borrow().clone();
-            shows_old_primary(world, &page);
+            shows_old_primary(world, stream, &page);
             if world.primary().is_running {
                 shows_clients(world, stream, &page);
             }
@@ -54,7 +55,32 @@ pub(crate) fn settled(world: &World) {
     }
 }
 
-fn shows_old_primary(world: &World, page: &PromotionPage) {
+/// What the status of one of several streams must show while the old primary accepts writes. It may
+/// miss a key that was created and deleted again.
+fn state_of_tenant(world: &World, stream: &str, shown: OldPrimaryState) -> OldPrimaryState {
+    let moved_at = replicated_revision(&world.standby(), stream);
+    let primary = world.primary();
+    let mut first_writes = BTreeMap::new();
+    for change in &primary.store.changes {
+        let is_expiry = change.version == 0 && is_lock(&String::from_utf8_lossy(&change.key));
+        if change.mod_revision > moved_at && tenant_of(&change.key) == Some(stream) && !is_expiry {
+            first_writes.entry(&change.key).or_insert(change.version);
+        }
+    }
+    let is_hidden =
+        first_writes.iter().all(|(key, version)| *version == 1 && !has_key(&primary, key));
+    if first_writes.is_empty() || is_hidden && shown == OldPrimaryState::ServesOtherKeys {
+        OldPrimaryState::ServesOtherKeys
+    } else {
+        OldPrimaryState::Writable
+    }
+}
+
+fn shows_old_primary(world: &World, stream: &str, page: &PromotionPage) {
+    let while_writable = match world.streams() {
+        [_] => OldPrimaryState::Writable,
+        _ => state_of_tenant(world, stream, page.old_primary),
+    };
     let primary = world.primary();
     let expected = if world.history().is_primary_replaced() {
         OldPrimaryState::Unknown
@@ -63,7 +89,7 @@ fn shows_old_primary(world: &World, page: &PromotionPage) {
     } else if primary.is_frozen() {
         OldPrimaryState::Frozen
     } else {
-        OldPrimaryState::Writable
+        while_writable
     };
     let is_true = match page.writability {
         Writability::Writable => primary.accepts_writes(),
