@@ -26,7 +26,7 @@ const member = (number, more) => ({
 const site = (name, role, state, revision = 604311) => ({ name, role, state, revision, error: null });
 
 const streams = {
-  version: "0.7.0",
+  version: "0.8.0",
   stream: "orders",
   verdict: { state: "in_sync", severity: "good", headline: "In sync" },
   sites: [site("paris", "primary", "accepts_writes"), site("berlin", "standby", "has_checkpoint")],

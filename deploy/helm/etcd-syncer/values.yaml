@@ -49,7 +49,7 @@ defaults:
 
   image:
     repository: etcd-syncer
-    tag: 0.7.0
+    tag: 0.8.0
     pullPolicy: IfNotPresent
   imagePullSecrets: []
 

@@ -12,6 +12,6 @@ configMapGenerator:
     files: [etcd-syncer.yaml]
 images:
   - name: etcd-syncer
-    newTag: 0.7.0
+    newTag: 0.8.0
 patches:
   - path: stateful-set.yaml

@@ -11,4 +11,4 @@ configMapGenerator:
     files: [etcd-syncer.yaml]
 images:
   - name: etcd-syncer
-    newTag: 0.7.0
+    newTag: 0.8.0
