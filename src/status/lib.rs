@@ -46,7 +46,6 @@ pub use page::promotion::{LeaseLeftBehind, OldPrimaryState, PromotionPage};
 pub use page::scope_keys::KeysPage;
 pub use page::sites::SitePage;
 pub use page::snapshot::SnapshotPage;
-pub use page::snapshot_stage::SnapshotStage;
 pub use page::source::{SourcePage, SourceRow, SourceView};
 pub use page::source_kinds::StatusTraits;
 pub use page::state::{Severity, State, Verdict};

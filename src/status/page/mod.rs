@@ -13,7 +13,6 @@ pub(crate) mod promotion;
 pub(crate) mod scope_keys;
 pub(crate) mod sites;
 pub(crate) mod snapshot;
-pub(crate) mod snapshot_stage;
 pub(crate) mod source;
 pub(crate) mod source_kinds;
 pub(crate) mod standby_space;

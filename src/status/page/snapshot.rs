@@ -1,15 +1,13 @@
 //! The section of the status page on snapshot transfer and installation. The caller passes in the
 //! time.
 
-use etcd_syncer_base::text::{Message, ToMessage as _};
+use etcd_syncer_base::text::{Message, ToMessage as _, message};
 use etcd_syncer_net::peer::Transport;
 use etcd_syncer_net::peer::snapshot::TransferPhase;
 use etcd_syncer_replica::ReplicaStatus;
 use etcd_syncer_replica::install::Stage;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
-
-use super::snapshot_stage::SnapshotStage;
 
 /// The progress of the primary's latest snapshot, from transfer to installation.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -18,7 +16,8 @@ pub struct SnapshotPage {
     pub index: u64,
     /// The sending member, in hexadecimal.
     pub from: Option<String>,
-    pub stage: SnapshotStage,
+    /// A readable phrase. Another etcd-syncer release may have other stages.
+    pub stage: Message,
     /// Why the transfer failed, if it did.
     pub error: Option<Message>,
     /// Bytes of the database received.
@@ -41,11 +40,12 @@ pub struct SnapshotPage {
 impl SnapshotPage {
     /// True while the transfer or the installation is in progress.
     pub fn is_under_way(&self) -> bool {
-        self.stage.is_under_way()
+        let ended = ["cancelled", "failed", Stage::Done.name()];
+        !ended.iter().any(|word| self.stage.starts_with(word))
     }
 
     pub fn is_replayed(&self) -> bool {
-        self.stage == SnapshotStage::Installing(Stage::Replaying)
+        &*self.stage == Stage::Replaying.name()
     }
 
     pub(crate) fn of(
@@ -61,15 +61,17 @@ impl SnapshotPage {
             .map(|transfer| transfer.offer.index)
             .or(install.map(|install| install.index))?;
         let install = install.filter(|install| install.index == index);
+        let mut error = None;
         let stage = match (install, transfer.map(|transfer| &transfer.phase)) {
-            (Some(install), _) => SnapshotStage::Installing(install.stage),
-            (None, Some(TransferPhase::Failed { why })) => SnapshotStage::Failed(why.to_message()),
-            (None, Some(TransferPhase::Cancelled(why))) => {
-                SnapshotStage::Cancelled(why.to_string())
+            (Some(install), _) => message![install.stage.name()],
+            (None, Some(TransferPhase::Failed { why })) => {
+                error = Some(why.to_message());
+                message!["failed: ", why]
             }
-            (None, Some(TransferPhase::Receiving)) => SnapshotStage::Receiving,
+            (None, Some(TransferPhase::Cancelled(why))) => message!["cancelled: {why}"],
+            (None, Some(TransferPhase::Receiving)) => message!["receiving"],
             (None, Some(TransferPhase::Held | TransferPhase::Installed) | None) => {
-                SnapshotStage::Received
+                message!["received"]
             }
         };
         let began =
@@ -80,10 +82,7 @@ impl SnapshotPage {
             index: index.0,
             from: transfer.map(|transfer| transfer.offer.from.to_string()),
             stage,
-            error: match (install, transfer.map(|transfer| &transfer.phase)) {
-                (None, Some(TransferPhase::Failed { why })) => Some(why.to_message()),
-                _ => None,
-            },
+            error,
             received_bytes: transfer.map_or(0, |transfer| transfer.bytes),
             received_bytes_per_second: transfer.map_or(0, |transfer| transfer.bytes_per_second),
             keys: install.map_or(0, |install| install.keys),
@@ -98,5 +97,38 @@ impl SnapshotPage {
             }),
             seconds_left: left.map(|left| left.as_secs_f64()),
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn known_and_unknown_stages_round_trip_as_strings() {
+        for (stage, is_under_way) in [
+            ("receiving", true),
+            ("received", true),
+            ("failed: a: b", false),
+            ("cancelled: a", false),
+            (Stage::Reading.name(), true),
+            (Stage::Replaying.name(), true),
+            (Stage::Writing.name(), true),
+            ("done", false),
+            ("verifying", true),
+            ("cancelled", false),
+        ] {
+            let page: SnapshotPage = serde_json::from_value(json!({
+                "index": 9, "stage": stage, "received_bytes": 1, "received_bytes_per_second": 1,
+                "keys": 1, "keys_compared": 1, "puts": 1, "deletes": 0, "same_value": 0,
+                "value_bytes": 1, "seconds": 1.0,
+            }))
+            .unwrap();
+            assert_eq!(json!(page)["stage"], stage);
+            assert_eq!(page.is_under_way(), is_under_way, "{stage}");
+            assert_eq!(page.is_replayed(), stage == Stage::Replaying.name(), "{stage}");
+        }
     }
 }
