@@ -12,7 +12,7 @@ use axum::response::{IntoResponse, Json, Response};
 use axum::routing::get;
 use etcd_syncer_net::tls::{HttpServer, Tls};
 use hyper_util::service::TowerToHyperService;
-use prometheus::{Encoder, Registry, TextEncoder};
+use prometheus::{Registry, TextEncoder};
 use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -21,9 +21,8 @@ use super::chart_history::{ChartHistory, HistoryPage};
 use super::facts::board::Board;
 use super::facts::readings::unix_now;
 use super::health::sync_log::{RiskLog, SyncLog};
-use super::metrics::Metrics;
 use super::page::json_schema::Page;
-use super::web::WebPage;
+use super::{metrics, web};
 
 /// Enough for health probes, Prometheus and a few browsers.
 const CONNECTIONS_MAX: usize = 64;
@@ -34,8 +33,8 @@ const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 struct ServerState {
     /// The board of the current direction.
     board: Box<dyn Fn() -> Arc<Board> + Send + Sync>,
-    metrics: Metrics,
-    web: WebPage,
+    /// The metrics that do not come from the status page.
+    registry: Registry,
     history: Mutex<ChartHistory>,
 }
 
@@ -57,15 +56,13 @@ pub fn serve(
     board: impl Fn() -> Arc<Board> + Send + Sync + 'static,
     registry: Registry,
 ) -> anyhow::Result<()> {
-    let server = Arc::new(ServerState {
-        board: Box::new(board),
-        metrics: Metrics::register(registry)?,
-        web: WebPage::new(),
-        history: Mutex::default(),
-    });
+    #[cfg(target_os = "linux")]
+    registry.register(Box::new(prometheus::process_collector::ProcessCollector::for_self()))?;
+    let server =
+        Arc::new(ServerState { board: Box::new(board), registry, history: Mutex::default() });
     let sampler = sample_loop(Arc::clone(&server));
     let routes = Router::new()
-        .route("/", get(web))
+        .route("/", get(web::page))
         .route("/history", get(history))
         .route("/status", get(status))
         .route("/metrics", get(metrics_text))
@@ -110,10 +107,6 @@ async fn sample_loop(server: Arc<ServerState>) {
     }
 }
 
-async fn web(State(server): State<Arc<ServerState>>) -> Response {
-    server.web.response()
-}
-
 async fn history(State(server): State<Arc<ServerState>>) -> Json<HistoryPage> {
     let unix_time = unix_now();
     Json(server.history().page(Instant::now(), unix_time))
@@ -140,10 +133,9 @@ async fn in_sync(State(server): State<Arc<ServerState>>) -> (StatusCode, String)
 }
 
 async fn metrics_text(State(server): State<Arc<ServerState>>) -> Response {
-    let families = server.metrics.gather(&server.page());
-    let mut text = Vec::new();
-    match TextEncoder::new().encode(&families, &mut text) {
-        Ok(()) => ([(header::CONTENT_TYPE, prometheus::TEXT_FORMAT)], text).into_response(),
+    let families = metrics::gather(&server.registry, &server.page());
+    match families.and_then(|families| TextEncoder::new().encode_to_string(&families)) {
+        Ok(text) => ([(header::CONTENT_TYPE, prometheus::TEXT_FORMAT)], text).into_response(),
         Err(error) => {
             (StatusCode::INTERNAL_SERVER_ERROR, format!("cannot encode the metrics: {error}\n"))
                 .into_response()

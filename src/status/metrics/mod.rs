@@ -1,4 +1,4 @@
-//! Exports the status page as Prometheus metrics for `/metrics`. The values are set at each scrape,
+//! Exports the status page as Prometheus metrics for `/metrics`. They are built at each scrape,
 //! except for the batch histograms, which the replica fills.
 
 mod archive;
@@ -8,83 +8,40 @@ pub(super) mod sources;
 pub(super) mod table;
 mod zookeeper;
 
+use prometheus::core::Collector;
 use prometheus::proto::MetricFamily;
 use prometheus::{CounterVec, GaugeVec, Opts, Registry};
 
 use super::page::json_schema::Page;
 use row::{Family, Sample};
 
-#[derive(Debug)]
-pub(super) struct Metrics {
-    registry: Registry,
-    families: Vec<Registered>,
-}
-
-#[derive(Debug)]
-struct Registered {
-    family: &'static Family,
-    values: Values,
-}
-
-#[derive(Debug)]
-enum Values {
-    Gauge(GaugeVec),
-    Counter(CounterVec),
-}
-
-impl Registered {
-    fn new(family: &'static Family, registry: &Registry) -> prometheus::Result<Self> {
-        let opts = Opts::new(full_name(family.name), family.help);
-        let values = if family.is_counter() {
-            let counter = CounterVec::new(opts, family.labels())?;
-            registry.register(Box::new(counter.clone()))?;
-            Values::Counter(counter)
-        } else {
-            let gauge = GaugeVec::new(opts, family.labels())?;
-            registry.register(Box::new(gauge.clone()))?;
-            Values::Gauge(gauge)
-        };
-        Ok(Self { family, values })
+/// The metrics of `page`, and those that are already in `registry`, sorted by name.
+pub(super) fn gather(registry: &Registry, page: &Page) -> prometheus::Result<Vec<MetricFamily>> {
+    let json = serde_json::json!(page);
+    let of_page = Registry::new();
+    for family in table::ALL.iter().flat_map(|(_, families)| *families) {
+        of_page.register(collector(family, family.read(page, &json))?)?;
     }
+    let mut families = [registry.gather(), of_page.gather()].concat();
+    families.sort_by(|left, right| left.name().cmp(right.name()));
+    Ok(families)
 }
 
-impl Metrics {
-    /// Metrics that are already in `registry` are served too.
-    pub(super) fn register(registry: Registry) -> prometheus::Result<Self> {
-        #[cfg(target_os = "linux")]
-        registry.register(Box::new(prometheus::process_collector::ProcessCollector::for_self()))?;
-        let families = table::ALL.iter().flat_map(|(_, families)| *families);
-        let families = families.map(|family| Registered::new(family, &registry));
-        let families = families.collect::<prometheus::Result<_>>()?;
-        Ok(Self { registry, families })
-    }
-
-    pub(super) fn gather(&self, page: &Page) -> Vec<MetricFamily> {
-        self.set(page);
-        self.registry.gather()
-    }
-
-    fn set(&self, page: &Page) {
-        let json = serde_json::json!(page);
-        for Registered { family, values } in &self.families {
-            let samples = family.read(page, &json);
-            // The reset drops stale labels. Counters never decrease, as the page has running
-            // totals.
-            match values {
-                Values::Gauge(gauge) => {
-                    gauge.reset();
-                    for Sample { labels, value } in samples {
-                        gauge.with_label_values(&labels).set(value);
-                    }
-                }
-                Values::Counter(counter) => {
-                    counter.reset();
-                    for Sample { labels, value } in samples {
-                        counter.with_label_values(&labels).inc_by(value);
-                    }
-                }
-            }
+/// Counters never decrease between scrapes, as the page has running totals.
+fn collector(family: &Family, samples: Vec<Sample<'_>>) -> prometheus::Result<Box<dyn Collector>> {
+    let opts = Opts::new(full_name(family.name), family.help);
+    if family.is_counter() {
+        let counter = CounterVec::new(opts, family.labels())?;
+        for Sample { labels, value } in samples {
+            counter.with_label_values(&labels).inc_by(value);
         }
+        Ok(Box::new(counter))
+    } else {
+        let gauge = GaugeVec::new(opts, family.labels())?;
+        for Sample { labels, value } in samples {
+            gauge.with_label_values(&labels).set(value);
+        }
+        Ok(Box::new(gauge))
     }
 }
 
@@ -122,6 +79,10 @@ mod tests {
         text
     }
 
+    fn all_families() -> impl Iterator<Item = &'static Family> {
+        table::ALL.iter().flat_map(|(_, families)| *families)
+    }
+
     #[test]
     fn the_guide_lists_every_metric() {
         let tables = tables(table::ALL);
@@ -132,10 +93,8 @@ mod tests {
     fn the_guide_lists_nothing_else() {
         let registry = Registry::new();
         etcd_syncer_replica::Metrics::register(&registry).unwrap();
-        let metrics = Metrics::register(registry).unwrap();
-        let families = metrics.families.iter().map(|registered| full_name(registered.family.name));
-        // The vectors have no samples yet, so this gathers only the replica's histograms.
-        let histograms = metrics.registry.gather();
+        let families = all_families().map(|family| full_name(family.name));
+        let histograms = registry.gather();
         let histograms = histograms
             .iter()
             .map(|family| family.name().to_owned())
@@ -167,13 +126,21 @@ mod tests {
     }
 
     #[test]
+    fn each_metric_is_served_once_and_in_order() {
+        let registry = Registry::new();
+        etcd_syncer_replica::Metrics::register(&registry).unwrap();
+        let served = gather(&registry, &full_page()).unwrap();
+        assert!(served.is_sorted_by(|left, right| left.name() < right.name()));
+    }
+
+    #[test]
     fn every_path_exists_in_the_status_page() {
         let json = json!(full_page());
-        for Registered { family, .. } in Metrics::register(Registry::new()).unwrap().families {
+        for family in all_families() {
             let paths = match family.samples {
                 Samples::Path(path) => vec![path],
                 Samples::Paths(_, paths) => paths.iter().map(|(_, path)| *path).collect(),
-                Samples::Computed(_) | Samples::Series(..) => continue,
+                Samples::Figure(_) | Samples::Computed(_) | Samples::Series(..) => continue,
             };
             for path in paths {
                 assert!(json.pointer(path).is_some(), "{}: {path}", family.name);
@@ -186,11 +153,12 @@ mod tests {
         let mut page = full_page();
         page.snapshot = None;
         page.is_frozen = true;
+        page.source.figures = [("gaps".to_owned(), 3)].into();
         page.disagreements = vec![7, 8];
         page.revision.primary = 66;
         page.revision.standby_compact = -1;
         page.standby_users.as_mut().unwrap().enable_pending = Some("no root".into());
-        let served = Metrics::register(Registry::new()).unwrap().gather(&page);
+        let served = gather(&Registry::new(), &page).unwrap();
         let text = prometheus::TextEncoder::new().encode_to_string(&served).unwrap();
         for line in [
             "snapshot_keys 0",
@@ -204,6 +172,8 @@ mod tests {
             "ordered_writes_fallback 1",
             "ordered_writes_fallbacks_total 2",
             "primary_revision 66",
+            "watch_gaps_total 3",
+            "zookeeper_nodes 0",
         ] {
             assert!(text.lines().any(|served| served == full_name(line)), "{line}:\n{text}");
         }

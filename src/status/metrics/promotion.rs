@@ -2,7 +2,6 @@
 
 use super::row::Samples::{Computed, Path, Series};
 use super::row::{Family, metric, sample};
-use crate::page::json_schema::Page;
 use crate::page::promotion::PromotionPage;
 use crate::page::state::State;
 use crate::page::writability::Writability;
@@ -16,7 +15,10 @@ pub(super) const FAMILIES: &[Family] = &[
     metric(
         "old_primary_unverifiable",
         "1 while a server runs at the old primary's endpoints, and cannot be checked.",
-        Computed(|page| has_writability(page, Writability::UNVERIFIABLE)),
+        Computed(|page| {
+            let found = page.promotion.as_ref().map(|promotion| promotion.writability);
+            f64::from(found == Some(Writability::UNVERIFIABLE))
+        }),
     ),
     metric(
         "guard_interrupted",
@@ -61,8 +63,3 @@ pub(super) const FAMILIES: &[Family] = &[
         }),
     ),
 ];
-
-fn has_writability(page: &Page, writability: Writability) -> f64 {
-    let found = page.promotion.as_ref().map(|promotion| promotion.writability);
-    f64::from(found == Some(writability))
-}

@@ -31,6 +31,8 @@ pub(crate) enum Samples {
     Path(&'static str),
     /// A label, and a path for each of its values.
     Paths(&'static str, &'static [(&'static str, &'static str)]),
+    /// A figure of the source, or 0 if the source has no figure of this name.
+    Figure(&'static str),
     Computed(fn(&Page) -> f64),
     /// Labels, and a function that computes the series.
     Series(&'static [&'static str], fn(&Page) -> Vec<Sample<'_>>),
@@ -47,7 +49,7 @@ impl Family {
 
     pub(crate) fn labels(&self) -> &[&'static str] {
         match &self.samples {
-            Samples::Path(_) | Samples::Computed(_) => &[],
+            Samples::Path(_) | Samples::Figure(_) | Samples::Computed(_) => &[],
             Samples::Paths(label, _) => std::slice::from_ref(label),
             Samples::Series(labels, _) => labels,
         }
@@ -59,6 +61,9 @@ impl Family {
             Samples::Path(path) => vec![sample(Vec::new(), number(json, path))],
             Samples::Paths(_, paths) => {
                 paths.iter().map(|(label, path)| sample(vec![*label], number(json, path))).collect()
+            }
+            Samples::Figure(name) => {
+                vec![sample(Vec::new(), number(json, &format!("/source/figures/{name}")))]
             }
             Samples::Computed(value) => vec![sample(Vec::new(), value(page))],
             Samples::Series(_, series) => series(page),

@@ -1,8 +1,7 @@
 //! The rows of the metrics table that describe the source in general, and the watch source. Pure.
 
-use super::row::Samples::{Computed, Series};
+use super::row::Samples::{Computed, Figure, Series};
 use super::row::{Family, metric, sample};
-use crate::page::json_schema::Page;
 
 pub(crate) const SOURCE: &[Family] = &[
     metric(
@@ -18,20 +17,16 @@ pub(crate) const SOURCE: &[Family] = &[
     metric(
         "watch_interruptions_total",
         "Times that the watch on the primary was interrupted.",
-        Computed(|page| of_watch(page, "interruptions")),
+        Figure("interruptions"),
     ),
     metric(
         "watch_gaps_total",
         "Times that the primary skipped revisions in a watch.",
-        Computed(|page| of_watch(page, "gaps")),
+        Figure("gaps"),
     ),
     metric(
         "watch_comparisons_total",
         "Full comparisons with the primary because the watch could not catch up.",
-        Computed(|page| of_watch(page, "comparisons")),
+        Figure("comparisons"),
     ),
 ];
-
-fn of_watch(page: &Page, name: &str) -> f64 {
-    if page.source.traits().has_watch_metrics { page.source.figure(name) } else { 0.0 }
-}

@@ -22,7 +22,7 @@ pub(crate) const SYNC: &[Family] = &[
         "1 for the current state of the stream, 0 for the others.",
         Series(&["state"], |page| {
             let value = |state| f64::from(page.verdict.state == state);
-            State::all().map(|state| sample(vec![state.name()], value(state))).collect()
+            State::iter().map(|state| sample(vec![state.name()], value(state))).collect()
         }),
     ),
     metric(
@@ -44,9 +44,7 @@ pub(crate) const SYNC: &[Family] = &[
         "1 for the current phase of this instance, 0 for the others.",
         Series(&["phase"], |page| {
             let phases = PhaseName::ALL.iter();
-            phases
-                .map(|phase| sample(vec![phase.as_str()], f64::from(page.phase == *phase)))
-                .collect()
+            phases.map(|phase| sample(vec![phase.id()], f64::from(page.phase == *phase))).collect()
         }),
     ),
     // An unknown lag is infinite, so that alerts fire.
@@ -60,13 +58,13 @@ pub(crate) const SYNC: &[Family] = &[
         "Committed entries that are not replicated yet; +Inf if unknown.",
         Computed(|page| {
             let lag = page.known_lag();
-            lag.map_or(f64::INFINITY, |lag| float(lag.entries))
+            lag.map_or(f64::INFINITY, |lag| lag.entries as f64)
         }),
     ),
     metric(
         "lag_bytes",
         "Approximate size of the unreplicated entries; NaN if unknown.",
-        Computed(|page| page.loss.bytes.map_or(f64::NAN, float)),
+        Computed(|page| page.loss.bytes.map_or(f64::NAN, |bytes| bytes as f64)),
     ),
     // An unknown headroom is NaN, so that alerts on low headroom do not fire.
     metric(
@@ -74,7 +72,7 @@ pub(crate) const SYNC: &[Family] = &[
         "Entries that the primary can write during an outage before a snapshot is required.",
         Computed(|page| {
             let headroom = page.headroom.as_ref();
-            headroom.map_or(f64::NAN, |headroom| float(headroom.entries))
+            headroom.map_or(f64::NAN, |headroom| headroom.entries as f64)
         }),
     ),
     metric(
@@ -103,7 +101,7 @@ pub(crate) const LOG: &[Family] = &[
         "Highest index of the primary's log that is known to be committed.",
         Computed(|page| {
             let reported = page.raft.primary_index.unwrap_or_default();
-            float(reported.max(page.raft.leader_commit))
+            reported.max(page.raft.leader_commit) as f64
         }),
     ),
     metric("received_index", "Last index received.", Path("/raft/received")),
@@ -128,8 +126,8 @@ pub(crate) const LOG: &[Family] = &[
             tallies
                 .flat_map(|(kind, tally)| {
                     [
-                        sample(vec![kind.as_str(), "yes"], float(tally.with_effect)),
-                        sample(vec![kind.as_str(), "no"], float(tally.without_effect)),
+                        sample(vec![kind.as_str(), "yes"], tally.with_effect as f64),
+                        sample(vec![kind.as_str(), "no"], tally.without_effect as f64),
                     ]
                 })
                 .collect()
@@ -158,7 +156,7 @@ pub(crate) const LOG: &[Family] = &[
             page.transport
                 .received_bytes
                 .iter()
-                .map(|(channel, bytes)| sample(vec![channel.as_str()], float(*bytes)))
+                .map(|(channel, bytes)| sample(vec![channel.as_str()], *bytes as f64))
                 .collect()
         }),
     ),
@@ -247,7 +245,7 @@ pub(crate) const CLUSTERS: &[Family] = &[
         Series(&["cluster"], |page| {
             let keys = page.scope_keys;
             let sides = [("primary", keys.primary), ("standby", keys.standby)].into_iter();
-            sides.filter_map(|(side, keys)| Some(sample(vec![side], float(keys?)))).collect()
+            sides.filter_map(|(side, keys)| Some(sample(vec![side], keys? as f64))).collect()
         }),
     ),
     metric("primary_leases", "Leases of the primary.", Path("/primary_state/leases")),
@@ -366,7 +364,7 @@ pub(crate) const CHECKS: &[Family] = &[
         Series(&["link"], |page| {
             page.certificates
                 .iter()
-                .filter_map(|tls| Some(sample(vec![tls.link.as_str()], float(tls.expires?))))
+                .filter_map(|tls| Some(sample(vec![tls.link.as_str()], tls.expires? as f64)))
                 .collect()
         }),
     ),
@@ -423,9 +421,4 @@ pub(crate) const ALL: &[(&str, &[Family])] = &[
 /// Converts an age to seconds since the Unix epoch; 0 for never.
 fn timestamp(page: &Page, seconds_ago: Option<f64>) -> f64 {
     seconds_ago.map_or(0.0, |ago| page.unix_time - ago)
-}
-
-#[allow(clippy::cast_precision_loss, reason = "a gauge is a float; 2^53 is far away")]
-fn float(value: u64) -> f64 {
-    value as f64
 }

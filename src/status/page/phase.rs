@@ -1,11 +1,10 @@
 //! The phases of an instance, and their names in the status. `source::phase` has the transitions
 //! between them. Pure.
 
-use std::fmt;
-
 use etcd_syncer_base::exit::Halt;
 use etcd_syncer_base::text::Message;
 use serde::{Deserialize, Serialize};
+use strum::{Display, IntoStaticStr};
 
 use super::state::State;
 
@@ -60,8 +59,9 @@ impl Phase {
 }
 
 /// A [`Phase`] without its details.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(from = "String", into = "String")]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Display, IntoStaticStr)]
+#[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case")]
 pub enum PhaseName {
     Waiting,
     Joining,
@@ -72,6 +72,8 @@ pub enum PhaseName {
     Promoting,
     Promoted,
     /// A phase of another etcd-syncer release.
+    #[serde(untagged)]
+    #[strum(default)]
     Other(String),
 }
 
@@ -88,13 +90,6 @@ impl PhaseName {
         Self::Promoted,
     ];
 
-    pub fn as_str(&self) -> &str {
-        if let Self::Other(name) = self {
-            return name;
-        }
-        self.id()
-    }
-
     /// The state of a stream that is not streaming, if nothing more is known.
     pub(crate) fn state(&self) -> State {
         match self {
@@ -109,42 +104,21 @@ impl PhaseName {
 
     /// The identifier of a reason that has no more specific cause than this phase.
     pub(crate) fn id(&self) -> &'static str {
-        match self {
-            Self::Waiting => "waiting",
-            Self::Joining => "joining",
-            Self::Contacting => "contacting",
-            Self::Installing => "installing",
-            Self::Streaming => "streaming",
-            Self::Halted => "halted",
-            Self::Promoting => "promoting",
-            Self::Promoted => "promoted",
-            Self::Other(_) => "other",
-        }
-    }
-}
-
-impl From<String> for PhaseName {
-    fn from(name: String) -> Self {
-        let found = Self::ALL.iter().find(|phase| phase.as_str() == name);
-        found.cloned().unwrap_or(Self::Other(name))
-    }
-}
-
-impl From<PhaseName> for String {
-    fn from(phase: PhaseName) -> Self {
-        phase.as_str().to_owned()
-    }
-}
-
-impl fmt::Display for PhaseName {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(self.as_str())
+        self.into()
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_names_in_json_and_metrics_are_stable() {
+        assert_eq!(
+            Vec::from_iter(PhaseName::ALL.iter().map(PhaseName::id)).join(" "),
+            "waiting joining contacting installing streaming halted promoting promoted"
+        );
+    }
 
     #[test]
     fn known_and_unknown_phases_round_trip_as_strings() {

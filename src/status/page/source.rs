@@ -70,9 +70,4 @@ impl SourcePage {
             figures: view.figures.clone(),
         }
     }
-
-    /// Returns a figure for a metric, or 0 if the source has no figure of this name.
-    pub(crate) fn figure(&self, name: &str) -> f64 {
-        self.figures.get(name).map_or(0.0, |count| *count as f64)
-    }
 }

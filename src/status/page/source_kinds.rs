@@ -11,18 +11,15 @@ pub struct StatusTraits {
     pub has_learner: bool,
     /// The primary has revisions and leases to report.
     pub has_revisions: bool,
-    /// The source's figures are exported as the `watch_*` metrics.
-    pub has_watch_metrics: bool,
 }
 
 impl StatusTraits {
     pub(crate) fn of(source: &str) -> Self {
-        let unknown = Self { has_learner: false, has_revisions: true, has_watch_metrics: false };
         match source {
-            "raft" => Self { has_learner: true, ..unknown },
-            "watch" => Self { has_watch_metrics: true, ..unknown },
-            "zookeeper" => Self { has_revisions: false, ..unknown },
-            _ => unknown,
+            "raft" => Self { has_learner: true, has_revisions: true },
+            "zookeeper" => Self { has_learner: false, has_revisions: false },
+            // A watch, or a source of another release.
+            _ => Self { has_learner: false, has_revisions: true },
         }
     }
 }

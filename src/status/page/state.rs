@@ -1,12 +1,16 @@
 //! The states of a stream, and how the status presents each. Pure.
 
 use serde::{Deserialize, Serialize};
+use strum::{EnumIter, IntoStaticStr};
 
 use super::archive::ArchivePage;
 
 /// The state of the stream, which all its instances report alike.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, EnumIter, IntoStaticStr,
+)]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case")]
 pub enum State {
     Halted,
     /// The primary counts the learner as a voter.
@@ -61,7 +65,6 @@ pub struct Verdict {
 }
 
 struct Presentation {
-    name: &'static str,
     headline: &'static str,
     severity: Severity,
 }
@@ -87,52 +90,38 @@ impl State {
         Self::InSync,
     ];
 
-    pub(crate) fn all() -> impl Iterator<Item = Self> {
-        let local = [
-            Self::Promoting,
-            Self::Promoted,
-            Self::SplitBrain,
-            Self::RolesUndecided,
-            Self::ArchiveFailing,
-        ];
-        let known = Self::REPORTED.into_iter().chain(local);
-        known.chain([Self::Unknown])
-    }
-
     fn presentation(self) -> Presentation {
         use Severity::{Bad, Busy, Good};
-        let row = |name, headline, severity| Presentation { name, headline, severity };
+        let row = |headline, severity| Presentation { headline, severity };
         match self {
-            Self::Halted => row("halted", "Halted", Bad),
-            Self::Voter => row("voter", "Learner is a voter", Bad),
-            Self::StandbyFull => row("standby_full", "Standby full", Bad),
-            Self::StandbyUnavailable => row("standby_unavailable", "Standby unavailable", Bad),
-            Self::PrimaryUnreachable => row("primary_unreachable", "Primary unreachable", Bad),
-            Self::PrimaryWithoutQuorum => {
-                row("primary_without_quorum", "Primary without quorum", Bad)
-            }
-            Self::Disconnected => row("disconnected", "Disconnected from the primary", Bad),
-            Self::Frozen => row("frozen", "Primary frozen", Bad),
-            Self::Detached => row("detached", "Learner not attached", Busy),
-            Self::Starting => row("starting", "Starting", Busy),
-            Self::Installing => row("installing", "Copying the primary", Busy),
-            Self::Differs => row("differs", "Standby differs", Bad),
-            Self::MemberDiffers => row("member_differs", "A member of the primary differs", Bad),
-            Self::Unverified => row("unverified", "Not verified", Busy),
-            Self::Behind => row("behind", "Behind", Busy),
-            Self::InSync => row("in_sync", "In sync", Good),
-            Self::Promoting => row("promoting", "Promoting", Busy),
-            Self::Promoted => row("promoted", "No standby", Busy),
-            Self::RolesUndecided => row("roles_undecided", "Roles undecided", Bad),
-            Self::SplitBrain => row("split_brain", "Split brain", Bad),
-            Self::ArchiveFailing => row("archive_failing", "Archive failing", Bad),
-            Self::Unknown => row("unknown", "State unknown", Busy),
+            Self::Halted => row("Halted", Bad),
+            Self::Voter => row("Learner is a voter", Bad),
+            Self::StandbyFull => row("Standby full", Bad),
+            Self::StandbyUnavailable => row("Standby unavailable", Bad),
+            Self::PrimaryUnreachable => row("Primary unreachable", Bad),
+            Self::PrimaryWithoutQuorum => row("Primary without quorum", Bad),
+            Self::Disconnected => row("Disconnected from the primary", Bad),
+            Self::Frozen => row("Primary frozen", Bad),
+            Self::Detached => row("Learner not attached", Busy),
+            Self::Starting => row("Starting", Busy),
+            Self::Installing => row("Copying the primary", Busy),
+            Self::Differs => row("Standby differs", Bad),
+            Self::MemberDiffers => row("A member of the primary differs", Bad),
+            Self::Unverified => row("Not verified", Busy),
+            Self::Behind => row("Behind", Busy),
+            Self::InSync => row("In sync", Good),
+            Self::Promoting => row("Promoting", Busy),
+            Self::Promoted => row("No standby", Busy),
+            Self::RolesUndecided => row("Roles undecided", Bad),
+            Self::SplitBrain => row("Split brain", Bad),
+            Self::ArchiveFailing => row("Archive failing", Bad),
+            Self::Unknown => row("State unknown", Busy),
         }
     }
 
     /// The name in JSON and in metrics.
     pub fn name(self) -> &'static str {
-        self.presentation().name
+        self.into()
     }
 
     pub fn headline(self) -> &'static str {
@@ -147,7 +136,7 @@ impl State {
 impl Verdict {
     /// `has_warnings` is true if a failover is at risk, or if the guard reports a problem.
     pub(crate) fn new(state: State, has_warnings: bool, archive: Option<&ArchivePage>) -> Self {
-        let Presentation { mut headline, mut severity, .. } = state.presentation();
+        let Presentation { mut headline, mut severity } = state.presentation();
         if state == State::InSync {
             if let Some(archive) = archive.filter(|archive| !archive.has_standby) {
                 headline = "Archiving";
@@ -170,11 +159,13 @@ impl Verdict {
 
 #[cfg(test)]
 mod tests {
+    use strum::IntoEnumIterator as _;
+
     use super::*;
 
     #[test]
     fn json_and_metrics_use_one_name_and_tolerate_new_ones() {
-        for state in State::all() {
+        for state in State::iter() {
             assert_eq!(serde_json::json!(state), state.name());
         }
         let later: State = serde_json::from_str("\"archiving\"").unwrap();
