@@ -240,13 +240,9 @@ fn headroom(page: &Page) -> Option<String> {
     if headroom.entries == 0 {
         return Some("none: resuming after a restart may need a snapshot".to_owned());
     }
-    let noun = if headroom.entries == 1 { "entry" } else { "entries" };
+    let entries = pluralize(HumanCount(headroom.entries), "log entry");
     let duration = headroom.seconds.map(time).map(|time| format!(" ({time} at this write rate)"));
-    Some(format!(
-        "{} log {noun}{}; a longer outage needs a snapshot",
-        HumanCount(headroom.entries),
-        duration.unwrap_or_default()
-    ))
+    Some(format!("{entries}{}; a longer outage needs a snapshot", duration.unwrap_or_default()))
 }
 
 /// Describes whether this instance is active, and which instances could take over.
@@ -336,15 +332,13 @@ fn check(page: &Page) -> Option<String> {
     match (&page.check, page.check_every_seconds) {
         (None, _) if !is_replicating(page) => None,
         (None, None) => Some("disabled".to_owned()),
-        (check, _) => Some(checked(check.as_ref())),
+        (None, Some(_)) => Some("not finished yet".to_owned()),
+        (Some(check), _) => Some(checked(check)),
     }
 }
 
 /// Describes the last periodic check for changes that other clients made to the standby.
-fn checked(check: Option<&CheckPage>) -> String {
-    let Some(check) = check else {
-        return "not finished yet".to_owned();
-    };
+fn checked(check: &CheckPage) -> String {
     let ago = time(check.seconds_ago);
     let keys = pluralize(count(check.keys), "key");
     let result = match (check.differed, check.left) {
@@ -453,15 +447,11 @@ pub(super) fn warnings(page: &Page) -> Vec<Message> {
         warnings.push(message!["user {name} cannot log in to the standby: ", user.why]);
     }
     for lost in &users.permissions_not_carried {
-        warnings.push(
-            format!(
-                "the permission of role {} for \"{}\" to \"{}\" is not replicated",
-                lost.role.in_quotes(),
-                lost.key,
-                lost.range_end
-            )
-            .into(),
-        );
+        let role = lost.role.in_quotes();
+        let (key, end) = (&lost.key, &lost.range_end);
+        warnings.push(message![
+            "the permission of role {role} for \"{key}\" to \"{end}\" is not replicated"
+        ]);
     }
     warnings.extend(users.ownership_warnings.iter().cloned());
     if users.our_name_is_taken {

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 pub(crate) struct WriteRate {
     samples: VecDeque<Sample>,
     /// The average size of the most recently received entries.
-    entry_bytes: Option<u64>,
+    pub(crate) entry_bytes: Option<u64>,
     /// How many entries the primary's members retain after compacting their logs, once known.
     pub(crate) retained_entries: Option<u64>,
 }
@@ -67,11 +67,6 @@ impl WriteRate {
         let entries = u32::try_from(last.committed - first.committed).unwrap_or(u32::MAX);
         (span >= SPAN_MIN).then(|| f64::from(entries) / span.as_secs_f64())
     }
-
-    /// The average size of an entry.
-    pub(crate) fn entry_bytes(&self) -> Option<u64> {
-        self.entry_bytes
-    }
 }
 
 #[cfg(test)]
@@ -89,7 +84,7 @@ mod tests {
                 received,
                 received_bytes: received * 100,
             });
-            (rate.entries_per_second(), rate.entry_bytes())
+            (rate.entries_per_second(), rate.entry_bytes)
         };
         assert_eq!(note(0, 0, 0), (None, None), "not joined");
         assert_eq!(note(1, 1000, 500), (None, None));

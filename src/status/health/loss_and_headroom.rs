@@ -81,7 +81,7 @@ impl Page {
         }
         LossPage {
             entries,
-            bytes: entries.and_then(|entries| Some(entries.saturating_mul(rate.entry_bytes()?))),
+            bytes: entries.and_then(|entries| Some(entries.saturating_mul(rate.entry_bytes?))),
             seconds,
             ..LossPage::default()
         }

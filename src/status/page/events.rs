@@ -20,11 +20,8 @@ pub struct Events(Arc<Mutex<VecDeque<LoggedEvent>>>);
 #[derive(Clone, Debug)]
 struct LoggedEvent {
     at: Instant,
-    time: SystemTime,
-    level: Level,
-    text: Message,
-    sentence: Message,
-    times: u32,
+    /// Its age is filled in when it is read.
+    page: EventPage,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -53,22 +50,21 @@ impl Events {
     }
 
     fn note(&self, level: Level, record: &LogRecord) {
-        let mut event = LoggedEvent {
-            at: Instant::now(),
-            time: SystemTime::now(),
-            level,
+        let mut page = EventPage {
+            time: humantime::format_rfc3339_seconds(SystemTime::now()).to_string(),
+            seconds_ago: 0.0,
+            level: level.as_str().to_lowercase(),
             text: truncated(&record.line()),
             sentence: truncated(&record.sentence()),
             times: 1,
         };
         let mut events = self.lock();
-        match events.front_mut() {
-            Some(last) if last.text == event.text && last.level == level => {
-                event.times = last.times.saturating_add(1);
-                *last = event;
-            }
-            _ => events.push_front(event),
+        let is_repeated =
+            |last: &mut LoggedEvent| last.page.text == page.text && last.page.level == page.level;
+        if let Some(last) = events.pop_front_if(is_repeated) {
+            page.times = last.page.times.saturating_add(1);
         }
+        events.push_front(LoggedEvent { at: Instant::now(), page });
         events.truncate(EVENTS_MAX);
     }
 
@@ -78,12 +74,8 @@ impl Events {
         events
             .iter()
             .map(|event| EventPage {
-                time: humantime::format_rfc3339_seconds(event.time).to_string(),
                 seconds_ago: now.saturating_duration_since(event.at).as_secs_f64(),
-                level: event.level.as_str().to_lowercase(),
-                text: event.text.clone(),
-                sentence: event.sentence.clone(),
-                times: event.times,
+                ..event.page.clone()
             })
             .collect()
     }
