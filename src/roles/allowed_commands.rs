@@ -61,10 +61,8 @@ impl Survey {
     /// With a flat file, the alarms may instead belong to a switchover to a third cluster.
     pub fn has_leftover_freeze(&self) -> bool {
         self.topology.is_pair()
-            && self.state(Target).is_some_and(|state| {
-                matches!(state.contents, Contents::Checkpoint | Contents::Promoting)
-                    && state.alarm_by.is_some()
-            })
+            && self.is_standby(Target)
+            && self.state(Target).is_some_and(|state| state.alarm_by.is_some())
     }
 
     /// True if an instance may freeze the source. See [`GuardPolicy::in_effect`] for `default`.

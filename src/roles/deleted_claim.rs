@@ -28,8 +28,7 @@ impl Survey {
         let lacks_records = self.state(end).is_some_and(|state| {
             state.contents == Contents::Data && !state.is_named && state.alarm_by.is_none()
         });
-        let has_standby =
-            matches!(self.contents(end.other()), Some(Contents::Checkpoint | Contents::Promoting));
+        let has_standby = self.is_standby(end.other());
         self.topology.is_pair() && lacks_records && !has_standby && !self.is_one_cluster()
     }
 

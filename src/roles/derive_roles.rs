@@ -254,6 +254,11 @@ impl Survey {
         Some(self.state(end)?.contents)
     }
 
+    /// True if the site is a standby, or its promotion is not finished.
+    pub fn is_standby(&self, end: End) -> bool {
+        matches!(self.contents(end), Some(Contents::Checkpoint | Contents::Promoting))
+    }
+
     /// A site that runs, and rejects the login or the connection.
     pub fn refusing(&self) -> Option<End> {
         let refuses = |end: &End| self[*end].reading.as_ref().is_err_and(|why| why.is_refused);
@@ -290,9 +295,7 @@ impl Survey {
 
     /// The site that has the other one as its standby, also during a move.
     pub fn replicated(&self) -> Option<End> {
-        let has_standby = |end: &End| {
-            matches!(self.contents(end.other()), Some(Contents::Checkpoint | Contents::Promoting))
-        };
+        let has_standby = |end: &End| self.is_standby(end.other());
         End::BOTH.into_iter().find(has_standby).filter(|_| self.unprotected().is_none())
     }
 

@@ -141,8 +141,7 @@ impl<'a> Sample<'a> {
     }
 
     fn member(&self, label: &str) -> Option<MemberId> {
-        let id = u64::from_str_radix(self.label(label)?, 16);
-        id.ok().map(MemberId)
+        MemberId::parse_hex(self.label(label)?)
     }
 
     fn is_rejected_write(&self) -> bool {

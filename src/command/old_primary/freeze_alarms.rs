@@ -5,8 +5,6 @@
 //! all changes to keys and leases. On etcd up to 3.5, a NOSPACE alarm that the primary raises later
 //! by itself would replace CORRUPT and allow deletes again, unless NOSPACE is already active.
 
-use std::collections::BTreeSet;
-
 use async_trait::async_trait;
 use etcd_client::{AlarmAction, AlarmType};
 use etcd_syncer_base::etcd::ids::MemberId;
@@ -16,6 +14,7 @@ use etcd_syncer_base::text::{Message, message};
 use etcd_syncer_config::Fencing;
 use etcd_syncer_model::pipeline::freeze;
 use etcd_syncer_net::client::Cluster;
+use itertools::Itertools as _;
 
 /// The alarms that freeze a cluster. In this order, no write gets through afterwards on any etcd
 /// version.
@@ -105,11 +104,9 @@ pub fn is_out_of_space((member, kind): &(MemberId, AlarmType)) -> bool {
     *kind == AlarmType::Nospace && !freeze::is_member(*member)
 }
 
-/// The member ids whose alarms prevent all changes to keys. See also [`nospace_lifts_corrupt`].
-pub fn write_blocking_members(
-    alarms: &[(MemberId, AlarmType)],
-    can_unfreeze: bool,
-) -> Vec<MemberId> {
+/// The member ids whose alarms prevent all changes to keys in a member of this version.
+pub fn write_blocking_members(alarms: &[(MemberId, AlarmType)], version: &str) -> Vec<MemberId> {
+    let can_unfreeze = nospace_lifts_corrupt(version);
     // A CORRUPT alarm that etcd raised itself is effective alone on every version.
     let is_effective = |member: &MemberId| {
         !can_unfreeze || !freeze::is_member(*member) || frozen_by(alarms).contains(member)
@@ -128,9 +125,8 @@ pub fn frozen_by(alarms: &[(MemberId, AlarmType)]) -> Vec<MemberId> {
 
 /// The member ids of freezes with at least one alarm.
 pub fn half_frozen_by(alarms: &[(MemberId, AlarmType)]) -> Vec<MemberId> {
-    let members: BTreeSet<_> =
-        alarms.iter().map(|(member, _)| *member).filter(|id| freeze::is_member(*id)).collect();
-    members.into_iter().collect()
+    let members = alarms.iter().map(|(member, _)| *member).filter(|id| freeze::is_member(*id));
+    members.sorted().dedup().collect()
 }
 
 #[cfg(test)]
@@ -159,8 +155,8 @@ mod tests {
             (vec![(first, no_space)], false, false),
             (vec![(MemberId(7), corrupt)], true, true),
         ] {
-            let found = [true, false]
-                .map(|can_unfreeze| !write_blocking_members(&alarms, can_unfreeze).is_empty());
+            let found = ["3.5.36", "3.6.17"]
+                .map(|version| !write_blocking_members(&alarms, version).is_empty());
             assert_eq!(found, [up_to_3_5, from_3_6], "{alarms:?}");
         }
     }

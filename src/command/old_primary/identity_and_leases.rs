@@ -68,9 +68,7 @@ impl Replaced<'_> {
     fn by_records(&self) -> Option<Identity> {
         let old = self.survey.contents(End::Source);
         match self.survey.roles() {
-            _ if matches!(old, Some(Contents::Checkpoint | Contents::Promoting)) => {
-                Some(Identity::Rejoined)
-            }
+            _ if self.survey.is_standby(End::Source) => Some(Identity::Rejoined),
             Roles::Protected(_)
             | Roles::Rejoining(_)
             | Roles::Moving(_)

@@ -87,10 +87,7 @@ impl RenewalDetector {
     /// Called when the old primary becomes unreachable. Returns the leases that a client renews
     /// there or may renew, with the former first.
     pub fn suspend(&mut self, now: Instant) -> Vec<LeaseId> {
-        let is_in_doubt = |lease: &&LeaseId| {
-            self.is_suspended
-                || self.watched.get(lease).is_some_and(|observed| observed.is_early(now))
-        };
+        let is_in_doubt = |lease: &&LeaseId| self.is_in_doubt(**lease, now);
         let others = self.all.keys().filter(|lease| !self.left_behind.contains(lease));
         let leases = self.left_behind.iter().chain(others.filter(is_in_doubt)).copied().collect();
         self.is_suspended = true;
@@ -100,13 +97,15 @@ impl RenewalDetector {
     /// The leases that a client renews on the old primary, and then those that one may renew.
     pub fn possibly_renewed(&self, now: Instant) -> impl Iterator<Item = LeaseId> {
         let undecided = self.all.iter().filter(move |(lease, assumed_renewals)| {
-            let is_early = self.is_suspended
-                || self.watched.get(lease).is_some_and(|observed| observed.is_early(now));
-            is_early
+            self.is_in_doubt(**lease, now)
                 && **assumed_renewals <= ASSUMED_RENEWALS_MAX
                 && !self.left_behind.contains(lease)
         });
         self.left_behind.iter().chain(undecided.map(|(lease, _)| lease)).copied()
+    }
+
+    fn is_in_doubt(&self, lease: LeaseId, now: Instant) -> bool {
+        self.is_suspended || self.watched.get(&lease).is_some_and(|observed| observed.is_early(now))
     }
 
     /// Stops counting a lease as left behind, until its next renewal is seen.

@@ -19,9 +19,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use tokio::time::{sleep, timeout};
 
 use super::record_history::{parse_time, value_at};
-use crate::old_primary::freeze_alarms::{
-    is_out_of_space, nospace_lifts_corrupt, write_blocking_members,
-};
+use crate::old_primary::freeze_alarms::{is_out_of_space, write_blocking_members};
 
 /// How long the member that responded last is asked alone.
 const HEAD_START: Duration = Duration::from_millis(300);
@@ -224,7 +222,7 @@ impl SiteReader {
         )
         .await?;
         let alarms = status.alarms;
-        let blocking = write_blocking_members(&alarms, nospace_lifts_corrupt(&status.version));
+        let blocking = write_blocking_members(&alarms, &status.version);
         let last = keys.record.as_ref().map(StreamRecord::checkpoint);
         // After a resync, the operator has accepted whatever history the primary has.
         let binding = last.filter(|last| !last.resync && !last.is_by_content());

@@ -10,7 +10,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use etcd_client::{AlarmType, GetOptions};
+use etcd_client::GetOptions;
 use etcd_syncer_base::etcd::ids::{ClusterId, MemberId};
 use etcd_syncer_base::exit::{Cause, Fatal};
 use etcd_syncer_base::text::message;
@@ -20,7 +20,7 @@ use futures_util::future;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 
 use super::responses::{MemberResponse, PrimaryStatus, QueriedMember, QueryError, Status};
-use crate::old_primary::freeze_alarms::{nospace_lifts_corrupt, write_blocking_members};
+use crate::old_primary::freeze_alarms::write_blocking_members;
 
 /// The timeout for a member's response. A linearizable read without a quorum blocks for longer.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -53,8 +53,9 @@ struct Member {
 impl PrimaryStatus {
     /// Queries all endpoints concurrently.
     pub async fn query(primary: Option<&ClusterConfig>) -> Self {
-        let members = PrimaryMembers::new(primary, &Self::default());
-        members.query(Patience::Election).await
+        let PrimaryMembers(members) = PrimaryMembers::new(primary, &Self::default());
+        let queries = members.iter().map(|member| member.query(Patience::Election));
+        Self { members: future::join_all(queries).await }
     }
 }
 
@@ -84,13 +85,8 @@ impl PrimaryMembers {
         clients.find(|client| client.endpoint() == endpoint)
     }
 
-    pub(crate) async fn query(&self, patience: Patience) -> PrimaryStatus {
-        let queries = self.0.iter().map(|member| member.query(patience));
-        PrimaryStatus { members: future::join_all(queries).await }
-    }
-
-    /// Like `query`, for a primary that `new_primary` replaces. Returns as soon as one member has
-    /// a current status.
+    /// Like [`PrimaryStatus::query`], for a primary that `new_primary` replaces. Returns as soon as
+    /// one member has a current status.
     pub async fn poll(&self, patience: Patience, new_primary: ClusterId) -> PrimaryStatus {
         let queries = self.0.iter().map(|member| member.query(patience));
         let mut queries = FuturesUnordered::from_iter(queries);
@@ -209,15 +205,10 @@ impl From<MemberStatus> for Status {
             index: status.committed,
             revision: status.revision.0,
             database_bytes: status.database_bytes.cast_signed(),
-            frozen_by: stopped_by(&status.alarms, &status.version),
+            frozen_by: write_blocking_members(&status.alarms, &status.version),
             version: status.version,
         }
     }
-}
-
-/// The member ids whose alarms make a member of this version reject writes.
-fn stopped_by(alarms: &[(MemberId, AlarmType)], version: &str) -> Vec<MemberId> {
-    write_blocking_members(alarms, nospace_lifts_corrupt(version))
 }
 
 /// A linearizable read has succeeded.
@@ -309,8 +300,8 @@ mod tests {
             (vec![], [false, false]),
         ] {
             let alarms = Vec::from_iter(errors.iter().filter_map(|error| parse_alarm(error)));
-            let found =
-                ["3.5.36", "3.6.17"].map(|version| !stopped_by(&alarms, version).is_empty());
+            let found = ["3.5.36", "3.6.17"]
+                .map(|version| !write_blocking_members(&alarms, version).is_empty());
             assert_eq!(found, is_stopped, "{errors:?}");
         }
     }
