@@ -126,6 +126,21 @@ impl Catalog {
         self.segments.iter().filter(move |segment| segment.timeline == timeline)
     }
 
+    pub(super) fn has_base(&self, timeline: Timeline) -> bool {
+        self.bases_of(timeline).next().is_some()
+    }
+
+    /// Each verdict, with the object that it is about.
+    pub(super) fn verdicts(&self) -> impl Iterator<Item = (ObjectId, Verdict)> {
+        self.notes.iter().filter_map(|note| match note {
+            Note::Verdict { object, verdict } => Some((*object, *verdict)),
+            Note::Link { .. }
+            | Note::Join { .. }
+            | Note::Retention { .. }
+            | Note::Summary { .. } => None,
+        })
+    }
+
     pub(super) fn has_verdict(&self, object: ObjectId, verdict: Verdict) -> bool {
         self.notes.contains(&Note::Verdict { object, verdict })
     }
@@ -159,14 +174,11 @@ impl Catalog {
 
     /// The objects at which an instance's verification has failed, or would fail.
     pub(super) fn defective(&self) -> BTreeSet<ObjectId> {
-        let objects = self.notes.iter().filter_map(|note| {
-            let Note::Verdict { object, verdict } = note else {
-                return None;
-            };
+        let objects = self.verdicts().filter_map(|(object, verdict)| {
             let is_unusable = match verdict {
-                Verdict::Damaged(tag) => self.tags.get(object) == Some(tag),
+                Verdict::Damaged(tag) => self.tags.get(&object) == Some(&tag),
                 Verdict::Undecidable => true,
-                Verdict::Differs => self.is_doubted(*object),
+                Verdict::Differs => self.is_doubted(object),
                 Verdict::Matches
                 | Verdict::Confirmed
                 | Verdict::Contradicted
@@ -176,7 +188,7 @@ impl Catalog {
                 | Verdict::Cleared(_)
                 | Verdict::TakenFrom(_) => false,
             };
-            is_unusable.then_some(*object)
+            is_unusable.then_some(object)
         });
         // Long runs of segments have the same versions.
         let mut known = None;

@@ -11,7 +11,6 @@ use etcd_syncer_base::time::Timestamp;
 use itertools::Itertools as _;
 
 use super::catalog::Catalog;
-use super::note::Note;
 use super::object::{Object, ObjectId, Segment, Timeline};
 use super::run::{Run, count_segments};
 use super::span::Place;
@@ -47,7 +46,7 @@ struct Boundaries {
 impl Boundaries {
     fn of(catalog: &Catalog, timeline: Timeline) -> Self {
         let bases = || catalog.bases_of(timeline).map(|base| base.content);
-        let with_verdict = catalog.notes.iter().filter_map(Note::judged_object);
+        let with_verdict = catalog.verdicts().map(|(object, _)| object);
         Self {
             base_indexes: bases().map(|base| base.index).collect(),
             base_times: bases().map(|base| base.time).collect(),

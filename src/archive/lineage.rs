@@ -201,7 +201,7 @@ impl Catalog {
         let link_times = self.links_before(end.timeline()).map(|link| link.time);
         let known_until = link_times.fold(end.until, Timestamp::max);
         for timeline in self.timelines() {
-            if self.bases_of(timeline).next().is_some() || ancestry.contains(&timeline) {
+            if self.has_base(timeline) || ancestry.contains(&timeline) {
                 continue;
             }
             if self.accompanies(timeline, end) {

@@ -171,16 +171,6 @@ impl Note {
         };
         (note.to_string() == name).then_some(note)
     }
-
-    pub(super) fn judged_object(&self) -> Option<ObjectId> {
-        match self {
-            Self::Verdict { object, .. } => Some(*object),
-            Self::Link { .. }
-            | Self::Join { .. }
-            | Self::Retention { .. }
-            | Self::Summary { .. } => None,
-        }
-    }
 }
 
 impl Origin {

@@ -279,7 +279,7 @@ impl Catalog {
         for timeline in self.timelines() {
             if owned_groups.iter().any(|group| group.cluster == timeline.cluster)
                 && self.origin(timeline) <= Some(Origin::Pending)
-                && self.bases_of(timeline).next().is_none()
+                && !self.has_base(timeline)
             {
                 let log = self.segments_of(timeline);
                 expired

@@ -152,21 +152,16 @@ impl LaterWrites {
         let mut notes = store.clone().with_silence_limit(limits.first).list_notes().await?;
         let store = store.with_silence_limit(limits.later);
         let own = timeline_of(checkpoint);
-        let announces_primary = |note: &Note| match note {
-            Note::Link { timeline, .. } => timeline.cluster == own.cluster,
-            Note::Join { .. }
-            | Note::Verdict { .. }
-            | Note::Retention { .. }
-            | Note::Summary { .. } => false,
-        };
+        let announces_primary =
+            |notes: &Catalog| announced(notes).any(|timeline| timeline.cluster == own.cluster);
         // Notes are empty objects, which a copy of the archive may have omitted.
-        if !notes.notes.iter().any(announces_primary) {
+        if !announces_primary(&notes) {
             for timeline in store.list_watches().await?.timelines() {
                 let origin = Origin::Pending;
                 notes.notes.insert(Note::Link { timeline, origin });
             }
         }
-        let is_announced = notes.notes.iter().any(announces_primary);
+        let is_announced = announces_primary(&notes);
         // Version 0.3.0 announced no timeline.
         if !is_announced
             && let listed = store.list_span(Span::whole(own)).await?
@@ -245,8 +240,7 @@ impl LaterWrites {
     }
 
     async fn remainders(&self, feed: Feed, index: RaftIndex) -> Result<Vec<Remainder>, Fatal> {
-        let listings = self
-            .announced()
+        let listings = announced(&self.notes)
             .chain([self.own])
             .unique()
             .filter(|timeline| timeline.feed == feed && timeline.cluster == self.own.cluster)
@@ -302,8 +296,8 @@ impl LaterWrites {
 
     /// The latest successor that a standby at `revision` has never followed.
     pub async fn restored_successor(&self, revision: Revision) -> Result<Option<Successor>, Fatal> {
-        let links =
-            self.announced().filter_map(|timeline| Some((timeline, self.notes.link(timeline)?)));
+        let links = announced(&self.notes)
+            .filter_map(|timeline| Some((timeline, self.notes.link(timeline)?)));
         let restores = links.filter(|(_, link)| {
             link.relation == Relation::Restored && link.course != Course::Forks
         });
@@ -344,17 +338,6 @@ impl LaterWrites {
         // the predecessor has reached is from before the restore.
         let index = RaftIndex(revision.0.unsigned_abs());
         Ok(predecessor.is_watch() && self.remainder(predecessor, index).await?.is_some())
-    }
-
-    fn announced(&self) -> impl Iterator<Item = Timeline> {
-        let timelines = self.notes.notes.iter().filter_map(|note| match note {
-            Note::Link { timeline, .. } => Some(*timeline),
-            Note::Join { .. }
-            | Note::Verdict { .. }
-            | Note::Retention { .. }
-            | Note::Summary { .. } => None,
-        });
-        timelines.dedup()
     }
 
     /// `None` if the timeline has no base. If the last base lacks a confirmation or is damaged, an
@@ -419,7 +402,7 @@ impl LaterWrites {
     /// True if a cluster with the same ID was archived after this state, and is not known to have
     /// its history. The cluster may have been emptied in between.
     pub async fn is_superseded(&self, reached: &Reached) -> Result<bool, Fatal> {
-        let others = self.announced().filter(|other| {
+        let others = announced(&self.notes).filter(|other| {
             other.cluster == self.own.cluster && !self.notes.are_joined(*other, reached.timeline)
         });
         for other in others.collect_vec() {
@@ -492,6 +475,17 @@ impl LaterWrites {
         self.store.get(object, &mut receive).await?;
         Ok(segment::decode(&content).map_err(|error| ReadError::damaged(&object, &error))?)
     }
+}
+
+fn announced(notes: &Catalog) -> impl Iterator<Item = Timeline> {
+    let timelines = notes.notes.iter().filter_map(|note| match note {
+        Note::Link { timeline, .. } => Some(*timeline),
+        Note::Join { .. }
+        | Note::Verdict { .. }
+        | Note::Retention { .. }
+        | Note::Summary { .. } => None,
+    });
+    timelines.dedup()
 }
 
 fn has_same_keys(base: &PastState, state: &PrimaryState, scope: &Scope) -> Result<bool, Fatal> {

@@ -245,7 +245,7 @@ fn logs_beside(
     base: &PastState,
 ) -> impl Iterator<Item = Timeline> {
     let mut learners = vec![record.member.stored_id()];
-    let has_base = catalog.bases_of(timeline_of(record)).next().is_some();
+    let has_base = catalog.has_base(timeline_of(record));
     if !has_base || !matches!(record.member, RecordedLearner::Member(_)) {
         let of_base = base.membership.members().filter(|member| member.is_learner);
         learners.extend(of_base.map(|member| member.id));
@@ -309,9 +309,8 @@ fn relation_to_own_past(
 /// The latest time among the segments that the new timeline is known to follow.
 fn known_until(catalog: &Catalog, predecessor: Timeline) -> Timestamp {
     let timelines = catalog.timelines().into_iter();
-    let earlier = timelines.filter(|other| {
-        catalog.are_joined(*other, predecessor) || catalog.bases_of(*other).next().is_none()
-    });
+    let earlier = timelines
+        .filter(|other| catalog.are_joined(*other, predecessor) || !catalog.has_base(*other));
     let segments = earlier.flat_map(|timeline| catalog.segments_of(timeline));
     segments.map(|segment| segment.content.time).max().unwrap_or_default()
 }

@@ -83,7 +83,7 @@ async fn try_find_gap(
     loader: &Loader,
     timeline: Timeline,
 ) -> Result<Option<ArchiveGap>, ReadError> {
-    if !timeline.is_watch() || inventory.catalog.borrow().bases_of(timeline).next().is_some() {
+    if !timeline.is_watch() || inventory.catalog.borrow().has_base(timeline) {
         return Ok(None);
     }
     let catalog = inventory.catalog.borrow().clone();

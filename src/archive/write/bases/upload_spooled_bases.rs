@@ -98,6 +98,6 @@ async fn upload_spooled(archiver: &Archiver, spooled: &SpooledBase) -> Result<()
 fn is_obsolete(inventory: &Inventory, spooled: &SpooledBase) -> bool {
     let has_ended = inventory.own_watch() != Some(spooled.timeline);
     let catalog = inventory.catalog.borrow();
-    let is_stored = catalog.bases_of(spooled.timeline).next().is_some();
+    let is_stored = catalog.has_base(spooled.timeline);
     is_stored || has_ended && catalog.has_superseded(spooled.timeline, spooled.time)
 }

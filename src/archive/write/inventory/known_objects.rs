@@ -261,7 +261,7 @@ impl Inventory {
     pub(crate) async fn store_pending_link(&self, timeline: Timeline) -> Result<(), Fatal> {
         let is_known = {
             let catalog = self.catalog.borrow();
-            catalog.bases_of(timeline).next().is_some() || catalog.origin(timeline).is_some()
+            catalog.has_base(timeline) || catalog.origin(timeline).is_some()
         };
         if is_known {
             return Ok(());

@@ -17,8 +17,7 @@ pub(super) async fn save_summaries(inventory: &Inventory, own: Timeline) -> Resu
     // otherwise overwrite.
     let has_unread = history.iter().any(|timeline| {
         let catalog = inventory.catalog.borrow();
-        catalog.first_base_of(*timeline).is_some()
-            && catalog.unread_summary(*timeline, &catalog).is_some()
+        catalog.has_base(*timeline) && catalog.unread_summary(*timeline, &catalog).is_some()
     });
     if has_unread {
         inventory.refresh().await?;
@@ -49,7 +48,7 @@ impl NewSummary {
     fn of(catalog: &Catalog, timeline: Timeline, is_recorded: bool) -> Result<Option<Self>, Fatal> {
         let chains = catalog.chains_to_store(timeline, is_recorded);
         let stored = catalog.summaries_of(timeline).last();
-        if catalog.first_base_of(timeline).is_none() || chains.is_empty() && stored.is_none() {
+        if !catalog.has_base(timeline) || chains.is_empty() && stored.is_none() {
             return Ok(None);
         }
         let content = catalog

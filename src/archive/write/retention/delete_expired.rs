@@ -276,7 +276,7 @@ impl<'a> Expiry<'a> {
     async fn find_own_timeline(&self) -> Result<Option<Timeline>, ReadError> {
         let last_bases = {
             let catalog = self.archiver.inventory.catalog.borrow();
-            if catalog.bases_of(self.recording.timeline).next().is_some() {
+            if catalog.has_base(self.recording.timeline) {
                 return Ok(Some(self.recording.timeline));
             }
             let ranges = catalog.usable_ranges();
