@@ -9,19 +9,21 @@ use tokio::time::timeout;
 
 use crate::catalog::Catalog;
 use crate::note::{Course, Link, Relation};
-use crate::object::Timeline;
+use crate::object::{Base, Object, Timeline};
 use crate::range::Range;
 use crate::read::is_same_history;
 use crate::read_error::ReadError;
 use crate::write::archiver::Archiver;
 use crate::write::recording::{Recording, STOPPED_AFTER};
 
-pub(super) struct Joiner<'a> {
-    archiver: &'a Archiver,
-    timeline: Timeline,
+pub(crate) struct Linker<'a> {
+    pub(super) archiver: &'a Archiver,
+    pub(super) timeline: Timeline,
     /// The timeline's running recording. With `None`, only the timeline's stored objects are used.
     recording: Option<&'a Recording>,
     unrelated: BTreeSet<Mismatch>,
+    /// The base from which this linker has last determined a predecessor.
+    pub(super) examined: Option<Object<Base>>,
 }
 
 /// A group that has turned out to belong to another history.
@@ -32,20 +34,20 @@ struct Mismatch {
     was_contradicted: bool,
 }
 
-impl<'a> Joiner<'a> {
-    pub(super) fn new(
+impl<'a> Linker<'a> {
+    pub(crate) fn new(
         archiver: &'a Archiver,
         timeline: Timeline,
         recording: Option<&'a Recording>,
     ) -> Self {
-        Self { archiver, timeline, recording, unrelated: BTreeSet::new() }
+        Self { archiver, timeline, recording, unrelated: BTreeSet::new(), examined: None }
     }
 
     /// Compares the timeline with each candidate, and stores a join for each candidate that has the
     /// same history.
     pub(super) async fn join_all(&mut self) -> Result<(), Fatal> {
         let inventory = &self.archiver.inventory;
-        while self.has_work() {
+        while self.has_candidate() {
             let earlier = inventory.catalog.borrow().clone();
             // The wait is limited, because the primary may be lost. A match is certain without the
             // primary's latest writes, and only a mismatch needs them.
@@ -122,7 +124,7 @@ impl<'a> Joiner<'a> {
     }
 
     /// Returns true while a timeline remains to be compared.
-    pub(super) fn has_work(&self) -> bool {
+    pub(super) fn has_candidate(&self) -> bool {
         self.next_candidate(&self.archiver.inventory.catalog.borrow()).is_some()
     }
 

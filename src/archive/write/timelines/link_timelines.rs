@@ -4,51 +4,26 @@
 
 use etcd_syncer_base::exit::Fatal;
 
-use super::join_timelines::Joiner;
+use super::join_timelines::Linker;
 use crate::note::{Note, Origin, Relation};
 use crate::object::{Base, Object, Timeline};
 use crate::range::Range;
 use crate::read::find_origin;
-use crate::write::archiver::Archiver;
-use crate::write::recording::Recording;
 
-pub(crate) struct Linker<'a> {
-    archiver: &'a Archiver,
-    timeline: Timeline,
-    joiner: Joiner<'a>,
-    /// The base from which this linker has last determined a predecessor.
-    examined: Option<Object<Base>>,
-}
-
-impl<'a> Linker<'a> {
-    /// Creates the linker of a timeline. Without a `recording`, only the timeline's stored objects
-    /// are used.
-    pub(crate) fn new(
-        archiver: &'a Archiver,
-        timeline: Timeline,
-        recording: Option<&'a Recording>,
-    ) -> Self {
-        Self {
-            archiver,
-            timeline,
-            joiner: Joiner::new(archiver, timeline, recording),
-            examined: None,
-        }
-    }
-
+impl Linker<'_> {
     /// Joins and links the timeline, and also links the predecessors that an earlier recording has
     /// left without a link.
     pub(crate) async fn link(&mut self) -> Result<(), Fatal> {
         let inventory = &self.archiver.inventory;
-        self.joiner.join_all().await?;
+        self.join_all().await?;
         while self.first_unlinked_base().is_some() {
             inventory.refresh().await?;
             // A link leads to one group, so it would omit a timeline that is not joined yet.
             for pending in self.other_pending_ends() {
-                Joiner::new(self.archiver, pending, None).join_all().await?;
+                Linker::new(self.archiver, pending, None).join_all().await?;
             }
-            self.joiner.join_all().await?;
-            let Some(first) = self.first_unlinked_base().filter(|_| !self.joiner.has_work()) else {
+            self.join_all().await?;
+            let Some(first) = self.first_unlinked_base().filter(|_| !self.has_candidate()) else {
                 break;
             };
             self.store_origin(first).await?;

@@ -9,4 +9,4 @@ mod join_timelines;
 mod link_timelines;
 
 pub(super) use detect_forks::fork_notes;
-pub(super) use link_timelines::Linker;
+pub(super) use join_timelines::Linker;
