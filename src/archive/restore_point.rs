@@ -37,13 +37,6 @@ pub struct Choice<'a> {
     pub is_time_ambiguous: bool,
 }
 
-/// The ways to restore a target. They lie in timelines of one group.
-pub(super) struct Choices<'a> {
-    pub(super) preferred: Choice<'a>,
-    /// For a state that the preferred timeline turns out not to reach.
-    pub(super) others: Vec<Choice<'a>>,
-}
-
 impl Catalog {
     /// Fails unless the ranges belong to one group.
     fn require_one_group(&self, ranges: &[&Range<'_>]) -> Result<(), Fatal> {
@@ -96,25 +89,21 @@ impl Catalog {
 
     /// Whether the chosen range reaches a revision is certain only once its entries are evaluated.
     pub fn choose(&self, target: Target) -> Result<Choice<'_>, Fatal> {
-        Ok(self.choices(target)?.preferred)
+        let preferred = self.choices(target)?.into_iter().next();
+        preferred.ok_or_else(|| self.not_restorable(target))
     }
 
-    pub(super) fn choices(&self, target: Target) -> Result<Choices<'_>, Fatal> {
+    /// The ways to restore a target, which lie in timelines of one group. The first is preferred,
+    /// and the others are for a state that its timeline turns out not to reach.
+    pub(super) fn choices(&self, target: Target) -> Result<Vec<Choice<'_>>, Fatal> {
         let ranges =
             if self.long_term.is_empty() { self.required_ranges()? } else { self.ranges() };
-        let mut found = match target {
+        let found = match target {
             Target::Latest => self.choose_latest(&ranges)?,
             Target::Time(time) => self.choose_time(&ranges, time)?,
             Target::Revision(revision) => self.choose_revision(&ranges, revision)?,
         };
-        if found.is_empty() {
-            found = self.choose_long_term(target)?;
-        }
-        let mut found = found.into_iter();
-        Ok(Choices {
-            preferred: found.next().ok_or_else(|| self.not_restorable(target))?,
-            others: found.collect(),
-        })
+        if found.is_empty() { self.choose_long_term(target) } else { Ok(found) }
     }
 
     /// Only the exact time or revision of a long-term base selects that base.
@@ -236,7 +225,7 @@ impl Catalog {
         };
         let missing = if next.timeline == newest.first.timeline {
             format!("segment for entries {} to {}", newest.last.next(), next.content.after)
-        } else if self.bases_of(next.timeline).next().is_some() {
+        } else if self.has_base(next.timeline) {
             "segment".to_owned()
         } else {
             "base".to_owned()

@@ -310,7 +310,7 @@ fn log_and_watch(segment: Object<Run>) -> Catalog {
 fn the_fast_clock_of_a_log_does_not_hide_a_watch() {
     let catalog = log_and_watch(log_at(0, 1, 50, 600_000));
     let choices = catalog.choices(Target::Latest).unwrap();
-    assert!(choices.others.iter().any(|other| other.base.timeline.is_watch()));
+    assert!(choices[1..].iter().any(|other| other.base.timeline.is_watch()));
 }
 
 #[test]

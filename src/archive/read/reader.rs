@@ -18,7 +18,7 @@ use crate::note::Relation;
 use crate::object::{Base, Object, ObjectId, Timeline};
 use crate::range::Range;
 use crate::read_error::{Obstacle, ReadError};
-use crate::restore_point::{Choice, Choices, Target};
+use crate::restore_point::{Choice, Target};
 use crate::run::Run;
 use crate::segment_timing::{SEGMENT_STEP_MAX, UPLOAD_DELAY_MAX};
 use crate::span::Span;
@@ -233,10 +233,10 @@ impl Reader {
     /// Turns to another timeline of the group if one fails, or may lack writes. No timeline has a
     /// write from after the target, so the highest revision is the best result.
     async fn read(&self, catalog: &Catalog, target: Target) -> Result<Replayed, ReadError> {
-        let Choices { preferred, others } = catalog.choices(target)?;
+        let choices = catalog.choices(target)?;
         let mut best: Option<Replayed> = None;
         let mut failures = Vec::new();
-        for choice in std::iter::once(&preferred).chain(&others) {
+        for choice in &choices {
             let reached = best.as_ref().map(|best| best.reached);
             if reached.is_some_and(|reached| !may_improve(&reached, choice, target)) {
                 continue;
