@@ -62,9 +62,3 @@ impl Recording {
         }
     }
 }
-
-impl std::fmt::Debug for Recording {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        self.timeline.fmt(f)
-    }
-}

@@ -9,6 +9,7 @@ use crate::note::{Note, Verdict};
 use crate::object::{Base, Object, Timeline};
 use crate::write::archiver::Archiver;
 use crate::write::inventory::Inventory;
+use crate::write::primary::Snapshot;
 use crate::write::recording::Recording;
 use crate::write::state_file::StateFile;
 
@@ -37,13 +38,15 @@ struct SpooledSource {
 }
 
 impl BaseSource {
-    /// Decides whether the base that `member` has just sent needs a confirmation.
+    /// Decides whether the snapshot that a member has just sent needs a confirmation. `None` if
+    /// that member is unknown.
     pub(super) async fn of(
-        member: MemberId,
+        snapshot: &Snapshot,
         reason: BaseReason,
         inventory: &Inventory,
         recording: &Recording,
-    ) -> Self {
+    ) -> Option<Self> {
+        let member = snapshot.applied?.member;
         let timeline = recording.timeline;
         let is_after_gap = reason == BaseReason::Gap;
         let (last_member, is_last_unconfirmed) = {
@@ -55,7 +58,7 @@ impl BaseSource {
             )
         };
         if !is_after_gap && last_member.is_some_and(|last| last != member) {
-            return Self { member, confirmation: Confirmation::ByComparison };
+            return Some(Self { member, confirmation: Confirmation::ByComparison });
         }
         let voters = recording.snapshots.voters(timeline.cluster).await;
         let distrusted = inventory.catalog.borrow().distrusted_members_of(timeline.cluster);
@@ -65,7 +68,7 @@ impl BaseSource {
         let is_suspect = lacks_reference && distrusted.contains(&member);
         let confirmation =
             if has_other || is_suspect { Confirmation::ByLaterBase } else { Confirmation::Waived };
-        Self { member, confirmation }
+        Some(Self { member, confirmation })
     }
 
     /// Adds the verdicts about the base. A doubt is stored before the base is, so that no reader

@@ -8,7 +8,8 @@ use std::time::Duration;
 use etcd_syncer_base::exit::Fatal;
 use tokio::time::{Instant, timeout_at};
 
-use super::take_bases::{BaseWriter, TakenSnapshot};
+use super::record_base_source::BaseSource;
+use super::take_bases::BaseWriter;
 use super::upload_base::RETRY_AFTER;
 use crate::base_schedule::BaseReason;
 use crate::write::primary::SnapshotRateLimit;
@@ -22,7 +23,8 @@ impl BaseWriter {
     /// Returns once the store has accepted an upload, or the snapshot is saved.
     pub(super) async fn snapshot_if_store_is_down(&self, rate_limit: &mut SnapshotRateLimit) {
         let is_waiting = || {
-            !self.has_base() && !self.archiver.uploader.has_uploaded_since(self.recording.started)
+            !self.archiver.inventory.catalog.borrow().has_base(self.recording.timeline)
+                && !self.archiver.uploader.has_uploaded_since(self.recording.started)
         };
         let is_own = |spooled: &SpooledBase| spooled.timeline == self.recording.timeline;
         let is_spooled = self.archiver.spooled_bases.borrow().iter().any(is_own);
@@ -51,8 +53,9 @@ impl BaseWriter {
         failures: u32,
     ) -> Result<(), Fatal> {
         let disk = self.archiver.loader.disk.lock().await;
-        let TakenSnapshot { snapshot, source } =
-            self.take_snapshot(rate_limit, failures, BaseReason::Gap).await?;
+        let snapshot = self.take_snapshot(rate_limit, failures, BaseReason::Gap).await?;
+        let inventory = &self.archiver.inventory;
+        let source = BaseSource::of(&snapshot, BaseReason::Gap, inventory, &self.recording).await;
         drop(disk);
         self.recording.catch_up().await;
         let archiver = Arc::clone(&self.archiver);
@@ -76,10 +79,5 @@ impl BaseWriter {
             "keeping a base in --data-dir until the store accepts it"
         );
         Ok(())
-    }
-
-    fn has_base(&self) -> bool {
-        let catalog = self.archiver.inventory.catalog.borrow();
-        catalog.bases_of(self.recording.timeline).next().is_some()
     }
 }

@@ -33,11 +33,6 @@ pub(crate) struct BaseWriter {
     pub(crate) recording: Recording,
 }
 
-pub(super) struct TakenSnapshot {
-    pub(super) snapshot: Snapshot,
-    pub(super) source: Option<BaseSource>,
-}
-
 impl BaseWriter {
     /// Makes the recording's timeline the instance's own, and starts this writer together with the
     /// timeline's `Maintenance`.
@@ -132,7 +127,7 @@ impl BaseWriter {
         rate_limit: &mut SnapshotRateLimit,
         failures: u32,
         reason: BaseReason,
-    ) -> Result<TakenSnapshot, Fatal> {
+    ) -> Result<Snapshot, Fatal> {
         let member = self.choose_member(reason, failures).await?;
         let started = Instant::now();
         let clock = &self.archiver.settings.clock;
@@ -144,14 +139,7 @@ impl BaseWriter {
             polled_at: started,
             complete_at: started,
         }));
-        let source = match snapshot.applied {
-            Some(applied) => {
-                let inventory = &self.archiver.inventory;
-                Some(BaseSource::of(applied.member, reason, inventory, &self.recording).await)
-            }
-            None => None,
-        };
-        Ok(TakenSnapshot { snapshot, source })
+        Ok(snapshot)
     }
 
     /// Returns the reason for a new base, or `None` if no base is due.
@@ -209,8 +197,8 @@ impl BaseWriter {
             encoder: inventory.encoder().await?,
         };
         let disk = loader.disk.lock().await;
-        let TakenSnapshot { snapshot, source } =
-            self.take_snapshot(rate_limit, failures, reason).await?;
+        let snapshot = self.take_snapshot(rate_limit, failures, reason).await?;
+        let source = BaseSource::of(&snapshot, reason, inventory, &self.recording).await;
         let encoded = snapshot.into_base(settings, &loader.scratch).await?;
         drop(disk);
         // Verify that the snapshot belongs to this timeline: if the primary was restored before the
