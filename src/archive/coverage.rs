@@ -12,8 +12,8 @@ use super::policy::Policy;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Coverage {
-    periods: Vec<Period>,
-    long_term: BTreeSet<Object<Base>>,
+    pub(super) periods: Vec<Period>,
+    pub(super) long_term: BTreeSet<Object<Base>>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -59,14 +59,6 @@ impl Catalog {
 }
 
 impl Coverage {
-    pub(super) fn new(periods: Vec<Period>, long_term: BTreeSet<Object<Base>>) -> Self {
-        Self { periods, long_term }
-    }
-
-    pub(super) fn periods(&self) -> &[Period] {
-        &self.periods
-    }
-
     pub(super) fn is_empty(&self) -> bool {
         self.periods.is_empty() && self.long_term.is_empty()
     }

@@ -13,16 +13,9 @@ use super::range::Range;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Hole {
     pub(super) from: Timestamp,
-    pub(super) missing: Missing,
-}
-
-#[derive(Clone, Copy, Debug)]
-pub(super) enum Missing {
-    Segment {
-        entry: RaftIndex,
-    },
-    /// The timeline's oldest log has no base. An interrupted expiry leaves the same objects.
-    Base,
+    /// The first entry that is missing. `None` if the timeline's oldest log has no base. An
+    /// interrupted expiry leaves the same objects.
+    pub(super) missing_entry: Option<RaftIndex>,
 }
 
 impl Catalog {
@@ -33,10 +26,10 @@ impl Catalog {
             ranges.iter().filter(|other| other.timeline() == base.timeline && other.first < base);
         if let Some(previous) = earlier.max_by_key(|other| other.last) {
             let entry = previous.last.next();
-            return Some(Hole { from: previous.until, missing: Missing::Segment { entry } });
+            return Some(Hole { from: previous.until, missing_entry: Some(entry) });
         }
         let oldest = self.segments_of(base.timeline).next()?.content;
         (oldest.last < base.content.index)
-            .then_some(Hole { from: oldest.first_time, missing: Missing::Base })
+            .then_some(Hole { from: oldest.first_time, missing_entry: None })
     }
 }

@@ -11,7 +11,7 @@ use super::past_state::PastState;
 use super::reader::Reader;
 use super::replay::{Replay, Until};
 use crate::catalog::Catalog;
-use crate::holes::{Hole, Missing};
+use crate::holes::Hole;
 use crate::note::Note;
 use crate::object::{Base, Object, Timeline};
 use crate::range::Range;
@@ -140,16 +140,12 @@ async fn explain_doubted_bases(reader: &Reader, range: &Range<'_>) -> Vec<Fatal>
 
 /// A missing base is only a warning, because an interrupted expiry leaves the same objects.
 fn report_hole(hole: Hole, base: &Object<Base>) -> Option<Fatal> {
-    match hole.missing {
-        Missing::Segment { entry } => {
-            Some(fatal![Cause::Failed, "the segment with entry {entry} is missing before {base}"])
-        }
-        Missing::Base => {
-            let since = hole.from;
-            tracing::warn!("WARNING: the log from {since} up to {base} has lost its base");
-            None
-        }
-    }
+    let Some(entry) = hole.missing_entry else {
+        let since = hole.from;
+        tracing::warn!("WARNING: the log from {since} up to {base} has lost its base");
+        return None;
+    };
+    Some(fatal![Cause::Failed, "the segment with entry {entry} is missing before {base}"])
 }
 
 /// Returns what differs between `base`, and `previous` with its log.

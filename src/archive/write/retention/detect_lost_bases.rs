@@ -2,7 +2,7 @@
 //! that happened while it was stopped, and that the remaining objects do not show: that of a
 //! long-term base, or of the whole archive. IO.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use etcd_syncer_base::exit::Fatal;
@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use crate::catalog::Catalog;
 use crate::coverage::{Coverage, Period};
-use crate::object::{Base, Object, Timeline};
+use crate::object::{Object, Timeline};
 use crate::write::archiver::Archiver;
 use crate::write::inventory::Inventory;
 use crate::write::state_file::StateFile;
@@ -40,30 +40,12 @@ struct RememberedPeriod {
     until: u64,
 }
 
-/// The file is saved again whenever these change.
-#[derive(PartialEq)]
-struct KnownBases {
-    long_term: BTreeSet<Object<Base>>,
-    newest: Option<Object<Base>>,
-}
-
-impl KnownBases {
-    fn of(catalog: &Catalog, own: Timeline) -> Self {
-        let ancestry = catalog.ancestry(own);
-        let long_term = catalog.long_term.iter().filter(|base| ancestry.contains(&base.timeline));
-        Self {
-            long_term: long_term.copied().collect(),
-            newest: catalog.bases_of(own).next_back().copied(),
-        }
-    }
-}
-
 pub(crate) struct BaseTracker<'a> {
     archiver: &'a Archiver,
     file: StateFile,
     /// False until the file of the previous process has been compared with the store.
     has_compared: bool,
-    saved: Option<KnownBases>,
+    saved: Remembered,
     next_save: Instant,
 }
 
@@ -72,7 +54,13 @@ impl<'a> BaseTracker<'a> {
         let consequence = "a lost base may go unnoticed";
         let file =
             StateFile::new(archiver.directory.join(FILE), &archiver.inventory.store, consequence);
-        Self { archiver, file, has_compared: false, saved: None, next_save: Instant::now() }
+        Self {
+            archiver,
+            file,
+            has_compared: false,
+            saved: Remembered::default(),
+            next_save: Instant::now(),
+        }
     }
 
     /// Saves the bases of the history. The first call also reports the bases that have disappeared.
@@ -86,24 +74,24 @@ impl<'a> BaseTracker<'a> {
             self.has_compared = true;
         }
         let catalog = self.archiver.inventory.catalog.borrow();
-        let known = KnownBases::of(&catalog, own);
-        if self.saved.as_ref() == Some(&known) && Instant::now() < self.next_save {
+        let ancestry = catalog.ancestry(own);
+        let long_term = catalog.long_term.iter().filter(|base| ancestry.contains(&base.timeline));
+        let bases = long_term.map(|base| (base.to_string(), base.bytes)).collect();
+        let newest_base = catalog.bases_of(own).next_back().map(ToString::to_string);
+        // The file is saved again whenever the bases change.
+        let has_same_bases = self.saved.bases == bases && self.saved.newest_base == newest_base;
+        if has_same_bases && Instant::now() < self.next_save {
             return;
         }
         let coverage = catalog.coverage(own);
         drop(catalog);
-        let periods = coverage.periods().iter().filter(|period| period.from < period.until);
+        let periods = coverage.periods.iter().filter(|period| period.from < period.until);
         let periods =
             periods.map(|period| RememberedPeriod { from: period.from.0, until: period.until.0 });
-        let remembered = Remembered {
-            bases: known.long_term.iter().map(|base| (base.to_string(), base.bytes)).collect(),
-            newest_base: known.newest.map(|base| base.to_string()),
-            periods: periods.collect(),
-        };
-        self.file.save(&remembered);
-        self.saved = Some(known);
+        self.saved = Remembered { bases, newest_base, periods: periods.collect() };
+        self.file.save(&self.saved);
         // A new archive has no period until a segment follows its base.
-        if !remembered.periods.is_empty() {
+        if !self.saved.periods.is_empty() {
             self.next_save = Instant::now() + SAVE_EVERY;
         }
     }
@@ -137,6 +125,6 @@ impl Remembered {
             .iter()
             .filter(|_| is_newest_gone)
             .map(|period| Period { from: Timestamp(period.from), until: Timestamp(period.until) });
-        Coverage::new(periods.collect(), long_term.collect())
+        Coverage { periods: periods.collect(), long_term: long_term.collect() }
     }
 }
