@@ -39,16 +39,19 @@ impl Destination<'_> {
         let failed = |error| self.failed(&error);
         let file = tempfile::tempfile_in(&self.scratch.directory).map_err(failed)?;
         let zeros = vec![0; BLOCK_BYTES];
-        let mut buffer = vec![0; BLOCK_BYTES];
+        let mut block = Vec::with_capacity(BLOCK_BYTES);
         let mut packing = None;
         let mut offset = 0;
         loop {
-            let block = read_block(decoder, &mut buffer).map_err(|why| match outer {
-                Some(outer) => self.undecodable(outer, &why),
-                None => message!["cannot read {packed}: {why}"],
-            })?;
+            block.clear();
+            decoder.take(BLOCK_BYTES as u64).read_to_end(&mut block).map_err(
+                |why| match outer {
+                    Some(outer) => self.undecodable(outer, &why),
+                    None => message!["cannot read {packed}: {why}"],
+                },
+            )?;
             if offset == 0 {
-                packing = self.packing_of(block, outer)?;
+                packing = self.packing_of(&block, outer)?;
             }
             if block.is_empty() {
                 break;
@@ -67,7 +70,7 @@ impl Destination<'_> {
             // Zeros become a hole, which needs no space. A member's database ends with many.
             if block != zeros {
                 check_space(&file, bytes).map_err(failed)?;
-                file.write_all_at(block, offset).map_err(failed)?;
+                file.write_all_at(&block, offset).map_err(failed)?;
             }
             offset += bytes;
         }
@@ -119,16 +122,4 @@ impl Destination<'_> {
         };
         text.with_id("snapshot-unpacking-failed")
     }
-}
-
-/// Fills `buffer`, unless the input ends first.
-fn read_block<'b>(input: &mut dyn Read, buffer: &'b mut [u8]) -> io::Result<&'b [u8]> {
-    let mut filled = 0;
-    while filled < buffer.len() {
-        match input.read(&mut buffer[filled..])? {
-            0 => break,
-            bytes => filled += bytes,
-        }
-    }
-    Ok(&buffer[..filled])
 }
