@@ -6,8 +6,8 @@ use object_store::ObjectStoreExt as _;
 use object_store::path::Path;
 
 use super::credentials::CredentialsSource;
-use super::service::Operation;
-use super::{Backend, NOTES, OBJECTS, Store, WATCHED};
+use super::service::{Operation, Service};
+use super::{NOTES, OBJECTS, Store, WATCHED};
 use crate::catalog::Catalog;
 
 #[derive(Debug)]
@@ -64,9 +64,6 @@ impl Store {
 
     /// `None` for a directory.
     pub fn credentials_source(&self) -> Option<CredentialsSource> {
-        match &self.backend {
-            Backend::Objects(_) => None,
-            Backend::Bucket(clients) => Some(clients.service.credentials_source()),
-        }
+        self.service().map(Service::credentials_source)
     }
 }

@@ -54,7 +54,7 @@ pub use key_file::KeyFile;
 pub(crate) use listing::Listing;
 use location::Kind;
 pub use location::Location;
-use service::Operation;
+use service::{Operation, Service};
 use silence::SilenceLimit;
 
 /// S3 allows 10,000 parts, and Azure 50,000.
@@ -313,22 +313,22 @@ impl Store {
         deleting.await.map_err(|error| self.failed("delete from the archive", &error))
     }
 
-    fn credentials_expiry(&self) -> Option<Timestamp> {
+    /// `None` for a directory.
+    fn service(&self) -> Option<&dyn Service> {
         match &self.backend {
             Backend::Objects(_) => None,
-            Backend::Bucket(clients) => clients.service.expiry(),
+            Backend::Bucket(clients) => Some(&*clients.service),
         }
     }
 
     fn failed(&self, what: &str, error: &(dyn std::error::Error + 'static)) -> Fatal {
-        let (secrets, parts) = match &self.backend {
-            Backend::Objects(_) => (Vec::new(), "permissions and free space"),
-            Backend::Bucket(clients) => {
-                (clients.service.secrets(), "endpoint, ca-file, bucket and credentials")
-            }
+        let (secrets, parts) = match self.service() {
+            None => (Vec::new(), "permissions and free space"),
+            Some(service) => (service.secrets(), "endpoint, ca-file, bucket and credentials"),
         };
         let why = response::explain(&response::root_cause(error), &secrets);
-        let expired = self.credentials_expiry().filter(|time| *time < Timestamp::now());
+        let expired =
+            self.service().and_then(Service::expiry).filter(|time| *time < Timestamp::now());
         let remedy = if let Some(time) = expired {
             format!("renew the credentials of {}, which expired at {time}", self.location)
         } else if response::is_read_only(error) {
