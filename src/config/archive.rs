@@ -1,7 +1,5 @@
 //! The options of the archive: where it is, and how `run` writes it.
 
-use std::fs::File;
-use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -15,7 +13,7 @@ use etcd_syncer_net::tls::shown_path;
 
 use super::error::{invalid, invalid_archive, needs};
 use super::units::{period, size};
-use super::values::required;
+use super::values::{read_at_most, required};
 
 /// Has room for hundreds of keys.
 const KEY_FILE_BYTES_MAX: u64 = 1 << 20;
@@ -150,12 +148,8 @@ impl ArchiveUrl {
 }
 
 fn read_text(path: &Path) -> Result<String, Message> {
-    let mut bytes = Vec::new();
-    let limit = KEY_FILE_BYTES_MAX + 1;
-    let read = File::open(path).and_then(|file| file.take(limit).read_to_end(&mut bytes));
-    if read.map_err(|error| message!["{error}"])? as u64 == limit {
-        return Err("the file is too large for a key file".into());
-    }
+    let bytes = read_at_most(path, KEY_FILE_BYTES_MAX).map_err(Message::plain)?;
+    let bytes = bytes.ok_or("the file is too large for a key file")?;
     if bytes.starts_with(b"age-encryption.org/") {
         return Err(message![
             "the file is itself encrypted, as with a passphrase",

@@ -23,7 +23,7 @@ use super::standby_peers::StandbyPeerArgs;
 use super::tls_options::TlsOptions;
 use super::units::timeout;
 use super::url::{self, Urls};
-use super::values::{absolute, min_version, required_list};
+use super::values::{absolute, min_version, required};
 use super::{NOTHING_SELECTED, sites};
 
 /// The options for connecting to the standby.
@@ -285,7 +285,7 @@ impl StandbyArgs {
 
     /// Validates the options, and reads the files that they specify.
     pub fn check(self) -> Result<ClusterConfig, Fatal> {
-        required_list("standby-endpoints", self.standby_endpoints.clone())?;
+        required("standby-endpoints", self.endpoints().first())?;
         self.check_given()
     }
 
@@ -306,14 +306,8 @@ impl StandbyArgs {
             min_version: self.tls.min_version,
         };
         let tls = certificate.load(Some(&String::new()), |settings| settings)?;
-        let certified = tls.as_ref().and_then(Tls::common_name);
-        let mut user = self.standby_user;
-        let password = match login::password(self.standby_password_file, STANDBY_PASSWORD)? {
-            Some(password) => Some(password),
-            None => login::split_off_password(&mut user, certified.as_deref())?,
-        };
-        let login::User { name, access } = login::user(user, password.is_some(), certified)?;
-        Ok(OwnLogin { user: name, access, password })
+        let password = login::password(self.standby_password_file, STANDBY_PASSWORD)?;
+        OwnLogin::new(self.standby_user, password, tls.as_ref().and_then(Tls::common_name))
     }
 
     fn check_given(self) -> Result<ClusterConfig, Fatal> {
@@ -361,7 +355,7 @@ impl PrimaryArgs {
 
     /// Validates the options. Returns `None` if no endpoint is set.
     pub fn check(self, min_version: MinVersion) -> Result<Option<ClusterConfig>, Fatal> {
-        let endpoints: Vec<String> = self.primary_endpoints.into_iter().flatten().collect();
+        let endpoints = self.endpoints();
         if endpoints.is_empty() {
             return Ok(None);
         }
@@ -448,12 +442,8 @@ impl ClientOptions {
             .load(tls_url, |settings| TlsSettings { server_name: self.server_name, ..settings })?;
         let certified = tls.as_ref().and_then(Tls::common_name);
         let of_etcdctl = self.etcdctl.and_then(|login| login.password);
-        let mut user = self.user;
-        let password = match self.password.or(of_etcdctl) {
-            Some(password) => Some(password),
-            None => login::split_off_password(&mut user, certified.as_deref())?,
-        };
-        let login::User { name: user, access } = login::user(user, password.is_some(), certified)?;
+        let OwnLogin { user, access, password } =
+            OwnLogin::new(self.user, self.password.or(of_etcdctl), certified)?;
         connection_flags.user = password.is_some().then(|| user.clone());
         let credentials = password.map(|password| Credentials { name: user.clone(), password });
         Ok(ClusterConfig {

@@ -6,7 +6,6 @@
 //! a value from it.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
 use clap::parser::ValueSource;
@@ -19,7 +18,7 @@ use etcd_syncer_net::tls::shown_path as shown;
 use super::file_syntax::{Entry, is_named, option, parse};
 use super::sites::{self, Direction};
 use super::source::SourceKind;
-use super::values::absolute;
+use super::values::{absolute, read_at_most};
 use super::zookeeper::STREAM_WITH_SITES;
 
 /// The options in a configuration file. The default value stands for no file.
@@ -232,14 +231,7 @@ fn has_yaml_extension(path: &Path) -> bool {
         && path.extension().is_some_and(|extension| extension == "yaml" || extension == "yml")
 }
 
-/// Limits the size, because the path may mistakenly refer to a database or an endless device.
-fn read_bounded(path: &Path) -> io::Result<Vec<u8>> {
-    const BYTES_MAX: u64 = 1 << 20;
-    let mut bytes = Vec::new();
-    let file = std::fs::File::open(path)?;
-    if file.take(BYTES_MAX + 1).read_to_end(&mut bytes)? as u64 > BYTES_MAX {
-        let why = "the file is larger than 1 MiB, so it is not a configuration file";
-        return Err(io::Error::new(io::ErrorKind::FileTooLarge, why));
-    }
-    Ok(bytes)
+fn read_bounded(path: &Path) -> Result<Vec<u8>, Message> {
+    let bytes = read_at_most(path, 1 << 20).map_err(Message::plain)?;
+    bytes.ok_or_else(|| "the file is larger than 1 MiB, so it is not a configuration file".into())
 }

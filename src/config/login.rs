@@ -1,8 +1,6 @@
 //! Determines the user and the password with which etcd-syncer logs in to a cluster. A password
 //! comes from a file or the environment, or as in etcdctl from the form `NAME:PASSWORD`.
 
-use std::fs::File;
-use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
 use etcd_syncer_base::etcd::secret::Secret;
@@ -11,10 +9,12 @@ use etcd_syncer_base::text::{ToMessage, decode};
 use etcd_syncer_model::pipeline::plan::auth::StandbyLogin;
 use etcd_syncer_net::client::password_file::PasswordFile;
 
+use super::values::read_at_most;
+
 /// The longest password that bcrypt accepts.
 const PASSWORD_BYTES_MAX: usize = 72;
 /// Leaves room for UTF-16 and for empty lines after the password.
-const FILE_BYTES_MAX: usize = 4096;
+const FILE_BYTES_MAX: u64 = 4096;
 
 /// The environment variable and the file option from which a password can come.
 #[derive(Clone, Copy, Debug)]
@@ -35,13 +35,7 @@ pub(super) const PASSWORDS: [PasswordSource; 3] =
 
 const TOO_LONG: &str = "it is longer than etcd's limit of 72 bytes";
 
-#[derive(Debug, PartialEq, Eq)]
-pub(super) struct User {
-    pub(super) name: String,
-    pub(super) access: StandbyLogin,
-}
-
-/// How etcd-syncer logs in to the standby.
+/// How etcd-syncer logs in to a cluster.
 #[derive(Clone, Debug)]
 pub struct OwnLogin {
     pub user: String,
@@ -52,50 +46,40 @@ pub struct OwnLogin {
 /// The default name of etcd-syncer's user.
 pub(super) const USER: &str = "etcd-syncer";
 
-/// Determines the user's name and login method. `certified` is the common name of the client
-/// certificate, which etcd uses as the user name for a request without a token.
-pub(super) fn user(
-    given: Option<String>,
-    has_password: bool,
-    certified: Option<String>,
-) -> Result<User, Fatal> {
-    let access = match (has_password, &certified) {
-        (true, _) => StandbyLogin::Password,
-        (false, Some(_)) => StandbyLogin::Certificate,
-        (false, None) => StandbyLogin::NoPassword,
-    };
-    match (given, certified) {
-        (Some(given), Some(certified))
-            if access == StandbyLogin::Certificate && given != certified =>
+impl OwnLogin {
+    /// Determines the user's name and login method. `certified` is the common name of the client
+    /// certificate, which etcd uses as the user name for a request without a token.
+    pub(super) fn new(
+        mut user: Option<String>,
+        mut password: Option<Secret>,
+        certified: Option<String>,
+    ) -> Result<Self, Fatal> {
+        // A common name may contain a colon too, so a user that equals it is no `NAME:PASSWORD`.
+        if password.is_none()
+            && user != certified
+            && let Some((name, text)) = user.as_deref().and_then(|user| user.split_once(':'))
         {
-            Err(fatal![
-                Cause::Usage,
-                "the user is set to {given:?}, but without a password etcd-syncer authenticates by \
-                 a certificate whose common name is {certified:?}",
-                hint = "use that name, or set a password"
-            ])
+            password = Some(checked(text, "NAME:PASSWORD")?);
+            user = Some(name.to_owned());
         }
-        (Some(given), _) => Ok(User { name: given, access }),
-        (None, Some(certified)) if access == StandbyLogin::Certificate => {
-            Ok(User { name: certified, access })
-        }
-        (None, _) => Ok(User { name: USER.to_owned(), access }),
+        let access = match (&password, certified) {
+            (Some(_), _) => StandbyLogin::Password,
+            (None, None) => StandbyLogin::NoPassword,
+            (None, Some(certified)) => {
+                if let Some(given) = user.filter(|given| *given != certified) {
+                    return Err(fatal![
+                        Cause::Usage,
+                        "the user is set to {given:?}, but without a password etcd-syncer \
+                         authenticates by a certificate whose common name is {certified:?}",
+                        hint = "use that name, or set a password"
+                    ]);
+                }
+                user = Some(certified);
+                StandbyLogin::Certificate
+            }
+        };
+        Ok(Self { user: user.unwrap_or_else(|| USER.to_owned()), access, password })
     }
-}
-
-/// Takes the password out of a user of the form `NAME:PASSWORD`. A certificate's common name may
-/// contain a colon too, so a user that equals `certified` stays as it is.
-pub(super) fn split_off_password(
-    user: &mut Option<String>,
-    certified: Option<&str>,
-) -> Result<Option<Secret>, Fatal> {
-    let text = user.as_deref().filter(|text| Some(*text) != certified);
-    let Some((name, password)) = text.and_then(|text| text.split_once(':')) else {
-        return Ok(None);
-    };
-    let password = checked(password, "NAME:PASSWORD")?;
-    *user = Some(name.to_owned());
-    Ok(Some(password))
 }
 
 /// Reads the password from `file` if that is set, and otherwise from the environment.
@@ -131,10 +115,7 @@ pub(super) fn from_environment(variable: &'static str) -> Result<Option<Secret>,
 /// Reads a file that contains the password as its only line.
 fn from_file(path: &Path, name: &str) -> Result<Secret, Fatal> {
     let place = path.display().to_string();
-    let mut bytes = Vec::new();
-    let limit = FILE_BYTES_MAX as u64 + 1;
-    let read = File::open(path).and_then(|file| file.take(limit).read_to_end(&mut bytes));
-    read.map_err(|error| {
+    let bytes = read_at_most(path, FILE_BYTES_MAX).map_err(|error| {
         let remedy = if error.kind() == std::io::ErrorKind::PermissionDenied {
             "run the command with sudo, or as the user of the service"
         } else if path.exists() {
@@ -151,9 +132,7 @@ fn from_file(path: &Path, name: &str) -> Result<Secret, Fatal> {
         ]
         .about_option(&option)
     })?;
-    if bytes.len() > FILE_BYTES_MAX {
-        return Err(unusable(&place, TOO_LONG));
-    }
+    let bytes = bytes.ok_or_else(|| unusable(&place, TOO_LONG))?;
     let text = decode(&bytes).map_err(|error| unusable(&place, error))?;
     checked(text.trim_end_matches(['\r', '\n']), &place)
 }

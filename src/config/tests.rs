@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use clap::{Args as _, Command, FromArgMatches as _};
-use etcd_syncer_base::etcd::secret::Credentials;
+use etcd_syncer_base::etcd::secret::{Credentials, Secret};
 use etcd_syncer_model::pipeline::plan::CompactionPolicy;
 use etcd_syncer_model::pipeline::plan::auth::StandbyLogin;
 
@@ -273,17 +273,21 @@ fn invalid_password_is_rejected_and_not_shown() {
 
 #[test]
 fn user_is_the_certificate_common_name_without_a_password() {
-    let user = |given: Option<&str>, has_password, certified: Option<&str>| {
+    let user = |given: Option<&str>, has_password: bool, certified: Option<&str>| {
         let given = given.map(str::to_owned);
         let certified = certified.map(str::to_owned);
-        login::user(given, has_password, certified).map_err(|error| error.to_string())
+        let password = has_password.then(|| Secret::new("secret"));
+        let login = OwnLogin::new(given, password, certified).map_err(|error| error.to_string());
+        login.map(|login| (login.user, login.access))
     };
-    let named = |name: &str, access| Ok(login::User { name: name.to_owned(), access });
+    let named = |name: &str, access| Ok((name.to_owned(), access));
     let by_certificate = named("cn", StandbyLogin::Certificate);
     assert_eq!(user(None, false, Some("cn")), by_certificate);
     assert_eq!(user(Some("cn"), false, Some("cn")), by_certificate);
     let by_password = named("x", StandbyLogin::Password);
     assert_eq!(user(Some("x"), true, Some("cn")), by_password);
+    assert_eq!(user(Some("x:secret"), false, Some("cn")), by_password);
+    assert_eq!(user(Some("a:b"), false, Some("a:b")), named("a:b", StandbyLogin::Certificate));
     let message = user(Some("x"), false, Some("cn")).unwrap_err();
     assert!(message.contains("\"x\"") && message.contains("\"cn\""), "{message}");
 }

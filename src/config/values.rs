@@ -3,6 +3,7 @@
 
 use std::any::TypeId;
 use std::convert::Infallible;
+use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
 use clap::builder::{
@@ -13,12 +14,19 @@ use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::{Message, message};
 use etcd_syncer_net::tls::MinVersion;
 
-use super::{NOTHING_SELECTED, Urls};
+use super::NOTHING_SELECTED;
 
 /// A path for a suggested command, which may run in another directory. It stays relative only if
 /// the working directory is gone.
 pub(super) fn absolute(path: &Path) -> PathBuf {
     std::path::absolute(path).unwrap_or_else(|_| path.to_owned())
+}
+
+/// `None` if the file is larger: a path may mistakenly refer to a database or an endless device.
+pub(super) fn read_at_most(path: &Path, bytes_max: u64) -> io::Result<Option<Vec<u8>>> {
+    let mut bytes = Vec::new();
+    std::fs::File::open(path)?.take(bytes_max + 1).read_to_end(&mut bytes)?;
+    Ok((bytes.len() as u64 <= bytes_max).then_some(bytes))
 }
 
 pub(super) fn required<T>(option: &'static str, given: Option<T>) -> Result<T, Fatal> {
@@ -39,11 +47,6 @@ pub(super) fn required<T>(option: &'static str, given: Option<T>) -> Result<T, F
 pub(super) fn listed(text: &str) -> Result<Option<String>, Infallible> {
     let text = text.trim();
     Ok((!text.is_empty()).then(|| text.to_owned()))
-}
-
-pub(super) fn required_list(option: &'static str, given: Vec<Urls>) -> Result<Vec<String>, Fatal> {
-    let given: Vec<String> = given.into_iter().flatten().collect();
-    required(option, (!given.is_empty()).then_some(given))
 }
 
 pub(super) const VARIABLE_PREFIX: &str = "ETCD_SYNCER_";
