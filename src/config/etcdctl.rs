@@ -1,8 +1,6 @@
 //! Lets a subcommand that connects to one cluster accept etcdctl's options and environment
 //! variables. The options are aliases, and the variables become defaults, as a file's values do.
 
-use std::ffi::OsString;
-
 use clap::{Arg, ArgMatches, Command};
 use etcd_syncer_base::command_hints::{ETCDCTL_OPTIONS, EtcdctlVariables, with_renamed_options};
 use etcd_syncer_base::etcd::secret::Secret;
@@ -87,19 +85,12 @@ impl OnlyCluster {
     }
 }
 
-struct Variable {
-    /// The name of the option in etcdctl.
-    option: &'static str,
-    value: OsString,
-}
-
 /// The `ETCDCTL_` variables for the options of a cluster that nothing else sets.
 pub struct EtcdctlEnvironment {
     cluster: OnlyCluster,
-    variables: Vec<Variable>,
+    login: EtcdctlLogin,
     /// True if a user is set, and no source has the password.
     lacks_password: bool,
-    password: Option<Secret>,
 }
 
 impl EtcdctlEnvironment {
@@ -110,13 +101,8 @@ impl EtcdctlEnvironment {
             // A switch has the value `false` unless it is set.
             (value != "false").then(|| value.to_owned())
         };
-        let variables: Vec<Variable> = ETCDCTL_OPTIONS
-            .into_iter()
-            .filter(|option| value_of(option).is_none() && is_set(&variable_of(option)))
-            .filter_map(|option| {
-                Some(Variable { option, value: std::env::var_os(variable_of(option))? })
-            })
-            .collect();
+        let applies = |option: &&str| value_of(option).is_none() && is_set(&variable_of(option));
+        let variables = EtcdctlVariables(ETCDCTL_OPTIONS.into_iter().filter(applies).collect());
         let user = value_of("user").or_else(|| std::env::var_os(variable_of("user")));
         let user = user.unwrap_or_default().to_string_lossy().into_owned();
         let has_own_password =
@@ -125,7 +111,7 @@ impl EtcdctlEnvironment {
             .filter(|_| !user.is_empty() && !has_own_password);
         let lacks_password =
             !user.is_empty() && !user.contains(':') && !has_own_password && password.is_none();
-        Ok(Self { cluster, variables, lacks_password, password })
+        Ok(Self { cluster, login: EtcdctlLogin { variables, password }, lacks_password })
     }
 
     /// True if etcdctl would prompt for a password.
@@ -134,25 +120,24 @@ impl EtcdctlEnvironment {
     }
 
     pub fn set_password(&mut self, password: Secret) {
-        self.password = Some(password);
+        self.login.password = Some(password);
         self.lacks_password = false;
     }
 
     /// Says which variables are in effect. `None` if there are none.
     pub fn describe(&self) -> Option<String> {
-        let names = self.variables.iter().map(|variable| variable_of(variable.option));
+        let names = self.login.variables.0.iter().map(|option| variable_of(option));
         let names = itertools::join(names, ", ");
         (!names.is_empty()).then_some(names)
     }
 
     /// Sets the variables' values as the defaults of the subcommand's options.
     pub fn applied_to(&self, mut command: Command) -> Command {
-        for Variable { option, value } in &self.variables {
+        for option in &self.login.variables.0 {
+            let value = std::env::var_os(variable_of(option)).unwrap_or_default();
             command = command.mut_arg(self.cluster.id(option), |arg| arg.default_value(value));
         }
-        let options = self.variables.iter().map(|variable| variable.option).collect();
-        let login =
-            EtcdctlLogin { variables: EtcdctlVariables(options), password: self.password.clone() };
+        let login = self.login.clone();
         command.mut_arg(self.cluster.id("etcdctl"), |arg| {
             arg.default_value("set").value_parser(move |_: &str| Ok::<_, &str>(login.clone()))
         })
