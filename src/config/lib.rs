@@ -53,7 +53,6 @@ pub use primary_peers::{PeerArgs, RaftSettings};
 pub use retired::Retired;
 pub use sites::{Direction, SiteOption};
 pub use snapshot_key::SnapshotKeyArgs;
-use source::SourceArgs;
 pub use source::{SourceConfig, SourceKind, SourceName, WatchSettings};
 pub use stream::{DEFAULT_STREAM, StreamArgs, StreamName};
 use tls_options::TlsOptions;
@@ -391,37 +390,31 @@ impl RunArgs {
     pub fn check(self) -> Result<Config, Fatal> {
         let min_version = self.standby.min_version();
         let standby = if self.archive.is_given() {
-            self.standby.check_optional()?
+            self.standby.clone().check_optional()?
         } else {
-            Some(self.standby.check()?)
+            Some(self.standby.clone().check()?)
         };
-        let process = self.process;
+        let process = self.process.clone();
         let mut replica = etcd_syncer_replica::ReplicaOptions {
             check_every: Some(process.check_every).filter(|every| !every.is_zero()),
-            ..self.stream.check(standby.as_ref())?
+            ..self.stream.clone().check(standby.as_ref())?
         };
         let data_dir = || format!("{}.etcd-syncer", replica.stream).into();
-        let data_dir = process.data_dir.clone().unwrap_or_else(data_dir);
+        let data_dir = process.data_dir.unwrap_or_else(data_dir);
         replica.stray_file = Some(etcd_syncer_replica::stray_file_in(&data_dir));
         let status = TlsOptions {
             link: Link::Status,
-            cert: process.status_cert_file.clone(),
-            key: process.status_key_file.clone(),
-            trusted_ca: process.status_trusted_ca_file.clone(),
+            cert: process.status_cert_file,
+            key: process.status_key_file,
+            trusted_ca: process.status_trusted_ca_file,
             skip_verify: false,
             min_version,
         };
         // The other site is only read for its role, through the configuration that writes to it.
         let has_other_source =
             standby.as_ref().is_some_and(|standby| standby.topology().writes_to_primary());
-        let primary = self.primary.check(min_version)?.filter(|_| !has_other_source);
-        let sources = SourceArgs {
-            kind: self.source.source,
-            peers: self.peers,
-            watch: self.watch,
-            zookeeper: self.zookeeper,
-        };
-        let source = sources.check(primary.as_ref(), &process, &mut replica.scope, min_version)?;
+        let primary = self.primary.clone().check(min_version)?.filter(|_| !has_other_source);
+        let source = self.check_source(primary.as_ref(), &mut replica.scope)?;
         // A shared stream writes into a cluster that has clients, which may be a promoted one.
         let standby = if replica.scope.is_shared() {
             standby.map(ClusterConfig::with_promoted_fallback)

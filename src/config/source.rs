@@ -1,18 +1,18 @@
 //! Selects the source from the options. `SourceConfig` tells the daemon which source to follow, and
-//! has the table of properties that other code reads instead of matching on the kind.
+//! has the properties that other code reads instead of matching on the kind.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_model::pipeline::scope::Scope;
-use etcd_syncer_net::tls::{MinVersion, Tls};
+use etcd_syncer_net::tls::Tls;
 
 use super::error::invalid;
 use super::units::{at_least, timeout};
 use super::values::{choice, required};
-use super::zookeeper::{ZooKeeperArgs, ZooKeeperSettings};
-use super::{ClusterConfig, OnNewHistory, PeerArgs, ProcessArgs, RaftSettings};
+use super::zookeeper::ZooKeeperSettings;
+use super::{ClusterConfig, OnNewHistory, RaftSettings, RunArgs};
 
 #[derive(Clone, Copy, Debug, clap::Args)]
 #[command(next_help_heading = "Primary")]
@@ -85,29 +85,21 @@ pub struct WatchSettings {
     pub catch_up_max: usize,
 }
 
-/// The options of all sources.
-pub(super) struct SourceArgs {
-    pub(super) kind: SourceKind,
-    pub(super) peers: PeerArgs,
-    pub(super) watch: WatchSettings,
-    pub(super) zookeeper: ZooKeeperArgs,
-}
-
-impl SourceArgs {
+impl RunArgs {
     /// Selects the source and validates its options. A source with its own prefix options replaces
     /// `scope`.
-    pub(super) fn check(
-        self,
+    pub(super) fn check_source(
+        &self,
         primary: Option<&ClusterConfig>,
-        process: &ProcessArgs,
         scope: &mut Arc<Scope>,
-        min_version: MinVersion,
     ) -> Result<SourceConfig, Fatal> {
+        let Self { process, source: SourceName { source: kind }, .. } = self;
+        let min_version = self.standby.min_version();
         if self.zookeeper.ensemble.is_given() {
             let for_etcd = [
                 ("primary-peer-urls", self.peers.names_primary()),
                 ("primary-endpoints", primary.is_some()),
-                ("source", self.kind != SourceKind::Raft),
+                ("source", *kind != SourceKind::Raft),
                 ("capture", process.capture.is_some()),
                 ("dump-state", process.dump_state.is_some()),
                 ("on-new-history", process.on_new_history == OnNewHistory::Copy),
@@ -118,11 +110,13 @@ impl SourceArgs {
             let settings = self.zookeeper.check(etcd_option, scope, min_version, bytes_max)?;
             return Ok(SourceConfig::ZooKeeper(settings));
         }
-        match self.kind {
-            SourceKind::Raft => Ok(SourceConfig::Raft(self.peers.check(primary, min_version)?)),
+        match kind {
+            SourceKind::Raft => {
+                self.peers.clone().check(primary, min_version).map(SourceConfig::Raft)
+            }
             SourceKind::Watch if process.capture.is_some() => {
                 let why = "this source has no raft log for --capture to record";
-                Err(invalid("source", self.kind.name(), why))
+                Err(invalid("source", kind.name(), why))
             }
             SourceKind::Watch => {
                 let primary = required("primary-endpoints", primary.cloned())?;
@@ -141,55 +135,35 @@ pub enum SourceConfig {
     Watch(Box<ClusterConfig>, WatchSettings),
 }
 
-/// The properties of a configured source that code outside `source/` depends on.
-struct Row<'a> {
-    name: &'static str,
-    learner: Option<&'a RaftSettings>,
-    tls: Option<&'a Tls>,
-    has_compactions: bool,
-}
-
 impl SourceConfig {
-    fn row(&self) -> Row<'_> {
-        match self {
-            Self::Raft(settings) => Row {
-                name: SourceKind::Raft.name(),
-                learner: Some(settings),
-                tls: settings.tls.as_ref(),
-                has_compactions: true,
-            },
-            Self::Watch(..) => Row {
-                name: SourceKind::Watch.name(),
-                learner: None,
-                tls: None,
-                has_compactions: true,
-            },
-            Self::ZooKeeper(settings) => Row {
-                name: "zookeeper",
-                learner: None,
-                tls: settings.ensemble.tls.as_ref(),
-                has_compactions: false,
-            },
-        }
-    }
-
     /// The name in options, on the status page and in metrics.
     pub fn name(&self) -> &'static str {
-        self.row().name
+        match self {
+            Self::Raft(_) => SourceKind::Raft.name(),
+            Self::Watch(..) => SourceKind::Watch.name(),
+            Self::ZooKeeper(_) => "zookeeper",
+        }
     }
 
     /// The settings of the learner, if the source joins the primary as one.
     pub fn learner(&self) -> Option<&RaftSettings> {
-        self.row().learner
+        match self {
+            Self::Raft(settings) => Some(settings),
+            Self::Watch(..) | Self::ZooKeeper(_) => None,
+        }
     }
 
     /// The TLS configuration of the source's connections, other than to `--primary-endpoints`.
     pub(super) fn tls(&self) -> Option<&Tls> {
-        self.row().tls
+        match self {
+            Self::Raft(settings) => settings.tls.as_ref(),
+            Self::Watch(..) => None,
+            Self::ZooKeeper(settings) => settings.ensemble.tls.as_ref(),
+        }
     }
 
     /// True if the primary has compactions that the standby can follow.
     pub(super) fn has_compactions(&self) -> bool {
-        self.row().has_compactions
+        matches!(self, Self::Raft(_) | Self::Watch(..))
     }
 }

@@ -127,7 +127,7 @@ impl ZooKeeperArgs {
     /// Validates the options, and replaces `scope` with the ZooKeeper scope. `etcd_option` is an
     /// option that is set although it applies only to an etcd primary.
     pub(super) fn check(
-        self,
+        &self,
         etcd_option: Option<&'static str>,
         scope: &mut Arc<Scope>,
         min_version: MinVersion,
