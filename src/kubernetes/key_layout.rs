@@ -1,8 +1,10 @@
 //! Where an API server stores its objects. It can use any `--etcd-prefix`, so a key is read from
 //! its end. Pure.
 
-const DEFINITIONS: &[u8] = b"/apiextensions.k8s.io/customresourcedefinitions/";
+const DEFINITIONS: &[u8] = b"apiextensions.k8s.io/customresourcedefinitions/";
 const HELM_RECORD: &[u8] = b"sh.helm.release.";
+/// The prefix is unknown, but the path of a namespaced or custom object has three or four parts.
+const PATH_LENGTHS: [usize; 2] = [3, 4];
 
 /// The part of the key that has `place` parts after it, so 0 is the object's name.
 pub(crate) fn part_from_end(key: &[u8], place: usize) -> Option<&[u8]> {
@@ -88,34 +90,20 @@ pub fn helm_release_of(key: &[u8]) -> Option<&[u8]> {
     name.starts_with(HELM_RECORD).then(|| &key[..end])
 }
 
-/// A key as the API server's prefix, and the path below that prefix.
-struct Reading<'a> {
-    prefix: Vec<u8>,
-    path: Vec<&'a [u8]>,
-}
-
-/// The prefix is unknown, but the path of a namespaced or custom object has three or four parts.
-fn readings(key: &[u8]) -> impl Iterator<Item = Reading<'_>> {
-    [3, 4].into_iter().filter_map(move |length| {
-        let mut parts: Vec<&[u8]> = key.split(|byte| *byte == b'/').collect();
-        let start = parts.len().checked_sub(length).filter(|start| *start > 0)?;
-        let path = parts.split_off(start);
-        let prefix = parts.join(&b'/');
-        Some(Reading { prefix, path })
-    })
-}
-
 /// The keys at which the namespace of the object would be. They need not exist.
 pub fn namespaces_of(key: &[u8]) -> impl Iterator<Item = Vec<u8>> {
-    readings(key).map(|Reading { prefix, path }| {
-        [&prefix[..], b"/namespaces/", path[path.len() - 2]].concat()
+    PATH_LENGTHS.into_iter().filter_map(move |length| {
+        Some([ancestor(key, length)?, b"namespaces/", part_from_end(key, 1)?].concat())
     })
 }
 
 /// The keys at which the CustomResourceDefinition of the object would be. They need not exist.
 fn definitions_of(key: &[u8]) -> impl Iterator<Item = Vec<u8>> {
-    readings(key)
-        .map(|Reading { prefix, path }| [&prefix[..], DEFINITIONS, path[1], b".", path[0]].concat())
+    PATH_LENGTHS.into_iter().filter_map(move |length| {
+        let group = part_from_end(key, length - 1)?;
+        let resource = part_from_end(key, length - 2)?;
+        Some([ancestor(key, length)?, DEFINITIONS, resource, b".", group].concat())
+    })
 }
 
 /// The keys whose deletion would make Kubernetes delete this object too. They need not exist.
