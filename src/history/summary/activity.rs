@@ -92,6 +92,14 @@ impl Activity {
         format!("{bound}{}", self.missing)
     }
 
+    /// Joins activities, which are in log order. `None` if there are none.
+    pub fn sum(activities: impl IntoIterator<Item = Self>) -> Option<Self> {
+        activities.into_iter().reduce(|mut sum, next| {
+            sum.absorb(&next);
+            sum
+        })
+    }
+
     /// Adds the keys of a later activity.
     pub fn absorb(&mut self, later: &Self) {
         self.revisions = self.revisions.including(later.revisions.first);

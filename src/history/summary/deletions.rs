@@ -92,7 +92,7 @@ impl Group<'_> {
         let all = &history.all;
         let indexes = self.whole_revisions(all);
         let removals = &all[indexes.clone()];
-        let mut activity = summarise(removals)?;
+        let mut activity = Activity::sum(removals.iter().map(Removal::activity))?;
         activity.revisions.first = self.start.revision;
         activity.timeline = self.start.timeline;
         let routine =
@@ -122,15 +122,8 @@ impl Group<'_> {
             may_be_deliberate: removals
                 .iter()
                 .all(|removal| removal.request.is_conditional && !removal.is_kubernetes),
-            routine_inside: summarise(routine.map(|index| &all[index])),
+            routine_inside: Activity::sum(routine.map(|index| all[index].activity())),
             earlier_start: earlier.max().filter(|_| !self.first.began_with_mark()),
         })
     }
-}
-
-fn summarise<'a>(removals: impl IntoIterator<Item = &'a Removal>) -> Option<Activity> {
-    removals.into_iter().map(Removal::activity).reduce(|mut summary, next| {
-        summary.absorb(&next);
-        summary
-    })
 }

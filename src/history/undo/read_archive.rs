@@ -115,15 +115,10 @@ impl Undo {
         past: PastState,
         before: PastPosition,
         revert: Revert,
-        mut history_objects: KeyVersions,
+        history_objects: KeyVersions,
     ) -> Self {
         let mut items = revert.into_items();
-        for item in &items {
-            history_objects.remove(&item.key);
-        }
-        let untouched = history_objects.into_iter();
-        items
-            .extend(untouched.map(|(key, wanted)| Evidence::new(key, wanted, Replaces::WithOwner)));
+        add_other_keys(&mut items, history_objects, Replaces::WithOwner);
         Self::new(past, before, items)
     }
 
@@ -191,12 +186,7 @@ impl Undo {
         latest: &PastState,
         selection: &Selection,
     ) -> Result<(), Fatal> {
-        let mut versions = latest.versions(selection)?;
-        for item in &self.items {
-            versions.remove(&item.key);
-        }
-        let created = versions.into_iter();
-        self.items.extend(created.map(|(key, new)| Evidence::new(key, new, Replaces::Created)));
+        add_other_keys(&mut self.items, latest.versions(selection)?, Replaces::Created);
         Ok(())
     }
 
@@ -216,4 +206,12 @@ impl Undo {
             }
         }
     }
+}
+
+/// Adds the keys of `versions` that `items` lacks.
+fn add_other_keys(items: &mut Vec<Evidence>, mut versions: KeyVersions, replaces: Replaces) {
+    for item in items.iter() {
+        versions.remove(&item.key);
+    }
+    items.extend(versions.into_iter().map(|(key, wanted)| Evidence::new(key, wanted, replaces)));
 }

@@ -49,21 +49,17 @@ fn revision_before(deletion: &Activity) -> String {
 
 /// In a long table, consecutive deletions share a row: similar ones, and then the smallest ones.
 fn table(deletions: &[Activity]) -> Vec<String> {
-    let joined = |run: &[Activity]| {
-        let mut row = run[0].clone();
-        run[1..].iter().for_each(|next| row.absorb(next));
-        row
-    };
+    let joined = |run: &[Activity]| Activity::sum(run.iter().cloned());
     let is_similar = |one: &Activity, next: &Activity| {
         deletions.len() > ROWS_SHOWN && collection(&one.prefix) == collection(&next.prefix)
     };
-    let rows = deletions.chunk_by(is_similar).map(joined).collect_vec();
+    let rows = deletions.chunk_by(is_similar).filter_map(joined).collect_vec();
     let importance = |(previous, row): &(&Activity, &Activity)| {
         (row.missing, row.revisions.first.0 - previous.revisions.last.0)
     };
     let starts = rows.iter().tuple_windows().k_largest_by_key(ROWS_SHOWN - 1, importance);
     let starts = starts.map(|(_, row)| row.revisions.first).collect_vec();
-    let shown = rows.chunk_by(|_, next| !starts.contains(&next.revisions.first)).map(joined);
+    let shown = rows.chunk_by(|_, next| !starts.contains(&next.revisions.first)).filter_map(joined);
     let head = ["--until-revision", "KEYS", "MISSING", "COMMON PREFIX"].map(str::to_owned);
     let cells = shown.map(|row| {
         [
