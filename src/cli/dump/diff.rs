@@ -1,7 +1,7 @@
 //! Implements `etcd-syncer dump diff`: prints the differences between two etcd databases.
 
 use std::collections::BTreeMap;
-use std::io::Write;
+use std::io::{self, Write};
 use std::path::PathBuf;
 
 use etcd_syncer_archive::SnapshotKey;
@@ -176,13 +176,12 @@ struct Lines<'a, W> {
 
 impl<W: Write> Lines<'_, W> {
     /// Prints an item from both databases. A side is `None` if the item is missing there.
-    fn print(&mut self, kind: &str, name: &str, sides: [Option<Fields>; 2]) -> Result<(), Stop> {
+    fn print(&mut self, kind: &str, name: &str, sides: [Option<Fields>; 2]) -> io::Result<()> {
         *self.totals.entry(kind.to_owned()).or_default() += 1;
         let [first, second] = sides;
         if self.as_json {
             let line = json!({"kind": kind, "id": name, "first": first, "second": second});
-            writeln!(self.out, "{line}")?;
-            return Ok(());
+            return writeln!(self.out, "{line}");
         }
         let mark = match (&first, &second) {
             (_, None) => '-',
@@ -205,8 +204,7 @@ impl<W: Write> Lines<'_, W> {
                 (None, None) => {}
             }
         }
-        writeln!(self.out)?;
-        Ok(())
+        writeln!(self.out)
     }
 
     /// Prints the number of differences.

@@ -11,9 +11,10 @@ mod wal_entries;
 use std::io::{BufWriter, Write};
 
 use etcd_syncer_archive::SnapshotKey;
-use etcd_syncer_base::exit::{Cause, Exit, Fatal, fatal};
+use etcd_syncer_base::exit::{Cause, Exit, Fatal};
 use etcd_syncer_base::text::{Message, ToMessage};
 use etcd_syncer_command::arguments::option_sources::Sources;
+use etcd_syncer_command::console::output::ignore_broken_pipe;
 use etcd_syncer_config::SnapshotKeyArgs;
 
 /// What to dump.
@@ -37,9 +38,7 @@ pub(super) fn main(command: &Command, sources: &Sources) -> Result<Exit, Fatal> 
     let flushed = out.flush().map_err(Stop::Output);
     match dumped.and(flushed) {
         Ok(()) => Ok(Exit::Ok),
-        // The reader closed the pipe, as `head` does.
-        Err(Stop::Output(error)) if error.kind() == std::io::ErrorKind::BrokenPipe => Ok(Exit::Ok),
-        Err(Stop::Output(error)) => Err(fatal![Cause::Failed, "cannot write the output: {error}"]),
+        Err(Stop::Output(error)) => ignore_broken_pipe(Err(error)).map(|()| Exit::Ok),
         Err(Stop::Input(why)) => Err(Fatal::new(Cause::Failed, why)),
         Err(Stop::Differs) => Ok(Exit::Negative),
         Err(Stop::CannotTell(why)) => Err(Fatal::new(Cause::CannotTell, why)),

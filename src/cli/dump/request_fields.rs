@@ -7,37 +7,22 @@ use etcd_syncer_base::etcd::pb::etcdpb::compare::TargetUnion;
 use etcd_syncer_base::etcd::pb::etcdpb::request_op::Request;
 use etcd_syncer_base::etcd::pb::etcdpb::{Compare, Permission, PutRequest, RequestOp, TxnRequest};
 use etcd_syncer_base::etcd::pb::raftpb::ConfChange;
-use etcd_syncer_base::etcd::range::KeyRange;
 use etcd_syncer_model::pipeline::entry::Op;
 use serde_json::{Value, json};
 
 use super::items::{Fields, HIDDEN, Show, fields, text};
 
-/// A key range as JSON.
-pub(super) fn range(range: &KeyRange) -> Value {
-    match (range.as_single(), range.end()) {
-        (Some(key), _) => json!({"key": text(key)}),
-        (None, Some(end)) => json!({"key": text(range.start()), "range_end": text(end)}),
-        (None, None) => json!({"key": text(range.start()), "range_end": "\\x00"}),
-    }
-}
-
-/// Builds fields, omitting those that are null, false, zero or an empty string.
-fn filled<const N: usize>(pairs: [(&str, Value); N]) -> Fields {
-    let is_filled = |value: &Value| match value {
-        Value::Null | Value::Bool(false) => false,
-        Value::String(text) => !text.is_empty(),
-        Value::Number(number) => number.as_i64() != Some(0),
-        Value::Bool(true) | Value::Array(_) | Value::Object(_) => true,
-    };
-    let pairs = pairs.into_iter().filter(|(_, value)| is_filled(value));
-    pairs.map(|(name, value)| (name.to_owned(), value)).collect()
-}
-
-fn keys(key: &Bytes, range_end: &Bytes) -> Fields {
-    let mut shown = filled([("range_end", text(range_end).into())]);
-    shown.insert("key".to_owned(), text(key).into());
+/// Like `fields`, but also omits those that are false, zero or an empty string.
+fn filled(object: Value) -> Fields {
+    let mut shown = fields(object);
+    shown.retain(|_, value| *value != false && *value != 0 && *value != "");
     shown
+}
+
+/// A key range, in the form of a request.
+pub(super) fn keys(key: &Bytes, range_end: &Bytes) -> Fields {
+    let range_end = (!range_end.is_empty()).then(|| text(range_end));
+    fields(json!({"key": text(key), "range_end": range_end}))
 }
 
 fn lease(id: i64) -> Value {
@@ -72,9 +57,9 @@ impl Show {
             Op::Txn(txn) => self.txn(txn),
             Op::Compaction(request) => fields(json!({"revision": request.revision})),
             Op::LeaseGrant(request) => {
-                filled([("lease", lease(request.id)), ("ttl", request.ttl.into())])
+                filled(json!({"lease": lease(request.id), "ttl": request.ttl}))
             }
-            Op::LeaseRevoke(request) => filled([("lease", lease(request.id))]),
+            Op::LeaseRevoke(request) => filled(json!({"lease": lease(request.id)})),
             Op::LeaseCheckpoint(request) => {
                 let checkpoints = request.checkpoints.iter().map(
                     |entry| json!({"lease": lease(entry.id), "remaining_ttl": entry.remaining_ttl}),
@@ -98,49 +83,22 @@ impl Show {
             Op::DowngradeInfoSet(request) => {
                 fields(json!({"enabled": request.enabled, "version": request.ver}))
             }
-            Op::Authenticate(_)
-            | Op::AuthUserAdd(_)
-            | Op::AuthUserDelete(_)
-            | Op::AuthUserChangePassword(_)
-            | Op::AuthUserGrantRole(_)
-            | Op::AuthUserRevokeRole(_)
-            | Op::AuthRoleAdd(_)
-            | Op::AuthRoleDelete(_)
-            | Op::AuthRoleGrantPermission(_)
-            | Op::AuthRoleRevokePermission(_) => self.auth(op),
-        }
-    }
-
-    #[allow(
-        clippy::wildcard_enum_match_arm,
-        reason = "the one caller sorts all operations into those here and those that are not"
-    )]
-    fn auth(self, op: &Op) -> Fields {
-        let secret = |text: &str| match (self.secrets, text) {
-            (_, "") => Value::Null,
-            (true, text) => text.into(),
-            (false, _) => HIDDEN.into(),
-        };
-        match op {
-            Op::Authenticate(request) => filled([
-                ("name", request.name.as_str().into()),
-                ("password", secret(&request.password)),
-                ("simple_token", secret(&request.simple_token)),
-            ]),
-            Op::AuthUserAdd(request) => filled([
-                ("name", request.name.as_str().into()),
-                ("password", secret(&request.password)),
-                ("hashed_password", secret(&request.hashed_password)),
-                (
-                    "no_password",
-                    request.options.as_ref().is_some_and(|options| options.no_password).into(),
-                ),
-            ]),
-            Op::AuthUserChangePassword(request) => filled([
-                ("name", request.name.as_str().into()),
-                ("password", secret(&request.password)),
-                ("hashed_password", secret(&request.hashed_password)),
-            ]),
+            Op::Authenticate(request) => filled(json!({
+                "name": request.name,
+                "password": self.secret(&request.password),
+                "simple_token": self.secret(&request.simple_token),
+            })),
+            Op::AuthUserAdd(request) => filled(json!({
+                "name": request.name,
+                "password": self.secret(&request.password),
+                "hashed_password": self.secret(&request.hashed_password),
+                "no_password": request.options.as_ref().map(|options| options.no_password),
+            })),
+            Op::AuthUserChangePassword(request) => filled(json!({
+                "name": request.name,
+                "password": self.secret(&request.password),
+                "hashed_password": self.secret(&request.hashed_password),
+            })),
             Op::AuthUserDelete(request) => fields(json!({"name": request.name})),
             Op::AuthUserGrantRole(request) => {
                 fields(json!({"user": request.user, "role": request.role}))
@@ -151,17 +109,16 @@ impl Show {
             Op::AuthRoleAdd(request) => fields(json!({"role": request.name})),
             Op::AuthRoleDelete(request) => fields(json!({"role": request.role})),
             Op::AuthRoleGrantPermission(request) => {
-                let mut shown = request.perm.as_ref().map(permission).unwrap_or_default();
-                shown.insert("role".to_owned(), request.name.as_str().into());
-                shown
+                with_role(request.perm.as_ref().map(permission).unwrap_or_default(), &request.name)
             }
             Op::AuthRoleRevokePermission(request) => {
-                let mut shown = keys(&request.key, &request.range_end);
-                shown.insert("role".to_owned(), request.role.as_str().into());
-                shown
+                with_role(keys(&request.key, &request.range_end), &request.role)
             }
-            _ => Fields::new(),
         }
+    }
+
+    fn secret(self, secret: &str) -> &str {
+        if self.secrets || secret.is_empty() { secret } else { HIDDEN }
     }
 
     fn value(self, value: &Bytes) -> (&'static str, Value) {
@@ -173,11 +130,11 @@ impl Show {
     }
 
     fn put(self, put: &PutRequest) -> Fields {
-        let mut shown = filled([
-            ("lease", lease(put.lease)),
-            ("ignore_value", put.ignore_value.into()),
-            ("ignore_lease", put.ignore_lease.into()),
-        ]);
+        let mut shown = filled(json!({
+            "lease": lease(put.lease),
+            "ignore_value": put.ignore_value,
+            "ignore_lease": put.ignore_lease,
+        }));
         let (name, value) = self.value(&put.value);
         shown.insert(name.to_owned(), value);
         shown.insert("key".to_owned(), text(&put.key).into());
@@ -244,6 +201,11 @@ fn conf_change(change: &ConfChange) -> Fields {
             named.filter(|(name, value)| wanted.contains(&name.as_str()) && !value.is_null()),
         );
     }
+    shown
+}
+
+fn with_role(mut shown: Fields, role: &str) -> Fields {
+    shown.insert("role".to_owned(), role.into());
     shown
 }
 

@@ -1,6 +1,6 @@
 //! Implements `etcd-syncer dump snapshot`: prints the contents of an etcd database.
 
-use std::io::Write;
+use std::io::{self, Write};
 use std::path::PathBuf;
 
 use etcd_syncer_archive::SnapshotKey;
@@ -75,17 +75,15 @@ fn line(
     as_json: bool,
     kind: &str,
     name: &str,
-    shown: Fields,
-) -> Result<(), Stop> {
+    mut shown: Fields,
+) -> io::Result<()> {
     if as_json {
-        let mut all = shown;
-        all.insert("kind".to_owned(), kind.into());
+        shown.insert("kind".to_owned(), kind.into());
         if !name.is_empty() {
             // Use `id`, because a member already has a `name` field.
-            all.entry("id").or_insert_with(|| name.into());
+            shown.entry("id").or_insert_with(|| name.into());
         }
-        writeln!(out, "{}", Value::Object(all))?;
-        return Ok(());
+        return writeln!(out, "{}", Value::Object(shown));
     }
     write!(out, "{kind:<7}")?;
     if !name.is_empty() {
@@ -94,6 +92,5 @@ fn line(
     for (field, value) in shown {
         write!(out, " {field}={value}")?;
     }
-    writeln!(out)?;
-    Ok(())
+    writeln!(out)
 }

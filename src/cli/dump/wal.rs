@@ -69,9 +69,8 @@ pub(super) fn dump(args: &Args, key: &SnapshotKey, out: &mut impl Write) -> Resu
     let mut membership = membership(&wal);
     for entry in wal.all_entries() {
         let entry = Committed::from(entry.map_err(Stop::input)?);
-        let current = version_at(entry.index);
-        if let (Some(current), Some(effects)) =
-            (current.filter(|_| current != version), lines.effects())
+        if let Some(current) = version_at(entry.index).filter(|current| Some(*current) != version)
+            && let Some(effects) = &mut lines.effects
         {
             effects.set_rules(rules(current)?);
             version = Some(current);
@@ -81,14 +80,11 @@ pub(super) fn dump(args: &Args, key: &SnapshotKey, out: &mut impl Write) -> Resu
     lines.finish()?;
     match wal.end() {
         WalEnd::Clean | WalEnd::Torn { .. } => Ok(()),
-        WalEnd::Suspect { .. } => Err(Stop::Input(
-            format!(
-                "{}: cannot read the log after the last entry shown: {}",
-                args.dir.display(),
-                end(wal.end())
-            )
-            .into(),
-        )),
+        WalEnd::Suspect { .. } => Err(Stop::input(format!(
+            "{}: cannot read the log after the last entry shown: {}",
+            args.dir.display(),
+            end(wal.end())
+        ))),
     }
 }
 

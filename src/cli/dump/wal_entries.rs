@@ -1,7 +1,7 @@
 //! Prints raft entries for `dump wal`, one per line, with their effects if these can be evaluated.
 
 use std::collections::BTreeMap;
-use std::io::Write;
+use std::io::{self, Write};
 
 use etcd_syncer_base::etcd::ids::RaftIndex;
 use etcd_syncer_model::pipeline::entry::{self, Committed};
@@ -10,8 +10,8 @@ use etcd_syncer_source::files::offline::{self, OfflineResolver};
 use etcd_syncer_source::raft::learner::Membership;
 use serde_json::{Value, json};
 
-use super::items::{Fields, Show, text};
-use super::{Stop, request_fields};
+use super::items::{Fields, Show, fields, text};
+use super::request_fields::keys;
 
 /// Which entries are printed, and how.
 #[derive(Debug, clap::Args)]
@@ -35,7 +35,7 @@ pub(super) struct Lines<'a, W> {
     out: &'a mut W,
     options: &'a Listing,
     /// `None` if there is no initial state, or after an entry could not be evaluated.
-    effects: Option<OfflineResolver>,
+    pub(super) effects: Option<OfflineResolver>,
     /// The last index that is known to be committed.
     commit_index: RaftIndex,
     /// The counts for each kind of entry.
@@ -58,17 +58,12 @@ impl<'a, W: Write> Lines<'a, W> {
         Self { out, options, effects, commit_index, totals: BTreeMap::new() }
     }
 
-    /// The evaluator of effects, for as long as they can be evaluated.
-    pub(super) fn effects(&mut self) -> Option<&mut OfflineResolver> {
-        self.effects.as_mut()
-    }
-
     /// Prints an entry. `membership` is the state before the entry, and is updated.
     pub(super) fn entry(
         &mut self,
         committed: Committed,
         membership: &mut Membership,
-    ) -> Result<(), Stop> {
+    ) -> io::Result<()> {
         let mut line = Fields::new();
         let kind = match entry::decode(&committed) {
             Ok(entry) => {
@@ -136,7 +131,7 @@ impl<'a, W: Write> Lines<'a, W> {
         }
     }
 
-    fn print(&mut self, committed: &Committed, kind: &str, line: Fields) -> Result<(), Stop> {
+    fn print(&mut self, committed: &Committed, kind: &str, line: Fields) -> io::Result<()> {
         let index = committed.index.0;
         let term = committed.term.0;
         if self.options.json {
@@ -145,8 +140,7 @@ impl<'a, W: Write> Lines<'a, W> {
             all.insert("index".to_owned(), index.into());
             all.insert("term".to_owned(), term.into());
             all.insert("kind".to_owned(), kind.into());
-            writeln!(self.out, "{}", Value::Object(all))?;
-            return Ok(());
+            return writeln!(self.out, "{}", Value::Object(all));
         }
         let mut words = vec![format!("{index:>8} {term:>4}  {kind:<16}")];
         for (name, value) in line {
@@ -160,27 +154,18 @@ impl<'a, W: Write> Lines<'a, W> {
                 (name, value) => words.push(format!("| {name}={value}")),
             }
         }
-        writeln!(self.out, "{}", words.join(" ").trim_end())?;
-        Ok(())
+        writeln!(self.out, "{}", words.join(" ").trim_end())
     }
 
     /// Prints the number of entries of each kind.
-    pub(super) fn finish(self) -> Result<(), Stop> {
+    pub(super) fn finish(self) -> io::Result<()> {
         let has_effects = self.effects.is_some();
         if self.options.json {
-            let totals: Fields = self
-                .totals
-                .iter()
-                .map(|(kind, Total { count, with_effect })| {
-                    let mut total = json!({"entries": count});
-                    if has_effects {
-                        total["with_effect"] = (*with_effect).into();
-                    }
-                    ((*kind).to_owned(), total)
-                })
-                .collect();
-            writeln!(self.out, "{}", json!({"totals": totals}))?;
-            return Ok(());
+            let totals = self.totals.iter().map(|(kind, total)| {
+                let with_effect = has_effects.then_some(total.with_effect);
+                (*kind, fields(json!({"entries": total.count, "with_effect": with_effect})))
+            });
+            return writeln!(self.out, "{}", json!({"totals": Value::from_iter(totals)}));
         }
         for (kind, Total { count, with_effect }) in &self.totals {
             write!(self.out, "total {kind}: {count}")?;
@@ -198,33 +183,24 @@ fn effect(resolved: &Resolved) -> Value {
     if matches!(resolved.outcome, EntryOutcome::None(_)) {
         return Value::Null;
     }
-    let mut shown = Fields::new();
-    shown.insert("revision".to_owned(), resolved.revision.0.into());
-    let puts: Vec<Value> = resolved.change.puts.keys().map(|key| text(key).into()).collect();
-    if !puts.is_empty() {
-        shown.insert("puts".to_owned(), puts.into());
-    }
-    let deletes: Vec<Value> = resolved.change.deletes.iter().map(request_fields::range).collect();
-    if !deletes.is_empty() {
-        shown.insert("deletes".to_owned(), deletes.into());
-    }
-    for (id, ttl) in &resolved.change.leases {
+    let change = &resolved.change;
+    let puts = Vec::from_iter(change.puts.keys().map(|key| text(key)));
+    let deletes = change.deletes.iter().map(|range| keys(range.start(), &range.request_end()));
+    let deletes = Vec::from_iter(deletes);
+    let mut shown = fields(json!({
+        "revision": resolved.revision.0,
+        "puts": (!puts.is_empty()).then_some(puts),
+        "deletes": (!deletes.is_empty()).then_some(deletes),
+        "auth_changes": change.auth.as_ref().map(|auth| auth.count()).filter(|count| *count > 0),
+        "alarm": (resolved.kind == "alarm").then_some(true),
+        "compacted": (resolved.kind == "compaction").then_some(resolved.compact_revision.0),
+    }));
+    for (id, ttl) in &change.leases {
         let id = id.to_string();
         match ttl {
             Some(ttl) => shown.insert("granted".to_owned(), json!({"lease": id, "ttl": ttl})),
             None => shown.insert("revoked".to_owned(), id.into()),
         };
-    }
-    if let Some(auth) = &resolved.change.auth
-        && auth.count() > 0
-    {
-        shown.insert("auth_changes".to_owned(), auth.count().into());
-    }
-    if resolved.kind == "alarm" {
-        shown.insert("alarm".to_owned(), true.into());
-    }
-    if resolved.kind == "compaction" {
-        shown.insert("compacted".to_owned(), resolved.compact_revision.0.into());
     }
     shown.into()
 }
