@@ -150,12 +150,12 @@ pub fn main() -> Result<Exit, Fatal> {
 }
 
 fn parse_and_execute() -> Result<Exit, Fatal> {
-    let mut directions = parse::parse::<Cli>(command(), std::env::args_os())?.into_iter();
+    let mut directions = parse::parse(command(), std::env::args_os())?.into_iter();
     let Some(mut given) = directions.next() else {
         return Ok(Exit::Ok);
     };
     let mut reverse = directions.next();
-    let command = &given.options.command;
+    let command = &given.command;
     let wanted = if given.sources.file.writes_to_primary() {
         command.direction_into_primary()?
     } else {
@@ -164,11 +164,7 @@ fn parse_and_execute() -> Result<Exit, Fatal> {
     let primary = direction::choose(&wanted, &given.sources)
         .map_err(|error| given.sources.locate(error))
         .map_err(|error| {
-            if let Command::Check(_) = given.options.command {
-                check::cannot_tell(error)
-            } else {
-                error
-            }
+            if let Command::Check(_) = given.command { check::cannot_tell(error) } else { error }
         })?;
     if primary == End::Target
         && let Some(reverse) = &mut reverse
@@ -179,7 +175,7 @@ fn parse_and_execute() -> Result<Exit, Fatal> {
     if let Some(data_dir) = &given.sources.data_dir {
         use_for_temporary_files(data_dir);
     }
-    execute(given.options.command, &given.sources, reverse.as_ref())
+    execute(given.command, &given.sources, reverse.as_ref())
 }
 
 impl Command {
@@ -242,11 +238,7 @@ fn use_for_temporary_files(data_dir: &Path) {
 ///
 /// A subcommand sets `connections` once it has validated the options of its clusters. They complete
 /// the commands that its error suggests.
-fn execute(
-    command: Command,
-    sources: &Sources,
-    reverse: Option<&Parsed<Cli>>,
-) -> Result<Exit, Fatal> {
+fn execute(command: Command, sources: &Sources, reverse: Option<&Parsed>) -> Result<Exit, Fatal> {
     let reverse_sources = reverse.map(|reverse| &reverse.sources);
     let file = sources.config_file.clone();
     let connections = &mut Connections::default();
@@ -254,7 +246,7 @@ fn execute(
         Command::Config(_) => return config::main(sources, reverse_sources),
         Command::Attach(args) => attach::attach(*args, connections),
         Command::Detach(args) => {
-            let other_site = match reverse.map(|reverse| &reverse.options.command) {
+            let other_site = match reverse.map(|reverse| &reverse.command) {
                 Some(Command::Detach(other_site)) => Some(other_site),
                 Some(_) | None => None,
             };

@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use clap::parser::ValueSource;
-use clap::{Arg, ArgMatches, Command, Parser};
+use clap::{Arg, ArgMatches, Command, FromArgMatches as _};
 use etcd_syncer_base::command_hints::ConfigFile;
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::message;
@@ -15,21 +15,21 @@ use etcd_syncer_config::{ENDPOINTS_VARIABLE, File, OnlyCluster, Retired, is_unse
 
 use super::etcdctl_names::{self, Invocation, is_described};
 use super::etcdctl_variables::{self, notify};
-use super::{default_file, help};
+use super::{Cli, default_file, help};
 
 /// The options from the command line, the environment and the file.
-pub(super) struct Parsed<P> {
-    pub(super) options: P,
+pub(super) struct Parsed {
+    pub(super) command: super::Command,
     pub(super) retired: Vec<&'static Retired>,
     pub(super) sources: Sources,
 }
 
 /// Returns the options for each direction: two for named sites, and otherwise one. Returns none if
 /// only the help or the version was requested.
-pub(super) fn parse<P: Parser>(
+pub(super) fn parse(
     command: Command,
     arguments: impl Iterator<Item = OsString>,
-) -> Result<Vec<Parsed<P>>, Fatal> {
+) -> Result<Vec<Parsed>, Fatal> {
     let typed: Vec<OsString> = arguments.collect();
     let arguments = without_empty_options(&command, typed.iter().cloned());
     let command = help::as_requested(command, &arguments);
@@ -80,8 +80,8 @@ pub(super) fn parse<P: Parser>(
 
 /// Fails if a file that the command line does not name has selected the command's cluster, and
 /// etcdctl's variable names another. `config` only reports that.
-fn require_one_cluster<P>(
-    parsed: &[Parsed<P>],
+fn require_one_cluster(
+    parsed: &[Parsed],
     path: &Path,
     matches: &ArgMatches,
     invocation: &Invocation<'_>,
@@ -129,12 +129,12 @@ pub(super) fn file_options(program: &Command) -> Command {
 }
 
 /// Parses the arguments again, with the file's values as defaults.
-fn with_options_of<P: Parser>(
+fn with_options_of(
     path: &Path,
     command: &Command,
     matches: &ArgMatches,
     invocation: &Invocation<'_>,
-) -> Result<Vec<Parsed<P>>, Fatal> {
+) -> Result<Vec<Parsed>, Fatal> {
     let Some((verb, given)) = matches.subcommand() else {
         return Err(fatal![Cause::Usage, "a command is missing"]);
     };
@@ -167,7 +167,7 @@ fn with_options_of<P: Parser>(
     directions.collect()
 }
 
-impl<P: Parser> Parsed<P> {
+impl Parsed {
     /// `matches` is the result of `program`, and still lacks etcdctl's variables.
     fn new(
         program: &Command,
@@ -181,10 +181,10 @@ impl<P: Parser> Parsed<P> {
             sources.named_as_for_etcdctl = OnlyCluster::of(verb);
             matches = extended;
         }
-        let options = P::from_arg_matches(&matches).map_err(|error| usage_error(&error))?;
+        let command = Cli::from_arg_matches(&matches).map_err(|error| usage_error(&error))?.command;
         let retired = Retired::given(&matches).collect();
         let (_, matches) = matches.remove_subcommand().unwrap_or_default();
-        Ok(Self { options, retired, sources: Sources { matches, ..sources } })
+        Ok(Self { command, retired, sources: Sources { matches, ..sources } })
     }
 }
 
@@ -256,7 +256,7 @@ mod tests {
 
     use super::*;
 
-    fn parsed(line: &str) -> Result<Vec<Parsed<crate::cli::Cli>>, Fatal> {
+    fn parsed(line: &str) -> Result<Vec<Parsed>, Fatal> {
         parse(crate::cli::command(), line.split(' ').map(OsString::from))
     }
 
