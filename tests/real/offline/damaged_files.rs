@@ -1,12 +1,13 @@
 //! Fuzzes the readers of WAL and snap files with damaged copies of real files. Each read must
 //! either fail or return correct data.
 
+use std::io::{self, Cursor};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 use etcd_syncer_base::etcd::pb::raftpb;
-use etcd_syncer_base::etcd::wal::{MemorySegments, SegmentName, Wal, WalEnd};
+use etcd_syncer_base::etcd::wal::{Segment, SegmentName, Segments, Wal, WalEnd, WalError};
 use etcd_syncer_harness::{Cluster, Version, Workload, bound, on};
 use etcd_syncer_source::files::offline::{SnapFile, SnapName};
 use fastrand::Rng;
@@ -129,8 +130,30 @@ async fn files(version: Version) -> Result<(SegmentName, Vec<u8>, SnapName, Vec<
     Ok((name, log, snap_name, snap))
 }
 
+/// A log of one file.
+struct FileInMemory {
+    name: SegmentName,
+    bytes: Bytes,
+}
+
+impl Segments for FileInMemory {
+    type Reader = Cursor<Bytes>;
+
+    fn names(&self) -> Result<Vec<SegmentName>, WalError> {
+        Ok(vec![self.name])
+    }
+
+    fn open(&self, _: SegmentName) -> io::Result<Segment<Self::Reader>> {
+        Ok(Segment { length: self.bytes.len() as u64, reader: Cursor::new(self.bytes.clone()) })
+    }
+
+    fn location(&self) -> String {
+        "memory".to_owned()
+    }
+}
+
 fn entries(name: SegmentName, bytes: Vec<u8>) -> Result<(Vec<raftpb::Entry>, WalEnd)> {
-    let wal = Wal::open(MemorySegments(vec![(name, Bytes::from(bytes))]))?;
+    let wal = Wal::open(FileInMemory { name, bytes: Bytes::from(bytes) })?;
     let entries = wal.all_entries().collect::<Result<Vec<_>, _>>()?;
     Ok((entries, wal.end().clone()))
 }

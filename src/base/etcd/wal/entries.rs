@@ -55,7 +55,7 @@ impl<S: Segments> Wal<S> {
 
 impl<'a, S: Segments> WalEntries<'a, S> {
     fn new(wal: &'a Wal<S>, first: RaftIndex, last: RaftIndex) -> Self {
-        let runs = wal.log.runs().iter();
+        let runs = wal.found.log.runs().iter();
         let runs: VecDeque<Run> = runs.filter_map(|run| run.within(first.0, last.0)).collect();
         let wanted = runs.front().map_or(0, |run| run.ordinal);
         let begins_before = |start: &&FileStart| start.ordinal <= wanted;

@@ -43,7 +43,7 @@ const RUNS_MAX: usize = 1 << 16;
 const TERMS_MAX: usize = 1 << 20;
 
 /// The log's indexes and terms, without the entries' data. Built record by record.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct LogShape {
     /// The index before the first entry that the files may contain.
     base: u64,
@@ -60,14 +60,7 @@ pub(super) struct LogShape {
 impl LogShape {
     /// `next` is the index in the name of the first file.
     pub(super) fn new(next: u64) -> Self {
-        Self {
-            base: next.saturating_sub(1),
-            runs: Vec::new(),
-            terms: Vec::new(),
-            entries: 0,
-            last: None,
-            ahead: None,
-        }
+        Self { base: next.saturating_sub(1), ..Self::default() }
     }
 
     /// Appends an entry. As in raft, it replaces any entry at its index and all later entries.

@@ -46,5 +46,5 @@ pub use record::{HardState, Metadata, Snapshot};
 pub use scan::{Wal, WalEnd};
 pub use segment_name::SegmentName;
 pub use segment_name::number_pair;
-pub use segments::{MemorySegments, Segment, Segments};
+pub use segments::{Segment, Segments};
 pub use writer::WalWriter;

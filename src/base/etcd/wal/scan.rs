@@ -50,12 +50,7 @@ pub struct Wal<S> {
     pub(super) segments: S,
     pub(super) starts: Vec<FileStart>,
     metadata: Metadata,
-    state: HardState,
-    snapshots: VecDeque<Snapshot>,
-    /// Each etcd version of the primary, with the index after which it ran. Only captured logs have
-    /// these.
-    etcd_versions: Vec<(RaftIndex, Version)>,
-    pub(super) log: LogShape,
+    pub(super) found: FirstPass,
     end: WalEnd,
     chain: u32,
 }
@@ -72,18 +67,10 @@ impl<S: Segments> Wal<S> {
                 hint = "keep only the file that etcd wrote"
             ]
         })?;
-        let (Some(first), Some(last)) = (names.first(), names.last()) else {
+        let (Some(&first), Some(&last)) = (names.first(), names.last()) else {
             return Err(WalError::NoFiles { path: segments.location() });
         };
-        let first = *first;
-        let last = *last;
-        let mut pass = FirstPass {
-            log: LogShape::new(first.index),
-            metadata: None,
-            state: HardState::default(),
-            snapshots: VecDeque::new(),
-            etcd_versions: Vec::new(),
-        };
+        let mut pass = FirstPass { log: LogShape::new(first.index), ..FirstPass::default() };
         let mut starts = Vec::new();
         let mut chain = 0;
         let mut end = WalEnd::Clean;
@@ -102,17 +89,7 @@ impl<S: Segments> Wal<S> {
             pass.state.commit = pass.state.commit.max(last);
         }
         pass.log.finish(pass.state.commit);
-        Ok(Self {
-            segments,
-            starts,
-            metadata,
-            state: pass.state,
-            snapshots: pass.snapshots,
-            etcd_versions: pass.etcd_versions,
-            log: pass.log,
-            end,
-            chain,
-        })
+        Ok(Self { segments, starts, metadata, found: pass, end, chain })
     }
 
     pub fn metadata(&self) -> Metadata {
@@ -120,65 +97,65 @@ impl<S: Segments> Wal<S> {
     }
 
     pub fn hard_state(&self) -> HardState {
-        self.state
+        self.found.state
     }
 
     /// The commit index according to these files alone. The member's database may be further ahead.
     /// The fate of later entries is unknown: another member may know that they were committed, and
     /// a cluster's only voter commits them when it starts.
     pub fn commit(&self) -> RaftIndex {
-        self.state.commit
+        self.found.state.commit
     }
 
     /// The last snapshot that the member applied, from which it replays its log on restart. None if
     /// that record was in a purged file.
     pub fn start(&self) -> Option<&Snapshot> {
-        let valid = |snapshot: &&Snapshot| snapshot.index <= self.state.commit;
-        self.snapshots.iter().rev().find(valid)
+        let valid = |snapshot: &&Snapshot| snapshot.index <= self.found.state.commit;
+        self.found.snapshots.iter().rev().find(valid)
     }
 
     /// The latest snapshot records, in the order in which they were written.
     pub fn snapshots(&self) -> impl DoubleEndedIterator<Item = &Snapshot> {
-        self.snapshots.iter()
+        self.found.snapshots.iter()
     }
 
     /// The first index of the log's gapless tail.
     pub fn first(&self) -> RaftIndex {
-        self.log.first()
+        self.found.log.first()
     }
 
     /// Index and term of the last entry, which may be in a snapshot; None if the log never had an
     /// entry.
     pub fn last(&self) -> Option<(RaftIndex, Term)> {
-        self.log.last()
+        self.found.log.last()
     }
 
     /// The term of an entry that is in the log or is the last one of a snapshot; None otherwise.
     pub fn term_of(&self, index: RaftIndex) -> Option<Term> {
-        self.log.term_of(index).or_else(|| {
+        self.found.log.term_of(index).or_else(|| {
             let at = |snapshot: &&Snapshot| snapshot.index == index;
-            self.snapshots.iter().rev().find(at).map(|found| found.term)
+            self.found.snapshots.iter().rev().find(at).map(|found| found.term)
         })
     }
 
     pub fn gaps(&self) -> Vec<Gap> {
-        self.log.gaps()
+        self.found.log.gaps()
     }
 
     /// How many entries were written and later replaced by those of another leader.
     pub fn overwritten(&self) -> u64 {
-        self.log.overwritten()
+        self.found.log.overwritten()
     }
 
     /// The etcd version that applied an entry, if the log is a capture that recorded it.
     pub fn etcd_version_at(&self, index: RaftIndex) -> Option<Version> {
-        let after = self.etcd_versions.iter().rfind(|(start, _)| *start < index);
+        let after = self.found.etcd_versions.iter().rfind(|(start, _)| *start < index);
         after.map(|(_, release)| *release)
     }
 
     /// True for a log written by `run --capture`, which contains only committed entries.
     pub fn is_captured(&self) -> bool {
-        !self.etcd_versions.is_empty()
+        !self.found.etcd_versions.is_empty()
     }
 
     pub fn end(&self) -> &WalEnd {
@@ -214,11 +191,15 @@ fn damaged(name: SegmentName, offset: u64, problem: RecordProblem) -> WalError {
     WalError::Damaged { file: name.to_string(), offset, problem }
 }
 
-struct FirstPass {
-    log: LogShape,
+/// What the records say about the log.
+#[derive(Debug, Default)]
+pub(super) struct FirstPass {
+    pub(super) log: LogShape,
     metadata: Option<Metadata>,
     state: HardState,
     snapshots: VecDeque<Snapshot>,
+    /// Each etcd version of the primary, with the index after which it ran. Only captured logs have
+    /// these.
     etcd_versions: Vec<(RaftIndex, Version)>,
 }
 

@@ -1,4 +1,4 @@
-//! The trait through which the WAL reader gets its files, and an in-memory implementation. Pure.
+//! The trait through which the WAL reader gets its files. Pure.
 
 use std::io::{self, Read};
 
@@ -23,30 +23,6 @@ pub trait Segments {
 
     /// The location of the files, for error messages.
     fn location(&self) -> String;
-}
-
-#[derive(Clone, Debug, Default)]
-pub struct MemorySegments(pub Vec<(SegmentName, bytes::Bytes)>);
-
-impl Segments for MemorySegments {
-    type Reader = io::Cursor<bytes::Bytes>;
-
-    fn names(&self) -> Result<Vec<SegmentName>, WalError> {
-        Ok(self.0.iter().map(|(name, _)| *name).collect())
-    }
-
-    fn open(&self, name: SegmentName) -> io::Result<Segment<Self::Reader>> {
-        let found = self.0.iter().find(|(other, _)| *other == name);
-        let (_, bytes) = found.ok_or(io::ErrorKind::NotFound)?;
-        Ok(Segment {
-            length: u64::try_from(bytes.len()).map_err(io::Error::other)?,
-            reader: io::Cursor::new(bytes.clone()),
-        })
-    }
-
-    fn location(&self) -> String {
-        "memory".to_owned()
-    }
 }
 
 /// Initial capacity of a read buffer.

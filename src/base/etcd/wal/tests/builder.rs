@@ -1,11 +1,37 @@
 //! Builds WAL files in memory, record by record, as etcd writes them.
 
+use std::io;
+
 use bytes::Bytes;
 use prost::Message as _;
 
 use crate::etcd::ids::{ClusterId, MemberId};
 use crate::etcd::pb::{raftpb, storagepb};
-use crate::etcd::wal::{MemorySegments, Metadata, SegmentName, Wal, WalError, WalWriter};
+use crate::etcd::wal::{Metadata, Segment, SegmentName, Segments, Wal, WalError, WalWriter};
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct MemorySegments(pub(super) Vec<(SegmentName, Bytes)>);
+
+impl Segments for MemorySegments {
+    type Reader = io::Cursor<Bytes>;
+
+    fn names(&self) -> Result<Vec<SegmentName>, WalError> {
+        Ok(self.0.iter().map(|(name, _)| *name).collect())
+    }
+
+    fn open(&self, name: SegmentName) -> io::Result<Segment<Self::Reader>> {
+        let found = self.0.iter().find(|(other, _)| *other == name);
+        let (_, bytes) = found.ok_or(io::ErrorKind::NotFound)?;
+        Ok(Segment {
+            length: u64::try_from(bytes.len()).map_err(io::Error::other)?,
+            reader: io::Cursor::new(bytes.clone()),
+        })
+    }
+
+    fn location(&self) -> String {
+        "memory".to_owned()
+    }
+}
 
 /// A log under construction.
 #[derive(Clone, Debug)]

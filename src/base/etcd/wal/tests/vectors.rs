@@ -3,9 +3,10 @@
 use bytes::Bytes;
 use prost::Message as _;
 
+use super::builder::MemorySegments;
 use crate::etcd::ids::{ClusterId, MemberId, RaftIndex, Term};
 use crate::etcd::pb::{raftpb, storagepb};
-use crate::etcd::wal::{HardState, MemorySegments, Metadata, SegmentName, Wal, WalEnd};
+use crate::etcd::wal::{HardState, Metadata, SegmentName, Wal, WalEnd};
 
 fn hex(text: &str) -> Vec<u8> {
     let digits: Vec<char> = text.chars().filter(|c| c.is_ascii_hexdigit()).collect();
