@@ -1,5 +1,6 @@
 //! A position in a cluster's raft log, with everything that is needed to continue from it. Pure.
 
+use itertools::{Either, Itertools as _};
 use raft::eraftpb::ConfState;
 use serde::{Deserialize, Serialize};
 
@@ -30,15 +31,11 @@ pub struct MemberIds {
 }
 
 impl MemberIds {
-    pub fn of(members: &[Member]) -> Self {
-        let ids = |is_learner| {
-            members
-                .iter()
-                .filter(|member| member.is_learner == is_learner)
-                .map(|member| member.id)
-                .collect()
-        };
-        Self { voters: ids(false), learners: ids(true) }
+    pub fn of<'a>(members: impl IntoIterator<Item = &'a Member>) -> Self {
+        let (voters, learners) = members.into_iter().partition_map(|member| {
+            if member.is_learner { Either::Right(member.id) } else { Either::Left(member.id) }
+        });
+        Self { voters, learners }
     }
 
     pub fn contains(&self, member: MemberId) -> bool {

@@ -17,6 +17,7 @@ use raft::eraftpb;
 use serde::Deserialize;
 
 use crate::etcd::ids::{MemberId, RaftIndex};
+use crate::etcd::log_position::MemberIds;
 use crate::etcd::member::Member;
 use crate::etcd::pb::raftpb;
 use crate::text::{Message, message};
@@ -100,11 +101,7 @@ impl Membership {
     }
 
     pub fn conf_state(&self) -> eraftpb::ConfState {
-        let ids = |is_learner| {
-            let of_kind = self.members().filter(|m| m.is_learner == is_learner);
-            of_kind.map(|member| member.id.0).collect::<Vec<_>>()
-        };
-        eraftpb::ConfState::from((ids(false), ids(true)))
+        MemberIds::of(self.members()).conf_state()
     }
 
     /// Applies one conf change as etcd does. The types are etcd's, not raft-rs's (rule H17): 0 adds

@@ -107,12 +107,7 @@ impl Contents {
         if let Some(state) = &self.raft.conf_state {
             return MemberIds { voters: state.voters.clone(), learners: state.learners.clone() };
         }
-        let of_kind = |is_learner| {
-            let members = self.cluster.members.iter();
-            let members = members.filter(|member| member.is_learner == is_learner);
-            members.map(|member| member.id).collect()
-        };
-        MemberIds { voters: of_kind(false), learners: of_kind(true) }
+        MemberIds::of(&self.cluster.members)
     }
 
     /// The etcd version of the storage format. Before 3.6 it is inferred from the records that

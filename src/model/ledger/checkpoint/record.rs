@@ -264,9 +264,7 @@ impl Checkpoint {
     }
 
     pub fn set_members(&mut self, members: &ConfState) {
-        let ids = |ids: &[u64]| ids.iter().copied().map(MemberId).collect();
-        self.voters = ids(&members.voters);
-        self.learners = ids(&members.learners);
+        MemberIds { voters: self.voters, learners: self.learners } = members.into();
     }
 
     /// Records that the primary's history has diverged from the standby's, so that no later
@@ -320,8 +318,7 @@ impl Checkpoint {
 
     /// The primary's voters and learners at the checkpoint's index.
     pub fn conf_state(&self) -> ConfState {
-        let ids = |members: &[MemberId]| members.iter().map(|id| id.0).collect::<Vec<_>>();
-        ConfState::from((ids(&self.voters), ids(&self.learners)))
+        self.log_position().members.conf_state()
     }
 
     /// True if the standby is a former primary that has not yet received the data of the new one.
