@@ -8,8 +8,8 @@ use etcd_syncer_base::etcd::ids::{LeaseId, RaftIndex, Revision};
 use etcd_syncer_base::etcd::pb::storagepb;
 use prost::Message as _;
 
-use super::Contents;
 use super::bbolt::BboltWriter;
+use super::contents::{Compaction, Contents};
 use super::store::{RecordKey, stored_role, stored_user};
 use crate::pipeline::resolve::AuthState;
 
@@ -41,19 +41,36 @@ pub fn write_compacted<W: Write + Seek>(
         bucket.put(&lease.id.to_be_bytes(), &lease.encode_to_vec())?;
     }
     bucket.finish()?;
-    let mut bucket = writer.bucket("meta");
-    for name in ["finishedCompactRev", "scheduledCompactRev"] {
-        bucket.put(name.as_bytes(), &RecordKey::encode(revision, 0))?;
+    let at = Some(revision);
+    write_meta(&mut writer, Compaction { scheduled: at, finished: at })?;
+    write_auth_setting(&mut writer, auth)?;
+    let mut bucket = writer.bucket("authRoles");
+    for (name, role) in auth.into_iter().flat_map(AuthState::roles) {
+        bucket.put(name.as_bytes(), &stored_role(name, role).encode_to_vec())?;
     }
     bucket.finish()?;
-    write_auth(&mut writer, auth)?;
+    write_users(&mut writer, auth)?;
     for name in EMPTY {
         writer.bucket(name).finish()?;
     }
     writer.finish()
 }
 
-fn write_auth<W: Write + Seek>(
+pub(super) fn write_meta<W: Write + Seek>(
+    writer: &mut BboltWriter<W>,
+    compaction: Compaction,
+) -> io::Result<()> {
+    let mut bucket = writer.bucket("meta");
+    if let Some(finished) = compaction.finished {
+        bucket.put(b"finishedCompactRev", &RecordKey::encode(finished, 0))?;
+    }
+    if let Some(scheduled) = compaction.scheduled {
+        bucket.put(b"scheduledCompactRev", &RecordKey::encode(scheduled, 0))?;
+    }
+    bucket.finish()
+}
+
+pub(super) fn write_auth_setting<W: Write + Seek>(
     writer: &mut BboltWriter<W>,
     auth: Option<&AuthState>,
 ) -> io::Result<()> {
@@ -62,12 +79,13 @@ fn write_auth<W: Write + Seek>(
         bucket.put(b"authEnabled", &[u8::from(auth.is_enabled())])?;
         bucket.put(b"authRevision", &auth.revision().to_be_bytes())?;
     }
-    bucket.finish()?;
-    let mut bucket = writer.bucket("authRoles");
-    for (name, role) in auth.into_iter().flat_map(AuthState::roles) {
-        bucket.put(name.as_bytes(), &stored_role(name, role).encode_to_vec())?;
-    }
-    bucket.finish()?;
+    bucket.finish()
+}
+
+pub(super) fn write_users<W: Write + Seek>(
+    writer: &mut BboltWriter<W>,
+    auth: Option<&AuthState>,
+) -> io::Result<()> {
     let mut bucket = writer.bucket("authUsers");
     for (name, user) in auth.into_iter().flat_map(AuthState::users) {
         let stored =

@@ -4,9 +4,9 @@
 
 use std::io::{self, Seek, Write};
 
-use super::bbolt::{BboltWriter, Database, Order, PageSource};
+use super::bbolt::{BboltWriter, Database, PageSource};
 use super::error::DatabaseError;
-use super::seed::SeedError;
+use super::seed::{SeedError, copy_bucket};
 
 /// Writes every record of every bucket to `out`. The result has no hash.
 pub fn write_defragmented<S: PageSource, W: Write + Seek>(source: S, out: W) -> io::Result<W> {
@@ -21,11 +21,7 @@ fn copy<S: PageSource, W: Write + Seek>(source: S, out: W) -> Result<W, SeedErro
     let (mut walker, buckets) = database.buckets()?;
     let mut writer = BboltWriter::new(out)?;
     for named in buckets {
-        let mut bucket = writer.bucket(&named.name);
-        walker.walk(named.bucket, Order::Key, |element| {
-            Ok::<_, SeedError>(bucket.put(element.key, element.value)?)
-        })?;
-        bucket.finish()?;
+        copy_bucket(&mut walker, named, &mut writer)?;
     }
     Ok(writer.finish()?)
 }

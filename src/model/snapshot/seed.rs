@@ -21,9 +21,9 @@ use std::io::{self, Seek, Write};
 use bytes::Bytes;
 use etcd_syncer_base::etcd::ids::Revision;
 use etcd_syncer_base::text::{Message, ToMessage};
-use prost::Message as _;
 
-use super::bbolt::{self, BboltWriter, Database, Order, PageSource, Walker};
+use super::bbolt::{self, BboltWriter, Database, NamedBucket, Order, PageSource, Walker};
+use super::compacted::{write_auth_setting, write_meta, write_users};
 use super::contents::Contents;
 use super::error::DatabaseError;
 use super::store::{self, KeyRecord, RecordKey};
@@ -70,97 +70,67 @@ pub fn write_seed<S: PageSource, W: Write + Seek>(
     out: W,
 ) -> Result<W, SeedError> {
     let database = Database::open(source)?;
-    let (walker, buckets) = database.buckets()?;
-    let mut seed = Seed { walker, writer: BboltWriter::new(out)? };
+    let (mut walker, buckets) = database.buckets()?;
+    let mut writer = BboltWriter::new(out)?;
     for named in buckets {
         match &*named.name {
-            b"key" => seed.keyspace(named.bucket, contents.revision, scope, own)?,
-            b"authRoles" => seed.copy("authRoles", named.bucket)?,
+            b"key" => {
+                write_keys(&mut walker, named.bucket, contents.revision, scope, own, &mut writer)?
+            }
+            b"authRoles" => copy_bucket(&mut walker, named, &mut writer)?,
             _ => {}
         }
     }
-    seed.users(auth)?;
-    let auth_revision = auth.revision().to_be_bytes();
-    let is_enabled = [u8::from(auth.is_enabled())];
-    seed.small("auth", &[("authEnabled", &is_enabled), ("authRevision", &auth_revision)])?;
-    let compaction = contents.compaction;
-    let at = |revision: Option<Revision>| revision.map(|at| RecordKey::encode(at, 0));
-    let finished = at(compaction.finished);
-    let scheduled = at(compaction.scheduled);
-    let compacted = [
-        ("finishedCompactRev", finished.as_deref()),
-        ("scheduledCompactRev", scheduled.as_deref()),
-    ];
-    let compacted = compacted.into_iter().filter_map(|(name, at)| Some((name, at?)));
-    seed.small("meta", &compacted.collect::<Vec<_>>())?;
+    write_users(&mut writer, Some(auth))?;
+    write_auth_setting(&mut writer, Some(auth))?;
+    write_meta(&mut writer, contents.compaction)?;
     for name in EMPTY {
-        seed.small(name, &[])?;
+        writer.bucket(name).finish()?;
     }
-    Ok(seed.writer.finish()?)
+    Ok(writer.finish()?)
 }
 
-struct Seed<'a, S, W> {
-    walker: Walker<'a, S>,
-    writer: BboltWriter<W>,
+/// Copies a bucket unchanged.
+pub(super) fn copy_bucket<S: PageSource, W: Write + Seek>(
+    walker: &mut Walker<'_, S>,
+    from: NamedBucket,
+    writer: &mut BboltWriter<W>,
+) -> Result<(), SeedError> {
+    let mut bucket = writer.bucket(&from.name);
+    walker.walk(from.bucket, Order::Key, |element| {
+        Ok::<_, SeedError>(bucket.put(element.key, element.value)?)
+    })?;
+    Ok(bucket.finish()?)
 }
 
-impl<S: PageSource, W: Write + Seek> Seed<'_, S, W> {
-    /// Writes a bucket of a few keys, which must be in ascending order.
-    fn small(&mut self, name: &str, pairs: &[(&str, &[u8])]) -> io::Result<()> {
-        let mut bucket = self.writer.bucket(name);
-        for (key, value) in pairs {
-            bucket.put(key.as_bytes(), value)?;
+fn write_keys<S: PageSource, W: Write + Seek>(
+    walker: &mut Walker<'_, S>,
+    from: bbolt::Bucket,
+    revision: Revision,
+    scope: &Scope,
+    own: &[(Bytes, Bytes)],
+    writer: &mut BboltWriter<W>,
+) -> Result<(), SeedError> {
+    let mut bucket = writer.bucket("key");
+    let mut next_sub = 0_i64;
+    walker.walk(from, Order::Key, |element| {
+        let flawed = |flaw| DatabaseError::record("key", element, &flaw);
+        let at = RecordKey::parse(element.key).map_err(flawed)?;
+        if at.main == revision {
+            next_sub = i64::from(at.sub) + 1;
         }
-        bucket.finish()
-    }
-
-    fn users(&mut self, auth: &AuthState) -> io::Result<()> {
-        let mut bucket = self.writer.bucket("authUsers");
-        for (name, user) in auth.users() {
-            let stored = store::stored_user(name, user)
-                .ok_or_else(|| io::Error::other("a user has no password hash"))?;
-            bucket.put(name.as_bytes(), &stored.encode_to_vec())?;
+        let record = KeyRecord::decode(element.value).map_err(flawed)?;
+        if !scope.contains(record.key) {
+            return Ok(());
         }
-        bucket.finish()
+        let record = store::without_lease(element.value).map_err(flawed)?;
+        Ok::<_, SeedError>(bucket.put(element.key, &record)?)
+    })?;
+    for (sub, (key, value)) in (next_sub..).zip(own) {
+        let record = store::put(key.clone(), value.clone(), revision);
+        bucket.put(&RecordKey::encode(revision, sub), &record)?;
     }
-
-    /// Copies a bucket unchanged.
-    fn copy(&mut self, name: &str, from: bbolt::Bucket) -> Result<(), SeedError> {
-        let mut bucket = self.writer.bucket(name);
-        self.walker.walk(from, Order::Key, |element| {
-            Ok::<_, SeedError>(bucket.put(element.key, element.value)?)
-        })?;
-        Ok(bucket.finish()?)
-    }
-
-    fn keyspace(
-        &mut self,
-        from: bbolt::Bucket,
-        revision: Revision,
-        scope: &Scope,
-        own: &[(Bytes, Bytes)],
-    ) -> Result<(), SeedError> {
-        let mut bucket = self.writer.bucket("key");
-        let mut next_sub = 0_i64;
-        self.walker.walk(from, Order::Key, |element| {
-            let flawed = |flaw| DatabaseError::record("key", element, &flaw);
-            let at = RecordKey::parse(element.key).map_err(flawed)?;
-            if at.main == revision {
-                next_sub = i64::from(at.sub) + 1;
-            }
-            let record = KeyRecord::decode(element.value).map_err(flawed)?;
-            if !scope.contains(record.key) {
-                return Ok(());
-            }
-            let record = store::without_lease(element.value).map_err(flawed)?;
-            Ok::<_, SeedError>(bucket.put(element.key, &record)?)
-        })?;
-        for (sub, (key, value)) in (next_sub..).zip(own) {
-            let record = store::put(key.clone(), value.clone(), revision);
-            bucket.put(&RecordKey::encode(revision, sub), &record)?;
-        }
-        Ok(bucket.finish()?)
-    }
+    Ok(bucket.finish()?)
 }
 
 /// Written as empty buckets: etcd creates them if they are missing, but its tools do not.
