@@ -4,7 +4,6 @@ use etcd_syncer_base::etcd::ids::{RaftIndex, Revision};
 use etcd_syncer_base::text::{Message, ToMessage, message};
 
 use super::entry;
-use super::plan::TooLarge;
 use super::resolve::{self, DisplayKey, UnknownVersion};
 
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
@@ -12,7 +11,7 @@ use super::resolve::{self, DisplayKey, UnknownVersion};
 pub enum PipelineError {
     Decode(#[from] entry::EntryError),
     Resolve(#[from] resolve::ResolveError),
-    Plan(#[from] TooLarge),
+    Plan(Message),
     Version(#[from] UnknownVersion),
     /// The entry's effect depends on something that the primary did not provide.
     Undetermined(Message),
@@ -32,11 +31,8 @@ impl ToMessage for PipelineError {
         match self {
             Self::Decode(error) => error.to_message(),
             Self::Resolve(error) => error.to_message(),
-            Self::Plan(error) => {
-                message!["cannot build a batch: ", error].with_id("revision-too-large")
-            }
             Self::Version(error) => error.to_message(),
-            Self::Undetermined(why) => why.clone(),
+            Self::Plan(why) | Self::Undetermined(why) => why.clone(),
             Self::BeyondLastRevision { index, revision } => message![
                 "entry {index} creates revision {revision}, which is past the last requested \
                  revision"

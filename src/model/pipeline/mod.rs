@@ -216,12 +216,17 @@ impl Pipeline {
     /// Provides the values for [`Polled::Read`]; `None` for a key that does not exist in the
     /// standby.
     pub fn provide_values(&mut self, values: impl IntoIterator<Item = (Bytes, Option<Bytes>)>) {
-        self.resolver.provide_values(values);
+        self.resolver.needed_keys.clear();
+        for (name, value) in values {
+            if let Some(key) = self.scope.to_primary(&name) {
+                self.resolver.values.insert(key, value);
+            }
+        }
     }
 
     /// Provides the result of [`Polled::LookUp`]. After an error, the entry halts the stream.
     pub fn provide_response(&mut self, response: Result<Response, Message>) {
-        self.resolver.provide_response(response);
+        self.resolver.lookup.provide(response, &mut self.resolver.values);
     }
 
     /// The versions that may have applied the next entry; `None` if the rules are fixed.
@@ -344,7 +349,7 @@ impl Pipeline {
         if may_look_ahead && self.planner.open().reorders_a_lock(&update.change, None) {
             self.look_ahead();
         }
-        Ok(self.planner.push(update, history, Some(&self.state))?)
+        self.planner.push(update, history, Some(&self.state)).map_err(PipelineError::Plan)
     }
 
     /// Applies the backlog to the state, up to an entry that must wait, fails or changes users.

@@ -6,11 +6,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use etcd_syncer_base::etcd::ids::{MemberId, RaftIndex};
-use etcd_syncer_base::text::Message;
 
 use super::entry::{self, Entry, Op};
 use super::plan::{Update, UpdateOrigin};
-use super::primary_lookup::{PrimaryLookup, Response};
+use super::primary_lookup::PrimaryLookup;
 use super::resolve::{
     self, Disagreement, EntryOutcome, PrimaryState, Resolution, ResolveProblem, Resolved, Values,
 };
@@ -33,7 +32,7 @@ pub(super) struct Resolver {
     scope: Arc<Scope>,
     /// The standby names of the keys whose values the next entry needs.
     pub(super) needed_keys: Vec<Bytes>,
-    values: Values,
+    pub(super) values: Values,
     pub(super) lookup: PrimaryLookup,
     /// `None` if the apply rules are fixed instead of derived from the members' versions.
     pub(super) versions: Option<VersionTracker>,
@@ -56,22 +55,6 @@ impl Resolver {
     /// The versions that may have applied the next entry; `None` if the rules are fixed.
     pub(super) fn version_range(&self) -> Option<VersionRange> {
         self.versions.as_ref().map(VersionTracker::span)
-    }
-
-    pub(super) fn provide_values(
-        &mut self,
-        values: impl IntoIterator<Item = (Bytes, Option<Bytes>)>,
-    ) {
-        self.needed_keys.clear();
-        for (name, value) in values {
-            if let Some(key) = self.scope.to_primary(&name) {
-                self.values.insert(key, value);
-            }
-        }
-    }
-
-    pub(super) fn provide_response(&mut self, response: Result<Response, Message>) {
-        self.lookup.provide(response, &mut self.values);
     }
 
     /// Applies the next entry to `state`. Returns `None` if the queue is empty or the entry must

@@ -32,32 +32,10 @@ pub use write::{Put, Size, Write};
 use std::sync::Arc;
 
 use etcd_syncer_base::etcd::ids::{RaftIndex, Revision};
-use etcd_syncer_base::text::{Message, ToMessage, message};
+use etcd_syncer_base::text::{Message, message};
 
 use crate::pipeline::resolve::PrimaryState;
 use crate::pipeline::scope::Scope;
-
-/// A revision that does not fit in any transaction on the standby.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{}", self.to_message())]
-pub struct TooLarge {
-    pub index: RaftIndex,
-    pub ops: usize,
-    pub capacity: usize,
-    pub txn_ops_max: usize,
-}
-
-impl ToMessage for TooLarge {
-    fn to_message(&self) -> Message {
-        let Self { index, ops, capacity, txn_ops_max } = self;
-        let enough = enough_txn_ops(*ops);
-        message![
-            "entry {index} changes {ops} keys or ranges in one revision, but one transaction on \
-             the standby can contain at most {capacity}",
-            hint = "raise `--max-txn-ops` on the standby to {enough} (currently {txn_ops_max})"
-        ]
-    }
-}
 
 #[derive(Debug)]
 pub struct Planner {
@@ -99,7 +77,7 @@ impl Planner {
         update: Update,
         history: HistoryMode,
         latest: Option<&PrimaryState>,
-    ) -> Result<Option<Update>, TooLarge> {
+    ) -> Result<Option<Update>, Message> {
         let ops = update.change.writes(&self.scope).count();
         // A revision with only deletes does not have to fit in one transaction.
         let fits = ops <= self.capacity || !update.change.has_puts(&self.scope);
@@ -109,15 +87,23 @@ impl Planner {
             return Ok(Some(update));
         }
         if !fits {
-            return Err(TooLarge {
-                index: update.position.index,
-                ops,
-                capacity: self.capacity,
-                txn_ops_max: self.limits.txn_ops_max,
-            });
+            return Err(self.too_large(update.position.index, ops));
         }
         self.open.add(update);
         Ok(None)
+    }
+
+    /// The error for a revision that does not fit in any transaction on the standby.
+    fn too_large(&self, index: RaftIndex, ops: usize) -> Message {
+        let capacity = self.capacity;
+        let txn_ops_max = self.limits.txn_ops_max;
+        let enough = enough_txn_ops(ops);
+        message![
+            "cannot build a batch: entry {index} changes {ops} keys or ranges in one revision, but \
+             one transaction on the standby can contain at most {capacity}",
+            hint = "raise `--max-txn-ops` on the standby to {enough} (currently {txn_ops_max})"
+        ]
+        .with_id("revision-too-large")
     }
 
     pub fn open(&self) -> &Batch {

@@ -241,7 +241,8 @@ fn oversized_revision_error_mentions_max_txn_ops() {
     let back = back.unwrap().expect("what waits goes first");
     assert_eq!(planner.take().unwrap().updates().len(), 1);
     let error = planner.push(back, HistoryMode::Last, None).unwrap_err();
-    assert_eq!((error.index, error.ops, error.capacity), (RaftIndex(7), 20, capacity(list_max(3))));
+    assert!(error.contains("entry 7 changes 20 keys"), "{error}");
+    assert!(error.cause().ends_with(&format!("at most {}", capacity(list_max(3)))), "{error}");
     assert!(error.to_string().contains("--max-txn-ops"));
 }
 

@@ -63,13 +63,8 @@ impl ToMessage for CannotEnable {
 /// `auth` with auth enabled, before the stream has the primary's current users. If user root is
 /// missing, it gets the option `root` and no usable password.
 pub fn with_auth_enabled(auth: &AuthState, root: Login) -> AuthState {
-    let mut enabled = AuthState::new(true, auth.revision());
-    for (name, role) in auth.roles() {
-        enabled.insert_role(name.clone(), role.clone());
-    }
-    for (name, user) in auth.users() {
-        enabled.insert_user(name.clone(), user.clone());
-    }
+    let mut enabled = auth.clone();
+    enabled.enabled = true;
     let has_password = |login| login != Login::NoPassword;
     let known = auth.users().get(ROOT);
     let known = known.filter(|user| has_password(user.login) == has_password(root));

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use etcd_syncer_base::text::{Message, ToMessage, message};
+use etcd_syncer_base::text::{Message, message};
 
 use super::known_passwords::{StandbyPassword, may_log_in};
 use super::{
@@ -229,14 +229,11 @@ impl Draft<'_> {
 
     fn permission(&mut self, role: &str, permission: Permission) {
         let stored = self.store.roles.get(role).map_or(&[][..], Vec::as_slice);
-        let is_same = |old: &Permission| {
-            (&old.key, &old.range_end) == (&permission.key, &permission.range_end)
-        };
-        let copies = stored.iter().filter(|old| is_same(old)).count();
+        let is_granted = stored.iter().any(|old| old.has_same_range(&permission));
         let of_key = stored.iter().filter(|old| old.key == permission.key);
         // A grant only replaces the first permission of its key, and the order of several depends
         // on the standby's build. Revoke first unless there is just one.
-        if copies > 0 && of_key.count() > 1 {
+        if is_granted && of_key.count() > 1 {
             let key = permission.key.clone();
             let range_end = permission.range_end.clone();
             self.revoke(role, key, range_end);
@@ -280,38 +277,17 @@ impl Draft<'_> {
 
     fn password(&mut self, name: &str, wanted: &User, is_new: bool) {
         let held = if is_new { &StandbyPassword::Unusable } else { self.given.password_of(name) };
-        let takes_hashes = self.store.accepts_hashes;
-        let is_current = held.is(&wanted.password, self.options.digest_key);
-        if is_current {
+        if held.is(&wanted.password, self.options.digest_key) {
             return;
         }
-        let goal = match &wanted.password {
-            Password::None => Goal::Unusable,
-            Password::Hash(hash) if hash.expose().is_empty() => Goal::Unusable,
-            Password::Hash(_) if !takes_hashes => Goal::NotReplicable(Obstacle::HashUnsupported),
-            Password::Digest(_) if !takes_hashes && !wanted.password.was_plaintext() => {
-                Goal::NotReplicable(Obstacle::HashUnsupportedAndUnknown)
-            }
-            Password::Hash(hash) => Goal::Set(NewPassword::Hash(hash.clone())),
-            Password::Clear(_) | Password::Digest(_) if wanted.password.is_empty_plaintext() => {
-                Goal::NotReplicable(Obstacle::EmptyPassword)
-            }
-            Password::Clear(clear) => Goal::Set(NewPassword::Clear(clear.clone())),
-            Password::Digest(_) => Goal::NotReplicable(Obstacle::HashUnknown),
-        };
+        let new = replicable(&wanted.password, self.store.accepts_hashes).unwrap_or_else(|why| {
+            self.plan.shortfall.passwords.push((name.to_owned(), why));
+            None
+        });
+        // Without a new password, the previous one must stop working. If an earlier instance could
+        // not replicate this password either, it has already replaced the previous one.
         let is_unusable = held.is_unusable(&wanted.password, self.options.digest_key);
-        let new = match goal {
-            Goal::Set(password) => Some(password),
-            Goal::Unusable => (!is_unusable).then_some(NewPassword::Random),
-            Goal::NotReplicable(why) => {
-                let shortfall = &mut self.plan.shortfall.passwords;
-                shortfall.push((name.to_owned(), why.to_message()));
-                // The previous password must stop working. If an earlier instance could not
-                // replicate this password either, it has already replaced the previous one.
-                (!is_unusable).then_some(NewPassword::Random)
-            }
-        };
-        if let Some(password) = new {
+        if let Some(password) = new.or((!is_unusable).then_some(NewPassword::Random)) {
             let name = name.to_owned();
             self.push(AuthCall::SetPassword { name, password });
         }
@@ -335,42 +311,31 @@ impl Draft<'_> {
     }
 }
 
-/// What to do with a user's password.
-enum Goal {
-    Set(NewPassword),
-    Unusable,
-    NotReplicable(Obstacle),
-}
-
-/// Why the standby cannot get a user's password.
-#[derive(Clone, Copy)]
-enum Obstacle {
-    HashUnsupported,
-    HashUnsupportedAndUnknown,
-    EmptyPassword,
-    HashUnknown,
-}
-
-impl ToMessage for Obstacle {
-    fn to_message(&self) -> Message {
-        match self {
-            Self::HashUnsupported => message![
-                "the primary's log contains only the password's hash, and etcd 3.4 does not accept \
-                 hashes",
-                hint = "upgrade the standby, or set the password there with `etcdctl user passwd` \
-                        after clients have moved"
-            ],
-            Self::HashUnsupportedAndUnknown => message![
-                "etcd 3.4 does not accept password hashes, and this instance no longer has the \
-                 hash",
-                hint = "upgrade the standby, then change the password on the primary or resync"
-            ],
-            Self::EmptyPassword => message!["the password is empty on the primary"],
-            Self::HashUnknown => message![
-                "the standby does not have the password, and this instance does not have its hash \
-                 because it started after the password was set",
-                hint = "change the password on the primary, or resync"
-            ],
+/// The password to set in the standby, or `None` if the user has none that works. The error says
+/// why the standby cannot get the password.
+fn replicable(password: &Password, takes_hashes: bool) -> Result<Option<NewPassword>, Message> {
+    match password {
+        Password::None => Ok(None),
+        Password::Hash(hash) if hash.expose().is_empty() => Ok(None),
+        Password::Hash(_) if !takes_hashes => Err(message![
+            "the primary's log contains only the password's hash, and etcd 3.4 does not accept \
+             hashes",
+            hint = "upgrade the standby, or set the password there with `etcdctl user passwd` \
+                    after clients have moved"
+        ]),
+        Password::Digest(_) if !takes_hashes && !password.was_plaintext() => Err(message![
+            "etcd 3.4 does not accept password hashes, and this instance no longer has the hash",
+            hint = "upgrade the standby, then change the password on the primary or resync"
+        ]),
+        Password::Hash(hash) => Ok(Some(NewPassword::Hash(hash.clone()))),
+        Password::Clear(_) | Password::Digest(_) if password.is_empty_plaintext() => {
+            Err(message!["the password is empty on the primary"])
         }
+        Password::Clear(clear) => Ok(Some(NewPassword::Clear(clear.clone()))),
+        Password::Digest(_) => Err(message![
+            "the standby does not have the password, and this instance does not have its hash \
+             because it started after the password was set",
+            hint = "change the password on the primary, or resync"
+        ]),
     }
 }

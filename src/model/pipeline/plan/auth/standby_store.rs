@@ -104,7 +104,7 @@ impl Store {
 fn grant(permissions: &mut Vec<Permission>, new: &Permission) {
     let first = permissions.partition_point(|old| old.key < new.key);
     if let Some(old) = permissions.get_mut(first)
-        && (&old.key, &old.range_end) == (&new.key, &new.range_end)
+        && old.has_same_range(new)
     {
         old.kind = new.kind;
         return;

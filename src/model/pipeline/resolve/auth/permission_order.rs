@@ -27,7 +27,7 @@ pub(super) fn grant(
     new: Permission,
     reported: Option<&[Permission]>,
 ) -> Result<(), ResolveProblem> {
-    let same_range = |old: &Permission| has_same_range(old, &new);
+    let same_range = |old: &Permission| old.has_same_range(&new);
     if role.unordered.contains(&new.key) && role.permissions.iter().any(same_range) {
         return grant_again(role, &new, reported);
     }
@@ -54,7 +54,7 @@ fn grant_again(
     new: &Permission,
     reported: Option<&[Permission]>,
 ) -> Result<(), ResolveProblem> {
-    let same_range = |old: &&Permission| has_same_range(old, new);
+    let same_range = |old: &&Permission| old.has_same_range(new);
     let is_included = |old: &Permission| [old.kind, Permission::BOTH].contains(&new.kind);
     let granted = match reported {
         Some(reported) => reported.iter().filter(same_range).cloned().collect(),
@@ -63,16 +63,12 @@ fn grant_again(
         }
         None => return Err(ResolveProblem::PermissionOrder),
     };
-    role.permissions.retain(|old| !has_same_range(old, new));
+    role.permissions.retain(|old| !old.has_same_range(new));
     role.permissions.extend(granted);
     role.permissions.sort_by(|a, b| a.key.cmp(&b.key));
     // If the primary has added a duplicate, it has sorted the list again.
     role.unordered.extend(tied_keys(&role.permissions));
     Ok(())
-}
-
-fn has_same_range(first: &Permission, second: &Permission) -> bool {
-    first.key == second.key && first.range_end == second.range_end
 }
 
 /// True if a duplicate in the role may stand for any number of permissions on the primary.

@@ -12,7 +12,7 @@ use crate::pipeline::resolve::digest::DigestKey;
 /// Users, roles, whether auth is enabled, and the auth revision.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AuthState {
-    pub(super) enabled: bool,
+    pub(in crate::pipeline) enabled: bool,
     pub(super) revision: u64,
     pub(super) users: BTreeMap<String, User>,
     pub(super) roles: BTreeMap<String, Role>,
@@ -192,6 +192,10 @@ impl Permission {
     pub const READ: i32 = 0;
     pub const WRITE: i32 = 1;
     pub const BOTH: i32 = 2;
+
+    pub fn has_same_range(&self, other: &Self) -> bool {
+        self.key == other.key && self.range_end == other.range_end
+    }
 
     /// False for an empty key or an inverted range. Older etcd versions store such permissions, and
     /// newer ones refuse to grant them.
