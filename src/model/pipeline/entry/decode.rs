@@ -29,25 +29,15 @@ const INSPECT: &str = "inspect the entry with etcd-dump-logs";
 /// # Source
 /// etcd `server/etcdserver/server.go`, `applyEntryNormal`, 3.4 to 3.6; `apply/apply.go`, 3.7.
 pub fn decode(committed: &Committed) -> Result<Entry, EntryError> {
-    let Payload { header, op, left_out, password_hash } = decode_payload(committed)
-        .map_err(|problem| EntryError { index: committed.index, problem })?;
-    Ok(Entry { index: committed.index, term: committed.term, header, op, left_out, password_hash })
+    decode_payload(committed).map_err(|problem| EntryError { index: committed.index, problem })
 }
 
-/// The parts of an [`Entry`] that come from its data.
-struct Payload {
-    header: Header,
-    op: Op,
-    left_out: StrippedParts,
-    password_hash: Option<Secret>,
-}
-
-fn decode_payload(committed: &Committed) -> Result<Payload, Message> {
+fn decode_payload(committed: &Committed) -> Result<Entry, Message> {
     let data = &committed.data;
     let op = match committed.kind {
         ENTRY_NORMAL if data.is_empty() => Op::Empty,
         ENTRY_NORMAL if is_v2(data) => decode_v2(data)?,
-        ENTRY_NORMAL => return decode_request(data),
+        ENTRY_NORMAL => return decode_request(committed),
         ENTRY_CONF_CHANGE => decode_conf_change(committed)?,
         kind => {
             let name = if kind == ENTRY_CONF_CHANGE_V2 {
@@ -58,7 +48,9 @@ fn decode_payload(committed: &Committed) -> Result<Payload, Message> {
             return Err(message!["unknown entry type {kind} ({name})", hint = CHECK_VERSION]);
         }
     };
-    Ok(Payload {
+    Ok(Entry {
+        index: committed.index,
+        term: committed.term,
         header: Header::default(),
         op,
         left_out: StrippedParts::default(),
@@ -143,7 +135,8 @@ fn member_name(path: &[u8], attributes: &[u8]) -> Option<String> {
     Some(attributes["name"].as_str()?.to_owned())
 }
 
-fn decode_request(data: &Bytes) -> Result<Payload, Message> {
+fn decode_request(committed: &Committed) -> Result<Entry, Message> {
+    let data = &committed.data;
     let (stripped, left_out) = schema::ETCDPB_INTERNALRAFTREQUEST
         .strip_ignored("request", data)
         .map_err(|finding| found(&finding))?;
@@ -173,7 +166,7 @@ fn decode_request(data: &Bytes) -> Result<Payload, Message> {
             hint = INSPECT
         ]);
     }
-    Ok(Payload { header, op, left_out, password_hash })
+    Ok(Entry { index: committed.index, term: committed.term, header, op, left_out, password_hash })
 }
 
 fn only_request(mut found: Vec<Op>) -> Result<Op, Message> {

@@ -52,7 +52,7 @@ pub struct Alarms {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Candidates {
-    /// The first element is the reference, if one can be determined.
+    /// Never empty. The first element is the reference, if one can be determined.
     pub(super) layers: Vec<Layers>,
     /// True if a majority of members has the first element.
     pub(super) is_decidable: bool,

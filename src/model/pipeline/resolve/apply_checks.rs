@@ -29,13 +29,7 @@ impl ApplyChecks<'_> {
     /// Runs the checks in etcd's order: the admin check for auth changes, the CORRUPT layer, the
     /// NOSPACE layer, and then the permissions for keys.
     pub(super) fn check(&self, request: RequestClass<'_>, header: &Header) -> Checked {
-        let access = PermissionCheck {
-            auth: &self.state.auth,
-            rules: &self.way.rules,
-            header,
-            root: self.way.root,
-            passes: self.way.passes,
-        };
+        let access = PermissionCheck { auth: &self.state.auth, way: self.way, header };
         if self.way.layers.auth && matches!(request, RequestClass::Admin(_)) {
             access.admin()?;
         }
@@ -116,7 +110,7 @@ impl ApplyChecks<'_> {
         let Some(lease) = self.state.lease(lease) else {
             return Ok(());
         };
-        if access.rules.admin_skips_lease_keys && access.admin().is_ok() {
+        if self.way.rules.admin_skips_lease_keys && access.admin().is_ok() {
             return Ok(());
         }
         for key in lease.keys() {
@@ -143,13 +137,13 @@ impl ApplyChecks<'_> {
                 access.keys(&range.key, &range.range_end, KeyAccess::Read)
             }
             Some(Request::RequestRange(_)) => Ok(()),
-            Some(Request::RequestPut(put)) if access.rules.txn_puts_checked_fully => {
+            Some(Request::RequestPut(put)) if self.way.rules.txn_puts_checked_fully => {
                 self.permit_put(access, put)
             }
             Some(Request::RequestPut(put)) => access.keys(&put.key, &NO_END, KeyAccess::Write),
             Some(Request::RequestDeleteRange(delete)) => permit_delete(access, delete),
             // No member drops the Ranges of a nested Txn.
-            Some(Request::RequestTxn(inner)) if access.rules.nested_ops_checked => {
+            Some(Request::RequestTxn(inner)) if self.way.rules.nested_ops_checked => {
                 self.permit_txn(access, inner, Applier::Proposer)
             }
             Some(Request::RequestTxn(_)) | None => Ok(()),

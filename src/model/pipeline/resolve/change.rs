@@ -211,7 +211,7 @@ impl PrimaryState {
             }
         }
         for (key, row) in &change.puts {
-            self.set_key(key, row.meta);
+            self.restore_key(key, row.meta);
         }
         for (revision, key) in &change.reputs {
             self.restore_reput(*revision, key);

@@ -69,8 +69,8 @@ pub(super) fn decide(
         }
         let theirs = decide_by_rules(state, rules, values, entry);
         decided = match (decided, theirs) {
-            (Ok(ours), Ok(theirs)) if needs_more(&ours.decision, &theirs.decision) => {
-                Ok(needs(ours.decision, theirs.decision))
+            (Ok(ours), Ok(theirs)) if let Some(needs) = needs(&ours.decision, &theirs.decision) => {
+                Ok(needs)
             }
             (Ok(ours), Ok(theirs)) if ours.decision.agrees_with(&theirs.decision) => Ok(ours),
             (Err(ours), Err(theirs)) if ours == theirs => Err(ours),
@@ -119,31 +119,31 @@ fn decide_by_rules(
 ) -> Result<Decided, ResolveProblem> {
     let views = views(state, rules, RequestClass::of(&entry.op));
     let candidates = state.alarms.candidates(rules);
-    let (reference, others) = candidates.layers.split_first().ok_or(NO_LAYERS)?;
+    let reference = candidates.layers[0];
     let way = |view, layers, root| Way { rules: *rules, layers, view, root, passes: None };
-    let usual = way(views.reference, *reference, None);
+    let usual = way(views.reference, reference, None);
     let decision = decide_one(state, &usual, values, entry)?;
 
     // The other ways in which members may apply the entry, each with the error to return if it
     // could be the majority's.
-    let by_layers = others.iter().map(|layers| {
+    let by_layers = candidates.layers[1..].iter().map(|layers| {
         let halt = (!candidates.is_decidable).then_some(LAYERS_UNKNOWN);
         (way(views.reference, *layers, None), Cause::AlarmLayers, halt)
     });
     let by_view = views.other.map(|view| {
         let halt = (!views.is_decidable).then_some(VIEW_UNKNOWN);
-        (way(view, *reference, None), Cause::TopLevelRange, halt)
+        (way(view, reference, None), Cause::TopLevelRange, halt)
     });
     let by_record = stale_root_role(state, rules, entry).map(|root| {
         let halt = root.then_some(RECORD_UNKNOWN);
-        (way(views.reference, *reference, Some(root)), Cause::FormerRecord, halt)
+        (way(views.reference, reference, Some(root)), Cause::FormerRecord, halt)
     });
 
     let mut disagreement = None;
     for (way, cause, halt) in by_layers.chain(by_view).chain(by_record) {
         let other = decide_one(state, &way, values, entry)?;
-        if needs_more(&decision, &other) {
-            return Ok(needs(decision, other));
+        if let Some(needs) = needs(&decision, &other) {
+            return Ok(needs);
         }
         if !decision.agrees_with(&other) {
             if let Some(problem) = halt {
@@ -254,35 +254,26 @@ fn has_top_level_range(request: RequestClass<'_>) -> bool {
     ops.any(|op| matches!(op.request, Some(Request::RequestRange(_))))
 }
 
-fn needs_more(first: &Decision, other: &Decision) -> bool {
-    matches!(first, Decision::Needs(_)) || matches!(other, Decision::Needs(_))
-}
-
-fn needs(first: Decision, other: Decision) -> Decided {
-    let keys = [first, other].into_iter().filter_map(|decision| {
-        let Decision::Needs(keys) = decision else {
-            return None;
-        };
-        Some(keys)
-    });
-    Decided { decision: Decision::Needs(keys.flatten().collect()), disagreement: None }
+/// The request for all values that either decision needs, if there are any.
+fn needs(first: &Decision, other: &Decision) -> Option<Decided> {
+    let keys = match (first, other) {
+        (Decision::Needs(first), Decision::Needs(other)) => first | other,
+        (Decision::Needs(keys), _) | (_, Decision::Needs(keys)) => keys.clone(),
+        _ => return None,
+    };
+    Some(Decided { decision: Decision::Needs(keys), disagreement: None })
 }
 
 const FIELD_UNKNOWN: ResolveProblem = ResolveProblem::Undecided {
     reason: "the entry has a field that this version of etcd-syncer does not know, but the primary \
              may",
-    hint: Some("upgrade etcd-syncer"),
+    hint: "upgrade etcd-syncer",
 };
 const INVALID_UTF8: ResolveProblem = ResolveProblem::Undecided {
     reason: "the entry sets a name or password that is not valid UTF-8, which only some etcd \
              versions accept",
-    hint: Some("delete that user or role on the primary"),
+    hint: "delete that user or role on the primary",
 };
-const NO_LAYERS: ResolveProblem = ResolveProblem::Undecided {
-    reason: "the alarm checks that the primary's members apply are unknown",
-    hint: None,
-};
-
 const LAYERS_UNKNOWN: ResolveProblem = ResolveProblem::MembersDisagree(
     "during an alarm, etcd 3.4 and 3.5 reject different requests depending on earlier alarms and \
      restarts",

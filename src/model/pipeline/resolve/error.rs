@@ -74,7 +74,7 @@ pub enum ResolveProblem {
     Undecided {
         reason: &'static str,
         /// How to keep the next such entry from halting the stream too.
-        hint: Option<&'static str>,
+        hint: &'static str,
     },
     /// A grant may or may not have removed access, depending on the order in which the primary
     /// stores the role's permissions.
@@ -108,10 +108,7 @@ impl ToMessage for ResolveProblem {
             ],
             Self::Unpredictable(reason) => message![reason],
             Self::VersionsDiffer { first, other } => versions_differ(*first, *other),
-            Self::Undecided { reason, hint } => match hint {
-                Some(remedy) => message![reason, hint = remedy],
-                None => message![reason],
-            },
+            Self::Undecided { reason, hint } => message![reason, hint = hint],
             Self::PermissionOrder => message![
                 "the role has several permissions for this key in an unknown order, which decides \
                  whether the grant removes access"

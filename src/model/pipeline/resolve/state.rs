@@ -196,11 +196,6 @@ impl PrimaryState {
         vec![(id, ttl)]
     }
 
-    /// Adds a key that existed at the state's position, and attaches it if its lease exists.
-    pub fn restore_key(&mut self, key: &[u8], meta: KeyMeta) {
-        self.set_key(key, meta);
-    }
-
     /// Fills a state that has only its leases. With sorted keys, this is several times faster than
     /// [`Self::restore_key`] for each.
     pub(crate) fn restore_all_keys<'a>(&mut self, keys: impl Iterator<Item = (&'a [u8], KeyMeta)>) {
@@ -360,7 +355,7 @@ impl PrimaryState {
 
     /// Sets a key's metadata. The key is detached from any other lease, and attached to its new
     /// lease if that exists.
-    pub(super) fn set_key(&mut self, key: &[u8], meta: KeyMeta) {
+    pub fn restore_key(&mut self, key: &[u8], meta: KeyMeta) {
         let old = if let Some(slot) = self.keys.get_mut(key) {
             Some(std::mem::replace(slot, meta))
         } else {

@@ -12,7 +12,7 @@ use super::state::{AuthState, Permission, User};
 use crate::pipeline::entry::Header;
 use crate::pipeline::resolve::error::NoEffect::{self, Because};
 use crate::pipeline::resolve::error::ResolveProblem;
-use crate::pipeline::resolve::version_rules::Rules;
+use crate::pipeline::resolve::way::Way;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::pipeline::resolve) enum KeyAccess {
@@ -36,12 +36,8 @@ impl KeyAccess {
 #[derive(Clone, Copy, Debug)]
 pub(in crate::pipeline::resolve) struct PermissionCheck<'a> {
     pub(in crate::pipeline::resolve) auth: &'a AuthState,
-    pub(in crate::pipeline::resolve) rules: &'a Rules,
+    pub(in crate::pipeline::resolve) way: &'a Way,
     pub(in crate::pipeline::resolve) header: &'a Header,
-    /// Overrides whether the user has the root role, for a member that reads a stale user record.
-    pub(in crate::pipeline::resolve) root: Option<bool>,
-    /// The result to assume for a check that depends on an unknown order of permissions.
-    pub(in crate::pipeline::resolve) passes: Option<bool>,
 }
 
 impl PermissionCheck<'_> {
@@ -61,7 +57,7 @@ impl PermissionCheck<'_> {
     }
 
     fn is_root(&self, user: Option<&User>) -> bool {
-        self.root.unwrap_or_else(|| user.is_some_and(User::is_root))
+        self.way.root.unwrap_or_else(|| user.is_some_and(User::is_root))
     }
 
     /// Checks access to a key or range, in etcd's order. Credentials with an auth revision below
@@ -111,11 +107,11 @@ impl PermissionCheck<'_> {
             return Ok(interval::cover(&intervals, &wanted));
         }
         if roles().any(|role| !role.unordered.is_empty()) {
-            return self.passes.ok_or(ResolveProblem::Unpredictable(
+            return self.way.passes.ok_or(ResolveProblem::Unpredictable(
                 "an inverted range is checked against permissions in an unknown order",
             ));
         }
-        let ties = if self.rules.permission_ties_by_end { Ties::ByEnd } else { Ties::Right };
+        let ties = if self.way.rules.permission_ties_by_end { Ties::ByEnd } else { Ties::Right };
         let tree = Tree::build(intervals, ties);
         Ok(if range_end.is_empty() { tree.intersects(&wanted) } else { tree.contains(&wanted) })
     }
