@@ -107,11 +107,7 @@ impl KeyRange {
         if !self.overlaps(other) {
             return None;
         }
-        let end = match (&self.end, &other.end) {
-            (Some(a), Some(b)) => Some(a.min(b).clone()),
-            (Some(end), None) | (None, Some(end)) => Some(end.clone()),
-            (None, None) => None,
-        };
+        let end = self.end.iter().chain(&other.end).min().cloned();
         Some(Self { start: (&self.start).max(&other.start).clone(), end })
     }
 

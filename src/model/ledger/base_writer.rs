@@ -17,7 +17,7 @@ const CHUNK_LEASES_MAX: usize = 20_000;
 const ROW_BYTES: usize = 28;
 
 /// The progress of writing a new base.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct BaseWriter {
     pub(super) generation: u64,
     /// The first journal to apply after the new base.
@@ -34,9 +34,10 @@ pub(super) struct BaseWriter {
 }
 
 /// What the next chunk starts with.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 enum Cursor {
     /// The alarms, and the first users and roles.
+    #[default]
     Beginning,
     /// More users and roles.
     Auth,
@@ -49,16 +50,7 @@ enum Cursor {
 
 impl BaseWriter {
     pub(super) fn new(generation: u64, first_journal: u64, covered: u64) -> Self {
-        Self {
-            generation,
-            first_journal,
-            chunks: 0,
-            bytes: 0,
-            covered,
-            reached: RaftIndex(0),
-            auth: VecDeque::new(),
-            cursor: Cursor::Beginning,
-        }
+        Self { generation, first_journal, covered, ..Self::default() }
     }
 
     /// Encodes the next chunk, of about `bytes_max`, and returns it with its number. None when the

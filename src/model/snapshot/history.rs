@@ -70,7 +70,7 @@ pub fn records<S: PageSource>(
     held: Revision,
     mut visit: impl FnMut(Record<'_>),
 ) -> Result<(), DatabaseError> {
-    Buckets::of(&Database::open(source)?)?.each("key", Order::Key, |element| {
+    Buckets::of(&Database::open(source)?)?.each("key", Order::Key, &mut |element| {
         let at = RecordKey::parse(element.key)?;
         // The empty record that `snapshot restore --bump-revision` writes changes no key.
         if at.main <= held || (element.value.is_empty() && !at.is_tombstone) {

@@ -107,18 +107,9 @@ impl<'a, S: PageSource> Buckets<'a, S> {
     }
 
     /// Visits each element of a bucket. Every etcd database has all of these buckets, so a missing
-    /// one is an error.
+    /// one is an error. Takes a trait object, so that the tree walk is not compiled again for each
+    /// visitor.
     pub(super) fn each(
-        &mut self,
-        name: &'static str,
-        order: Order,
-        mut visit: impl FnMut(Element<'_>) -> Result<(), RecordDecodeError>,
-    ) -> Result<(), DatabaseError> {
-        self.each_dyn(name, order, &mut visit)
-    }
-
-    /// Takes a trait object, so that the tree walk is not compiled again for each visitor.
-    fn each_dyn(
         &mut self,
         name: &'static str,
         order: Order,
@@ -142,7 +133,7 @@ impl<'a, S: PageSource> Buckets<'a, S> {
         decode: impl Fn(&[u8], &[u8]) -> Result<T, RecordDecodeError>,
     ) -> Result<Vec<T>, DatabaseError> {
         let mut records = Vec::new();
-        self.each(name, Order::Key, |element| {
+        self.each(name, Order::Key, &mut |element| {
             records.push(decode(element.key, element.value)?);
             Ok(())
         })?;
@@ -153,7 +144,7 @@ impl<'a, S: PageSource> Buckets<'a, S> {
         let mut raft = RaftPosition::default();
         let mut storage_version = None;
         let mut compaction = Compaction::default();
-        self.each("meta", Order::Key, |Element { key, value, .. }| {
+        self.each("meta", Order::Key, &mut |Element { key, value, .. }| {
             match key {
                 b"consistent_index" => {
                     raft.index = RaftIndex(store::u64_be("the consistent index", value)?);
@@ -185,7 +176,7 @@ impl<'a, S: PageSource> Buckets<'a, S> {
         };
         cluster.members.sort_by_key(|member| member.id);
         cluster.removed.sort_unstable();
-        self.each("cluster", Order::Key, |Element { key, value, .. }| {
+        self.each("cluster", Order::Key, &mut |Element { key, value, .. }| {
             match key {
                 b"clusterVersion" => {
                     cluster.version = Some(store::text("the cluster version", value)?);
@@ -201,7 +192,7 @@ impl<'a, S: PageSource> Buckets<'a, S> {
     fn auth(&mut self) -> Result<AuthState, DatabaseError> {
         let mut is_enabled = false;
         let mut revision = 0;
-        self.each("auth", Order::Key, |Element { key, value, .. }| {
+        self.each("auth", Order::Key, &mut |Element { key, value, .. }| {
             match (key, value) {
                 (b"authEnabled", [0]) => is_enabled = false,
                 (b"authEnabled", [1]) => is_enabled = true,
@@ -231,7 +222,7 @@ impl<'a, S: PageSource> Buckets<'a, S> {
         let mut records = 0_u64;
         let mut revisions = 0_u64;
         let mut last = Revision(0);
-        self.each("key", Order::File, |element| {
+        self.each("key", Order::File, &mut |element| {
             let at = RecordKey::parse(element.key)?;
             records += 1;
             revisions += u64::from(at.main > compact_revision && at.sub == 0);

@@ -36,24 +36,21 @@ pub struct Promotion {
     pub rewritten_keys: u64,
 }
 
+/// The record stores these numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum PromotionStep {
     /// No instance can write to the stream any more.
-    Fenced,
+    Fenced = 1,
     /// Every lease of the primary exists in the standby, with its original TTL.
-    Granted,
+    Granted = 2,
     /// Keys are attached to their leases.
-    Attached,
+    Attached = 3,
     /// The standby is ready for clients.
-    Open,
+    Open = 4,
 }
 
-const STEPS: [(u32, PromotionStep); 4] = [
-    (1, PromotionStep::Fenced),
-    (2, PromotionStep::Granted),
-    (3, PromotionStep::Attached),
-    (4, PromotionStep::Open),
-];
+const STEPS: [PromotionStep; 4] =
+    [PromotionStep::Fenced, PromotionStep::Granted, PromotionStep::Attached, PromotionStep::Open];
 
 impl Promotion {
     /// The record of a cluster that was chosen as it is, without any replication from `replaced`.
@@ -82,10 +79,9 @@ impl Promotion {
     }
 
     pub fn encode(&self) -> Vec<u8> {
-        let step = STEPS.iter().find(|(_, step)| *step == self.step);
         self.checkpoint.encode_with(Some(checkpointpb::Promotion {
             time: self.time,
-            step: step.map_or(0, |(number, _)| *number),
+            step: self.step as u32,
             fenced_at: self.fenced_at,
             user: self.user.clone(),
             raised_to: self.raised_to,
@@ -119,9 +115,9 @@ impl Promotion {
         checkpoint: Checkpoint,
         record: checkpointpb::Promotion,
     ) -> Result<Self, CheckpointError> {
-        let (_, step) = STEPS
+        let step = STEPS
             .into_iter()
-            .find(|(number, _)| *number == record.step)
+            .find(|step| *step as u32 == record.step)
             .ok_or(CheckpointError::Bytes)?;
         Ok(Self {
             checkpoint,
@@ -149,7 +145,7 @@ mod tests {
 
     #[test]
     fn promotion_round_trips_and_any_flipped_bit_is_detected() {
-        for (_, step) in STEPS {
+        for step in STEPS {
             let written = Promotion {
                 checkpoint: Checkpoint::initial(ClusterId(7), [1; 32], Prefixes::default()),
                 time: 9,

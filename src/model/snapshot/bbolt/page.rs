@@ -69,8 +69,7 @@ pub(super) struct PageItem<'a> {
 #[derive(Debug)]
 pub(super) struct PageItems<'a> {
     page: &'a [u8],
-    kind: PageKind,
-    count: u16,
+    header: PageHeader,
     next: u16,
     /// The offset at which the next element's key must start. Elements must be contiguous, so that
     /// no byte of a page is returned twice.
@@ -90,26 +89,18 @@ impl<'a> PageItems<'a> {
         if data > page.len() || header.count > COUNT_MAX {
             return Err(format!("its {} elements do not fit in the page", header.count));
         }
-        Ok(Self {
-            page,
-            kind: header.kind,
-            count: header.count,
-            next: 0,
-            data,
-            last_key: None,
-            bounds,
-        })
+        Ok(Self { page, header, next: 0, data, last_key: None, bounds })
     }
 
     pub(super) fn next(&mut self) -> Result<Option<PageItem<'a>>, String> {
         let index = self.next;
-        if index == self.count {
+        if index == self.header.count {
             return Ok(None);
         }
         self.next += 1;
         let at = HEADER_BYTES + ELEMENT_BYTES * usize::from(index);
         let number = |offset| u32_at(self.page, at + offset).unwrap_or(0);
-        let [flags, pos, key_bytes, value_bytes] = match self.kind {
+        let [flags, pos, key_bytes, value_bytes] = match self.header.kind {
             PageKind::Branch => [0, number(0), number(4), 0],
             PageKind::Leaf => [number(0), number(4), number(8), number(12)],
         };
@@ -135,7 +126,7 @@ impl<'a> PageItems<'a> {
             value,
             value_at,
             is_bucket: flags == BUCKET,
-            child: match self.kind {
+            child: match self.header.kind {
                 PageKind::Branch => u64_at(self.page, at + 8).unwrap_or(0),
                 PageKind::Leaf => 0,
             },
