@@ -10,7 +10,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use etcd_syncer_base::text::{Escape as _, message};
+use etcd_syncer_base::text::{Escape as _, Message, message};
 use rustls::pki_types::ServerName;
 use rustls::{AlertDescription, InvalidMessage};
 use tokio::io::AsyncReadExt as _;
@@ -68,7 +68,7 @@ impl ConnectionInfo {
     ) -> ConnectionError {
         let who = &self.who;
         if let Some(fault) = found {
-            return ConnectionError::Rejected(message!["the certificate of {who} ", fault]);
+            return ConnectionError::Rejected(message!["the certificate of {who} ", fault.message]);
         }
         let inner = error.get_ref().and_then(|inner| inner.downcast_ref());
         match inner {
@@ -120,7 +120,7 @@ impl ConnectionInfo {
         ])
     }
 
-    fn own_certificate_rejected(&self, name: &str, fault: &CertificateFault) -> ConnectionError {
+    fn own_certificate_rejected(&self, name: &str, fault: &Message) -> ConnectionError {
         ConnectionError::Rejected(message![self.who, " rejected the connection: {name} ", fault])
     }
 

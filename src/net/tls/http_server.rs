@@ -4,7 +4,7 @@
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use etcd_syncer_base::text::{Message, ToMessage as _};
@@ -22,6 +22,7 @@ use super::certificate::Certificate;
 use super::certificate_error::list;
 use super::reload::Tls;
 use super::stream::Stream;
+use crate::mutex::lock;
 
 /// Timeout for the handshake, and again for the request headers. Each connection serves one
 /// request, so none is ever idle.
@@ -114,11 +115,7 @@ impl HttpServer {
         B::Data: Send,
         B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
     {
-        loop {
-            let accepted = tokio::select! {
-                () = ended.cancelled() => return,
-                accepted = self.listener.accept() => accepted,
-            };
+        while let Some(accepted) = ended.run_until_cancelled(self.listener.accept()).await {
             match accepted {
                 Ok((tcp, address)) => {
                     if let Some(place) = ConnectionSlot::take(&self, address.ip()) {
@@ -129,10 +126,7 @@ impl HttpServer {
                 }
                 Err(error) => {
                     tracing::warn!(%error, "cannot accept a connection");
-                    tokio::select! {
-                        () = ended.cancelled() => return,
-                        () = sleep(ACCEPT_PAUSE) => {}
-                    }
+                    ended.run_until_cancelled(sleep(ACCEPT_PAUSE)).await;
                 }
             }
         }
@@ -242,9 +236,4 @@ impl Drop for ConnectionSlot {
             open.remove(&self.address);
         }
     }
-}
-
-/// Ignores poisoning: the guarded values stay consistent after a panic.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

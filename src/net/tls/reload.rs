@@ -10,7 +10,7 @@
 //! Changes are detected by content, so it does not matter how the files were replaced.
 
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, SystemTime};
 
 use etcd_syncer_base::text::{Message, ToMessage as _, message};
@@ -22,6 +22,7 @@ use super::certificate_error::{CertificateFault, shown};
 use super::pem_files::{FilesError, LocalIdentity, Material, PemFiles};
 use super::server_certificates::ServerCertificates;
 use super::settings::{Link, TlsSettings};
+use crate::mutex::lock;
 
 /// The TLS settings and current certificates of a link. Clones share them.
 #[derive(Clone, Debug)]
@@ -92,8 +93,7 @@ impl Tls {
     }
 
     fn state(&self) -> MutexGuard<'_, TlsState> {
-        // Poisoning is harmless: lock holders only assign fields.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
 
     pub(super) async fn current(&self) -> Arc<Material> {
@@ -221,8 +221,8 @@ impl Material {
     fn not_yet_valid(&self, now: SystemTime) -> Option<Message> {
         let late = self.monitored.iter().find(|(_, certificate)| certificate.not_before > now);
         late.map(|(name, certificate)| {
-            let from = certificate.not_before;
-            message!["{name} ", CertificateFault::NotYetValid { from, now }]
+            let fault = CertificateFault::not_yet_valid(certificate.not_before, now);
+            message!["{name} ", fault.message]
         })
     }
 }
@@ -234,7 +234,7 @@ fn expiry_alarm(
 ) -> Option<CertificateAlarm> {
     let at = certificate.not_after;
     if now > at {
-        let text = message!["{name} ", CertificateFault::Expired { at }];
+        let text = message!["{name} ", CertificateFault::expired(at).message];
         return Some(CertificateAlarm { is_expired: true, text });
     }
     (now >= certificate.warn_from()).then(|| CertificateAlarm {

@@ -12,7 +12,7 @@ use rustls::{ClientConfig, ServerConfig, SupportedProtocolVersion};
 use super::pem_files::Material;
 use super::provider;
 use super::settings::MinVersion;
-use super::trust::{Revoked, Trust};
+use super::trust::Trust;
 use super::verifier::Verifier;
 
 pub(super) fn client(
@@ -38,14 +38,7 @@ pub(super) fn client(
 
 /// A client without a certificate, for a library that makes its own connections.
 pub fn client_trusting(roots: Vec<CertificateDer<'static>>) -> Result<ClientConfig, rustls::Error> {
-    let trust = Trust {
-        roots,
-        trusted: "the CA file".to_owned(),
-        revoked: Revoked::default(),
-        allowed_names: Vec::new(),
-        allowed_hosts: Vec::new(),
-        accepts_common_name: false,
-    };
+    let trust = Trust { roots, trusted: "the CA file".to_owned(), ..Trust::default() };
     let material = Material { trust: Some(trust), ..Material::default() };
     client(MinVersion::Tls12, &Verifier::new(&Arc::new(material)), None)
 }

@@ -5,10 +5,11 @@ use std::net::IpAddr;
 use std::time::SystemTime;
 
 use etcd_syncer_base::text::{Message, message};
+use rustls::CertificateError;
 use rustls::pki_types::ServerName;
 
 use super::certificate::TlsRole;
-use super::certificate_error::CertificateFault;
+use super::certificate_error::list;
 use super::pem_files::{LocalIdentity, Material};
 use super::reload::Tls;
 use super::settings::{Link, TlsSettings};
@@ -45,7 +46,7 @@ impl Material {
         settings: &TlsSettings,
         role: TlsRole,
         now: SystemTime,
-    ) -> Option<CertificateFault> {
+    ) -> Option<Message> {
         let own = self.own.as_ref()?;
         let trust = self.trust.as_ref()?;
         let host = settings.advertised_host.as_deref().map(ServerName::try_from);
@@ -55,17 +56,19 @@ impl Material {
             (TlsRole::Server, _) => return None,
         };
         let fault = trust.check(&own.key.cert, presenter, now).err()?;
-        (!matches!(fault, CertificateFault::UnknownCa { .. } | CertificateFault::Ca { .. }))
-            .then_some(fault)
+        (fault.alert != CertificateError::UnknownIssuer).then_some(fault.message)
     }
 }
 
 impl LocalIdentity {
     /// If a peer's certificate lists any hosts, members accept the peer only from a matching
     /// address.
-    pub(super) async fn check_address(&self, seen: IpAddr) -> Option<CertificateFault> {
+    pub(super) async fn check_address(&self, seen: IpAddr) -> Option<Message> {
         let is_named = self.certificate.matches_address(seen).await;
-        (!is_named)
-            .then(|| CertificateFault::WrongAddress { seen, named: self.certificate.hosts.clone() })
+        let named = list(&self.certificate.hosts);
+        (!is_named).then_some(message![
+            "is for {named}, but this host connects from {seen}",
+            hint = "issue a certificate that also lists {seen}"
+        ])
     }
 }

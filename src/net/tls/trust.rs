@@ -9,14 +9,15 @@
 use std::collections::BTreeSet;
 use std::time::SystemTime;
 
-use etcd_syncer_base::text::Escape as _;
+use etcd_syncer_base::text::{Escape as _, message};
+use rustls::CertificateError;
 use rustls::pki_types::{CertificateDer, ServerName};
 
 use super::certificate::{Certificate, TlsRole};
-use super::certificate_error::CertificateFault;
+use super::certificate_error::{CertificateFault, hex, list};
 use super::x509::{self, ChainRules, Parsed};
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Trust {
     pub(super) roots: Vec<CertificateDer<'static>>,
     /// The CA file's option and path, for messages.
@@ -71,10 +72,12 @@ impl Trust {
             && !leaf.summary.matches_host(&host.to_str())
             && !(by_common_name && leaf.summary.matches_common_name_only(&host.to_str()))
         {
-            return Err(CertificateFault::WrongHost {
-                wanted: host.to_str().into_owned(),
-                named: leaf.summary.hosts.clone(),
-            });
+            let wanted = host.to_str();
+            let message = message![
+                format!("is for {}, not for {wanted}", list(&leaf.summary.hosts)),
+                hint = "issue a certificate that also lists {wanted}"
+            ];
+            return Err(CertificateFault { alert: CertificateError::NotValidForName, message });
         }
         self.check_revoked(&chain)?;
         self.check_allowed(&leaf.summary)
@@ -82,19 +85,18 @@ impl Trust {
 
     fn check_revoked(&self, chain: &[Parsed<'_>]) -> Result<(), CertificateFault> {
         let mut serials = chain.iter().map(|link| &link.summary.serial);
-        match serials.find(|serial| self.revoked.serials.contains(*serial)) {
-            None => Ok(()),
-            Some(serial) => Err(CertificateFault::Revoked {
-                serial: serial.clone(),
-                list: self.revoked.list.clone(),
-            }),
-        }
+        let Some(serial) = serials.find(|serial| self.revoked.serials.contains(*serial)) else {
+            return Ok(());
+        };
+        let serial = hex(serial);
+        let message = message!["is revoked: its serial number {serial} is in ", self.revoked.list];
+        Err(CertificateFault { alert: CertificateError::Revoked, message })
     }
 
     fn check_allowed(&self, certificate: &Certificate) -> Result<(), CertificateFault> {
-        let refusal = |option, allowed: &[String], found| {
-            let allowed = allowed.to_vec();
-            CertificateFault::NotAllowed { option, allowed, found }
+        let refusal = |option, allowed: &[String], found| CertificateFault {
+            alert: CertificateError::ApplicationVerificationFailure,
+            message: message!["is for {found}, but {option} allows only ", allowed.join(", ")],
         };
         let name = certificate.common_name.clone().unwrap_or_default();
         if !self.allowed_names.is_empty() && !self.allowed_names.contains(&name) {
@@ -105,7 +107,7 @@ impl Trust {
         let is_for = |host: &String| certificate.matches_host(host);
         if !self.allowed_hosts.is_empty() && !self.allowed_hosts.iter().any(is_for) {
             let option = "--peer-cert-allowed-hostname";
-            let found = super::certificate_error::list(&certificate.hosts);
+            let found = list(&certificate.hosts);
             return Err(refusal(option, &self.allowed_hosts, found));
         }
         Ok(())

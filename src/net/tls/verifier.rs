@@ -2,20 +2,19 @@
 //! detailed reason for a rejection, because rustls reports only its kind. Reads the clock, but does
 //! no IO.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::SystemTime;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::{
-    CertificateError, DigitallySignedStruct, DistinguishedName, ProtocolVersion, SignatureScheme,
-};
+use rustls::{DigitallySignedStruct, DistinguishedName, ProtocolVersion, SignatureScheme};
 
 use super::certificate_error::CertificateFault;
 use super::pem_files::Material;
 use super::trust::{Presenter, Trust};
 use super::x509::signature::{schemes, verify_handshake};
+use crate::mutex::lock;
 
 /// Verifies the remote end of one connection.
 #[derive(Debug)]
@@ -33,8 +32,7 @@ impl Verifier {
     }
 
     pub(super) fn found(&self) -> Option<CertificateFault> {
-        let mut found = self.found.lock().unwrap_or_else(PoisonError::into_inner);
-        found.take()
+        lock(&self.found).take()
     }
 
     fn trust(&self) -> Option<&Trust> {
@@ -71,27 +69,9 @@ impl Verifier {
     }
 
     fn refuse(&self, fault: CertificateFault) -> rustls::Error {
-        let error = alert_for(&fault);
-        *self.found.lock().unwrap_or_else(PoisonError::into_inner) = Some(fault);
+        let error = fault.alert.clone();
+        *lock(&self.found) = Some(fault);
         error.into()
-    }
-}
-
-/// Selects the TLS alert that the remote end receives.
-fn alert_for(fault: &CertificateFault) -> CertificateError {
-    match fault {
-        CertificateFault::Expired { .. } => CertificateError::Expired,
-        CertificateFault::NotYetValid { .. } => CertificateError::NotValidYet,
-        CertificateFault::UnknownCa { .. } | CertificateFault::Ca { .. } => {
-            CertificateError::UnknownIssuer
-        }
-        CertificateFault::WrongHost { .. } | CertificateFault::WrongAddress { .. } => {
-            CertificateError::NotValidForName
-        }
-        CertificateFault::WrongUsage { .. } => CertificateError::InvalidPurpose,
-        CertificateFault::Revoked { .. } => CertificateError::Revoked,
-        CertificateFault::NotAllowed { .. } => CertificateError::ApplicationVerificationFailure,
-        CertificateFault::Unusable(_) => CertificateError::BadEncoding,
     }
 }
 

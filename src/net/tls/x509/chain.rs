@@ -3,6 +3,8 @@
 
 use std::time::SystemTime;
 
+use etcd_syncer_base::text::{Escape as _, message};
+use rustls::CertificateError;
 use x509_parser::x509::X509Version;
 
 use super::parsed::Parsed;
@@ -73,9 +75,14 @@ impl<'a> Search<'a> {
                 Err(fault) => first_fault = first_fault.or(Some(fault)),
             }
         }
-        Err(first_fault.unwrap_or_else(|| CertificateFault::UnknownCa {
-            issuer: child.summary.issuer.clone(),
-            trusted: self.rules.trusted.to_owned(),
+        Err(first_fault.unwrap_or_else(|| {
+            let issuer = child.summary.issuer.in_quotes();
+            let trusted = self.rules.trusted;
+            let message = message![
+                "is signed by {issuer}, which is not among the CAs in {trusted}",
+                hint = "add that CA to the file, or use a certificate signed by one of those CAs"
+            ];
+            CertificateFault { alert: CertificateError::UnknownIssuer, message }
         }))
     }
 
@@ -90,9 +97,10 @@ impl<'a> Search<'a> {
         check_alone(issuer, self.rules.now)
             .and_then(|()| check_authority(issuer, is_root, chain.len() - 1))
             .and_then(|()| check_usage(issuer, self.rules.role))
-            .map_err(|fault| CertificateFault::Ca {
-                name: chain[chain.len() - 1].summary.issuer.clone(),
-                fault: Box::new(fault),
+            .map_err(|fault| {
+                let name = chain[chain.len() - 1].summary.issuer.in_quotes();
+                let message = message!["depends on the CA {name}, which ", fault.message];
+                CertificateFault { alert: CertificateError::UnknownIssuer, message }
             })?;
         if !is_root {
             return self.extend(chain, issuer);
@@ -108,15 +116,15 @@ impl<'a> Search<'a> {
 fn check_alone(certificate: &Parsed<'_>, now: SystemTime) -> Result<(), CertificateFault> {
     if let Some(oid) = &certificate.extensions.unhandled_critical {
         let why = format!("its critical extension {oid} is not supported");
-        return Err(CertificateFault::Unusable(why.into()));
+        return Err(CertificateFault::unusable(why));
     }
     let from = certificate.summary.not_before;
     let at = certificate.summary.not_after;
     if now < from {
-        return Err(CertificateFault::NotYetValid { from, now });
+        return Err(CertificateFault::not_yet_valid(from, now));
     }
     if now > at {
-        return Err(CertificateFault::Expired { at });
+        return Err(CertificateFault::expired(at));
     }
     Ok(())
 }
@@ -158,7 +166,7 @@ fn check_names(chain: &[&Parsed<'_>]) -> Result<(), CertificateFault> {
         let mut names = below.flat_map(|link| &link.extensions.alternative_names);
         if let Some(name) = names.find(|name| name.is_allowed(permitted, excluded) != Some(true)) {
             let why = format!("the name constraints of its CA do not allow {name}");
-            return Err(CertificateFault::Unusable(why.into()));
+            return Err(CertificateFault::unusable(why));
         }
     }
     Ok(())
@@ -171,5 +179,11 @@ fn check_usage(certificate: &Parsed<'_>, role: TlsRole) -> Result<(), Certificat
         TlsRole::Client => usage.any || usage.client_auth,
         TlsRole::Server => usage.any || usage.server_auth,
     });
-    is_allowed.then_some(()).ok_or(CertificateFault::WrongUsage { role })
+    is_allowed.then_some(()).ok_or_else(|| CertificateFault {
+        alert: CertificateError::InvalidPurpose,
+        message: message![
+            "is not valid for a {role}",
+            hint = "issue a certificate with {role}Auth in its extended key usage"
+        ],
+    })
 }
