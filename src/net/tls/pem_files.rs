@@ -6,15 +6,15 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use etcd_syncer_base::text::{Message, ToMessage, message};
-use rustls::pki_types::pem::{self, PemObject as _};
+use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 use x509_parser::prelude::FromDer as _;
 use x509_parser::revocation_list::CertificateRevocationList;
 
 use super::certificate::{Certificate, without_zeros};
-use super::private_key;
-use super::settings::{KeyPairPaths, Link, TlsSettings};
+use super::private_key::{self, KeyError};
+use super::settings::{Link, TlsSettings};
 use super::trust::{Revoked, Trust};
 use super::x509::Parsed;
 
@@ -66,45 +66,45 @@ const FILE_BYTES_MAX: u64 = 16 << 20;
 impl Material {
     pub(super) fn of(settings: &TlsSettings, files: &PemFiles) -> Result<Self, FilesError> {
         let mut dated = Vec::new();
-        let own = match (&settings.pair, &files.cert, &files.key) {
-            (Some(pair), Some(cert), Some(key)) => {
-                let chain = certificates(settings.link.options().cert, &pair.cert, cert)?;
-                let name = format!("etcd-syncer's certificate {}", pair.cert.display());
-                dated.extend(named(&name, &chain));
-                Some(LocalIdentity::new(settings.link, pair, name, chain, key)?)
+        let own = match (&files.cert, &files.key) {
+            (Some(cert), Some(key)) => {
+                let own = LocalIdentity::new(cert, key)?;
+                dated.extend(named(&own.name, &own.key.cert));
+                Some(own)
             }
             _ => None,
         };
-        let trust = match (&settings.trusted_ca, &files.trusted_ca) {
-            (Some(path), Some(bytes)) => {
-                let option = settings.link.options().trusted_ca;
-                let roots = certificates(option, path, bytes)?;
+        let trust = match &files.trusted_ca {
+            Some(file) => {
+                let roots = file.certificates()?;
                 // Unused CAs may expire and remain in the file, so only two are monitored: the one
                 // that expires last, and the one that the local certificate depends on.
-                let name = format!("the CA in {}", path.display());
+                let name = format!("the CA in {}", file.path.display());
                 let last = named(&name, &roots).max_by_key(|(_, root)| root.not_after);
                 dated.extend(last);
                 let issuer = own.as_ref().and_then(|own| issuer_of(&own.key.cert, &roots));
                 dated.extend(issuer.map(|issuer| (name, issuer)));
-                Some(trust(settings, path, roots, files.revoked.as_deref())?)
+                Some(trust(settings, file, roots, files.revoked.as_ref())?)
             }
-            _ => None,
+            None => None,
         };
         Ok(Self { own, trust, monitored: dated })
     }
 }
 
 pub(super) struct PemFiles {
-    cert: Option<Vec<u8>>,
-    key: Option<Vec<u8>>,
-    trusted_ca: Option<Vec<u8>>,
-    revoked: Option<Vec<u8>>,
+    cert: Option<PemFile>,
+    key: Option<PemFile>,
+    trusted_ca: Option<PemFile>,
+    revoked: Option<PemFile>,
 }
 
 impl PemFiles {
     pub(super) fn read(settings: &TlsSettings) -> Result<Self, FilesError> {
         let options = settings.link.options();
-        let read = |option, path: Option<&PathBuf>| path.map(|path| read(option, path)).transpose();
+        let read = |option, path: Option<&PathBuf>| {
+            path.map(|path| PemFile::read(option, path)).transpose()
+        };
         let pair = settings.pair.as_ref();
         Ok(Self {
             cert: read(options.cert, pair.map(|pair| &pair.cert))?,
@@ -118,7 +118,7 @@ impl PemFiles {
     pub(super) fn digest(&self) -> u128 {
         let mut digest = xxhash_rust::xxh3::Xxh3::new();
         for file in [&self.cert, &self.key, &self.trusted_ca, &self.revoked] {
-            let bytes = file.as_deref().unwrap_or_default();
+            let bytes = file.as_ref().map_or(&[][..], |file| &file.bytes);
             digest.update(&bytes.len().to_le_bytes());
             digest.update(bytes);
         }
@@ -126,13 +126,56 @@ impl PemFiles {
     }
 }
 
-fn read(option: &'static str, path: &Path) -> Result<Vec<u8>, FilesError> {
-    use std::io::Read as _;
-    let failed = |source| FilesError::Read { option, path: path.to_owned(), source };
-    let mut bytes = Vec::new();
-    let file = std::fs::File::open(path).map_err(failed)?;
-    file.take(FILE_BYTES_MAX).read_to_end(&mut bytes).map_err(failed)?;
-    Ok(bytes)
+/// The content of a file, and the option that specifies it.
+struct PemFile {
+    option: &'static str,
+    path: PathBuf,
+    bytes: Vec<u8>,
+}
+
+impl PemFile {
+    fn read(option: &'static str, path: &Path) -> Result<Self, FilesError> {
+        use std::io::Read as _;
+        let failed = |source| FilesError::Read { option, path: path.to_owned(), source };
+        let mut bytes = Vec::new();
+        let file = std::fs::File::open(path).map_err(failed)?;
+        file.take(FILE_BYTES_MAX).read_to_end(&mut bytes).map_err(failed)?;
+        Ok(Self { option, path: path.to_owned(), bytes })
+    }
+
+    /// `why` must not quote the file, which may contain a key.
+    fn error(&self, why: impl Into<String>) -> FilesError {
+        FilesError::Content { option: self.option, path: self.path.clone(), why: why.into() }
+    }
+
+    fn sections<T: PemObject>(&self) -> Result<Vec<T>, FilesError> {
+        let found: Result<_, _> = T::pem_slice_iter(&separated(&self.bytes)).collect();
+        found.map_err(|error| self.error(malformed(&error)))
+    }
+
+    fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, FilesError> {
+        let found = self.sections()?;
+        if found.is_empty() {
+            return Err(self.error("the file contains no PEM certificate"));
+        }
+        Ok(found)
+    }
+
+    /// Reads a revocation list, which may be PEM or DER.
+    fn revoked(&self) -> Result<Revoked, FilesError> {
+        let mut lists: Vec<CertificateRevocationListDer<'_>> = self.sections()?;
+        if lists.is_empty() {
+            lists.push(self.bytes.clone().into());
+        }
+        let mut serials = BTreeSet::new();
+        for list in lists {
+            let (_, list) = CertificateRevocationList::from_der(&list)
+                .map_err(|_| self.error("the file contains no certificate revocation list"))?;
+            let revoked = list.iter_revoked_certificates();
+            serials.extend(revoked.map(|revoked| without_zeros(revoked.raw_serial()).to_vec()));
+        }
+        Ok(Revoked { serials, list: self.path.display().to_string() })
+    }
 }
 
 /// Formats a path for messages. A path that does not exist and starts with neither a slash nor a
@@ -143,11 +186,6 @@ pub fn shown(path: &Path) -> String {
         return text;
     }
     "(not a path; the value is hidden because it may be a secret)".to_owned()
-}
-
-/// `why` must not quote the file, which may contain a key.
-fn content(option: &'static str, path: &Path, why: impl Into<String>) -> FilesError {
-    FilesError::Content { option, path: path.to_owned(), why: why.into() }
 }
 
 /// Describes a PEM error. The library's own messages quote the file, which may contain a key.
@@ -173,19 +211,6 @@ fn separated(pem: &[u8]) -> Vec<u8> {
         }
     });
     lines.collect::<String>().into_bytes()
-}
-
-fn certificates(
-    option: &'static str,
-    path: &Path,
-    bytes: &[u8],
-) -> Result<Vec<CertificateDer<'static>>, FilesError> {
-    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&separated(bytes)).collect();
-    let found = found.map_err(|error| content(option, path, malformed(&error)))?;
-    if found.is_empty() {
-        return Err(content(option, path, "the file contains no PEM certificate"));
-    }
-    Ok(found)
 }
 
 fn named<'a>(
@@ -226,90 +251,49 @@ impl LocalIdentity {
         })
     }
 
-    fn new(
-        link: Link,
-        pair: &KeyPairPaths,
-        name: String,
-        chain: Vec<CertificateDer<'static>>,
-        key: &[u8],
-    ) -> Result<Self, FilesError> {
-        let options = link.options();
+    fn new(cert: &PemFile, key: &PemFile) -> Result<Self, FilesError> {
+        let path = cert.path.display();
+        let chain = cert.certificates()?;
         let certificate = chain.first().and_then(Certificate::read);
-        let certificate = certificate.ok_or_else(|| {
-            content(options.cert, &pair.cert, "the file is not an X.509 certificate")
+        let certificate =
+            certificate.ok_or_else(|| cert.error("the file is not an X.509 certificate"))?;
+        let private = PrivateKeyDer::from_pem_slice(&separated(&key.bytes)).map_err(|_| {
+            key.error("the file contains no PEM private key, or the key is encrypted")
         })?;
-        let key = PrivateKeyDer::from_pem_slice(&separated(key)).map_err(|_| {
-            let why = "the file contains no PEM private key, or the key is encrypted";
-            content(options.key, &pair.key, why)
+        let certified = private_key::certified(chain, private).map_err(|error| match error {
+            KeyError::Mismatch => {
+                key.error(format!("the key does not match {} {path}", cert.option))
+            }
+            KeyError::Unsupported => key.error(error.to_string()),
         })?;
-        let key = private_key::certified(chain, key).map_err(|error| {
-            let why = match error {
-                private_key::KeyError::Mismatch => {
-                    let option = options.cert;
-                    let path = pair.cert.display();
-                    format!("the key does not match {option} {path}")
-                }
-                private_key::KeyError::Unsupported => error.to_string(),
-            };
-            content(options.key, &pair.key, why)
-        })?;
-        Ok(Self { name, certificate, key: Arc::new(key) })
+        let name = format!("etcd-syncer's certificate {path}");
+        Ok(Self { name, certificate, key: Arc::new(certified) })
     }
 }
 
 fn trust(
     settings: &TlsSettings,
-    path: &Path,
+    file: &PemFile,
     roots: Vec<CertificateDer<'static>>,
-    revoked: Option<&[u8]>,
+    revoked: Option<&PemFile>,
 ) -> Result<Trust, FilesError> {
-    let option = settings.link.options().trusted_ca;
+    let PemFile { option, path, .. } = file;
     // A CA bundle may contain unusable certificates. They are ignored unless all are unusable.
     let malformed = roots.iter().filter(|der| Parsed::new(der).is_none()).count();
     if malformed == roots.len() {
-        return Err(content(option, path, "the file contains no usable CA certificate"));
+        return Err(file.error("the file contains no usable CA certificate"));
     }
     if malformed > 0 {
         tracing::warn!(option, path = %path.display(), malformed, "ignored malformed CAs");
     }
-    let revoked = match (&settings.revoked, revoked) {
-        (Some(path), Some(bytes)) => Revoked {
-            serials: serials(settings.link.crl_option(), path, bytes)?,
-            list: path.display().to_string(),
-        },
-        _ => Revoked::default(),
-    };
     Ok(Trust {
         roots,
         trusted: format!("{option} {}", path.display()),
-        revoked,
+        revoked: revoked.map(PemFile::revoked).transpose()?.unwrap_or_default(),
         allowed_names: settings.allowed_names.clone(),
         allowed_hosts: settings.allowed_hosts.clone(),
         accepts_common_name: settings.link == Link::ZooKeeper,
     })
-}
-
-/// Returns the serial numbers in a revocation list file, which may be PEM or DER.
-fn serials(
-    option: &'static str,
-    path: &Path,
-    bytes: &[u8],
-) -> Result<BTreeSet<Vec<u8>>, FilesError> {
-    let lists: Result<Vec<_>, _> =
-        CertificateRevocationListDer::pem_slice_iter(&separated(bytes)).collect();
-    let mut lists = lists.map_err(|error| content(option, path, malformed(&error)))?;
-    if lists.is_empty() {
-        lists.push(bytes.into());
-    }
-    let mut serials = BTreeSet::new();
-    for list in lists {
-        let (_, list) = CertificateRevocationList::from_der(&list).map_err(|_| {
-            content(option, path, "the file contains no certificate revocation list")
-        })?;
-        let revoked = list.iter_revoked_certificates();
-        serials.extend(revoked.map(|revoked| without_zeros(revoked.raw_serial()).to_vec()));
-    }
-    Ok(serials)
 }
 
 #[cfg(test)]
@@ -327,17 +311,14 @@ mod tests {
         });
         let key = KeyPair::generate().unwrap();
         let own = CertificateParams::default().signed_by(&key, &in_use).unwrap();
+        let file = |pem: String| Some(PemFile { option: "", path: "x".into(), bytes: pem.into() });
         let files = PemFiles {
-            cert: Some(own.pem().into_bytes()),
-            key: Some(key.serialize_pem().into_bytes()),
-            trusted_ca: Some([retired.pem(), in_use.pem(), next.pem()].concat().into_bytes()),
+            cert: file(own.pem()),
+            key: file(key.serialize_pem()),
+            trusted_ca: file([retired.pem(), in_use.pem(), next.pem()].concat()),
             revoked: None,
         };
-        let settings = TlsSettings {
-            pair: Some(KeyPairPaths { cert: "own.crt".into(), key: "own.key".into() }),
-            trusted_ca: Some("ca.crt".into()),
-            ..TlsSettings::new(Link::Peer)
-        };
+        let settings = TlsSettings::new(Link::Peer);
         let monitored = Material::of(&settings, &files).unwrap().monitored;
         let expiries = monitored.iter().map(|(_, certificate)| certificate.not_after);
         assert_eq!(expiries.min(), Some(date_time_ymd(2030, 1, 1).into()));
