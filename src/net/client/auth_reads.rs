@@ -11,9 +11,9 @@ use futures_util::stream::{self, StreamExt as _};
 use prost::Message;
 
 use super::auth_session::{Connection, LoginOutcome};
+use super::auth_token::AUTHENTICATE;
 use super::{Cluster, Failure, KnownError};
 
-const AUTHENTICATE: &str = "/etcdserverpb.Auth/Authenticate";
 const USER_LIST: &str = "/etcdserverpb.Auth/UserList";
 const USER_GET: &str = "/etcdserverpb.Auth/UserGet";
 const ROLE_LIST: &str = "/etcdserverpb.Auth/RoleList";

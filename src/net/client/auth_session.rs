@@ -23,12 +23,12 @@ use etcd_syncer_base::etcd::pb::etcdpb;
 use etcd_syncer_base::etcd::secret::{Credentials, Secret};
 use tokio::sync::watch;
 use tokio::time::Instant;
-use tonic::Status;
+use tonic::{Code, Status};
 
-use crate::client::auth_responses::{is_auth_off, is_rejected};
+use crate::client::KnownError;
 use crate::client::auth_token::{AUTHENTICATE, Token, TokenState, WithToken};
 pub use crate::client::connection::{Connection, RESPONSE_BYTES_MAX};
-use crate::client::grpc_channel::{ChannelTimeouts, EndpointChannel, GrpcService, Network};
+use crate::client::grpc_channel::{self, GrpcService, Network};
 use crate::client::login_queue::LoginQueue;
 use crate::client::password_file::PasswordFile;
 use crate::tls::Tls;
@@ -41,7 +41,7 @@ const TOKEN_AGE_MAX: Duration = Duration::from_secs(150);
 const STALE_RECORD_FOR: Duration = Duration::from_secs(2);
 
 /// The credentials and the token for one cluster. Clones share the token.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct AuthSession {
     credentials: Option<Credentials>,
     password_file: Option<PasswordFile>,
@@ -64,17 +64,7 @@ pub enum LoginOutcome {
 
 impl AuthSession {
     pub fn new(credentials: Option<Credentials>) -> Self {
-        Self {
-            credentials,
-            password_file: None,
-            second_user: None,
-            tls: None,
-            network: None,
-            token: Token::default(),
-            logins: LoginQueue::default(),
-            users_changed_at: watch::Sender::default(),
-            padded_at: watch::Sender::default(),
-        }
+        Self { credentials, ..Self::default() }
     }
 
     /// Sets the TLS configuration for `https://` endpoints. etcd never requires a token from a
@@ -204,11 +194,11 @@ impl AuthSession {
         &self,
         endpoint: &str,
         leader_required: bool,
-        timeouts: ChannelTimeouts,
+        connect_timeout: Duration,
     ) -> Result<Connection, etcd_client::Error> {
         let channel = match &self.network {
             Some(network) => network.connect(endpoint),
-            None => GrpcService::new(EndpointChannel::new(endpoint, self.tls.clone(), timeouts)?),
+            None => grpc_channel::open(endpoint, self.tls.clone(), connect_timeout)?,
         };
         let channel = WithToken { channel, token: self.token.clone() };
         let boxed = GrpcService::new(channel.clone());
@@ -402,6 +392,15 @@ impl AuthSession {
         }
         answer
     }
+}
+
+/// True for etcd's response to a wrong password or an unknown user.
+fn is_rejected(status: &Status) -> bool {
+    KnownError::AuthenticationFailed.is_in(status.message())
+}
+
+fn is_auth_off(status: &Status) -> bool {
+    status.code() == Code::FailedPrecondition && KnownError::AuthNotEnabled.is_in(status.message())
 }
 
 #[cfg(test)]

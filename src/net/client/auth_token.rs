@@ -1,6 +1,6 @@
 //! An auth token with its age, and the channel that adds it to each request.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -11,6 +11,7 @@ use tonic::codegen::http::{HeaderValue, Request, Response};
 use tonic::codegen::{Service, StdError};
 
 use super::grpc_channel::GrpcService;
+use crate::mutex::lock;
 
 pub(super) const AUTHENTICATE: &str = "/etcdserverpb.Auth/Authenticate";
 
@@ -67,8 +68,7 @@ impl Token {
     }
 
     pub(super) fn lock_state(&self) -> MutexGuard<'_, TokenState> {
-        // Poisoning is harmless: lock holders only assign fields.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 
     /// True if there is a token other than `old`, which the cluster has not rejected.

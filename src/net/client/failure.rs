@@ -9,7 +9,7 @@ use etcd_syncer_base::exit::{Cause, Fatal};
 use etcd_syncer_base::text::{Command, Message, Side, ToMessage, message};
 use tonic::Code;
 
-use crate::client::{KnownError, auth_responses};
+use crate::client::{KnownError, known_error};
 use crate::error_chain::own_message;
 use crate::tls::is_caused_by_rejection;
 
@@ -116,7 +116,7 @@ impl Failure {
 
     /// True if the cluster requires a login or a new token.
     pub fn requires_login(&self) -> bool {
-        auth_responses::requires_login(self.reason())
+        known_error::requires_login(self.reason())
     }
 
     /// True if the cluster rejected the credentials, or requires some and got none.

@@ -1,9 +1,7 @@
 //! A gRPC channel to one endpoint, with or without TLS. It uses etcd-syncer's own TLS streams in
 //! place of tonic's, and reports their diagnosis when a connection fails.
 
-use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
-use std::task::{Context, Poll};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use etcd_syncer_base::text::message;
@@ -11,13 +9,18 @@ use hyper_util::rt::TokioIo;
 use tokio::time::timeout;
 use tonic::ConnectError;
 use tonic::body::Body;
+use tonic::codegen::StdError;
 use tonic::codegen::http::{Request, Response};
-use tonic::codegen::{Service, StdError};
 use tonic::transport::{Channel, Endpoint};
-use tower::service_fn;
 use tower::util::BoxCloneSyncService;
+use tower::{ServiceExt as _, service_fn};
 
+use crate::mutex::lock;
 use crate::tls::{ConnectionError, Refusal, Stream, Target, Tls};
+
+/// Both the interval and the timeout of keep-alive pings. Must exceed etcd's
+/// `--grpc-keepalive-min-time` (5 s): etcd closes connections that ping more often.
+const PING_EVERY: Duration = Duration::from_secs(6);
 
 /// Carries gRPC requests to one endpoint.
 pub type GrpcService = BoxCloneSyncService<Request<Body>, Response<Body>, StdError>;
@@ -33,90 +36,44 @@ pub trait Network: std::fmt::Debug + Send + Sync {
     }
 }
 
-#[derive(Clone, Copy, Debug)]
-pub struct ChannelTimeouts {
-    pub connect: Duration,
-    /// Both the interval and the timeout of keep-alive pings; None disables them.
-    pub ping: Option<Duration>,
-}
-
-/// A channel that connects with the first request, and reconnects as needed.
-#[derive(Clone)]
-pub(super) struct EndpointChannel {
-    channel: Channel,
-    latest: LastRejection,
-}
-
-/// Why the server rejected the most recent connection. tonic reports only that it was closed.
-#[derive(Clone, Default)]
-struct LastRejection(Arc<Mutex<Refusal>>);
-
-impl EndpointChannel {
-    pub(super) fn new(
-        endpoint: &str,
-        tls: Option<Tls>,
-        timeouts: ChannelTimeouts,
-    ) -> Result<Self, etcd_client::Error> {
-        let target = Target::parse(endpoint);
-        let target = target.map_err(|why| etcd_client::Error::InvalidArgs(why.to_string()))?;
-        let mut endpoint = Endpoint::from_shared(endpoint.to_owned())?;
-        if let Some(ping) = timeouts.ping {
-            endpoint = endpoint
-                .http2_keep_alive_interval(ping)
-                .keep_alive_timeout(ping)
-                // etcd closes a connection that sends pings while it has no active request.
-                .keep_alive_while_idle(false);
+/// Returns a channel that connects with the first request, and reconnects as needed.
+pub(super) fn open(
+    endpoint: &str,
+    tls: Option<Tls>,
+    connect_timeout: Duration,
+) -> Result<GrpcService, etcd_client::Error> {
+    let target = Target::parse(endpoint);
+    let target = target.map_err(|why| etcd_client::Error::InvalidArgs(why.to_string()))?;
+    let endpoint = Endpoint::from_shared(endpoint.to_owned())?
+        .http2_keep_alive_interval(PING_EVERY)
+        .keep_alive_timeout(PING_EVERY)
+        // etcd closes a connection that sends pings while it has no active request.
+        .keep_alive_while_idle(false);
+    // Why the server rejected the most recent connection. tonic reports only that it was closed.
+    let latest: Arc<Mutex<Refusal>> = Arc::default();
+    let connections = Arc::clone(&latest);
+    let connect = service_fn(move |_| {
+        let target = target.clone();
+        let tls = tls.clone();
+        let latest = Arc::clone(&connections);
+        async move {
+            let connecting = Stream::connect(&target, tls.as_ref(), Some(b"h2"));
+            let connected = timeout(connect_timeout, connecting).await;
+            let stream = connected.unwrap_or_else(|_| {
+                let who = target.authority();
+                Err(ConnectionError::NoConnection(message![
+                    "cannot connect to {who}: timed out after {connect_timeout:?}"
+                ]))
+            });
+            // An earlier rejection must not explain the failure of this attempt.
+            *lock(&latest) = stream.as_ref().map(Stream::refusal).unwrap_or_default();
+            let stream = stream.map_err(|error| ConnectError(error.into()))?;
+            Ok::<_, ConnectError>(TokioIo::new(stream))
         }
-        let latest = LastRejection::default();
-        let connections = latest.clone();
-        let connect = service_fn(move |_| {
-            let target = target.clone();
-            let tls = tls.clone();
-            let latest = connections.clone();
-            async move {
-                let connecting = Stream::connect(&target, tls.as_ref(), Some(b"h2"));
-                let connected = timeout(timeouts.connect, connecting).await;
-                let stream = connected.unwrap_or_else(|_| {
-                    let (who, limit) = (target.authority(), timeouts.connect);
-                    Err(ConnectionError::NoConnection(message![
-                        "cannot connect to {who}: timed out after {limit:?}"
-                    ]))
-                });
-                // An earlier rejection must not explain the failure of this attempt.
-                let refusal = stream.as_ref().map(Stream::refusal).unwrap_or_default();
-                *latest.0.lock().unwrap_or_else(PoisonError::into_inner) = refusal;
-                let stream = stream.map_err(|error| ConnectError(error.into()))?;
-                Ok::<_, ConnectError>(TokioIo::new(stream))
-            }
-        });
-        let channel = Channel::new(connect, endpoint);
-        Ok(Self { channel, latest })
-    }
-}
-
-impl LastRejection {
-    fn explain(&self, error: tonic::transport::Error) -> StdError {
-        let refusal = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        match refusal.get() {
-            Some(why) => ConnectError(why.clone().into()).into(),
-            None => error.into(),
-        }
-    }
-}
-
-impl Service<Request<Body>> for EndpointChannel {
-    type Response = Response<Body>;
-    type Error = StdError;
-    type Future = Pin<Box<dyn Future<Output = Result<Response<Body>, StdError>> + Send>>;
-
-    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), StdError>> {
-        let ready = Service::poll_ready(&mut self.channel, cx);
-        ready.map_err(|error| self.latest.explain(error))
-    }
-
-    fn call(&mut self, request: Request<Body>) -> Self::Future {
-        let answer = self.channel.call(request);
-        let latest = self.latest.clone();
-        Box::pin(async move { answer.await.map_err(|error| latest.explain(error)) })
-    }
+    });
+    let explain = move |error: tonic::transport::Error| match lock(&latest).get() {
+        Some(why) => StdError::from(ConnectError(why.clone().into())),
+        None => StdError::from(error),
+    };
+    Ok(GrpcService::new(Channel::new(connect, endpoint).map_err(explain)))
 }

@@ -105,6 +105,12 @@ impl KnownError {
     }
 }
 
+/// True if the request was not executed because it needs a new token.
+pub(super) fn requires_login(message: &str) -> bool {
+    let errors = [KnownError::InvalidAuthToken, KnownError::OldAuthRevision, KnownError::UserEmpty];
+    errors.iter().any(|error| error.is_in(message))
+}
+
 /// Parses the limit from `received message larger than max (2097167 vs. 2097152)`.
 pub fn exceeded_message_limit(message: &str) -> Option<u64> {
     let (_, numbers) = message.split_once("larger than max (")?;

@@ -11,6 +11,7 @@ use etcd_client::LeaseGrantOptions;
 use etcd_client::proto::{PbLeaseLeasesResponse, PbLeaseTimeToLiveResponse};
 use etcd_syncer_base::etcd::ids::{LeaseId, MemberId, Term};
 use etcd_syncer_base::etcd::pb::etcdpb;
+use etcd_syncer_base::exit::Fatal;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 
@@ -97,13 +98,22 @@ impl Cluster {
         &'a self,
         leases: &'a [LeaseId],
     ) -> BoxFuture<'a, Result<Vec<Option<GrantedLease>>, Failure>> {
-        Box::pin(async move {
-            let asked = leases.iter().copied();
-            let asked = asked.map(|lease| self.describe_lease(lease));
-            let asked = stream::iter(asked).buffered(IN_FLIGHT_MAX);
-            let answers: Vec<_> = asked.collect().await;
-            answers.into_iter().collect()
-        })
+        Box::pin(
+            self.read_leases(leases, |ttl, keys| GrantedLease { ttl, has_keys: !keys.is_empty() }),
+        )
+    }
+
+    /// Lists all leases, each with the result of calling `read` on its granted TTL in seconds and
+    /// its keys.
+    pub async fn lease_table<T>(
+        &self,
+        read: impl Fn(i64, &[Vec<u8>]) -> T,
+    ) -> Result<BTreeMap<LeaseId, T>, Fatal> {
+        let failed = |failure: Failure| self.fatal("list the leases of", &failure);
+        let leases = self.leases().await.map_err(failed)?;
+        let found = self.read_leases(&leases, read).await.map_err(failed)?;
+        // Skip leases that were revoked or expired since they were listed.
+        Ok(leases.into_iter().zip(found).filter_map(|(id, found)| Some((id, found?))).collect())
     }
 
     /// Returns each lease's granted TTL in seconds; None for a lease that does not exist. Needs no
@@ -146,16 +156,22 @@ impl Cluster {
         Ok(response.map(|response| response.keys).unwrap_or_default())
     }
 
-    async fn describe_lease(&self, lease: LeaseId) -> Result<Option<GrantedLease>, Failure> {
-        let answer = self.time_to_live(lease, true).await?;
-        Ok(answer.map(|answer| GrantedLease {
-            ttl: answer.granted_ttl,
-            has_keys: !answer.keys.is_empty(),
-        }))
+    async fn read_leases<T>(
+        &self,
+        leases: &[LeaseId],
+        read: impl Fn(i64, &[Vec<u8>]) -> T,
+    ) -> Result<Vec<Option<T>>, Failure> {
+        let read = &read;
+        let asked = leases.iter().copied().map(|lease| async move {
+            let answer = self.time_to_live(lease, true).await?;
+            Ok(answer.map(|answer| read(answer.granted_ttl, &answer.keys)))
+        });
+        let answers: Vec<_> = stream::iter(asked).buffered(IN_FLIGHT_MAX).collect().await;
+        answers.into_iter().collect()
     }
 
     /// Sends `LeaseTimeToLive`, which the leader serves. None if the lease does not exist.
-    pub(super) async fn time_to_live(
+    async fn time_to_live(
         &self,
         lease: LeaseId,
         keys: bool,

@@ -1,26 +1,21 @@
-//! Administrative requests: status, alarms, membership changes, `HashKV` and a listing of all
-//! leases.
+//! Administrative requests: status, alarms, membership changes and `HashKV`.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use etcd_client::{
     AlarmAction, AlarmOptions, AlarmType, HashKvResponse, MemberAddOptions, MemberListResponse,
     StatusResponse,
 };
-use etcd_syncer_base::etcd::ids::{LeaseId, MemberId, RaftIndex};
+use etcd_syncer_base::etcd::ids::{MemberId, RaftIndex};
 use etcd_syncer_base::etcd::member::Member;
 use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_base::text::message;
 use futures_util::future::{self, BoxFuture};
-use futures_util::stream::{self, StreamExt};
 
 use super::KnownError;
 use super::{Cluster, Failure, MemberStatus, RetryTimer};
 use crate::client::auth_session::Connection;
 
-/// Maximum number of requests in flight.
-const IN_FLIGHT_MAX: usize = 64;
 /// With a random choice among five members, this many requests miss one in under 0.1 % of cases.
 const REQUESTS_PER_MEMBER_MAX: usize = 32;
 /// Hashing a database of 8 GB takes about a minute.
@@ -244,27 +239,6 @@ impl Cluster {
             })?;
             answer.map_err(|error| failed(Failure::of(&error)))
         })
-    }
-
-    /// Lists all leases, each with the result of calling `read` on its granted TTL in seconds and
-    /// its keys.
-    pub async fn lease_table<T>(
-        &self,
-        read: impl Fn(i64, &[Vec<u8>]) -> T,
-    ) -> Result<BTreeMap<LeaseId, T>, Fatal> {
-        let failed = |failure: Failure| self.fatal("list the leases of", &failure);
-        let leases = self.leases().await.map_err(failed)?;
-        let read = &read;
-        let asked = leases.into_iter();
-        let asked = asked.map(|id| async move {
-            let answer = self.time_to_live(id, true).await?;
-            Ok(answer.map(|answer| (id, read(answer.granted_ttl, &answer.keys))))
-        });
-        let answers: Vec<Result<Option<(LeaseId, T)>, Failure>> =
-            stream::iter(asked).buffered(IN_FLIGHT_MAX).collect().await;
-        // Skip leases that were revoked or expired since they were listed.
-        let there = answers.into_iter().filter_map(Result::transpose);
-        there.collect::<Result<_, _>>().map_err(failed)
     }
 }
 

@@ -22,7 +22,6 @@
 
 mod auth_errors;
 mod auth_reads;
-pub mod auth_responses;
 pub mod auth_session;
 mod auth_token;
 mod cluster_version;
@@ -47,7 +46,7 @@ mod snapshot_download;
 mod watch;
 
 use std::future::Future;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, FutureExt as _};
@@ -73,11 +72,7 @@ use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::{Message, Side, ToMessage};
 
 use crate::client::auth_session::{AuthSession, Connection, LoginOutcome};
-use crate::client::grpc_channel::ChannelTimeouts;
-
-/// Must exceed etcd's `--grpc-keepalive-min-time` (5 s): etcd closes connections that ping more
-/// often.
-const PING_EVERY: Duration = Duration::from_secs(6);
+use crate::mutex::lock;
 
 /// A login continues this long even for a client with a shorter timeout, whose retry then has a
 /// token.
@@ -170,9 +165,7 @@ impl Cluster {
     /// must not delay this client's.
     #[must_use]
     pub fn another_connection(&self) -> Self {
-        let another = Self::new(self.options.clone(), self.session.clone());
-        another.endpoint_state().endpoint = self.endpoint_state().endpoint;
-        another
+        self.with_session(self.session.clone())
     }
 
     /// Returns a client that logs in as another user, with the same password.
@@ -235,8 +228,7 @@ impl Cluster {
     }
 
     fn endpoint_state(&self) -> MutexGuard<'_, EndpointState> {
-        // Poisoning is harmless: lock holders only assign fields.
-        self.endpoint_state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.endpoint_state)
     }
 
     /// Sends a request to the current endpoint. Repeats it once, after a login, if the cluster
@@ -308,7 +300,7 @@ impl Cluster {
         Q: prost::Message + Clone + Send + Sync + 'static,
         A: prost::Message + Default + Send + Sync + 'static,
     {
-        self.call(|to| send_raw(to, path, request.clone())).await
+        self.call(|to| async move { Ok(to.call(path, request.clone()).await?) }).await
     }
 
     /// Like `send`, with retries. The request must be idempotent.
@@ -321,7 +313,7 @@ impl Cluster {
         Q: prost::Message + Clone + Send + Sync + 'static,
         A: prost::Message + Default + Send + Sync + 'static,
     {
-        self.call_with_retry(|to| send_raw(to, path, request.clone())).await
+        self.call_with_retry(|to| async move { Ok(to.call(path, request.clone()).await?) }).await
     }
 
     /// Awaits one request under the timeout and classifies its error, without login or retry. For
@@ -339,10 +331,11 @@ impl Cluster {
         let etcd_client::Error::GRpcStatus(status) = error else {
             return Failure::of(error).with_endpoint(self.endpoint());
         };
-        if auth_responses::requires_login(status.message()) {
+        if known_error::requires_login(status.message()) {
             self.session.note_refused();
+            // If users or roles changed while the request was queued, a retry will succeed.
             if self.session.credentials().is_none()
-                && !auth_responses::is_stale_auth_revision(status)
+                && !KnownError::OldAuthRevision.is_in(status.message())
             {
                 return Failure::Refused(self.missing_login_message(status.message()));
             }
@@ -398,11 +391,9 @@ impl Cluster {
 
     fn connect(&self) -> BoxFuture<'_, Result<Connection, Failure>> {
         Box::pin(async move {
-            let timeouts =
-                ChannelTimeouts { connect: self.options.timeout, ping: Some(PING_EVERY) };
             let endpoint = self.endpoint();
-            let needs_leader = self.options.needs_leader;
-            let connected = self.session.connect(endpoint, needs_leader, timeouts).await;
+            let ClusterOptions { needs_leader, timeout, .. } = self.options;
+            let connected = self.session.connect(endpoint, needs_leader, timeout).await;
             connected.map_err(|error| {
                 Failure::NotApplied(self.annotate_with_endpoint(&error.to_string()))
             })
@@ -461,17 +452,4 @@ impl Cluster {
         let why = failure.detail();
         fatal![Cause::Failed, "cannot {what} the {name}: ", why]
     }
-}
-
-async fn send_raw<Q, A>(
-    to: Connection,
-    path: &'static str,
-    request: Q,
-) -> Result<A, etcd_client::Error>
-where
-    Q: prost::Message + Send + Sync + 'static,
-    A: prost::Message + Default + Send + Sync + 'static,
-{
-    let response = to.call(path, request).await;
-    response.map_err(etcd_client::Error::GRpcStatus)
 }

@@ -1,12 +1,13 @@
 //! The peer URLs of a cluster's voters: configured, or discovered in its member list.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use etcd_syncer_base::etcd::url::canonical;
 use etcd_syncer_base::text::{Message, Side, message};
 use futures_util::future::{BoxFuture, select_ok};
 
 use super::Cluster;
+use crate::mutex::lock;
 
 /// Clones share what was discovered.
 #[derive(Clone, Debug)]
@@ -28,8 +29,7 @@ impl PeerUrls {
 
     /// Empty before the first discovery.
     pub fn known(&self) -> Vec<String> {
-        let known = self.known.lock();
-        known.unwrap_or_else(PoisonError::into_inner).clone()
+        lock(&self.known).clone()
     }
 
     /// The known URLs. If there are none, discovers them with `client`, or else with the configured
@@ -72,7 +72,7 @@ impl PeerUrls {
                     hint = remedy
                 ]);
             }
-            *self.known.lock().unwrap_or_else(PoisonError::into_inner) = urls;
+            *lock(&self.known) = urls;
             Ok(())
         })
     }

@@ -139,18 +139,11 @@ impl MemberClients {
     /// is None if the key does not exist, and all are None if no endpoint responds.
     pub fn values<'a>(&'a self, keys: &'a [Bytes]) -> BoxFuture<'a, Vec<Option<Bytes>>> {
         Box::pin(async move {
-            for member in &self.0 {
-                let asked = keys.iter().map(|key| member.read(key));
-                let answers: Result<Vec<_>, Failure> = join_all(asked).await.into_iter().collect();
-                match answers {
-                    Ok(found) => {
-                        let found = found.into_iter();
-                        return found.map(|stored| stored.map(|stored| stored.value)).collect();
-                    }
-                    Err(_) => member.switch_endpoint(),
-                }
-            }
-            vec![None; keys.len()]
+            let found = self.first_response(|member| async move {
+                let responses = join_all(keys.iter().map(|key| member.read(key))).await;
+                responses.into_iter().map_ok(|stored| stored.map(|stored| stored.value)).collect()
+            });
+            found.await.unwrap_or_else(|_| vec![None; keys.len()])
         })
     }
 

@@ -10,9 +10,9 @@ use etcd_syncer_base::etcd::pb::etcdpb::TxnRequest;
 use futures_util::future::BoxFuture;
 use tokio::time::sleep;
 
-use super::auth_responses::requires_login;
 use super::auth_token::Token;
 use super::connection::Connection;
+use super::known_error::requires_login;
 use super::{Cluster, Failure};
 
 const TXN: &str = "/etcdserverpb.KV/Txn";
