@@ -18,6 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http_body_util::BodyExt;
+use hyper::StatusCode;
 use hyper::body::Incoming;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -112,12 +113,10 @@ impl Dialer {
             }
         };
         let status = exchange.response.status();
-        let headers = exchange.response.headers().clone();
-        if handshake::classify_dial_response(status, &headers, b"", identity)
-            == DialResponse::Streaming
-        {
+        if status == StatusCode::OK {
             return self.stream(exchange, identity).await;
         }
+        let headers = exchange.response.headers().clone();
         let reply =
             timeout(config.response_timeout, exchange.read(handshake::REFUSAL_BYTES_MAX)).await;
         let body = reply.ok().and_then(Result::ok).map(|reply| reply.body).unwrap_or_default();

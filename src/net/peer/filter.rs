@@ -107,7 +107,7 @@ pub fn for_learner(message: &Message, peer: MemberId, us: MemberId) -> Option<Me
 }
 
 /// Decides which messages may be sent, based on the messages received.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Filter {
     us: MemberId,
     highest_term: Term,
@@ -138,13 +138,7 @@ struct SentRejection {
 
 impl Filter {
     pub fn new(us: MemberId) -> Self {
-        Self {
-            us,
-            highest_term: Term(0),
-            durable: RaftIndex(0),
-            is_voter: false,
-            members: BTreeMap::new(),
-        }
+        Self { us, ..Self::default() }
     }
 
     /// Allows acknowledgements above the durable index, because a voter must not delay commits.

@@ -2,7 +2,7 @@
 //! tasks for that member.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
 use bytes::Bytes;
 use etcd_syncer_base::etcd::ids::MemberId;
@@ -12,6 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::codec;
 use super::snapshot_backoff::SnapshotBackoff;
+use crate::mutex::lock;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum StreamKind {
@@ -153,9 +154,4 @@ impl MemberLink {
         let bytes = prost::Message::encode_to_vec(message);
         self.posts.try_send(Bytes::from(bytes)).ok()
     }
-}
-
-/// Ignores poisoning: the guarded values stay consistent after a panic.
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -15,13 +15,14 @@ use super::config::TransportConfig;
 use super::filter::{self, Filter, Refused};
 use super::handshake::Identity;
 use super::inbound::Inbound;
-use super::member_link::{MemberLink, StreamKind, lock};
+use super::member_link::{MemberLink, StreamKind};
 use super::message_kind::MessageKind;
 use super::snapshot::Cancelled;
 use super::snapshot::transfer::Transfers;
 use super::stats::Stats;
 use super::version::{Version, Versions};
 use super::{codec, voter_acks};
+use crate::mutex::lock;
 
 /// Bounds memory: a cluster has few members, but a client can send any id.
 const SENDER_IDS_MAX: usize = 256;
@@ -69,8 +70,8 @@ pub(super) struct TransportState {
     pub(super) refresh: Notify,
     /// One permit per byte of the request bodies being read.
     pub(super) body_memory: Semaphore,
-    last_request_times: Mutex<BTreeMap<MemberId, Instant>>,
-    pre_join_senders: Mutex<BTreeSet<PreJoinSender>>,
+    pub(super) last_request_times: Mutex<BTreeMap<MemberId, Instant>>,
+    pub(super) pre_join_senders: Mutex<BTreeSet<PreJoinSender>>,
     links: Mutex<BTreeMap<MemberId, Arc<MemberLink>>>,
     filter: Mutex<Filter>,
 }
@@ -97,7 +98,7 @@ impl TransportState {
             last_request_times: Mutex::default(),
             pre_join_senders: Mutex::default(),
             links: Mutex::default(),
-            filter: Mutex::new(Filter::new(MemberId(0))),
+            filter: Mutex::default(),
         }
     }
 
@@ -112,26 +113,18 @@ impl TransportState {
         Some(Sender { identity, version })
     }
 
-    pub(super) fn last_request_times(&self) -> MutexGuard<'_, BTreeMap<MemberId, Instant>> {
-        lock(&self.last_request_times)
-    }
-
     /// `from` comes from a request header and is not verified.
     pub(super) fn record_request(&self, from: MemberId) {
-        let mut last_request_times = self.last_request_times();
+        let mut last_request_times = lock(&self.last_request_times);
         if last_request_times.len() >= SENDER_IDS_MAX {
             last_request_times.clear();
         }
         last_request_times.insert(from, Instant::now());
     }
 
-    pub(super) fn pre_join_senders(&self) -> MutexGuard<'_, BTreeSet<PreJoinSender>> {
-        lock(&self.pre_join_senders)
-    }
-
     /// Both values come from request headers and are not verified.
     pub(super) fn record_pre_join_sender(&self, cluster: ClusterId, url: &str) {
-        let mut pre_join_senders = self.pre_join_senders();
+        let mut pre_join_senders = lock(&self.pre_join_senders);
         if pre_join_senders.len() >= PRE_JOIN_SENDERS_MAX {
             pre_join_senders.clear();
         }

@@ -33,13 +33,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use etcd_syncer_base::text::{Message, message};
+use etcd_syncer_base::text::{Message, ToMessage as _, message};
 use hyper::body::Incoming;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::body::{BodyError, next_chunk};
 use super::response::{AbortConnection, PeerResponse, SafeStatus};
 use super::snapshot_envelope::{self, Envelope};
+use crate::client::SnapshotError;
 use crate::peer::handshake::Identity;
 use crate::peer::inbound::Inbound;
 use crate::peer::member_link::MemberLink;
@@ -248,10 +249,7 @@ async fn receive(
         let rate = meter.note(Instant::now(), chunk_bytes as u64);
         transfer.advance(bytes, rate);
         if bytes > limit_bytes {
-            return Err(message![
-                "the database is larger than {limit_bytes} bytes",
-                hint = "if the primary's database is really that large, raise --snapshot-bytes-max"
-            ]);
+            return Err(SnapshotError::TooLarge(limit_bytes).to_message());
         }
         if block.len() >= BLOCK_BYTES {
             writer.write(block.freeze()).await?;

@@ -115,9 +115,7 @@ impl Drop for SpoolFile {
 }
 
 fn remove(path: &Path) {
-    if let Err(error) = fs::remove_file(path)
-        && error.kind() != io::ErrorKind::NotFound
-    {
+    if let Err(error) = service_files::remove_if_present(path) {
         let path = path.display();
         tracing::warn!(%path, %error, "cannot remove a snapshot file");
     }

@@ -14,8 +14,9 @@ use tokio::time::Instant;
 
 use super::progress::{Cancelled, SnapshotOffer, TransferPhase, TransferProgress};
 use super::spool::SpoolName;
+use crate::mutex::lock;
 use crate::peer::config::TransportConfig;
-use crate::peer::member_link::{MemberLink, lock};
+use crate::peer::member_link::MemberLink;
 use crate::peer::stats::Stats;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
