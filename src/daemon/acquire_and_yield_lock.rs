@@ -42,7 +42,7 @@ impl Instance {
         let facts = self.context.facts();
         let request = LockRequest {
             stream: config.replica.stream.clone(),
-            replica: self.data_dir.instance_id(),
+            replica: self.data_dir.instance_id,
             shortcut: self.early_takeover(source.identity()),
             url: config.url(),
             is_first,
@@ -114,24 +114,20 @@ impl Instance {
         mut replication: Pin<Box<impl Future<Output = Result<Outcome, Fatal>>>>,
     ) -> Result<Outcome, Fatal> {
         let mut signals = InstanceSignals::new(standby, &self.context.config.replica.stream);
-        let mut interrupted = None;
-        let finished = tokio::select! {
+        let mut finished = None;
+        let outcome_if_stopped = tokio::select! {
             never = signals.as_active(self.context.board()) => match never {},
-            result = &mut replication => Some(result),
+            result = &mut replication => {
+                finished = Some(result);
+                Outcome::ShutDown
+            }
             lost = self.keep_lock(standby, lock, source) => {
                 tracing::warn!("lost the lock: {lost}");
                 source.on_lock_lost();
-                interrupted = Some(Outcome::LockLost);
-                None
+                Outcome::LockLost
             }
-            () = Box::pin(until_claim_is_needed(standby, &self.context)) => {
-                interrupted = Some(Outcome::Yielded);
-                None
-            }
-            () = self.until_cut_off() => {
-                interrupted = Some(Outcome::Yielded);
-                None
-            }
+            () = Box::pin(until_claim_is_needed(standby, &self.context)) => Outcome::Yielded,
+            () = self.until_cut_off() => Outcome::Yielded,
         };
         self.data_dir.record_lock_held(false);
         stop.cancel();
@@ -140,7 +136,7 @@ impl Instance {
             None => replication.await,
         };
         let result = match result {
-            Ok(Outcome::ShutDown) => Ok(interrupted.unwrap_or(Outcome::ShutDown)),
+            Ok(Outcome::ShutDown) => Ok(outcome_if_stopped),
             Ok(Outcome::Ended(Cause::TakenOver)) => Ok(Outcome::LockLost),
             Err(fatal) if fatal.cause == Cause::TakenOver => {
                 tracing::warn!("{fatal}");

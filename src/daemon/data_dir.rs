@@ -1,19 +1,19 @@
 //! Locks `--data-dir` for the life of the process, and keeps the instance id in the lock file.
 
 use std::fs::{File, OpenOptions, TryLockError};
-use std::io::{ErrorKind, Read as _, Write as _};
+use std::io::{Read as _, Write as _};
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
-use etcd_syncer_base::text::message;
 use etcd_syncer_net::service_files;
 
 /// The file lock is released when this value is dropped or the process dies.
 #[derive(Debug)]
 pub(super) struct DataDir {
     lock: File,
-    instance_id: u64,
+    /// The same for every process that uses this directory, and random otherwise.
+    pub(super) instance_id: u64,
 }
 
 impl DataDir {
@@ -23,11 +23,8 @@ impl DataDir {
     /// With [`Cause::DataDir`] if the directory is unusable or another process has locked it.
     pub(super) fn lock(path: &Path) -> Result<Self, Fatal> {
         let failed = |what: &str, error: &std::io::Error| {
-            let mut message = message![format!("--data-dir {}: {what}: {error}", path.display())];
-            if error.kind() == ErrorKind::ReadOnlyFilesystem {
-                message = message.with_hint(service_files::READ_ONLY_HINT);
-            }
-            Fatal::new(Cause::DataDir, message)
+            let why = service_files::write_error(error);
+            fatal![Cause::DataDir, format!("--data-dir {}: {what}: ", path.display()), why]
         };
         std::fs::create_dir_all(path)
             .map_err(|error| failed("cannot create the directory", &error))?;
@@ -70,11 +67,6 @@ impl DataDir {
     pub(super) fn lock_held_ago(&self) -> Option<Duration> {
         self.lock.metadata().ok()?.modified().ok()?.elapsed().ok()
     }
-
-    /// The same for every process that uses this directory, and random otherwise.
-    pub(super) fn instance_id(&self) -> u64 {
-        self.instance_id
-    }
 }
 
 /// Reads the instance id from the file, or generates and stores one.
@@ -105,11 +97,11 @@ mod tests {
         let held = DataDir::lock(&path).unwrap();
         let error = DataDir::lock(&path).unwrap_err();
         assert_eq!(error.cause, Cause::DataDir);
-        let instance_id = held.instance_id();
+        let instance_id = held.instance_id;
         drop(held);
-        assert_eq!(DataDir::lock(&path).unwrap().instance_id(), instance_id);
+        assert_eq!(DataDir::lock(&path).unwrap().instance_id, instance_id);
         std::fs::write(path.join("lock"), "half").unwrap();
-        assert_ne!(DataDir::lock(&path).unwrap().instance_id(), instance_id);
+        assert_ne!(DataDir::lock(&path).unwrap().instance_id, instance_id);
         let file = directory.path().join("file");
         File::create(&file).unwrap();
         assert_eq!(DataDir::lock(&file).unwrap_err().cause, Cause::DataDir);
