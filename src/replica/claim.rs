@@ -12,7 +12,7 @@ use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_base::text::Message;
 use etcd_syncer_model::ledger;
 use etcd_syncer_model::ledger::checkpoint::{Checkpoint, Holder, Numbering};
-use etcd_syncer_model::pipeline::plan::auth::{KnownPasswords, ROOT};
+use etcd_syncer_model::pipeline::plan::auth::KnownPasswords;
 use etcd_syncer_model::pipeline::plan::{Nested, Write};
 use etcd_syncer_model::pipeline::reserved;
 use etcd_syncer_model::pipeline::resolve::{PrimaryState, Rules};
@@ -20,6 +20,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::align::aligner::Aligner;
 use super::align::keys_behind::KeysBehind;
+use super::align::merge_policy::MergePolicy;
+use super::align::padding::Padding;
 use super::audit::Auditor;
 use super::follow::compactor::Compactor;
 use super::inspect::load_ledger::StreamState;
@@ -79,40 +81,42 @@ impl<S: Standby> Claimable<S> {
         stop: &CancellationToken,
         mut show: impl FnMut(Message),
     ) -> Result<Option<Self>, Fatal> {
-        let rules = primary.rules;
-        let claim =
-            Claim { stream: &options.stream, primary: primary.cluster, scope: &options.scope };
-        let earlier = cache.take().await;
-        let contact = contact(&mut standby, &claim, stop, &mut show);
-        let Some(mut contact) = contact.await? else {
-            return Ok(None);
-        };
-        if let (Some(checkpoint), Guard::WrittenAt(standby_revision)) =
-            (&mut contact.checkpoint, contact.guard)
-        {
-            checkpoint.note_committed_at(standby_revision);
-        }
-        show("loading the ledger from the standby".into());
-        let stored = contact.checkpoint.as_ref();
-        let resyncing = stored.filter(|stored| stored.resync && options.obeys_resync);
-        let loaded = match resyncing {
-            Some(stored) => Some(load_ledger::without_ledger(&options.stream, stored, rules)),
-            None => load_ledger::load(&mut standby, &claim, &contact, rules, earlier, stop).await?,
-        };
-        let keeps_revisions = options.revisions == RevisionMode::Same && !options.scope.is_shared();
-        Ok(loaded.map(|StreamState { checkpoint, stored }| Self {
-            standby,
-            options,
-            contact,
-            checkpoint: Checkpoint {
-                holder: None,
-                numbering: if keeps_revisions { checkpoint.numbering } else { Numbering::Own },
-                ..checkpoint
-            },
-            stored,
-            control: ReplicaControl::default(),
-            may_defer_fence: false,
-        }))
+        let inspection = Box::pin(async move {
+            let rules = primary.rules;
+            let stream = &options.stream;
+            let claim = Claim { stream, primary: primary.cluster, scope: &options.scope };
+            let earlier = cache.take().await;
+            let mut contact = contact(&mut standby, &claim, &mut show).await?;
+            if let (Some(checkpoint), Guard::WrittenAt(standby_revision)) =
+                (&mut contact.checkpoint, contact.guard)
+            {
+                checkpoint.note_committed_at(standby_revision);
+            }
+            show("loading the ledger from the standby".into());
+            let StreamState { mut checkpoint, stored } = match &contact.checkpoint {
+                None => load_ledger::new_stream(&claim, &contact, rules),
+                Some(stored) if stored.resync && options.obeys_resync => {
+                    load_ledger::without_ledger(stream, stored, rules)
+                }
+                Some(stored) => {
+                    load_ledger::load(&mut standby, stream, stored, rules, earlier).await?
+                }
+            };
+            checkpoint.holder = None;
+            if options.revisions != RevisionMode::Same || options.scope.is_shared() {
+                checkpoint.numbering = Numbering::Own;
+            }
+            Ok(Self {
+                standby,
+                options,
+                contact,
+                checkpoint,
+                stored,
+                control: ReplicaControl::default(),
+                may_defer_fence: false,
+            })
+        });
+        stop.run_until_cancelled(inspection).await.transpose()
     }
 
     pub fn cluster(&self) -> ClusterId {
@@ -169,16 +173,6 @@ impl<S: Standby> Claimable<S> {
     }
 }
 
-fn stream_writer<S: Standby>(
-    standby: S,
-    options: &ReplicaOptions,
-    guard: Guard,
-    status: &ReplicaStatus,
-) -> StreamWriter<S> {
-    let key = reserved::checkpoint_key(&options.stream);
-    StreamWriter::new(standby, key, guard, status.write_error.clone())
-}
-
 impl<S: Standby + Leases> Claimable<S> {
     /// Writes a checkpoint with a new writer id, which fences all other writers of the stream. Then
     /// completes an interrupted bulk delete, if any, and advances the checkpoint past it. `None` if
@@ -189,14 +183,11 @@ impl<S: Standby + Leases> Claimable<S> {
         stop: &CancellationToken,
     ) -> impl Future<Output = Result<Option<Replica<S>>, Fatal>> {
         // The future contains a whole replica, which would enlarge the future of every caller.
-        Box::pin(self.fence_other_writers(status, stop))
+        let taking = Box::pin(self.fence_other_writers(status));
+        async move { stop.run_until_cancelled(taking).await.transpose() }
     }
 
-    async fn fence_other_writers(
-        self,
-        status: ReplicaStatus,
-        stop: &CancellationToken,
-    ) -> Result<Option<Replica<S>>, Fatal> {
+    async fn fence_other_writers(self, status: ReplicaStatus) -> Result<Replica<S>, Fatal> {
         let Self {
             mut standby,
             mut options,
@@ -208,51 +199,44 @@ impl<S: Standby + Leases> Claimable<S> {
         } = self;
         let is_first = contact.guard == Guard::EmptyScope;
         let start = Start::of(&options, is_first, &checkpoint, &stored.state);
-        let read = Box::pin(async {
-            let setup = read_tenancy(&mut standby, &mut options, start, &status).await?;
-            let verified = stray::initial_watermark(&mut standby, &options).await?;
-            Ok::<_, Fatal>((setup, verified))
-        });
-        let Some((setup, verified)) = stop.run_until_cancelled(read).await.transpose()? else {
-            return Ok(None);
-        };
+        let setup = Box::pin(read_tenancy(&mut standby, &mut options, start, &status)).await?;
+        let verified = stray::initial_watermark(&mut standby, &options).await?;
         let records = setup.records;
         checkpoint.writer = fastrand::u64(1..);
         checkpoint.batch = 0;
-        let mut writer = stream_writer(standby, &options, contact.guard, &status);
+        let key = reserved::checkpoint_key(&options.stream);
+        let mut writer = StreamWriter::new(standby, key, contact.guard, status.write_error.clone());
         // If this write succeeds, the loaded state is still current, because the ledger only
         // changes together with the checkpoint. An aligned standby skips the write, which would
         // cost a revision, and relies on the lock until the first batch. Another process may have
         // written its last batch after `contact.revision` was read.
         let seen = contact.revision.max(writer.written_at().unwrap_or(0));
         let record = first_record(&contact, &checkpoint);
-        let fence = Box::pin(async {
-            if may_defer_fence && !is_first && records.is_empty() && checkpoint.is_aligned() {
-                return writer.remember_record().await.map(|()| seen);
-            }
+        let defers_fence =
+            may_defer_fence && !is_first && records.is_empty() && checkpoint.is_aligned();
+        let mut standby_revision = if defers_fence {
+            writer.remember_record().await?;
+            seen
+        } else {
             let writes = first_writes(&options, &status, verified, records);
-            Ok(writer.write(writes, record.encode()).await?.revision)
-        });
-        let Some(standby_revision) = stop.run_until_cancelled(fence).await.transpose()? else {
-            return Ok(None);
+            writer.write(writes, record.encode()).await?.revision
         };
-        let claimed = Claimed { standby_revision, state: StreamState { checkpoint, stored } };
         let txn_ops_max = contact.txn_ops_max;
-        let Some(claimed) =
-            finish_bulk_delete(&mut writer, &options, txn_ops_max, record, claimed, stop).await?
-        else {
-            return Ok(None);
-        };
-        let standby_revision = claimed.standby_revision;
-        let StreamState { checkpoint, stored } = claimed.state;
+        let mut state = StreamState { checkpoint, stored };
+        if record.deletion.is_some() {
+            state = finish_bulk_delete(&mut writer, &options, txn_ops_max, record, state).await?;
+            standby_revision = writer.written_at().unwrap_or_default();
+        }
+        let StreamState { checkpoint, stored } = state;
         let client = writer.standby().client();
         let strays = status.strays.clone();
-        let auth = auth_reconciler(&options, &stored, &status, setup.tenancy)
-            .sparing_own_names(setup.has_own_users);
+        let auth = auth_reconciler(&options, &stored, &status, setup.tenancy, setup.has_own_users);
         let mut replica = Replica {
             stray_repair: Box::new(StrayRepair::new(client, &options, verified, strays)),
             writer,
-            aligner: Aligner::new(standby_revision, options.exact_replay_max),
+            aligner: Aligner::new(standby_revision),
+            merge_policy: MergePolicy::default(),
+            padding: Padding::default(),
             keys_behind: KeysBehind::default(),
             backlog: None,
             compactor: Compactor::new(options.compaction, &checkpoint, standby_revision),
@@ -269,7 +253,9 @@ impl<S: Standby + Leases> Claimable<S> {
             control,
             status,
         };
-        Ok(prepare(&mut replica, stop).await?.map(|()| replica))
+        replica.count_keys_in_scope();
+        replica.detach_keys().await.map_err(|error| Fatal::new(error.cause(), error))?;
+        Ok(replica)
     }
 }
 
@@ -295,34 +281,25 @@ fn first_writes(
     writes.map(Nested::Op).collect()
 }
 
-/// Counts the keys, and detaches those that an older version has left on leases. `None` if
-/// cancelled.
-async fn prepare<S: Standby + Leases>(
-    replica: &mut Replica<S>,
-    stop: &CancellationToken,
-) -> Result<Option<()>, Fatal> {
-    replica.count_keys_in_scope();
-    let detached = stop.run_until_cancelled(replica.detach_keys()).await.transpose();
-    detached.map_err(|error| Fatal::new(error.cause(), error))
-}
-
 fn auth_reconciler(
     options: &ReplicaOptions,
     stored: &ledger::Loaded,
     status: &ReplicaStatus,
-    tenancy: Option<Box<Tenancy>>,
+    mut tenancy: Option<Box<Tenancy>>,
+    has_own_users: bool,
 ) -> AuthReconciler {
     let auth = stored.state.auth();
-    let mut tenancy = tenancy.map(|boxed| *boxed);
     if let Some(tenancy) = &mut tenancy {
         tenancy.inherit(auth);
     }
     let passwords = KnownPasswords::restored(auth, stored.ledger.unreplicated_passwords());
     let view = status.auth.clone();
     let write_error = status.write_error.clone();
-    AuthReconciler::new(&options.user, options.access, passwords, view, write_error)
-        .within(tenancy)
-        .expecting_own_user(options.site.is_some() && options.user != ROOT)
+    AuthReconciler::new(&options.user, options.access, passwords, view, write_error).for_stream(
+        options,
+        tenancy,
+        has_own_users,
+    )
 }
 
 /// The first checkpoint to write. If a resync is only requested, the stored checkpoint continues to
@@ -340,66 +317,39 @@ fn first_record(contact: &Contact, checkpoint: &Checkpoint) -> Checkpoint {
     }
 }
 
-/// The standby after this writer has claimed it.
-struct Claimed {
-    standby_revision: i64,
-    state: StreamState,
-}
-
-/// Completes the bulk delete in the stored checkpoint, if any, and returns the standby's revision
-/// and state afterwards. `None` if cancelled.
+/// Completes the bulk delete in the stored checkpoint `record`, and returns the state afterwards.
 async fn finish_bulk_delete<S: Standby + Leases>(
     writer: &mut StreamWriter<S>,
     options: &ReplicaOptions,
     txn_ops_max: usize,
     record: Checkpoint,
-    claimed: Claimed,
-    stop: &CancellationToken,
-) -> Result<Option<Claimed>, Fatal> {
-    if record.deletion.is_none() {
-        return Ok(Some(claimed));
-    }
-    let StreamState { checkpoint, stored } = claimed.state;
+    StreamState { checkpoint, stored }: StreamState,
+) -> Result<StreamState, Fatal> {
     // A resync is only requested. Until the snapshot arrives, the standby can still be promoted.
     let waits_for_snapshot = checkpoint.is_by_content() && !record.is_by_content();
     let mut bulk_delete = BulkDelete { writer, options, txn_ops_max, checkpoint: record };
-    let Some(finished) = stop.run_until_cancelled(bulk_delete.finish()).await else {
-        return Ok(None);
-    };
-    let standby_revision = finished?.revision;
-    let standby = bulk_delete.writer.standby();
-    let stream = &bulk_delete.options.stream;
+    bulk_delete.finish().await?;
+    let finished = bulk_delete.checkpoint;
     if waits_for_snapshot {
         let rules = stored.state.settings().rules;
-        let state = load_ledger::without_ledger(stream, &bulk_delete.checkpoint, rules);
-        return Ok(Some(Claimed { standby_revision, state }));
+        return Ok(load_ledger::without_ledger(&options.stream, &finished, rules));
     }
-    let read =
-        load_ledger::load_again(standby, stream, stored, bulk_delete.checkpoint, stop).await?;
-    Ok(read.map(|state| Claimed { standby_revision, state }))
+    load_ledger::load_again(writer.standby(), &options.stream, stored, finished).await
 }
 
-/// Retries the first contact until the standby responds. `None` if cancelled.
+/// Retries the first contact until the standby responds.
 async fn contact<S: Standby>(
     standby: &mut S,
     claim: &Claim<'_>,
-    stop: &CancellationToken,
     show: &mut impl FnMut(Message),
-) -> Result<Option<Contact>, Fatal> {
+) -> Result<Contact, Fatal> {
     let mut retry = StandbyRetry::default();
     show("contacting the standby".into());
     loop {
-        let request = first_contact(standby, claim);
-        let Some(response) = stop.run_until_cancelled(request).await else {
-            return Ok(None);
-        };
-        let wait = match response {
-            Ok(contact) => return Ok(Some(contact)),
+        let wait = match first_contact(standby, claim).await {
+            Ok(contact) => return Ok(contact),
             Err(error) => retry.after(error, standby, &mut *show)?,
         };
-        let wait = tokio::time::sleep(wait);
-        if stop.run_until_cancelled(wait).await.is_none() {
-            return Ok(None);
-        }
+        tokio::time::sleep(wait).await;
     }
 }

@@ -10,7 +10,7 @@ use etcd_syncer_model::pipeline::plan::{
 };
 use etcd_syncer_model::pipeline::reserved;
 
-use super::align::aligner::Aligner;
+use super::align::aligner::{Aligner, padding_target};
 use super::align::chain::{PreparedTxn, TxnEffect};
 use super::align::detect_inexact_batch::is_exact;
 use super::writer::exactly_once_writer::{Oversized, Written};
@@ -33,9 +33,10 @@ impl<S: Standby + Leases> Replica<S> {
             let Some(mut batch) = batches.pop() else {
                 return Ok(total);
             };
-            let writer = &mut self.writer;
-            let stream = &self.options.stream;
-            self.aligner.pad_before(writer, stream, &self.checkpoint, &batch).await?;
+            let standby_revision = self.aligner.standby_revision();
+            if let Some(to) = padding_target(&self.checkpoint, &batch, standby_revision) {
+                self.pad(to).await?;
+            }
             match self.commit_unsplit(&batch, Oversized::Refuse).await? {
                 Ok(written) => total.add(written),
                 Err(failure) => match batch.split_first() {

@@ -56,13 +56,12 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 pub use align::RevisionMode;
-pub use align::aligner::HURRIED_REPLAY_MAX;
 pub use align::merge_policy::ReplayLimit;
 pub use align::missing_revisions::{
     FIRST_GAP_MAX, OUT_OF_REACH, RAISED_MAX, padding_time, padding_warning, seed_command,
     seed_needed,
 };
-pub use align::record_backlog::FILES_REPLAY_LIMIT;
+pub use align::record_backlog::{FILES_REPLAY_LIMIT, HURRIED_REPLAY_MAX};
 pub use audit::AuditResult;
 pub use auth::enable_before_keys::PrimaryAuth;
 pub use auth::promoted_login::{locked_out_users, promoted_user};
@@ -75,8 +74,8 @@ pub use errors::write_error::{WriteError, WriteFailure};
 use follow::compactor::Compactor;
 pub use follow::replication_loop::Input;
 pub use inherit::{
-    Decision, Inheritance, OwnerlessKeys, StoppedStream, StoredOwnership, UnclaimedKey,
-    decide_ownership, mark_streams_of_former_primary, unclaimed_keys,
+    Decision, Inheritance, OwnerlessKeys, StoppedStream, UnclaimedKey,
+    mark_streams_of_former_primary,
 };
 pub use inspect::ledger_cache::LedgerCache;
 pub use inspect::read_checkpoint::{
@@ -172,6 +171,8 @@ pub struct Replica<S> {
     /// Owns the primary state, which is ahead of the checkpoint by the unwritten updates.
     pipeline: Pipeline,
     aligner: align::aligner::Aligner,
+    merge_policy: align::merge_policy::MergePolicy,
+    padding: align::padding::Padding,
     keys_behind: align::keys_behind::KeysBehind,
     backlog: Option<progress::backlog::Backlog>,
     compactor: Compactor,

@@ -1,7 +1,5 @@
-//! `Aligner` tracks the standby's revision against the primary's, decides when a backlog is merged,
-//! and writes the padding that a merge leaves owed.
-
-use std::time::Duration;
+//! `Aligner` tracks the standby's revision against the primary's, and so knows how much padding a
+//! merge leaves owed.
 
 use etcd_syncer_base::etcd::ids::{LeaseId, Revision};
 use etcd_syncer_model::ledger::checkpoint::{Checkpoint, Numbering};
@@ -9,14 +7,8 @@ use etcd_syncer_model::pipeline::Alignment;
 use etcd_syncer_model::pipeline::plan::Batch;
 use etcd_syncer_model::pipeline::resolve::{Change, Row};
 use etcd_syncer_model::pipeline::scope::Scope;
-use tokio::time::Instant;
 
-use super::merge_policy::{BacklogSample, Decision, MergePolicy, ReplayLimit};
 use super::missing_revisions::{ALIGNED_GAP_MAX, OUT_OF_REACH};
-use super::padding::Padding;
-use crate::errors::write_error::WriteError;
-use crate::standby::Standby;
-use crate::writer::exactly_once_writer::StreamWriter;
 
 /// The most padding (about half a second) that is written so that a leased key gets the primary's
 /// create revision. If more is owed, the key gets a different one, and a lock based on that key
@@ -26,13 +18,10 @@ pub(super) const PADDED_FOR_LEASE_MAX: i64 = 5_000;
 /// A standby that other clients' writes put further ahead than this stops being aligned.
 pub(crate) const AHEAD_MAX: i64 = 1_000;
 
-/// The limit on exact replay while a command is waiting.
-pub const HURRIED_REPLAY_MAX: Duration = Duration::from_secs(1);
-
 /// Merges with fewer exact revisions between them are logged as one.
 const EXACT_AGAIN: i64 = 100;
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Aligner {
     /// The standby's last known revision.
     standby_revision: i64,
@@ -40,24 +29,13 @@ pub(crate) struct Aligner {
     foreign_revisions: i64,
     /// The known number of leased keys whose create revision differs from the primary's.
     misaligned_leased_keys: usize,
-    exact_replay_max: ReplayLimit,
-    merge_policy: MergePolicy,
     /// The start of a merge has been logged, and its end has not.
     is_merge_logged: bool,
-    padding: Padding,
 }
 
 impl Aligner {
-    pub(crate) fn new(standby_revision: i64, exact_replay_max: ReplayLimit) -> Self {
-        Self {
-            standby_revision,
-            foreign_revisions: 0,
-            misaligned_leased_keys: 0,
-            exact_replay_max,
-            merge_policy: MergePolicy::default(),
-            is_merge_logged: false,
-            padding: Padding::default(),
-        }
+    pub(crate) fn new(standby_revision: i64) -> Self {
+        Self { standby_revision, ..Self::default() }
     }
 
     pub(crate) fn standby_revision(&self) -> i64 {
@@ -205,113 +183,15 @@ impl Aligner {
         self.misaligned_leased_keys = audited + self.misaligned_leased_keys - at_start;
     }
 
-    /// Decides whether a backlog is written exactly, merged, or merged fully. `is_hurried` costs a
-    /// request, and is awaited only if the decision depends on it.
-    pub(super) async fn decide_merge(
-        &mut self,
-        backlog: BacklogSample,
-        chain_len_max: usize,
-        is_hurried: impl Future<Output = bool>,
-    ) -> Decision {
-        self.merge_policy.note_chain_len_max(chain_len_max);
-        let (reason, limit) = match self.merge_policy.decide(backlog, self.exact_replay_max) {
-            Decision::TooLong(limit) => ("would take longer than --exact-replay-max", limit),
-            Decision::Takes(time) if time > HURRIED_REPLAY_MAX && is_hurried.await => {
-                ("would delay a promotion or a shutdown", HURRIED_REPLAY_MAX)
-            }
-            Decision::Takes(_) | Decision::Exact => return Decision::Exact,
-            merged @ (Decision::Merged | Decision::MergedFully) => return merged,
-        };
-        if !self.merge_policy.is_recent() {
-            let waiting = backlog.known;
-            tracing::warn!(
-                waiting,
-                ?limit,
-                "merging the backlog: replaying each revision separately {reason}"
-            );
-        }
-        self.merge_policy.begin();
-        Decision::Merged
-    }
-
-    /// Records the rate of exact replay, from `entries` that were written since `started`.
-    pub(crate) fn note_exact_write(&mut self, entries: usize, started: Instant) {
-        let now = Instant::now();
-        let took = started.elapsed();
-        self.merge_policy.note_exact(now, entries, took);
-    }
-
-    /// Like [`Self::note_exact_write`], for merged revisions.
-    pub(crate) fn note_merged_write(&mut self, entries: usize, started: Instant) {
-        let now = Instant::now();
-        let took = started.elapsed();
-        self.merge_policy.note_merged(now, entries, took);
-    }
-
-    /// Records that a snapshot has replaced the backlog.
-    pub(crate) fn end_backlog(&mut self) {
-        self.merge_policy.end();
-    }
-
-    /// Writes the padding that precedes a batch which must get its exact revision.
-    pub(crate) async fn pad_before(
-        &mut self,
-        writer: &mut StreamWriter<impl Standby>,
-        stream: &str,
-        checkpoint: &Checkpoint,
-        batch: &Batch,
-    ) -> Result<(), WriteError> {
-        match padding_target(checkpoint, batch, self.standby_revision) {
-            Some(to) => self.pad(writer, stream, to).await,
-            None => Ok(()),
-        }
-    }
-
-    /// Writes one round of padding revisions, but none of the last `reserve` that are owed.
-    pub(super) async fn pad_owed(
-        &mut self,
-        writer: &mut StreamWriter<impl Standby>,
-        stream: &str,
-        checkpoint: &Checkpoint,
-        reserve: i64,
-    ) -> Result<(), WriteError> {
-        let began = Instant::now();
-        let owed = (self.owed_revisions(checkpoint).unwrap_or(0) - reserve).max(0);
-        let count = self.padding.next_round(checkpoint.revision, owed);
-        self.pad(writer, stream, self.standby_revision + count).await?;
-        self.padding.record_duration(began.elapsed());
-        Ok(())
-    }
-
-    /// The revision at which to compact the standby, if much padding has accumulated. Only merged
-    /// revisions are compacted, which no client will read.
-    pub(super) fn take_padding_to_compact(&mut self, checkpoint: &Checkpoint) -> Option<i64> {
-        let is_merged = checkpoint.merged()?.last.0 >= self.standby_revision;
-        (is_merged && self.padding.take_compaction_due()).then_some(self.standby_revision)
-    }
-
-    pub(crate) async fn pad(
-        &mut self,
-        writer: &mut StreamWriter<impl Standby>,
-        stream: &str,
-        to: i64,
-    ) -> Result<(), WriteError> {
-        if self.standby_revision >= to {
-            return Ok(());
-        }
-        let began = Instant::now();
-        let before = self.standby_revision;
-        self.standby_revision = writer.raise_revision(stream, to).await?;
-        let now = self.standby_revision;
-        let took = began.elapsed();
-        tracing::debug!(before, now, ?took, "padded the revision");
-        Ok(())
+    /// Records that padding has raised the standby to `revision`.
+    pub(super) fn note_padded(&mut self, revision: i64) {
+        self.standby_revision = revision;
     }
 }
 
 /// The revision to which a standby at `standby_revision` is padded before `batch`. `None` if the
 /// batch needs no padding, or too much.
-pub(super) fn padding_target(
+pub(crate) fn padding_target(
     checkpoint: &Checkpoint,
     batch: &Batch,
     standby_revision: i64,

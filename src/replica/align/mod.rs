@@ -1,4 +1,4 @@
-//! Keeps an aligned standby at the primary's revision numbers. `aligner` has the state. The
+//! Keeps an aligned standby at the primary's revision numbers. `aligner` tracks them. The
 //! directory also contains the decision between exact replay and merging, chains of transactions,
 //! padding, the keys that a merge leaves behind, and deferred entries. The replication loop and
 //! snapshot installation call it.
@@ -19,7 +19,7 @@ pub(super) mod detect_inexact_batch;
 pub(super) mod keys_behind;
 pub(super) mod merge_policy;
 pub(super) mod missing_revisions;
-mod padding;
+pub(super) mod padding;
 pub(super) mod record_backlog;
 pub(super) mod replay_rate;
 mod write_padding;

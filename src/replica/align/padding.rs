@@ -17,7 +17,7 @@ const ROUND_MAX: Duration = Duration::from_millis(250);
 const UNCOMPACTED_MAX: i64 = 250_000;
 
 #[derive(Debug)]
-pub(super) struct Padding {
+pub(crate) struct Padding {
     /// The checkpoint's revision at the last round.
     revision: Revision,
     /// The maximum size of a round, adjusted so that a round takes about [`ROUND_MAX`].

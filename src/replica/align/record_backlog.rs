@@ -6,7 +6,6 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use etcd_syncer_model::ledger::checkpoint::Checkpoint;
-use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
 use super::merge_policy::{BacklogSample, Decision, ReplayLimit};
@@ -15,6 +14,8 @@ use crate::{LeaseSignal, Replica, WriteError};
 
 /// The limit for a replay from files, whose entries are not at risk and delay no live traffic.
 pub const FILES_REPLAY_LIMIT: ReplayLimit = ReplayLimit::Fixed(Duration::from_secs(30));
+/// The limit on exact replay while a command is waiting.
+pub const HURRIED_REPLAY_MAX: Duration = Duration::from_secs(1);
 /// Timeout for checking a signal, which blocks replication.
 const SIGNAL_TIMEOUT: Duration = Duration::from_secs(1);
 /// Timeout for recording the unapplied entries when replication halts.
@@ -34,10 +35,26 @@ impl<S: Standby + Leases> Replica<S> {
             is_owing: self.aligner.needs_padding(&self.checkpoint),
             deadline: *self.control.replay_deadline.borrow(),
         };
-        let standby = self.writer.standby();
-        let chain_len_max = standby.chain_len_max();
-        let hurried = is_hurried(standby, &self.options.stream, &self.control.is_shutting_down);
-        self.aligner.decide_merge(backlog, chain_len_max, hurried).await
+        self.merge_policy.note_chain_len_max(self.writer.standby().chain_len_max());
+        let decision = self.merge_policy.decide(backlog, self.options.exact_replay_max);
+        let (reason, limit) = match decision {
+            Decision::TooLong(limit) => ("would take longer than --exact-replay-max", limit),
+            // `is_hurried` costs a request, so it is awaited only if the decision depends on it.
+            Decision::Takes(time) if time > HURRIED_REPLAY_MAX && self.is_hurried().await => {
+                ("would delay a promotion or a shutdown", HURRIED_REPLAY_MAX)
+            }
+            Decision::Takes(_) | Decision::Exact => return Decision::Exact,
+            Decision::Merged | Decision::MergedFully => return decision,
+        };
+        if !self.merge_policy.is_recent() {
+            tracing::warn!(
+                waiting = backlog.known,
+                ?limit,
+                "merging the backlog: replaying each revision separately {reason}"
+            );
+        }
+        self.merge_policy.begin();
+        Decision::Merged
     }
 
     /// While replication is halted at an entry, the primary continues to accept writes. Records the
@@ -82,9 +99,14 @@ impl<S: Standby + Leases> Replica<S> {
         Ok(())
     }
 
+    /// True if this instance is shutting down, or a command has raised `LeaseSignal::Hurry`. Errors
+    /// are ignored, since the next write reports them.
     pub(crate) async fn is_hurried(&mut self) -> bool {
-        let standby = self.writer.standby();
-        is_hurried(standby, &self.options.stream, &self.control.is_shutting_down).await
+        if *self.control.is_shutting_down.borrow() {
+            return true;
+        }
+        let query = LeaseSignal::Hurry.is_raised(self.writer.standby(), &self.options.stream);
+        matches!(timeout(SIGNAL_TIMEOUT, query).await, Ok(Ok(true)))
     }
 }
 
@@ -95,18 +117,4 @@ impl<S> Replica<S> {
         let backlog = behind.max(self.pipeline.unwritten() as u64);
         checkpoint.backlog = checkpoint.backlog.max(backlog);
     }
-}
-
-/// True if this instance is shutting down, or a command has raised `LeaseSignal::Hurry`. Errors are
-/// ignored, since the next write reports them.
-async fn is_hurried(
-    standby: &mut impl Leases,
-    stream: &str,
-    is_shutting_down: &watch::Sender<bool>,
-) -> bool {
-    if *is_shutting_down.borrow() {
-        return true;
-    }
-    let query = LeaseSignal::Hurry.is_raised(standby, stream);
-    matches!(timeout(SIGNAL_TIMEOUT, query).await, Ok(Ok(true)))
 }

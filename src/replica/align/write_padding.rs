@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::keys_behind::{BUDGET_BYTES, KeysBehind, OwedPuts};
 use crate::standby::{Auth, Failure, KeyRevisions, KeyValue, Leases, Space, Standby};
-use crate::{FollowEnd, Replica};
+use crate::{FollowEnd, Replica, WriteError};
 
 /// New entries wait about this long for the puts of one round.
 const PUTS_FOR: Duration = Duration::from_millis(100);
@@ -46,14 +46,21 @@ impl<S: Standby + Auth + Leases> Replica<S> {
             self.raise_mod_revisions(stop).await?;
         }
         if !(puts_keys && self.keys_behind.has_suspects()) {
-            let stream = &self.options.stream;
-            let padding =
-                self.aligner.pad_owed(&mut self.writer, stream, &self.checkpoint, reserve);
-            stop.run_until_cancelled(padding).await.transpose()?;
+            stop.run_until_cancelled(self.pad_owed(reserve)).await.transpose()?;
             self.compact_padding().await;
         }
         self.forget_keys_unless_owing();
         self.publish_progress();
+        Ok(())
+    }
+
+    /// Writes one round of padding revisions, but none of the last `reserve` that are owed.
+    async fn pad_owed(&mut self, reserve: i64) -> Result<(), WriteError> {
+        let began = Instant::now();
+        let owed = (self.owed_revisions() - reserve).max(0);
+        let count = self.padding.next_round(self.checkpoint.revision, owed);
+        self.pad(self.aligner.standby_revision() + count).await?;
+        self.padding.record_duration(began.elapsed());
         Ok(())
     }
 
@@ -149,11 +156,12 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         batch
     }
 
-    /// Keeps millions of padding revisions from filling the standby.
+    /// Keeps millions of padding revisions from filling the standby. Only merged revisions are
+    /// compacted, which no client will read.
     async fn compact_padding(&mut self) {
-        if self.options.compaction.follows()
-            && let Some(revision) = self.aligner.take_padding_to_compact(&self.checkpoint)
-        {
+        let revision = self.aligner.standby_revision();
+        let is_merged = self.checkpoint.merged().is_some_and(|merged| merged.last.0 >= revision);
+        if self.options.compaction.follows() && is_merged && self.padding.take_compaction_due() {
             let standby = self.writer.standby();
             if self.stray_repair.may_compact(standby.client(), &self.options, revision).await
                 && let Err(failure) = standby.compact(revision).await
@@ -164,7 +172,20 @@ impl<S: Standby + Auth + Leases> Replica<S> {
     }
 }
 
-impl<S> Replica<S> {
+impl<S: Standby> Replica<S> {
+    /// Raises the standby's revision to `to`, unless it has reached that.
+    pub(crate) async fn pad(&mut self, to: i64) -> Result<(), WriteError> {
+        let before = self.aligner.standby_revision();
+        if before >= to {
+            return Ok(());
+        }
+        let began = Instant::now();
+        let now = self.writer.raise_revision(&self.options.stream, to).await?;
+        self.aligner.note_padded(now);
+        tracing::debug!(before, now, took = ?began.elapsed(), "padded the revision");
+        Ok(())
+    }
+
     /// Without padding, no revision is left in which to put a key.
     pub(crate) fn forget_keys_unless_owing(&mut self) {
         if !self.aligner.needs_padding(&self.checkpoint) {

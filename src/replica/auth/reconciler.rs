@@ -35,7 +35,7 @@ use super::change_log;
 use super::promoted_login::is_promoted_user;
 use crate::errors::write_error::{WriteError, WriteFailure};
 use crate::standby::{Auth, Failure, read_store};
-use crate::{StoredOwners, Tenancy, TenantShare};
+use crate::{ReplicaOptions, StoredOwners, Tenancy, TenantShare};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AuthSyncStatus {
@@ -156,10 +156,17 @@ impl AuthReconciler {
         }
     }
 
+    /// A primary that can also be the standby has etcd-syncer's user, which needs no warning
+    /// unless it is root: operators log in as that user too.
     #[must_use]
-    pub(crate) fn within(self, tenancy: Option<Tenancy>) -> Self {
-        let tenancy = tenancy.map(Box::new);
-        Self { tenancy, ..self }
+    pub(crate) fn for_stream(
+        self,
+        options: &ReplicaOptions,
+        tenancy: Option<Box<Tenancy>>,
+        spares_own_names: bool,
+    ) -> Self {
+        let expects_own_user = options.site.is_some() && options.user != ROOT;
+        Self { tenancy, expects_own_user, spares_own_names, ..self }
     }
 
     /// Sets the mod revision of the stream's checkpoint.
@@ -217,21 +224,11 @@ impl AuthReconciler {
         failed: Failed,
     ) -> Result<(), WriteError> {
         self.store = None;
-        match failed.failure {
-            Failure::NotApplied(_)
-            | Failure::Unknown(_)
-            | Failure::ConnectionRejected(_)
-            | Failure::NoSpace(_) => {
-                self.wait(standby, &failed).await;
-                Ok(())
-            }
-            failure @ (Failure::TooLarge(_)
-            | Failure::TooManyOps(_)
-            | Failure::Diverged(_)
-            | Failure::LeaseNotFound(_)
-            | Failure::AlreadyDone(_)
-            | Failure::Refused(_)) => Err(WriteError::Refused(failure)),
+        if !failed.failure.is_retryable() && !matches!(failed.failure, Failure::NoSpace(_)) {
+            return Err(WriteError::Refused(failed.failure));
         }
+        self.wait(standby, &failed).await;
+        Ok(())
     }
 
     /// Sets whether the next wanted states may be outdated. An outdated state must not disable
@@ -380,16 +377,6 @@ impl AuthReconciler {
         let mut plan = reconcile(wanted, &self.passwords, &store, &options);
         plan.shortfall.is_own_user_taken &= !self.expects_own_user;
         Ok(Planned { store, tenant, plan })
-    }
-
-    /// A primary that can also be the standby has etcd-syncer's user, which needs no warning
-    /// unless it is root: operators log in as that user too.
-    pub(crate) fn expecting_own_user(self, expects_own_user: bool) -> Self {
-        Self { expects_own_user, ..self }
-    }
-
-    pub(crate) fn sparing_own_names(self, spares_own_names: bool) -> Self {
-        Self { spares_own_names, ..self }
     }
 
     /// Stores the record of owners. False if another stream was first.

@@ -56,10 +56,12 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         }
         // Measure only with a backlog: a write that emptied the queue was not full, and seems slow.
         if self.pipeline.backlog() > 0 {
+            let now = Instant::now();
+            let took = now - started;
             match alignment {
-                Some(Alignment::Next(_)) => self.aligner.note_exact_write(entries, started),
+                Some(Alignment::Next(_)) => self.merge_policy.note_exact(now, entries, took),
                 Some(Alignment::Behind | Alignment::FarBehind) => {
-                    self.aligner.note_merged_write(entries, started);
+                    self.merge_policy.note_merged(now, entries, took);
                 }
                 Some(Alignment::MergeAll) | None => {}
             }

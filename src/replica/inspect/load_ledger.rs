@@ -14,7 +14,6 @@ use etcd_syncer_model::pipeline::resolve::{
 };
 use etcd_syncer_net::backoff::Backoff;
 use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
 
 use super::error::Claim;
 use super::first_start_checks::Contact;
@@ -65,42 +64,22 @@ pub(crate) async fn load_ledger<S: Standby>(
     })
 }
 
-/// Loads the primary state from the standby, retrying while it is unavailable. `None` if cancelled.
+/// Loads the primary state from the standby, retrying while it is unavailable.
 pub(crate) async fn load<S: Standby>(
-    standby: &mut S,
-    claim: &Claim<'_>,
-    contact: &Contact,
-    rules: Rules,
-    earlier: Option<Loaded>,
-    stop: &CancellationToken,
-) -> Result<Option<StreamState>, Fatal> {
-    let Some(checkpoint) = &contact.checkpoint else {
-        return Ok(Some(new_stream(claim, contact, rules)));
-    };
-    load_existing(standby, claim.stream, checkpoint, rules, earlier, stop).await
-}
-
-/// Like [`load`], for an existing checkpoint.
-async fn load_existing<S: Standby>(
     standby: &mut S,
     stream: &str,
     checkpoint: &Checkpoint,
     rules: Rules,
     mut earlier: Option<Loaded>,
-    stop: &CancellationToken,
-) -> Result<Option<StreamState>, Fatal> {
+) -> Result<StreamState, Fatal> {
     if checkpoint.is_by_content() {
-        return Ok(Some(without_ledger(stream, checkpoint, rules)));
+        return Ok(without_ledger(stream, checkpoint, rules));
     }
     let mut backoff = Backoff::new(FIRST_WAIT, LONGEST_WAIT);
     let started = Instant::now();
     loop {
         let loader = loader(stream, checkpoint, rules, earlier.take());
-        let attempt = load_once(standby, stream, &checkpoint.ledger, loader);
-        let Some(loaded) = stop.run_until_cancelled(attempt).await else {
-            return Ok(None);
-        };
-        match loaded {
+        match load_once(standby, stream, &checkpoint.ledger, loader).await {
             Ok(stored) => {
                 tracing::info!(
                     event = "resuming",
@@ -112,7 +91,7 @@ async fn load_existing<S: Standby>(
                     seconds = started.elapsed().as_secs_f64(),
                     "resuming from the checkpoint"
                 );
-                return Ok(Some(StreamState { checkpoint: checkpoint.clone(), stored }));
+                return Ok(StreamState { checkpoint: checkpoint.clone(), stored });
             }
             Err(LoadError::Damaged(damaged)) => {
                 tracing::error!(
@@ -121,7 +100,7 @@ async fn load_existing<S: Standby>(
                     "the ledger is damaged: the standby's keys will be compared with a snapshot \
                      of the primary"
                 );
-                return Ok(Some(without_ledger(stream, checkpoint, rules)));
+                return Ok(without_ledger(stream, checkpoint, rules));
             }
             Err(LoadError::Standby(failure @ Failure::Refused(_))) => {
                 return Err(failure.into());
@@ -129,10 +108,7 @@ async fn load_existing<S: Standby>(
             Err(LoadError::Standby(failure)) => {
                 tracing::warn!(error = %failure, "cannot read the ledger, retrying");
                 standby.try_another_endpoint();
-                let wait = tokio::time::sleep(backoff.next_wait());
-                if stop.run_until_cancelled(wait).await.is_none() {
-                    return Ok(None);
-                }
+                tokio::time::sleep(backoff.next_wait()).await;
             }
         }
     }
@@ -144,18 +120,17 @@ pub(crate) async fn load_again<S: Standby>(
     stream: &str,
     before: Loaded,
     checkpoint: Checkpoint,
-    stop: &CancellationToken,
-) -> Result<Option<StreamState>, Fatal> {
+) -> Result<StreamState, Fatal> {
     // The state is empty in this case, and the checkpoint already refers to its new ledger.
     if checkpoint.is_by_content() && before.ledger.extent() == &checkpoint.ledger {
-        return Ok(Some(StreamState { checkpoint, stored: before }));
+        return Ok(StreamState { checkpoint, stored: before });
     }
     let rules = before.state.settings().rules;
     drop(before);
-    load_existing(standby, stream, &checkpoint, rules, None, stop).await
+    load(standby, stream, &checkpoint, rules, None).await
 }
 
-fn new_stream(claim: &Claim<'_>, contact: &Contact, rules: Rules) -> StreamState {
+pub(crate) fn new_stream(claim: &Claim<'_>, contact: &Contact, rules: Rules) -> StreamState {
     let digest_key = new_digest_key();
     let scope = claim.scope.prefixes().clone();
     let checkpoint = Checkpoint {

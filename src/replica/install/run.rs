@@ -135,7 +135,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         if !is_complete {
             return Err(panicked());
         }
-        self.aligner.end_backlog();
+        self.merge_policy.end();
         self.keys_behind.review(replicated);
         self.publish_installed();
         Ok(())
@@ -297,7 +297,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
             && let Some(created) = revision_of_locks(&update.change)
             && self.checkpoint.distance_to(created) <= PADDED_FOR_LOCKS_MAX
         {
-            self.aligner.pad(&mut self.writer, &self.options.stream, created.0 - 1).await?;
+            self.pad(created.0 - 1).await?;
         }
         Ok(())
     }
@@ -312,7 +312,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         self.commit(std::mem::take(&mut pending.chain).batches).await?;
         self.publish_install(|progress| progress.stage = Stage::Replaying);
         let left = usize::try_from(pending.revision.0 - self.checkpoint.revision.0).unwrap_or(0);
-        self.aligner.note_exact_write(count, started);
+        self.merge_policy.note_exact(Instant::now(), count, started.elapsed());
         if self.decide_merge(left).await != Decision::Exact {
             pending.replays.store(false, Ordering::Relaxed);
         }
