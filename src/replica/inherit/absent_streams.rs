@@ -9,8 +9,7 @@ use etcd_syncer_model::pipeline::scope::Scope;
 use etcd_syncer_net::client::{Cluster, Failure};
 
 use super::marks::{MarkedStream, marked_streams};
-use crate::standby::lock_lease_id;
-use crate::standby::shared::first_key;
+use crate::standby::shared::{first_key, is_running};
 
 pub(super) struct AbsentStream {
     pub(super) name: String,
@@ -59,9 +58,4 @@ async fn has_records(cluster: &Cluster, stream: &str) -> Result<bool, Failure> {
     let checkpoint = KeyRange::single(&reserved::checkpoint_key(stream));
     let mut records = RangeSet::from_iter([checkpoint, reserved::copies(stream)]);
     Ok(first_key(cluster, &mut records).await?.is_some())
-}
-
-async fn is_running(cluster: &Cluster, stream: &str) -> Result<bool, Failure> {
-    let lock = cluster.describe_leases(&[lock_lease_id(stream)]).await?;
-    Ok(lock.iter().any(Option::is_some))
 }

@@ -20,4 +20,4 @@ pub(super) use marks::next_mark;
 pub use ownerless::{Decision, OwnerlessKeys, StoppedStream};
 pub(super) use past_moves::first_record;
 pub use take_over::Inheritance;
-pub use unclaimed::{StoredOwnership, UnclaimedKey, decide_ownership, unclaimed_keys};
+pub use unclaimed::UnclaimedKey;

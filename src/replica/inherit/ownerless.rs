@@ -2,6 +2,7 @@
 //! `adopt-keys` alike, and stores an operator's decision about them. IO.
 
 use etcd_client::{Compare, CompareOp, Txn, TxnOp};
+use etcd_syncer_base::text::message;
 use etcd_syncer_model::ledger::{KeyDecision, OwnershipRecord};
 use etcd_syncer_model::pipeline::reserved;
 use etcd_syncer_model::pipeline::scope::Scope;
@@ -10,14 +11,14 @@ use futures_util::future::BoxFuture;
 
 use super::absent_streams::{Absence, AbsentStream, absent_streams};
 use super::past_moves::{Evidence, evidence};
-use super::unclaimed::{
-    StoredOwnership, UnclaimedKey, decide_ownership, keys_of_stopped_stream, unclaimed_keys,
-};
+use super::unclaimed::{UnclaimedKey, keys_of_stopped_stream, unclaimed_keys};
 use crate::standby::EtcdStandby;
 use crate::standby::shared::{KeySample, OwnerlessSample};
 
 pub struct OwnerlessKeys {
-    stored: Option<StoredOwnership>,
+    pub(super) record: OwnershipRecord,
+    /// The mod revision of `record`, or 0 if no key has ever been in doubt.
+    recorded_at: i64,
     /// Keys that an application may have written, or a stream whose record is gone.
     pub unrecorded: Vec<UnclaimedKey>,
     /// The streams that own keys, and have no running instance for them.
@@ -48,8 +49,12 @@ impl OwnerlessKeys {
         scope: &'a Scope,
     ) -> BoxFuture<'a, Result<Self, Failure>> {
         Box::pin(async move {
-            let stored = StoredOwnership::read(standby.cluster(), stream).await?;
-            let record = record_of(stored);
+            let stored = standby.cluster().read(&reserved::ownership_key(stream)).await?;
+            let recorded_at = stored.as_ref().map_or(0, |stored| stored.mod_revision);
+            let record = match stored {
+                Some(stored) => decode_record(stream, &stored.value)?,
+                None => OwnershipRecord::Settled,
+            };
             let evidence = evidence(standby, stream, scope, record).await?;
             let cluster = standby.cluster();
             let mut unrecorded = match record.until() {
@@ -71,12 +76,8 @@ impl OwnerlessKeys {
                     stopped.push(StoppedStream { name, keys, is_replaced, marked_at });
                 }
             }
-            Ok(Self { stored, unrecorded, stopped, ended, evidence })
+            Ok(Self { record, recorded_at, unrecorded, stopped, ended, evidence })
         })
-    }
-
-    pub(super) fn record(&self) -> OwnershipRecord {
-        record_of(self.stored)
     }
 
     pub fn count(&self) -> usize {
@@ -85,18 +86,18 @@ impl OwnerlessKeys {
 
     /// True until an instance has established which keys are without an owner.
     pub fn is_incomplete(&self) -> bool {
-        matches!(self.record(), OwnershipRecord::Inheriting { .. }) || !self.ended.is_empty()
+        matches!(self.record, OwnershipRecord::Inheriting { .. }) || !self.ended.is_empty()
     }
 
     /// True until an instance has carried out an operator's decision.
     pub fn is_adopting(&self) -> bool {
-        matches!(self.record(), OwnershipRecord::Adopting { .. })
+        matches!(self.record, OwnershipRecord::Adopting { .. })
             || self.stopped.iter().any(|stream| stream.is_replaced)
     }
 
     /// True if the stream's next claim has something to write.
     pub fn needs_claim(&self) -> bool {
-        let has_open_record = self.record() != OwnershipRecord::Settled;
+        let has_open_record = self.record != OwnershipRecord::Settled;
         self.is_incomplete() || self.is_adopting() || has_open_record && self.unrecorded.is_empty()
     }
 
@@ -117,14 +118,15 @@ impl OwnerlessKeys {
         stream: &str,
         decision: Decision,
     ) -> Result<bool, Failure> {
-        if let Some(stored) = self.stored
-            && let OwnershipRecord::Undecided { until } = stored.record
-        {
+        if let OwnershipRecord::Undecided { until } = self.record {
             let record = match decision {
                 Decision::Adopt => OwnershipRecord::Adopting { until },
                 Decision::Leave => OwnershipRecord::Settled,
             };
-            if !decide_ownership(cluster, stream, stored, record).await? {
+            let key = reserved::ownership_key(stream);
+            let unchanged = Compare::mod_revision(key.clone(), CompareOp::Equal, self.recorded_at);
+            let put = TxnOp::put(key, record.encode(), None);
+            if !cluster.txn(&Txn::new().when([unchanged]).and_then([put])).await?.succeeded() {
                 return Ok(false);
             }
         }
@@ -145,6 +147,11 @@ impl OwnerlessKeys {
     }
 }
 
-fn record_of(stored: Option<StoredOwnership>) -> OwnershipRecord {
-    stored.map_or(OwnershipRecord::Settled, |stored| stored.record)
+fn decode_record(stream: &str, value: &[u8]) -> Result<OwnershipRecord, Failure> {
+    OwnershipRecord::decode(value).ok_or_else(|| {
+        Failure::Refused(message![
+            "cannot read the ownership record of stream {stream:?}",
+            hint = "use the etcd-syncer version that wrote it"
+        ])
+    })
 }

@@ -127,8 +127,7 @@ impl Replica<EtcdStandby> {
 /// `revision` is the cluster's current one.
 fn next_step(found: OwnerlessKeys, stream: &str, revision: i64) -> Step {
     let sample = found.sample();
-    let record = found.record();
-    let OwnerlessKeys { mut unrecorded, stopped, ended, evidence, .. } = found;
+    let OwnerlessKeys { record, mut unrecorded, stopped, ended, evidence, .. } = found;
     let advance = |to: OwnershipRecord| Write::put(reserved::ownership_key(stream), to.encode());
     let settle = |other: &str| {
         Write::put(reserved::decision_key(stream, other), KeyDecision::Settled.encode())

@@ -1,22 +1,11 @@
-//! Reads and replaces a shared stream's ownership record, and lists the keys that no running stream
-//! owns. IO.
+//! Lists the keys that no running stream owns. IO.
 
 use bytes::Bytes;
-use etcd_client::{Compare, CompareOp, Txn, TxnOp};
 use etcd_syncer_base::etcd::pager::Landmarks;
-use etcd_syncer_base::text::message;
-use etcd_syncer_model::ledger::OwnershipRecord;
-use etcd_syncer_model::pipeline::reserved;
 use etcd_syncer_model::pipeline::scope::Scope;
 use etcd_syncer_net::client::{Cluster, Failure};
 
 use crate::standby::shared::{Copies, Detail, KeyAndCopy, OwnedKey, Owner, Ownership};
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct StoredOwnership {
-    pub record: OwnershipRecord,
-    written_at: i64,
-}
 
 /// A key that no lease and no running stream will ever delete.
 pub struct UnclaimedKey {
@@ -27,39 +16,9 @@ pub struct UnclaimedKey {
     pub(super) value: Bytes,
 }
 
-impl StoredOwnership {
-    /// `None` if no key has ever been in doubt.
-    pub async fn read(cluster: &Cluster, stream: &str) -> Result<Option<Self>, Failure> {
-        let Some(stored) = cluster.read(&reserved::ownership_key(stream)).await? else {
-            return Ok(None);
-        };
-        let record = OwnershipRecord::decode(&stored.value).ok_or_else(|| {
-            Failure::Refused(message![
-                "cannot read the ownership record of stream {stream:?}",
-                hint = "use the etcd-syncer version that wrote it"
-            ])
-        })?;
-        Ok(Some(Self { record, written_at: stored.mod_revision }))
-    }
-}
-
-/// Replaces the record. False if it has changed since it was read as `stored`.
-pub async fn decide_ownership(
-    cluster: &Cluster,
-    stream: &str,
-    stored: StoredOwnership,
-    decision: OwnershipRecord,
-) -> Result<bool, Failure> {
-    let key = reserved::ownership_key(stream);
-    let is_unchanged = Compare::mod_revision(key.clone(), CompareOp::Equal, stored.written_at);
-    let put = TxnOp::put(key, decision.encode(), None);
-    let txn = Txn::new().when([is_unchanged]).and_then([put]);
-    Ok(cluster.txn(&txn).await?.succeeded())
-}
-
 /// The keys in `scope` without a lease and without a record in any stream, which were last written
 /// at revision `until` or earlier.
-pub async fn unclaimed_keys(
+pub(super) async fn unclaimed_keys(
     cluster: &Cluster,
     stream: &str,
     scope: &Scope,
