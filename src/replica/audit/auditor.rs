@@ -53,13 +53,14 @@ pub(crate) struct Auditor {
     rest: Vec<Pages>,
     /// The next page of the last range.
     read: Option<PageRead>,
-    found: AuditResult,
+    /// The result of the current pass so far, or of the last one.
+    pub(super) found: AuditResult,
     /// The number of leased keys with a different create revision when the pass started.
-    misaligned_at_start: usize,
+    pub(super) misaligned_at_start: usize,
     /// When to restore deleted shared keys next. `None` unless the scope is shared.
     next_restore: Option<Instant>,
     /// Keys whose values a ZooKeeper source must write again.
-    damaged: Vec<Bytes>,
+    pub(super) damaged: Vec<Bytes>,
 }
 
 /// The result of one audit pass.
@@ -93,15 +94,6 @@ pub(super) enum AuditStep {
     /// Poll for a request from `check --repair`.
     PollRequest,
     ComparePage,
-}
-
-#[derive(Clone, Copy, Debug)]
-pub(super) struct FinishedPass {
-    pub(super) result: AuditResult,
-    /// The number that was passed to [`Auditor::begin_pass`].
-    pub(super) misaligned_at_start: usize,
-    /// This was the last pass for a request, whose key must now be deleted.
-    pub(super) completes_request: bool,
 }
 
 impl Auditor {
@@ -190,31 +182,6 @@ impl Auditor {
         !self.rest.is_empty()
     }
 
-    /// The result of the current pass so far, or of the last one.
-    pub(super) fn result(&self) -> AuditResult {
-        self.found
-    }
-
-    pub(super) fn note_differing(&mut self, keys: usize) {
-        self.found.differed += keys;
-    }
-
-    pub(super) fn note_unrepaired(&mut self, keys: usize) {
-        self.found.left += keys;
-    }
-
-    pub(super) fn note_all_repaired(&mut self) {
-        self.found.left = 0;
-    }
-
-    pub(super) fn note_damaged(&mut self, keys: Vec<Bytes>) {
-        self.damaged.extend(keys);
-    }
-
-    pub(super) fn take_damaged(&mut self) -> Vec<Bytes> {
-        std::mem::take(&mut self.damaged)
-    }
-
     pub(super) fn begin_pass(&mut self, scope: &Scope, misaligned_leased_keys: usize) {
         let pages = |range: &KeyRange| Pages::new(range.clone(), Landmarks::unavailable());
         self.rest = scope.parts().map(|(_, standby)| pages(standby)).collect();
@@ -224,8 +191,9 @@ impl Auditor {
         self.misaligned_at_start = misaligned_leased_keys;
     }
 
-    /// Schedules the next pass, and logs the result if it differs from the `previous` one.
-    pub(super) fn finish_pass(&mut self, previous: AuditResult) -> FinishedPass {
+    /// Schedules the next pass, and logs the result if it differs from the `previous` one. True if
+    /// this was the last pass for a request, whose key must now be deleted.
+    pub(super) fn finish_pass(&mut self, previous: AuditResult) -> bool {
         let now = Instant::now();
         self.found.finished = Some(now);
         let found = self.found;
@@ -243,7 +211,7 @@ impl Auditor {
                 "checked all keys of the standby"
             );
         }
-        let completes_request = match self.request_passes.take() {
+        match self.request_passes.take() {
             Some(passes) if found.needs_another_pass() && passes + 1 < PASSES_MAX => {
                 self.request_passes = Some(passes + 1);
                 self.next = now;
@@ -251,11 +219,6 @@ impl Auditor {
             }
             Some(_) => true,
             None => false,
-        };
-        FinishedPass {
-            result: found,
-            misaligned_at_start: self.misaligned_at_start,
-            completes_request,
         }
     }
 
@@ -268,12 +231,12 @@ impl Auditor {
         state: &PrimaryState,
     ) -> bool {
         if let (None, Some(pages)) = (&self.read, self.rest.last_mut()) {
-            pages.end_next_page(|rest, limit| {
+            pages.pager.end_next_page(|rest, limit| {
                 let (key, _) = state.keys_in(&scope.range_to_primary(rest)?).nth(limit)?;
                 scope.to_standby(&Bytes::copy_from_slice(key))
             });
             let start = |request| PageRead::start(standby, request, checkpoint.revision);
-            self.read = pages.request().map(start);
+            self.read = pages.pager.request().map(start);
         }
         self.read.as_ref().is_none_or(PageRead::is_finished)
     }
@@ -311,7 +274,7 @@ impl Auditor {
         let mut suspects = suspects(scope, state, &seen, page, read.revision);
         self.found.keys += match suspects.get(KEYS_PER_REPAIR) {
             Some(later) => {
-                pages.seek(later);
+                pages.pager.seek(later);
                 names.partition_point(|name| name < later)
             }
             None => names.len(),

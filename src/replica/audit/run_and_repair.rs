@@ -87,11 +87,11 @@ impl<S: Standby + Leases> Replica<S> {
                     None => tokio::time::sleep(PAGE_EVERY).await,
                 }
             }
-            if !self.auditor.result().needs_another_pass() {
+            if !self.auditor.found.needs_another_pass() {
                 break;
             }
         }
-        Ok(self.auditor.result())
+        Ok(self.auditor.found)
     }
 
     /// Makes [`Self::audit_step`] start a new pass immediately, at the faster rate.
@@ -102,7 +102,7 @@ impl<S: Standby + Leases> Replica<S> {
 
     /// Takes the keys that a ZooKeeper source must write again.
     pub fn take_damaged(&mut self) -> Vec<Bytes> {
-        self.auditor.take_damaged()
+        std::mem::take(&mut self.auditor.damaged)
     }
 
     fn begin_pass(&mut self) {
@@ -126,14 +126,15 @@ impl<S: Standby + Leases> Replica<S> {
         self.stray_repair.note_compared();
         // Keys that were left unrepaired on an earlier page may have been repaired since.
         if self.stray_repair.is_tracking() && self.stray_repair.is_settled() {
-            self.auditor.note_all_repaired();
+            self.auditor.found.left = 0;
         }
         let previous = self.status.follow.borrow().last_audit;
-        let pass = self.auditor.finish_pass(previous);
-        let audited = pass.result.misaligned_leased_keys;
-        self.aligner.recount_misaligned_keys(pass.misaligned_at_start, audited);
-        self.status.follow.send_modify(|view| view.last_audit = pass.result);
-        if !pass.completes_request {
+        let completes_request = self.auditor.finish_pass(previous);
+        let found = self.auditor.found;
+        let at_start = self.auditor.misaligned_at_start;
+        self.aligner.recount_misaligned_keys(at_start, found.misaligned_leased_keys);
+        self.status.follow.send_modify(|view| view.last_audit = found);
+        if !completes_request {
             return Ok(());
         }
         let key = reserved::repair_key(&self.options.stream);
@@ -155,11 +156,11 @@ impl<S: Standby + Leases> Replica<S> {
             first = differences.first().map(|difference| difference.name.escaped()),
             "stray writes: another client changed keys in the standby"
         );
-        self.auditor.note_differing(count);
+        self.auditor.found.differed += count;
         if self.stray_repair.is_tracking() {
             let names: Vec<_> = differences.into_iter().map(|difference| difference.name).collect();
             let left = self.repair_strays(&names, primary).await?;
-            self.auditor.note_unrepaired(left);
+            self.auditor.found.left += left;
             return Ok(());
         }
         let needed = differences.iter().filter_map(Difference::needs_value);
@@ -167,9 +168,9 @@ impl<S: Standby + Leases> Replica<S> {
         let writes = corrections(differences, self.pipeline.state(), primary).await;
         let mode = self.options.scope.prefixes().mode;
         if mode.traits().source_repairs_keys {
-            self.auditor.note_damaged(keys)
+            self.auditor.damaged.extend(keys);
         } else {
-            self.auditor.note_unrepaired(count - writes.len())
+            self.auditor.found.left += count - writes.len();
         }
         if !writes.is_empty() {
             self.repair(writes).await?;

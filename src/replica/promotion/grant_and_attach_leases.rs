@@ -31,10 +31,6 @@ pub fn moved_leases(primary: &PrimaryState) -> BTreeMap<LeaseId, i64> {
 }
 
 impl<S: Standby> Promoting<S> {
-    pub fn lease_keeper(&self) -> &LeaseKeeper {
-        &self.lease_keeper
-    }
-
     /// Takes over leases that were granted before the promotion.
     pub fn set_lease_keeper(&mut self, lease_keeper: LeaseKeeper) {
         self.lease_keeper = lease_keeper;

@@ -1,7 +1,6 @@
 //! The trait for the standby's users and roles, and functions that read its whole auth store.
 
 use std::collections::BTreeMap;
-use std::future::Future;
 
 use etcd_syncer_model::pipeline::plan::auth::{AuthCall, Store};
 use etcd_syncer_model::pipeline::resolve::Permission;

@@ -1,7 +1,5 @@
 //! The trait for the standby's leases and alarms, used by the lock, signals and promotion.
 
-use std::future::Future;
-
 use etcd_client::AlarmType;
 use etcd_syncer_base::etcd::ids::{LeaseId, MemberId};
 

@@ -18,8 +18,6 @@ pub(crate) mod request;
 pub mod shared;
 mod space;
 
-use std::future::Future;
-
 pub use auth::{Auth, read_store, read_users, read_users_of};
 use bytes::Bytes;
 pub use compaction::compact_within_quota;
@@ -31,7 +29,7 @@ pub use member_metric::member_metrics;
 pub use ordered::{
     GROUP_BYTES_MAX, OVERSIZED_BYTES_MAX, OrderedStatus, OversizedProposal, PeerPort, PortChoice,
 };
-pub use pages::{Pages, read_all_revisions};
+pub use pages::{Pages, read_all_revisions, summarize_page};
 pub use space::Space;
 
 use etcd_syncer_base::etcd::ids::{LeaseId, Revision};

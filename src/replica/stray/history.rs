@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use etcd_client::{GetOptions, Txn, TxnOp, TxnOpResponse};
 use etcd_syncer_base::etcd::ids::{LeaseId, Revision};
-use etcd_syncer_base::etcd::pager::{PageSize, PageSummary, Pager};
+use etcd_syncer_base::etcd::pager::{PageSize, Pager};
 use etcd_syncer_base::etcd::pb::storagepb;
 use etcd_syncer_base::etcd::range::KeyRange;
 use etcd_syncer_base::etcd::version::Version;
@@ -24,7 +24,7 @@ use tokio::time::{Instant, timeout};
 use super::suspects::StrayWrite;
 use super::watermark::{OwnRevisions, Watermark, WatermarkReading};
 use crate::keys::key_diff::{Difference, differences};
-use crate::standby::{EtcdStandby, KeyValue};
+use crate::standby::{EtcdStandby, KeyValue, summarize_page};
 use crate::{LedgerParts, read_recorded_state};
 
 /// The longest history that is read. etcd loads all of it into memory, and again for each 1,000
@@ -244,13 +244,7 @@ impl<'a> History<'a> {
                 let mut response = self.cluster.get_large(request.range.start(), options).await?;
                 let page: Vec<KeyValue> =
                     response.take_kvs().into_iter().map(KeyValue::from).collect();
-                let last = page.last().filter(|_| response.more());
-                let summary = PageSummary {
-                    keys: page.len(),
-                    bytes: page.iter().map(|kv| kv.key.len() + kv.value.len()).sum(),
-                    continues_after: last.map(|last| last.key.as_ref()),
-                };
-                let seen = pager.advance(&request, summary);
+                let seen = pager.advance(&request, summarize_page(&page, response.more()));
                 let differing = differences(self.scope, state, &seen, page);
                 differing.into_iter().for_each(&mut visit);
             }

@@ -11,11 +11,13 @@ use std::time::Duration;
 use etcd_syncer_base::etcd::ids::ClusterId;
 use etcd_syncer_base::text::{Message, ToMessage as _, message};
 use etcd_syncer_net::backoff::Backoff;
-use etcd_syncer_net::client::{Cluster, PeerUrls};
+use etcd_syncer_net::client::{Cluster, Failure, PeerUrls};
 use etcd_syncer_net::tls::Tls;
 use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
 
-use super::leader::{Leader, LeaderError, LeaderStatus, Member, read_login};
+use super::leader::{Leader, LeaderError, Member, read_login};
+use super::validation::Limits;
 
 const FIRST_RETRY: Duration = Duration::from_millis(100);
 const LONGEST_RETRY: Duration = Duration::from_secs(5);
@@ -125,13 +127,25 @@ impl PeerPort {
     }
 
     pub(super) async fn connect(&self, cluster: &Cluster) -> Result<Leader, LeaderError> {
-        let status = LeaderStatus::of(cluster).await?;
+        let status = cluster.try_status().await?;
+        let (Some(id), Some(version)) = (status.leader, status.parsed_version()) else {
+            return Err(Failure::NotApplied("no leader is reported".into()).into());
+        };
         self.state().cluster = Some(status.cluster);
         // A promotion deletes the configured user, so only the writer's login is known to work.
         let urls = self.urls().get(Some(cluster)).await;
         let urls = urls.map_err(not_discovered)?;
         let member = Member::find_leader(&urls, self.tls(), status.cluster).await?;
-        Ok(Leader::new(member, &status, read_login(cluster).await?))
+        Ok(Leader {
+            id,
+            term: status.term.0,
+            limits: Limits::default(),
+            login: read_login(cluster).await?,
+            cluster: status.cluster,
+            version,
+            member,
+            used: Instant::now(),
+        })
     }
 
     pub(super) fn note_applied(&self, transactions: usize) {

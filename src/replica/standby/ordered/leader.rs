@@ -155,30 +155,10 @@ pub(super) struct Leader {
     /// Learned again for each connection, because members may have restarted with different limits.
     pub(super) limits: Limits,
     pub(super) login: Login,
-    cluster: ClusterId,
-    version: Version,
-    member: Member,
-    used: Instant,
-}
-
-/// The leader, as a member reports it through the client API.
-pub(super) struct LeaderStatus {
     pub(super) cluster: ClusterId,
-    id: MemberId,
-    term: u64,
-    version: Version,
-}
-
-impl LeaderStatus {
-    pub(super) async fn of(cluster: &Cluster) -> Result<Self, Failure> {
-        let status = cluster.try_status().await?;
-        match (status.leader, status.parsed_version()) {
-            (Some(id), Some(version)) => {
-                Ok(Self { cluster: status.cluster, id, term: status.term.0, version })
-            }
-            _ => Err(Failure::NotApplied("no leader is reported".into())),
-        }
-    }
+    pub(super) version: Version,
+    pub(super) member: Member,
+    pub(super) used: Instant,
 }
 
 /// Reads the auth revision, and then verifies that the user is still accepted.
@@ -202,19 +182,6 @@ pub(super) async fn read_login(cluster: &Cluster) -> Result<Login, LeaderError> 
 }
 
 impl Leader {
-    pub(super) fn new(member: Member, status: &LeaderStatus, login: Login) -> Self {
-        Self {
-            id: status.id,
-            term: status.term,
-            limits: Limits::default(),
-            login,
-            cluster: status.cluster,
-            version: status.version,
-            member,
-            used: Instant::now(),
-        }
-    }
-
     pub(super) fn is_idle(&self) -> bool {
         self.used.elapsed() > IDLE_MAX
     }
