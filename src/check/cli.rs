@@ -132,8 +132,9 @@ pub fn main(args: Args, connections: &mut Connections) -> Result<Exit, Fatal> {
         bar.set_position(report.keys);
     };
     bar.set_message("comparing");
-    let mut report =
-        runtime.block_on(log_if_slow("comparing", options.check(show))).map_err(cannot_tell)?;
+    let mut report = runtime
+        .block_on(log_if_slow("comparing", options.check(None, show)))
+        .map_err(cannot_tell)?;
     if args.repair && report.is_repairable() {
         bar.set_message("repairing and comparing again");
         report = runtime
@@ -245,7 +246,7 @@ fn print(report: &CheckReport, connections: &Connections, out: &mut impl Write) 
 }
 
 fn print_differences(differences: &Differences, out: &mut impl Write) -> io::Result<()> {
-    for DifferenceGroup { kind, count, examples } in differences.iter() {
+    for (kind, DifferenceGroup { count, examples }) in &differences.0 {
         let kind = match kind {
             Kind::Missing => "missing in the standby",
             Kind::Extra => "only in the standby",
@@ -253,7 +254,7 @@ fn print_differences(differences: &Differences, out: &mut impl Write) -> io::Res
             Kind::Leased => "attached to a lease of the standby",
             Kind::Ledger => "with a different revision, version or lease in the ledger",
         };
-        writeln!(out, "{} {kind}, such as {}", pluralize(count, "key"), examples.join(", "))?;
+        writeln!(out, "{} {kind}, such as {}", pluralize(*count, "key"), examples.join(", "))?;
     }
     Ok(())
 }

@@ -30,21 +30,14 @@ pub enum Kind {
 const EXAMPLES_MAX: usize = 10;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize)]
-pub struct Differences(BTreeMap<Kind, Listed>);
-
-#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize)]
-struct Listed {
-    count: u64,
-    /// Keys under their names in the standby, without values.
-    examples: Vec<String>,
-}
+pub struct Differences(pub BTreeMap<Kind, DifferenceGroup>);
 
 /// The differences of one kind.
-#[derive(Clone, Copy, Debug)]
-pub struct DifferenceGroup<'a> {
-    pub kind: Kind,
+#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize)]
+pub struct DifferenceGroup {
     pub count: u64,
-    pub examples: &'a [String],
+    /// Keys under their names in the standby, without values.
+    pub examples: Vec<String>,
 }
 
 /// A key of the primary, under its name in the standby.
@@ -129,15 +122,6 @@ impl Differences {
     pub fn are_repairable(&self) -> bool {
         self.0.keys().any(|kind| *kind != Kind::Ledger)
     }
-
-    /// Yields each kind of difference with its count and example keys.
-    pub fn iter(&self) -> impl Iterator<Item = DifferenceGroup<'_>> {
-        self.0.iter().map(|(kind, listed)| DifferenceGroup {
-            kind: *kind,
-            count: listed.count,
-            examples: &listed.examples,
-        })
-    }
 }
 
 #[cfg(test)]
@@ -167,7 +151,8 @@ mod tests {
     }
 
     fn found(differences: &Differences) -> Vec<(Kind, u64, Vec<String>)> {
-        differences.iter().map(|group| (group.kind, group.count, group.examples.to_vec())).collect()
+        let groups = differences.0.iter();
+        groups.map(|(kind, group)| (*kind, group.count, group.examples.clone())).collect()
     }
 
     #[test]

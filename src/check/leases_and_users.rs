@@ -50,13 +50,6 @@ pub(super) struct IdleRange {
     last: RaftIndex,
 }
 
-/// How the users and roles of the standby, and those of its ledger, differ from the primary's.
-#[derive(Default)]
-struct UserDifferences {
-    standby: BTreeSet<Finding>,
-    ledger: BTreeSet<Finding>,
-}
-
 /// How long a request is retried.
 const RETRY_FOR: Duration = Duration::from_secs(15);
 
@@ -131,9 +124,7 @@ impl CheckOptions {
         // If the primary has no users or the scope is shared, the standby's users are its own.
         let has_users = !users.users.is_empty() || !users.roles.is_empty();
         if has_users && !known.checkpoint.scope.mode.is_shared() {
-            let differences = self.compare_users(users, &known, &mut standby, reached).await?;
-            state.standby.extend(differences.standby);
-            state.ledger.extend(differences.ledger);
+            self.compare_users(users, &known, &mut standby, reached, &mut state).await?;
             state.replicated = ReplicatedUsers::of(&known, &self.standby);
         }
         let is_quiet = is_quiet && primary.index().await? == last;
@@ -141,21 +132,22 @@ impl CheckOptions {
         Ok(state)
     }
 
-    /// `users` are those of the primary.
+    /// Adds the differences in users and roles to `state`. `users` are those of the primary.
     async fn compare_users(
         &self,
         mut users: Store,
         known: &RecordedState,
         standby: &mut EtcdStandby,
         reached: LedgerProgress,
-    ) -> Result<UserDifferences, Fatal> {
+        state: &mut State,
+    ) -> Result<(), Fatal> {
         let own_user = &self.standby.user;
         let ledger = store_of(known.state.auth());
         let mut recorded = differing_users(&users, &ledger, "", "the ledger");
         let tenancy =
             Tenancy::of_stream(standby.cluster(), &self.stream, &known.checkpoint).await?;
         if tenancy.as_ref().is_some_and(|tenancy| tenancy.selection() == UserSelection::None) {
-            return Ok(UserDifferences::default());
+            return Ok(());
         }
         let mut actual = read_users(standby).await.map_err(users_unreadable("standby"))?;
         users.enabled = ledger.enabled;
@@ -179,7 +171,9 @@ impl CheckOptions {
                 name: None,
             });
         }
-        Ok(UserDifferences { standby: differing, ledger: recorded })
+        state.standby.extend(differing);
+        state.ledger.extend(recorded);
+        Ok(())
     }
 
     /// Waits until the standby has the primary's log up to `index`, except possibly for trailing
@@ -213,7 +207,7 @@ impl CheckOptions {
     }
 }
 
-fn users_unreadable(side: &'static str) -> impl Fn(Failure) -> Fatal {
+pub(super) fn users_unreadable(side: &'static str) -> impl Fn(Failure) -> Fatal {
     move |failure| {
         fatal![Cause::CannotTell, "cannot read the users of the {side}: ", failure.detail()]
     }

@@ -50,7 +50,7 @@ use etcd_syncer_replica::{
     LedgerParts, RecordedState, decode_active_checkpoint, read_recorded_state,
 };
 
-use self::reader::{PAGE_SIZE, PageAndRecord, PageError, Reader, bytes_of};
+use self::reader::{PAGE_SIZE, PageAndRecord, PageError, Reader};
 
 #[derive(Clone, Debug)]
 pub struct CheckOptions {
@@ -133,19 +133,14 @@ impl CheckReport {
 
     /// True if only a snapshot of the primary can repair the differences.
     pub fn needs_snapshot(&self) -> bool {
-        let mut groups = self.differences.iter();
-        !self.ledger.is_empty() || groups.any(|group| group.kind == Kind::Ledger)
+        !self.ledger.is_empty() || self.differences.0.contains_key(&Kind::Ledger)
     }
 }
 
 impl CheckOptions {
     /// Compares all keys in the stream's scope, then leases, users and roles. `show` is called with
-    /// the progress after each page.
-    pub async fn check(&self, show: impl FnMut(&CheckReport)) -> Result<CheckReport, Fatal> {
-        self.check_after(None, show).await
-    }
-
-    async fn check_after(
+    /// the progress after each page. `quiet` is from the previous comparison, if there was one.
+    async fn check(
         &self,
         quiet: Option<leases_and_users::IdleRange>,
         mut show: impl FnMut(&CheckReport),
@@ -227,7 +222,7 @@ impl CheckOptions {
         let by = self.run_repair(found.bytes).await?;
         let mut standby = leases_and_users::open_standby(&self.standby).await?;
         Box::pin(found.passwords.repair(&mut standby, &self.primary)).await?;
-        let report = self.check_after(found.quiet, show).await?;
+        let report = self.check(found.quiet, show).await?;
         Ok(CheckReport {
             repaired: Some(Repaired { by, differences: found.differences, users: found.users }),
             ..report
@@ -351,7 +346,7 @@ impl<'a> Comparison<'a> {
                 Err(error) => return Err(self.explain(error)),
             };
             report.keys += rows.len() as u64;
-            report.bytes += bytes_of(&page.keys) as u64;
+            report.bytes += page.bytes as u64;
             report.revision = checkpoint.revision.0;
             report.latest_revision = self.primary.latest.0;
             report.differences.compare(&rows, &page.keys);

@@ -22,6 +22,8 @@ use etcd_syncer_replica::standby::read_users_of;
 use itertools::Itertools as _;
 use xxhash_rust::xxh3::xxh3_64;
 
+use crate::leases_and_users::users_unreadable;
+
 #[derive(Clone, Debug, serde::Serialize)]
 pub struct Member {
     /// In hexadecimal.
@@ -82,26 +84,17 @@ impl MemberConnection {
 
 /// Compares all voters of a cluster, including those that are not among the endpoints of `primary`.
 pub async fn compare(primary: &ClusterConfig) -> Result<MembersReport, Fatal> {
-    let Voters { peers, unreachable } = connect_voters(primary).await?;
-    let voters = peers.len() + unreachable.len();
+    let voters = connect_voters(primary).await?;
     let mut attempts = 0;
     loop {
         attempts += 1;
-        let Digests { revision, members } = match read_digests(&peers, unreachable.is_empty()).await
-        {
-            Ok(digests) => digests,
+        match read_and_compare(&voters).await {
+            // Confirm a difference with a second attempt: users may have changed between two
+            // responses.
+            Ok(report) if report.verdict == Verdict::Same || attempts >= 2 => return Ok(report),
             Err(error) if attempts == ATTEMPTS_MAX => return Err(error),
-            Err(_) => {
-                tokio::time::sleep(RETRY_DELAY).await;
-                continue;
-            }
-        };
-        let verdict = compare_digests(&members, voters);
-        // Confirm a difference with a second attempt: users may have changed between two responses.
-        if verdict == Verdict::Same || attempts >= 2 {
-            return Ok(MembersReport { revision, members, unreachable, verdict });
+            Ok(_) | Err(_) => tokio::time::sleep(RETRY_DELAY).await,
         }
-        tokio::time::sleep(RETRY_DELAY).await;
     }
 }
 
@@ -150,23 +143,15 @@ async fn connect_voters(primary: &ClusterConfig) -> Result<Voters, Fatal> {
     Ok(Voters { peers, unreachable })
 }
 
-struct Digests {
-    revision: i64,
-    members: Vec<Member>,
-}
-
-/// Reads each member's digest at one common revision.
-async fn read_digests(
-    peers: &[MemberConnection],
-    are_all_reachable: bool,
-) -> Result<Digests, Fatal> {
+/// Reads each member's digest at one common revision, and compares them.
+async fn read_and_compare(Voters { peers, unreachable }: &Voters) -> Result<MembersReport, Fatal> {
     let mut revision = i64::MAX;
     for peer in peers {
         let status = peer.cluster.status().await?;
         revision = revision.min(status.revision.0);
     }
     let is_older = |peer: &MemberConnection| peer.status.version.starts_with("3.4.");
-    let has_auth_status = are_all_reachable && !peers.iter().any(is_older);
+    let has_auth_status = unreachable.is_empty() && !peers.iter().any(is_older);
     let mut members = Vec::new();
     let mut compacted = None;
     let all = BoundedRange::unchecked(KeyRange::from("\0".into()));
@@ -213,7 +198,8 @@ async fn read_digests(
         }
         members.push(member);
     }
-    Ok(Digests { revision, members })
+    let verdict = compare_digests(&members, peers.len() + unreachable.len());
+    Ok(MembersReport { revision, members, unreachable: unreachable.clone(), verdict })
 }
 
 /// The auth revision of the responding member. No member of the cluster may run etcd 3.4:
@@ -230,9 +216,7 @@ async fn auth_revision(cluster: &Cluster) -> Result<u64, Fatal> {
 
 async fn users_digest(member: &ClusterConfig) -> Result<u64, Fatal> {
     let member = member.cluster(Role::PRIMARY, Duration::ZERO);
-    let users = read_users_of(&member).await.map_err(|failure| {
-        fatal![Cause::CannotTell, "cannot read the users of the primary: ", failure.detail()]
-    })?;
+    let users = read_users_of(&member).await.map_err(users_unreadable("primary"))?;
     Ok(xxh3_64(format!("{users:?}").as_bytes()))
 }
 

@@ -9,7 +9,7 @@ use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_model::pipeline::reserved;
 use etcd_syncer_replica::keys::key_diff;
 
-use super::reader::{Page, PageAndRecord, PageError, bytes_of};
+use super::reader::{Page, PageAndRecord, PageError};
 use super::{ATTEMPTS_MAX, CheckReport, Comparison, RETRY_DELAY};
 
 impl Comparison<'_> {
@@ -56,7 +56,7 @@ impl Comparison<'_> {
         let revision = known.checkpoint.revision;
         let rows = self.primary.rows(scope, &page, revision, false).await?;
         report.keys += rows.len() as u64;
-        report.bytes += bytes_of(&page.keys) as u64;
+        report.bytes += page.bytes as u64;
         report.revision = revision.0;
         report.latest_revision = self.primary.latest.0;
         let listed: Vec<_> = key_diff::expected_keys(scope, &known.state, &page.range).collect();

@@ -13,9 +13,11 @@ use etcd_syncer_base::etcd::range::KeyRange;
 use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_config::ClusterConfig;
 use etcd_syncer_model::pipeline::scope::Scope;
-use etcd_syncer_net::client::{Cluster, Failure, KnownError, RetryTimer, Role, over};
-use etcd_syncer_replica::standby::KeyValue;
+use etcd_syncer_net::client::{
+    Cluster, Failure, KnownError, RetryTimer, Role, over, to_stored_key_value,
+};
 use etcd_syncer_replica::standby::shared::Copies;
+use etcd_syncer_replica::standby::{KeyValue, summarize_page};
 use tokio::time::Instant;
 
 use super::difference::PrimaryKey;
@@ -26,7 +28,7 @@ const RETRY_FOR: Duration = Duration::from_secs(30);
 
 /// A rate-limited reader of one cluster.
 pub(super) struct Reader {
-    cluster: Cluster,
+    pub(super) cluster: Cluster,
     pace: RateLimiter,
     /// Set for a shared scope: the stream's private copies are read instead of the keys themselves.
     pub(super) copies: Option<Copies>,
@@ -46,6 +48,8 @@ pub(super) enum PageError {
 
 pub(super) struct Page {
     pub(super) keys: Vec<KeyValue>,
+    /// The size of the keys and their values.
+    pub(super) bytes: usize,
     /// The range that this page covers completely.
     pub(super) range: KeyRange,
     /// The key limit of the request for this page.
@@ -78,10 +82,6 @@ impl Reader {
             copies: None,
             landmarks: Landmarks::unavailable(),
         })
-    }
-
-    pub(super) fn cluster(&self) -> &Cluster {
-        &self.cluster
     }
 
     pub(super) fn pager(&self, range: KeyRange, size: PageSize) -> Pager {
@@ -198,22 +198,17 @@ impl Reader {
             let mut bytes = 0;
             let keys = response.kvs().len();
             for kv in response.take_kvs() {
-                let created = kv.create_revision();
-                let modified = kv.mod_revision();
-                let version = kv.version();
-                let lease = LeaseId(kv.lease());
-                let (key, value) = kv.into_key_value();
-                bytes += key.len() + value.len();
-                let key = Bytes::from(key);
-                rows.extend(scope.to_standby(&key).map(|name| PrimaryKey {
+                let kv = to_stored_key_value(kv.0);
+                bytes += kv.key.len() + kv.value.len();
+                rows.extend(scope.to_standby(&kv.key).map(|name| PrimaryKey {
                     name,
-                    value: value.into(),
-                    created: Revision(created),
-                    modified: Revision(modified),
-                    version,
-                    lease: has_values.then_some(lease),
+                    value: kv.value,
+                    created: Revision(kv.create_revision),
+                    modified: Revision(kv.mod_revision),
+                    version: kv.version,
+                    lease: has_values.then_some(LeaseId(kv.lease)),
                 }));
-                last = Some(key);
+                last = Some(kv.key);
             }
             let summary = PageSummary {
                 keys,
@@ -248,19 +243,11 @@ impl Reader {
                 None => kv,
             })
             .collect();
-        let last = keys.last().filter(|_| response.more());
-        let summary = PageSummary {
-            keys: keys.len(),
-            bytes: bytes_of(&keys),
-            continues_after: last.map(|last| last.key.as_ref()),
-        };
-        self.pace.throttle(summary.bytes).await;
-        Page { range: pager.advance(request, summary), limit: request.limit, keys }
+        let summary = summarize_page(&keys, response.more());
+        let bytes = summary.bytes;
+        self.pace.throttle(bytes).await;
+        Page { range: pager.advance(request, summary), limit: request.limit, keys, bytes }
     }
-}
-
-pub(super) fn bytes_of(keys: &[KeyValue]) -> usize {
-    keys.iter().map(|kv| kv.key.len() + kv.value.len()).sum()
 }
 
 /// Limits the read rate.

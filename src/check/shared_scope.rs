@@ -16,7 +16,7 @@ impl Comparison<'_> {
         let Some(copies) = &self.standby.copies else {
             return Ok(());
         };
-        let cluster = self.standby.cluster();
+        let cluster = &self.standby.cluster;
         let ranges = self.scope.standby_ranges();
         let landmarks = &self.standby.landmarks;
         let survey = copies.survey(cluster, ranges, landmarks).await?;
