@@ -36,24 +36,12 @@ use super::diverged_members::DivergedMembers;
 #[derive(Clone, Debug)]
 pub struct DatabaseOrigin {
     pub cluster: ClusterId,
-    /// `None` for a snapshot that was saved earlier.
-    metadata: Option<MemberMetadata>,
-}
-
-/// What a member reported identically before and after its snapshot.
-#[derive(Clone, Debug)]
-struct MemberMetadata {
-    /// `None` behind grpc-proxy.
+    /// What the member reported identically before and after its snapshot. `None` behind
+    /// grpc-proxy, and for a snapshot that was saved earlier.
     members: Option<Vec<Member>>,
-    /// `None` if the term has increased during the snapshot.
-    term: Option<KnownTerm>,
-}
-
-/// The term of every entry in a snapshot from the index `first` on.
-#[derive(Clone, Copy, Debug)]
-struct KnownTerm {
-    first: RaftIndex,
-    term: Term,
+    /// An entry in the snapshot whose term all later entries have too, or else the remedy for a
+    /// database that records no term.
+    applied: Result<LastEntry, &'static str>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -183,13 +171,10 @@ async fn fetch_from(
     }
     let term = before.terms.union(&after.terms).copied().exactly_one().ok();
     let term = term.filter(|_| after.responders.is_subset(&before.responders));
-    Ok(DatabaseOrigin {
-        cluster: before.cluster,
-        metadata: Some(MemberMetadata {
-            members: before.members,
-            term: term.map(|term| KnownTerm { first: before.applied, term }),
-        }),
-    })
+    let applied = term
+        .map(|term| LastEntry { index: before.applied, term })
+        .ok_or("the primary has elected a leader meanwhile, so run the command again");
+    Ok(DatabaseOrigin { cluster: before.cluster, members: before.members, applied })
 }
 
 /// Truncates the file, which may contain a partial snapshot from another member.
@@ -236,7 +221,9 @@ impl MemberStatus {
 impl DatabaseOrigin {
     /// The origin of a saved snapshot, of which only the cluster id is known.
     pub fn of(cluster: ClusterId) -> Self {
-        Self { cluster, metadata: None }
+        let remedy = "pass --primary-endpoints instead of --from, so that etcd-syncer fetches the \
+                      snapshot itself";
+        Self { cluster, members: None, applied: Err(remedy) }
     }
 
     /// The last entry that the database is known to contain.
@@ -245,23 +232,15 @@ impl DatabaseOrigin {
         if let Some(term) = raft.term {
             return Ok(LastEntry { term, index });
         }
-        let remedy = match self.metadata.as_ref().map(|metadata| metadata.term) {
-            Some(Some(KnownTerm { first, term })) => {
-                let index = index.max(first);
-                return Ok(LastEntry { term, index });
-            }
-            Some(None) => "the primary has elected a leader meanwhile, so run the command again",
-            None => {
-                "pass --primary-endpoints instead of --from, so that etcd-syncer fetches the \
-                 snapshot itself"
-            }
-        };
-        Err(fatal![
-            Cause::Failed,
-            "an etcd 3.4 database does not record the term of its last entry (index {index})",
-            hint = remedy
-        ]
-        .with_id("term-unknown"))
+        match self.applied {
+            Ok(applied) => Ok(LastEntry { index: index.max(applied.index), ..applied }),
+            Err(remedy) => Err(fatal![
+                Cause::Failed,
+                "an etcd 3.4 database does not record the term of its last entry (index {index})",
+                hint = remedy
+            ]
+            .with_id("term-unknown")),
+        }
     }
 
     pub fn member_ids(&self, contents: &Contents) -> MemberIds {
@@ -270,7 +249,7 @@ impl DatabaseOrigin {
 
     /// The voters and the learners, as the running member reported them.
     fn reported_member_ids(&self) -> Option<MemberIds> {
-        Some(MemberIds::of(self.metadata.as_ref()?.members.as_ref()?))
+        self.members.as_deref().map(MemberIds::of)
     }
 
     /// Describes the database at `path` for installation.
@@ -281,7 +260,7 @@ impl DatabaseOrigin {
     }
 
     pub fn voters<'a>(&'a self, contents: &'a Contents) -> impl Iterator<Item = &'a Member> {
-        let reported = self.metadata.as_ref().and_then(|metadata| metadata.members.as_ref());
-        reported.unwrap_or(&contents.cluster.members).iter().filter(|member| !member.is_learner)
+        let members = self.members.as_ref().unwrap_or(&contents.cluster.members);
+        members.iter().filter(|member| !member.is_learner)
     }
 }
