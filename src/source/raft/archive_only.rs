@@ -1,6 +1,7 @@
 //! Runs the learner for an archive without a standby. The synced spool is then the learner's disk:
 //! an entry is acknowledged once the spool and the position after it are synced. IO.
 
+use std::convert::Infallible;
 use std::time::Duration;
 
 use etcd_syncer_archive::Timeline;
@@ -35,7 +36,7 @@ impl ActiveLearner<'_> {
         cluster: ClusterId,
         member: MemberId,
         inbox: mpsc::Receiver<Inbound>,
-    ) -> Result<Stop, Stop> {
+    ) -> Result<Infallible, Stop> {
         let archiver = self.context.control.archiver.get().ok_or_else(not_configured)?;
         let position = self
             .context
@@ -55,24 +56,18 @@ impl ActiveLearner<'_> {
         stop_learner.cancel();
         let end = learner.await.map_err(|_| Fatal::panicked())?;
         spooled?;
-        let reason = match &end {
-            LearnerEnd::Raft(LearnerError::NewHistory(evidence)) => evidence.to_string(),
-            LearnerEnd::Raft(LearnerError::AckedEntriesLost { .. }) => {
-                return Err(Position::outdated(&archiver.directory).into());
-            }
-            LearnerEnd::Raft(_)
-            | LearnerEnd::Stopped
-            | LearnerEnd::Removed(_)
-            | LearnerEnd::Unknown { .. }
-            | LearnerEnd::ChannelsClosed => {
-                let halt = end.halt().ok_or(Stop::Cancelled)?;
-                return Ok(Stop::Halt(self.with_member_urls(halt).await));
-            }
+        if let LearnerEnd::Raft(LearnerError::AckedEntriesLost { .. }) = end {
+            return Err(Position::outdated(&archiver.directory).into());
+        }
+        let LearnerEnd::Raft(LearnerError::NewHistory(evidence)) = end else {
+            let halt = end.halt().ok_or(Stop::Cancelled)?;
+            return Err(Stop::Halt(self.with_member_urls(halt).await));
         };
+        let reason = evidence.to_string();
         // A new timeline overwrites nothing, so no operator has to decide.
         tracing::warn!(event = "new-timeline", reason, "starting a new timeline");
         Position::delete(&archiver.directory)?;
-        Ok(Stop::Yield)
+        Err(Stop::Yield)
     }
 
     async fn find_position(

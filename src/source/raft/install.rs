@@ -4,7 +4,6 @@
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
-use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -86,7 +85,7 @@ impl ActiveLearner<'_> {
         database: Arc<SpoolFile>,
         at: LogPosition,
         channels: &mut LearnerChannels,
-    ) -> ControlFlow<Stop> {
+    ) -> Result<(), Stop> {
         self.context.control.report(Event::InstallsSnapshot);
         let target = SnapshotFile {
             path: database.path().to_owned(),
@@ -96,26 +95,23 @@ impl ActiveLearner<'_> {
             learners: at.members.learners,
         };
         let rules = state.apply_rules.borrow().clone().and_then(|current| current.rules());
-        let rules = match rules {
-            Ok(rules) => rules,
-            Err(error) => return Break(Stop::Halt(Halt::new(Cause::Halted, &error))),
-        };
+        let rules = rules.map_err(|error| Stop::Halt(Halt::new(Cause::Halted, &error)))?;
         unfinished_snapshot::keep(&self.context.config.data_dir, database.path()).await;
         let installed = tokio::select! {
             installed = replica.install(target, rules) => installed,
             // The learner delivers nothing during an installation, so this means that it has
             // stopped.
-            _ended = channels.deliveries.recv() => return Break(Stop::Cancelled),
+            _ended = channels.deliveries.recv() => return Err(Stop::Cancelled),
             () = self.context.stop.cancelled() => {
                 tracing::info!("stopped during a snapshot installation");
-                return Break(Stop::Cancelled);
+                return Err(Stop::Cancelled);
             }
         };
         let Err(error) = installed else {
             unfinished_snapshot::discard(&self.context.config.data_dir).await;
-            return Continue(());
+            return Ok(());
         };
-        Break(if error.is_new_history() {
+        Err(if error.is_new_history() {
             Stop::NewHistory(NewHistory {
                 evidence: error.to_string(),
                 halt: error.halt(),
@@ -131,11 +127,8 @@ impl ActiveLearner<'_> {
     pub(super) async fn clear_standby(
         &self,
         replica: &mut Replica<EtcdStandby>,
-    ) -> ControlFlow<Stop> {
-        match self.context.unless_stopped(replica.reset_to_log_start()).await {
-            Some(Ok(())) => Continue(()),
-            Some(Err(error)) => Break(Stop::Halt(Halt::new(error.cause(), &error))),
-            None => Break(Stop::Cancelled),
-        }
+    ) -> Result<(), Stop> {
+        let reset = self.context.unless_stopped(replica.reset_to_log_start()).await;
+        reset.ok_or(Stop::Cancelled)?.map_err(|error| Stop::Halt(Halt::new(error.cause(), &error)))
     }
 }

@@ -57,8 +57,7 @@ pub(super) async fn connections(config: &Config, transport: &Transport) -> Conne
     let us = members.iter().find(|member| Some(member.id) == us);
     Connections {
         peer_urls: us.map_or(config.learner_urls(), |us| us.peer_urls.join(",")),
-        primary: primary_connection_flags(config, &members).await,
-        ..config.connections()
+        ..connections_to(config, &members).await
     }
 }
 
@@ -93,21 +92,7 @@ impl ActiveLearner<'_> {
                     return Err(removed(&self.context.config, &self.transport, why).await.into());
                 }
                 Ok(Lookup::NotListed { cluster, members }) => {
-                    let advice = async {
-                        match self.unfit_certificate().await {
-                            Some(why) => why.with_id("own-certificate-unfit"),
-                            None => {
-                                how_to_add(
-                                    &self.context.config,
-                                    self.peers,
-                                    cluster,
-                                    &members,
-                                    false,
-                                )
-                                .await
-                            }
-                        }
-                    };
+                    let advice = self.why_not_listed(cluster, &members);
                     self.context.unless_stopped(advice).await.ok_or(Stop::Cancelled)?
                 }
                 Err(JoinError::Voter { found, .. }) => return Ok(*found),
@@ -125,15 +110,19 @@ impl ActiveLearner<'_> {
         }
     }
 
-    /// Why the members would reject this instance's server certificate.
-    async fn unfit_certificate(&self) -> Option<Message> {
-        let tls = self.peers.tls.as_ref()?;
-        let why = tls.check_own_certificate(None).await?;
-        Some(message![
-            "the primary's members would reject this learner: ",
-            why,
-            hint = "fix the certificate before you add the learner to the primary"
-        ])
+    /// Why the members would reject this instance's server certificate, or else how to add it.
+    async fn why_not_listed(&self, cluster: ClusterId, members: &[Member]) -> Message {
+        if let Some(tls) = &self.peers.tls
+            && let Some(why) = tls.check_own_certificate(None).await
+        {
+            return message![
+                "the primary's members would reject this learner: ",
+                why,
+                hint = "fix the certificate before you add the learner to the primary"
+            ]
+            .with_id("own-certificate-unfit");
+        }
+        how_to_add(&self.context.config, self.peers, cluster, members, false).await
     }
 
     /// Compares the URLs, because the standby may refuse the login before it reports its cluster
@@ -165,10 +154,7 @@ async fn how_to_add(
         listen_port: peers.listen.port(),
         version,
         is_waiting,
-        connections: &Connections {
-            primary: primary_connection_flags(config, members).await,
-            ..config.connections()
-        },
+        connections: &connections_to(config, members).await,
     };
     not_listed.to_message()
 }
@@ -185,10 +171,7 @@ pub(super) async fn why_cannot_take_over(config: &Config, peers: &RaftSettings) 
 }
 
 /// How an operator reaches the primary to change its members.
-pub(super) async fn primary_connection_flags(
-    config: &Config,
-    members: &[Member],
-) -> ConnectionFlags {
+async fn connections_to(config: &Config, members: &[Member]) -> Connections {
     let known = config.primary.as_ref();
     let mut flags =
         known.map_or_else(ConnectionFlags::default, |known| known.connection_flags.clone());
@@ -200,7 +183,7 @@ pub(super) async fn primary_connection_flags(
         known.map(|known| known.session.clone()).unwrap_or_else(|| AuthSession::new(None));
     let members = MemberClients::new(flags.endpoints.clone(), &session);
     flags.user = members.requires_password().await.then(|| "root".to_owned());
-    flags
+    Connections { primary: flags, ..config.connections() }
 }
 
 /// Replaces a refused login to the standby with a clearer error, if the standby is the primary.

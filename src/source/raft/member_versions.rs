@@ -109,10 +109,9 @@ impl PrimaryVersion {
                     known = current;
                 }
             }
-            let unknown = check_rules_known(&seen).err();
-            let _before = apply_rules.send_replace(
-                unknown.map_or_else(|| Ok(ApplyRules::ByMemberVersions(seen.clone())), Err),
-            );
+            let rules =
+                check_rules_known(&seen).map(|()| ApplyRules::ByMemberVersions(seen.clone()));
+            let _before = apply_rules.send_replace(rules);
         }
     }
 }

@@ -1,7 +1,6 @@
 //! Runs the learner, and writes the entries and snapshots that it delivers to the standby. IO.
 
 use std::convert::Infallible;
-use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -36,14 +35,11 @@ impl ActiveLearner<'_> {
         state: &mut ReplicationState,
         replica: &mut Replica<EtcdStandby>,
         inbox: mpsc::Receiver<Inbound>,
-    ) -> Result<Stop, Fatal> {
+    ) -> Result<Infallible, Stop> {
         unfinished_snapshot::discard(&self.context.config.data_dir).await;
         if replica.checkpoint().index == RaftIndex(0) {
             let primary = replica.checkpoint().primary;
-            let protecting = protect_standby(self.context, replica, || self.primary_auth(primary));
-            if let Err(stop) = protecting.await {
-                return Ok(stop);
-            }
+            protect_standby(self.context, replica, || self.primary_auth(primary)).await?;
         }
         let stored = replica.checkpoint();
         let start = (stored.phase == checkpoint::Phase::Streaming).then(|| stored.log_position());
@@ -55,10 +51,10 @@ impl ActiveLearner<'_> {
         let data_dir = &self.context.config.data_dir;
         let cleanup = delete_when_superseded(data_dir, state.member, channels.durable.subscribe());
         let instance_updates = self.publish_other_instances(state.member);
-        let stop = tokio::select! {
+        let Err(stop) = tokio::select! {
             never = cleanup => match never {},
             never = instance_updates => match never {},
-            stop = self.write_deliveries(state, replica, &mut channels) => stop?,
+            end = self.write_deliveries(state, replica, &mut channels) => end,
             never = self.publish_commit_index() => match never {},
             never = self.abort_stalling_transfers() => match never {},
         };
@@ -76,18 +72,18 @@ impl ActiveLearner<'_> {
             (Stop::Halt(halt), _) | (Stop::Cancelled, Some(halt)) => halt,
             (Stop::Cancelled, None) => {
                 tracing::info!(index = %replica.checkpoint().index, "stopped replicating");
-                return Ok(Stop::Cancelled);
+                return Err(Stop::Cancelled);
             }
-            (other, _) => return Ok(other),
+            (other, _) => return Err(other),
         };
         if let LearnerEnd::Raft(LearnerError::NewHistory(evidence)) = end {
-            return Ok(Stop::NewHistory(NewHistory {
+            return Err(Stop::NewHistory(NewHistory {
                 evidence: evidence.to_string(),
                 halt,
                 needs_restart: true,
             }));
         }
-        Ok(Stop::Halt(self.with_member_urls(halt).await))
+        Err(Stop::Halt(self.with_member_urls(halt).await))
     }
 
     /// Without a start, the learner waits for a snapshot.
@@ -124,29 +120,23 @@ impl ActiveLearner<'_> {
         state: &mut ReplicationState,
         replica: &mut Replica<EtcdStandby>,
         channels: &mut LearnerChannels,
-    ) -> Result<Stop, Fatal> {
+    ) -> Result<Infallible, Stop> {
         loop {
             let delivery = if replica.checkpoint().phase == checkpoint::Phase::Streaming {
-                match self.follow(state, replica, channels).await? {
-                    Continue(delivery) => Some(delivery),
-                    Break(stop) => return Ok(stop),
-                }
+                self.follow(state, replica, channels).await?
             } else {
-                self.await_snapshot(channels).await
+                self.await_snapshot(channels).await.ok_or(Stop::Cancelled)?
             };
-            let (result, installed) = match delivery {
-                Some(Delivery::Snapshot { database, at, installed }) => {
-                    let result = self.install(state, replica, database, at, channels).await;
-                    (result, installed)
+            match delivery {
+                Delivery::Snapshot { database, at, installed } => {
+                    self.install(state, replica, database, at, channels).await?;
+                    installed.notify();
                 }
-                Some(Delivery::LogFromStart(installed)) => {
-                    (self.clear_standby(replica).await, installed)
+                Delivery::LogFromStart(installed) => {
+                    self.clear_standby(replica).await?;
+                    installed.notify();
                 }
-                Some(Delivery::Entries(_)) | None => return Ok(Stop::Cancelled),
-            };
-            match result {
-                Continue(()) => installed.notify(),
-                Break(stop) => return Ok(stop),
+                Delivery::Entries(_) => return Err(Stop::Cancelled),
             }
         }
     }
@@ -157,7 +147,7 @@ impl ActiveLearner<'_> {
         state: &mut ReplicationState,
         replica: &mut Replica<EtcdStandby>,
         channels: &mut LearnerChannels,
-    ) -> Result<ControlFlow<Stop, Delivery>, Fatal> {
+    ) -> Result<Delivery, Stop> {
         self.start_capture(state, replica.checkpoint())?;
         let tap = self.tap_after(replica.checkpoint(), state.member);
         let (entries_in, entries) = mpsc::unbounded_channel();
@@ -179,7 +169,7 @@ impl ActiveLearner<'_> {
         let mut diverged = None;
         tokio::select! {
             () = self.context.stop.cancelled() => {}
-            halt = self.wait_for_divergence() => diverged = Some(halt),
+            Some(halt) = self.wait_for_divergence() => diverged = Some(halt),
             () = self.request_flushes(&flush) => {}
             ended = &mut writer => end = Some(ended),
             next = self.forward_entries(state, tap, &mut channels.deliveries, entries_in) => {
@@ -198,13 +188,13 @@ impl ActiveLearner<'_> {
             None => writer.as_mut().await,
         };
         if let (etcd_syncer_replica::FollowEnd::Closed, Some(delivery)) = (&end, delivery) {
-            return Ok(Continue(delivery));
+            return Ok(delivery);
         }
         let mut halt = end.halt();
         if let Some(halt) = halt.as_mut().filter(|_| end.needs_later_snapshot()) {
             halt.reason.push(&message![hint = self.resync_hint()]);
         }
-        Ok(Break(halt.or(diverged).into()))
+        Err(halt.or(diverged).into())
     }
 
     /// Has deferred entries written without waiting for the next revision, while a leader waits for

@@ -133,18 +133,14 @@ async fn read_status(
 
 impl ActiveLearner<'_> {
     /// Waits until the standby is known to have diverged from the primary.
-    pub(super) async fn wait_for_divergence(&self) -> Halt {
+    pub(super) async fn wait_for_divergence(&self) -> Option<Halt> {
         let mut proof = self.context.facts().proof.subscribe();
         let known = |proof: &Option<RevisionVerifier>| {
             let difference = proof.as_ref().and_then(RevisionVerifier::difference);
             difference.map(|difference| Halt::new(Cause::Halted, difference))
         };
         let found = proof.wait_for(|proof| known(proof).is_some()).await;
-        let halt = found.ok().and_then(|proof| known(&proof));
-        match halt {
-            Some(halt) => halt,
-            None => std::future::pending().await,
-        }
+        found.ok().and_then(|proof| known(&proof))
     }
 }
 

@@ -1,5 +1,6 @@
 //! A session of the raft source: joins the primary, and starts the tasks of replication. IO.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use etcd_syncer_net::peer::Inbound;
 use etcd_syncer_net::peer::member_lookup::Enrollment;
 use etcd_syncer_replica::Replica;
 use etcd_syncer_replica::standby::EtcdStandby;
-use etcd_syncer_status::{Joined, Reach};
+use etcd_syncer_status::Reach;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
@@ -44,15 +45,9 @@ impl<'a> RaftSession<'a> {
         let checks = &learner.context.facts().checks;
         checks.send_modify(|checks| checks.primary_peers = Reach::Unchecked);
         learner.stay_if_voter(&joined).await?;
-        let primary = joined.identity.cluster;
-        let member = joined.identity.us;
-        tracing::info!(cluster = %primary, %member, "joined the primary");
-        learner.context.facts().joined.send_replace(Some(Joined {
-            since: tokio::time::Instant::now(),
-            primary,
-            member,
-            transport: transport.clone(),
-        }));
+        let identity = joined.identity;
+        tracing::info!(cluster = %identity.cluster, member = %identity.us, "joined the primary");
+        learner.publish_joined(&joined);
         let has_standby = learner.context.config.standby.is_some();
         let version = match PrimaryVersion::of(&joined, has_standby) {
             Ok(version) => version,
@@ -89,7 +84,7 @@ impl<'a> RaftSession<'a> {
         ReplicationState { member: joined.identity.us, apply_rules, capture: None }
     }
 
-    async fn run(&mut self, replica: &mut Replica<EtcdStandby>) -> Result<Stop, Stop> {
+    async fn run(&mut self, replica: &mut Replica<EtcdStandby>) -> Result<Infallible, Stop> {
         let inbox = self.inbox.take().ok_or(Stop::Yield)?;
         if replica.checkpoint().source.is_watch() {
             let conversion = self.learner.convert_from_watch(replica, self.version.rules);
@@ -105,11 +100,11 @@ impl<'a> RaftSession<'a> {
         // The member may have been promoted while the standby was being claimed.
         self.learner.stay_if_voter(&self.joined).await?;
         let mut state = self.start_tasks();
-        let stop = self.learner.replicate(&mut state, replica, inbox).await;
+        let end = self.learner.replicate(&mut state, replica, inbox).await;
         if let Some(capture) = state.capture {
             capture.finish().await;
         }
-        Ok(stop?)
+        end
     }
 }
 
@@ -137,13 +132,12 @@ impl Session for RaftSession<'_> {
         };
         let Enrollment { identity, members, versions, .. } = &self.joined;
         self.learner.transport.join(*identity, members.clone(), *versions);
-        let (Ok(stop) | Err(stop)) =
-            self.learner.archive(identity.cluster, identity.us, inbox).await;
+        let Err(stop) = self.learner.archive(identity.cluster, identity.us, inbox).await;
         stop
     }
 
     async fn replicate(&mut self, replica: &mut Replica<EtcdStandby>) -> Stop {
-        let (Ok(stop) | Err(stop)) = self.run(replica).await;
+        let Err(stop) = self.run(replica).await;
         stop
     }
 }

@@ -7,6 +7,8 @@ use etcd_syncer_config::RaftSettings;
 use etcd_syncer_model::pipeline::ApplyRules;
 use etcd_syncer_model::pipeline::resolve::UnknownVersion;
 use etcd_syncer_net::peer::Transport;
+use etcd_syncer_net::peer::member_lookup::Enrollment;
+use etcd_syncer_status::Joined;
 use tokio::sync::{mpsc, watch};
 
 use super::capture::Capture;
@@ -20,6 +22,15 @@ pub(super) struct ActiveLearner<'a> {
 }
 
 impl ActiveLearner<'_> {
+    pub(super) fn publish_joined(&self, found: &Enrollment) {
+        self.context.facts().joined.send_replace(Some(Joined {
+            since: tokio::time::Instant::now(),
+            primary: found.identity.cluster,
+            member: found.identity.us,
+            transport: self.transport.clone(),
+        }));
+    }
+
     /// The peer URLs of `learner` among `members`, without that of this instance.
     pub(super) fn other_instances(&self, members: &[Member], learner: MemberId) -> Vec<String> {
         let own = members.iter().filter(|member| member.id == learner);

@@ -66,13 +66,8 @@ impl RaftSource {
                 primary,
             ))
         });
-        let removal_task = tokio::spawn({
-            let context = context.clone();
-            let transport = transport.clone();
-            async move {
-                voter_removal::remove_when_voter(&context.config, context.facts(), &transport).await
-            }
-        });
+        let removal_task =
+            tokio::spawn(voter_removal::remove_when_voter(context.clone(), transport.clone()));
         Ok(Self {
             context: context.clone(),
             peers: peers.clone(),
@@ -180,11 +175,11 @@ impl Source for RaftSource {
     }
 
     async fn close(&self, outcome: Result<Outcome, Fatal>) -> Result<Outcome, Fatal> {
-        let Context { config, control, stop } = &self.context;
+        let config = &self.context.config;
         let was_active = self.inbox.lock().await.is_none();
         let outcome = match outcome {
             Ok(Outcome::LockLost | Outcome::Yielded) if was_active && self.is_voter() => {
-                voter_removal::acknowledge_until_removed(config, control, &self.transport, stop)
+                voter_removal::acknowledge_until_removed(&self.context, &self.transport)
                     .await
                     .map(Outcome::Ended)
             }

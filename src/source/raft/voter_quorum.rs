@@ -6,42 +6,30 @@ use std::collections::BTreeSet;
 use etcd_syncer_base::etcd::ids::MemberId;
 use etcd_syncer_base::etcd::member::Member;
 
-/// True if a majority of the other voters is reachable. Otherwise the primary can commit writes
-/// only with this member's acknowledgements.
-pub(super) fn has_quorum_without(
-    us: MemberId,
-    members: &[Member],
-    reachable: &BTreeSet<MemberId>,
-) -> bool {
-    let OtherVoters { up, down } = count_other_voters(us, members, reachable);
-    up > down
-}
-
-/// True if the reachable voters form a majority with this member, but not without it.
-pub(super) fn is_needed_for_quorum(
-    us: MemberId,
-    members: &[Member],
-    reachable: &BTreeSet<MemberId>,
-) -> bool {
-    let OtherVoters { up, down } = count_other_voters(us, members, reachable);
-    let all = up + down + 1;
-    up == all / 2
-}
-
 /// How many of the other voters are reachable and unreachable.
-struct OtherVoters {
+pub(super) struct OtherVoters {
     up: usize,
     down: usize,
 }
 
-fn count_other_voters(
-    us: MemberId,
-    members: &[Member],
-    reachable: &BTreeSet<MemberId>,
-) -> OtherVoters {
-    let voters = members.iter().filter(|member| !member.is_learner && member.id != us);
-    let (up, down): (Vec<_>, Vec<_>) = voters.partition(|member| reachable.contains(&member.id));
-    OtherVoters { up: up.len(), down: down.len() }
+impl OtherVoters {
+    pub(super) fn count(us: MemberId, members: &[Member], reachable: &BTreeSet<MemberId>) -> Self {
+        let voters = members.iter().filter(|member| !member.is_learner && member.id != us);
+        let up = voters.clone().filter(|member| reachable.contains(&member.id)).count();
+        Self { up, down: voters.count() - up }
+    }
+
+    /// True if a majority of the other voters is reachable. Otherwise the primary can commit writes
+    /// only with this member's acknowledgements.
+    pub(super) fn have_quorum(&self) -> bool {
+        self.up > self.down
+    }
+
+    /// True if the reachable voters form a majority with this member, but not without it.
+    pub(super) fn need_this_member(&self) -> bool {
+        let all = self.up + self.down + 1;
+        self.up == all / 2
+    }
 }
 
 #[cfg(test)]
@@ -76,7 +64,7 @@ mod tests {
             (5, 3, true),
         ] {
             let reachable = (1..=up).map(MemberId).collect();
-            let found = has_quorum_without(US, &voters(others), &reachable);
+            let found = OtherVoters::count(US, &voters(others), &reachable).have_quorum();
             assert_eq!(found, can, "{up} of {others}");
         }
     }
@@ -90,7 +78,7 @@ mod tests {
             for up in 0..=others {
                 let reachable = (1..=up).map(MemberId).collect();
                 let needed = up < majority && up + 1 >= majority;
-                let found = is_needed_for_quorum(US, &voters, &reachable);
+                let found = OtherVoters::count(US, &voters, &reachable).need_this_member();
                 assert_eq!(found, needed, "{up} of {others}");
             }
         }

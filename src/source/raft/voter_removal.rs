@@ -15,14 +15,12 @@ use etcd_syncer_config::Config;
 use etcd_syncer_net::client::Role;
 use etcd_syncer_net::peer::Transport;
 use etcd_syncer_net::peer::member_lookup::{self, Enrollment};
-use etcd_syncer_status::{InstanceFacts, Joined};
 use tokio::time::{sleep, timeout};
-use tokio_util::sync::CancellationToken;
 
 use super::join;
 use super::shared_state::ActiveLearner;
-use super::voter_quorum::has_quorum_without;
-use crate::{Control, Event, Stop};
+use super::voter_quorum::OtherVoters;
+use crate::{Context, Event, Stop};
 
 /// Gives an operator who promoted the learner by mistake a moment to undo that. Kept short: until
 /// the member is removed, losing the leader may leave the primary without one.
@@ -32,20 +30,17 @@ const RETRY_EVERY: Duration = Duration::from_secs(1);
 const REMOVE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Removes this member from the primary whenever it becomes a voter.
-pub(super) async fn remove_when_voter(
-    config: &Config,
-    facts: &InstanceFacts,
-    transport: &Transport,
-) -> Infallible {
+pub(super) async fn remove_when_voter(context: Context, transport: Transport) -> Infallible {
+    let config = &context.config;
     let mut is_voter = transport.is_voter();
     loop {
         // The borrowed transport keeps the sender alive, so the wait cannot fail.
         drop(is_voter.wait_for(|is_voter| *is_voter).await);
-        facts.learner.send_modify(|view| view.is_voter = true);
+        context.facts().learner.send_modify(|view| view.is_voter = true);
         let Some(us) = transport.identity().map(|identity| identity.us) else {
             continue;
         };
-        let connections = join::connections(config, transport).await;
+        let connections = join::connections(config, &transport).await;
         let commands = connections.complete(&message![
             Command::etcdctl(Side::Primary, "member remove").arg(us),
             ", then ",
@@ -60,7 +55,7 @@ pub(super) async fn remove_when_voter(
         tracing::error!(event = "counted-as-voter", member = %us, "{message}");
         sleep(GRACE).await;
         let mut last_logged = Message::default();
-        while let Err(why) = remove(config, transport, us).await {
+        while let Err(why) = remove(config, &transport, us).await {
             if why != last_logged {
                 let message = message![
                     "cannot remove this voter from the primary, retrying",
@@ -74,7 +69,7 @@ pub(super) async fn remove_when_voter(
             }
             sleep(RETRY_EVERY).await;
         }
-        make_removal_durable(config, transport).await;
+        make_removal_durable(config, &transport).await;
         tracing::warn!(member = %us, "this voter was removed from the primary");
         drop(is_voter.wait_for(|is_voter| !*is_voter).await);
     }
@@ -109,7 +104,7 @@ async fn remove(config: &Config, transport: &Transport, us: MemberId) -> Result<
             "no member of the primary has connected to this instance under that member id".into()
         );
     }
-    if !has_quorum_without(us, &transport.members(), &transport.reachable_members()) {
+    if !OtherVoters::count(us, &transport.members(), &transport.reachable_members()).have_quorum() {
         return Err(
             "too many other members are down: the primary would have no quorum without this voter"
                 .into(),
@@ -138,11 +133,10 @@ async fn remove(config: &Config, transport: &Transport, us: MemberId) -> Result<
 /// # Errors
 /// With [`Cause::Removed`] once the member is removed.
 pub(super) async fn acknowledge_until_removed(
-    config: &Config,
-    control: &Control,
+    context: &Context,
     transport: &Transport,
-    stop: &CancellationToken,
 ) -> Result<Cause, Fatal> {
+    let Context { config, control, stop } = context;
     transport.set_muted(true);
     let why = transport.identity().map(|identity| member_lookup::JoinError::Voter {
         url: config.url(),
@@ -168,22 +162,9 @@ impl ActiveLearner<'_> {
         if !*self.transport.is_voter().borrow() {
             return Ok(());
         }
-        self.context.facts().joined.send_replace(Some(Joined {
-            since: tokio::time::Instant::now(),
-            primary: found.identity.cluster,
-            member: found.identity.us,
-            transport: self.transport.clone(),
-        }));
+        self.publish_joined(found);
         self.transport.set_muted(true);
         self.transport.join(found.identity, found.members.clone(), found.versions);
-        let context = self.context;
-        let cause = acknowledge_until_removed(
-            &context.config,
-            &context.control,
-            &self.transport,
-            &context.stop,
-        )
-        .await?;
-        Err(Stop::Reported(cause))
+        Err(Stop::Reported(acknowledge_until_removed(self.context, &self.transport).await?))
     }
 }

@@ -10,7 +10,7 @@ use etcd_syncer_base::text::{Command, Side, message};
 use etcd_syncer_status::{InstanceFacts, Joined};
 use tokio::time::sleep;
 
-use super::voter_quorum::is_needed_for_quorum;
+use super::voter_quorum::OtherVoters;
 
 const CHECK_EVERY: Duration = Duration::from_millis(200);
 
@@ -39,6 +39,7 @@ pub async fn until_not_needed_for_quorum(facts: &InstanceFacts) {
 fn is_needed(joined: &Joined) -> bool {
     let transport = &joined.transport;
     let is_voter = *transport.is_voter().borrow() && transport.removed_by().borrow().is_none();
-    is_voter
-        && is_needed_for_quorum(joined.member, &transport.members(), &transport.reachable_members())
+    let others =
+        OtherVoters::count(joined.member, &transport.members(), &transport.reachable_members());
+    is_voter && others.need_this_member()
 }

@@ -17,16 +17,16 @@ use etcd_syncer_base::etcd::ids::{MemberId, RaftIndex, Term};
 
 /// An acknowledgement that is safe to send.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Ack {
-    pub to: MemberId,
-    pub term: Term,
+pub(super) struct Ack {
+    pub(super) to: MemberId,
+    pub(super) term: Term,
     /// Never above the durable index, unless the gate is open.
-    pub index: RaftIndex,
+    pub(super) index: RaftIndex,
 }
 
 /// Tracks one leader at a time; a new term or leader resets the match index.
 #[derive(Debug)]
-pub struct AckGate {
+pub(super) struct AckGate {
     is_open: bool,
     durable: RaftIndex,
     acknowledged: RaftIndex,
@@ -44,26 +44,26 @@ struct Matched {
 }
 
 impl AckGate {
-    pub fn new(durable: RaftIndex) -> Self {
+    pub(super) fn new(durable: RaftIndex) -> Self {
         Self { is_open: false, durable, acknowledged: RaftIndex(0), matched: None }
     }
 
-    pub fn durable(&self) -> RaftIndex {
+    pub(super) fn durable(&self) -> RaftIndex {
         self.durable
     }
 
     /// The highest index that this instance has acknowledged to any leader.
-    pub fn acknowledged(&self) -> RaftIndex {
+    pub(super) fn acknowledged(&self) -> RaftIndex {
         self.acknowledged
     }
 
     /// Stops withholding acknowledgements, and returns the one that is now due.
-    pub fn open(&mut self) -> Option<Ack> {
+    pub(super) fn open(&mut self) -> Option<Ack> {
         self.is_open = true;
         self.due()
     }
 
-    pub fn is_open(&self) -> bool {
+    pub(super) fn is_open(&self) -> bool {
         self.is_open
     }
 
@@ -72,7 +72,7 @@ impl AckGate {
     }
 
     /// Lowers raft's acknowledgement of `index` to one that may be sent now.
-    pub fn clamp(&mut self, leader: MemberId, term: Term, index: RaftIndex) -> Ack {
+    pub(super) fn clamp(&mut self, leader: MemberId, term: Term, index: RaftIndex) -> Ack {
         let limit = self.limit();
         let matched = match &mut self.matched {
             Some(known) if known.leader == leader && known.term == term => known,
@@ -88,7 +88,7 @@ impl AckGate {
     ///
     /// # Panics
     /// If `index` is below the durable index.
-    pub fn advance_durable(&mut self, index: RaftIndex) -> Option<Ack> {
+    pub(super) fn advance_durable(&mut self, index: RaftIndex) -> Option<Ack> {
         assert!(index >= self.durable, "the durable index fell from {} to {index}", self.durable);
         self.durable = index;
         self.due()

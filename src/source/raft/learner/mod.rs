@@ -53,7 +53,6 @@ mod task;
 #[cfg(test)]
 mod tests;
 
-pub use ack_gate::{Ack, AckGate};
 pub use convert::conf_state_to_raft;
 pub use delivery::{Delivery, Installed};
 pub use error::LearnerError;

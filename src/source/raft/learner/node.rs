@@ -63,13 +63,6 @@ pub struct RaftNode {
     events: VecDeque<Event>,
 }
 
-/// `RawNode` has no `Debug`.
-impl std::fmt::Debug for RaftNode {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("RaftNode").finish_non_exhaustive()
-    }
-}
-
 impl RaftNode {
     /// Creates a node whose log starts after `start`. All entries up to there must be durable in
     /// the standby.
@@ -275,21 +268,15 @@ impl RaftNode {
         let entries =
             message.entries.iter().map(|entry| (RaftIndex(entry.index), Term(entry.term)));
         let committed = self.committed();
+        let leader = MemberId(message.from);
         for (index, theirs) in std::iter::once(preceding).chain(entries) {
             if index > committed {
                 break;
             }
             if let Some(ours) = self.log().term_at(index).filter(|ours| *ours != theirs) {
-                let leader = MemberId(message.from);
-                return Err(LearnerError::from(NewHistory::OtherTerm {
-                    leader,
-                    index,
-                    theirs,
-                    ours,
-                }));
+                return Err(NewHistory::OtherTerm { leader, index, theirs, ours }.into());
             }
         }
-        let leader = MemberId(message.from);
         Ok(self.log_match.check(leader, &message.entries)?)
     }
 
@@ -302,16 +289,13 @@ impl RaftNode {
         theirs: Term,
     ) -> Result<(), LearnerError> {
         let at = index.min(self.committed());
-        let conflict = self.log().term_at(at).filter(|ours| {
-            let is_same_entry = at == index;
-            (is_same_entry && theirs != *ours) || theirs < *ours
-        });
-        match conflict {
-            None => Ok(()),
-            Some(ours) => {
-                Err(LearnerError::from(NewHistory::OtherTerm { leader, index: at, theirs, ours }))
-            }
+        let is_same_entry = at == index;
+        if let Some(ours) = self.log().term_at(at)
+            && ((is_same_entry && theirs != ours) || theirs < ours)
+        {
+            return Err(NewHistory::OtherTerm { leader, index: at, theirs, ours }.into());
         }
+        Ok(())
     }
 
     /// Uses the order that raft-rs requires: append entries, send messages, apply committed
@@ -390,14 +374,10 @@ impl RaftNode {
     ) -> Result<Option<ConfState>, LearnerError> {
         let change = membership::conf_change(index, entry.data.clone())?;
         let effect = self.membership.apply(index, &change)?;
-        let members = match effect.for_raft() {
-            None => None,
-            Some(change) => Some(
-                self.raw
-                    .apply_conf_change(&change)
-                    .map_err(|error| raft_error(&format!("conf change {index}"), &error))?,
-            ),
-        };
+        let applied = effect.for_raft().map(|change| self.raw.apply_conf_change(&change));
+        let members = applied
+            .transpose()
+            .map_err(|error| raft_error(&format!("conf change {index}"), &error))?;
         self.events.push_back(Event::Members(index, effect));
         Ok(members)
     }

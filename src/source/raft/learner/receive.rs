@@ -27,7 +27,6 @@ use super::reorder::{Reorder, ReorderStep, cost_bytes, entry_cost_bytes};
 use super::restore_check::RestoreDetector;
 
 /// A raft node with its reorder buffer and memory accounting.
-#[derive(Debug)]
 pub struct ReceiveBuffer {
     /// The caller polls the node for output.
     pub node: RaftNode,

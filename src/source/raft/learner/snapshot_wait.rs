@@ -20,6 +20,8 @@ use etcd_syncer_base::etcd::pb::raftpb::Message;
 use etcd_syncer_net::peer::message_kind::MessageKind;
 use tokio::time::Instant;
 
+use super::leader::Leader;
+
 /// Interval between heartbeat responses while waiting for the leader to compact its log.
 const RESPONSE_PERIOD: Duration = Duration::from_secs(30);
 
@@ -32,8 +34,7 @@ pub(super) struct SnapshotWait {
 /// A leader's match index for the learner.
 #[derive(Clone, Copy, Debug)]
 struct LeaderMatch {
-    from: u64,
-    term: u64,
+    leader: Leader,
     index: u64,
 }
 
@@ -54,11 +55,11 @@ impl SnapshotWait {
         message: &Message,
     ) -> Reaction {
         if message.r#type == MessageKind::Heartbeat.number() {
-            if self.leader_match.is_some_and(|known| message.term < known.term) {
+            if self.leader_match.is_some_and(|known| message.term < known.leader.term.0) {
                 return Reaction::Ignore;
             }
             self.leader_match =
-                Some(LeaderMatch { from: message.from, term: message.term, index: message.commit });
+                Some(LeaderMatch { leader: Leader::sender_of(message), index: message.commit });
             let is_early = self.responded_at.is_some_and(|at| now - at < RESPONSE_PERIOD);
             if message.commit > 0 && is_early {
                 return Reaction::Ignore;
@@ -84,9 +85,8 @@ impl SnapshotWait {
     }
 
     fn match_index_is_zero(&self, append: &Message) -> bool {
-        self.leader_match.is_some_and(|known| {
-            known.index == 0 && known.term == append.term && known.from == append.from
-        })
+        let leader = Leader::sender_of(append);
+        self.leader_match.is_some_and(|known| known.index == 0 && known.leader == leader)
     }
 }
 

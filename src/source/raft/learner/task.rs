@@ -12,8 +12,9 @@ use etcd_syncer_base::text::{Command, ToMessage, message};
 use etcd_syncer_net::peer::{Inbound, ReceivedSnapshot, Transport};
 use etcd_syncer_replica::WriteFailure;
 use etcd_syncer_status::LearnerStatus;
+use futures_util::future::OptionFuture;
 use tokio::sync::{mpsc, oneshot, watch};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use super::ack_loss::AckLossDetector;
@@ -24,7 +25,6 @@ use super::node::{Event, RaftNode, SnapshotOutcome, check_snapshot, log_start_of
 use super::receive::ReceiveBuffer;
 use super::snapshot_wait::{Reaction, SnapshotWait};
 
-#[derive(Debug)]
 pub struct Learner {
     pub(super) us: MemberId,
     receive_bytes_max: usize,
@@ -66,7 +66,6 @@ pub struct Channels {
     pub view: watch::Sender<LearnerStatus>,
 }
 
-#[derive(Debug)]
 pub(super) enum LearnerState {
     Following(Box<ReceiveBuffer>),
     Waiting(SnapshotWait),
@@ -86,17 +85,12 @@ pub(super) struct Installing {
 
 /// Why the learner stopped.
 #[derive(Debug, thiserror::Error)]
+#[error("{}", self.to_message())]
 pub enum LearnerEnd {
-    #[error("stopped")]
     Stopped,
-    #[error("{}", self.to_message())]
     Removed(String),
-    #[error(transparent)]
     Raft(#[from] LearnerError),
-    #[error("{}", self.to_message())]
-    Unknown { from: MemberId, what: String },
     /// The learner's channels were closed.
-    #[error("the rest of etcd-syncer has stopped")]
     ChannelsClosed,
 }
 
@@ -111,11 +105,8 @@ impl ToMessage for LearnerEnd {
             ]
             .with_id("learner-removed"),
             Self::Raft(error) => error.to_message(),
-            Self::Unknown { from, what } => message![
-                "member {from} sent data that this version of etcd-syncer does not support: {what}",
-                hint = "upgrade etcd-syncer"
-            ],
-            Self::Stopped | Self::ChannelsClosed => self.to_string().into(),
+            Self::Stopped => "stopped".into(),
+            Self::ChannelsClosed => "the rest of etcd-syncer has stopped".into(),
         }
     }
 }
@@ -126,7 +117,7 @@ impl LearnerEnd {
         let cause = match self {
             Self::Stopped | Self::ChannelsClosed => return None,
             Self::Removed(_) => Cause::Removed,
-            Self::Raft(_) | Self::Unknown { .. } => Cause::Halted,
+            Self::Raft(_) => Cause::Halted,
         };
         Some(Halt::new(cause, self))
     }
@@ -230,7 +221,7 @@ impl Learner {
             Ok(()) = channels.standby_error.changed() => {}
             Ok(()) = channels.covered.changed() => {}
             Ok(()) = self.is_voter.changed() => {}
-            () = sleep_until_some(timeout) => {}
+            Some(()) = OptionFuture::from(timeout.map(sleep_until)) => {}
         }
         let now = Instant::now();
         self.watch_standby(now);
@@ -266,7 +257,13 @@ impl Learner {
                 );
                 Ok(())
             }
-            Inbound::Unknown { from, what } => Err(LearnerEnd::Unknown { from, what }),
+            Inbound::Unknown { from, what } => {
+                Err(LearnerEnd::Raft(LearnerError::Other(message![
+                    "member {from} sent data that this version of etcd-syncer does not support: \
+                     {what}",
+                    hint = "upgrade etcd-syncer"
+                ])))
+            }
         }
     }
 
@@ -455,13 +452,5 @@ impl LearnerState {
             Self::Installing(installing) => (&mut installing.done).await,
             Self::Following(_) | Self::Waiting(_) => std::future::pending().await,
         }
-    }
-}
-
-/// Never returns without a time.
-async fn sleep_until_some(time: Option<Instant>) {
-    match time {
-        Some(time) => tokio::time::sleep_until(time).await,
-        None => std::future::pending().await,
     }
 }

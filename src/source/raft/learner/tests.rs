@@ -450,7 +450,7 @@ fn snapshot_without_the_learner_or_with_invalid_members_fails() {
         term: Term(4),
         ..LogPosition::default()
     };
-    let error = RaftNode::new(US, start, []).unwrap_err();
+    let error = RaftNode::new(US, start, []).err().unwrap();
     assert!(error.to_string().contains("which has an invalid member list"), "{error}");
     // A learner that was promoted to a voter is still a member.
     let promoted = offer(group(&[LEADER, US.0], &[]));
