@@ -22,6 +22,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::archive_connection::{CurrentConfig, connect, discover};
 use super::archive_leases::LeaseQueries;
 use super::archive_users::Polls;
+use super::shared_state::ReportedHead;
 use super::{Interruption, Reader, WatchedPrimary};
 
 /// A member serves a watch that is further behind under the lock that all writes need. The archive
@@ -105,20 +106,13 @@ async fn resumable(
     }
 }
 
-/// A linearizable read.
-#[derive(Clone, Copy)]
-struct Reading {
-    revision: Revision,
-    queried_at: Instant,
-}
-
 struct Events {
     primary: WatchedPrimary,
     reader: Reader,
     delivered: Revision,
-    readings: watch::Receiver<Option<Reading>>,
+    readings: watch::Receiver<Option<ReportedHead>>,
     /// The reading that the watch has not reached yet.
-    awaited: Option<Reading>,
+    awaited: Option<ReportedHead>,
     leases: LeaseQueries,
     /// True directly after a confirmation, which shows that the member's leases are current.
     is_confirmed: bool,
@@ -143,12 +137,12 @@ impl Events {
 }
 
 /// The reader ends the watch if its own reads fail.
-async fn keep_reading(primary: WatchedPrimary, readings: watch::Sender<Option<Reading>>) {
+async fn keep_reading(primary: WatchedPrimary, readings: watch::Sender<Option<ReportedHead>>) {
     loop {
         sleep(READ_HEAD_EVERY).await;
         let queried_at = Instant::now();
         if let Ok(revision) = primary.head().await {
-            readings.send_replace(Some(Reading { revision, queried_at }));
+            readings.send_replace(Some(ReportedHead { revision, queried_at }));
         }
     }
 }

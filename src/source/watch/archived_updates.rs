@@ -12,7 +12,7 @@ use etcd_syncer_model::pipeline::scope::Scope;
 
 use super::events::RevisionEvents;
 use super::leases::{Ttls, change_from_poll};
-use super::mirror::{Mirror, split_change};
+use super::mirror::Mirror;
 
 pub struct ArchivedUpdates {
     mirror: Mirror,
@@ -77,8 +77,6 @@ impl ArchivedUpdates {
     pub fn finish(mut self) -> Vec<Update> {
         let mut ttls: Ttls = self.mirror.leases.keys().map(|id| (*id, None)).collect();
         ttls.extend(self.leases.iter().map(|(id, ttl)| (*id, Some(*ttl))));
-        let mut parts = split_change(change_from_poll(&self.mirror.leases, ttls));
-        parts.retain(|part| !part.is_empty());
-        parts.into_iter().map(|part| self.mirror.update(part)).collect()
+        self.mirror.updates(change_from_poll(&self.mirror.leases, ttls))
     }
 }

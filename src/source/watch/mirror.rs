@@ -160,6 +160,12 @@ impl Mirror {
         update
     }
 
+    /// Applies the change from a poll, and returns an update for each of its parts.
+    pub(super) fn updates(&mut self, change: Change) -> Vec<Update> {
+        let parts = split_change(change).into_iter().filter(|part| !part.is_empty());
+        parts.map(|part| self.update(part)).collect()
+    }
+
     /// The equivalent of [`PrimaryState::apply`]. A lease is removed only when it has no keys.
     fn apply(&mut self, change: &Change) {
         for range in change.deletes.iter() {

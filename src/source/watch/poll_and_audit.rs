@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{
     Follower, Interruption, Mirror, Poll, UserPoller, WatchProgress, WatchedPrimary, leases,
-    not_root_warning, split_change, users_change,
+    not_root_warning, users_change,
 };
 
 const RETRY_EVERY: Duration = Duration::from_secs(1);
@@ -83,12 +83,12 @@ impl Follower<'_> {
 
     async fn key_loop(&self) -> Result<Infallible, Interruption> {
         let primary = self.primary.with_own_connection();
+        let publish = |polled| self.publish_poll(&primary, polled, |progress| &mut progress.keys);
         let mut rest = Some(primary.range.clone());
         let mut began = Instant::now();
         loop {
             let polled = self.poll_keys(&primary).await;
-            let next = Instant::now()
-                + self.publish_poll(&primary, polled, |progress| &mut progress.keys)?;
+            let next = Instant::now() + publish(polled)?;
             if rest.is_none() && began.elapsed() > AUDIT_EVERY {
                 rest = Some(primary.range.clone());
                 began = Instant::now();
@@ -96,12 +96,7 @@ impl Follower<'_> {
             while let Some(range) = rest.clone().filter(|_| Instant::now() < next) {
                 match self.audit(&primary, &range).await {
                     Ok(after) => rest = after,
-                    Err(error) => {
-                        sleep(
-                            self.publish_poll(&primary, Err(error), |progress| &mut progress.keys)?,
-                        )
-                        .await
-                    }
+                    Err(error) => sleep(publish(Err(error))?).await,
                 }
                 sleep(AUDIT_PAUSE).await;
             }
@@ -147,13 +142,7 @@ impl Follower<'_> {
 
     async fn send_polled(&self, change: impl FnOnce(&Mirror) -> Change) {
         self.wait_until_verified().await;
-        self.send(|mirror| {
-            split_change(change(mirror))
-                .into_iter()
-                .filter(|part| !part.is_empty())
-                .map(|part| mirror.update(part))
-                .collect()
-        });
+        self.send(|mirror| mirror.updates(change(mirror)));
     }
 
     async fn poll_leases(&self, primary: &WatchedPrimary) -> PollResult {

@@ -7,14 +7,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use etcd_client::{GetOptions, GetResponse};
-use etcd_syncer_base::etcd::ids::{ClusterId, MemberId, Revision};
+use etcd_syncer_base::etcd::ids::{ClusterId, Revision};
 use etcd_syncer_base::etcd::pager::{BoundedRange, Landmarks};
 use etcd_syncer_base::etcd::range::KeyRange;
 use etcd_syncer_base::text::{Message, message};
 use etcd_syncer_config::ClusterConfig;
 use etcd_syncer_model::pipeline::freeze;
 use etcd_syncer_model::pipeline::scope::Scope;
-use etcd_syncer_net::client::{Cluster, Failure, KnownError, Role, Watch, over};
+use etcd_syncer_net::client::{Cluster, Failure, KnownError, Responder, Role, Watch, over};
 use etcd_syncer_replica::PrimaryAuth;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -44,11 +44,6 @@ pub struct WatchedPrimary {
     pub(super) range: KeyRange,
     /// Shared by all clones. Empty until the keys have been copied.
     pub(super) landmarks: watch::Sender<Landmarks>,
-}
-
-pub(super) struct MemberHead {
-    pub(super) member: MemberId,
-    pub(super) revision: Revision,
 }
 
 pub(super) struct OpenedWatch {
@@ -151,26 +146,20 @@ impl WatchedPrimary {
 
     /// Returns the primary's current revision, from a linearizable read.
     pub async fn head(&self) -> Result<Revision, Interruption> {
-        Ok(self.head_with_member().await?.revision)
+        Ok(Revision(self.head_with_member().await?.revision))
     }
 
     /// Like `head`, but also returns the responding member. That member has every entry committed
     /// before the call.
-    pub(super) async fn head_with_member(&self) -> Result<MemberHead, Interruption> {
+    pub(super) async fn head_with_member(&self) -> Result<Responder, Interruption> {
         let count_only = GetOptions::new().with_count_only();
         let response = self.cluster.get(self.range.start(), count_only).await?;
-        let Some(header) = response.header() else {
-            return Err(Interruption::Unreachable("a response has no header".into()));
-        };
-        let found = ClusterId(header.cluster_id());
-        let expected = self.id;
-        if found != expected {
-            return Err(Interruption::OtherCluster { found, expected });
+        let responder = Responder::of(response.header())
+            .map_err(|_| Interruption::Unreachable("a response has no header".into()))?;
+        if responder.cluster != self.id {
+            return Err(Interruption::OtherCluster { found: responder.cluster, expected: self.id });
         }
-        Ok(MemberHead {
-            member: MemberId(header.member_id()),
-            revision: Revision(header.revision()),
-        })
+        Ok(responder)
     }
 
     /// Polls for a freeze, which produces no event. Also keeps the lag up to date while no watch is

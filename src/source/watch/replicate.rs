@@ -1,7 +1,6 @@
 //! Follows the primary's watch, and compares with a full copy where a watch cannot catch up. IO.
 
 use std::convert::Infallible;
-use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -72,12 +71,15 @@ impl WatchSession<'_> {
         drop(discovered.wait_for(|urls| self.has_new_url(urls)).await);
     }
 
-    pub(super) async fn resume(&self, replica: &mut Replica<EtcdStandby>) -> Stop {
+    pub(super) async fn resume(
+        &self,
+        replica: &mut Replica<EtcdStandby>,
+    ) -> Result<Infallible, Stop> {
         let checkpoint = replica.checkpoint();
         if checkpoint.is_marked_diverged() && !checkpoint.is_by_content() {
             let evidence =
                 message!["an earlier run detected this"].with_id("history-detected-earlier");
-            return new_history(&Interruption::NewHistory(evidence));
+            return Err(new_history(&Interruption::NewHistory(evidence)));
         }
         adopt_checkpoint(replica);
         self.primary.expect_history_of(replica.checkpoint());
@@ -86,19 +88,9 @@ impl WatchSession<'_> {
             tracing::debug!(%error, "the primary's history is not confirmed yet");
         }
         self.context.control.replica.current_from.send_replace(RaftIndex(0));
-        if !replica.state().auth().is_enabled()
-            && let Err(stop) = protect_standby(self.context, replica, || self.primary.auth()).await
-        {
-            return stop;
+        if !replica.state().auth().is_enabled() {
+            protect_standby(self.context, replica, || self.primary.auth()).await?;
         }
-        let Break(stop) = self.follow_and_compare(replica).await;
-        stop
-    }
-
-    async fn follow_and_compare(
-        &self,
-        replica: &mut Replica<EtcdStandby>,
-    ) -> ControlFlow<Stop, Infallible> {
         let mut users = UserPoller::new(self.context.config.data_dir.clone());
         let mut reader = None;
         let mut backoff = Backoff::new(FIRST_WAIT, COMPARE_WAIT_MAX);
@@ -121,19 +113,17 @@ impl WatchSession<'_> {
                 progress.verified = None;
             });
             let comparison = self.compare(replica, why, backoff.next_wait());
-            reader = Some(
-                self.context.unless_stopped(comparison).await.unwrap_or(Break(Stop::Cancelled))?,
-            );
+            reader = Some(self.context.unless_stopped(comparison).await.ok_or(Stop::Cancelled)??);
         }
     }
 
-    /// Follows the watch. Continues with the reason why a comparison is needed.
+    /// Follows the watch. Returns the reason why a comparison is needed.
     async fn follow(
         &self,
         replica: &mut Replica<EtcdStandby>,
         reader: Option<Reader>,
         users: &mut UserPoller,
-    ) -> ControlFlow<Stop, Message> {
+    ) -> Result<Message, Stop> {
         // No event ends a freeze, and a switchover records its own.
         replica.clear_freeze();
         let mirror = Mirror::new(replica.state(), replica.checkpoint().fingerprint);
@@ -164,37 +154,35 @@ impl WatchSession<'_> {
             () = self.until_members_replaced() => {
                 let end = writer.await;
                 if matches!(end, FollowEnd::Closed) {
-                    return Break(Stop::Reconnect);
+                    return Err(Stop::Reconnect);
                 }
                 (end, None)
             }
         };
         match (end, interruption) {
-            (FollowEnd::Closed, Some(why @ Interruption::NewHistory(_))) => {
-                Break(new_history(&why))
-            }
+            (FollowEnd::Closed, Some(why @ Interruption::NewHistory(_))) => Err(new_history(&why)),
             (FollowEnd::Closed, Some(why @ Interruption::Namespace(_))) => {
-                Break(self.reconnect_as_namespace(&why))
+                Err(self.reconnect_as_namespace(&why))
             }
             (FollowEnd::Closed, Some(why @ Interruption::OtherCluster { .. })) => {
-                Break(Stop::Halt(Halt::new(Cause::ClusterMismatch, &why)))
+                Err(Stop::Halt(Halt::new(Cause::ClusterMismatch, &why)))
             }
-            (FollowEnd::Closed, Some(Interruption::AuthEnabled)) => Break(Stop::Reconnect),
-            (FollowEnd::Closed, Some(why)) => Continue(why.to_message()),
+            (FollowEnd::Closed, Some(Interruption::AuthEnabled)) => Err(Stop::Reconnect),
+            (FollowEnd::Closed, Some(why)) => Ok(why.to_message()),
             (FollowEnd::Pipeline(gap @ pipeline::PipelineError::Gap { .. }), _) => {
-                Continue(gap.to_message())
+                Ok(gap.to_message())
             }
-            (end, _) => Break(end.halt().into()),
+            (end, _) => Err(end.halt().into()),
         }
     }
 
-    /// Installs a copy of the primary. Continues with a watch on the revisions after that copy.
+    /// Installs a copy of the primary. Returns a watch on the revisions after that copy.
     async fn compare(
         &self,
         replica: &mut Replica<EtcdStandby>,
         mut why: Message,
         mut wait: Duration,
-    ) -> ControlFlow<Stop, Reader> {
+    ) -> Result<Reader, Stop> {
         let control = &self.context.control;
         let data_dir = &self.context.config.data_dir;
         let index = replica.checkpoint().index;
@@ -228,11 +216,9 @@ impl WatchSession<'_> {
             };
             match copy.await {
                 Ok(copied) => break copied,
-                Err(error @ Interruption::NewHistory(_)) => {
-                    return Break(new_history(&error));
-                }
+                Err(error @ Interruption::NewHistory(_)) => return Err(new_history(&error)),
                 Err(error @ Interruption::Namespace(_)) => {
-                    return Break(self.reconnect_as_namespace(&error));
+                    return Err(self.reconnect_as_namespace(&error));
                 }
                 Err(error) => {
                     failed_snapshots += u32::from(matches!(error, Interruption::Snapshot(_)));
@@ -240,7 +226,7 @@ impl WatchSession<'_> {
                 }
             }
             if self.has_new_url(&self.context.control.discovered_endpoints.borrow()) {
-                return Break(Stop::Reconnect);
+                return Err(Stop::Reconnect);
             }
             tracing::warn!(
                 event = "copy-failed",
@@ -251,9 +237,9 @@ impl WatchSession<'_> {
             wait = backoff.next_wait();
         };
         match replica.install(target, Rules::newest()).await {
-            Ok(()) => Continue(reader),
-            Err(error) if error.is_new_history() => Break(new_history(&error)),
-            Err(error) => Break(Stop::Halt(error.halt())),
+            Ok(()) => Ok(reader),
+            Err(error) if error.is_new_history() => Err(new_history(&error)),
+            Err(error) => Err(Stop::Halt(error.halt())),
         }
     }
 }

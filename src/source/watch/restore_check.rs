@@ -11,13 +11,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use etcd_syncer_base::etcd::ids::Revision;
 use etcd_syncer_base::text::message;
 use etcd_syncer_model::ledger::checkpoint::Checkpoint;
-use etcd_syncer_net::client::{Failure, MemberStatus};
+use etcd_syncer_net::client::{Failure, MemberStatus, Responder};
 
 use super::mirror::index_lead;
-use super::primary::MemberHead;
 use super::{Interruption, WatchedPrimary};
 
 /// etcd 3.3 updates its index after its revision, so a single low index proves nothing.
@@ -39,9 +37,9 @@ impl WatchedPrimary {
         for attempt in 0..ATTEMPTS_MAX {
             // Add one read per attempt, so that a round-robin balancer cannot always send the reads
             // and the status request to different members.
-            let mut latest = Revision(0);
+            let mut latest = 0;
             for _ in 0..=attempt {
-                let MemberHead { member, revision } = self.head_with_member().await?;
+                let Responder { member, revision, .. } = self.head_with_member().await?;
                 read_from.insert(member, revision);
                 latest = revision;
             }
@@ -54,7 +52,7 @@ impl WatchedPrimary {
             };
             let index = status.committed.0.cast_signed();
             let before = read_from.get(&status.member);
-            if Some(index - before.unwrap_or(&latest).0) >= known {
+            if Some(index - before.unwrap_or(&latest)) >= known {
                 self.progress.send_modify(|progress| {
                     progress.index_lead = progress.index_lead.max(Some(index - after.0))
                 });

@@ -70,10 +70,11 @@ struct BufferedRevision {
     bytes: usize,
 }
 
-#[derive(Debug)]
-struct ReportedHead {
-    revision: Revision,
-    queried_at: Instant,
+/// The result of a linearizable read.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct ReportedHead {
+    pub(super) revision: Revision,
+    pub(super) queried_at: Instant,
 }
 
 impl WatchProgress {

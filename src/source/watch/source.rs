@@ -105,7 +105,7 @@ impl Session for WatchSession<'_> {
         let was_raft = checkpoint.source == RecordedSource::Raft && checkpoint.index.0 > 0;
         let standby = EtcdStandby::new(replica.standby().cluster().another_connection());
         tokio::select! {
-            stop = self.resume(replica) => stop,
+            Err(stop) = self.resume(replica) => stop,
             never = self.primary.poll_status() => match never {},
             never = self.publish_status() => match never {},
             never = self.respond_to_commands(standby, was_raft) => match never {},
