@@ -32,7 +32,7 @@ pub use phase::Event;
 pub use watch::command_signals::announced_traits;
 
 use etcd_syncer_base::exit::Fatal;
-use etcd_syncer_config::SourceConfig;
+use etcd_syncer_config::{SourceConfig, ZooKeeperSettings};
 
 /// Opens the source that `--source` selects.
 pub struct Configured;
@@ -47,9 +47,7 @@ impl OpenSource for Configured {
             SourceConfig::Watch(primary, settings) => {
                 Arc::new(watch::WatchSource::new(context, primary, *settings))
             }
-            SourceConfig::ZooKeeper(settings) => {
-                Arc::new(zookeeper::ZooKeeperSource::new(settings))
-            }
+            SourceConfig::ZooKeeper(settings) => Arc::new(ZooKeeperSettings::clone(settings)),
         })
     }
 }

@@ -12,7 +12,7 @@ use etcd_syncer_base::etcd::ids::LeaseId;
 use etcd_syncer_base::etcd::pager::Landmarks;
 use etcd_syncer_base::exit::{Cause, Fatal};
 use etcd_syncer_model::pipeline::scope::Scope;
-use etcd_syncer_net::client::{Cluster, Failure};
+use etcd_syncer_net::client::Cluster;
 use etcd_syncer_net::zookeeper::codec::{Read, ReadOutcome};
 use etcd_syncer_net::zookeeper::{Disconnect, Ensemble, ZooKeeperSession, path};
 use etcd_syncer_replica::standby::shared::{Copies, Detail, KeyAndCopy, Ownership};
@@ -80,6 +80,7 @@ pub async fn compare(
 ) -> Result<Comparison, Fatal> {
     let roots = &scope.prefixes().include;
     let copies = Copies::of(stream.unwrap_or_default());
+    let is_preview = stream.is_none();
     let mut session =
         ensemble.connect(roots, 0).await.map_err(|reason| Fatal::new(Cause::CannotTell, reason))?;
     let mut tree = read(&mut session, roots, Some(scope)).await?;
@@ -88,10 +89,8 @@ pub async fn compare(
     let landmarks = Landmarks::of(tree.keys().map(AsRef::as_ref));
     let scan =
         copies.scan(standby, scope.standby_ranges(), &landmarks, Detail::Values, |key, pair| {
-            findings.extend(
-                Finding::of(tree.remove(&key).as_ref(), &pair, stream.is_none())
-                    .map(|finding| (key, finding)),
-            );
+            let finding = Finding::of(tree.remove(&key).as_ref(), &pair, is_preview);
+            findings.extend(finding.map(|finding| (key, finding)));
         });
     scan.await?;
     findings.extend(tree.into_keys().map(|path| (path, Finding::Missing)));
@@ -105,11 +104,8 @@ pub async fn compare(
         let tree = read(&mut session, &suspects, None).await?;
         let mut pairs = copies.pairs(standby, &suspects, Detail::Values).await?;
         for path in suspects {
-            match Finding::of(
-                tree.get(&path),
-                &pairs.remove(&path).unwrap_or_default(),
-                stream.is_none(),
-            ) {
+            let pair = pairs.remove(&path).unwrap_or_default();
+            match Finding::of(tree.get(&path), &pair, is_preview) {
                 Some(finding) => findings.insert(path, finding),
                 None => findings.remove(&path),
             };
@@ -159,25 +155,4 @@ async fn read(
         }
     }
     Ok(tree)
-}
-
-/// The keys that no stream claims.
-pub struct Leftovers {
-    pub without_node: Vec<Bytes>,
-    pub shadowing: Vec<Bytes>,
-}
-
-pub async fn leftovers(
-    standby: &Cluster,
-    stream: &str,
-    scope: &Scope,
-) -> Result<Leftovers, Failure> {
-    let copies = Copies::of(stream);
-    let ranges = scope.standby_ranges();
-    let landmarks = Landmarks::unavailable();
-    let survey = copies.survey(standby, ranges, &landmarks).await?;
-    Ok(Leftovers {
-        without_node: copies.unclaimed(standby, &survey.foreign).await?,
-        shadowing: copies.unclaimed(standby, &survey.shadowed).await?,
-    })
 }

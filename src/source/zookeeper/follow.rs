@@ -16,10 +16,10 @@ use etcd_syncer_model::pipeline::resolve::Change;
 use etcd_syncer_net::backoff::Backoff;
 use etcd_syncer_net::client::Failure;
 use etcd_syncer_net::zookeeper::{Disconnect, ZooKeeperSession};
-use etcd_syncer_replica::Replica;
 use etcd_syncer_replica::keys::key_diff;
 use etcd_syncer_replica::standby::EtcdStandby;
 use etcd_syncer_replica::standby::shared::{Adoption, Copies, KeySample};
+use etcd_syncer_replica::{CommitError, Replica};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -46,7 +46,7 @@ enum Interruption {
     #[error(transparent)]
     ZooKeeper(#[from] Disconnect),
     #[error(transparent)]
-    Standby(#[from] etcd_syncer_replica::CommitError),
+    Standby(#[from] CommitError),
 }
 
 /// Replicates until a write to the standby fails. The future may be dropped at any time, together
@@ -56,7 +56,7 @@ pub(super) async fn follow(
     settings: &ZooKeeperSettings,
     replica: &mut Replica<EtcdStandby>,
     show: &(dyn Fn(&ZooKeeperView) + Sync),
-) -> Result<Infallible, etcd_syncer_replica::CommitError> {
+) -> Result<Infallible, CommitError> {
     recover(replica).await?;
     let scope = Arc::clone(&replica.options().scope);
     let mut mark = stored_mark(replica);
@@ -132,7 +132,7 @@ impl Follower<'_> {
         self.started_since_epoch + self.started.elapsed()
     }
 
-    async fn connect(&mut self) -> Result<ZooKeeperSession, etcd_syncer_replica::CommitError> {
+    async fn connect(&mut self) -> Result<ZooKeeperSession, CommitError> {
         let ensemble = &self.settings.ensemble;
         let roots = &self.mirror.roots().to_vec();
         let began = Instant::now();
@@ -259,7 +259,7 @@ impl Follower<'_> {
     }
 
     /// Lets a hold for another tree continue after a move.
-    async fn record_mismatch(&mut self) -> Result<(), etcd_syncer_replica::CommitError> {
+    async fn record_mismatch(&mut self) -> Result<(), CommitError> {
         let has_mismatch = self.mirror.identity.mismatch().is_some();
         if has_mismatch == self.has_recorded_mismatch || !self.mirror.is_settled() {
             return Ok(());
@@ -277,7 +277,7 @@ impl Follower<'_> {
 
     /// Periodic work on the standby that no event triggers: auditing keys, checking the fence, and
     /// serving operator requests.
-    async fn maintain_standby(&mut self) -> Result<(), etcd_syncer_replica::CommitError> {
+    async fn maintain_standby(&mut self) -> Result<(), CommitError> {
         self.replica.audit_step(None, &CancellationToken::new()).await?;
         self.mirror.rewrite(self.replica.take_damaged());
         if !is_due(&mut self.fence_checked_at, SYNC_EVERY) {
@@ -291,9 +291,7 @@ impl Follower<'_> {
     }
 
     /// Serves one operator request. On an inner error the request stays pending.
-    async fn serve_request(
-        &mut self,
-    ) -> Result<Result<(), Failure>, etcd_syncer_replica::CommitError> {
+    async fn serve_request(&mut self) -> Result<Result<(), Failure>, CommitError> {
         let options = self.replica.options().clone();
         let stream = &options.stream;
         let cluster = self.replica.standby().cluster();

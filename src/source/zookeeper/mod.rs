@@ -29,5 +29,4 @@ mod tree_identity;
 mod write;
 
 pub use name_clash::name_clash;
-pub(super) use session::ZooKeeperSource;
 pub use status::{HeldDeletions, ZooKeeperView};

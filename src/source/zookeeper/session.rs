@@ -4,44 +4,34 @@ use std::convert::Infallible;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use etcd_syncer_base::etcd::pager::Landmarks;
 use etcd_syncer_base::exit::Halt;
 use etcd_syncer_base::text::{Message, message};
 use etcd_syncer_config::ZooKeeperSettings;
 use etcd_syncer_model::pipeline::resolve::Rules;
-use etcd_syncer_net::client::Cluster;
+use etcd_syncer_net::client::{Cluster, Failure};
 use etcd_syncer_net::zookeeper::CLUSTER;
 use etcd_syncer_replica::Replica;
 use etcd_syncer_replica::standby::EtcdStandby;
-use etcd_syncer_replica::standby::shared::KeySample;
+use etcd_syncer_replica::standby::shared::{Copies, KeySample};
 use etcd_syncer_status::SourceView;
 use tokio_util::sync::CancellationToken;
 
+use super::ZooKeeperView;
 use super::follow::follow;
 use super::write::stored_mark;
-use super::{ZooKeeperView, check};
 use crate::{Context, Event, Primary, Session, Source, Stop};
-
-pub(crate) struct ZooKeeperSource {
-    settings: ZooKeeperSettings,
-}
 
 struct ReplicationSession<'a> {
     context: &'a Context,
     settings: &'a ZooKeeperSettings,
 }
 
-impl ZooKeeperSource {
-    pub(crate) fn new(settings: &ZooKeeperSettings) -> Self {
-        Self { settings: settings.clone() }
-    }
-}
-
 #[async_trait]
-impl Source for ZooKeeperSource {
+impl Source for ZooKeeperSettings {
     /// Does not contact ZooKeeper yet: a connection needs the zxid in the checkpoint.
     async fn connect<'a>(&'a self, context: &'a Context) -> Result<Box<dyn Session + 'a>, Stop> {
-        let settings = &self.settings;
-        Ok(Box::new(ReplicationSession { context, settings }))
+        Ok(Box::new(ReplicationSession { context, settings: self }))
     }
 }
 
@@ -87,33 +77,39 @@ async fn log_leftovers(
     copied: &CancellationToken,
 ) -> Infallible {
     copied.cancelled().await;
-    let options = &context.config.replica;
-    match check::leftovers(standby, &options.stream, &options.scope).await {
-        Ok(leftovers) => {
-            warn_of_keys(
-                &leftovers.without_node,
-                &message![
-                    "leftover keys that have no ZooKeeper node are kept until you delete them",
-                    hint = "list them with `etcd-syncer check`, using the same servers, endpoints \
-                            and stream"
-                ],
-            );
-            warn_of_keys(
-                &leftovers.shadowing,
-                &message![
-                    "keys whose value differs from their ZooKeeper node were not adopted",
-                    hint = "adopt them with `etcd-syncer check --repair --take`, using the same \
-                            servers, endpoints and stream"
-                ],
-            );
-        }
-        Err(error) => {
-            let message =
-                message!["cannot list leftover keys", hint = "list them with `etcd-syncer check`"];
-            tracing::warn!(%error, "{message}");
-        }
+    if let Err(error) = warn_of_leftovers(context, standby).await {
+        let message =
+            message!["cannot list leftover keys", hint = "list them with `etcd-syncer check`"];
+        tracing::warn!(%error, "{message}");
     }
     std::future::pending().await
+}
+
+/// Warns of the keys that no stream claims.
+async fn warn_of_leftovers(context: &Context, standby: &Cluster) -> Result<(), Failure> {
+    let options = &context.config.replica;
+    let copies = Copies::of(&options.stream);
+    let landmarks = Landmarks::unavailable();
+    let survey = copies.survey(standby, options.scope.standby_ranges(), &landmarks).await?;
+    let without_node = copies.unclaimed(standby, &survey.foreign).await?;
+    let shadowing = copies.unclaimed(standby, &survey.shadowed).await?;
+    warn_of_keys(
+        &without_node,
+        &message![
+            "leftover keys that have no ZooKeeper node are kept until you delete them",
+            hint = "list them with `etcd-syncer check`, using the same servers, endpoints and \
+                    stream"
+        ],
+    );
+    warn_of_keys(
+        &shadowing,
+        &message![
+            "keys whose value differs from their ZooKeeper node were not adopted",
+            hint = "adopt them with `etcd-syncer check --repair --take`, using the same servers, \
+                    endpoints and stream"
+        ],
+    );
+    Ok(())
 }
 
 fn warn_of_keys(keys: &[Bytes], warning: &Message) {

@@ -8,8 +8,8 @@ use etcd_syncer_model::ledger::checkpoint::zookeeper::Mark;
 use etcd_syncer_model::pipeline::plan::{Update, UpdateOrigin};
 use etcd_syncer_model::pipeline::resolve::{Change, Position};
 use etcd_syncer_net::client::Failure;
-use etcd_syncer_replica::Replica;
 use etcd_syncer_replica::standby::EtcdStandby;
+use etcd_syncer_replica::{CommitError, Replica};
 
 pub(super) fn stored_mark(replica: &Replica<EtcdStandby>) -> Mark {
     match &replica.checkpoint().source {
@@ -31,9 +31,7 @@ fn update(replica: &Replica<EtcdStandby>, origin: UpdateOrigin, change: Change) 
 }
 
 /// Rebuilds a damaged or discarded ledger from the stream's copies of its keys.
-pub(super) async fn recover(
-    replica: &mut Replica<EtcdStandby>,
-) -> Result<(), etcd_syncer_replica::CommitError> {
+pub(super) async fn recover(replica: &mut Replica<EtcdStandby>) -> Result<(), CommitError> {
     if !replica.checkpoint().is_by_content() {
         return Ok(());
     }
@@ -58,7 +56,7 @@ pub(super) async fn write(
     replica: &mut Replica<EtcdStandby>,
     change: Change,
     mark: Mark,
-) -> Result<Vec<SkippedKey>, etcd_syncer_replica::CommitError> {
+) -> Result<Vec<SkippedKey>, CommitError> {
     let mut skipped = Vec::new();
     // Every session of every client advances the zxid, so a new zxid alone is not worth a write.
     let unchanged = Mark { zxid: mark.zxid, ..stored_mark(replica) };
@@ -81,16 +79,14 @@ pub(super) async fn write(
         let origin = UpdateOrigin::Entry(Term(0), Fingerprint::of(&[]));
         let update = update(replica, origin, part.clone());
         match replica.apply_with_source(update, source).await {
-            Err(etcd_syncer_replica::CommitError::TooLarge(failure)) => {
+            Err(CommitError::TooLarge(failure)) => {
                 match (part.split_off(), part.puts.keys().next()) {
                     (Some(second), _) => parts.extend([second, part]),
                     (None, Some(key)) => {
                         skipped.push(SkippedKey { key: key.clone(), failure });
                         parts.push(Change::default());
                     }
-                    (None, None) => {
-                        return Err(etcd_syncer_replica::CommitError::TooLarge(failure));
-                    }
+                    (None, None) => return Err(CommitError::TooLarge(failure)),
                 }
             }
             written => written?,
