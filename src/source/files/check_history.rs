@@ -41,9 +41,11 @@ struct Pair {
     remedy: Message,
 }
 
+#[derive(Debug, thiserror::Error)]
+#[error(transparent)]
 enum CheckError {
-    Conflict(Conflict),
-    Unreadable(Fatal),
+    Conflict(#[from] Conflict),
+    Unreadable(#[from] Fatal),
 }
 
 impl HistoryCheck<'_> {
@@ -234,17 +236,5 @@ impl Pair {
             hint = self.remedy
         ]
         .with_id("inputs-of-two-histories"))
-    }
-}
-
-impl From<Conflict> for CheckError {
-    fn from(conflict: Conflict) -> Self {
-        Self::Conflict(conflict)
-    }
-}
-
-impl From<Fatal> for CheckError {
-    fn from(fatal: Fatal) -> Self {
-        Self::Unreadable(fatal)
     }
 }

@@ -30,12 +30,11 @@ use etcd_syncer_base::etcd::ids::{ClusterId, RaftIndex, Revision};
 use etcd_syncer_base::etcd::version::Version;
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::{Message, ToMessage, message};
-use etcd_syncer_model::pipeline;
-use etcd_syncer_model::pipeline::ApplyRules;
 use etcd_syncer_model::pipeline::resolve::{ResolverSettings, Rules};
+use etcd_syncer_model::pipeline::{ApplyRules, PipelineError};
 use etcd_syncer_replica::progress::dump_state;
 use etcd_syncer_replica::standby::EtcdStandby;
-use etcd_syncer_replica::{Claimable, ClaimedPrimary, Replica, ReplicaStatus};
+use etcd_syncer_replica::{Claimable, ClaimedPrimary, FollowEnd, Replica, ReplicaStatus};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -231,27 +230,17 @@ async fn apply_entries(
         let place = format!("the standby is at index {index}, revision {revision}");
         Fatal::new(cause, message!["replay stopped ({place}): ", reason].without_id())
     };
-    match &end {
-        etcd_syncer_replica::FollowEnd::Closed => match feed_result {
-            Ok(()) => Ok(None),
-            Err(fatal) => Err(failed(fatal.cause, &fatal)),
-        },
-        etcd_syncer_replica::FollowEnd::Pipeline(
-            beyond @ pipeline::PipelineError::BeyondLastRevision { .. },
-        ) => Ok(Some(beyond.to_string())),
-        etcd_syncer_replica::FollowEnd::Stopped
-        | etcd_syncer_replica::FollowEnd::StoppedInFlight
-        | etcd_syncer_replica::FollowEnd::Pipeline(_)
-        | etcd_syncer_replica::FollowEnd::Version(_)
-        | etcd_syncer_replica::FollowEnd::Write(_)
-        | etcd_syncer_replica::FollowEnd::TooLarge { .. } => {
-            let halt = end.halt().ok_or_else(|| failed(Cause::Failed, &stopped()))?;
-            let error = failed(halt.cause, &halt.reason);
-            Err(if end.needs_later_snapshot() {
-                error.with_hint("to get past the entry, replay a database that was saved after it")
-            } else {
-                error
-            })
-        }
+    if let FollowEnd::Closed = end {
+        return feed_result.map(|()| None).map_err(|fatal| failed(fatal.cause, &fatal));
     }
+    if let FollowEnd::Pipeline(beyond @ PipelineError::BeyondLastRevision { .. }) = &end {
+        return Ok(Some(beyond.to_string()));
+    }
+    let halt = end.halt().ok_or_else(|| failed(Cause::Failed, &stopped()))?;
+    let error = failed(halt.cause, &halt.reason);
+    Err(if end.needs_later_snapshot() {
+        error.with_hint("to get past the entry, replay a database that was saved after it")
+    } else {
+        error
+    })
 }

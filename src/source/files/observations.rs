@@ -12,7 +12,7 @@ use etcd_syncer_model::pipeline::resolve::{PrimaryState, ResolverSettings, Rules
 use etcd_syncer_model::snapshot::{Contents, DbFile};
 
 use super::input::{ReplayFiles, unreadable};
-use super::offline::{ComparedKeys, MemberDir, OfflineResolver, Recovery};
+use super::offline::{ComparedKeys, MemberDir, OfflineResolver};
 use super::one_history::Observation;
 
 /// An input that has the primary's state as of one entry.
@@ -143,10 +143,10 @@ impl ReplayFiles {
         }
         let mut earlier = inputs[0].load(settings, compared)?;
         earlier.set_rules(settings.rules);
-        if let Some(voters) =
-            recovery.map(|recovery| voters_at(recovery, from)).transpose()?.flatten()
+        if let Some(recovery) = recovery
+            && let Some(membership) = recovery.membership_at(from)?
         {
-            earlier.set_voters(voters);
+            earlier.set_voters(membership.conf_state().voters.len().max(1));
         }
         for committed in entries()? {
             let committed = committed?;
@@ -166,9 +166,4 @@ impl ReplayFiles {
         let later = inputs[1].load(settings, ComparedKeys::default())?;
         Ok(Rehearsal { earlier, later })
     }
-}
-
-fn voters_at(recovery: &Recovery, index: RaftIndex) -> Result<Option<usize>, Fatal> {
-    let membership = recovery.membership_at(index)?;
-    Ok(membership.map(|membership| membership.conf_state().voters.len().max(1)))
 }

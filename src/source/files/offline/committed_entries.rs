@@ -183,17 +183,13 @@ impl Recovery {
 
     /// Returns the newest database whose index is at most `until`, with its directory.
     pub fn database(&self, until: RaftIndex) -> Option<LocatedDatabase<'_>> {
-        let until = until.min(self.bound);
-        let databases = self
-            .dirs
-            .iter()
-            .filter_map(|dir| Some(LocatedDatabase { dir, database: dir.database()? }));
         // Index 0 means that the member has applied nothing.
-        let usable = databases.filter(|LocatedDatabase { database, .. }| {
-            let index = database.position.index;
-            index > RaftIndex(0) && index <= until
-        });
-        usable.max_by_key(|LocatedDatabase { database, .. }| database.position.index)
+        let usable = RaftIndex(1)..=until.min(self.bound);
+        self.dirs
+            .iter()
+            .filter_map(|dir| Some(LocatedDatabase { dir, database: dir.database()? }))
+            .filter(|found| usable.contains(&found.database.position.index))
+            .max_by_key(|found| found.database.position.index)
     }
 
     /// Fails if a directory belongs to a member that was removed from the cluster.
@@ -364,9 +360,7 @@ fn read(spans: Vec<LogSpan<'_>>, mut membership: Membership) -> impl Iterator<It
 }
 
 fn check_identities(dirs: &[MemberDir]) -> Result<(), Fatal> {
-    let Some(first) = dirs.first() else {
-        return Err(no_directory());
-    };
+    let first = dirs.first().ok_or_else(no_directory)?;
     for (at, dir) in (1..).zip(dirs) {
         if dir.cluster() != first.cluster() {
             return Err(other_cluster(dir, first.cluster()));

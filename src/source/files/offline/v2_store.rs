@@ -93,7 +93,6 @@ struct RootChildren {
 
 #[derive(Default, Deserialize)]
 struct ClusterChildren {
-    #[serde(default)]
     members: Option<V2Node<BoundedMap<V2Node<MemberChildren>>>>,
     #[serde(rename = "removed_members", default)]
     removed: Option<V2Node<BoundedMap<serde::de::IgnoredAny>>>,
