@@ -9,52 +9,37 @@ use etcd_syncer_net::peer::member_lookup::Lookup;
 use etcd_syncer_source::raft::find_own_learner;
 use tokio::time::Instant;
 
-use super::{AttachOptions, Preflight};
+use super::{AttachOptions, PrimaryMembers, TestListener};
 
 #[derive(Clone, Debug, serde::Serialize)]
-pub struct Added {
+pub(super) struct Added {
     #[serde(serialize_with = "as_text")]
-    pub member: MemberId,
-    pub urls: Vec<String>,
+    pub(super) member: MemberId,
+    pub(super) urls: Vec<String>,
     /// The names of the voters that did not connect to the learner.
-    pub unreached_by: Vec<String>,
+    pub(super) unreached_by: Vec<String>,
 }
 
 impl AttachOptions {
-    /// The learner's peer URLs: those of this instance and of all other instances of the stream.
-    pub fn learner_urls(&self) -> &[String] {
-        &self.peers.learner_urls
-    }
-
     /// Adds the learner to the primary, and waits a few seconds for the members to connect.
     ///
     /// # Errors
     /// If the primary rejects the request, or its outcome cannot be determined.
-    pub async fn add(&self, preflight: &Preflight) -> Result<Added, Fatal> {
-        let (Some(primary), Some(connection)) = (&preflight.primary, &preflight.connection) else {
-            return Err(fatal![
-                Cause::Failed,
-                "cannot add a learner: no client connection to the primary"
-            ]);
-        };
-        let urls = self.learner_urls();
+    pub(super) async fn add(
+        &self,
+        primary: &PrimaryMembers,
+        cluster: &Cluster,
+        listener: Option<&TestListener>,
+    ) -> Result<Added, Fatal> {
+        let urls = self.peers.learner_urls.clone();
         let since = Instant::now();
-        let member = self.add_with(&connection.cluster, urls).await?;
-        let voters: Vec<MemberId> = primary.voters.iter().map(|voter| voter.member.id).collect();
-        let missing = match &preflight.listener {
-            Some(listener) => listener.wait_for(&voters, since).await,
+        let member = self.add_with(cluster, &urls).await?;
+        let unreached = match listener {
+            Some(listener) => listener.wait_for(&primary.voters, since).await,
             None => Vec::new(),
         };
-        let unreached = primary
-            .voters
-            .iter()
-            .map(|voter| &voter.member)
-            .filter(|member| missing.contains(&member.id));
-        Ok(Added {
-            member,
-            urls: urls.to_vec(),
-            unreached_by: unreached.map(|member| member.name.escaped()).collect(),
-        })
+        let unreached_by = unreached.iter().map(|voter| voter.member.name.escaped()).collect();
+        Ok(Added { member, urls, unreached_by })
     }
 
     pub(super) async fn add_with(
@@ -77,13 +62,5 @@ impl AttachOptions {
             Ok(Lookup::Found(found)) => Some(found.identity.us),
             Ok(Lookup::NotListed { .. }) | Err(_) => None,
         }
-    }
-
-    /// Removes the learner that `add` has added.
-    pub async fn remove_added(&self, preflight: &Preflight, added: &Added) -> Result<(), Fatal> {
-        let Some(connection) = &preflight.connection else {
-            return Ok(());
-        };
-        connection.cluster.remove_member(added.member).await
     }
 }

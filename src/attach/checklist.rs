@@ -6,7 +6,7 @@ use etcd_syncer_base::text::{Message, ToMessage, message};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum CheckOutcome {
+pub(super) enum CheckOutcome {
     Ok,
     /// Replication would work, but with a risk.
     Warning,
@@ -14,13 +14,13 @@ pub enum CheckOutcome {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
-pub struct Check {
+pub(super) struct Check {
     /// The name of the check, in a word or two.
-    pub what: &'static str,
-    pub outcome: CheckOutcome,
-    pub found: Message,
+    pub(super) what: &'static str,
+    pub(super) outcome: CheckOutcome,
+    pub(super) found: Message,
     /// `None` if no action is needed, or if `found` already contains the remedy.
-    pub remedy: Option<Message>,
+    pub(super) remedy: Option<Message>,
 }
 
 impl Check {
@@ -41,7 +41,7 @@ impl Check {
         Self::new(what, CheckOutcome::Error, found, remedy)
     }
 
-    pub fn is_error(&self) -> bool {
+    pub(super) fn is_error(&self) -> bool {
         self.outcome == CheckOutcome::Error
     }
 }

@@ -19,8 +19,8 @@ use itertools::Itertools as _;
 
 use crate::detach::NO_SUCH_MEMBER;
 use crate::{
-    Added, AttachOptions, Check, CheckOutcome, DetachOptions, FoundLearner, Preflight, Replacement,
-    check_logins, check_roles, mark_standby, watch_preflight,
+    Added, AttachOptions, Check, CheckOutcome, DetachOptions, Extension, FoundLearner, Preflight,
+    Replacement, check_logins, check_roles, mark_standby, watch_source,
 };
 
 /// Options of `attach`: those of `run`, and what to do.
@@ -120,8 +120,7 @@ pub fn attach(args: Attach, connections: &mut Connections) -> Result<Exit, Fatal
     if !flags.dry_run {
         runtime.block_on(mark(&options.config))?;
     }
-    let usable = preflight.member().filter(|_| preflight.extension.is_none());
-    let member = added.map(|added| added.member).or(usable);
+    let member = added.map(|added| added.member).or(preflight.usable_learner());
     if !flags.json
         && let Some(member) = member
     {
@@ -190,8 +189,8 @@ fn check_watch(
 ) -> Result<Exit, Fatal> {
     let mut show = check_printer(flags);
     let runtime = etcd_syncer_command::runtime()?;
-    let checks = &runtime
-        .block_on(log_if_slow("running the checks", watch_preflight(config, client, &mut show)));
+    let checking = watch_source::preflight(config, client, &mut show);
+    let checks = &runtime.block_on(log_if_slow("running the checks", checking));
     if flags.json {
         print_json(&Attached { checks, added: None })?;
     }
@@ -218,31 +217,31 @@ async fn change(
     flags: &ChangeFlags,
 ) -> Result<Option<Added>, Fatal> {
     let stop = |why: &str| Err(Fatal::new(Cause::Failed, why));
-    if !preflight.has_passed() {
+    // A missing member list or connection is among the errors.
+    let has_passed = !preflight.checks.iter().any(Check::is_error);
+    let (true, Some(primary), Some(connection)) =
+        (has_passed, &preflight.primary, &preflight.connection)
+    else {
         return stop("not attached: see the errors above. Nothing was changed in the primary");
-    }
-    if flags.dry_run || (preflight.member().is_some() && preflight.extension.is_none()) {
+    };
+    if flags.dry_run || preflight.usable_learner().is_some() {
         return Ok(None);
     }
-    let primary = options.config.connections().primary;
-    let cluster = preflight.cluster().map(|id| primary.name(id)).unwrap_or_default();
-    let action = match &preflight.extension {
-        Some(extension) if extension.replacement.is_some() => "Replace the learner by one with",
-        Some(_) => "Set the learner's URLs to",
-        None => "Add a learner with",
+    let cluster = &connection.cluster;
+    let name = options.config.connections().primary.name(primary.cluster);
+    let (action, urls) = match &preflight.extension {
+        Some(Extension { replacement: None, urls, .. }) => ("Set the learner's URLs to", urls),
+        Some(Extension { urls, .. }) => ("Replace the learner by one with", urls),
+        None => ("Add a learner with", &options.peers.learner_urls),
     };
-    let urls = match &preflight.extension {
-        Some(extension) => &extension.urls,
-        None => options.learner_urls(),
-    };
-    let question = format!("\n{action} {} in the primary {cluster}?", urls.join(","));
+    let question = format!("\n{action} {} in the primary {name}?", urls.join(","));
     if !flags.yes {
         confirm(&question, "not attached: nothing was changed in the primary")?;
     }
     if let Some(extension) = &preflight.extension {
-        return options.extend(preflight, extension).await.map(Some);
+        return options.extend(cluster, extension).await.map(Some);
     }
-    let added = options.add(preflight).await?;
+    let added = options.add(primary, cluster, preflight.listener.as_ref()).await?;
     if added.unreached_by.is_empty() {
         return Ok(Some(added));
     }
@@ -254,7 +253,7 @@ async fn change(
     if !flags.yes && !is_confirmed(&question)? {
         return Ok(Some(added));
     }
-    options.remove_added(preflight, &added).await?;
+    cluster.remove_member(added.member).await?;
     stop("the learner was added and removed again, because some members did not connect to it")
 }
 

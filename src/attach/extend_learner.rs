@@ -4,26 +4,27 @@
 use etcd_syncer_base::command_hints::update_keeps_learner;
 use etcd_syncer_base::etcd::ids::{MemberId, RaftIndex};
 use etcd_syncer_base::etcd::member::Member;
-use etcd_syncer_base::exit::{Cause, Fatal, fatal};
+use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_config::Config;
+use etcd_syncer_net::client::Cluster;
 
 use super::learner_use::{self, StandbyStream};
 use super::primary::PrimaryMembers;
-use super::{Added, AttachOptions, Preflight};
+use super::{Added, AttachOptions};
 
 /// The change of a learner that cannot be used as it is.
 #[derive(Clone, Debug)]
-pub struct Extension {
-    pub member: MemberId,
+pub(super) struct Extension {
+    pub(super) member: MemberId,
     /// The old URLs, and then the new ones.
-    pub urls: Vec<String>,
+    pub(super) urls: Vec<String>,
     /// `None` if it is enough to update the learner's URLs.
-    pub replacement: Option<Replacement>,
+    pub(super) replacement: Option<Replacement>,
 }
 
 /// Why a learner must be removed and added again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Replacement {
+pub(super) enum Replacement {
     /// It needs another URL, and `member update` would make it a voter.
     UpdateMakesVoter,
     /// It has acknowledged entries that only the archive has, and that a leader never resends.
@@ -108,13 +109,11 @@ pub(super) async fn find<'a>(
 }
 
 impl AttachOptions {
-    pub async fn extend(
+    pub(super) async fn extend(
         &self,
-        preflight: &Preflight,
+        cluster: &Cluster,
         extension: &Extension,
     ) -> Result<Added, Fatal> {
-        let no_client = || fatal![Cause::Failed, "no client connection to the primary"];
-        let cluster = &preflight.connection.as_ref().ok_or_else(no_client)?.cluster;
         let mut member = extension.member;
         let urls = extension.urls.clone();
         if extension.replacement.is_some() {

@@ -35,36 +35,34 @@ mod standby;
 mod v2_api;
 mod watch_source;
 
-pub use add_learner::Added;
+use add_learner::Added;
 use etcd_syncer_base::topology::Topology;
 
-use checklist::Checklist;
-pub use checklist::{Check, CheckOutcome};
+use checklist::{Check, CheckOutcome, Checklist};
 pub use detach::{DetachOptions, FoundLearner};
-pub use extend_learner::{Extension, Replacement};
+use extend_learner::{Extension, Replacement};
 use primary::{PrimaryConnection, PrimaryMembers};
 use reachability::TestListener;
 pub use sites::{check_logins, check_roles, mark_standby};
 pub use standby::limits::request_limits_at_endpoints;
 pub use standby::needed_flags::{NeededFlags, PrimarySettings};
-pub use watch_source::preflight as watch_preflight;
 
-use etcd_syncer_base::etcd::ids::{ClusterId, MemberId};
+use etcd_syncer_base::etcd::ids::MemberId;
 use etcd_syncer_config::{ClusterConfig, Config, RaftSettings};
 
 #[derive(Clone, Debug)]
-pub struct AttachOptions {
+struct AttachOptions {
     /// The configuration of `run`.
-    pub config: Config,
-    pub peers: RaftSettings,
+    config: Config,
+    peers: RaftSettings,
     /// False in a rejoin, which must give the primary a standby even while the archive is down.
-    pub checks_archive: bool,
+    checks_archive: bool,
 }
 
-pub struct Preflight {
-    pub checks: Vec<Check>,
+struct Preflight {
+    checks: Vec<Check>,
     /// Set if the stream has a learner that cannot be used as it is.
-    pub extension: Option<Extension>,
+    extension: Option<Extension>,
     primary: Option<PrimaryMembers>,
     connection: Option<PrimaryConnection>,
     listener: Option<TestListener>,
@@ -72,7 +70,7 @@ pub struct Preflight {
 
 impl AttachOptions {
     /// Runs all preflight checks. `show` is called with each result.
-    pub async fn preflight(&self, show: &mut dyn FnMut(&Check)) -> Preflight {
+    async fn preflight(&self, show: &mut dyn FnMut(&Check)) -> Preflight {
         let config = &self.config;
         let mut report = Checklist::new(self.config.connections(), show);
         self.check_other_urls(&mut report);
@@ -82,7 +80,7 @@ impl AttachOptions {
         let mut listener = None;
         let mut extension = None;
         if let Some(primary) = &primary {
-            let urls = self.learner_urls();
+            let urls = &self.peers.learner_urls;
             let learner = extend_learner::find(config, primary, urls).await;
             if let Some(learner) = learner {
                 extension = Extension::plan(config, primary, learner, urls).await;
@@ -114,7 +112,7 @@ impl AttachOptions {
             archive::check(config, cluster, &mut report).await;
             let urls = match &extension {
                 Some(extension) => extension.urls.len(),
-                None => self.learner_urls().len(),
+                None => self.peers.learner_urls.len(),
             };
             archive::check_is_shared(config, urls, &mut report);
         }
@@ -135,7 +133,7 @@ impl AttachOptions {
     }
 
     fn check_other_urls(&self, report: &mut Checklist<'_>) {
-        for url in self.learner_urls().iter().skip(1) {
+        for url in self.peers.learner_urls.iter().skip(1) {
             if let Some(why) = check_rules::malformed(url) {
                 let found = format!("--replica-peer-urls {url}: {why}");
                 report.error("our URL", found, None);
@@ -145,17 +143,8 @@ impl AttachOptions {
 }
 
 impl Preflight {
-    /// True if no check reported an error.
-    pub fn has_passed(&self) -> bool {
-        !self.checks.iter().any(Check::is_error)
-    }
-
-    pub fn cluster(&self) -> Option<ClusterId> {
-        self.primary.as_ref().map(|primary| primary.cluster)
-    }
-
-    /// The id of the learner that already has this instance's advertised URL.
-    pub fn member(&self) -> Option<MemberId> {
-        self.primary.as_ref().and_then(|primary| primary.learner_id)
+    /// The id of the learner that has this instance's advertised URL, and needs no change.
+    fn usable_learner(&self) -> Option<MemberId> {
+        self.primary.as_ref()?.learner_id.filter(|_| self.extension.is_none())
     }
 }

@@ -72,25 +72,20 @@ impl PrimaryMembers {
     ) -> Result<Self, Check> {
         let lookup =
             find_own_learner(peers).await.map_err(|error| Check::error("primary", error, None))?;
-        let mut primary = match lookup {
-            Lookup::Found(found) => Self {
-                cluster: found.identity.cluster,
-                members: found.members,
-                learner_id: Some(found.identity.us),
-                voters: Vec::new(),
-            },
-            Lookup::NotListed { cluster, members } => {
-                Self { cluster, members, learner_id: None, voters: Vec::new() }
+        let (cluster, members, learner_id) = match lookup {
+            Lookup::Found(found) => {
+                (found.identity.cluster, found.members, Some(found.identity.us))
             }
+            Lookup::NotListed { cluster, members } => (cluster, members, None),
         };
-        let listed = primary.members.iter().filter(|member| !member.is_learner);
+        let listed = members.iter().filter(|member| !member.is_learner);
         // A configured URL does not tell which member responds at it, unless there is only one.
         let has_one_voter = listed.clone().count() == 1;
         let configured = if has_one_voter { peers.urls.known() } else { Vec::new() };
         let queries = listed.map(|member| query_voter(config, peers, member, &configured));
         let (voters, unreachable): (_, Vec<_>) =
             join_all(queries).await.into_iter().partition_result();
-        primary.voters = voters;
+        let primary = Self { cluster, members, learner_id, voters };
         primary.check_members(&unreachable, report);
         if has_one_voter {
             report.warning("quorum", ONE_VOTER, Some(ONE_VOTER_REMEDY.into()));

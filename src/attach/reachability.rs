@@ -1,7 +1,6 @@
 //! The reachability check of `attach`: opens the peer port temporarily, before a learner exists,
 //! and verifies that the primary's members can connect to it.
 
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -58,17 +57,13 @@ impl TestListener {
 
     /// Waits until each member in `wanted` has connected after `since`. Returns those that have
     /// not.
-    pub(super) async fn wait_for(&self, wanted: &[MemberId], since: Instant) -> Vec<MemberId> {
-        let missing = |request_times: &BTreeMap<MemberId, Instant>| {
-            wanted
-                .iter()
-                .copied()
-                .filter(|id| request_times.get(id).is_none_or(|at| *at < since))
-                .collect::<Vec<_>>()
-        };
+    pub(super) async fn wait_for<'a>(&self, wanted: &'a [Voter], since: Instant) -> Vec<&'a Voter> {
         let until = Instant::now() + CONNECT_TIMEOUT;
         loop {
-            let missing = missing(&self.transport.last_request_times());
+            let times = self.transport.last_request_times();
+            let is_missing =
+                |voter: &&Voter| times.get(&voter.member.id).is_none_or(|at| *at < since);
+            let missing: Vec<_> = wanted.iter().filter(is_missing).collect();
             if missing.is_empty() || Instant::now() >= until {
                 return missing;
             }
@@ -244,7 +239,7 @@ async fn probe_voters(
             Err(error) => {
                 message!["the request for a test connection failed: ", error.with_causes()]
             }
-            Ok(()) if listener.wait_for(&[member.id], since).await.is_empty() => {
+            Ok(()) if listener.wait_for(std::slice::from_ref(voter), since).await.is_empty() => {
                 reached += 1;
                 continue;
             }

@@ -14,7 +14,7 @@ use super::primary::PrimaryMembers;
 use super::{archive, chain, data_dir, standby};
 
 /// Runs all checks for a watch source. `show` is called with each result.
-pub async fn preflight(
+pub(super) async fn preflight(
     config: &Config,
     client: &ClusterConfig,
     show: &mut dyn FnMut(&Check),
