@@ -4,7 +4,6 @@
 //! standby --snapshot--> etcd on this machine --promote--> report
 //! ```
 
-use std::ffi::OsStr;
 use std::fs::File;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
@@ -31,33 +30,26 @@ use super::context::options::{Handover, Sharing};
 use super::preflight::assess::assess;
 use super::report::promotion::PromotionReport;
 use super::report::step_timings::{FinishedStep, StepKind, StepLog};
-use super::run_move::run_move;
+use super::run_move::{Confirmed, run_move};
 use super::step_order_and_deadlines::MoveKind;
 use super::steps::prepare_switch::CatchUpMode;
 use super::steps::raise_index::IndexGoal;
-
-/// The directories in which the drill finds etcd and stores the copy.
-#[derive(Clone, Debug)]
-pub struct DrillOptions {
-    /// The directory with `etcd` and `etcdutl` (`etcdctl` for 3.4). `None` searches `PATH`.
-    pub etcd_dir: Option<PathBuf>,
-    /// The directory for the copy, which is as large as the standby's database.
-    pub dir: PathBuf,
-}
 
 /// The time limit, from the start of its process, for the copy to respond.
 const START_MAX: Duration = Duration::from_secs(60);
 const POLL_EVERY: Duration = Duration::from_millis(100);
 const HOST: &str = "127.0.0.1";
 
-/// Promotes a copy of the standby. Neither the standby nor the primary is changed.
-pub async fn drill(
+/// Promotes a copy of the standby in `dir`. Neither the standby nor the primary is changed. Without
+/// `etcd_dir`, the programs of etcd are found in `PATH`.
+pub(crate) async fn drill(
     clusters: &Clusters,
-    options: &DrillOptions,
+    dir: &Path,
+    etcd_dir: Option<&Path>,
     mut show: impl FnMut(&FinishedStep),
 ) -> Result<PromotionReport, Fatal> {
     let began = Instant::now();
-    let directory = TempDir::with_prefix_in("etcd-syncer-drill-", &options.dir)
+    let directory = TempDir::with_prefix_in("etcd-syncer-drill-", dir)
         .map_err(|error| failed("create a directory", &error))?;
     let snapshot = directory.path().join("snapshot.db");
     let file = File::create(&snapshot).map_err(|error| failed("write a snapshot", &error))?;
@@ -76,7 +68,7 @@ pub async fn drill(
     // With a password, the copy has the same one, and the certificate only admits this process.
     let is_login = clusters.standby.access == StandbyLogin::Certificate;
     let certificate = certificate(directory.path(), is_login.then_some(user))?;
-    let copy = LocalEtcd::start(options, &directory, &snapshot, &certificate)?;
+    let copy = LocalEtcd::start(etcd_dir, &directory, &snapshot, &certificate)?;
     // Downloading and restoring a large database can take longer than `START_MAX`.
     let started = Instant::now();
     let standby = ClusterConfig {
@@ -114,17 +106,15 @@ pub async fn drill(
     // The copy has neither the raft index nor the flags of the real standby.
     let goal = IndexGoal::after(&assessment, &assessment.checkpoint, false);
     let tokens_hang = goal.forecast(clusters).await?.is_some();
-    run_move(
-        &rehearsal,
-        &assessment,
-        MoveKind::Failover,
-        CatchUpMode::Exact,
-        None,
-        &[],
-        StepLog::new(&mut show),
-    )
-    .await
-    .map(|report| PromotionReport { tokens_hang, ..report })
+    let confirmed = Confirmed {
+        kind: MoveKind::Failover,
+        mode: CatchUpMode::Exact,
+        archive_end: None,
+        named_locks: &[],
+    };
+    run_move(&rehearsal, &assessment, confirmed, StepLog::new(&mut show))
+        .await
+        .map(|report| PromotionReport { tokens_hang, ..report })
 }
 
 /// Reports the copy with both versions of etcd. It warns if their minor versions differ.
@@ -215,7 +205,7 @@ struct LocalEtcd {
 impl LocalEtcd {
     /// Restores the snapshot and starts etcd.
     fn start(
-        options: &DrillOptions,
+        etcd_dir: Option<&Path>,
         directory: &TempDir,
         snapshot: &Path,
         certificate: &Certificate,
@@ -223,10 +213,10 @@ impl LocalEtcd {
         let data = directory.path().join("data");
         let client = format!("https://{HOST}:{}", free_port()?);
         let peer = format!("https://{HOST}:{}", free_port()?);
-        restore(options, snapshot, &data, &peer)?;
+        restore(etcd_dir, snapshot, &data, &peer)?;
         let log = directory.path().join("etcd.log");
         let output = File::create(&log).map_err(|error| failed("write a log", &error))?;
-        let mut etcd = program(options, "etcd");
+        let mut etcd = program(etcd_dir, "etcd");
         let KeyPairPaths { cert, key } = &certificate.pair;
         // etcd requires a client certificate on each port that has a trusted CA.
         for port in ["", "peer-"] {
@@ -268,9 +258,9 @@ impl Drop for LocalEtcd {
 }
 
 /// Restores a snapshot into a data directory, for a member with the peer URL `peer`.
-fn restore(options: &DrillOptions, snapshot: &Path, data: &Path, peer: &str) -> Result<(), Fatal> {
+fn restore(etcd_dir: Option<&Path>, snapshot: &Path, data: &Path, peer: &str) -> Result<(), Fatal> {
     let mut restore = ["etcdutl", "etcdctl"].into_iter().map(|name| {
-        let mut command = program(options, name);
+        let mut command = program(etcd_dir, name);
         command
             .env("ETCDCTL_API", "3")
             .args(["snapshot", "restore"])
@@ -300,11 +290,8 @@ fn restore(options: &DrillOptions, snapshot: &Path, data: &Path, peer: &str) -> 
     Ok(())
 }
 
-fn program(options: &DrillOptions, name: &str) -> Command {
-    match &options.etcd_dir {
-        Some(directory) => Command::new(directory.join(name)),
-        None => Command::new(OsStr::new(name)),
-    }
+fn program(etcd_dir: Option<&Path>, name: &str) -> Command {
+    Command::new(etcd_dir.unwrap_or(Path::new("")).join(name))
 }
 
 fn free_port() -> Result<u16, Fatal> {

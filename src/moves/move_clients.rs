@@ -30,7 +30,7 @@ use super::report::promotion::{Forecast, PromotionReport};
 use super::report::step_timings::{FinishedStep, StepLog};
 use super::rollback::abort::abort_promotion;
 use super::rollback::after_failure::roll_back;
-use super::run_move::run_move;
+use super::run_move::{Confirmed, run_move};
 use super::step_order_and_deadlines::MoveKind;
 use super::steps::prepare_switch::{CatchUpMode, ready_to_switch, switchover_impact};
 use super::steps::raise_index::IndexGoal;
@@ -109,19 +109,16 @@ impl Move {
         let streams = || self.streams.selected.iter().zip(&self.checks);
         let runs = streams().map(async |(clusters, check)| {
             let mut show = |step: &FinishedStep| show(&clusters.stream, step);
-            let steps = StepLog::new(&mut show);
-            run_move(
-                clusters,
-                &check.assessment,
-                self.kind,
-                check.mode,
-                check.forecast.archive,
-                &check.named_locks,
-                steps,
-            )
-            .await
-            .map_err(|error| with_advice_of_move(error, self.kind))
-            .map_err(|error| with_stream_name(clusters, error))
+            let confirmed = Confirmed {
+                kind: self.kind,
+                mode: check.mode,
+                archive_end: check.forecast.archive,
+                named_locks: &check.named_locks,
+            };
+            run_move(clusters, &check.assessment, confirmed, StepLog::new(&mut show))
+                .await
+                .map_err(|error| with_advice_of_move(error, self.kind))
+                .map_err(|error| with_stream_name(clusters, error))
         });
         // The first error cancels the other streams, which is no different from a crash for them.
         let moved = try_join_all(runs).await;
@@ -294,7 +291,7 @@ async fn check_together(
     if let Some(check) = unfinished.filter(|_| kind == MoveKind::Switchover) {
         log_if_slow(
             "checking the other streams",
-            streams.require_none_left_behind(&check.assessment),
+            streams.require_none_left_behind(check.assessment.cluster),
         )
         .await?;
     }

@@ -37,15 +37,22 @@ use super::steps::target_revision::outgoing_primary;
 use super::steps::unfreeze_lock::wait_for_unfreeze;
 use super::steps::{build_report, promote, refuse_stray_writes, take_over, wait_for_route};
 
+/// What the operator has confirmed for one stream.
+#[derive(Clone, Copy)]
+pub(super) struct Confirmed<'a> {
+    pub(super) kind: MoveKind,
+    pub(super) mode: CatchUpMode,
+    /// What the operator was told that the archive has.
+    pub(super) archive_end: Option<ArchiveEnd>,
+    /// The locks whose second holders the operator has accepted.
+    pub(super) named_locks: &'a [Bytes],
+}
+
 /// One stream's part in a move: its input, and what each step leaves for the later ones.
 struct Run<'a> {
     clusters: &'a Clusters,
     assessment: &'a Assessment,
-    mode: CatchUpMode,
-    /// What the operator was told that the archive has.
-    archive_end: Option<ArchiveEnd>,
-    /// The locks whose second holders the operator has accepted.
-    named_locks: &'a [Bytes],
+    confirmed: Confirmed<'a>,
     steps: StepLog<'a>,
     keeper: LeaseKeeper,
     /// `None` in a failover, and if the standby is already open.
@@ -65,12 +72,10 @@ struct Run<'a> {
 pub(super) async fn run_move<'a>(
     clusters: &'a Clusters,
     assessment: &'a Assessment,
-    kind: MoveKind,
-    mode: CatchUpMode,
-    archive_end: Option<ArchiveEnd>,
-    named_locks: &'a [Bytes],
+    confirmed: Confirmed<'a>,
     mut steps: StepLog<'a>,
 ) -> Result<PromotionReport, Fatal> {
+    let kind = confirmed.kind;
     let mut is_outrun = false;
     if assessment.is_open() {
         let confirming = async {
@@ -83,7 +88,22 @@ pub(super) async fn run_move<'a>(
         log_if_slow("unfreezing the standby", unfreeze_standby(clusters, assessment)).await?;
         steps.progress("standby-unfrozen", "cleared the standby's alarms from an earlier move");
     }
-    let mut run = Run::new(clusters, assessment, kind, mode, archive_end, named_locks, steps);
+    let is_watched = kind == MoveKind::Failover && !assessment.is_open();
+    let mut run = Run {
+        clusters,
+        assessment,
+        confirmed,
+        steps,
+        keeper: LeaseKeeper::default(),
+        switchover: None,
+        lost_primary: is_watched.then(|| LostPrimary::watch(clusters, assessment)).flatten(),
+        recovered: promote::Recovered::default(),
+        replica: None,
+        promoting: None,
+        tokens_hang: None,
+        opening: None,
+        report: None,
+    };
     let _renewing = renew_in_background(clusters, &run.keeper);
     for step in Step::sequence(kind, assessment.start()) {
         run_step(clusters, step, run.perform(step)).await?;
@@ -131,40 +151,7 @@ async fn unfreeze_standby(clusters: &Clusters, assessment: &Assessment) -> Resul
     cluster.unfreeze(&cluster.half_frozen_by().await?).await
 }
 
-impl<'a> Run<'a> {
-    fn new(
-        clusters: &'a Clusters,
-        assessment: &'a Assessment,
-        kind: MoveKind,
-        mode: CatchUpMode,
-        archive_end: Option<ArchiveEnd>,
-        named_locks: &'a [Bytes],
-        steps: StepLog<'a>,
-    ) -> Self {
-        let lost_primary = if kind == MoveKind::Failover && !assessment.is_open() {
-            LostPrimary::watch(clusters, assessment)
-        } else {
-            None
-        };
-        Self {
-            clusters,
-            assessment,
-            mode,
-            archive_end,
-            named_locks,
-            steps,
-            keeper: LeaseKeeper::default(),
-            switchover: None,
-            lost_primary,
-            recovered: promote::Recovered::default(),
-            replica: None,
-            promoting: None,
-            tokens_hang: None,
-            opening: None,
-            report: None,
-        }
-    }
-
+impl Run<'_> {
     fn perform(&mut self, step: Step) -> LocalBoxFuture<'_, Result<(), Fatal>> {
         match step {
             Step::Prepare => self.prepare().boxed_local(),
@@ -191,7 +178,7 @@ impl<'a> Run<'a> {
         let preparing = Switchover::prepare(
             self.clusters,
             self.assessment,
-            self.mode,
+            self.confirmed.mode,
             &self.keeper,
             &mut self.steps,
         );
@@ -213,7 +200,7 @@ impl<'a> Run<'a> {
         self.recovered = promote::recover(
             self.clusters,
             self.assessment,
-            self.archive_end,
+            self.confirmed.archive_end,
             self.lost_primary.as_ref(),
             &mut self.steps,
         )
@@ -229,11 +216,10 @@ impl<'a> Run<'a> {
         };
         self.clusters.group.note_writer(replica.checkpoint().writer);
         // The freeze or the recovery may have brought more waiters than the preflight checks saw.
-        let kind =
-            if self.switchover.is_some() { MoveKind::Switchover } else { MoveKind::Failover };
+        let Confirmed { kind, named_locks, .. } = self.confirmed;
         let scope = &replica.options().scope;
         let waiters = Waiters::before(kind, self.assessment);
-        check_final_state(self.clusters, replica.state(), scope, waiters, self.named_locks, kind)?;
+        check_final_state(self.clusters, replica.state(), scope, waiters, named_locks, kind)?;
         self.replica = Some(Box::new(replica));
         Ok(())
     }

@@ -126,7 +126,10 @@ impl Step {
     }
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// The steps run in this order, and those before `Unfreeze` overwrite nothing. Only `Unfreeze` is
+/// rolled back: once the old primary has a checkpoint, it is a standby, and a repeated command
+/// completes it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::EnumIter)]
 pub(crate) enum RejoinStep {
     DeleteOldLogin,
     Fetch,
@@ -154,25 +157,6 @@ pub(crate) struct RejoinRule {
 }
 
 impl RejoinStep {
-    /// The steps before `Unfreeze` overwrite nothing. Only `Unfreeze` is rolled back: once the old
-    /// primary has a checkpoint, it is a standby, and a repeated command completes it.
-    pub(crate) const ALL: [Self; 14] = [
-        Self::DeleteOldLogin,
-        Self::Fetch,
-        Self::Freeze,
-        Self::SaveLostWrites,
-        Self::CheckWriters,
-        Self::CreateLogin,
-        Self::SuspendGuard,
-        Self::Unfreeze,
-        Self::EndGuard,
-        Self::Install,
-        Self::Inspect,
-        Self::MoveLearner,
-        Self::ReleaseInstances,
-        Self::WaitForInstance,
-    ];
-
     #[rustfmt::skip]
     pub(crate) fn rule(self) -> RejoinRule {
         let row = |seconds, needs_writes, doing| {

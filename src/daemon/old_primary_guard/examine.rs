@@ -113,7 +113,7 @@ impl Examination {
         }
     }
 
-    fn unverifiable(why: Message) -> Self {
+    pub(super) fn unverifiable(why: Message) -> Self {
         Self {
             finding: OldPrimaryFinding::Unverifiable,
             writability: Writability::UNVERIFIABLE,

@@ -1,7 +1,7 @@
 //! Monitors the moved keys in an old primary that is meant to keep serving its other keys. IO.
 
 use etcd_syncer_base::exit::Fatal;
-use etcd_syncer_base::text::{Message, message};
+use etcd_syncer_base::text::Message;
 use etcd_syncer_command::old_primary::moved_keys::MovedKeys;
 use etcd_syncer_net::client::Cluster;
 use etcd_syncer_replica::standby::EtcdStandby;
@@ -22,29 +22,17 @@ pub(super) struct MovedKeysMonitor {
 }
 
 impl MovedKeysMonitor {
-    /// `None` while the moved keys are unchanged. Otherwise the write, or why it may have happened.
-    pub(super) async fn doubt(
+    /// The write to the moved keys, if there was one.
+    pub(super) async fn find_change(
         &mut self,
         context: &GuardContext<'_>,
         new: &mut EtcdStandby,
         old: &Cluster,
-    ) -> Option<Message> {
+    ) -> Result<Option<Message>, Fatal> {
         let is_due = self.next_comparison.is_none_or(|time| time <= Instant::now());
-        if self.change.is_none()
-            && is_due
-            && let Err(error) = self.compare(context, new, old).await
-        {
-            return Some(message!["cannot compare the moved keys: ", error.message.cause()]);
+        if self.change.is_some() || !is_due {
+            return Ok(self.change.clone());
         }
-        self.change.clone()
-    }
-
-    async fn compare(
-        &mut self,
-        context: &GuardContext<'_>,
-        new: &mut EtcdStandby,
-        old: &Cluster,
-    ) -> Result<(), Fatal> {
         let last = context.last;
         let moved = match &mut self.moved {
             Some(moved) => moved,
@@ -57,6 +45,6 @@ impl MovedKeysMonitor {
         self.change =
             moved.find_change(old).await.map_err(|failure| old.fatal("read", &failure))?;
         self.next_comparison = Some(Instant::now() + began.elapsed() * PAUSE_FACTOR);
-        Ok(())
+        Ok(self.change.clone())
     }
 }

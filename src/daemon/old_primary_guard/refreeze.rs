@@ -5,6 +5,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::message;
 use etcd_syncer_command::old_primary::freeze_alarms::Freezing as _;
 use etcd_syncer_command::old_primary::identity_and_leases;
 use etcd_syncer_command::sites::Surveyor;
@@ -55,9 +56,13 @@ pub(super) async fn guard(context: &GuardContext<'_>, members: &OldPrimaryMember
             && has_other_keys
             && let Some(old) = members.serving()
         {
-            examination.detail = Box::pin(moved_keys.doubt(context, &mut new, old)).await;
-            if examination.detail.is_none() {
-                examination.finding = OldPrimaryFinding::ServesOtherKeys;
+            match Box::pin(moved_keys.find_change(context, &mut new, old)).await {
+                Ok(None) => examination.finding = OldPrimaryFinding::ServesOtherKeys,
+                Ok(change) => examination.detail = change,
+                Err(error) => {
+                    let why = message!["cannot compare the moved keys: ", error.message.cause()];
+                    examination = Examination::unverifiable(why);
+                }
             }
         }
         let finding = examination.finding;

@@ -30,7 +30,6 @@ use etcd_syncer_net::client::log_if_slow;
 
 use self::move_clients::run;
 use self::progress::printer;
-use crate::drill::DrillOptions;
 use crate::{Clusters, Handover, MoveKind, RecoveryOptions};
 
 /// The options that `promote` and `switch` share.
@@ -177,15 +176,11 @@ impl Switch {
 pub fn drill(args: Drill, connections: &mut Connections) -> Result<Exit, Fatal> {
     let options =
         Clusters { force: true, ..Clusters::of_standby(args.standby.check()?, args.stream.name) };
-    let drill_options = DrillOptions {
-        etcd_dir: args.etcd_dir,
-        dir: args.dir.unwrap_or_else(tempfile::env::temp_dir),
-    };
+    let dir = args.dir.unwrap_or_else(tempfile::env::temp_dir);
     *connections = options.connections();
-    let drill = log_if_slow(
-        "running the drill",
-        crate::drill(&options, &drill_options, printer(args.verbose, connections)),
-    );
+    let show = printer(args.verbose, connections);
+    let drill = crate::drill::drill(&options, &dir, args.etcd_dir.as_deref(), show);
+    let drill = log_if_slow("running the drill", drill);
     let report = etcd_syncer_command::runtime()?.block_on(async {
         let stop =
             etcd_syncer_command::console::unix_signals::stop_on_signals(std::future::ready(()))?;

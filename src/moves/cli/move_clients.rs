@@ -99,13 +99,9 @@ pub(super) fn run(
         return finish_dry_run(args, streams, checks);
     }
     if !args.dialogue.yes {
-        let verb = match kind {
-            MoveKind::Failover => "Fail over",
-            MoveKind::Switchover => "Switch over",
-        };
-        let name = match kind {
-            MoveKind::Failover => "failover",
-            MoveKind::Switchover => "switchover",
+        let (verb, name) = match kind {
+            MoveKind::Failover => ("Fail over", "failover"),
+            MoveKind::Switchover => ("Switch over", "switchover"),
         };
         let host = connections.standby.host().unwrap_or_default();
         let refusal = format!("{name} cancelled: nothing was changed");

@@ -163,9 +163,8 @@ impl Summary<'_> {
     }
 
     fn data_loss(&self) -> String {
-        let Assessment { checkpoint, promotion, .. } = self.assessment;
-        let has_every_write = checkpoint.frozen.is_some() || self.assessment.moves_stopped_keys;
-        if has_every_write || (self.is_switchover && promotion.is_none()) {
+        let promotion = &self.assessment.promotion;
+        if self.assessment.has_every_write() || (self.is_switchover && promotion.is_none()) {
             let is_granted = |promotion: &Promotion| promotion.step > PromotionStep::Fenced;
             return match promotion {
                 _ if self.has_loss_warnings() => "the keys in the warnings below",
@@ -232,7 +231,7 @@ impl Summary<'_> {
     /// Prints the sources from which a failover can recover unreplicated entries.
     fn print_recovery(&self, out: &mut impl Write) -> io::Result<()> {
         let checkpoint = &self.assessment.checkpoint;
-        if !self.recovery.data_dirs.is_empty() && checkpoint.frozen.is_none() {
+        if !self.recovery.data_dirs.is_empty() && !self.assessment.has_every_write() {
             row(out, "", "unreplicated entries in --data-dir are recovered first")?;
         }
         if let Some(end) = self.forecast.archive {

@@ -57,6 +57,11 @@ impl Assessment {
         self.start() == Start::Open
     }
 
+    /// True if a freeze or a comparison has shown that nothing is left to recover.
+    pub(crate) fn has_every_write(&self) -> bool {
+        self.checkpoint.frozen.is_some() || self.moves_stopped_keys
+    }
+
     /// True if the primary accepts writes, and is not meant to keep serving other keys.
     pub(crate) fn has_rival(&self, fencing: Fencing) -> bool {
         self.primary.accepts_writes() && self.replaces_primary(fencing)
@@ -123,6 +128,7 @@ pub(crate) fn split_brain() -> Fatal {
         hint = "stop the old primary's members, or freeze it with ",
         Command::syncer("promote --fence-primary")
     ]
+    .with_id("split-brain")
 }
 
 pub fn unguarded_warning() -> Message {

@@ -17,7 +17,6 @@ use etcd_syncer_status::{StoredState, StoredStream, stored_streams};
 use futures_util::future::{join_all, try_join_all};
 use itertools::Itertools as _;
 
-use super::assessment::Assessment;
 use super::clusters::Clusters;
 use super::group::Group;
 use super::options::Sharing;
@@ -112,15 +111,6 @@ impl Streams {
         self.selected.iter().any(|clusters| clusters.group.is_all_streams())
     }
 
-    /// Fails if a switchover of the selected streams would lose the writes of another stream.
-    pub async fn require_none_left_behind(&self, assessment: &Assessment) -> Result<(), Fatal> {
-        if self.is_all_streams() {
-            self.require_all_failed_back(assessment.cluster).await
-        } else {
-            Ok(())
-        }
-    }
-
     /// Runs a check for all streams at once, and fails with the first stream's error.
     pub async fn check<'a, T>(
         &'a self,
@@ -183,9 +173,9 @@ impl Streams {
     }
 
     /// Fails if a stream was moved from the standby to the primary, and does not replicate back. A
-    /// switchover would leave its keys behind on the frozen primary.
-    async fn require_all_failed_back(&self, standby: ClusterId) -> Result<(), Fatal> {
-        let Some(first) = self.selected.first() else {
+    /// switchover of all streams would leave its keys behind on the frozen primary.
+    pub(crate) async fn require_none_left_behind(&self, standby: ClusterId) -> Result<(), Fatal> {
+        let Some(first) = self.selected.first().filter(|_| self.is_all_streams()) else {
             return Ok(());
         };
         let primary = first.connect_primary().await?;

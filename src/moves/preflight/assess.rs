@@ -112,8 +112,7 @@ async fn preview_archive(
     kind: MoveKind,
 ) -> Result<ArchiveFindings, Fatal> {
     let checkpoint = &assessment.checkpoint;
-    let has_every_write = checkpoint.frozen.is_some() || assessment.moves_stopped_keys;
-    if kind == MoveKind::Switchover || assessment.is_open() || has_every_write {
+    if kind == MoveKind::Switchover || assessment.is_open() || assessment.has_every_write() {
         return Ok(ArchiveFindings::default());
     }
     let is_fenced = assessment.promotion.is_some();

@@ -66,8 +66,14 @@ pub(crate) async fn caveats(
     }
     let mut tenant_caveats = None;
     if !scope.is_shared() && !scope.is_whole() {
-        let found = other_tenants::users(clusters, assessment).await;
-        tenant_caveats = unless_failover(found, is_planned)?;
+        tenant_caveats = match other_tenants::users(clusters, assessment).await {
+            // A failover does not stop because a caveat cannot be determined.
+            Err(error) if !is_planned => {
+                let text = message!["could not check the standby's users: ", error];
+                Some(vec![Caveat::new("users", text)])
+            }
+            found => found?,
+        };
     }
     if scope.is_shared() || assessment.checkpoint.source.traits().polls_users_and_leases {
         let mut standby = clusters.standby().await?;
@@ -103,21 +109,6 @@ async fn degraded_standby(clusters: &Clusters) -> Option<Caveat> {
         hint = "repair the standby first, unless the switchover is urgent"
     ];
     Some(Caveat::new("standby", text))
-}
-
-/// A failover does not stop because a caveat cannot be determined.
-fn unless_failover(
-    found: Result<Option<Vec<Caveat>>, Fatal>,
-    is_planned: bool,
-) -> Result<Option<Vec<Caveat>>, Fatal> {
-    found.or_else(|error| {
-        if is_planned {
-            Err(error)
-        } else {
-            let text = message!["could not check the standby's users: ", error];
-            Ok(Some(vec![Caveat::new("users", text)]))
-        }
-    })
 }
 
 /// Warns about keys of a shared scope that another client wrote in the standby. A promotion keeps

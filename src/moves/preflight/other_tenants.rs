@@ -20,23 +20,14 @@ const NO_AUTH: &str = "THE STANDBY OPENS WITHOUT AUTH, because enabling auth cou
 const RAISES: &str = "the promotion raises the revision of the whole standby, also for its other \
                       clients";
 
-async fn tenancy(
-    clusters: &Clusters,
-    assessment: &Assessment,
-    standby: &EtcdStandby,
-) -> Result<Option<Tenancy>, Fatal> {
-    let cluster = standby.cluster();
-    let checkpoint = &assessment.checkpoint;
-    Tenancy::of_stream(cluster, &clusters.stream, checkpoint).await
-}
-
 /// The caveats about the users of one stream, or `None` if it has the standby to itself.
 pub(crate) async fn users(
     clusters: &Clusters,
     assessment: &Assessment,
 ) -> Result<Option<Vec<Caveat>>, Fatal> {
     let mut standby = clusters.standby().await?;
-    let Some(mut tenancy) = tenancy(clusters, assessment, &standby).await? else {
+    let found = Tenancy::of_stream(standby.cluster(), &clusters.stream, &assessment.checkpoint);
+    let Some(mut tenancy) = found.await? else {
         return Ok(None);
     };
     let ledger = clusters.ledger();
@@ -85,7 +76,8 @@ pub(crate) async fn history(
     assessment: &Assessment,
 ) -> Result<Option<Caveat>, Fatal> {
     let standby = clusters.standby().await?;
-    let Some(mut tenancy) = tenancy(clusters, assessment, &standby).await? else {
+    let found = Tenancy::of_stream(standby.cluster(), &clusters.stream, &assessment.checkpoint);
+    let Some(mut tenancy) = found.await? else {
         return Ok(None);
     };
     let sharing = clusters.sharing;

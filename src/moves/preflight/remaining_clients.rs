@@ -1,7 +1,7 @@
 //! Finds the clients that still renew a lease on the old primary. The guard repeats their renewals
-//! in the new primary only until a failback or `remove`. Neither cluster is changed.
+//! in the new primary only until `rejoin` or `remove`. Neither cluster is changed.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -20,39 +20,43 @@ use itertools::Itertools as _;
 use tokio::time::{Instant, sleep};
 
 const POLL_EVERY: Duration = Duration::from_secs(1);
-/// The seconds without a renewal after which a lease counts as abandoned.
-/// A session of etcd's client is renewed every 20 s by default.
-const SILENCE_MAX: i64 = 25;
-/// The same for long TTLs, such as those of Kubernetes' events, which are rarely renewed.
+/// How long a lease is observed whose renewal is not awaited, such as that of a Kubernetes event.
 const LONG_TTL_SILENCE: i64 = 5;
-/// Each election resets the leases, and would prolong the observation.
-const OBSERVED_MAX: Duration = Duration::from_secs(30);
+/// Long enough for a lease of [`AWAITED_TTL_MAX`] to miss a renewal. Each election resets the
+/// leases, and would prolong the observation.
+const OBSERVED_MAX: Duration = Duration::from_secs(50);
 const LEASES_NAMED: usize = 10;
 
 /// Leases, each with a key by which an operator can recognise its client, if it has one.
 pub(crate) type ClientLeases = BTreeMap<LeaseId, Option<Bytes>>;
 
-/// Observes the leases until each was renewed or is overdue. Returns the sentence that names the
-/// renewed ones, if there are any.
-pub(crate) async fn find_renewals(
-    old: &Cluster,
-    leases: &ClientLeases,
-) -> Result<Option<String>, Fatal> {
+/// What the leases show about clients, as sentences.
+pub(crate) struct Renewals {
+    /// Names the leases that were renewed.
+    pub(crate) found: Option<String>,
+    /// Counts the leases that are not yet due for a renewal.
+    pub(crate) undecided: Option<String>,
+}
+
+/// Observes the leases until each was renewed or has missed a renewal, unless its TTL is too long.
+pub(crate) async fn find_renewals(old: &Cluster, leases: &ClientLeases) -> Result<Renewals, Fatal> {
     let began = Instant::now();
     let mut detector = RenewalDetector::new(leases.keys().copied().collect());
-    let mut undecided = BTreeSet::from_iter(detector.due(began, usize::MAX));
-    while !undecided.is_empty() && began.elapsed() < OBSERVED_MAX {
-        let due = Vec::from_iter(undecided.iter().copied());
+    let mut due = detector.due(began, usize::MAX);
+    let mut waits = BTreeMap::new();
+    while !due.is_empty() && began.elapsed() < OBSERVED_MAX {
         let observed = observe_leases(old, &due)
             .await
             .map_err(|failure| old.fatal("read the leases of", &failure))?;
-        for (lease, observation) in due.into_iter().zip(observed) {
-            detector.observe(lease, observation);
-            if detector.is_left_behind(lease) || observation.is_none_or(is_overdue) {
-                undecided.remove(&lease);
+        for (lease, seen) in std::mem::take(&mut due).into_iter().zip(observed) {
+            detector.observe(lease, seen);
+            let wait = seen.and_then(|seen| seconds_until_missed(seen.granted, seen.remaining));
+            waits.insert(lease, wait);
+            if wait.is_some() && seen.is_some_and(is_awaited) && !detector.is_left_behind(lease) {
+                due.push(lease);
             }
         }
-        if !undecided.is_empty() {
+        if !due.is_empty() {
             sleep(POLL_EVERY).await;
         }
     }
@@ -64,42 +68,23 @@ pub(crate) async fn find_renewals(
             }
         });
     let count = detector.left_behind();
-    Ok((count > 0).then(|| {
+    let found = (count > 0).then(|| {
         let names = names.take(LEASES_NAMED).join(", ");
         format!("clients still renew {} on the old primary: {names}", pluralize(count, "lease"))
-    }))
-}
-
-/// True if a client would have renewed the lease by now.
-fn is_overdue(seen: Observation) -> bool {
-    let awaited = if seen.granted <= AWAITED_TTL_MAX {
-        (seen.granted / 2 + 2).min(SILENCE_MAX)
-    } else {
-        LONG_TTL_SILENCE
-    };
-    seen.remaining < 0 || seen.granted - seen.remaining > awaited
-}
-
-/// The sentence about leases whose clients may still be there, because their TTLs are too long for
-/// [`find_renewals`] to wait for a renewal.
-pub(crate) async fn find_undecided(
-    old: &Cluster,
-    leases: &ClientLeases,
-) -> Result<Option<String>, Fatal> {
-    let ids = Vec::from_iter(leases.keys().copied());
-    let observed = observe_leases(old, &ids)
-        .await
-        .map_err(|failure| old.fatal("read the leases of", &failure))?;
-    let alive = observed.into_iter().flatten();
-    let waits = alive.filter_map(|seen| seconds_until_missed(seen.granted, seen.remaining));
-    let waits = Vec::from_iter(waits);
-    Ok(waits.iter().max().map(|seconds| {
+    });
+    let waits = Vec::from_iter(waits.into_values().flatten());
+    let undecided = waits.iter().max().map(|seconds| {
         format!(
             "clients may still renew {} on the old primary, which shows within {}",
             pluralize(waits.len(), "lease"),
             humantime::format_duration(Duration::from_secs(seconds.unsigned_abs()))
         )
-    }))
+    });
+    Ok(Renewals { found, undecided })
+}
+
+fn is_awaited(seen: Observation) -> bool {
+    seen.granted <= AWAITED_TTL_MAX || seen.granted - seen.remaining <= LONG_TTL_SILENCE
 }
 
 /// The time until a lease has missed a renewal. etcd's clients renew it after a third of its TTL.

@@ -107,8 +107,10 @@ impl ObservedWriters {
         Err(fatal![
             Cause::Failed,
             "{unknown}",
-            hint = "check yourself that no application is connected to its members, and then pass \
-                    --force. A client that remains loses its locks and writes"
+            hint = "if the site's endpoints lack a member, as after its replacement, add its client \
+                    URL",
+            hint = "or check yourself that no application is connected to its members, and then \
+                    pass --force. A client that remains loses its locks and writes"
         ]
         .with_id("clients-unknown"))
     }

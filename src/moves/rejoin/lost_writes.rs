@@ -1,5 +1,5 @@
-//! Computes the writes on the old primary that were never replicated to the new one. `switch
-//! --back` lists them before it overwrites them. Pure.
+//! Computes the writes on the old primary that were never replicated to the new one. `rejoin`
+//! lists them before it overwrites them. Pure.
 
 use std::collections::BTreeSet;
 

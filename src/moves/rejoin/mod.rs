@@ -13,7 +13,6 @@
 mod compare;
 mod database;
 mod finish;
-mod guard;
 mod large_values;
 mod learner;
 mod leftovers;

@@ -1,11 +1,10 @@
 //! `Rejoin`, the entry point of `rejoin`, and its preflight checks. They change nothing in either
 //! cluster, and leave no file.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use etcd_syncer_attach::request_limits_at_endpoints;
-use etcd_syncer_base::etcd::ids::{ClusterId, LeaseId};
+use etcd_syncer_base::etcd::ids::ClusterId;
 use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_command::files::durable_directory::check_durable;
 use etcd_syncer_command::files::temporary_database::TemporaryDatabase;
@@ -22,7 +21,7 @@ use super::options::RejoinOptions;
 use super::records::{ClusterPair, Records, Stage};
 use super::replaced_streams;
 use super::space::{Copying, Growth, require_quota};
-use crate::preflight::remaining_clients::find_renewals;
+use crate::preflight::remaining_clients::{ClientLeases, find_renewals};
 use crate::preflight::remaining_writers::RemainingWriters;
 use crate::steps::borrowed_login::BorrowedLogin;
 
@@ -250,7 +249,7 @@ impl Rejoin {
         )
         .await;
         let mut observed = writes.unwrap_or_default();
-        let renewals = renewals?.map(|renewals| renewals + &self.name_locks(&leases));
+        let renewals = renewals?.found.map(|renewals| renewals + &self.name_locks(&leases));
         let found = renewals.into_iter().chain(observed.found);
         observed.found = found.reduce(|renewals, writes| format!("{renewals}; {writes}"));
         if !self.options.force {
@@ -263,7 +262,7 @@ impl Rejoin {
     }
 
     /// Explains the leases without keys that belong to the instances of other streams.
-    fn name_locks<T>(&self, leases: &BTreeMap<LeaseId, T>) -> String {
+    fn name_locks(&self, leases: &ClientLeases) -> String {
         let mut text = String::new();
         for name in &self.records.replaced_streams {
             let lock = lock_lease_id(name);

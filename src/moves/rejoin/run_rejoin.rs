@@ -1,8 +1,9 @@
 //! Runs a confirmed rejoin, with one method for each `RejoinStep`.
 
 use std::path::Path;
+use std::time::Duration;
 
-use etcd_syncer_base::etcd::ids::{ClusterId, Revision};
+use etcd_syncer_base::etcd::ids::Revision;
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::{Command, Escape as _, Message, message};
 use etcd_syncer_command::files::temporary_database::TemporaryDatabase;
@@ -14,18 +15,19 @@ use etcd_syncer_model::pipeline::freeze::GuardPolicy;
 use etcd_syncer_model::pipeline::plan::auth::AuthCall;
 use etcd_syncer_net::client::log_if_slow;
 use etcd_syncer_replica::install::SnapshotFile;
-use etcd_syncer_replica::promoted_user;
 use etcd_syncer_replica::standby::Auth as _;
+use etcd_syncer_replica::{LeaseSignal, promoted_user};
 use etcd_syncer_roles::{Contents, End, Roles};
 use etcd_syncer_source::raft::fetch_snapshot::fetch_target;
 use futures_util::future::{FutureExt as _, LocalBoxFuture};
+use strum::IntoEnumIterator as _;
 
 use super::compare::OldCluster;
+use super::database;
 use super::overwrite::first_checkpoint;
 use super::preflight::{NO_HISTORY, Rejoin};
 use super::records::Stage;
 use super::report::RejoinReport;
-use super::{database, guard};
 use crate::end_stuck_step::{from_earlier_step, limit};
 use crate::step_order_and_deadlines::RejoinStep;
 use crate::step_timings::{FinishedStep, StepLog};
@@ -71,7 +73,7 @@ impl Rejoin {
             claimed_at: None,
             lock: None,
         });
-        for step in RejoinStep::ALL {
+        for step in RejoinStep::iter() {
             run.run_step(step).await?;
         }
         Ok(RejoinReport { steps: run.steps.take_done(), ..run.report })
@@ -209,7 +211,7 @@ impl Run<'_> {
         };
         let cluster = plan.both.old_id;
         let path = database::save(&file, &plan.options.dir, cluster, plan.old.revision).await?;
-        self.steps.progress("old-database-saved", saved_message(&path, cluster));
+        self.steps.progress("old-database-saved", saved_message(&path));
         if lost != confirmed {
             let what = "the old primary has changed since the summary; the saved database has \
                         those writes too";
@@ -249,11 +251,15 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Suspends the guard, and then repeats the checks. No other rejoin can outdate their results
-    /// while the suspension lasts.
+    /// Suspends the guard, and then repeats the checks. The old primary must be unfrozen before it
+    /// can get a checkpoint. Until the signals are released, no instance and no other rejoin changes
+    /// its alarms. They expire if the command dies, and the guard then freezes it again.
     async fn suspend_guard(&mut self) -> Result<(), Fatal> {
         let both = &self.plan.both;
-        let begun = guard::suspend(both, self.plan.records.promoted_at.primary).await;
+        let name = self.plan.records.promoted_at.primary.to_string();
+        let (lock, others) = (LeaseSignal::Freezing, [LeaseSignal::Rejoining]);
+        // Only the step's deadline limits the wait.
+        let begun = HeldLeaseSignals::acquire(&both.new, &name, lock, &others, Duration::MAX).await;
         self.suspension = Some(begun.map_err(|why| both.new.fatal("suspend the guard in", &why))?);
         self.require_same_records().await?;
         if self.plan.old.is_frozen() {
@@ -389,20 +395,13 @@ impl Run<'_> {
     }
 }
 
-fn saved_message(file: &Path, cluster: ClusterId) -> Message {
+fn saved_message(file: &Path) -> Message {
     let file = file.display();
-    let restore = Command::syncer("replay --snapshot")
-        .arg(&file)
-        .option("primary-cluster-id", cluster)
-        .option("standby-endpoints", "URL")
-        // The selected file describes the two sites, and neither may be overwritten.
-        .option("config", "/dev/null")
-        .connected(Vec::new());
     message![
         "saved the old primary's database, which has unreplicated writes, in {file}",
         hint = "inspect it with ",
         Command::syncer("dump snapshot").arg(&file),
-        ", or restore it to an empty cluster with ",
-        restore
+        hint = "copy keys from it to the primary with ",
+        Command::syncer("undo").option("snapshot", &file).option("prefix", "PREFIX")
     ]
 }

@@ -85,10 +85,10 @@ impl Removal {
             learner_cluster: None,
             is_last: false,
         };
-        removal.find_records(base, is_all).await?;
         if let Some(url) = learner_url {
             removal.find_learner(base, url).await?;
         }
+        removal.find_records(base, is_all).await?;
         if !removal.plan.is_empty() {
             let warnings = risks::check(base, &removal).await?;
             removal.plan.warnings.extend(warnings);
@@ -122,7 +122,11 @@ impl Removal {
         }
         self.is_last = others.is_empty();
         if self.is_last {
-            let found = users::find(base, standby.cluster(), is_whole_cluster).await?;
+            let own_learner = self.plan.learner.as_ref().map(|learner| learner.member);
+            let members = standby.cluster().member_list().await?;
+            let mut learners = members.iter().filter(|member| member.is_learner);
+            let is_alone = is_whole_cluster && learners.all(|other| Some(other.id) == own_learner);
+            let found = users::find(base, standby.cluster(), is_alone).await?;
             self.plan.users = found.own;
             self.plan.warnings.extend(found.warnings);
         } else if base.standby.session.has_user() {

@@ -5,6 +5,7 @@ use etcd_syncer_base::exit::{Cause, Fatal};
 use etcd_syncer_base::text::{Command, Message, Side, message};
 use etcd_syncer_command::old_primary::primary_status::PrimaryStatus;
 use etcd_syncer_model::ledger::checkpoint::Promotion;
+use etcd_syncer_model::pipeline::freeze::GuardPolicy;
 use etcd_syncer_model::pipeline::plan::auth::ROOT;
 use etcd_syncer_replica::{
     LedgerParts, Promoting, StoredRecord, is_replaceable, read_guard_policy, state_at,
@@ -14,10 +15,9 @@ use etcd_syncer_status::Writability;
 use futures_util::future::{self, OptionFuture};
 
 use super::{Removal, RemovedStream};
+use crate::context::assessment::split_brain;
 use crate::context::clusters::Clusters;
-use crate::preflight::remaining_clients::{
-    ClientLeases, find_renewals, find_undecided, leases_in_scope,
-};
+use crate::preflight::remaining_clients::{ClientLeases, find_renewals, leases_in_scope};
 use crate::preflight::remaining_writers::{RemainingWriters, default_quiet_period};
 
 /// Returns warnings, which include the risks that `--force` accepts. Without that option, the error
@@ -31,8 +31,8 @@ pub(super) async fn check(base: &Clusters, removal: &Removal) -> Result<Vec<Mess
     for RemovedStream { clusters, promotion } in &removal.streams {
         promoted.extend(promotion.as_ref().map(|stored| (clusters, stored)));
     }
-    let clients = remaining_clients(base, &promoted).await?;
-    risks.extend(clients.risk);
+    let old_primary = check_old_primary(base, &promoted).await?;
+    risks.extend(old_primary.risks);
     for (clusters, stored) in promoted {
         if let Some(risk) = root_lockout(clusters, stored, &removal.plan.users).await? {
             risks.push(risk);
@@ -42,7 +42,7 @@ pub(super) async fn check(base: &Clusters, removal: &Removal) -> Result<Vec<Mess
     let mut risks = risks.into_iter();
     let first = if base.force { None } else { risks.next() };
     let Some(first) = first else {
-        return Ok(risks.chain(clients.blind_spot.map(Message::plain)).collect());
+        return Ok(risks.chain(old_primary.blind_spot.map(Message::plain)).collect());
     };
     let all = risks.fold(first, |all, risk| all.with_hint(message!["also, ", risk]));
     Err(Fatal::new(Cause::Failed, all))
@@ -63,50 +63,62 @@ async fn check_roles(base: &Clusters, has_records: bool) -> Result<Option<Messag
     survey.require(is_primary, "remove etcd-syncer")?;
     let other = &survey.source.name;
     Ok(if let Roles::Presumed(_) = roles {
-        Some(message![
-            survey.summary(),
-            hint = "start {other}, so that it can be checked for clients and writes",
-            hint = "if it is permanently lost, pass --force: nothing freezes it if it returns"
-        ])
-    } else if survey.has_split_brain() {
-        let risk = message![
-            "SPLIT BRAIN: {other} accepts writes too",
-            hint = "freeze it with ",
-            Command::syncer("promote")
-        ];
-        Some(risk.with_id("split-brain"))
+        Some(unreadable(survey.summary(), other))
     } else {
-        None
+        survey.has_split_brain().then(|| split_brain().message)
     })
 }
 
+fn unreadable(finding: impl Into<Message>, other: &str) -> Message {
+    let risk = message![
+        finding.into(),
+        hint = "start {other}, so that it can be checked for clients and writes",
+        hint = "if it is permanently lost, pass --force: nothing freezes it if it returns"
+    ];
+    risk.with_id("old-primary-unreadable")
+}
+
 #[derive(Default)]
-struct RemainingClients {
-    risk: Option<Message>,
+struct OldPrimary {
+    risks: Vec<Message>,
     /// Why clients that only try to write cannot be ruled out. The removal does them no harm.
     blind_spot: Option<String>,
 }
 
-/// Finds the clients of a guarded old primary. The guard protects their locks until the removal.
-async fn remaining_clients(
+/// Finds what the guard still protects against: writes to the old primary, and its clients, whose
+/// locks would expire in the new one.
+async fn check_old_primary(
     base: &Clusters,
     promoted: &[(&Clusters, &StoredRecord<Promotion>)],
-) -> Result<RemainingClients, Fatal> {
+) -> Result<OldPrimary, Fatal> {
     let mut connection = base.connect_standby().await?;
     let standby = &mut connection.standby;
+    let mut found = OldPrimary::default();
     let mut guarded = Vec::new();
-    for (clusters, stored) in promoted.iter().filter(|(clusters, _)| clusters.primary.is_some()) {
-        if read_guard_policy(standby, &clusters.stream).await?.is_some() {
-            guarded.push((&clusters.stream, &stored.record.checkpoint));
+    // With sites, the roles have shown whether the old primary may accept writes.
+    let mut must_be_frozen = false;
+    let mut was_frozen = true;
+    for (clusters, stored) in promoted {
+        let policy = read_guard_policy(standby, &clusters.stream).await?;
+        let last = &stored.record.checkpoint;
+        if policy == Some(GuardPolicy::Freeze) && !base.standby.topology().is_pair() {
+            must_be_frozen = true;
+            was_frozen &= last.frozen.is_some();
+        }
+        if policy.is_some() && clusters.primary.is_some() {
+            guarded.push((&clusters.stream, last));
         }
     }
-    if guarded.is_empty() {
-        return Ok(RemainingClients::default());
-    }
-    let mut primary = PrimaryStatus::query(base.primary.as_ref()).await;
+    let queried = base.primary.as_ref().filter(|_| !guarded.is_empty());
+    let mut primary = PrimaryStatus::query(queried).await;
     primary.disregard_new_primary(connection.cluster);
+    if must_be_frozen && primary.accepts_writes() {
+        found.risks.push(split_brain().message);
+    }
     let Some(member) = primary.serving() else {
-        return Ok(RemainingClients::default());
+        let finding = "no quorum of the old primary responds at --primary-endpoints";
+        found.risks.extend((!was_frozen).then(|| unreadable(finding, "the old primary")));
+        return Ok(found);
     };
     let old = base.connect_primary().await?;
     let is_frozen = primary.writability() == Writability::FROZEN;
@@ -117,26 +129,27 @@ async fn remaining_clients(
         let state = state_at(standby, stream, last, LedgerParts::Everything).await?;
         leases.extend(leases_in_scope(&state, &last.checked_scope()?));
     }
-    let member = old.member(member.endpoint);
     let (renewals, writes) = future::join(
-        find_renewals(&member, &leases),
+        find_renewals(&old.member(member.endpoint), &leases),
         OptionFuture::from(writers.as_ref().map(RemainingWriters::observe)),
     )
     .await;
+    let renewals = renewals?;
     let observed = writes.unwrap_or_default();
-    let risk = if let Some(found) = renewals?.or(observed.found) {
-        Some(
-            message!["{found}", hint = "move or stop those clients"].with_id("clients-left-behind"),
-        )
+    let risk = if let Some(clients) = renewals.found.or(observed.found) {
+        let hint = "move or stop those clients";
+        Some(message!["{clients}", hint = hint].with_id("clients-left-behind"))
     } else {
-        let undecided = find_undecided(&member, &leases).await?;
         let hint = "run this command again after that time";
-        undecided.map(|leases| message!["{leases}", hint = hint].with_id("clients-unknown"))
+        renewals
+            .undecided
+            .map(|leases| message!["{leases}", hint = hint].with_id("clients-unknown"))
     };
-    Ok(RemainingClients {
-        risk: risk.map(|risk| risk.with_hint("with --force, their locks can get two owners")),
-        blind_spot: observed.unknown,
-    })
+    found
+        .risks
+        .extend(risk.map(|risk| risk.with_hint("with --force, their locks can get two owners")));
+    found.blind_spot = observed.unknown;
+    Ok(found)
 }
 
 /// The risk that `deleted` has the only user with role root that can log in.

@@ -24,12 +24,12 @@ pub(super) struct FoundUsers {
     pub(super) warnings: Vec<Message>,
 }
 
-/// Unless the stream had the whole cluster, that cluster may have a backup or a standby of its own,
-/// with the same login.
+/// `is_alone` is false if the cluster may have a backup or another standby with the same login:
+/// the stream had only a part of the cluster, or the cluster has another learner.
 pub(super) async fn find(
     clusters: &Clusters,
     cluster: &Cluster,
-    is_whole_cluster: bool,
+    is_alone: bool,
 ) -> Result<FoundUsers, Fatal> {
     let mut logins = BTreeSet::new();
     for config in clusters.primary.iter().chain([&clusters.standby]) {
@@ -37,7 +37,7 @@ pub(super) async fn find(
         logins.extend(config.session.certificate_user());
     }
     match cluster.users().await {
-        Ok(existing) => Ok(classify(&logins, existing, is_whole_cluster)),
+        Ok(existing) => Ok(classify(&logins, existing, is_alone)),
         Err(failure) if failure.is_permission_denied() => Ok(FoundUsers {
             own: Vec::new(),
             warnings: vec!["etcd-syncer's user is kept, because it lacks role root".into()],
@@ -46,18 +46,14 @@ pub(super) async fn find(
     }
 }
 
-fn classify(
-    logins: &BTreeSet<String>,
-    existing: Vec<String>,
-    is_whole_cluster: bool,
-) -> FoundUsers {
+fn classify(logins: &BTreeSet<String>, existing: Vec<String>, is_alone: bool) -> FoundUsers {
     let mut found = FoundUsers::default();
     for user in existing.into_iter().filter(|user| user != ROOT) {
         let is_from_promotion = logins.iter().any(|login| promoted_user(login) == user);
         if !is_from_promotion && !logins.contains(&user) {
             continue;
         }
-        if is_whole_cluster && (is_from_promotion || user.starts_with(OWN_PREFIX)) {
+        if is_alone && (is_from_promotion || user.starts_with(OWN_PREFIX)) {
             found.own.push(user);
         } else {
             let user = user.in_quotes();

@@ -55,15 +55,11 @@ pub(crate) async fn recover_entries(
         recovered = entries(&checkpoint, &report);
         checkpoint = clusters.checkpoint(&mut standby).await?;
     }
-    let Some(ReportedStatus { endpoint, status }) = survivor(clusters, assessment, &checkpoint)
-    else {
+    let survivor = survivor(clusters, assessment, &checkpoint).zip(clusters.primary.as_ref());
+    let Some((ReportedStatus { endpoint, status }, primary)) = survivor else {
         return Ok(recovered);
     };
-    let primary = clusters.primary.as_ref();
     let missing = status.ahead_of(&checkpoint).unwrap_or_default();
-    let Some(primary) = primary else {
-        return Ok(recovered);
-    };
     let fetched = fetch(clusters, primary, endpoint, &checkpoint).await;
     if let Err(error) = &fetched
         && missing == 0

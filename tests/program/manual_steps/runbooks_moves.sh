@@ -67,6 +67,8 @@ run_section "2. Rejoin"
 run_block "status --wait"
 replicates berlin paris
 test -z "$(at_site paris get /app/late)"
+run_block "undo --snapshot"
+prints "^/app/late$" at_site berlin get /app/late
 
 page deploy/runbooks/rebuild-site.md
 kill_site paris

@@ -7,10 +7,10 @@ use anyhow::{Context, Result, ensure};
 use etcd_client::{AlarmAction, AlarmOptions, AlarmType, Client, PutOptions};
 use etcd_syncer_harness::Site::Paris;
 use etcd_syncer_harness::{
-    Capture as _, Cluster, PATIENCE, Pair, SitesFile, Source, Version, as_strs, binary, eventually,
-    on, run_until_step, secured_pair, wait_phase, wait_same_keys_and_values,
+    Capture as _, Cluster, Login, PATIENCE, Pair, SitesFile, Source, Version, as_strs, binary,
+    eventually, on, run_until_step, secured_pair, wait_phase, wait_same_keys_and_values,
 };
-use serde_json::Value;
+use serde_json::{Value, json};
 
 pub(crate) async fn wait_guard(pair: &mut Pair, state: &str, freezes: u64) -> Result<Value> {
     let what = format!("the old primary is {state}, after {freezes} freezes");
@@ -305,7 +305,35 @@ async fn the_records_of_a_full_cluster_can_be_removed() -> Result<()> {
     pair.run_move("promote", &[]).await?;
     let mut new = pair.standby.client().await?;
     new.alarm(AlarmAction::Activate, AlarmType::Nospace, None).await?;
-    pair.try_move("remove", &[]).await?.assert_success()?;
+    pair.try_move("remove", &["--force"]).await?.assert_success()?;
     ensure!(!has_key(&mut new, "-etcd-syncer-meta-/test/checkpoint").await?);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn remove_ends_the_guard_of_a_failover_only_once_the_old_primary_is_frozen() -> Result<()> {
+    let mut pair = Pair::start(Version::V3_6, Version::V3_6).await?;
+    pair.wait_in_sync().await?;
+    pair.syncer.kill()?;
+    pair.primary.kill(0)?;
+    pair.run_move("promote", &[]).await?;
+    pair.try_move("remove", &[]).await?.assert_error(1, "old-primary-unreadable")?;
+    pair.primary.restart(0).await?;
+    pair.try_move("remove", &[]).await?.assert_error(1, "split-brain")?;
+    pair.run_move("promote", &["--fence-primary"]).await?;
+    ensure!(pair.run_move("remove", &[]).await?["changed"] == true);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn remove_keeps_the_login_that_another_learner_may_use() -> Result<()> {
+    let secured = || Cluster::builder(Version::V3_6).secured(Login::Passwords);
+    let mut pair = Pair::start(secured(), secured()).await?;
+    pair.wait_in_sync().await?;
+    pair.run_move("switch", &[]).await?;
+    pair.standby.add_learner("http://127.0.0.1:1").await?;
+    let removed = pair.run_move("remove", &[]).await?;
+    ensure!(removed["changed"] == true && removed["users"] == json!([]), "{removed}");
+    ensure!(removed["warnings"].to_string().contains("is kept"), "{removed}");
     Ok(())
 }

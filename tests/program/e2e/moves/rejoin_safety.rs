@@ -1,6 +1,8 @@
 //! Tests that `rejoin` harms neither the old primary's other tenants nor its remaining
 //! clients, respects its quota, and cleans up.
 
+use std::time::Duration;
+
 use anyhow::{Context as _, Result, ensure};
 use etcd_client::PutOptions;
 use etcd_syncer_harness::Site::Paris;
@@ -125,6 +127,22 @@ async fn a_client_on_the_old_primary_is_named_or_loses_its_lease() -> Result<()>
     ensure!(error_id(&printed) == Some("clients-left-behind"), "{printed}");
     moved.back(&["--yes", "--force"]).await?;
     tokio::time::timeout(PATIENCE, holder).await.context("the client keeps its lease")??
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_client_that_renews_after_a_third_of_a_long_ttl_is_awaited() -> Result<()> {
+    let pair = Pair::start(Version::V3_6, Version::V3_6).await?;
+    let mut old = pair.primary.client().await?;
+    let lease = old.lease_grant(105, None).await?.id();
+    old.put("lock", "", Some(PutOptions::new().with_lease(lease))).await?;
+    let moved = Moved::by(pair, "switch", &[]).await?;
+    // Opening the stream renews the lease.
+    let (mut keeper, _responses) = old.lease_keep_alive(lease).await?;
+    let renewing = async {
+        tokio::time::sleep(Duration::from_secs(35)).await;
+        Ok(keeper.keep_alive().await?)
+    };
+    tokio::try_join!(moved.refusal("clients-left-behind"), renewing).map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

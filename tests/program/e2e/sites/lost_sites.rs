@@ -63,6 +63,7 @@ async fn the_peer_port_is_briefly_in_use(sites: &mut NamedSites) -> Result<()> {
 async fn berlin_is_rebuilt_from_a_seed(sites: &mut NamedSites) -> Result<()> {
     sites[Berlin].kill(0)?;
     sites.report("promote --to paris").await?;
+    sites.refusal("remove --yes", "old-primary-unreadable").await?;
     sites.seed(Berlin).await?;
     sites.wait_role(Berlin, "rejoining", "has_checkpoint").await?;
     sites.refusal("switch --yes --to berlin", "no-standby").await?;
