@@ -12,13 +12,18 @@ use etcd_syncer_status::{Page, State};
 use tokio::time::{Instant, sleep};
 
 use super::Args;
+use super::problem::wrong_route;
 
 const RESPONSE_BYTES_MAX: usize = 4 << 20;
 const MOVE_NOTICED_WITHIN: Duration = Duration::from_secs(2);
+/// An instance probes `--application-endpoint` every three seconds.
+const ROUTE_PROBED_WITHIN: Duration = Duration::from_secs(4);
 const POLL_EVERY: Duration = Duration::from_millis(200);
 
 pub(super) struct StatusClient {
     tls: Option<Tls>,
+    /// False with `--wait` and `--watch`, which fetch a later page anyway.
+    awaits_probe: bool,
 }
 
 /// A status page, both as it was received and parsed.
@@ -42,20 +47,27 @@ impl StatusClient {
             })
             .transpose()
             .map_err(|error| Fatal::new(Cause::CannotTell, error))?;
-        Ok(Self { tls })
+        Ok(Self { tls, awaits_probe: !args.wait && !args.watch })
     }
 
     /// Like `fetch`, but gives an instance that reports a move the time to notice its end. A status
-    /// directly after `switch` would otherwise advise aborting it.
+    /// directly after `switch` would otherwise advise aborting it, or show the route from before it.
     pub(super) async fn fetch_after_move(
         &self,
         address: &str,
         within: Duration,
     ) -> Result<Response, Fatal> {
-        let deadline = Instant::now() + MOVE_NOTICED_WITHIN;
+        let began = Instant::now();
         loop {
             let response = self.fetch(address, within).await?;
-            if !shows_unfinished_move(&response.page) || Instant::now() > deadline {
+            let patience = if self.awaits_probe && wrong_route(&response.page).is_some() {
+                ROUTE_PROBED_WITHIN
+            } else if shows_unfinished_move(&response.page) {
+                MOVE_NOTICED_WITHIN
+            } else {
+                Duration::ZERO
+            };
+            if began.elapsed() >= patience {
                 return Ok(response);
             }
             sleep(POLL_EVERY).await;

@@ -292,10 +292,10 @@ fn revisions(page: &Page) -> Option<String> {
         text += &format!(", {} still to write", pluralize(behind, "padding revision"));
     }
     match revision.merged {
-        Some([first, last]) if last >= revision.primary_compact => {
+        Some([_, last]) if last >= revision.primary_compact => {
             text += &format!(
-                ", merged from {first} to {last}: after a move, watches and reads up to at least \
-                 {last} fail as compacted"
+                ": a move cancels watches that have not passed the merged revision {last}; no \
+                 action is needed"
             );
         }
         Some(_) => text += ": watches survive a move; keys of merged revisions get a new revision",

@@ -8,10 +8,13 @@ use super::instance_text::warnings;
 /// The reason to fail although the stream is in sync: clients use the wrong cluster, or the primary
 /// lacks the data that the archive has. With `is_strict`, any warning that needs action counts.
 pub(super) fn of(page: &Page, is_strict: bool) -> Option<Message> {
-    let route = page.application_endpoint.as_ref();
-    let wrong_cluster = route.filter(|route| route.leads_to == "wrong_cluster");
-    wrong_cluster
-        .and_then(|route| route.warning.clone())
+    wrong_route(page)
         .or_else(|| page.archive.as_ref()?.warning.clone())
         .or_else(|| warnings(page).into_iter().next().filter(|_| is_strict))
+}
+
+/// The warning that applications reach another cluster than the primary.
+pub(super) fn wrong_route(page: &Page) -> Option<Message> {
+    let route = page.application_endpoint.as_ref();
+    route.filter(|route| route.leads_to == "wrong_cluster")?.warning.clone()
 }

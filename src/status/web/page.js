@@ -125,9 +125,9 @@ function details(status) {
   if (status.phase === "streaming" && !isEmptyScope && !isZooKeeper(status) && hasStandby(status)) {
     const owed = revision.primary - revision.standby;
     const later = owed > 0 ? ` (${count(owed, "padding revision")} still to write)` : "";
-    const [first, last] = revision.merged ?? [];
+    const last = revision.merged?.[1];
     const merged = last >= revision.primary_compact
-      ? `aligned, merged from ${first} to ${last}: after a move, watches and reads up to at least ${last} fail as compacted`
+      ? `aligned: a move cancels watches that have not passed the merged revision ${last}; no action is needed`
       : "aligned: watches survive a move; keys of merged revisions get a new revision";
     const aligned = revision.merged ? merged : `aligned${later}: a switchover keeps watches and locks`;
     const own = revision.is_too_far_below

@@ -42,11 +42,33 @@ revision=$(application get greeting --write-out json | jq .header.revision)
 application watch greeting --rev "$revision" >> watched &
 check_application paris 10.0.0
 
+# Repeating the set-up fails no write, and closes no connection of the application.
+connections_of_watch() {
+  ss --tcp --numeric --processes --no-header dst 10.1.0.8:2379 | awk '/"etcdctl"/ { print $4 }'
+}
+connections=$(connections_of_watch)
+test -n "$connections"
+until [ -e repeated ]; do application put greeting repeating > /dev/null; done &
+writer=$!
+etcd-syncer seed --to berlin --force seed.db
+etcd-syncer attach --to berlin --yes
+"$REPOSITORY/deploy/haproxy/create-user.sh" default --endpoints https://10.0.0.1:2379 \
+  --cacert ca.crt --cert host.crt --key host.key
+prints "Nothing has changed" ssh 10.1.0.8 haproxy/install.sh default \
+  https://10.0.0.1:2379,https://10.0.0.2:2379,https://10.0.0.3:2379 \
+  https://10.1.0.1:2379,https://10.1.0.2:2379,https://10.1.0.3:2379
+touch repeated
+wait "$writer"
+test "$(connections_of_watch)" = "$connections"
+check_application paris 10.0.0
+
 page docs/start/production.md
 run_section "8. Route the clients"
 test -z "$(find . -maxdepth 1 -name '*.key')"
+replace "switch --to berlin --yes" "switch --to berlin --yes; etcd-syncer status > after-switch || true"
 replace "rejoin paris --yes" "rejoin paris --yes; check_application berlin 10.1.0 > /dev/null"
 run_section "9. Rehearse a round trip"
+grep "^clients .* leads to berlin" after-switch
 grep "^Route: .* https://etcd.example.com:2379 leads to this cluster" .steps/*.out
 : > watched
 check_application paris 10.0.0
