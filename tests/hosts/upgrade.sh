@@ -15,6 +15,8 @@ archives() {
 }
 
 rm /usr/local/bin/etcd-syncer
+# The group may exist without the user.
+groupadd --system etcd-syncer
 start_etcd localhost 127.0.0.1
 etcdctl put /app/color saved
 etcdctl snapshot save nightly.db
@@ -50,4 +52,12 @@ for package in /new.deb /old.deb /new.deb; do
   archives "after-restart-$process"
   echo "$(etcd-syncer --version) archives with the edited file"
 done
+
+printf '#!/bin/sh\nexit 101\n' | install /dev/stdin /usr/sbin/policy-rc.d
+apt-get remove --yes etcd-syncer > apt.log
+systemctl is-active --quiet etcd-syncer || fail "the removal has ignored policy-rc.d"
+rm /usr/sbin/policy-rc.d
+install_package /new.deb
+apt-get remove --yes etcd-syncer > apt.log
+! systemctl is-active --quiet etcd-syncer || fail "the removal has not stopped the service"
 echo "ok: an unconfigured host reads etcdctl's variables, and an upgrade and a rollback keep the file and the service"
