@@ -35,12 +35,13 @@ pub(super) fn main(command: &Command, sources: &Sources) -> Result<Exit, Fatal> 
         Command::Diff(args) => diff::dump(args, &key(&args.key, sources)?, &mut out),
         Command::Wal(args) => wal::dump(args, &key(&args.key, sources)?, &mut out),
     };
-    let flushed = out.flush().map_err(Stop::Output);
-    match dumped.and(flushed) {
-        Ok(()) => Ok(Exit::Ok),
-        Err(Stop::Output(error)) => ignore_broken_pipe(Err(error)).map(|()| Exit::Ok),
+    // A comparison fills the buffer only with differences.
+    let differs = matches!(command, Command::Diff(_)) && dumped.is_err();
+    let exit = if differs { Exit::Negative } else { Exit::Ok };
+    match dumped.and(out.flush().map_err(Stop::Output)) {
+        Ok(()) | Err(Stop::Differs) => Ok(exit),
+        Err(Stop::Output(error)) => ignore_broken_pipe(Err(error)).map(|()| exit),
         Err(Stop::Input(why)) => Err(Fatal::new(Cause::Failed, why)),
-        Err(Stop::Differs) => Ok(Exit::Negative),
         Err(Stop::CannotTell(why)) => Err(Fatal::new(Cause::CannotTell, why)),
         Err(Stop::Usage(why)) => Err(Fatal::new(Cause::Usage, why)),
     }
