@@ -87,7 +87,8 @@ pub struct Link {
     pub course: Course,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, strum::Display, strum::EnumString)]
+#[strum(serialize_all = "lowercase")]
 pub enum Course {
     /// The successor shares all of the predecessor's revisions.
     Continues,
@@ -98,11 +99,13 @@ pub enum Course {
 }
 
 /// The evidence for a link, from the weakest to the strongest.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, strum::Display, strum::EnumString)]
+#[strum(serialize_all = "lowercase")]
 pub enum Relation {
     /// The cluster has the predecessor's keys. It may also be a copy for a test.
     Restored,
     /// The cluster has, or has removed, the predecessor's learner. A fork may have only its ID.
+    #[strum(serialize = "same")]
     SameCluster,
     /// The cluster's promotion record identifies the predecessor.
     Promoted,
@@ -179,36 +182,12 @@ impl Origin {
             ["pending"] => Some(Self::Pending),
             ["unrelated"] => Some(Self::Unrelated),
             [relation, predecessor, time, course] => Some(Self::Follows(Link {
-                relation: [Relation::Restored, Relation::SameCluster, Relation::Promoted]
-                    .into_iter()
-                    .find(|known| known.name() == *relation)?,
+                relation: relation.parse().ok()?,
                 predecessor: Timeline::parse(predecessor).ok()?,
                 time: Timestamp(time.parse().ok()?),
-                course: [Course::Continues, Course::Diverges, Course::Forks]
-                    .into_iter()
-                    .find(|known| known.name() == *course)?,
+                course: course.parse().ok()?,
             })),
             _ => None,
-        }
-    }
-}
-
-impl Relation {
-    fn name(self) -> &'static str {
-        match self {
-            Self::Restored => "restored",
-            Self::SameCluster => "same",
-            Self::Promoted => "promoted",
-        }
-    }
-}
-
-impl Course {
-    fn name(self) -> &'static str {
-        match self {
-            Self::Continues => "continues",
-            Self::Diverges => "diverges",
-            Self::Forks => "forks",
         }
     }
 }
@@ -259,10 +238,8 @@ impl fmt::Display for Origin {
         match self {
             Self::Pending => f.write_str("pending"),
             Self::Unrelated => f.write_str("unrelated"),
-            Self::Follows(link) => {
-                let relation = link.relation.name();
-                let course = link.course.name();
-                write!(f, "{relation}_{}_{}_{course}", link.predecessor, link.time.0)
+            Self::Follows(Link { relation, predecessor, time, course }) => {
+                write!(f, "{relation}_{predecessor}_{}_{course}", time.0)
             }
         }
     }

@@ -106,7 +106,7 @@ impl Reader {
             if failure.is_compacted() {
                 return Err(PageError::Compacted);
             }
-            if failure.is(KnownError::FutureRevision) {
+            if failure.is(KnownError::FUTURE_REVISION) {
                 return Err(PageError::FutureRevision);
             }
             // Shrink after any failure: the response may have been too large for the network.

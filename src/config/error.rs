@@ -3,7 +3,6 @@
 
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::ToMessage;
-use etcd_syncer_model::pipeline::scope::ScopeError;
 
 /// The identifier of the error for a command that was given no cluster, or no archive.
 pub const NOTHING_SELECTED: &str = "nothing-selected";
@@ -21,9 +20,4 @@ pub(super) fn needs(given: &str, needed: &str) -> Fatal {
 
 pub(super) fn invalid_archive(why: impl ToMessage) -> Fatal {
     fatal![Cause::Usage, "--archive: ", why].about_option("archive")
-}
-
-pub(super) fn invalid_scope(error: ScopeError) -> Fatal {
-    let option = error.option;
-    Fatal::new(Cause::Usage, error).about_option(option)
 }

@@ -12,7 +12,7 @@ use etcd_syncer_model::pipeline::scope::{self, Mode, Prefixes, Scope};
 use etcd_syncer_replica::{ReplayLimit, RevisionMode};
 
 use super::ClusterConfig;
-use super::error::{invalid, invalid_scope};
+use super::error::invalid;
 use super::units::{at_least, period, size};
 use super::values::{choice, stream};
 
@@ -169,7 +169,7 @@ impl StreamArgs {
         let prefixes = scope::parse(include, exclude, &self.rewrite_prefix)
             .map_err(|(option, value, why)| invalid(option, &value, why))?;
         let mode = if self.shared { Mode::Shared } else { Mode::Exclusive };
-        let scope = Scope::new(Prefixes { mode, ..prefixes }).map_err(invalid_scope)?;
+        let scope = Scope::new(Prefixes { mode, ..prefixes })?;
         let refuse = |value, why| Err(invalid("users", value, why));
         match self.users {
             Some(UserSelection::Scope) if self.shared => {

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use etcd_syncer_base::command_hints::ConnectionFlags;
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
-use etcd_syncer_net::tls::{FilesError, KeyPairPaths, Link, MinVersion, Tls, TlsSettings};
+use etcd_syncer_net::tls::{KeyPairPaths, Link, MinVersion, Tls, TlsSettings};
 
 use super::error::needs;
 
@@ -79,15 +79,7 @@ impl TlsOptions {
             min_version: self.min_version,
             ..TlsSettings::new(self.link)
         };
-        Tls::load(more(settings)).map(Some).map_err(|error| {
-            let fatal = Fatal::new(Cause::Usage, &error);
-            match error {
-                FilesError::Read { option, .. } | FilesError::Content { option, .. } => {
-                    fatal.about_option(option)
-                }
-                FilesError::Generate { .. } => fatal,
-            }
-        })
+        Tls::load(more(settings)).map(Some)
     }
 
     /// The name of the first TLS option that is set.

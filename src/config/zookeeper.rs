@@ -13,7 +13,7 @@ use etcd_syncer_model::pipeline::scope::{Mode, Prefixes, Scope};
 use etcd_syncer_net::tls::{self, Link, MinVersion, Target};
 use etcd_syncer_net::zookeeper::{Ensemble, path};
 
-use super::error::{invalid, invalid_scope, needs};
+use super::error::{invalid, needs};
 use super::login::{self, ZOOKEEPER_PASSWORD};
 use super::tls_options::TlsOptions;
 use super::units::period;
@@ -216,7 +216,6 @@ impl EnsembleArgs {
         }
         exclude.retain(|node| is_below(&include, node));
         Scope::new(Prefixes { include, exclude, rewrite: Vec::new(), mode: Mode::ZooKeeper })
-            .map_err(invalid_scope)
     }
 }
 

@@ -4,7 +4,6 @@
 pub mod backoff;
 pub mod client;
 pub mod error_chain;
-mod mutex;
 pub mod peer;
 pub mod service_files;
 pub mod tls;

@@ -8,13 +8,12 @@ use std::collections::BTreeSet;
 use std::io;
 use std::os::unix::fs::{MetadataExt as _, lchown};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, OnceLock};
+use std::sync::OnceLock;
 
 use etcd_syncer_base::text::{Message, message};
+use parking_lot::Mutex;
 use rustix::fs::Mode;
 use rustix::process::umask;
-
-use crate::mutex::lock;
 
 /// The umask with which the process was started.
 static INHERITED_UMASK: OnceLock<Mode> = OnceLock::new();
@@ -114,7 +113,7 @@ pub fn hand_over(path: &Path) -> io::Result<()> {
     let Some(user) = SERVICE_USER.get().copied() else {
         return Ok(());
     };
-    lock(&PENDING).remove(path);
+    PENDING.lock().remove(path);
     let parent = path.with_file_name(".").metadata()?;
     if parent.uid() != user || path.symlink_metadata()?.uid() == user {
         return Ok(());
@@ -129,13 +128,13 @@ pub fn hand_over(path: &Path) -> io::Result<()> {
 /// Announces a file whose write may outlive its task, so that a shutdown still hands it over.
 pub fn expect_file(path: &Path) {
     if SERVICE_USER.get().is_some() {
-        lock(&PENDING).insert(path.to_owned());
+        PENDING.lock().insert(path.to_owned());
     }
 }
 
 /// Hands over the files of the writes that a shutdown has interrupted.
 pub fn hand_over_pending() -> io::Result<()> {
-    let paths = std::mem::take(&mut *lock(&PENDING));
+    let paths = std::mem::take(&mut *PENDING.lock());
     paths.iter().filter(|path| path.exists()).try_for_each(|path| hand_over(path))
 }
 

@@ -77,7 +77,7 @@ pub use inherit::{
     Decision, Inheritance, OwnerlessKeys, StoppedStream, UnclaimedKey,
     mark_streams_of_former_primary,
 };
-pub use inspect::ledger_cache::LedgerCache;
+pub use inspect::ledger_cache::{LedgerCache, LockedState};
 pub use inspect::read_checkpoint::{
     StoredRecord, decode_active_checkpoint, find_checkpoint, read_guard_policy, read_record,
     read_valid_record,

@@ -14,6 +14,7 @@ use etcd_syncer_replica::standby::PeerPort;
 use etcd_syncer_replica::{AuditResult, BatchStats, ReplicationProgress, RevisionVerifier};
 use etcd_syncer_roles::{Roles, Survey};
 use itertools::Itertools as _;
+use strum::IntoEnumIterator as _;
 use tokio::time::Instant;
 
 use super::facts::board::Board;
@@ -355,16 +356,11 @@ fn primary_versions(joined: &Joined) -> Vec<String> {
 fn transport(transport: Option<&Transport>, learner: &LearnerStatus) -> TransportPage {
     let stats = transport.map(Transport::stats);
     let value = |counter: fn(&Stats) -> u64| stats.map(counter).unwrap_or_default();
-    let received_bytes = Channel::ALL
-        .into_iter()
-        .map(|channel| {
-            let bytes = stats.map_or(0, |stats| stats.bytes_received(channel));
-            (channel.name().to_owned(), bytes)
-        })
-        .collect();
+    let received = |channel| stats.map_or(0, |stats| stats.bytes_received(channel));
+    let received_bytes = Channel::iter().map(|channel| (channel.to_string(), received(channel)));
     TransportPage {
         held_bytes: learner.held_bytes,
-        received_bytes,
+        received_bytes: received_bytes.collect(),
         streams_dialled: value(|stats| stats.streams_dialled.value()),
         streams_served: value(|stats| stats.streams_served.value()),
         rejects_sent: value(|stats| stats.rejects_sent.value()),

@@ -2,7 +2,7 @@
 //! every second. IO.
 
 use std::net::TcpListener;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
@@ -12,6 +12,7 @@ use axum::response::{IntoResponse, Json, Response};
 use axum::routing::get;
 use etcd_syncer_net::tls::{HttpServer, Tls};
 use hyper_util::service::TowerToHyperService;
+use parking_lot::Mutex;
 use prometheus::{Registry, TextEncoder};
 use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
@@ -41,11 +42,6 @@ struct ServerState {
 impl ServerState {
     fn page(&self) -> Page {
         Page::of(&(self.board)(), Instant::now())
-    }
-
-    fn history(&self) -> MutexGuard<'_, ChartHistory> {
-        // The history is consistent at every point at which its methods could panic.
-        self.history.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -101,7 +97,7 @@ async fn sample_loop(server: Arc<ServerState>) {
         let board = (server.board)();
         board.sample(now);
         let page = Page::of(&board, now);
-        server.history().note(now, &page);
+        server.history.lock().note(now, &page);
         sync_log.note(now, &page);
         risk_log.note(&page);
     }
@@ -109,7 +105,7 @@ async fn sample_loop(server: Arc<ServerState>) {
 
 async fn history(State(server): State<Arc<ServerState>>) -> Json<HistoryPage> {
     let unix_time = unix_now();
-    Json(server.history().page(Instant::now(), unix_time))
+    Json(server.history.lock().page(Instant::now(), unix_time))
 }
 
 async fn status(State(server): State<Arc<ServerState>>) -> Json<Page> {

@@ -12,8 +12,7 @@ use etcd_syncer_base::etcd::range::KeyRange;
 use etcd_syncer_base::etcd::version::Version;
 use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_model::pipeline::resolve::{
-    Change, DEFAULT_LEASE_TTL_MIN, Digest, DigestKey, Position, ResolverSettings, Rules,
-    UNKNOWN_TTL,
+    Change, Digest, DigestKey, Position, ResolverSettings, Rules, UNKNOWN_TTL,
 };
 use etcd_syncer_model::snapshot::{self, Contents, DbFile};
 use lz4_flex::frame::FrameDecoder;
@@ -124,12 +123,7 @@ pub(super) fn state_of(
     scratch: &Scratch,
 ) -> PastState {
     // Each record sets the rules and the voters.
-    let settings = ResolverSettings {
-        digest_key: digest_key.clone(),
-        lease_ttl_min: DEFAULT_LEASE_TTL_MIN,
-        rules: Rules::newest(),
-        voters: 1,
-    };
+    let settings = ResolverSettings::new(digest_key.clone(), Rules::newest());
     let membership = Membership::new(contents.cluster.members.clone(), &ConfState::default());
     PastState {
         state: contents.primary_state(settings, |place, _| digests[place]),

@@ -1,12 +1,11 @@
 //! Configures the clients of a container in Azure Blob Storage from its URL, its credentials file
 //! and the environment. IO.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
 use etcd_syncer_base::text::{Message, message};
 use etcd_syncer_base::time::Timestamp;
 use object_store::ObjectStore;
 use object_store::azure::{AzureConfigKey as Key, MicrosoftAzureBuilder};
+use parking_lot::Mutex;
 use reqwest::Url;
 
 use super::credentials::{CredentialsSource, Variables, check_is_printable, read_text};
@@ -47,10 +46,6 @@ impl Azure {
             current: Mutex::new(Settings { file_content, builder }),
         })
     }
-
-    fn current(&self) -> MutexGuard<'_, Settings> {
-        self.current.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl Service for Azure {
@@ -59,7 +54,7 @@ impl Service for Azure {
     }
 
     fn build(&self, _: &Form, connector: Connector) -> object_store::Result<Box<dyn ObjectStore>> {
-        let builder = self.current().builder.clone();
+        let builder = self.current.lock().builder.clone();
         let builder =
             builder.with_retry(connector.patience.retries()).with_http_connector(connector);
         Ok(Box::new(builder.build()?))
@@ -72,7 +67,7 @@ impl Service for Azure {
     fn reload_credentials(&self) -> bool {
         let read = read_file(&self.container);
         let content = read.clone().unwrap_or_default();
-        let mut current = self.current();
+        let mut current = self.current.lock();
         if content == current.file_content {
             return false;
         }
@@ -90,7 +85,7 @@ impl Service for Azure {
 
     /// Azure rejects an expired SAS with the error of a wrong signature.
     fn expiry(&self) -> Option<Timestamp> {
-        let token = self.current().builder.get_config_value(&Key::SasKey)?;
+        let token = self.current.lock().builder.get_config_value(&Key::SasKey)?;
         let url = Url::parse(&format!("sas:?{}", token.trim_start_matches('?'))).ok()?;
         let (_, end) = url.query_pairs().find(|(name, _)| name == "se")?;
         let midnight = || Timestamp::parse(&format!("{end}T00:00:00Z"));
@@ -106,7 +101,7 @@ impl Service for Azure {
     }
 
     fn secrets(&self) -> Vec<String> {
-        let builder = &self.current().builder;
+        let builder = &self.current.lock().builder;
         let values = SECRETS.iter().map(|key| builder.get_config_value(key));
         values.flatten().collect()
     }

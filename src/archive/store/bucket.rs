@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use etcd_syncer_base::text::Message;
 use etcd_syncer_net::error_chain::with_causes;
@@ -11,6 +11,7 @@ use object_store::ObjectStore;
 use object_store::client::HttpClient;
 use object_store::path::Path;
 use object_store::prefix::PrefixStore;
+use parking_lot::Mutex;
 
 use super::azure::Azure;
 use super::credentials::Variables;
@@ -69,11 +70,11 @@ impl Clients {
         patience: Patience,
         send: impl Fn(Arc<dyn ObjectStore>) -> F,
     ) -> io::Result<T> {
-        let accepted = self.state().accepted.clone();
+        let accepted = self.state.lock().accepted.clone();
         let form = accepted.clone().unwrap_or_default();
         let error = match send(self.client(&form, patience)?).await {
             Ok(response) => {
-                self.state().accepted.get_or_insert(form);
+                self.state.lock().accepted.get_or_insert(form);
                 return Ok(response);
             }
             Err(error) => error,
@@ -84,7 +85,7 @@ impl Clients {
         };
         // The virtual host may not exist, which is no reason to wait.
         let response = send(self.client(&other, Patience::Brief)?).await.map_err(|_| error)?;
-        self.state().accepted = Some(other);
+        self.state.lock().accepted = Some(other);
         Ok(response)
     }
 
@@ -94,7 +95,7 @@ impl Clients {
         patience: Patience,
     ) -> object_store::Result<Arc<dyn ObjectStore>> {
         let key = (form.clone(), patience);
-        let mut state = self.state();
+        let mut state = self.state.lock();
         self.reload_ca(&mut state);
         if self.service.reload_credentials() {
             state.built.clear();
@@ -123,10 +124,6 @@ impl Clients {
             }
             Err(error) => tracing::warn!("keeping the previous CA of the archive's store: {error}"),
         }
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -3,7 +3,6 @@
 
 use std::error::Error;
 use std::io;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use etcd_syncer_base::text::Message;
@@ -14,6 +13,7 @@ use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse,
 };
 use object_store::{BackoffConfig, ClientOptions, RetryConfig};
+use parking_lot::Mutex;
 use reqwest::Url;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
@@ -149,7 +149,7 @@ impl HttpService for Waiting {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let give_up = |why: String| HttpError::new(HttpErrorKind::Unknown, io::Error::other(why));
         let response = self.client.execute(request).await;
-        let mut current = self.outage.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut current = self.outage.lock();
         let why = match &response {
             Ok(response) if is_temporary(response.status()) => response.status().to_string(),
             Ok(_) => {

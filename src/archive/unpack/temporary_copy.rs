@@ -81,10 +81,9 @@ impl Destination<'_> {
     /// The next layer. Refuses content that cannot be used, before it is unpacked in vain.
     fn packing_of(&self, start: &[u8], outer: Option<Packing>) -> Result<Option<Packing>, Message> {
         let packed = self.packed.display();
-        let outer = outer.map_or("a pipe", Packing::name);
+        let outer = outer.map_or("a pipe", Into::into);
         match Packing::of(start) {
             Some(inner @ (Packing::Bzip2 | Packing::Lz4 | Packing::Tar | Packing::Xz)) => {
-                let inner = inner.name();
                 Err(message![
                     "{packed} has the format {inner} inside {outer}",
                     hint = "unpack it with {inner}, and pass the snapshot"
@@ -107,13 +106,15 @@ impl Destination<'_> {
 
     pub(super) fn undecodable(&self, packing: Packing, why: &io::Error) -> Message {
         let file = self.packed.display();
-        let format = packing.name();
         let text = if why.kind() == ErrorKind::UnexpectedEof {
-            message!["the {format} data in {file} is truncated", hint = "copy or download it again"]
+            message![
+                "the {packing} data in {file} is truncated",
+                hint = "copy or download it again"
+            ]
         } else {
             message![
                 format!(
-                    "cannot unpack the {format} data in {file}: {}",
+                    "cannot unpack the {packing} data in {file}: {}",
                     printable(&why.to_string())
                 ),
                 hint = "the file may be truncated or damaged, so copy or download it again",

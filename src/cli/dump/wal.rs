@@ -10,9 +10,7 @@ use etcd_syncer_base::etcd::wal::{self, Directory, Wal, WalEnd};
 use etcd_syncer_base::text::{Message, ToMessage as _, message};
 use etcd_syncer_config::SnapshotKeyArgs;
 use etcd_syncer_model::pipeline::entry::Committed;
-use etcd_syncer_model::pipeline::resolve::{
-    DEFAULT_LEASE_TTL_MIN, DigestKey, ResolverSettings, Rules,
-};
+use etcd_syncer_model::pipeline::resolve::{DigestKey, ResolverSettings, Rules};
 use etcd_syncer_source::files::offline::{self, ComparedKeys, OfflineResolver};
 use etcd_syncer_source::raft::learner::{Membership, conf_state_to_raft};
 use serde_json::{Value, json};
@@ -124,12 +122,8 @@ fn effects(
     for entry in wal.all_entries() {
         compared.scan(&Committed::from(entry.map_err(Stop::input)?));
     }
-    let settings = ResolverSettings {
-        digest_key: DigestKey::new(&std::array::from_fn(|_| fastrand::u8(..))),
-        lease_ttl_min: DEFAULT_LEASE_TTL_MIN,
-        rules,
-        voters: 1,
-    };
+    let digest_key = DigestKey::new(&std::array::from_fn(|_| fastrand::u8(..)));
+    let settings = ResolverSettings::new(digest_key, rules);
     let Some(path) = &args.state else {
         if first == RaftIndex(1) {
             return Ok(Some(OfflineResolver::empty(settings, compared)));

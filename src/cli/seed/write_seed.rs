@@ -26,7 +26,7 @@ use etcd_syncer_model::ledger::checkpoint::{Checkpoint, Numbering};
 use etcd_syncer_model::pipeline::plan::auth::UserSelection;
 use etcd_syncer_model::pipeline::reserved;
 use etcd_syncer_model::pipeline::resolve::{
-    AuthState, DEFAULT_LEASE_TTL_MIN, Digest, DigestKey, PrimaryState, ResolverSettings, Rules,
+    AuthState, Digest, DigestKey, PrimaryState, ResolverSettings, Rules,
 };
 use etcd_syncer_model::pipeline::scope::Scope;
 use etcd_syncer_model::snapshot::{self, Contents, DbFile, LiveKey};
@@ -251,13 +251,8 @@ fn state(
 ) -> Result<PrimaryState, snapshot::bbolt::BboltError> {
     let digest_key = DigestKey::new(&std::array::from_fn(|_| fastrand::u8(..)));
     let digests = snapshot::digests(source, &contents.keys, &digest_key)?;
-    let settings = ResolverSettings {
-        digest_key,
-        // The remaining settings are not stored in the ledger.
-        lease_ttl_min: DEFAULT_LEASE_TTL_MIN,
-        rules: Rules::newest(),
-        voters: 1,
-    };
+    // Of the settings, the ledger stores only the digest key.
+    let settings = ResolverSettings::new(digest_key, Rules::newest());
     let none = Digest::from_bytes([0; 16]);
     Ok(contents.primary_state(settings, |place, _| digests.get(place).copied().unwrap_or(none)))
 }

@@ -1,13 +1,13 @@
 //! Logs in to a standby whose promotion may have replaced the stream's user.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 
 use etcd_syncer_base::etcd::ids::ClusterId;
 use etcd_syncer_config::ClusterConfig;
 use etcd_syncer_net::client::auth_session::AuthSession;
 use etcd_syncer_replica::promoted_user;
 use etcd_syncer_replica::standby::{EtcdStandby, Failure};
+use parking_lot::Mutex;
 
 /// The session of each user. Connections share them, because each login costs a password hash.
 #[derive(Debug, Default)]
@@ -66,7 +66,7 @@ impl StandbyLogins {
 
     /// A login for a user.
     fn session(&self, base: &AuthSession, user: &str) -> AuthSession {
-        let mut sessions = self.sessions.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut sessions = self.sessions.lock();
         let session = sessions.entry(user.to_owned());
         session.or_insert_with(|| base.as_user(user)).clone()
     }

@@ -33,8 +33,10 @@ pub fn write_compacted<W: Write + Seek>(
         bucket.put(&RecordKey::encode(modified, last.1), &record)?;
     }
     bucket.finish()?;
-    let mut leases: Vec<_> =
-        ttls.iter().map(|(id, &ttl)| storagepb::Lease { id: id.0, ttl }).collect();
+    let mut leases: Vec<_> = ttls
+        .iter()
+        .map(|(id, &ttl)| storagepb::Lease { id: id.0, ttl, remaining_ttl: 0 })
+        .collect();
     leases.sort_by_key(|lease| lease.id.to_be_bytes());
     let mut bucket = writer.bucket("lease");
     for lease in leases {

@@ -39,8 +39,8 @@ impl ToMessage for FileError {
     fn to_message(&self) -> Message {
         match self {
             Self::Compressed { path, packing } => message![
-                format!("{} is packed with {}", path.display(), packing.name()),
-                hint = format!("unpack it with {}, and pass the result", packing.name())
+                format!("{} is packed with {packing}", path.display()),
+                hint = "unpack it with {packing}, and pass the result"
             ]
             .with_id("database-compressed"),
             Self::Other(why) => why.clone(),

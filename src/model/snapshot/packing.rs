@@ -2,7 +2,8 @@
 //! with zeros, so it matches no signature. Pure.
 
 /// A format that may enclose a database.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::Display, strum::IntoStaticStr)]
+#[strum(serialize_all = "lowercase")]
 pub enum Packing {
     Age,
     Bzip2,
@@ -37,20 +38,6 @@ impl Packing {
             text if text.starts_with(b"age-encryption.org/") => Some(Self::Age),
             text if text.starts_with(b"-----BEGIN AGE ENCRYPTED FILE-----") => Some(Self::Age),
             _ => None,
-        }
-    }
-
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Age => "age",
-            Self::Bzip2 => "bzip2",
-            Self::Gzip => "gzip",
-            Self::Lz4 => "lz4",
-            Self::Tar => "tar",
-            Self::Xz => "xz",
-            Self::Zip => "zip",
-            Self::Zlib => "zlib",
-            Self::Zstd => "zstd",
         }
     }
 }

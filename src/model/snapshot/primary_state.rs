@@ -27,7 +27,7 @@ impl Contents {
     ) -> PrimaryState {
         let mut state = PrimaryState::new(settings, self.position());
         for lease in &self.leases {
-            state.restore_lease(lease.id, lease.ttl, lease.remaining);
+            state.restore_lease(lease.id, lease.ttl);
         }
         let keys = self.keys.iter().enumerate();
         state.restore_all_keys(keys.map(|(place, key)| (key.key, key.meta(digest(place, &key)))));

@@ -40,8 +40,7 @@ pub(super) async fn compare_history(
 ) -> Result<History, Fatal> {
     let is_superseded = archive.is_superseded(&archived.reached).await?;
     let mut standby = clusters.standby().await?;
-    let ledger = clusters.ledger();
-    let recorded = ledger.read(&mut standby, &clusters.stream).await?;
+    let recorded = clusters.recorded(&mut standby).await?;
     let scope = recorded.checkpoint.checked_scope()?;
     let learners = &recorded.checkpoint.learners;
     let membership = &archived.past.membership;

@@ -21,7 +21,7 @@ use etcd_syncer_model::pipeline::resolve::Rules;
 use etcd_syncer_net::client::{Cluster, MemberClients, Role};
 use etcd_syncer_replica::standby::{EtcdStandby, Failure};
 use etcd_syncer_replica::{
-    Claimable, ClaimedPrimary, LedgerCache, ReplicaStatus, RevisionScan, StoredRecord,
+    Claimable, ClaimedPrimary, LockedState, ReplicaStatus, RevisionScan, StoredRecord,
     unreadable_checkpoint_hint,
 };
 use futures_util::future;
@@ -142,9 +142,9 @@ impl Clusters {
         wait_for_stream::checkpoint(standby, &self.stream).await
     }
 
-    /// The stream's ledger, as this command last read it.
-    pub(crate) fn ledger(&self) -> LedgerCache {
-        self.group.caches(&self.stream).ledger
+    /// The state in the stream's ledger. Other calls wait until the result is dropped.
+    pub(crate) async fn recorded(&self, standby: &mut EtcdStandby) -> Result<LockedState, Fatal> {
+        self.group.caches(&self.stream).ledger.read(standby, &self.stream).await
     }
 
     pub(crate) fn revision_scan(&self) -> RevisionScan {
@@ -154,8 +154,7 @@ impl Clusters {
     /// The landmarks of the primary's keys. A promoted stream has none, but then its primary serves
     /// no writes that a large request could delay.
     pub(crate) async fn landmarks(&self, standby: &mut EtcdStandby) -> Landmarks {
-        let ledger = self.ledger();
-        let recorded = ledger.read(standby, &self.stream).await;
+        let recorded = self.recorded(standby).await;
         recorded.map(|recorded| recorded.landmarks.clone()).unwrap_or_else(|error| {
             tracing::debug!(%error, "reading keys without the ledger's landmarks");
             Landmarks::unavailable()
@@ -192,7 +191,7 @@ impl Clusters {
         let options = wait_for_stream::options(&self.standby, &self.stream, &checkpoint)?;
         let stop = CancellationToken::new();
         let primary = ClaimedPrimary { cluster: checkpoint.primary, rules: Rules::newest() };
-        let cache = self.ledger();
+        let cache = self.group.caches(&self.stream).ledger;
         let searching = Claimable::inspect_cached(standby, options, primary, &cache, &stop, |_| {});
         let stopped = || fatal![Cause::Failed, "stopped"];
         let found = configure(searching.await?.ok_or_else(stopped)?);

@@ -6,12 +6,13 @@
 //! of one, which never waits.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_command::files::temporary_database::TemporaryDatabase;
 use etcd_syncer_command::stream::standby_login::StandbyLogins;
 use etcd_syncer_replica::{LedgerCache, RevisionScan};
+use parking_lot::Mutex;
 use tokio::sync::{MutexGuard, OnceCell, watch};
 
 use crate::step_order_and_deadlines::Step;
@@ -94,7 +95,7 @@ impl Group {
     }
 
     pub(crate) fn caches(&self, stream: &str) -> StreamCaches {
-        let mut caches = self.caches.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut caches = self.caches.lock();
         caches.entry(stream.to_owned()).or_default().clone()
     }
 
@@ -132,19 +133,15 @@ impl Group {
 
     /// Records a writer id under which the command is about to write a promotion record.
     pub(crate) fn note_writer(&self, writer: u64) {
-        self.writers().insert(writer);
+        self.writers.lock().insert(writer);
     }
 
     pub(crate) fn is_own_writer(&self, writer: u64) -> bool {
-        self.writers().contains(&writer)
+        self.writers.lock().contains(&writer)
     }
 
     pub(crate) fn has_own_writer(&self) -> bool {
-        !self.writers().is_empty()
-    }
-
-    fn writers(&self) -> std::sync::MutexGuard<'_, BTreeSet<u64>> {
-        self.writers.lock().unwrap_or_else(PoisonError::into_inner)
+        !self.writers.lock().is_empty()
     }
 }
 

@@ -31,8 +31,7 @@ pub(super) async fn explain(clusters: &Clusters, error: Fatal) -> Fatal {
 
 async fn lacks_replicated_keys(clusters: &Clusters) -> Result<bool, Fatal> {
     let mut standby = clusters.standby().await?;
-    let ledger = clusters.ledger();
-    let recorded = ledger.read(&mut standby, &clusters.stream).await?;
+    let recorded = clusters.recorded(&mut standby).await?;
     let sample = HistorySample::of(&recorded.state);
     if sample.0.is_empty() {
         return Ok(false);

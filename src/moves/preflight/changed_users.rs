@@ -58,8 +58,7 @@ async fn compare(clusters: &Clusters, primary: Option<&ClusterConfig>) -> Result
     if !standby.is_auth_enabled().await? {
         return Ok(found);
     }
-    let ledger = clusters.ledger();
-    let recorded = ledger.read(&mut standby, &clusters.stream).await?;
+    let recorded = clusters.recorded(&mut standby).await?;
     let Some(replicated) = ReplicatedUsers::of(&recorded, &clusters.standby) else {
         return Ok(found);
     };

@@ -16,8 +16,7 @@ pub(crate) async fn find(
         return Ok(Vec::new());
     }
     let mut standby = clusters.standby().await?;
-    let ledger = clusters.ledger();
-    let mut streams = match ledger.read(&mut standby, &clusters.stream).await {
+    let mut streams = match clusters.recorded(&mut standby).await {
         Ok(recorded) => IncomingStream::all(&recorded.state),
         // The list must not block a failover, whose own steps report a damaged ledger.
         Err(error) => {

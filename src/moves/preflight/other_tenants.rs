@@ -30,8 +30,7 @@ pub(crate) async fn users(
     let Some(mut tenancy) = found.await? else {
         return Ok(None);
     };
-    let ledger = clusters.ledger();
-    let auth = ledger.read(&mut standby, &clusters.stream).await?.state.auth().clone();
+    let auth = clusters.recorded(&mut standby).await?.state.auth().clone();
     let lacks_auth = auth.is_enabled() && !standby.is_auth_enabled().await?;
     let mut may_enable = false;
     let mut texts = if tenancy.selection() == UserSelection::None {

@@ -54,8 +54,7 @@ impl RewrittenSize {
     ) -> Result<u64, Fatal> {
         let mut standby = clusters.standby().await?;
         let leased = {
-            let ledger = clusters.ledger();
-            let recorded = ledger.read(&mut standby, &clusters.stream).await?;
+            let recorded = clusters.recorded(&mut standby).await?;
             let scope = recorded.checkpoint.checked_scope()?;
             sample_leased(&recorded.state, &scope, reads_max)
         };

@@ -104,7 +104,7 @@ mod tests {
         };
         let mut state = PrimaryState::new(settings, Position::START);
         if keys.iter().any(|(_, _, lease)| *lease == 5) {
-            state.restore_lease(LeaseId(5), 10, 0);
+            state.restore_lease(LeaseId(5), 10);
         }
         for (key, value, lease) in keys {
             let meta = KeyMeta {

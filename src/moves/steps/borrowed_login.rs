@@ -75,7 +75,7 @@ impl BorrowedLogin {
         });
         let failed = |failure: &Failure| cluster.fatal("create --standby-user in", failure);
         match adding.await {
-            Err(failure) if !failure.is(KnownError::UserAlreadyExists) => {
+            Err(failure) if !failure.is(KnownError::USER_ALREADY_EXISTS) => {
                 return Err(failed(&failure));
             }
             Ok(_) | Err(_) => {}

@@ -271,9 +271,8 @@ pub(crate) async fn switchover_impact(
     mode: CatchUpMode,
 ) -> Result<SwitchoverImpact, Fatal> {
     let mut standby = clusters.standby().await?;
-    let ledger = clusters.ledger();
     let stream = &clusters.stream;
-    let recorded = ledger.read(&mut standby, stream).await?;
+    let recorded = clusters.recorded(&mut standby).await?;
     let mut findings =
         client_impact(&mut standby, stream, &recorded, &clusters.revision_scan()).await?;
     let seen = seen_up_to(clusters, recorded.checkpoint.revision.0);
@@ -341,9 +340,8 @@ pub(crate) async fn prepare(
 /// Reads now what the promotion would otherwise read while clients wait.
 async fn refresh(clusters: &Clusters) -> Result<(), Fatal> {
     let mut standby = clusters.standby().await?;
-    let ledger = clusters.ledger();
     let stream = &clusters.stream;
-    let recorded = ledger.read(&mut standby, stream).await?;
+    let recorded = clusters.recorded(&mut standby).await?;
     scan_revisions(&mut standby, stream, &recorded, &clusters.revision_scan()).await
 }
 
@@ -357,8 +355,7 @@ async fn prepare_at(
 ) -> Result<(), Fatal> {
     let _turn = log_if_slow("waiting for the other streams", clusters.group.turn()).await;
     let mut standby = clusters.standby().await?;
-    let ledger = clusters.ledger();
-    let recorded = ledger.read(&mut standby, &clusters.stream).await?;
+    let recorded = clusters.recorded(&mut standby).await?;
     let leases = moved_leases(&recorded.state);
     let goal = IndexGoal {
         primary: index,

@@ -25,8 +25,7 @@ pub(crate) async fn check_before_move(
         let state = state_at(standby, stream, last, LedgerParts::Everything).await?;
         return check_after_fence(clusters, &state, last, assessment.is_open()).await;
     }
-    let ledger = clusters.ledger();
-    let recorded = ledger.read(standby, stream).await?;
+    let recorded = clusters.recorded(standby).await?;
     let hint = "stop the clients of these keys, wait until the stream is in sync, and run this \
                 command again";
     let unchanged = require_unchanged(clusters, &recorded.state, &recorded.checkpoint).await;

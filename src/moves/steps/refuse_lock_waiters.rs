@@ -64,8 +64,7 @@ pub(crate) async fn find(clusters: &Clusters, waiters: Waiters) -> Result<Vec<By
         return Ok(Vec::new());
     }
     let mut standby = clusters.standby().await?;
-    let ledger = clusters.ledger();
-    let recorded = ledger.read(&mut standby, &clusters.stream).await?;
+    let recorded = clusters.recorded(&mut standby).await?;
     Ok(locks_with_waiters(&recorded.state, &recorded.checkpoint.checked_scope()?, waiters))
 }
 

@@ -27,8 +27,7 @@ pub(super) async fn revoke_ended_leases(
     let mut previous = usize::MAX;
     for _ in 0..ROUNDS_MAX {
         let mut ended = {
-            let ledger = clusters.ledger();
-            let recorded = ledger.read(&mut standby, &clusters.stream).await?;
+            let recorded = clusters.recorded(&mut standby).await?;
             // Another stream's clients may use the same lease ID.
             if !recorded.checkpoint.checked_scope()?.is_whole() {
                 break;

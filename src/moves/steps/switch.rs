@@ -245,8 +245,7 @@ async fn prepare_last_poll(
     let Some(primary) = primary.filter(|_| source.polls_users_and_leases) else {
         return Ok(None);
     };
-    let ledger = clusters.ledger();
-    let recorded = ledger.read(standby, &clusters.stream).await?;
+    let recorded = clusters.recorded(standby).await?;
     LastPoll::prepare(primary, &recorded).await.map(Some)
 }
 

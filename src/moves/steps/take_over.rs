@@ -20,8 +20,7 @@ pub(crate) fn preload_ledger(clusters: &Clusters) -> AbortOnDropHandle<()> {
     AbortOnDropHandle::new(tokio::spawn(async move {
         let loading = async {
             let mut standby = clusters.standby().await?;
-            let ledger = clusters.ledger();
-            ledger.read(&mut standby, &clusters.stream).await.map(drop)
+            clusters.recorded(&mut standby).await.map(drop)
         };
         // The takeover loads the ledger itself then, and reports a lasting failure.
         if let Err(error) = loading.await {

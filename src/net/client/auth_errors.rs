@@ -94,7 +94,7 @@ impl Cluster {
     /// Attributes a refused request to the rejected password, instead of to a missing role.
     pub(super) fn explain_by_rejected_password(&self, what: &str) -> Option<Message> {
         let is_refusal =
-            KnownError::PermissionDenied.is_in(what) || KnownError::UserNotFound.is_in(what);
+            KnownError::PERMISSION_DENIED.is_in(what) || KnownError::USER_NOT_FOUND.is_in(what);
         let warning = self.rejected_password_warning().filter(|_| is_refusal)?;
         Some(message!["{what}: ", warning])
     }

@@ -31,8 +31,8 @@ impl Cluster {
             return Ok(self.log_in(&connection).await? == LoginOutcome::Done);
         }
         match self.log_in_without_password("-").await {
-            Err(Failure::Refused(what)) if KnownError::AuthNotEnabled.is_in(&what) => Ok(false),
-            Err(Failure::Refused(what)) if KnownError::AuthenticationFailed.is_in(&what) => {
+            Err(Failure::Refused(what)) if KnownError::AUTH_NOT_ENABLED.is_in(&what) => Ok(false),
+            Err(Failure::Refused(what)) if KnownError::AUTHENTICATION_FAILED.is_in(&what) => {
                 Ok(true)
             }
             response => response.map(|()| true),
@@ -42,8 +42,8 @@ impl Cluster {
     /// False if the user was created with etcd's `no_password` option. Requires auth to be enabled.
     pub async fn has_password(&self, user: &str) -> Result<bool, Failure> {
         match self.log_in_without_password(user).await {
-            Err(Failure::Refused(what)) if KnownError::AuthenticationFailed.is_in(&what) => {
-                Ok(!KnownError::NoPasswordUser.is_in(&what))
+            Err(Failure::Refused(what)) if KnownError::AUTHENTICATION_FAILED.is_in(&what) => {
+                Ok(!KnownError::NO_PASSWORD_USER.is_in(&what))
             }
             response => response.map(|()| true),
         }
@@ -145,6 +145,6 @@ impl Cluster {
 impl Failure {
     /// True if the request has named a user or a role that does not exist.
     pub fn is_name_unknown(&self) -> bool {
-        self.is(KnownError::UserNotFound) || self.is(KnownError::RoleNotFound)
+        self.is(KnownError::USER_NOT_FOUND) || self.is(KnownError::ROLE_NOT_FOUND)
     }
 }

@@ -396,11 +396,12 @@ impl AuthSession {
 
 /// True for etcd's response to a wrong password or an unknown user.
 fn is_rejected(status: &Status) -> bool {
-    KnownError::AuthenticationFailed.is_in(status.message())
+    KnownError::AUTHENTICATION_FAILED.is_in(status.message())
 }
 
 fn is_auth_off(status: &Status) -> bool {
-    status.code() == Code::FailedPrecondition && KnownError::AuthNotEnabled.is_in(status.message())
+    status.code() == Code::FailedPrecondition
+        && KnownError::AUTH_NOT_ENABLED.is_in(status.message())
 }
 
 #[cfg(test)]

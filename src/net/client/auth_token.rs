@@ -1,9 +1,10 @@
 //! An auth token with its age, and the channel that adds it to each request.
 
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 use tonic::Status;
 use tonic::body::Body;
@@ -11,7 +12,6 @@ use tonic::codegen::http::{HeaderValue, Request, Response};
 use tonic::codegen::{Service, StdError};
 
 use super::grpc_channel::GrpcService;
-use crate::mutex::lock;
 
 pub(super) const AUTHENTICATE: &str = "/etcdserverpb.Auth/Authenticate";
 
@@ -68,7 +68,7 @@ impl Token {
     }
 
     pub(super) fn lock_state(&self) -> MutexGuard<'_, TokenState> {
-        lock(&self.0)
+        self.0.lock()
     }
 
     /// True if there is a token other than `old`, which the cluster has not rejected.

@@ -67,15 +67,15 @@ impl Cluster {
             let asked: Result<etcdpb::AuthDone, _> = self.send(DOWNGRADE, &request).await;
             let is_at_least_3_5 = match asked {
                 Ok(_) => minor > 4,
-                Err(why) if why.is(KnownError::DowngradeInProgress) => minor > 5,
-                Err(why) if why.is(KnownError::InvalidDowngradeTarget) => continue,
-                Err(why) if why.is(KnownError::ClusterVersionNotFound) => break,
+                Err(why) if why.is(KnownError::DOWNGRADE_IN_PROGRESS) => minor > 5,
+                Err(why) if why.is(KnownError::INVALID_DOWNGRADE_TARGET) => continue,
+                Err(why) if why.is(KnownError::CLUSTER_VERSION_NOT_FOUND) => break,
                 Err(other) => return Err(other),
             };
-            self.endpoint_state().no_version_since = None;
+            self.endpoint_state.lock().no_version_since = None;
             return Ok(is_at_least_3_5);
         }
-        let since = *self.endpoint_state().no_version_since.get_or_insert_with(Instant::now);
+        let since = *self.endpoint_state.lock().no_version_since.get_or_insert_with(Instant::now);
         if since.elapsed() < CLUSTER_VERSION_TIMEOUT {
             return Err(Failure::NotApplied(
                 "its members have not agreed on a cluster version yet, so it is unknown whether \

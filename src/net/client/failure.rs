@@ -121,23 +121,23 @@ impl Failure {
 
     /// True if the cluster rejected the credentials, or requires some and got none.
     pub fn is_login_rejected(&self) -> bool {
-        self.is(KnownError::AuthenticationFailed) || self.requires_login()
+        self.is(KnownError::AUTHENTICATION_FAILED) || self.requires_login()
     }
 
     /// True if the user is authenticated but does not have the required permission.
     pub fn is_permission_denied(&self) -> bool {
-        self.is(KnownError::PermissionDenied)
+        self.is(KnownError::PERMISSION_DENIED)
     }
 
     /// True if a read has failed because its revision is compacted.
     pub fn is_compacted(&self) -> bool {
-        self.is(KnownError::Compacted)
+        self.is(KnownError::COMPACTED)
     }
 
     /// True if the cluster responded, but does not serve this caller. etcd 3.6.11 rejects a status
     /// request with "user name not found" if the client certificate names no user.
     pub fn is_access_denied(&self) -> bool {
-        let is_unknown = self.is(KnownError::UserNotFound);
+        let is_unknown = self.is(KnownError::USER_NOT_FOUND);
         self.requires_login() || self.is_permission_denied() || is_unknown
     }
 
@@ -242,25 +242,25 @@ type MakeFailure = fn(Message) -> Failure;
 /// The errors whose gRPC code does not tell the failure.
 const MEANINGS: [(KnownError, MakeFailure); 19] = [
     // For a user without a password, etcd returns this error without a specific gRPC code.
-    (KnownError::AuthenticationFailed, Failure::Refused),
-    (KnownError::NoSpace, Failure::NoSpace),
-    (KnownError::RequestTooLarge, Failure::TooLarge),
-    (KnownError::TooManyOps, Failure::TooManyOps),
-    (KnownError::KeyNotFound, Failure::Diverged),
-    (KnownError::LeaseNotFound, Failure::LeaseNotFound),
-    (KnownError::LeaseAlreadyExists, Failure::AlreadyDone),
-    (KnownError::Compacted, Failure::AlreadyDone),
-    (KnownError::NotPrimaryLessor, Failure::NotApplied),
-    (KnownError::AppliedIndexTimeout, Failure::NotApplied),
-    (KnownError::TooManyRequests, Failure::NotApplied),
-    (KnownError::InvalidAuthToken, Failure::NotApplied),
-    (KnownError::OldAuthRevision, Failure::NotApplied),
-    (KnownError::UserEmpty, Failure::NotApplied),
-    (KnownError::NoLeader, no_leader),
-    (KnownError::ProposalDropped, Failure::NotApplied),
-    (KnownError::NotCapable, Failure::NotApplied),
-    (KnownError::NotSupportedForLearner, Failure::NotApplied),
-    (KnownError::Corrupt, Failure::NotApplied),
+    (KnownError::AUTHENTICATION_FAILED, Failure::Refused),
+    (KnownError::NO_SPACE, Failure::NoSpace),
+    (KnownError::REQUEST_TOO_LARGE, Failure::TooLarge),
+    (KnownError::TOO_MANY_OPS, Failure::TooManyOps),
+    (KnownError::KEY_NOT_FOUND, Failure::Diverged),
+    (KnownError::LEASE_NOT_FOUND, Failure::LeaseNotFound),
+    (KnownError::LEASE_ALREADY_EXISTS, Failure::AlreadyDone),
+    (KnownError::COMPACTED, Failure::AlreadyDone),
+    (KnownError::NOT_PRIMARY_LESSOR, Failure::NotApplied),
+    (KnownError::APPLIED_INDEX_TIMEOUT, Failure::NotApplied),
+    (KnownError::TOO_MANY_REQUESTS, Failure::NotApplied),
+    (KnownError::INVALID_AUTH_TOKEN, Failure::NotApplied),
+    (KnownError::OLD_AUTH_REVISION, Failure::NotApplied),
+    (KnownError::USER_EMPTY, Failure::NotApplied),
+    (KnownError::NO_LEADER, no_leader),
+    (KnownError::PROPOSAL_DROPPED, Failure::NotApplied),
+    (KnownError::NOT_CAPABLE, Failure::NotApplied),
+    (KnownError::NOT_SUPPORTED_FOR_LEARNER, Failure::NotApplied),
+    (KnownError::CORRUPT, Failure::NotApplied),
 ];
 
 fn no_leader(text: Message) -> Failure {

@@ -1,11 +1,12 @@
 //! A gRPC channel to one endpoint, with or without TLS. It uses etcd-syncer's own TLS streams in
 //! place of tonic's, and reports their diagnosis when a connection fails.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_syncer_base::text::message;
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use tokio::time::timeout;
 use tonic::ConnectError;
 use tonic::body::Body;
@@ -15,7 +16,6 @@ use tonic::transport::{Channel, Endpoint};
 use tower::util::BoxCloneSyncService;
 use tower::{ServiceExt as _, service_fn};
 
-use crate::mutex::lock;
 use crate::tls::{ConnectionError, Refusal, Stream, Target, Tls};
 
 /// Both the interval and the timeout of keep-alive pings. Must exceed etcd's
@@ -66,12 +66,12 @@ pub(super) fn open(
                 ]))
             });
             // An earlier rejection must not explain the failure of this attempt.
-            *lock(&latest) = stream.as_ref().map(Stream::refusal).unwrap_or_default();
+            *latest.lock() = stream.as_ref().map(Stream::refusal).unwrap_or_default();
             let stream = stream.map_err(|error| ConnectError(error.into()))?;
             Ok::<_, ConnectError>(TokioIo::new(stream))
         }
     });
-    let explain = move |error: tonic::transport::Error| match lock(&latest).get() {
+    let explain = move |error: tonic::transport::Error| match latest.lock().get() {
         Some(why) => StdError::from(ConnectError(why.clone().into())),
         None => StdError::from(error),
     };

@@ -171,7 +171,7 @@ impl Cluster {
             });
             match adding.await {
                 Err(failure)
-                    if failure.is(KnownError::Unhealthy)
+                    if failure.is(KnownError::UNHEALTHY)
                         && retry.wait_for_retry("a healthy primary", &failure).await => {}
                 added => break added,
             }
@@ -198,7 +198,7 @@ impl Cluster {
         });
         match asked.await {
             Ok(_) => Ok(()),
-            Err(failure) if failure.is(KnownError::MemberNotFound) => Ok(()),
+            Err(failure) if failure.is(KnownError::MEMBER_NOT_FOUND) => Ok(()),
             Err(failure) => Err(self.fatal("remove a member of", &failure)),
         }
     }

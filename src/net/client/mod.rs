@@ -46,10 +46,10 @@ mod snapshot_download;
 mod watch;
 
 use std::future::Future;
-use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, FutureExt as _};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 pub use crate::client::auth_session::RESPONSE_BYTES_MAX;
@@ -72,7 +72,6 @@ use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::{Message, Side, ToMessage};
 
 use crate::client::auth_session::{AuthSession, Connection, LoginOutcome};
-use crate::mutex::lock;
 
 /// A login continues this long even for a client with a shorter timeout, whose retry then has a
 /// token.
@@ -177,8 +176,8 @@ impl Cluster {
     /// Returns a client with another login, which starts at the current endpoint.
     #[must_use]
     pub fn with_session(&self, session: AuthSession) -> Self {
-        let state =
-            EndpointState { endpoint: self.endpoint_state().endpoint, ..EndpointState::default() };
+        let endpoint = self.endpoint_state.lock().endpoint;
+        let state = EndpointState { endpoint, ..EndpointState::default() };
         Self { options: self.options.clone(), session, endpoint_state: Mutex::new(state) }
     }
 
@@ -197,18 +196,18 @@ impl Cluster {
     /// The current endpoint.
     pub fn endpoint(&self) -> &str {
         let endpoints = &self.options.endpoints;
-        endpoints.get(self.endpoint_state().endpoint).map_or("no endpoint", String::as_str)
+        endpoints.get(self.endpoint_state.lock().endpoint).map_or("no endpoint", String::as_str)
     }
 
     /// Drops the connection and switches to the next endpoint.
     pub fn switch_endpoint(&self) {
-        let at = self.endpoint_state().endpoint;
+        let at = self.endpoint_state.lock().endpoint;
         self.switch_from(at);
     }
 
     /// Switches away from `endpoint`, unless a concurrent request has already done so.
     fn switch_from(&self, endpoint: usize) {
-        let mut state = self.endpoint_state();
+        let mut state = self.endpoint_state.lock();
         if state.endpoint == endpoint {
             state.connection = None;
             state.endpoint = (endpoint + 1) % self.options.endpoints.len().max(1);
@@ -219,16 +218,12 @@ impl Cluster {
     fn switch_to(&self, endpoint: &str) {
         let endpoints = &self.options.endpoints;
         if let Some(at) = endpoints.iter().position(|configured| configured == endpoint) {
-            let mut state = self.endpoint_state();
+            let mut state = self.endpoint_state.lock();
             if state.endpoint != at {
                 state.endpoint = at;
                 state.connection = None;
             }
         }
-    }
-
-    fn endpoint_state(&self) -> MutexGuard<'_, EndpointState> {
-        lock(&self.endpoint_state)
     }
 
     /// Sends a request to the current endpoint. Repeats it once, after a login, if the cluster
@@ -280,7 +275,7 @@ impl Cluster {
     async fn retry_dyn<T>(&self, request: &Request<'_, T>) -> Result<T, Failure> {
         let mut wait = RetryTimer::new(self.options.retry_timeout);
         loop {
-            let endpoint = self.endpoint_state().endpoint;
+            let endpoint = self.endpoint_state.lock().endpoint;
             let failure = match self.call_dyn(request).await {
                 Ok(response) => return Ok(response),
                 Err(failure) => failure,
@@ -335,7 +330,7 @@ impl Cluster {
             self.session.note_refused();
             // If users or roles changed while the request was queued, a retry will succeed.
             if self.session.credentials().is_none()
-                && !KnownError::OldAuthRevision.is_in(status.message())
+                && !KnownError::OLD_AUTH_REVISION.is_in(status.message())
             {
                 return Failure::Refused(self.missing_login_message(status.message()));
             }
@@ -343,7 +338,7 @@ impl Cluster {
         if let Some(why) = self.explain_by_rejected_password(status.message()) {
             return Failure::Refused(why);
         }
-        if KnownError::PermissionDenied.is_in(status.message()) {
+        if KnownError::PERMISSION_DENIED.is_in(status.message()) {
             if self.session.may_be_denied_wrongly() {
                 let what = "a request was denied immediately after a change of users";
                 return Failure::NotApplied(what.into());
@@ -380,12 +375,12 @@ impl Cluster {
 
     /// Like `connection`, but never logs in. A member without a quorum cannot serve a login.
     pub async fn connection_without_login(&self) -> Result<Connection, Failure> {
-        let cached = self.endpoint_state().connection.clone();
+        let cached = self.endpoint_state.lock().connection.clone();
         if let Some(connection) = cached {
             return Ok(connection);
         }
         let connection = self.connect().await?;
-        self.endpoint_state().connection = Some(connection.clone());
+        self.endpoint_state.lock().connection = Some(connection.clone());
         Ok(connection)
     }
 

@@ -1,13 +1,13 @@
 //! The peer URLs of a cluster's voters: configured, or discovered in its member list.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use etcd_syncer_base::etcd::url::canonical;
 use etcd_syncer_base::text::{Message, Side, message};
 use futures_util::future::{BoxFuture, select_ok};
+use parking_lot::Mutex;
 
 use super::Cluster;
-use crate::mutex::lock;
 
 /// Clones share what was discovered.
 #[derive(Clone, Debug)]
@@ -29,7 +29,7 @@ impl PeerUrls {
 
     /// Empty before the first discovery.
     pub fn known(&self) -> Vec<String> {
-        lock(&self.known).clone()
+        self.known.lock().clone()
     }
 
     /// The known URLs. If there are none, discovers them with `client`, or else with the configured
@@ -72,7 +72,7 @@ impl PeerUrls {
                     hint = remedy
                 ]);
             }
-            *lock(&self.known) = urls;
+            *self.known.lock() = urls;
             Ok(())
         })
     }

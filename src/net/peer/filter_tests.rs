@@ -1,5 +1,6 @@
 use etcd_syncer_base::etcd::pb::raftpb::Entry;
 use proptest::prelude::*;
+use strum::IntoEnumIterator as _;
 
 use super::*;
 
@@ -171,7 +172,7 @@ fn only_the_newest_contexts_are_remembered() {
 #[test]
 fn only_correctly_addressed_appends_and_heartbeats_pass() {
     let wanted = |message: &Message| for_learner(message, PEER, US);
-    for kind in MessageKind::ALL {
+    for kind in MessageKind::iter() {
         let is_wanted = [3, 8].contains(&kind.number());
         let got = wanted(&received(kind, 3, 10));
         assert_eq!(got, is_wanted.then_some(kind));

@@ -2,17 +2,16 @@
 //! tasks for that member.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Mutex, MutexGuard};
 
 use bytes::Bytes;
 use etcd_syncer_base::etcd::ids::MemberId;
 use etcd_syncer_base::etcd::pb::raftpb::Message;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Semaphore, mpsc};
 use tokio_util::sync::CancellationToken;
 
 use super::codec;
 use super::snapshot_backoff::SnapshotBackoff;
-use crate::mutex::lock;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum StreamKind {
@@ -87,22 +86,22 @@ impl MemberLink {
     /// stream of that kind, whose queue is closed.
     pub(super) fn serve(&self, kind: StreamKind) -> mpsc::Receiver<Bytes> {
         let (sender, queue) = mpsc::channel(STREAM_QUEUE_MESSAGES);
-        lock(&self.served)[kind as usize] = Some(sender);
+        self.served.lock()[kind as usize] = Some(sender);
         queue
     }
 
     fn served(&self, kind: StreamKind) -> Option<mpsc::Sender<Bytes>> {
-        let sender = lock(&self.served)[kind as usize].clone();
+        let sender = self.served.lock()[kind as usize].clone();
         sender.filter(|sender| !sender.is_closed())
     }
 
     /// Closes a stream that the member dialled.
     pub(super) fn close_served(&self, kind: StreamKind) {
-        lock(&self.served)[kind as usize] = None;
+        self.served.lock()[kind as usize] = None;
     }
 
     pub(super) fn snapshot_backoff(&self) -> MutexGuard<'_, SnapshotBackoff> {
-        lock(&self.snapshot_backoff)
+        self.snapshot_backoff.lock()
     }
 
     pub(super) fn is_served(&self, kind: StreamKind) -> bool {
@@ -119,12 +118,12 @@ impl MemberLink {
 
     /// The queue of messages to POST; `None` after the first call.
     pub(super) fn take_post_queue(&self) -> Option<mpsc::Receiver<Bytes>> {
-        lock(&self.post_queue).take()
+        self.post_queue.lock().take()
     }
 
     /// The peer URL to try now. [`MemberLink::next_url`] selects the next one.
     pub(super) fn url(&self) -> Option<String> {
-        let urls = lock(&self.urls);
+        let urls = self.urls.lock();
         let position = self.position.load(Ordering::Relaxed);
         urls.get(position.checked_rem(urls.len())?).cloned()
     }
@@ -135,7 +134,7 @@ impl MemberLink {
     }
 
     pub(super) fn set_urls(&self, urls: &[String]) {
-        *lock(&self.urls) = urls.to_vec();
+        *self.urls.lock() = urls.to_vec();
     }
 
     pub(super) fn send(&self, message: &Message) -> Option<()> {

@@ -142,20 +142,8 @@ pub async fn fetch_clock(
     parse_time(&json.now).ok_or_else(|| not_etcd(&format!("{:?} is not a time", json.now)))
 }
 
-/// Parses an RFC 3339 time. Members include their UTC offset, which `humantime` does not accept.
 fn parse_time(text: &str) -> Option<SystemTime> {
-    if text.ends_with('Z') {
-        return humantime::parse_rfc3339(text).ok();
-    }
-    let (local, zone) = text.split_at_checked(text.len().checked_sub(6)?)?;
-    let local = humantime::parse_rfc3339(&format!("{local}Z")).ok()?;
-    let (hours, minutes) = zone.get(1..)?.split_once(':')?;
-    let minutes = hours.parse::<u64>().ok()? * 60 + minutes.parse::<u64>().ok()?;
-    let offset = Duration::from_secs(minutes * 60);
-    match zone.get(..1)? {
-        "-" => local.checked_add(offset),
-        _ => local.checked_sub(offset),
-    }
+    chrono::DateTime::parse_from_rfc3339(text).ok().map(SystemTime::from)
 }
 
 pub(super) async fn fetch(

@@ -8,7 +8,9 @@ use etcd_syncer_base::etcd::pb::raftpb::Message;
 /// # Source
 /// raft v3.7.0 `raftpb/raft.proto`, `MessageType`. Types 0 to 18 are the same in all etcd versions
 /// since 3.3; types from 19 on are local to a process and never sent.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, strum::FromRepr, strum::EnumIter,
+)]
 #[repr(u8)]
 pub enum MessageKind {
     Hup,
@@ -41,36 +43,8 @@ pub enum MessageKind {
 }
 
 impl MessageKind {
-    /// All kinds, indexed by wire number.
-    pub const ALL: [Self; 24] = [
-        Self::Hup,
-        Self::Beat,
-        Self::Prop,
-        Self::App,
-        Self::AppResp,
-        Self::Vote,
-        Self::VoteResp,
-        Self::Snap,
-        Self::Heartbeat,
-        Self::HeartbeatResp,
-        Self::Unreachable,
-        Self::SnapStatus,
-        Self::CheckQuorum,
-        Self::TransferLeader,
-        Self::TimeoutNow,
-        Self::ReadIndex,
-        Self::ReadIndexResp,
-        Self::PreVote,
-        Self::PreVoteResp,
-        Self::StorageAppend,
-        Self::StorageAppendResp,
-        Self::StorageApply,
-        Self::StorageApplyResp,
-        Self::ForgetLeader,
-    ];
-
     pub fn from_number(number: u32) -> Option<Self> {
-        Self::ALL.get(number as usize).copied()
+        Self::from_repr(number.try_into().ok()?)
     }
 
     pub fn number(self) -> u32 {
@@ -91,11 +65,13 @@ impl MessageKind {
 
 #[cfg(test)]
 mod tests {
+    use strum::IntoEnumIterator as _;
+
     use super::*;
 
     #[test]
     fn discriminants_match_the_wire_numbers() {
-        for (number, kind) in (0..).zip(MessageKind::ALL) {
+        for (number, kind) in (0..).zip(MessageKind::iter()) {
             assert_eq!(kind.number(), number);
             assert_eq!(MessageKind::from_number(number), Some(kind));
         }

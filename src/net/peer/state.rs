@@ -2,12 +2,13 @@
 //! incoming and outgoing message takes through the filter.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
 
 use etcd_syncer_base::etcd::ids::{ClusterId, MemberId, Term};
 use etcd_syncer_base::etcd::member::Member;
 use etcd_syncer_base::etcd::pb::raftpb::Message;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, Semaphore, mpsc, watch};
 use tokio::time::Instant;
 
@@ -22,7 +23,6 @@ use super::snapshot::transfer::Transfers;
 use super::stats::Stats;
 use super::version::{Version, Versions};
 use super::{codec, voter_acks};
-use crate::mutex::lock;
 
 /// Bounds memory: a cluster has few members, but a client can send any id.
 const SENDER_IDS_MAX: usize = 256;
@@ -115,7 +115,7 @@ impl TransportState {
 
     /// `from` comes from a request header and is not verified.
     pub(super) fn record_request(&self, from: MemberId) {
-        let mut last_request_times = lock(&self.last_request_times);
+        let mut last_request_times = self.last_request_times.lock();
         if last_request_times.len() >= SENDER_IDS_MAX {
             last_request_times.clear();
         }
@@ -124,7 +124,7 @@ impl TransportState {
 
     /// Both values come from request headers and are not verified.
     pub(super) fn record_pre_join_sender(&self, cluster: ClusterId, url: &str) {
-        let mut pre_join_senders = lock(&self.pre_join_senders);
+        let mut pre_join_senders = self.pre_join_senders.lock();
         if pre_join_senders.len() >= PRE_JOIN_SENDERS_MAX {
             pre_join_senders.clear();
         }
@@ -132,15 +132,15 @@ impl TransportState {
     }
 
     pub(super) fn filter(&self) -> MutexGuard<'_, Filter> {
-        lock(&self.filter)
+        self.filter.lock()
     }
 
     pub(super) fn link(&self, member: MemberId) -> Option<Arc<MemberLink>> {
-        lock(&self.links).get(&member).cloned()
+        self.links.lock().get(&member).cloned()
     }
 
     pub(super) fn links(&self) -> Vec<Arc<MemberLink>> {
-        lock(&self.links).values().cloned().collect()
+        self.links.lock().values().cloned().collect()
     }
 
     pub(super) fn set_roster(&self, us: MemberId, roster: Vec<Member>) {
@@ -153,7 +153,7 @@ impl TransportState {
 
     /// Creates, updates and closes links to match the member list.
     fn reconcile(&self, us: MemberId, members: &[Member]) {
-        let mut links = lock(&self.links);
+        let mut links = self.links.lock();
         links.retain(|id, link| {
             let is_listed = members.iter().any(|member| member.id == *id);
             if !is_listed {

@@ -24,7 +24,9 @@ impl Counter {
     }
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// Displayed as in metrics.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::Display, strum::EnumIter)]
+#[strum(serialize_all = "lowercase")]
 pub enum Channel {
     /// The dialled stream that carries appends.
     MsgApp,
@@ -34,20 +36,6 @@ pub enum Channel {
     Post,
     /// `POST /raft/snapshot`.
     Snapshot,
-}
-
-impl Channel {
-    pub const ALL: [Self; 4] = [Self::MsgApp, Self::Message, Self::Post, Self::Snapshot];
-
-    /// The name used in metrics.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::MsgApp => "msgapp",
-            Self::Message => "message",
-            Self::Post => "post",
-            Self::Snapshot => "snapshot",
-        }
-    }
 }
 
 #[derive(Debug, Default)]

@@ -25,7 +25,6 @@ use super::state::{PreJoinSender, TransportState};
 use super::stats::Stats;
 use super::version::{Version, Versions};
 use super::{dial, member_poll, post, server};
-use crate::mutex::lock;
 use crate::tls::HttpServer;
 
 /// A short queue is enough because the learner never blocks for long. Each append is at most 1 MiB,
@@ -282,12 +281,12 @@ impl Transport {
     /// The cluster id and peer URL of each member that connected before `join`, taken from request
     /// headers and not verified.
     pub fn pre_join_senders(&self) -> Vec<PreJoinSender> {
-        lock(&self.shared.pre_join_senders).iter().cloned().collect()
+        self.shared.pre_join_senders.lock().iter().cloned().collect()
     }
 
     /// The time of the last request per sender id. The ids are not verified.
     pub fn last_request_times(&self) -> BTreeMap<MemberId, Instant> {
-        lock(&self.shared.last_request_times).clone()
+        self.shared.last_request_times.lock().clone()
     }
 
     pub fn streams(&self) -> Vec<MemberStreams> {

@@ -33,7 +33,8 @@ pub(super) enum Host {
 }
 
 /// Which end of a connection presents a certificate.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::Display)]
+#[strum(serialize_all = "lowercase")]
 pub(super) enum TlsRole {
     Client,
     Server,
@@ -133,14 +134,5 @@ impl fmt::Display for Host {
             Self::Name(name) => f.write_str(&name.escaped()),
             Self::Address(address) => address.fmt(f),
         }
-    }
-}
-
-impl fmt::Display for TlsRole {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Client => "client",
-            Self::Server => "server",
-        })
     }
 }

@@ -3,8 +3,8 @@
 
 use std::collections::HashMap;
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use etcd_syncer_base::text::{Message, ToMessage as _};
@@ -13,6 +13,7 @@ use hyper::server::conn::http1;
 use hyper::service::Service;
 use hyper::{Request, Response};
 use hyper_util::rt::{TokioIo, TokioTimer};
+use parking_lot::Mutex;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -22,7 +23,6 @@ use super::certificate::Certificate;
 use super::certificate_error::list;
 use super::reload::Tls;
 use super::stream::Stream;
-use crate::mutex::lock;
 
 /// Timeout for the handshake, and again for the request headers. Each connection serves one
 /// request, so none is ever idle.
@@ -85,7 +85,7 @@ impl HttpServer {
 
     /// The number of open connections.
     pub fn open(&self) -> usize {
-        lock(&self.open).values().sum()
+        self.open.lock().values().sum()
     }
 
     /// The number of connections that were rejected because of the connection limit.
@@ -95,7 +95,7 @@ impl HttpServer {
 
     /// The last connection error of each address.
     pub fn refusals(&self) -> Vec<Message> {
-        lock(&self.refusals).values().cloned().collect()
+        self.refusals.lock().values().cloned().collect()
     }
 
     /// Accepts connections until `ended` is cancelled.
@@ -156,7 +156,7 @@ impl HttpServer {
 
     /// Logs a connection error, unless it repeats the last error of this address.
     fn refuse(&self, address: IpAddr, why: Message) {
-        let mut refusals = lock(&self.refusals);
+        let mut refusals = self.refusals.lock();
         if refusals.len() >= REFUSALS_MAX {
             refusals.clear();
         }
@@ -179,7 +179,7 @@ impl ConnectionSlot {
     /// None if there are too many connections in total or from this address. A client that floods
     /// the port must not lock out the others.
     fn take(port: &Arc<HttpServer>, address: IpAddr) -> Option<Self> {
-        let mut open = lock(&port.open);
+        let mut open = port.open.lock();
         let in_all: usize = open.values().sum();
         let from_address = open.get(&address).copied().unwrap_or(0);
         if in_all >= port.connections_max || from_address >= port.connections_max.div_ceil(2) {
@@ -228,7 +228,7 @@ impl ConnectionSlot {
 
 impl Drop for ConnectionSlot {
     fn drop(&mut self) {
-        let mut open = lock(&self.port.open);
+        let mut open = self.port.open.lock();
         let left = open.get(&self.address).copied().unwrap_or(0);
         if left > 1 {
             open.insert(self.address, left - 1);

@@ -35,7 +35,7 @@ mod x509;
 
 pub use error::{ConnectionError, is_caused_by_rejection};
 pub use http_server::HttpServer;
-pub use pem_files::{FilesError, shown as shown_path};
+pub use pem_files::shown as shown_path;
 pub use reload::{CertificateAlarm, CertificateStatus, Tls};
 pub use rustls_config::client_trusting;
 pub use server_url::{Target, login_in_url};

@@ -2,10 +2,11 @@
 //! revocation list.
 
 use std::collections::BTreeSet;
+use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use etcd_syncer_base::text::{Message, ToMessage, message};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
@@ -17,30 +18,6 @@ use super::private_key::{self, KeyError};
 use super::settings::{Link, TlsSettings};
 use super::trust::{Revoked, Trust};
 use super::x509::Parsed;
-
-#[derive(Debug, thiserror::Error)]
-#[error("{}", self.to_message())]
-pub enum FilesError {
-    Read { option: &'static str, path: PathBuf, source: std::io::Error },
-    Content { option: &'static str, path: PathBuf, why: String },
-    Generate { link: Link, why: String },
-}
-
-impl ToMessage for FilesError {
-    fn to_message(&self) -> Message {
-        match self {
-            Self::Read { option, path, source } => {
-                message![format!("cannot read {option} {}: {source}", shown(path))]
-            }
-            Self::Content { option, path, why } => {
-                message![format!("{option} {}: {why}", path.display())]
-            }
-            Self::Generate { link, why } => {
-                message![format!("cannot create a certificate for {}: {why}", link.name())]
-            }
-        }
-    }
-}
 
 /// The parsed files of a link.
 #[derive(Debug, Default)]
@@ -64,7 +41,7 @@ pub(super) struct LocalIdentity {
 const FILE_BYTES_MAX: u64 = 16 << 20;
 
 impl Material {
-    pub(super) fn of(settings: &TlsSettings, files: &PemFiles) -> Result<Self, FilesError> {
+    pub(super) fn of(settings: &TlsSettings, files: &PemFiles) -> Result<Self, Fatal> {
         let mut dated = Vec::new();
         let own = match (&files.cert, &files.key) {
             (Some(cert), Some(key)) => {
@@ -100,7 +77,7 @@ pub(super) struct PemFiles {
 }
 
 impl PemFiles {
-    pub(super) fn read(settings: &TlsSettings) -> Result<Self, FilesError> {
+    pub(super) fn read(settings: &TlsSettings) -> Result<Self, Fatal> {
         let options = settings.link.options();
         let read = |option, path: Option<&PathBuf>| {
             path.map(|path| PemFile::read(option, path)).transpose()
@@ -134,9 +111,12 @@ struct PemFile {
 }
 
 impl PemFile {
-    fn read(option: &'static str, path: &Path) -> Result<Self, FilesError> {
+    fn read(option: &'static str, path: &Path) -> Result<Self, Fatal> {
         use std::io::Read as _;
-        let failed = |source| FilesError::Read { option, path: path.to_owned(), source };
+        let failed = |why: std::io::Error| {
+            let path = shown(path);
+            fatal![Cause::Usage, "cannot read {option} {path}: {why}"].about_option(option)
+        };
         let mut bytes = Vec::new();
         let file = std::fs::File::open(path).map_err(failed)?;
         file.take(FILE_BYTES_MAX).read_to_end(&mut bytes).map_err(failed)?;
@@ -144,16 +124,17 @@ impl PemFile {
     }
 
     /// `why` must not quote the file, which may contain a key.
-    fn error(&self, why: impl Into<String>) -> FilesError {
-        FilesError::Content { option: self.option, path: self.path.clone(), why: why.into() }
+    fn error(&self, why: impl Display) -> Fatal {
+        let (option, path) = (self.option, self.path.display());
+        fatal![Cause::Usage, "{option} {path}: {why}"].about_option(option)
     }
 
-    fn sections<T: PemObject>(&self) -> Result<Vec<T>, FilesError> {
+    fn sections<T: PemObject>(&self) -> Result<Vec<T>, Fatal> {
         let found: Result<_, _> = T::pem_slice_iter(&separated(&self.bytes)).collect();
         found.map_err(|error| self.error(malformed(&error)))
     }
 
-    fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, FilesError> {
+    fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, Fatal> {
         let found = self.sections()?;
         if found.is_empty() {
             return Err(self.error("the file contains no PEM certificate"));
@@ -162,7 +143,7 @@ impl PemFile {
     }
 
     /// Reads a revocation list, which may be PEM or DER.
-    fn revoked(&self) -> Result<Revoked, FilesError> {
+    fn revoked(&self) -> Result<Revoked, Fatal> {
         let mut lists: Vec<CertificateRevocationListDer<'_>> = self.sections()?;
         if lists.is_empty() {
             lists.push(self.bytes.clone().into());
@@ -235,8 +216,10 @@ fn issuer_of(chain: &[CertificateDer<'_>], roots: &[CertificateDer<'_>]) -> Opti
 
 impl LocalIdentity {
     /// Generates a self-signed certificate, for peers that do not verify it.
-    pub(super) fn generate(link: Link) -> Result<Self, FilesError> {
-        let failed = |why: String| FilesError::Generate { link, why };
+    pub(super) fn generate(link: Link) -> Result<Self, Fatal> {
+        let failed = |why: String| {
+            fatal![Cause::Usage, format!("cannot create a certificate for {}: {why}", link.name())]
+        };
         let made = rcgen::generate_simple_self_signed(["etcd-syncer".to_owned()]);
         let made = made.map_err(|error| failed(error.to_string()))?;
         let der = made.cert.der().clone();
@@ -251,7 +234,7 @@ impl LocalIdentity {
         })
     }
 
-    fn new(cert: &PemFile, key: &PemFile) -> Result<Self, FilesError> {
+    fn new(cert: &PemFile, key: &PemFile) -> Result<Self, Fatal> {
         let path = cert.path.display();
         let chain = cert.certificates()?;
         let certificate = chain.first().and_then(Certificate::read);
@@ -276,7 +259,7 @@ fn trust(
     file: &PemFile,
     roots: Vec<CertificateDer<'static>>,
     revoked: Option<&PemFile>,
-) -> Result<Trust, FilesError> {
+) -> Result<Trust, Fatal> {
     let PemFile { option, path, .. } = file;
     // A CA bundle may contain unusable certificates. They are ignored unless all are unusable.
     let malformed = roots.iter().filter(|der| Parsed::new(der).is_none()).count();

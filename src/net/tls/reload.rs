@@ -10,19 +10,20 @@
 //! Changes are detected by content, so it does not matter how the files were replaced.
 
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_base::text::{Message, ToMessage as _, message};
+use parking_lot::Mutex;
 use rustls::pki_types::CertificateDer;
 use tokio::time::Instant;
 
 use super::certificate::Certificate;
 use super::certificate_error::{CertificateFault, shown};
-use super::pem_files::{FilesError, LocalIdentity, Material, PemFiles};
+use super::pem_files::{LocalIdentity, Material, PemFiles};
 use super::server_certificates::ServerCertificates;
 use super::settings::{Link, TlsSettings};
-use crate::mutex::lock;
 
 /// The TLS settings and current certificates of a link. Clones share them.
 #[derive(Clone, Debug)]
@@ -75,7 +76,7 @@ const REPLACEMENT_GRACE: Duration = Duration::from_secs(3);
 
 impl Tls {
     /// Loads a link's files for the first time. Expired certificates are not an error here.
-    pub fn load(settings: TlsSettings) -> Result<Self, FilesError> {
+    pub fn load(settings: TlsSettings) -> Result<Self, Fatal> {
         let files = PemFiles::read(&settings)?;
         let mut material = Material::of(&settings, &files)?;
         if settings.link == Link::Peer && material.own.is_none() {
@@ -92,23 +93,19 @@ impl Tls {
         Ok(Self { settings: Arc::new(settings), state: Arc::new(Mutex::new(state)) })
     }
 
-    fn state(&self) -> MutexGuard<'_, TlsState> {
-        lock(&self.state)
-    }
-
     pub(super) async fn current(&self) -> Arc<Material> {
-        let is_due = self.state().read_at.elapsed() >= READ_INTERVAL;
+        let is_due = self.state.lock().read_at.elapsed() >= READ_INTERVAL;
         if is_due && !self.settings.has_no_files() {
             let this = self.clone();
             // If the reload panics, the old certificates remain in use.
             let _ = tokio::task::spawn_blocking(move || this.reload_files()).await;
         }
-        Arc::clone(&self.state().material)
+        Arc::clone(&self.state.lock().material)
     }
 
     /// Monitors the chain of a server, unless servers are not verified.
     pub(super) fn note_server(&self, address: &str, chain: &[CertificateDer<'_>]) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if state.material.trust.is_some() {
             state.servers.note(address, chain);
         }
@@ -116,7 +113,7 @@ impl Tls {
 
     fn reload_files(&self) {
         let files = PemFiles::read(&self.settings);
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.read_at = Instant::now();
         let unusable = self.replace(&mut state, files).err();
         let since = state.unusable.as_ref().map(|(_, since)| *since);
@@ -124,11 +121,7 @@ impl Tls {
     }
 
     /// Switches to the new files if they changed, or returns why they are unusable.
-    fn replace(
-        &self,
-        state: &mut TlsState,
-        files: Result<PemFiles, FilesError>,
-    ) -> Result<(), Message> {
+    fn replace(&self, state: &mut TlsState, files: Result<PemFiles, Fatal>) -> Result<(), Message> {
         let files = files.map_err(|error| error.to_message())?;
         if files.digest() == state.digest {
             return Ok(());
@@ -151,7 +144,7 @@ impl Tls {
     }
 
     /// The same settings for a client that presents no certificate.
-    pub fn without_certificate(&self) -> Result<Self, FilesError> {
+    pub fn without_certificate(&self) -> Result<Self, Fatal> {
         Self::load(TlsSettings { pair: None, ..TlsSettings::clone(&self.settings) })
     }
 
@@ -163,7 +156,7 @@ impl Tls {
 
     /// The local certificate's common name, which etcd uses as the user name.
     pub fn common_name(&self) -> Option<String> {
-        let material = Arc::clone(&self.state().material);
+        let material = Arc::clone(&self.state.lock().material);
         let own = material.own.as_ref()?;
         own.certificate.common_name.clone()
     }
@@ -188,7 +181,7 @@ impl Tls {
     }
 
     pub fn view(&self, now: SystemTime) -> CertificateStatus {
-        let state = self.state();
+        let state = self.state.lock();
         let unusable = state.unusable.as_ref();
         let unusable = unusable.filter(|(_, since)| since.elapsed() >= REPLACEMENT_GRACE);
         let unusable = unusable.map(|(why, _)| message!["cannot use the new certificates: ", why]);

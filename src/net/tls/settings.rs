@@ -2,7 +2,8 @@
 
 use std::path::PathBuf;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, strum::IntoStaticStr)]
+#[strum(serialize_all = "kebab-case")]
 pub enum Link {
     /// Between the primary's members and the learner, in both directions.
     Peer,
@@ -14,6 +15,7 @@ pub enum Link {
     StandbyPeer,
     /// To etcd-syncer's status port.
     Status,
+    #[strum(serialize = "zookeeper")]
     ZooKeeper,
 }
 
@@ -28,14 +30,7 @@ pub struct OptionNames {
 
 impl Link {
     pub fn name(self) -> &'static str {
-        match self {
-            Self::Peer => "peer",
-            Self::Primary => "primary",
-            Self::Standby => "standby",
-            Self::StandbyPeer => "standby-peer",
-            Self::Status => "status",
-            Self::ZooKeeper => "zookeeper",
-        }
+        self.into()
     }
 
     /// Only the two peer links have a revocation list.

@@ -2,9 +2,10 @@
 //! detailed reason for a rejection, because rustls reports only its kind. Reads the clock, but does
 //! no IO.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::SystemTime;
 
+use parking_lot::Mutex;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
@@ -14,7 +15,6 @@ use super::certificate_error::CertificateFault;
 use super::pem_files::Material;
 use super::trust::{Presenter, Trust};
 use super::x509::signature::{schemes, verify_handshake};
-use crate::mutex::lock;
 
 /// Verifies the remote end of one connection.
 #[derive(Debug)]
@@ -32,7 +32,7 @@ impl Verifier {
     }
 
     pub(super) fn found(&self) -> Option<CertificateFault> {
-        lock(&self.found).take()
+        self.found.lock().take()
     }
 
     fn trust(&self) -> Option<&Trust> {
@@ -70,7 +70,7 @@ impl Verifier {
 
     fn refuse(&self, fault: CertificateFault) -> rustls::Error {
         let error = fault.alert.clone();
-        *lock(&self.found) = Some(fault);
+        *self.found.lock() = Some(fault);
         error.into()
     }
 }

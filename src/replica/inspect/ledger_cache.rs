@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_model::ledger::Loaded;
-use tokio::sync::{MappedMutexGuard, Mutex, MutexGuard};
+use tokio::sync::{Mutex, OwnedMappedMutexGuard, OwnedMutexGuard};
 
 use super::LedgerParts;
 use super::read_ledger_unclaimed::{RecordedState, read_since};
@@ -15,17 +15,19 @@ use crate::standby::Standby;
 #[derive(Clone, Debug, Default)]
 pub struct LedgerCache(Arc<Mutex<Option<RecordedState>>>);
 
+pub type LockedState = OwnedMappedMutexGuard<Option<RecordedState>, RecordedState>;
+
 impl LedgerCache {
     /// The state at the current checkpoint. Other calls wait until the result is dropped.
     pub async fn read<S: Standby>(
         &self,
         standby: &mut S,
         stream: &str,
-    ) -> Result<MappedMutexGuard<'_, RecordedState>, Fatal> {
-        let mut cached = self.0.lock().await;
+    ) -> Result<LockedState, Fatal> {
+        let mut cached = Arc::clone(&self.0).lock_owned().await;
         let earlier = cached.take().map(RecordedState::into_loaded);
         let current = read_since(standby, stream, LedgerParts::Everything, earlier).await?;
-        Ok(MutexGuard::map(cached, |cached| cached.insert(current)))
+        Ok(OwnedMutexGuard::map(cached, |cached| cached.insert(current)))
     }
 
     /// Empties the cache, after any read that is in progress.

@@ -5,12 +5,13 @@
 //! not depend on the number of leases.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_syncer_base::etcd::ids::LeaseId;
 use etcd_syncer_base::text::message;
 use itertools::Itertools as _;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::standby::{Failure, Leases};
@@ -96,34 +97,29 @@ impl RenewalSchedule {
 }
 
 impl LeaseKeeper {
-    fn schedule(&self) -> MutexGuard<'_, RenewalSchedule> {
-        // Critical sections never leave the map inconsistent, so poisoning is harmless.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub fn count(&self) -> usize {
-        self.schedule().kept.len()
+        self.0.lock().kept.len()
     }
 
     /// The leases being kept alive, those with the shortest TTL first.
     pub(super) fn leases(&self) -> Vec<LeaseId> {
-        let schedule = self.schedule();
+        let schedule = self.0.lock();
         let leases = schedule.kept.iter().sorted_by_key(|(_, renewed)| renewed.ttl);
         leases.map(|(lease, _)| *lease).collect()
     }
 
     pub(super) fn expired(&self) -> BTreeSet<LeaseId> {
-        self.schedule().expired.clone()
+        self.0.lock().expired.clone()
     }
 
     /// The leases that may have lost their keys since the last call.
     pub(super) fn take_renewed_late(&self) -> BTreeSet<LeaseId> {
-        std::mem::take(&mut self.schedule().renewed_late)
+        std::mem::take(&mut self.0.lock().renewed_late)
     }
 
     /// Starts keeping existing leases alive, whose last renewal time is unknown.
     pub fn adopt(&self, leases: impl IntoIterator<Item = (LeaseId, i64)>) {
-        let mut schedule = self.schedule();
+        let mut schedule = self.0.lock();
         for (lease, ttl) in leases {
             schedule.note(lease, ttl, None);
         }
@@ -131,14 +127,14 @@ impl LeaseKeeper {
 
     /// The leases of `wanted` that are not kept yet.
     pub fn missing(&self, wanted: &BTreeMap<LeaseId, i64>) -> Vec<(LeaseId, i64)> {
-        let schedule = self.schedule();
+        let schedule = self.0.lock();
         let leases = wanted.iter().map(|(lease, ttl)| (*lease, *ttl));
         leases.filter(|(lease, ttl)| !schedule.has(*lease, *ttl)).collect()
     }
 
     /// The kept leases for which `exists` is false: they have ended on the primary.
     pub fn ended(&self, exists: impl Fn(LeaseId) -> bool) -> Vec<LeaseId> {
-        let schedule = self.schedule();
+        let schedule = self.0.lock();
         let kept = schedule.kept.keys().copied();
         kept.filter(|lease| !exists(*lease)).collect()
     }
@@ -150,7 +146,7 @@ impl LeaseKeeper {
         part: &[LeaseId],
     ) -> Result<(), Failure> {
         for lease in part {
-            self.schedule().kept.remove(lease);
+            self.0.lock().kept.remove(lease);
         }
         revoke_without_keys(standby, part.to_vec()).await
     }
@@ -166,7 +162,7 @@ impl LeaseKeeper {
         let mut are_new = Ok(true);
         for (&(lease, ttl), result) in part.iter().zip(standby.grant(part).await) {
             match result {
-                Ok(()) => self.schedule().note(lease, ttl, Some(sent)),
+                Ok(()) => self.0.lock().note(lease, ttl, Some(sent)),
                 Err(Failure::AlreadyDone(_)) => are_new = are_new.and(Ok(false)),
                 Err(failure) => are_new = are_new.and(Err(failure)),
             }
@@ -205,7 +201,7 @@ impl LeaseKeeper {
         let mut is_complete = true;
         let mut existing: BTreeSet<LeaseId> = standby.list_leases().await?.into_iter().collect();
         let unknown: Vec<LeaseId> = {
-            let mut schedule = self.schedule();
+            let mut schedule = self.0.lock();
             schedule.kept.retain(|lease, _| existing.contains(lease));
             let known = wanted.iter().filter(|(id, _)| existing.contains(id));
             let unknown = known.filter(|(id, ttl)| !schedule.has(**id, **ttl));
@@ -247,7 +243,7 @@ impl LeaseKeeper {
             let ttl = wanted.get(lease).copied().unwrap_or_default();
             match found {
                 Some(found) if found.has_keys || found.ttl == ttl => {
-                    self.schedule().note(*lease, ttl, None);
+                    self.0.lock().note(*lease, ttl, None);
                 }
                 Some(_) | None => ended.push(*lease),
             }
@@ -259,12 +255,12 @@ impl LeaseKeeper {
     /// Renews the leases that are due.
     pub async fn renew<S: Leases>(&self, standby: &mut S) -> Result<(), Failure> {
         let now = Instant::now();
-        let due = self.schedule().due(now);
+        let due = self.0.lock().due(now);
         if due.is_empty() {
             return Ok(());
         }
         let ttls = standby.renew(&due).await?;
-        self.schedule().renewed(&due, &ttls, now, Instant::now());
+        self.0.lock().renewed(&due, &ttls, now, Instant::now());
         Ok(())
     }
 

@@ -46,27 +46,15 @@ pub(super) enum Conflict {
     #[error("only the older one has ever had learner {0}")]
     Learner(MemberId),
     #[error("term {earlier} contradicts term {later}")]
-    Terms { earlier: AtIndex<Term>, later: AtIndex<Term> },
+    Terms { earlier: String, later: String },
     #[error("they have different requests in entry {0}")]
     Entry(RaftIndex),
     #[error("revision {earlier} contradicts revision {later}")]
-    Revisions { earlier: AtIndex<Revision>, later: AtIndex<Revision> },
+    Revisions { earlier: String, later: String },
     #[error("they disagree about key {key} at revision {revision}")]
     Key { key: DisplayKey, revision: Revision },
     #[error("they have different users or roles at entry {0}")]
     Users(RaftIndex),
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct AtIndex<T> {
-    index: RaftIndex,
-    value: T,
-}
-
-impl<T: fmt::Display> fmt::Display for AtIndex<T> {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "{} at entry {}", self.value, self.index)
-    }
 }
 
 /// The order of the arguments does not matter.
@@ -149,9 +137,8 @@ impl<'a> Observation<'a> {
         }
     }
 
-    fn at<T>(&self, value: T) -> AtIndex<T> {
-        let index = self.index;
-        AtIndex { index, value }
+    fn at(&self, value: impl fmt::Display) -> String {
+        format!("{value} at entry {}", self.index)
     }
 }
 

@@ -1,6 +1,6 @@
 //! Passes committed entries to the archive, and tells it when they are complete. IO.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_syncer_archive::Timeline;
@@ -12,6 +12,7 @@ use etcd_syncer_model::pipeline::VersionRange;
 use etcd_syncer_net::client::Role;
 use etcd_syncer_net::peer::Transport;
 use etcd_syncer_status::{COMMIT_INDEX_KNOWN_AFTER, InstanceFacts};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -26,14 +27,9 @@ pub(super) struct ArchiveTap {
     _confirm_task: AbortOnDropHandle<()>,
 }
 
-fn lock(recorder: &Mutex<Recorder>) -> MutexGuard<'_, Recorder> {
-    // Readers detect a record that does not continue the log.
-    recorder.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl ArchiveTap {
     pub(super) fn recorder(&self) -> MutexGuard<'_, Recorder> {
-        lock(&self.recorder)
+        self.recorder.lock()
     }
 }
 
@@ -98,7 +94,7 @@ async fn keep_confirming(
         tokio::time::sleep(CONFIRM_EVERY).await;
         awaited = awaited.or_else(|| current_commit_index(control.facts()));
         let running = running(&transport);
-        let mut recorder = lock(&recorder);
+        let mut recorder = recorder.lock();
         let running = running.unwrap_or(recorder.versions);
         match awaited.take_if(|commit| commit.index <= recorder.end.index) {
             Some(commit) => {

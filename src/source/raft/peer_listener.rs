@@ -14,12 +14,13 @@
 
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_syncer_config::RaftSettings;
 use etcd_syncer_net::peer::Transport;
 use etcd_syncer_net::tls::HttpServer;
+use parking_lot::Mutex;
 use tokio::net::TcpSocket;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
@@ -69,7 +70,7 @@ impl PeerListener {
     /// # Errors
     /// If another process listens on the address by now. The port then remains closed.
     pub(super) fn open(&self, peers: &RaftSettings, transport: &Transport) -> io::Result<()> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let serving = match std::mem::replace(&mut *state, State::Closed) {
             State::Closed => return Err(ErrorKind::AddrInUse.into()),
             State::Serving(serving) => serving,
@@ -94,17 +95,12 @@ impl PeerListener {
     /// Closes the port, and waits until the last responses are sent.
     pub(super) async fn close(&self) {
         self.close_now();
-        let state = std::mem::replace(&mut *self.state(), State::Closed);
+        let state = std::mem::replace(&mut *self.state.lock(), State::Closed);
         if let State::Serving(serving) = state
             && serving.await.is_err()
         {
             tracing::warn!("the raft transport panicked");
         }
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        // Every state is valid, so a panic cannot leave a broken one.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -2,7 +2,6 @@
 //! after errors, and sends the resulting updates to the replica. IO.
 
 use std::convert::Infallible;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use etcd_syncer_base::etcd::ids::{RaftIndex, Revision};
@@ -11,6 +10,7 @@ use etcd_syncer_config::WatchSettings;
 use etcd_syncer_model::pipeline::plan::Update;
 use etcd_syncer_model::pipeline::resolve::Change;
 use etcd_syncer_net::backoff::Backoff;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -66,15 +66,11 @@ impl<'a> Follower<'a> {
         end
     }
 
-    fn idle(&self) -> MutexGuard<'_, IdleScope> {
-        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     async fn flush_when_due(&self) -> Infallible {
         loop {
             sleep(FLUSH_CHECK_EVERY).await;
             let progress = &self.primary.progress;
-            if self.idle().is_due(&progress.borrow(), Instant::now()) {
+            if self.idle.lock().is_due(&progress.borrow(), Instant::now()) {
                 self.flush();
             }
         }
@@ -82,26 +78,25 @@ impl<'a> Follower<'a> {
 
     /// Sends the deferred updates.
     fn flush(&self) {
-        let updates = self.idle().release(Vec::new());
+        let updates = self.idle.lock().release(Vec::new());
         self.forward(updates);
     }
 
     pub(super) fn mirror(&self) -> MutexGuard<'_, Mirror> {
-        // Only one task takes this lock, and a panic ends that task.
-        self.mirror.lock().unwrap_or_else(PoisonError::into_inner)
+        self.mirror.lock()
     }
 
     pub(super) fn send(&self, updates: impl FnOnce(&mut Mirror) -> Vec<Update>) {
         let updates = updates(&mut self.mirror());
         if !updates.is_empty() {
-            let updates = self.idle().release(updates);
+            let updates = self.idle.lock().release(updates);
             self.forward(updates);
         }
     }
 
     fn forward(&self, updates: Vec<Update>) {
         let progress = &self.primary.progress;
-        let deferred = self.idle().range();
+        let deferred = self.idle.lock().range();
         progress.send_modify(|progress| {
             if let Some(previous) = progress.deferred
                 && deferred.is_none()
@@ -292,9 +287,9 @@ impl<'a> Follower<'a> {
         let updates = revisions.iter().map(advance).collect();
         let bytes = revisions.iter().map(RevisionEvents::bytes).sum();
         let updates = if self.primary.progress.borrow().may_defer {
-            self.idle().push(updates, bytes, Instant::now())
+            self.idle.lock().push(updates, bytes, Instant::now())
         } else {
-            self.idle().release(updates)
+            self.idle.lock().release(updates)
         };
         self.forward(updates);
     }

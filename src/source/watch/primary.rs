@@ -319,7 +319,7 @@ async fn try_reading(cluster: &Cluster, range: &KeyRange) -> Result<(), Failure>
         .with_count_only()
         .with_revision(i64::MAX);
     match cluster.get(range.start(), options).await {
-        Err(failure) if !failure.is(KnownError::FutureRevision) => Err(failure),
+        Err(failure) if !failure.is(KnownError::FUTURE_REVISION) => Err(failure),
         Ok(_) | Err(_) => Ok(()),
     }
 }

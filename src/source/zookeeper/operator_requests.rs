@@ -19,12 +19,14 @@ use etcd_syncer_model::pipeline::scope::{Mode, Scope};
 use etcd_syncer_net::client::{Cluster, Failure, RetryTimer, over};
 use etcd_syncer_replica::standby::lock_lease_id;
 use etcd_syncer_replica::standby::shared::stream_names;
+use strum::IntoEnumIterator as _;
 use tokio_util::sync::CancellationToken;
 
 const TTL_SECONDS: i64 = 3;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::Display, strum::EnumIter)]
+#[strum(serialize_all = "kebab-case")]
 pub enum Request {
     /// Report which deletions are held back, and why.
     Describe,
@@ -77,13 +79,7 @@ fn prefix(stream: &str) -> String {
 
 impl Request {
     fn key(self, stream: &str) -> Bytes {
-        let name = match self {
-            Self::AllowDeletions => "allow-deletions",
-            Self::Compare => "compare",
-            Self::Describe => "describe",
-            Self::Take => "take",
-        };
-        (prefix(stream) + name).into()
+        format!("{}{self}", prefix(stream)).into()
     }
 
     /// Sends the request and returns the running instance's response. Withdraws the request on
@@ -139,10 +135,8 @@ impl Request {
         let found = standby.get(range.start(), options).await?;
         let mut open = found.kvs().iter().filter(|kv| kv.value().is_empty());
         Ok(open.find_map(|kv| {
-            let mut known =
-                [Self::Describe, Self::AllowDeletions, Self::Compare, Self::Take].into_iter();
             Some(PendingRequest {
-                request: known.find(|request| request.key(stream) == kv.key())?,
+                request: Self::iter().find(|request| request.key(stream) == kv.key())?,
                 revision: kv.mod_revision(),
             })
         }))

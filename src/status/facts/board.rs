@@ -1,13 +1,13 @@
 //! Everything that the status shows about an instance: its facts, and the settings and figures that
 //! no decision needs.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use etcd_syncer_base::text::Message;
 use etcd_syncer_net::peer::stats::Channel;
 use etcd_syncer_net::tls::Tls;
 use etcd_syncer_replica::standby::PeerPort;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -80,8 +80,7 @@ impl Board {
     }
 
     pub(crate) fn write_rate(&self) -> MutexGuard<'_, WriteRate> {
-        // A panic under this lock cannot leave the data inconsistent.
-        self.write_rate.lock().unwrap_or_else(PoisonError::into_inner)
+        self.write_rate.lock()
     }
 
     /// Clears the status of a stream that has ended.

@@ -2,10 +2,11 @@
 //! status page. Its only IO is reading the clock.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::SystemTime;
 
 use etcd_syncer_base::text::Message;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use tracing::{Event, Level, Subscriber};
@@ -44,11 +45,6 @@ const EVENTS_MAX: usize = 100;
 const TEXT_CHARS_MAX: usize = 1_000;
 
 impl Events {
-    fn lock(&self) -> MutexGuard<'_, VecDeque<LoggedEvent>> {
-        // Code under this lock only adds or removes whole events.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn note(&self, level: Level, record: &LogRecord) {
         let mut page = EventPage {
             time: humantime::format_rfc3339_seconds(SystemTime::now()).to_string(),
@@ -58,7 +54,7 @@ impl Events {
             sentence: truncated(&record.sentence()),
             times: 1,
         };
-        let mut events = self.lock();
+        let mut events = self.0.lock();
         let is_repeated =
             |last: &mut LoggedEvent| last.page.text == page.text && last.page.level == page.level;
         if let Some(last) = events.pop_front_if(is_repeated) {
@@ -70,7 +66,7 @@ impl Events {
 
     /// Returns the events, newest first.
     pub(crate) fn pages(&self, now: Instant) -> Vec<EventPage> {
-        let events = self.lock();
+        let events = self.0.lock();
         events
             .iter()
             .map(|event| EventPage {

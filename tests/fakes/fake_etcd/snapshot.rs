@@ -72,7 +72,7 @@ fn keys(store: &Store) -> Bucket {
 fn leases(member: &Member) -> Bucket {
     let mut bucket = Bucket::new();
     for (&id, lease) in &member.leases {
-        let record = storagepb::Lease { id, ttl: lease.ttl };
+        let record = storagepb::Lease { id, ttl: lease.ttl, remaining_ttl: 0 };
         bucket.insert(id.to_be_bytes().into(), record.encode_to_vec());
     }
     bucket

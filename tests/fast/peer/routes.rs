@@ -13,6 +13,7 @@ use etcd_syncer_net::peer::codec::encode_message;
 use etcd_syncer_net::peer::message_kind::MessageKind;
 use etcd_syncer_net::peer::{Inbound, TransportConfig};
 use prost::Message as _;
+use strum::IntoEnumIterator as _;
 use tokio::time::timeout;
 
 #[tokio::test]
@@ -262,7 +263,7 @@ async fn each_connection_carries_one_request() {
 async fn only_appends_and_heartbeats_reach_the_learner() {
     let member = FakeMember::start(7).await;
     let mut learner = Learner::joined(&[&member]).await;
-    for kind in MessageKind::ALL {
+    for kind in MessageKind::iter() {
         let mut message = heartbeat(member.id, 2, b"");
         message.r#type = kind.number();
         let bytes = encode_message(&message);
@@ -278,7 +279,7 @@ async fn only_appends_and_heartbeats_reach_the_learner() {
     let kinds: Vec<u32> = received.iter().map(|message| message.r#type).collect();
     assert_eq!(kinds, [3, 8, 8]);
     let dropped = learner.transport.stats().messages_dropped.value();
-    assert_eq!(dropped, MessageKind::ALL.len() as u64 - 2);
+    assert_eq!(dropped, MessageKind::iter().len() as u64 - 2);
 }
 
 #[tokio::test]

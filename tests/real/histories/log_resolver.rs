@@ -76,8 +76,6 @@ pub(crate) enum FeedResult {
 pub(crate) struct LogResolver {
     state: PrimaryState,
     view: View,
-    /// Whether this version stores the remaining TTL of leases in its database.
-    pub(crate) stores_remaining: bool,
     values: BTreeMap<Bytes, Bytes>,
     history: BTreeMap<i64, BTreeMap<Bytes, Option<Kv>>>,
     /// For each revision, the index of the entry that created it.
@@ -107,7 +105,6 @@ impl LogResolver {
         Ok(Self {
             state: PrimaryState::new(settings, Position::START),
             view,
-            stores_remaining: stores_remaining(full_version),
             values: BTreeMap::new(),
             history: BTreeMap::new(),
             entry_of_revision: BTreeMap::new(),
@@ -128,7 +125,6 @@ impl LogResolver {
     /// Switches to the rules of another version.
     pub(crate) fn set_version(&mut self, full_version: &str) -> Result<()> {
         self.state.set_rules(rules(full_version)?);
-        self.stores_remaining = stores_remaining(full_version);
         Ok(())
     }
 
@@ -267,11 +263,6 @@ impl LogResolver {
         self.marks.insert(entry.index.0, (revision, compact, auth));
         Ok(())
     }
-}
-
-/// Before 3.6, etcd only stores the remaining TTL if a flag enables it.
-fn stores_remaining(full_version: &str) -> bool {
-    !full_version.starts_with("3.4.") && !full_version.starts_with("3.5.")
 }
 
 /// Whether the member with this id proposed the entry.

@@ -260,7 +260,7 @@ impl MemberContents {
         }
         ensure!(contents.keys.len() == values.len(), "more values than keys");
         for (id, lease) in state.leases() {
-            contents.leases.insert(id.0, (lease.ttl(), lease.remaining()));
+            contents.leases.insert(id.0, (lease.ttl(), 0));
             let keys: BTreeSet<Bytes> = lease.keys().map(Bytes::copy_from_slice).collect();
             if !keys.is_empty() {
                 contents.attached.insert(id.0, keys);

@@ -30,7 +30,8 @@ pub struct Header {
     pub auth_revision: u64,
 }
 
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 #[allow(missing_docs, reason = "each variant is named after the request it holds")]
 pub enum Op {
     /// The empty entry with which a new leader starts its term.
@@ -125,40 +126,6 @@ impl Op {
 
     /// The name of the request kind, for messages and counters.
     pub fn kind(&self) -> &'static str {
-        match self {
-            Self::Empty => "empty",
-            Self::ConfChange(_) => "conf_change",
-            Self::V2 { .. } => "v2",
-            Self::Range(_) => "range",
-            Self::Put(_) => "put",
-            Self::DeleteRange(_) => "delete_range",
-            Self::Txn(_) => "txn",
-            Self::Compaction(_) => "compaction",
-            Self::LeaseGrant(_) => "lease_grant",
-            Self::LeaseRevoke(_) => "lease_revoke",
-            Self::LeaseCheckpoint(_) => "lease_checkpoint",
-            Self::Alarm(_) => "alarm",
-            Self::AuthEnable => "auth_enable",
-            Self::AuthDisable => "auth_disable",
-            Self::Authenticate(_) => "authenticate",
-            Self::AuthStatus => "auth_status",
-            Self::AuthUserAdd(_) => "auth_user_add",
-            Self::AuthUserDelete(_) => "auth_user_delete",
-            Self::AuthUserGet => "auth_user_get",
-            Self::AuthUserChangePassword(_) => "auth_user_change_password",
-            Self::AuthUserGrantRole(_) => "auth_user_grant_role",
-            Self::AuthUserRevokeRole(_) => "auth_user_revoke_role",
-            Self::AuthUserList => "auth_user_list",
-            Self::AuthRoleList => "auth_role_list",
-            Self::AuthRoleAdd(_) => "auth_role_add",
-            Self::AuthRoleDelete(_) => "auth_role_delete",
-            Self::AuthRoleGet => "auth_role_get",
-            Self::AuthRoleGrantPermission(_) => "auth_role_grant_permission",
-            Self::AuthRoleRevokePermission(_) => "auth_role_revoke_permission",
-            Self::ClusterVersionSet(_) => "cluster_version_set",
-            Self::ClusterMemberAttrSet(_) => "cluster_member_attr_set",
-            Self::DowngradeInfoSet(_) => "downgrade_info_set",
-            Self::DowngradeVersionTest => "downgrade_version_test",
-        }
+        self.into()
     }
 }

@@ -53,7 +53,7 @@ impl ApplyChecks<'_> {
             RequestClass::DeleteRange(_)
             | RequestClass::Compaction(_)
             | RequestClass::LeaseRevoke(_)
-            | RequestClass::LeaseCheckpoint(_)
+            | RequestClass::LeaseCheckpoint
             | RequestClass::Alarm(_)
             | RequestClass::Admin(_)
             | RequestClass::Range
@@ -86,7 +86,7 @@ impl ApplyChecks<'_> {
             | RequestClass::Admin(_)
             | RequestClass::Compaction(_)
             | RequestClass::LeaseGrant(_)
-            | RequestClass::LeaseCheckpoint(_)
+            | RequestClass::LeaseCheckpoint
             | RequestClass::Alarm(_)
             | RequestClass::MemberStarted
             | RequestClass::Nothing(_) => Ok(()),
@@ -171,7 +171,7 @@ fn is_stopped_when_corrupt(request: RequestClass<'_>) -> bool {
         | RequestClass::Compaction(_)
         | RequestClass::LeaseGrant(_)
         | RequestClass::LeaseRevoke(_) => true,
-        RequestClass::LeaseCheckpoint(_)
+        RequestClass::LeaseCheckpoint
         | RequestClass::Alarm(_)
         | RequestClass::Admin(_)
         | RequestClass::MemberStarted

@@ -32,11 +32,7 @@ pub(super) fn decide(
         }
         RequestClass::LeaseGrant(grant) => lease::grant(state, grant),
         RequestClass::LeaseRevoke(revoke) => lease::revoke(state, LeaseId(revoke.id)),
-        RequestClass::LeaseCheckpoint(checkpoint) => {
-            let left =
-                checkpoint.checkpoints.iter().map(|lease| (LeaseId(lease.id), lease.remaining_ttl));
-            Ok(Effect::Remaining(left.collect()))
-        }
+        RequestClass::LeaseCheckpoint => Ok(Effect::LeaseCheckpoint),
         RequestClass::Alarm(alarm) => state.alarms.decide(rules, alarm).map(Effect::Alarm),
         RequestClass::Admin(admin) => {
             let reported = values.permissions.as_deref();

@@ -33,9 +33,8 @@ pub(super) enum Effect {
     Grant(LeaseId, i64),
     /// Removes a lease and deletes its keys, if it has any.
     Revoke(LeaseId, Option<Change>),
-    /// A LeaseCheckpoint: the remaining TTLs in seconds, which only a new leader of the primary
-    /// uses.
-    Remaining(Vec<(LeaseId, i64)>),
+    /// Stores remaining TTLs, which only a new leader of the primary uses.
+    LeaseCheckpoint,
     Auth(AuthChange),
     Alarm(AlarmChange),
     /// A member started. This only affects its alarm layers.
@@ -84,7 +83,7 @@ impl Effect {
             }
             // These do not necessarily write to a member's backend, so they do not advance its
             // batch.
-            Self::Remaining(_) | Self::MemberStarted => {}
+            Self::LeaseCheckpoint | Self::MemberStarted => {}
             Self::Write(_)
             | Self::Compact(_)
             | Self::Grant(_, _)
@@ -105,10 +104,7 @@ impl Effect {
                 change = write.unwrap_or_default();
                 change.leases.insert(id, None);
             }
-            Self::Remaining(left) => {
-                for (id, remaining) in left {
-                    state.set_remaining(id, remaining);
-                }
+            Self::LeaseCheckpoint => {
                 outcome = EntryOutcome::None("only the remaining time of leases");
             }
             Self::Auth(auth) => {

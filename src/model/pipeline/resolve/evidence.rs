@@ -114,7 +114,7 @@ impl Subject {
             | RequestClass::DeleteRange(_)
             | RequestClass::Txn(_)
             | RequestClass::Compaction(_)
-            | RequestClass::LeaseCheckpoint(_)
+            | RequestClass::LeaseCheckpoint
             | RequestClass::Alarm(_)
             | RequestClass::Range
             | RequestClass::MemberStarted

@@ -16,7 +16,7 @@ pub(super) enum RequestClass<'a> {
     Compaction(&'a etcdpb::CompactionRequest),
     LeaseGrant(&'a etcdpb::LeaseGrantRequest),
     LeaseRevoke(&'a etcdpb::LeaseRevokeRequest),
-    LeaseCheckpoint(&'a etcdpb::LeaseCheckpointRequest),
+    LeaseCheckpoint,
     Alarm(&'a etcdpb::AlarmRequest),
     /// Changes users or roles, or enables or disables auth.
     Admin(AdminRequest<'a>),
@@ -39,7 +39,7 @@ impl<'a> RequestClass<'a> {
             Op::Compaction(request) => Self::Compaction(request),
             Op::LeaseGrant(request) => Self::LeaseGrant(request),
             Op::LeaseRevoke(request) => Self::LeaseRevoke(request),
-            Op::LeaseCheckpoint(request) => Self::LeaseCheckpoint(request),
+            Op::LeaseCheckpoint(_) => Self::LeaseCheckpoint,
             Op::Alarm(request) => Self::Alarm(request),
             Op::AuthEnable => Self::Admin(AdminRequest::Enable),
             Op::AuthDisable => Self::Admin(AdminRequest::Disable),
@@ -80,7 +80,7 @@ pub fn may_change_data(op: &Op) -> bool {
         | RequestClass::LeaseRevoke(_)
         | RequestClass::Admin(_) => true,
         RequestClass::Compaction(_)
-        | RequestClass::LeaseCheckpoint(_)
+        | RequestClass::LeaseCheckpoint
         | RequestClass::Alarm(_)
         | RequestClass::Range
         | RequestClass::MemberStarted

@@ -31,6 +31,13 @@ pub struct ResolverSettings {
     pub voters: usize,
 }
 
+impl ResolverSettings {
+    /// For a single voter with etcd's default timeouts.
+    pub fn new(digest_key: DigestKey, rules: Rules) -> Self {
+        Self { digest_key, lease_ttl_min: DEFAULT_LEASE_TTL_MIN, rules, voters: 1 }
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KeyMeta {
     pub created: Revision,
@@ -54,7 +61,6 @@ impl KeyMeta {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Lease {
     ttl: i64,
-    remaining: i64,
     keys: BTreeSet<Box<[u8]>>,
 }
 
@@ -62,11 +68,6 @@ impl Lease {
     /// The TTL in seconds, as stored by the primary.
     pub fn ttl(&self) -> i64 {
         self.ttl
-    }
-
-    /// The remaining TTL in seconds at the last LeaseCheckpoint entry, or 0 if there was none.
-    pub fn remaining(&self) -> i64 {
-        self.remaining
     }
 
     pub fn has_key(&self, key: &[u8]) -> bool {
@@ -163,8 +164,8 @@ impl PrimaryState {
     }
 
     /// Adds a lease that existed at the state's position. Restore all leases before the first key.
-    pub fn restore_lease(&mut self, id: LeaseId, ttl: i64, remaining: i64) {
-        let lease = Lease { ttl, remaining, keys: BTreeSet::new() };
+    pub fn restore_lease(&mut self, id: LeaseId, ttl: i64) {
+        let lease = Lease { ttl, keys: BTreeSet::new() };
         self.leases.insert(id, lease);
     }
 
@@ -406,13 +407,6 @@ impl PrimaryState {
     pub fn removed_keys(&self) -> impl Iterator<Item = (&[u8], &KeyMeta)> {
         let removed = self.removed.iter().flatten();
         removed.map(|(key, meta)| (&**key, meta))
-    }
-
-    /// Records the remaining TTL of a lease. Like etcd, skips an unknown lease.
-    pub(super) fn set_remaining(&mut self, id: LeaseId, remaining: i64) {
-        if let Some(lease) = self.leases.get_mut(&id) {
-            lease.remaining = remaining;
-        }
     }
 
     /// Sets the compact revision and drops the `reputs` up to it, which no later compaction can

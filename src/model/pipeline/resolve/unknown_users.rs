@@ -58,7 +58,7 @@ impl UnknownUsers {
             }
             RequestClass::Compaction(_)
             | RequestClass::LeaseGrant(_)
-            | RequestClass::LeaseCheckpoint(_)
+            | RequestClass::LeaseCheckpoint
             | RequestClass::Alarm(_)
             | RequestClass::Range
             | RequestClass::MemberStarted

@@ -4,9 +4,8 @@
 use bytes::Bytes;
 use etcd_syncer_base::etcd::range::KeyRange;
 use etcd_syncer_base::etcd::range_set::RangeSet;
-use etcd_syncer_base::text::message;
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 
-use super::error::ScopeError;
 use super::prefix_syntax::show;
 use super::prefixes::{Prefixes, REWRITE, Rewrite, starting_with};
 use super::validate_prefixes::everything;
@@ -34,7 +33,7 @@ struct Part {
 
 impl Scope {
     /// Validates the prefixes and builds their scope.
-    pub fn new(prefixes: Prefixes) -> Result<Self, ScopeError> {
+    pub fn new(prefixes: Prefixes) -> Result<Self, Fatal> {
         prefixes.check()?;
         let keys = prefixes.keys()?;
         let parts = parts(&prefixes, keys)?;
@@ -203,7 +202,7 @@ fn renamed(key: &Bytes, from: &Bytes, to: &Bytes) -> Bytes {
 }
 
 /// Divides the keys in scope into parts.
-fn parts(prefixes: &Prefixes, keys: RangeSet) -> Result<Vec<Part>, ScopeError> {
+fn parts(prefixes: &Prefixes, keys: RangeSet) -> Result<Vec<Part>, Fatal> {
     let mut rest = keys;
     let mut parts = Vec::new();
     let mut longest_first: Vec<&Rewrite> = prefixes.rewrite.iter().collect();
@@ -212,12 +211,13 @@ fn parts(prefixes: &Prefixes, keys: RangeSet) -> Result<Vec<Part>, ScopeError> {
         let region = starting_with(&rewrite.from);
         if !rest.overlaps(&region) {
             let from = show(&rewrite.from);
-            let message = message![
+            return Err(fatal![
+                Cause::Usage,
                 "--rewrite-prefix {rewrite}: no key in scope starts with {from:?}, or longer \
                  rewrites match all such keys",
                 hint = "correct or omit it"
-            ];
-            return Err(ScopeError { option: REWRITE, message });
+            ]
+            .about_option(REWRITE));
         }
         let taken = rest.iter().filter_map(|keys| keys.intersection(&region));
         parts.extend(taken.map(|primary| Part {
@@ -232,19 +232,20 @@ fn parts(prefixes: &Prefixes, keys: RangeSet) -> Result<Vec<Part>, ScopeError> {
 }
 
 /// Checks that no standby name is reserved or used twice.
-fn check_targets(by_standby: &[Part]) -> Result<(), ScopeError> {
+fn check_targets(by_standby: &[Part]) -> Result<(), Fatal> {
     let ours = reserved::range();
     for part in by_standby {
         if let Some(shared) = part.standby.intersection(&ours) {
             let rewrite = &part.rewrite;
             let key = show(&renamed(shared.start(), &rewrite.to, &rewrite.from));
             let name = show(shared.start());
-            let message = message![
+            return Err(fatal![
+                Cause::Usage,
                 "--rewrite-prefix {rewrite}: the primary's key {key} would be {name} on the \
                  standby, which is reserved for etcd-syncer",
                 hint = "specify a different prefix after the ="
-            ];
-            return Err(ScopeError { option: REWRITE, message });
+            ]
+            .about_option(REWRITE));
         }
     }
     // The ranges are sorted, so if any two overlap, two adjacent ones do.
@@ -256,12 +257,13 @@ fn check_targets(by_standby: &[Part]) -> Result<(), ScopeError> {
             keys.sort();
             let [first, other] = keys.map(|key| show(&key));
             let name = show(&name);
-            let message = message![
+            return Err(fatal![
+                Cause::Usage,
                 "--rewrite-prefix: the primary's keys {first} and {other} would both be {name} on \
                  the standby",
                 hint = "exclude one of them with --exclude-prefix, or rewrite to an unused prefix"
-            ];
-            return Err(ScopeError { option: REWRITE, message });
+            ]
+            .about_option(REWRITE));
         }
     }
     Ok(())

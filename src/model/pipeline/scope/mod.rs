@@ -22,7 +22,6 @@
 //! - The primary state, in memory and in the ledger, covers all keys, because an entry may compare
 //!   keys that are out of scope.
 
-mod error;
 mod filter_and_rewrite;
 mod prefix_syntax;
 mod prefixes;
@@ -30,7 +29,6 @@ mod prefixes;
 mod tests;
 mod validate_prefixes;
 
-pub use error::ScopeError;
 pub use filter_and_rewrite::Scope;
 pub use prefix_syntax::parse_key;
 pub use prefixes::{ForeignPrimary, Mode, ModeTraits, Prefixes, Rewrite, parse};

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use etcd_syncer_base::etcd::range::KeyRange;
+use etcd_syncer_base::exit::Fatal;
 use proptest::prelude::*;
 
 use super::*;
@@ -354,7 +355,7 @@ fn assert_is_the_rule(prefixes: &Prefixes, scope: &Scope, ranges: &[KeyRange]) {
 }
 
 /// Asserts that the model confirms the reason for a rejection.
-fn assert_is_wrong(prefixes: &Prefixes, error: &ScopeError) {
+fn assert_is_wrong(prefixes: &Prefixes, error: &Fatal) {
     let in_scope = |key: &Bytes| model(prefixes, key).is_some();
     let begins = |prefix: &Bytes| {
         let mut all = keys(3);

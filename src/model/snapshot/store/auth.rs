@@ -1,87 +1,41 @@
 //! Decodes and encodes the records of buckets `authUsers` and `authRoles`.
 
-use bytes::Bytes;
 use etcd_syncer_base::etcd::pb::etcdpb;
 use etcd_syncer_base::etcd::secret::Secret;
-use etcd_syncer_base::etcd::wire::WireFields;
+use prost::Message as _;
 
-use super::{RecordDecodeError, bytes, number, open_enum, text};
+use super::RecordDecodeError;
 use crate::pipeline::resolve::{Login, Password, Permission, Role, User};
 
 /// If a 3.4 entry set the password, each member hashed it separately, so the hash differs between
 /// members.
 pub fn user(key: &[u8], value: &[u8]) -> Result<(String, User), RecordDecodeError> {
-    let mut name: &[u8] = b"";
-    let mut hash: &[u8] = b"";
-    let mut login = Login::Unspecified;
-    let mut roles = Vec::new();
-    let mut fields = WireFields::of(value);
-    while let Some((field, wire)) = fields.next_field()? {
-        match field {
-            1 => name = bytes(field, wire)?,
-            2 => hash = bytes(field, wire)?,
-            3 => roles.push(text("the name of a role", bytes(field, wire)?)?),
-            4 => login = options(bytes(field, wire)?)?,
-            _ => {}
-        }
-    }
-    if name != key {
+    let etcdpb::StoredUser { name, password, mut roles, options } =
+        etcdpb::StoredUser::decode(value)?;
+    if name.as_bytes() != key {
         return Err(RecordDecodeError::Mismatch("users"));
     }
     roles.sort();
-    let password = if hash.is_empty() && login == Login::NoPassword {
+    let login = match options {
+        None => Login::Unspecified,
+        Some(options) if options.no_password => Login::NoPassword,
+        Some(_) => Login::Password,
+    };
+    let password = if password.is_empty() && login == Login::NoPassword {
         Password::None
     } else {
-        Password::Hash(Secret::new(Bytes::copy_from_slice(hash)))
+        Password::Hash(Secret::new(password))
     };
-    let user = User { password, login, roles };
-    Ok((text("the name of a user", name)?, user))
-}
-
-fn options(options: &[u8]) -> Result<Login, RecordDecodeError> {
-    let mut login = Login::Password;
-    let mut fields = WireFields::of(options);
-    while let Some((field, wire)) = fields.next_field()? {
-        if field == 1 {
-            login = match number(field, wire)? {
-                0 => Login::Password,
-                1.. => Login::NoPassword,
-            };
-        }
-    }
-    Ok(login)
+    Ok((name, User { password, login, roles }))
 }
 
 /// Keeps the permissions in etcd's order.
 pub fn role(key: &[u8], value: &[u8]) -> Result<(String, Role), RecordDecodeError> {
-    let mut name: &[u8] = b"";
-    let mut permissions = Vec::new();
-    let mut fields = WireFields::of(value);
-    while let Some((field, wire)) = fields.next_field()? {
-        match field {
-            1 => name = bytes(field, wire)?,
-            2 => permissions.push(permission(bytes(field, wire)?)?),
-            _ => {}
-        }
-    }
-    if name != key {
+    let etcdpb::StoredRole { name, permissions } = etcdpb::StoredRole::decode(value)?;
+    if name.as_bytes() != key {
         return Err(RecordDecodeError::Mismatch("roles"));
     }
-    Ok((text("the name of a role", name)?, Role::new(permissions)))
-}
-
-fn permission(permission: &[u8]) -> Result<Permission, RecordDecodeError> {
-    let mut found = Permission { kind: 0, key: Bytes::new(), range_end: Bytes::new() };
-    let mut fields = WireFields::of(permission);
-    while let Some((field, wire)) = fields.next_field()? {
-        match field {
-            1 => found.kind = open_enum(field, wire)?,
-            2 => found.key = Bytes::copy_from_slice(bytes(field, wire)?),
-            3 => found.range_end = Bytes::copy_from_slice(bytes(field, wire)?),
-            _ => {}
-        }
-    }
-    Ok(found)
+    Ok((name, Role::new(permissions.into_iter().map(Permission::from).collect())))
 }
 
 /// `None` if the hash of the user's password is unknown.

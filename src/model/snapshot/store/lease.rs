@@ -1,9 +1,10 @@
 //! Decodes the records of buckets `lease` and `alarm`.
 
 use etcd_syncer_base::etcd::ids::{LeaseId, MemberId};
-use etcd_syncer_base::etcd::wire::WireFields;
+use etcd_syncer_base::etcd::pb::storagepb;
+use prost::Message as _;
 
-use super::{RecordDecodeError, number, open_enum, signed, u64_be};
+use super::{RecordDecodeError, u64_be};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LeaseRecord {
@@ -19,23 +20,14 @@ pub(in crate::snapshot) fn lease(
     value: &[u8],
 ) -> Result<LeaseRecord, RecordDecodeError> {
     let id = u64_be("the key of a lease", key)?.cast_signed();
-    let mut found = LeaseRecord::default();
-    let mut fields = WireFields::of(value);
-    while let Some((field, wire)) = fields.next_field()? {
-        match field {
-            1 => found.id = LeaseId(signed(field, wire)?),
-            2 => found.ttl = signed(field, wire)?,
-            3 => found.remaining = signed(field, wire)?,
-            _ => {}
-        }
-    }
-    if found.id != LeaseId(id) {
+    let stored = storagepb::Lease::decode(value)?;
+    if stored.id != id {
         return Err(RecordDecodeError::Mismatch("leases"));
     }
     if id == 0 {
         return Err(RecordDecodeError::Range("the id of a lease"));
     }
-    Ok(found)
+    Ok(LeaseRecord { id: LeaseId(id), ttl: stored.ttl, remaining: stored.remaining_ttl })
 }
 
 /// Decodes an alarm, which etcd stores entirely in the record's key: the member, and the type (1
@@ -44,23 +36,15 @@ pub(in crate::snapshot) fn alarm(
     key: &[u8],
     value: &[u8],
 ) -> Result<(MemberId, i32), RecordDecodeError> {
-    let mut member = MemberId(0);
-    let mut kind = 0;
-    let mut fields = WireFields::of(key);
-    while let Some((field, wire)) = fields.next_field()? {
-        match field {
-            1 => member = MemberId(number(field, wire)?),
-            2 => kind = open_enum(field, wire)?,
-            _ => {}
-        }
-    }
+    let stored = storagepb::Alarm::decode(key)?;
+    let kind = i32::try_from(stored.r#type).map_err(|_| RecordDecodeError::Range("its type"))?;
     if !value.is_empty() {
         return Err(RecordDecodeError::Length {
             what: "the value of an alarm",
             bytes: value.len(),
         });
     }
-    Ok((member, kind))
+    Ok((MemberId(stored.member_id), kind))
 }
 
 #[cfg(test)]

@@ -30,6 +30,8 @@ pub enum RecordDecodeError {
     Length { what: &'static str, bytes: usize },
     #[error("its value cannot be read: {0}")]
     Wire(#[from] wire::WireError),
+    #[error("it cannot be read: {0}")]
+    Protobuf(#[from] prost::DecodeError),
     #[error("field {0} of its value has the wrong wire type")]
     Form(u64),
     #[error("{0} is out of range")]
@@ -44,20 +46,11 @@ pub enum RecordDecodeError {
     Unknown(&'static str),
 }
 
-fn number(field: u64, wire: wire::Wire<'_>) -> Result<u64, RecordDecodeError> {
+fn signed(field: u64, wire: wire::Wire<'_>) -> Result<i64, RecordDecodeError> {
     match wire {
-        wire::Wire::Varint(number) => Ok(number),
+        wire::Wire::Varint(number) => Ok(number.cast_signed()),
         wire::Wire::Delimited(_) | wire::Wire::Fixed => Err(RecordDecodeError::Form(field)),
     }
-}
-
-fn signed(field: u64, wire: wire::Wire<'_>) -> Result<i64, RecordDecodeError> {
-    number(field, wire).map(u64::cast_signed)
-}
-
-/// Decodes an enum field as a number, accepting undefined values.
-fn open_enum(field: u64, wire: wire::Wire<'_>) -> Result<i32, RecordDecodeError> {
-    i32::try_from(signed(field, wire)?).map_err(|_| RecordDecodeError::Range("an enumeration"))
 }
 
 fn bytes(field: u64, wire: wire::Wire<'_>) -> Result<&[u8], RecordDecodeError> {

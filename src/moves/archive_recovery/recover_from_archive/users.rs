@@ -82,8 +82,7 @@ impl MissingUsers {
         let mut standby = clusters.standby().await?;
         let accepts_hashes = standby.cluster().accepts_password_hashes().await?;
         let options = StoredOptions::read(standby.cluster(), &clusters.stream).await?;
-        let ledger = clusters.ledger();
-        let recorded = ledger.read(&mut standby, &clusters.stream).await?;
+        let recorded = clusters.recorded(&mut standby).await?;
         let replicated = recorded.state.auth();
         let has_users =
             options.users != UserSelection::None && !recorded.checkpoint.scope.mode.is_shared();

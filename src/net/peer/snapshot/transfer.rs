@@ -5,16 +5,16 @@
 //! cancel the request of a leader that steps down, so concurrent requests from two members are
 //! normal.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use etcd_syncer_base::etcd::ids::{MemberId, Term};
 use etcd_syncer_base::text::Message;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::progress::{Cancelled, SnapshotOffer, TransferPhase, TransferProgress};
 use super::spool::SpoolName;
-use crate::mutex::lock;
 use crate::peer::config::TransportConfig;
 use crate::peer::member_link::MemberLink;
 use crate::peer::stats::Stats;
@@ -39,11 +39,11 @@ struct Latest {
 
 impl Transfers {
     pub(crate) fn latest(&self) -> Option<Arc<Transfer>> {
-        lock(&self.0).transfer.clone()
+        self.0.lock().transfer.clone()
     }
 
     pub(crate) fn note_term(&self, term: Term) {
-        let mut latest = lock(&self.0);
+        let mut latest = self.0.lock();
         if term > latest.term {
             latest.term = term;
             if let Some(stale) = &latest.transfer
@@ -61,7 +61,7 @@ impl Transfers {
         link: &Arc<MemberLink>,
         offer: SnapshotOffer,
     ) -> Result<Arc<Transfer>, OfferRefused> {
-        let mut latest = lock(&self.0);
+        let mut latest = self.0.lock();
         let newest = latest.term;
         let term = offer.term;
         if term < newest {

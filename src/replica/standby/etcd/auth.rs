@@ -97,17 +97,20 @@ impl Auth for EtcdStandby {
 /// Errors that mean that a change is already in effect, unless the change requires the missing user
 /// or role.
 const ALREADY_APPLIED_ERRORS: [KnownError; 6] = [
-    KnownError::UserAlreadyExists,
-    KnownError::RoleAlreadyExists,
-    KnownError::UserNotFound,
-    KnownError::RoleNotFound,
-    KnownError::RoleNotGranted,
-    KnownError::PermissionNotGranted,
+    KnownError::USER_ALREADY_EXISTS,
+    KnownError::ROLE_ALREADY_EXISTS,
+    KnownError::USER_NOT_FOUND,
+    KnownError::ROLE_NOT_FOUND,
+    KnownError::ROLE_NOT_GRANTED,
+    KnownError::PERMISSION_NOT_GRANTED,
 ];
 
 /// Errors that mean that the cached auth store is out of date.
-const STALE_STORE_ERRORS: [KnownError; 3] =
-    [KnownError::RootUserMissing, KnownError::RootRoleMissing, KnownError::InvalidAuthManagement];
+const STALE_STORE_ERRORS: [KnownError; 3] = [
+    KnownError::ROOT_USER_MISSING,
+    KnownError::ROOT_ROLE_MISSING,
+    KnownError::INVALID_AUTH_MANAGEMENT,
+];
 
 /// Interprets etcd's response to a change.
 fn interpret_response(call: &AuthCall, response: Result<(), Failure>) -> Result<(), Failure> {

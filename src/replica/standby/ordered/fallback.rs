@@ -5,7 +5,7 @@
 //! only one write. Retries run in the background, so that an unresponsive peer port does not block
 //! writes through the client API.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use etcd_syncer_base::etcd::ids::ClusterId;
@@ -13,6 +13,7 @@ use etcd_syncer_base::text::{Message, ToMessage as _, message};
 use etcd_syncer_net::backoff::Backoff;
 use etcd_syncer_net::client::{Cluster, Failure, PeerUrls};
 use etcd_syncer_net::tls::Tls;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -92,7 +93,7 @@ impl PeerPort {
     }
 
     pub fn status(&self) -> OrderedStatus {
-        self.state().status.clone()
+        self.0.state.lock().status.clone()
     }
 
     /// The status, unless the port is unusable and not configured.
@@ -104,7 +105,7 @@ impl PeerPort {
     /// Finds the leader without writing, so that a wrong URL or certificate is reported before the
     /// first burst of writes.
     pub async fn probe(&self, cluster: ClusterId) {
-        self.state().cluster = Some(cluster);
+        self.0.state.lock().cluster = Some(cluster);
         if let Err(error) = self.find_leader(cluster).await {
             self.fall_back(&error);
         }
@@ -123,7 +124,7 @@ impl PeerPort {
     }
 
     pub(super) fn is_available(&self) -> bool {
-        !self.state().is_retrying
+        !self.0.state.lock().is_retrying
     }
 
     pub(super) async fn connect(&self, cluster: &Cluster) -> Result<Leader, LeaderError> {
@@ -131,7 +132,7 @@ impl PeerPort {
         let (Some(id), Some(version)) = (status.leader, status.parsed_version()) else {
             return Err(Failure::NotApplied("no leader is reported".into()).into());
         };
-        self.state().cluster = Some(status.cluster);
+        self.0.state.lock().cluster = Some(status.cluster);
         // A promotion deletes the configured user, so only the writer's login is known to work.
         let urls = self.urls().get(Some(cluster)).await;
         let urls = urls.map_err(not_discovered)?;
@@ -149,14 +150,14 @@ impl PeerPort {
     }
 
     pub(super) fn note_applied(&self, transactions: usize) {
-        let mut state = self.state();
+        let mut state = self.0.state.lock();
         state.status.proposed += transactions as u64;
         state.backoff.reset();
         state.recover();
     }
 
     pub(super) fn fall_back(&self, error: &LeaderError) {
-        let mut state = self.state();
+        let mut state = self.0.state.lock();
         if state.status.fallback.replace(error.to_message()).is_none() {
             state.status.fallbacks += 1;
             match self.0.choice {
@@ -181,11 +182,6 @@ impl PeerPort {
         let urls = self.urls().get(None).await.map_err(not_discovered)?;
         Member::find_leader(&urls, self.tls(), cluster).await
     }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        // Critical sections only assign fields, so poisoning is harmless.
-        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl State {
@@ -200,21 +196,21 @@ impl State {
 /// leader was unreachable. After any other failure, only an applied proposal ends it.
 async fn retry(shared: Weak<Shared>, mut was_unreachable: bool) {
     while let Some(port) = shared.upgrade().map(PeerPort) {
-        let wait = port.state().backoff.next_wait();
+        let wait = port.0.state.lock().backoff.next_wait();
         tokio::time::sleep(wait).await;
         // The members may have been replaced.
         if let Err(error) = port.urls().refresh().await {
             tracing::debug!(%error, "keeping the known peer URLs of the standby");
         }
-        let cluster = port.state().cluster;
+        let cluster = port.0.state.lock().cluster;
         if let Some(cluster) = cluster
             && let Err(error) = port.find_leader(cluster).await
         {
-            port.state().status.fallback = Some(error.to_message());
+            port.0.state.lock().status.fallback = Some(error.to_message());
             was_unreachable = true;
             continue;
         }
-        let mut state = port.state();
+        let mut state = port.0.state.lock();
         state.is_retrying = false;
         if was_unreachable {
             state.recover();

@@ -506,7 +506,7 @@ fn a_revoke_deletes_the_attached_keys_in_one_revision() {
 }
 
 #[test]
-fn lease_checkpoint_only_records_the_remaining_ttl() {
+fn lease_checkpoint_changes_no_lease() {
     let mut f = Fixture::new();
     let checkpoint = |id, remaining_ttl| etcdpb::LeaseCheckpoint { id, remaining_ttl };
     f.nothing(
@@ -516,7 +516,7 @@ fn lease_checkpoint_only_records_the_remaining_ttl() {
         "only the remaining time of leases",
     );
     let lease = f.state.lease(LeaseId(7)).expect("exists");
-    assert_eq!((lease.ttl(), lease.remaining()), (60, 30));
+    assert_eq!(lease.ttl(), 60);
     assert_eq!(f.state.lease(LeaseId(8)), None);
 }
 
@@ -565,7 +565,7 @@ fn a_restored_state_equals_the_one_it_was_taken_from() {
     f.changes(always(vec![op(delete("a", ALL)), op(put_leased("b", "9", 7))]));
     let mut copy = PrimaryState::new(settings(), f.state.position());
     for (id, lease) in f.state.leases() {
-        copy.restore_lease(id, lease.ttl(), lease.remaining());
+        copy.restore_lease(id, lease.ttl());
     }
     for (key, meta) in f.state.keys() {
         copy.restore_key(key, *meta);
