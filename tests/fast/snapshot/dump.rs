@@ -243,3 +243,18 @@ fn closed_stdout_pipe_is_not_an_error() {
     let output = child.wait_with_output().unwrap();
     assert_eq!(output.status.code(), Some(0), "{output:?}");
 }
+
+#[test]
+fn closed_stdout_pipe_does_not_hide_that_databases_differ() {
+    let directory = Scratch::new();
+    let history = History::random(&mut Rng::with_seed(3), 3000, 3000, 10);
+    let (_, closed) = std::io::pipe().unwrap();
+    let status = Command::new(etcd_syncer_harness::binary())
+        .args(["dump", "diff"])
+        .arg(directory.write("large", &history.buckets()))
+        .arg(directory.write("small", &buckets()))
+        .stdout(closed)
+        .status()
+        .unwrap();
+    assert_eq!(status.code(), Some(1));
+}
