@@ -270,10 +270,7 @@ impl Catalog {
     }
 
     pub fn link(&self, of: Timeline) -> Option<Link> {
-        match self.origin(of)? {
-            Origin::Follows(link) => Some(link),
-            Origin::Pending | Origin::Unrelated => None,
-        }
+        self.origin(of)?.try_as_follows()
     }
 
     /// The timeline's group, followed by its predecessors.

@@ -69,7 +69,7 @@ impl SummaryName {
 }
 
 /// Where a timeline comes from. Of several notes, the greatest applies.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, strum::EnumTryAs)]
 pub enum Origin {
     /// Stored before the first base, to distinguish the timeline from those of version 0.3.0.
     Pending,
@@ -111,7 +111,7 @@ pub enum Relation {
     Promoted,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, strum::EnumTryAs)]
 pub enum Verdict {
     /// Applies while the object has this tag, so it ends if an intact copy replaces the object.
     Damaged(Tag),

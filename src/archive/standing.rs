@@ -15,7 +15,7 @@ use super::object::{Base, Object};
 use super::range::Range;
 
 /// If several variants apply to a base, it has the last of them.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::EnumIs)]
 pub enum Standing {
     /// Another member agrees with the base, or no other member was there to ask.
     Trusted,
@@ -36,10 +36,6 @@ pub enum Standing {
 }
 
 impl Standing {
-    pub fn is_contradicted(self) -> bool {
-        matches!(self, Self::Contradicted(_))
-    }
-
     /// Why a state that is restored from the base may be wrong.
     pub fn doubt(self) -> Option<String> {
         Some(match self {

@@ -35,11 +35,8 @@ impl Distrust {
 
 impl Catalog {
     pub(super) fn distrusts(&self) -> impl Iterator<Item = Distrust> {
-        let all = self.notes.iter().filter_map(|note| {
-            let Note::Verdict { object, verdict: Verdict::Distrusted(member) } = *note else {
-                return None;
-            };
-            Some(Distrust { member, base: object })
+        let all = self.verdicts().filter_map(|(base, verdict)| {
+            Some(Distrust { member: verdict.try_as_distrusted()?, base })
         });
         all.filter(|distrust| !self.notes.contains(&distrust.cleared()))
     }
@@ -51,11 +48,9 @@ impl Catalog {
     }
 
     pub(super) fn ended_distrusts_in(&self, cluster: ClusterId) -> impl Iterator<Item = Distrust> {
-        self.notes.iter().filter_map(move |note| {
-            let Note::Verdict { object, verdict: Verdict::Cleared(member) } = *note else {
-                return None;
-            };
-            (object.timeline.cluster == cluster).then_some(Distrust { member, base: object })
+        self.verdicts().filter_map(move |(base, verdict)| {
+            let member = verdict.try_as_cleared()?;
+            (base.timeline.cluster == cluster).then_some(Distrust { member, base })
         })
     }
 

@@ -70,21 +70,12 @@ pub(super) struct Step<'a> {
     pub(super) is_late: bool,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::EnumTryAs)]
 pub(crate) enum Until {
     End,
     Index(RaftIndex),
     Revision(Revision),
     Moment(Moment),
-}
-
-impl Until {
-    fn moment(self) -> Option<Moment> {
-        match self {
-            Self::Moment(moment) => Some(moment),
-            Self::End | Self::Index(_) | Self::Revision(_) => None,
-        }
-    }
 }
 
 /// The first change of users that could not be evaluated, and all later ones.
@@ -170,7 +161,7 @@ impl Replay {
                     continue;
                 }
                 self.is_backlog = arrival.record.is_backlog;
-                let passed = until.moment().filter(|moment| {
+                let passed = until.try_as_moment().filter(|moment| {
                     source.place >= moment.segments_before && arrival.record.time > moment.time.0
                 });
                 // After a jump of the clock, a confirmation says nothing about the skipped times.
@@ -205,7 +196,7 @@ impl Replay {
     }
 
     fn wanted(&self, log: &[&Object<Run>], until: Until) -> Wanted {
-        let end = until.moment().map_or(log.len(), |moment| moment.segments_needed);
+        let end = until.try_as_moment().map_or(log.len(), |moment| moment.segments_needed);
         let needed = (0..end).filter(|place| self.needs(log[*place]));
         Wanted {
             places: needed.collect(),
@@ -237,7 +228,7 @@ impl Replay {
     }
 
     pub(crate) fn reached(&self, until: Until) -> Reached {
-        let time = until.moment().map_or(self.time, |moment| moment.time);
+        let time = until.try_as_moment().map_or(self.time, |moment| moment.time);
         let is_incomplete = self.is_behind_at(time) && !self.is_at(until);
         let is_watch = self.base.timeline.is_watch();
         Reached {
