@@ -7,6 +7,7 @@ use etcd_syncer_base::etcd::wire::{Wire, WireFields};
 
 use super::envelope::RecordError;
 
+/// The remaining budget.
 #[derive(Clone, Copy)]
 struct Limits {
     /// Messages, strings and byte strings. A journal has one for each key of a revoked lease, and a
@@ -46,16 +47,13 @@ const KEYS: &[(u64, Kind)] = &[
 const AUTH: &[(u64, Kind)] = &[(3, Kind::Message(&[])), (4, Kind::Message(&[]))];
 const ALARMS: &[(u64, Kind)] = &[(2, Kind::Packed)];
 
-/// The remaining budget.
-struct Counts(Limits);
-
 /// Fails if `body` has more elements or numbers than any record that etcd-syncer writes.
 pub(super) fn check(body: &[u8]) -> Result<(), RecordError> {
-    Counts(LIMITS).add(body, PART)
+    LIMITS.after(body, PART).map(drop)
 }
 
-impl Counts {
-    fn add(&mut self, message: &[u8], kinds: &[(u64, Kind)]) -> Result<(), RecordError> {
+impl Limits {
+    fn after(mut self, message: &[u8], kinds: &[(u64, Kind)]) -> Result<Self, RecordError> {
         let mut fields = WireFields::of(message);
         while let Some((number, wire)) =
             fields.next_field().map_err(|_| RecordError::Malformed("not a protobuf message"))?
@@ -63,7 +61,7 @@ impl Counts {
             let content = match wire {
                 Wire::Delimited(content) => content,
                 Wire::Varint(_) | Wire::Fixed => {
-                    take(&mut self.0.numbers, 1)?;
+                    take(&mut self.numbers, 1)?;
                     continue;
                 }
             };
@@ -72,16 +70,16 @@ impl Counts {
                 Some(Kind::Packed) => {
                     // Only the last byte of a varint has its continuation bit clear.
                     let count = content.iter().filter(|byte| **byte < 0x80).count();
-                    take(&mut self.0.numbers, count)?;
+                    take(&mut self.numbers, count)?;
                 }
                 Some(Kind::Message(inner)) => {
-                    take(&mut self.0.elements, 1)?;
-                    self.add(content, inner)?;
+                    take(&mut self.elements, 1)?;
+                    self = self.after(content, inner)?;
                 }
-                None => take(&mut self.0.elements, 1)?,
+                None => take(&mut self.elements, 1)?,
             }
         }
-        Ok(())
+        Ok(self)
     }
 }
 
@@ -98,7 +96,7 @@ mod tests {
     const FEW: Limits = Limits { elements: 40, numbers: 320 };
 
     fn check(body: &[u8]) -> Result<(), RecordError> {
-        Counts(FEW).add(body, PART)
+        FEW.after(body, PART).map(drop)
     }
 
     #[test]

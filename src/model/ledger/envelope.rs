@@ -69,18 +69,16 @@ pub(super) fn seal(kind: Kind, body: &[u8]) -> Bytes {
 /// Verifies a record's checksum and that it is `kind`, and returns its uncompressed body.
 pub(super) fn open(kind: Kind, record: &[u8]) -> Result<Vec<u8>, RecordError> {
     let (header, content) = record.split_at_checked(HEADER_BYTES).ok_or(RecordError::Damaged)?;
-    let (described, crc) = header.split_at_checked(CRC_AT).ok_or(RecordError::Damaged)?;
+    let (described, crc) = header.split_at(CRC_AT);
     if crc32c::crc32c_append(crc32c::crc32c(described), content).to_le_bytes() != crc {
         return Err(RecordError::Damaged);
     }
-    let (Some(format), Some(packing)) = (described.first(), described.get(2)) else {
-        return Err(RecordError::Damaged);
-    };
-    if *format != FORMAT {
-        return Err(RecordError::Format(*format));
+    let (format, packing) = (described[0], described[2]);
+    if format != FORMAT {
+        return Err(RecordError::Format(format));
     }
     let length = described
-        .strip_prefix(label(kind, *packing).as_slice())
+        .strip_prefix(label(kind, packing).as_slice())
         .ok_or(RecordError::Misplaced)?
         .try_into()
         .map_or(usize::MAX, |bytes| u32::from_le_bytes(bytes) as usize);

@@ -11,7 +11,7 @@ use super::{BboltError, PageSource};
 pub(super) struct PageReader<'a, S: ?Sized> {
     pub(super) source: &'a S,
     page_bytes: u64,
-    high_water: u64,
+    pub(super) high_water: u64,
     buffer: Vec<u8>,
     /// The id of the first buffered page, and the number of buffered pages.
     first: u64,

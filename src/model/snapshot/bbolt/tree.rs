@@ -65,7 +65,6 @@ impl<S: PageSource> Database<S> {
         let mut walker = Walker {
             reader: PageReader::new(&self.source, self.meta.page_bytes, high_water),
             visited: Visited::new(high_water),
-            high_water,
         };
         let mut buckets = Vec::new();
         walker.walk_tree(root, Order::Key, |found| {
@@ -104,7 +103,6 @@ impl BucketRoot {
 pub struct Walker<'a, S> {
     reader: PageReader<'a, S>,
     visited: Visited,
-    high_water: u64,
 }
 
 /// An element of a leaf, and its location.
@@ -238,7 +236,7 @@ impl<S: PageSource> Walker<'_, S> {
 
     /// Marks a page as visited. Fails if it does not exist or was visited before.
     fn claim(&mut self, id: u64) -> Result<(), BboltError> {
-        if !(2..self.high_water).contains(&id) {
+        if !(2..self.reader.high_water).contains(&id) {
             return Err(damaged(id, "the page does not exist"));
         }
         if !self.visited.claim(id) {
