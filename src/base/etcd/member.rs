@@ -9,7 +9,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use super::ids::MemberId;
 use super::url::canonical;
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
     pub id: MemberId,
     #[serde(rename = "peerURLs", default, deserialize_with = "list")]

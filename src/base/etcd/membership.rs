@@ -63,13 +63,7 @@ impl Membership {
         let voters = group.get_voters().iter().map(|id| (*id, false));
         let learners = group.get_learners().iter().map(|id| (*id, true));
         for (id, is_learner) in voters.chain(learners) {
-            let member = Member {
-                id: MemberId(id),
-                peer_urls: Vec::new(),
-                is_learner,
-                name: String::new(),
-                client_urls: Vec::new(),
-            };
+            let member = Member { id: MemberId(id), ..Member::default() };
             // raft's configuration overrides the member list.
             known.entry(member.id).or_insert(member).is_learner = is_learner;
         }

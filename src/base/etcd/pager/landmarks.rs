@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use itertools::Itertools as _;
 
 use super::BoundedRange;
 use crate::etcd::range::KeyRange;
@@ -20,10 +21,7 @@ pub struct Landmarks(Arc<[Bytes]>);
 /// Takes keys that are about [`Landmarks::SPACING`] apart, in any order.
 impl FromIterator<Bytes> for Landmarks {
     fn from_iter<I: IntoIterator<Item = Bytes>>(keys: I) -> Self {
-        let mut keys = Vec::from_iter(keys);
-        keys.sort_unstable();
-        keys.dedup();
-        Self(keys.into())
+        Self(keys.into_iter().sorted_unstable().dedup().collect())
     }
 }
 

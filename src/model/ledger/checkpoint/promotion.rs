@@ -37,7 +37,8 @@ pub struct Promotion {
 }
 
 /// The record stores these numbers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, strum::FromRepr)]
+#[repr(u32)]
 pub enum PromotionStep {
     /// No instance can write to the stream any more.
     Fenced = 1,
@@ -48,9 +49,6 @@ pub enum PromotionStep {
     /// The standby is ready for clients.
     Open = 4,
 }
-
-const STEPS: [PromotionStep; 4] =
-    [PromotionStep::Fenced, PromotionStep::Granted, PromotionStep::Attached, PromotionStep::Open];
 
 impl Promotion {
     /// The record of a cluster that was chosen as it is, without any replication from `replaced`.
@@ -115,10 +113,7 @@ impl Promotion {
         checkpoint: Checkpoint,
         record: checkpointpb::Promotion,
     ) -> Result<Self, CheckpointError> {
-        let step = STEPS
-            .into_iter()
-            .find(|step| *step as u32 == record.step)
-            .ok_or(CheckpointError::Bytes)?;
+        let step = PromotionStep::from_repr(record.step).ok_or(CheckpointError::Bytes)?;
         Ok(Self {
             checkpoint,
             time: record.time,
@@ -145,7 +140,12 @@ mod tests {
 
     #[test]
     fn promotion_round_trips_and_any_flipped_bit_is_detected() {
-        for step in STEPS {
+        for step in [
+            PromotionStep::Fenced,
+            PromotionStep::Granted,
+            PromotionStep::Attached,
+            PromotionStep::Open,
+        ] {
             let written = Promotion {
                 checkpoint: Checkpoint::initial(ClusterId(7), [1; 32], Prefixes::default()),
                 time: 9,

@@ -5,6 +5,7 @@ use std::fmt;
 use bytes::Bytes;
 use etcd_syncer_base::etcd::range::KeyRange;
 use etcd_syncer_base::text::shell_word;
+use itertools::{Itertools as _, chain};
 
 use super::prefix_syntax;
 
@@ -174,22 +175,17 @@ impl Prefixes {
 /// Formats the prefixes as command-line options.
 impl fmt::Display for Prefixes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let format = |option: &'static str, prefixes: &[Bytes]| {
-            let prefixes = prefixes.iter().map(|prefix| prefix_syntax::show(prefix));
-            let options = prefixes.map(move |prefix| (option, prefix));
-            options.collect::<Vec<_>>()
-        };
         let (include, exclude, suffix) = self.mode.traits().options;
-        let mut options = format(include, &self.include);
-        options.extend(format(exclude, &self.exclude));
-        let rewrites = self.rewrite.iter();
-        options.extend(rewrites.map(|rewrite| (REWRITE, rewrite.to_string())));
+        let includes = self.include.iter().map(|prefix| (include, prefix_syntax::show(prefix)));
+        let excludes = self.exclude.iter().map(|prefix| (exclude, prefix_syntax::show(prefix)));
+        let rewrites = self.rewrite.iter().map(|rewrite| (REWRITE, rewrite.to_string()));
+        let options = chain!(includes, excludes, rewrites)
+            .map(|(option, value)| format!("--{option}={}", shell_word(&value)))
+            .join(" ");
         if options.is_empty() {
             return write!(f, "every key{suffix}");
         }
-        let words =
-            options.into_iter().map(|(option, value)| format!("--{option}={}", shell_word(&value)));
-        write!(f, "{}{suffix}", words.collect::<Vec<_>>().join(" "))
+        write!(f, "{options}{suffix}")
     }
 }
 
