@@ -43,8 +43,8 @@ pub(crate) const SYNC: &[Family] = &[
         "phase",
         "1 for the current phase of this instance, 0 for the others.",
         Series(&["phase"], |page| {
-            let phases = PhaseName::ALL.iter();
-            phases.map(|phase| sample(vec![phase.id()], f64::from(page.phase == *phase))).collect()
+            let phases = PhaseName::known();
+            phases.map(|phase| sample(vec![phase.id()], f64::from(page.phase == phase))).collect()
         }),
     ),
     // An unknown lag is infinite, so that alerts fire.

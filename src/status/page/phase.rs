@@ -4,7 +4,7 @@
 use etcd_syncer_base::exit::Halt;
 use etcd_syncer_base::text::Message;
 use serde::{Deserialize, Serialize};
-use strum::{Display, IntoStaticStr};
+use strum::{Display, EnumIter, IntoEnumIterator as _, IntoStaticStr};
 
 use super::state::State;
 
@@ -59,7 +59,7 @@ impl Phase {
 }
 
 /// A [`Phase`] without its details.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Display, IntoStaticStr)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Display, EnumIter, IntoStaticStr)]
 #[serde(rename_all = "snake_case")]
 #[strum(serialize_all = "snake_case")]
 pub enum PhaseName {
@@ -79,16 +79,9 @@ pub enum PhaseName {
 
 impl PhaseName {
     /// The phases of this release.
-    pub(crate) const ALL: &[Self] = &[
-        Self::Waiting,
-        Self::Joining,
-        Self::Contacting,
-        Self::Installing,
-        Self::Streaming,
-        Self::Halted,
-        Self::Promoting,
-        Self::Promoted,
-    ];
+    pub(crate) fn known() -> impl Iterator<Item = Self> {
+        Self::iter().filter(|phase| !matches!(phase, Self::Other(_)))
+    }
 
     /// The state of a stream that is not streaming, if nothing more is known.
     pub(crate) fn state(&self) -> State {
@@ -115,7 +108,7 @@ mod tests {
     #[test]
     fn the_names_in_json_and_metrics_are_stable() {
         assert_eq!(
-            Vec::from_iter(PhaseName::ALL.iter().map(PhaseName::id)).join(" "),
+            Vec::from_iter(PhaseName::known().map(|phase| phase.id())).join(" "),
             "waiting joining contacting installing streaming halted promoting promoted"
         );
     }
@@ -123,10 +116,10 @@ mod tests {
     #[test]
     fn known_and_unknown_phases_round_trip_as_strings() {
         let unknown = PhaseName::Other("draining".to_owned());
-        for phase in PhaseName::ALL.iter().chain([&unknown]) {
-            let json = serde_json::to_string(phase).unwrap();
+        for phase in PhaseName::known().chain([unknown]) {
+            let json = serde_json::to_string(&phase).unwrap();
             assert_eq!(json, format!("\"{phase}\""));
-            assert_eq!(serde_json::from_str::<PhaseName>(&json).unwrap(), *phase);
+            assert_eq!(serde_json::from_str::<PhaseName>(&json).unwrap(), phase);
         }
     }
 }
