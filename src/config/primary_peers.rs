@@ -80,20 +80,18 @@ pub struct PeerArgs {
         long,
         env = "ETCD_SYNCER_PEER_CERT_ALLOWED_CN",
         value_delimiter = ',',
-        value_parser = listed,
         value_name = "NAME,.."
     )]
-    peer_cert_allowed_cn: Vec<Option<String>>,
+    peer_cert_allowed_cn: Vec<String>,
 
     /// Accept only peer certificates that are valid for one of these hosts.
     #[arg(
         long,
         env = "ETCD_SYNCER_PEER_CERT_ALLOWED_HOSTNAME",
         value_delimiter = ',',
-        value_parser = listed,
         value_name = "HOST,.."
     )]
-    peer_cert_allowed_hostname: Vec<Option<String>>,
+    peer_cert_allowed_hostname: Vec<String>,
 
     /// Reject a member whose certificate does not include the address that it connects from, as
     /// etcd does. Set it to false if the members connect through NAT.
@@ -162,8 +160,8 @@ impl PeerArgs {
         let tls_options = tls_options.or_files_of(files, tls_url.is_some());
         let tls = tls_options.load(tls_url, |settings| TlsSettings {
             revoked: self.peer_crl_file,
-            allowed_names: self.peer_cert_allowed_cn.into_iter().flatten().collect(),
-            allowed_hosts: self.peer_cert_allowed_hostname.into_iter().flatten().collect(),
+            allowed_names: listed(&self.peer_cert_allowed_cn).map(String::from).collect(),
+            allowed_hosts: listed(&self.peer_cert_allowed_hostname).map(String::from).collect(),
             verifies_client_address: self.peer_verify_client_san,
             advertised_host: Target::parse(&advertise).ok().map(|target| target.host),
             ..settings

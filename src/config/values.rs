@@ -2,7 +2,6 @@
 //! booleans and paths.
 
 use std::any::TypeId;
-use std::convert::Infallible;
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
@@ -43,10 +42,9 @@ pub(super) fn required<T>(option: &'static str, given: Option<T>) -> Result<T, F
     })
 }
 
-/// Parses one item of a comma-separated list. An empty item yields `None`.
-pub(super) fn listed(text: &str) -> Result<Option<String>, Infallible> {
-    let text = text.trim();
-    Ok((!text.is_empty()).then(|| text.to_owned()))
+/// The items of a comma-separated list, without the empty ones.
+pub(super) fn listed(texts: &[String]) -> impl Iterator<Item = &str> {
+    texts.iter().map(|text| text.trim()).filter(|text| !text.is_empty())
 }
 
 pub(super) const VARIABLE_PREFIX: &str = "ETCD_SYNCER_";

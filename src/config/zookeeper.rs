@@ -17,6 +17,7 @@ use super::error::{invalid, needs};
 use super::login::{self, ZOOKEEPER_PASSWORD};
 use super::tls_options::TlsOptions;
 use super::units::period;
+use super::values::listed;
 
 /// The default name of a stream into the primary. The replication between the sites has the usual
 /// default name.
@@ -217,10 +218,6 @@ impl EnsembleArgs {
         exclude.retain(|node| is_below(&include, node));
         Scope::new(Prefixes { include, exclude, rewrite: Vec::new(), mode: Mode::ZooKeeper })
     }
-}
-
-fn listed(texts: &[String]) -> impl Iterator<Item = &str> {
-    texts.iter().map(|text| text.trim()).filter(|text| !text.is_empty())
 }
 
 fn only_for_etcd(option: &str, remedy: &str) -> Fatal {
