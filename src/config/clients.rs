@@ -311,13 +311,10 @@ impl StandbyArgs {
     }
 
     fn check_given(self) -> Result<ClusterConfig, Fatal> {
-        let endpoints = self.standby_endpoints.concat();
-        let name =
-            self.standby_server_name.iter().map(|name| format!("--standby-server-name={name}"));
-        let extra_options = name.chain(self.peers.options()).collect();
         let client = ClientOptions {
-            endpoints,
-            extra_options,
+            endpoints: self.endpoints(),
+            site: self.standby_site,
+            extra_options: self.peers.options(),
             tls_options: TlsOptions {
                 link: Link::Standby,
                 cert: self.standby_cert,
@@ -334,7 +331,6 @@ impl StandbyArgs {
             timeout: self.standby_timeout,
         };
         let mut client = client.check()?;
-        client.connection_flags.site = self.standby_site;
         let for_discovery = client.cluster(Role::STANDBY, Duration::ZERO);
         client.peer_port =
             self.peers.check(for_discovery, &client.connection_flags, self.tls.min_version)?;
@@ -359,11 +355,10 @@ impl PrimaryArgs {
         if endpoints.is_empty() {
             return Ok(None);
         }
-        let name = self.primary_server_name.iter();
-        let extra_options = name.map(|name| format!("--primary-server-name={name}")).collect();
         let client = ClientOptions {
             endpoints,
-            extra_options,
+            site: self.primary_site,
+            extra_options: Vec::new(),
             tls_options: TlsOptions {
                 link: Link::Primary,
                 cert: self.primary_cert,
@@ -379,9 +374,7 @@ impl PrimaryArgs {
             password: login::password(self.primary_password_file, PRIMARY_PASSWORD)?,
             timeout: PRIMARY_TIMEOUT,
         };
-        let mut client = client.check()?;
-        client.connection_flags.site = self.primary_site;
-        Ok(Some(client.with_promoted_fallback()))
+        Ok(Some(client.check()?.with_promoted_fallback()))
     }
 
     /// Like `check`, for a command that needs the primary. `missing` is the error message if no
@@ -404,6 +397,7 @@ const RETRY_FOR: Duration = Duration::from_secs(10);
 
 struct ClientOptions {
     endpoints: Vec<String>,
+    site: Option<NamedSite>,
     /// Additional options for [`ConnectionFlags::extra_options`].
     extra_options: Vec<String>,
     tls_options: TlsOptions,
@@ -426,14 +420,16 @@ impl ClientOptions {
         let TlsOptions { cert, key, trusted_ca, skip_verify, .. } = &self.tls_options;
         let files = [("cacert", trusted_ca), ("cert", cert), ("key", key)];
         let files = files.map(|(option, file)| Some((option, absolute(file.as_ref()?))));
+        let role = self.tls_options.link.name();
+        let name = self.server_name.iter().map(|name| format!("--{role}-server-name={name}"));
         let mut connection_flags = ConnectionFlags {
             endpoints: endpoints.clone(),
             files: files.into_iter().flatten().collect(),
             skips_verify: *skip_verify,
             user: None,
             password_file: self.password_file.as_deref().map(absolute),
-            extra_options: self.extra_options,
-            site: None,
+            extra_options: name.chain(self.extra_options).collect(),
+            site: self.site,
             etcdctl_variables: self.etcdctl.as_ref().map(|login| login.variables.clone()),
         };
         let tls_url = endpoints.iter().find(|url| url.starts_with("https:"));
