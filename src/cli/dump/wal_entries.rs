@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::io::{self, Write};
 
 use etcd_syncer_base::etcd::ids::RaftIndex;
+use etcd_syncer_model::pipeline::Tally;
 use etcd_syncer_model::pipeline::entry::{self, Committed};
 use etcd_syncer_model::pipeline::resolve::{EntryOutcome, Resolved};
 use etcd_syncer_source::files::offline::{self, OfflineResolver};
@@ -39,13 +40,7 @@ pub(super) struct Lines<'a, W> {
     /// The last index that is known to be committed.
     commit_index: RaftIndex,
     /// The counts for each kind of entry.
-    totals: BTreeMap<&'static str, Total>,
-}
-
-#[derive(Debug, Default)]
-struct Total {
-    count: u64,
-    with_effect: u64,
+    totals: BTreeMap<&'static str, Tally>,
 }
 
 impl<'a, W: Write> Lines<'a, W> {
@@ -90,7 +85,7 @@ impl<'a, W: Write> Lines<'a, W> {
         }
         let had_effect = line.get("effect").is_some_and(Value::is_object);
         let total = self.totals.entry(kind).or_default();
-        total.count += 1;
+        total.without_effect += u64::from(!had_effect);
         total.with_effect += u64::from(had_effect);
         if committed.index > self.commit_index {
             line.insert("undetermined".to_owned(), true.into());
@@ -162,13 +157,14 @@ impl<'a, W: Write> Lines<'a, W> {
         let has_effects = self.effects.is_some();
         if self.options.json {
             let totals = self.totals.iter().map(|(kind, total)| {
+                let count = total.with_effect + total.without_effect;
                 let with_effect = has_effects.then_some(total.with_effect);
-                (*kind, fields(json!({"entries": total.count, "with_effect": with_effect})))
+                (*kind, fields(json!({"entries": count, "with_effect": with_effect})))
             });
             return writeln!(self.out, "{}", json!({"totals": Value::from_iter(totals)}));
         }
-        for (kind, Total { count, with_effect }) in &self.totals {
-            write!(self.out, "total {kind}: {count}")?;
+        for (kind, Tally { with_effect, without_effect }) in &self.totals {
+            write!(self.out, "total {kind}: {}", with_effect + without_effect)?;
             if has_effects {
                 write!(self.out, ", {with_effect} with effect")?;
             }
