@@ -40,7 +40,7 @@ pub struct ArchiveUrl {
 #[command(next_help_heading = "Archive")]
 pub(super) struct ArchiveArgs {
     #[command(flatten)]
-    url: ArchiveUrl,
+    pub(super) url: ArchiveUrl,
     /// How far back the archive stays restorable, or off to delete nothing. The newest state is
     /// never deleted.
     #[arg(
@@ -160,18 +160,14 @@ fn read_text(path: &Path) -> Result<String, Message> {
 }
 
 impl ArchiveArgs {
-    pub(super) fn is_given(&self) -> bool {
-        self.url.is_given()
-    }
-
     pub(super) fn check(self, stream: &str) -> Result<Option<Settings>, Fatal> {
-        if self.url.key_path().is_some() && !self.is_given() {
+        if self.url.key_path().is_some() && !self.url.is_given() {
             return Err(needs("--archive-key-file", "--archive"));
         }
         let counts = self.archive_keep.join(",");
         let keep = Keep::parse(&counts).map_err(|why| invalid("archive-keep", &counts, why))?;
         let is_chosen = self.url.archive_key_file.is_some();
-        let store = self.is_given().then(|| self.url.open(stream)).transpose()?;
+        let store = self.url.is_given().then(|| self.url.open(stream)).transpose()?;
         if !is_chosen && store.as_ref().is_some_and(|store| !store.location.is_directory()) {
             return Err(fatal![
                 Cause::Usage,

@@ -389,7 +389,7 @@ impl RunArgs {
     /// Validates all options, and reads the files that they specify.
     pub fn check(self) -> Result<Config, Fatal> {
         let min_version = self.standby.min_version();
-        let standby = if self.archive.is_given() {
+        let standby = if self.archive.url.is_given() {
             self.standby.clone().check_optional()?
         } else {
             Some(self.standby.clone().check()?)

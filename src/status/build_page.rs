@@ -106,7 +106,7 @@ impl Page {
         let health = Health::decide(&readings);
         let mut page = Self::of_figures(board, &readings, health.lag.clone());
         page.add_health(&health, &readings);
-        page.estimate_loss_and_headroom(&readings, &health, &board.write_rate());
+        page.estimate_loss_and_headroom(&readings, &health, &board.write_rate.lock());
         if let Some(promotion) = &readings.promotion {
             page.add_promotion(promotion);
         } else if !readings.traits.has_learner {

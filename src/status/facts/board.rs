@@ -7,7 +7,7 @@ use etcd_syncer_base::text::Message;
 use etcd_syncer_net::peer::stats::Channel;
 use etcd_syncer_net::tls::Tls;
 use etcd_syncer_replica::standby::PeerPort;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -35,7 +35,7 @@ pub struct Board {
     pub check_every: Option<Duration>,
     pub standby_space: watch::Sender<Option<SpacePage>>,
     pub changed_settings: watch::Sender<Option<Message>>,
-    write_rate: Mutex<WriteRate>,
+    pub(crate) write_rate: Mutex<WriteRate>,
 }
 
 impl Board {
@@ -76,11 +76,7 @@ impl Board {
             received: self.facts.learner.borrow().received.0,
             received_bytes: bytes,
         };
-        self.write_rate().note(sample);
-    }
-
-    pub(crate) fn write_rate(&self) -> MutexGuard<'_, WriteRate> {
-        self.write_rate.lock()
+        self.write_rate.lock().note(sample);
     }
 
     /// Clears the status of a stream that has ended.

@@ -25,7 +25,7 @@ pub async fn poll_log_retention(board: Arc<Board>, primary: Cluster) {
                 Err(error) => tracing::debug!(endpoint, %error, "cannot read the member's flags"),
             }
         }
-        board.write_rate().retained_entries = retained.values().min().copied();
+        board.write_rate.lock().retained_entries = retained.values().min().copied();
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
