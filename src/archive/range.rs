@@ -1,5 +1,6 @@
 //! Joins bases and segments into the ranges that can be restored. Pure.
 
+use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
 use etcd_syncer_base::etcd::ids::{ClusterId, RaftIndex, Revision};
@@ -85,12 +86,12 @@ impl<'a> Range<'a> {
         }
     }
 
-    /// True if the range has everything that its cluster had at `head`.
-    pub fn reaches(&self, head: Head) -> bool {
+    /// `Less` unless the range has everything that its cluster had at `head`.
+    pub fn compare_with(&self, head: Head) -> Ordering {
         if self.timeline().is_watch() {
-            self.revision_bound() >= head.revision
+            self.revision_bound().cmp(&head.revision)
         } else {
-            self.last >= head.index
+            self.last.cmp(&head.index)
         }
     }
 

@@ -104,7 +104,7 @@ async fn wait(
         let last = of_primary.clone().next_back().map(Range::timeline);
         let group = of_primary
             .filter(|range| last.is_some_and(|last| catalog.are_joined(last, range.timeline())));
-        let newest = group.max_by_key(|range| (range.reaches(committed), range.until));
+        let newest = group.max_by_key(|range| (range.compare_with(committed).is_ge(), range.until));
         let is_recent = |range: &Range<'_>| Timestamp::now().since(range.until) < MOVED_WITHIN;
         let coverage = match newest {
             None => Coverage::OtherHistory(format!(
@@ -113,13 +113,15 @@ async fn wait(
             )),
             // A busy primary has advanced since `committed` was read.
             Some(range)
-                if is_ahead(range, committed)
-                    && read_head(primary).await.is_ok_and(|head| is_ahead(range, head)) =>
+                if range.compare_with(committed).is_gt()
+                    && read_head(primary)
+                        .await
+                        .is_ok_and(|head| range.compare_with(head).is_gt()) =>
             {
                 let why = "the primary is behind the archive, so it was emptied or restored";
                 Coverage::OtherHistory(why.to_owned())
             }
-            Some(range) if !range.reaches(committed) => Coverage::MayBeBehind(format!(
+            Some(range) if range.compare_with(committed).is_lt() => Coverage::MayBeBehind(format!(
                 "the archive ends at {}, {} behind the primary",
                 range.until,
                 distance(range, committed)
@@ -140,14 +142,6 @@ async fn wait(
             return Ok(Opened { reader, coverage, timeline: last });
         }
         sleep(LIST_EVERY).await;
-    }
-}
-
-fn is_ahead(range: &Range<'_>, head: Head) -> bool {
-    if range.timeline().is_watch() {
-        range.revision_bound() > head.revision
-    } else {
-        range.last > head.index
     }
 }
 
