@@ -41,13 +41,11 @@ impl SnapshotSource {
         wanted: &dyn Fn(&[u8]) -> bool,
     ) -> Result<PastState, Fatal> {
         let revision = match target {
-            Target::Latest => None,
-            Target::Revision(revision) => Some(revision),
+            Target::Latest => self.open()?.states().last,
+            Target::Revision(revision) => revision,
             Target::Time(_) => return Err(has_no_times()),
         };
-        let file = self.open()?;
-        let last = file.states().last;
-        file.state_at(revision.unwrap_or(last), wanted)
+        self.open()?.state_at(revision, wanted)
     }
 
     /// For an undo that finds nothing to restore at the file's end.

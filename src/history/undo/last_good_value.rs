@@ -14,15 +14,17 @@ use etcd_syncer_kubernetes::{Category, DeletionMark, helm_release_of};
 
 use super::evidence::{Evidence, Replaces};
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Reverted {
     /// Each deleted or marked key gets the value that it had last.
+    #[default]
     Deletions,
     /// Each changed key gets the value that it had before the range.
     Changes,
 }
 
 /// Observes the changes from the first revision of the range on.
+#[derive(Default)]
 pub struct Revert {
     reverted: Reverted,
     last: Revision,
@@ -106,16 +108,7 @@ impl Observer for Revert {
 
 impl Revert {
     pub fn new(reverted: Reverted, last: Revision) -> Self {
-        Self {
-            reverted,
-            last,
-            is_after_range: false,
-            items: Vec::new(),
-            indexes: HashMap::new(),
-            later: HashMap::new(),
-            created: HashSet::new(),
-            unmarked: HashMap::new(),
-        }
+        Self { reverted, last, ..Self::default() }
     }
 
     /// Observes only what has happened to these keys of a past state, such as a lock's release.
