@@ -56,7 +56,7 @@ pub(super) struct FeedInputs {
 pub(super) struct FeedPolicy {
     /// True if this instance was the last to record, so that the other instances wait for it.
     is_recorder: bool,
-    last: FeedChoice,
+    pub(super) last: FeedChoice,
     /// The time since which the log has arrived without interruption.
     steady_since: Option<Instant>,
     /// The time for which the log must be steady before it replaces a watch.

@@ -30,7 +30,6 @@ const START_POLLER_AFTER: Duration = Duration::from_secs(2);
 pub(crate) struct FeedSupervisor {
     archiver: Arc<Archiver>,
     policy: FeedPolicy,
-    choice: FeedChoice,
     primary: Option<Arc<dyn CurrentPrimary>>,
     poller: Option<RunningPoller>,
     watch: Option<RunningWatch>,
@@ -76,7 +75,6 @@ impl FeedSupervisor {
         Self {
             policy: FeedPolicy::new(has_position || !archiver.setup.has_standby),
             archiver,
-            choice: FeedChoice::Nothing,
             primary: None,
             poller: None,
             watch: None,
@@ -102,11 +100,12 @@ impl FeedSupervisor {
 
     /// Chooses the feed, and starts or stops the tasks accordingly.
     fn step(&mut self, log: Option<Recording>) {
+        let previous = self.policy.last;
         self.follow_primary();
         let log_health = self.health_of_log(log.as_ref());
         let may_have_stopped =
             log_health != FeedHealth::Arriving || self.log_seen_at.elapsed() > START_POLLER_AFTER;
-        self.start_or_stop_poller(may_have_stopped || self.choice != FeedChoice::Own(Feed::Log));
+        self.start_or_stop_poller(may_have_stopped || previous != FeedChoice::Own(Feed::Log));
         let others = self.poller.as_ref().and_then(|poller| *poller.others.borrow());
         if self.is_watch_superseded(others) {
             self.close_watch();
@@ -132,7 +131,7 @@ impl FeedSupervisor {
             FeedChoice::Nothing => None,
         };
         self.start_or_stop_base_writer(recording);
-        if std::mem::replace(&mut self.choice, choice) != choice {
+        if choice != previous {
             self.publish();
         }
     }
@@ -172,11 +171,9 @@ impl FeedSupervisor {
             return FeedHealth::Absent;
         };
         let recording = watch.recording.borrow();
-        match recording.as_ref().is_some_and(|open| last_complete(open).elapsed() <= STOPPED_AFTER)
-        {
-            true => FeedHealth::Arriving,
-            false => FeedHealth::Failing,
-        }
+        let silence = recording.as_ref().map(|open| last_complete(open).elapsed());
+        let is_arriving = silence.is_some_and(|silence| silence <= STOPPED_AFTER);
+        if is_arriving { FeedHealth::Arriving } else { FeedHealth::Failing }
     }
 
     /// Returns true if a watch need not wait for the log any longer. After an outage of the
@@ -206,7 +203,7 @@ impl FeedSupervisor {
         let bases = catalog.bases.difference(&watch.earlier_bases);
         let logs = bases.map(|base| base.timeline).filter(|timeline| !timeline.is_watch());
         // A base may also be new because the store was unavailable when the watch began.
-        let is_replaced = self.choice == FeedChoice::Own(Feed::Log)
+        let is_replaced = self.policy.last == FeedChoice::Own(Feed::Log)
             || others.is_some_and(|others| others.recorded().is_some());
         is_replaced && logs.chain(other_watch).any(|timeline| catalog.are_joined(timeline, own))
     }
@@ -278,7 +275,7 @@ impl FeedSupervisor {
     /// and the errors of its timeline's tasks.
     fn publish(&self) {
         let inventory = &self.archiver.inventory;
-        let is_elsewhere = self.choice == FeedChoice::OtherInstance;
+        let is_elsewhere = self.policy.last == FeedChoice::OtherInstance;
         if is_elsewhere {
             inventory.timeline.send_replace(None);
             for task in Task::OF_TIMELINE {
@@ -288,7 +285,7 @@ impl FeedSupervisor {
         inventory.status.send_modify(|status| {
             status.is_written_elsewhere = is_elsewhere;
             status.warnings.retain(|_, _| !is_elsewhere);
-            status.feed = match self.choice {
+            status.feed = match self.policy.last {
                 FeedChoice::Own(feed) => Some(feed),
                 FeedChoice::OtherInstance | FeedChoice::Nothing => None,
             };
