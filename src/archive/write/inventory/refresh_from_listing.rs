@@ -5,14 +5,13 @@
 //! catalog's part before it lists, compares the listing with that copy, and applies only the
 //! differences. Replacing the catalog with the listing would undo the other tasks' changes.
 
-use std::sync::atomic::Ordering;
-
 use etcd_syncer_base::exit::Fatal;
 use tokio::time::Instant;
 
 use super::known_objects::Inventory;
 use super::listing_budget::ListingScope;
 use crate::catalog::Catalog;
+use crate::coverage::Coverage;
 use crate::fold::{FoldedRuns, UNFOLDED_SEGMENTS};
 use crate::object::{Base, Content, Object, Timeline};
 use crate::read_error::{Obstacle, ReadError};
@@ -159,6 +158,20 @@ impl Inventory {
         self.refresh_part(ListedPart::Span(span)).await.map(drop)
     }
 
+    /// Adds the states that `find` reports to `lost`. They count only after a listing of all
+    /// timelines, because an instance that was passive knows only a part of the recent objects.
+    pub(crate) async fn add_losses(
+        &self,
+        find: impl Fn(&Catalog) -> Coverage,
+    ) -> Result<(), Fatal> {
+        if !find(&self.catalog.borrow()).is_empty() {
+            self.refresh().await?;
+            let losses = find(&self.catalog.borrow());
+            self.lost.send_modify(|lost| lost.extend(losses));
+        }
+        Ok(())
+    }
+
     /// Updates the inventory after a failed read. Returns `Ok` if the caller can try again at once,
     /// usually because the object is now marked as unusable. Otherwise returns the error.
     pub(crate) async fn handle_read_failure(&self, failure: ReadError) -> Result<(), Fatal> {
@@ -259,7 +272,9 @@ impl Inventory {
         if !changed.is_empty() {
             self.unchecked.send_modify(|all| all.segments.extend(changed));
         }
-        self.is_listed.store(true, Ordering::Relaxed);
+        if matches!(part, ListedPart::AllTimelines) {
+            self.all_listed_at.send_replace(Some(Instant::now()));
+        }
         added.tags = std::mem::take(&mut listed.tags);
         added.read_summaries = std::mem::take(&mut listed.read_summaries);
         let update = |known: &mut Catalog| {
@@ -276,9 +291,6 @@ impl Inventory {
             self.update_and_track_losses(update);
         } else {
             self.catalog.send_modify(update);
-        }
-        if matches!(part, ListedPart::AllTimelines) {
-            self.all_listed_at.send_replace(Some(Instant::now()));
         }
         for failure in &damage {
             self.mark_unusable(failure).await;

@@ -5,7 +5,6 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_base::time::Timestamp;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -41,7 +40,7 @@ struct RememberedPeriod {
 }
 
 pub(crate) struct BaseTracker<'a> {
-    archiver: &'a Archiver,
+    inventory: &'a Inventory,
     file: StateFile,
     /// False until the file of the previous process has been compared with the store.
     has_compared: bool,
@@ -52,11 +51,10 @@ pub(crate) struct BaseTracker<'a> {
 impl<'a> BaseTracker<'a> {
     pub(crate) fn new(archiver: &'a Archiver) -> Self {
         let consequence = "a lost base may go unnoticed";
-        let file =
-            StateFile::new(archiver.directory.join(FILE), &archiver.inventory.store, consequence);
+        let inventory = &archiver.inventory;
         Self {
-            archiver,
-            file,
+            inventory,
+            file: StateFile::new(archiver.directory.join(FILE), &inventory.store, consequence),
             has_compared: false,
             saved: Remembered::default(),
             next_save: Instant::now(),
@@ -67,13 +65,16 @@ impl<'a> BaseTracker<'a> {
     /// `own` must be linked, or the bases of its predecessors would not count.
     pub(crate) async fn update(&mut self, own: Timeline) {
         if !self.has_compared {
-            if let Err(error) = self.report_missing().await {
+            let remembered: Remembered = self.file.load();
+            // States that have merely expired are removed from `lost` before they are reported.
+            let added = self.inventory.add_losses(|catalog| remembered.missing_in(catalog)).await;
+            if let Err(error) = added {
                 // The other tasks report an unavailable store.
                 return tracing::debug!(%error, "cannot list the remembered bases");
             }
             self.has_compared = true;
         }
-        let catalog = self.archiver.inventory.catalog.borrow();
+        let catalog = self.inventory.catalog.borrow();
         let ancestry = catalog.ancestry(own);
         let long_term = catalog.long_term.iter().filter(|base| ancestry.contains(&base.timeline));
         let bases = long_term.map(|base| (base.to_string(), base.bytes)).collect();
@@ -94,20 +95,6 @@ impl<'a> BaseTracker<'a> {
         if !self.saved.periods.is_empty() {
             self.next_save = Instant::now() + SAVE_EVERY;
         }
-    }
-
-    /// Adds the remembered states that the store lacks to `Inventory::lost`. States that have
-    /// merely expired are removed from there before they are reported.
-    async fn report_missing(&self) -> Result<(), Fatal> {
-        let remembered: Remembered = self.file.load();
-        let inventory = &self.archiver.inventory;
-        let Inventory { catalog, lost, .. } = &**inventory;
-        if !remembered.missing_in(&catalog.borrow()).is_empty() {
-            inventory.refresh().await?;
-            let missing = remembered.missing_in(&catalog.borrow());
-            lost.send_modify(|lost| lost.extend(missing));
-        }
-        Ok(())
     }
 }
 

@@ -9,19 +9,9 @@ use crate::write::status::Concern;
 /// Adds the losses from before this recording to `Inventory::lost`. The inventory notices later
 /// losses as they happen. Returns false after a failure.
 pub(crate) async fn find_earlier_losses(inventory: &Inventory, own: Timeline) -> bool {
-    let find = || inventory.catalog.borrow().evident_losses(own);
-    if find().is_empty() {
-        return true;
-    }
-    // An instance that was passive knows only a part of the recent objects.
-    if let Err(error) = inventory.refresh().await {
-        // The other tasks report an unavailable store.
-        tracing::debug!(%error, "cannot look for lost states");
-        return false;
-    }
-    let losses = find();
-    inventory.lost.send_modify(|lost| lost.extend(losses));
-    true
+    let added = inventory.add_losses(|catalog| catalog.evident_losses(own)).await;
+    // The other tasks report an unavailable store.
+    added.inspect_err(|error| tracing::debug!(%error, "cannot look for lost states")).is_ok()
 }
 
 /// Reports lost states until they are restorable again, or too old to be kept.
