@@ -223,17 +223,11 @@ impl FirstPass {
                 // empty.
                 Decoded::Eof => return Err(damaged(name, offset, RecordProblem::NoHead)),
                 Decoded::Zero => {
-                    let after = scan_rest(&mut decoder);
-                    let end = match after.map_err(|error| io(name, "read", error))? {
-                        TailContent::Nothing if at_head => {
-                            return Err(damaged(name, offset, RecordProblem::NoHead));
-                        }
-                        TailContent::Nothing => WalEnd::Clean,
-                        after @ (TailContent::Bytes | TailContent::Records) => {
-                            suspect(name, offset, None, after)
-                        }
-                    };
-                    return Ok((decoder.chain, end));
+                    let after = scan_rest(&mut decoder).map_err(|error| io(name, "read", error))?;
+                    if at_head && after == TailContent::Nothing {
+                        return Err(damaged(name, offset, RecordProblem::NoHead));
+                    }
+                    return Ok((decoder.chain, end_at(name, offset, None, after)));
                 }
                 Decoded::Flaw(flaw) if is_last && flaw.torn => {
                     let chain = decoder.chain;
@@ -292,20 +286,22 @@ fn torn<R: Read>(
     } else {
         after_record(decoder, flaw.stated)
     };
-    let problem = flaw.problem;
-    Ok(match after.map_err(|error| io(file, "read", error))? {
-        TailContent::Nothing => WalEnd::Torn { file, offset, problem },
-        after @ (TailContent::Bytes | TailContent::Records) => {
-            suspect(file, offset, Some(problem), after)
-        }
-    })
+    let after = after.map_err(|error| io(file, "read", error))?;
+    Ok(end_at(file, offset, Some(flaw.problem), after))
 }
 
-fn suspect(
+/// `problem` is None for a zero length.
+fn end_at(
     file: SegmentName,
     offset: u64,
     problem: Option<RecordProblem>,
     after: TailContent,
 ) -> WalEnd {
-    WalEnd::Suspect { file, offset, problem, records: after == TailContent::Records }
+    match (after, problem) {
+        (TailContent::Nothing, None) => WalEnd::Clean,
+        (TailContent::Nothing, Some(problem)) => WalEnd::Torn { file, offset, problem },
+        (TailContent::Bytes | TailContent::Records, problem) => {
+            WalEnd::Suspect { file, offset, problem, records: after == TailContent::Records }
+        }
+    }
 }
