@@ -206,7 +206,7 @@ impl PrimaryState {
         }
         for (id, ttl) in &change.leases {
             match ttl {
-                Some(ttl) => self.set_lease(*id, *ttl),
+                Some(ttl) => self.restore_lease(*id, *ttl),
                 None => drop(self.leases.remove(id)),
             }
         }

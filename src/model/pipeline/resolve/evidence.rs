@@ -107,7 +107,9 @@ impl Subject {
                 vec![Self::Compaction(Revision(compaction.revision))]
             }
             RequestClass::Admin(request) => {
-                let named = Self::named_by(request);
+                // From 3.5, etcd does not report the stored permissions of role root.
+                let named = Self::named_by(request)
+                    .filter(|subject| !matches!(subject, Self::Role(name) if name == ROOT));
                 [Self::AuthStatus].into_iter().chain(named).collect()
             }
             RequestClass::Put(_)
@@ -122,10 +124,9 @@ impl Subject {
         }
     }
 
-    fn named_by(request: AdminRequest<'_>) -> Option<Self> {
+    pub(super) fn named_by(request: AdminRequest<'_>) -> Option<Self> {
         let user = |name: &str| Some(Self::User(name.to_owned()));
-        // From 3.5, etcd does not report the stored permissions of role root.
-        let role = |name: &str| (name != ROOT).then(|| Self::Role(name.to_owned()));
+        let role = |name: &str| Some(Self::Role(name.to_owned()));
         match request {
             AdminRequest::Enable | AdminRequest::Disable | AdminRequest::ChangePassword(_) => None,
             AdminRequest::AddUser(request) => user(&request.name),

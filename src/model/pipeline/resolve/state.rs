@@ -163,14 +163,9 @@ impl PrimaryState {
         }
     }
 
-    /// Adds a lease that existed at the state's position. Restore all leases before the first key.
+    /// Creates the lease or updates its TTL. Attached keys are kept. Restore all leases before the
+    /// first key.
     pub fn restore_lease(&mut self, id: LeaseId, ttl: i64) {
-        let lease = Lease { ttl, keys: BTreeSet::new() };
-        self.leases.insert(id, lease);
-    }
-
-    /// Creates the lease or updates its TTL. Attached keys are kept.
-    pub(super) fn set_lease(&mut self, id: LeaseId, ttl: i64) {
         self.leases.entry(id).or_default().ttl = ttl;
     }
 

@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 
 use super::auth::{AdminRequest, AuthState};
+use super::evidence::Subject;
 use super::request_class::RequestClass;
 use crate::pipeline::entry::Entry;
 
@@ -23,17 +24,13 @@ impl UnknownUsers {
         let RequestClass::Admin(request) = RequestClass::of(&entry.op) else {
             return false;
         };
-        match request {
-            AdminRequest::Enable | AdminRequest::Disable => return false,
-            AdminRequest::ChangePassword(_) => {}
-            AdminRequest::AddUser(request) => self.users.extend([request.name.clone()]),
-            AdminRequest::DeleteUser(request) => self.users.extend([request.name.clone()]),
-            AdminRequest::GrantRole(request) => self.users.extend([request.user.clone()]),
-            AdminRequest::RevokeRole(request) => self.users.extend([request.name.clone()]),
-            AdminRequest::AddRole(request) => self.roles.extend([request.name.clone()]),
-            AdminRequest::DeleteRole(request) => self.roles.extend([request.role.clone()]),
-            AdminRequest::GrantPermission(request) => self.roles.extend([request.name.clone()]),
-            AdminRequest::RevokePermission(request) => self.roles.extend([request.role.clone()]),
+        if matches!(request, AdminRequest::Enable | AdminRequest::Disable) {
+            return false;
+        }
+        match Subject::named_by(request) {
+            Some(Subject::User(name)) => self.users.extend([name]),
+            Some(Subject::Role(name)) => self.roles.extend([name]),
+            Some(Subject::Lease(_) | Subject::Compaction(_) | Subject::AuthStatus) | None => {}
         }
         self.omitted += 1;
         true
