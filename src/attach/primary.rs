@@ -11,7 +11,7 @@ use etcd_syncer_base::etcd::member::Member;
 use etcd_syncer_base::etcd::version::Version;
 use etcd_syncer_base::text::plural::pluralize;
 use etcd_syncer_base::text::{Command, Escape as _, Message, Side, message};
-use etcd_syncer_command::old_primary::freeze_alarms::Freezing as _;
+use etcd_syncer_command::old_primary::freeze_alarms::half_frozen_by;
 use etcd_syncer_config::{ClusterConfig, Config, RaftSettings};
 use etcd_syncer_model::pipeline::plan::auth::StandbyLogin;
 use etcd_syncer_model::pipeline::resolve::Rules;
@@ -285,8 +285,9 @@ impl PrimaryConnection {
     }
 
     async fn check_alarms(&self, report: &mut Checklist<'_>) {
-        let frozen = self.cluster.half_frozen_by().await.unwrap_or_default();
-        match self.cluster.alarms().await {
+        let alarms = self.cluster.alarms().await;
+        let frozen = half_frozen_by(alarms.as_deref().unwrap_or_default());
+        match alarms {
             Ok(_) if !frozen.is_empty() => {
                 let remedy = message![
                     "finish the switchover with ",

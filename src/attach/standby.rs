@@ -14,7 +14,7 @@ use etcd_client::AlarmType;
 use etcd_syncer_base::etcd::ids::{ClusterId, MemberId};
 use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_base::text::{Escape as _, message};
-use etcd_syncer_command::old_primary::freeze_alarms::Freezing as _;
+use etcd_syncer_command::old_primary::freeze_alarms::half_frozen_by;
 use etcd_syncer_command::probes::client_certificates;
 use etcd_syncer_command::probes::standby_members::{find_divergence, find_missing};
 use etcd_syncer_command::probes::standby_version::find_unsupported_version;
@@ -190,7 +190,7 @@ async fn check_limits(
     if !alarms.is_empty() {
         let found = format!("the standby has alarms: {}", alarm_list(&alarms));
         let kinds: Vec<AlarmType> = alarms.iter().map(|(_, kind)| *kind).collect();
-        let is_frozen = !cluster.half_frozen_by().await?.is_empty();
+        let is_frozen = !half_frozen_by(&alarms).is_empty();
         let remedy = check_rules::alarm_remedy(&standby.connection_flags, is_frozen, &kinds);
         report.error("limits", found, Some(remedy));
         return Ok(());

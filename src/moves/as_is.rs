@@ -7,7 +7,7 @@ use etcd_syncer_base::etcd::ids::Revision;
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::{Message, message};
 use etcd_syncer_base::time::Timestamp;
-use etcd_syncer_command::old_primary::freeze_alarms::Freezing as _;
+use etcd_syncer_command::old_primary::freeze_alarms;
 use etcd_syncer_command::sites::{Choice, Surveyor, lock_choice, lower_guard, release_guard};
 use etcd_syncer_command::stream::held_lease_signals::HeldLeaseSignals;
 use etcd_syncer_config::Fencing;
@@ -264,7 +264,7 @@ impl AsIs {
         }
         let standby = clusters.standby().await?;
         let chosen = standby.cluster();
-        chosen.unfreeze(&chosen.half_frozen_by().await?).await?;
+        freeze_alarms::clear_all(chosen).await?;
         let survey = &self.prepare_for_clients(steps).await?;
         let choice = Choice {
             survey,
@@ -327,7 +327,8 @@ impl AsIs {
         current.require(current.roles() == Roles::Replaced(End::Target), "freeze it")?;
         if current.has_split_brain() {
             let chosen = current.state(End::Target).map(|state| state.cluster).unwrap_or_default();
-            other.freeze_again(freeze::member(chosen, &clusters.stream, fastrand::u16(..))).await?;
+            let member = freeze::member(chosen, &clusters.stream, fastrand::u16(..));
+            freeze_alarms::raise_again(&other, member).await?;
         }
         steps.progress(
             "primary-frozen",

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_base::text::{Command, Message, message};
-use etcd_syncer_command::old_primary::freeze_alarms::Freezing as _;
+use etcd_syncer_command::old_primary::freeze_alarms;
 use etcd_syncer_command::sites::Choice;
 use etcd_syncer_net::client::log_if_slow;
 use etcd_syncer_replica::standby::{Auth as _, EtcdStandby, Leases as _};
@@ -147,8 +147,7 @@ async fn unfreeze_standby(clusters: &Clusters, assessment: &Assessment) -> Resul
         return Ok(());
     }
     let standby = clusters.standby().await?;
-    let cluster = standby.cluster();
-    cluster.unfreeze(&cluster.half_frozen_by().await?).await
+    freeze_alarms::clear_all(standby.cluster()).await
 }
 
 impl Run<'_> {

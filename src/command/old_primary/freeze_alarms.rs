@@ -5,7 +5,6 @@
 //! all changes to keys and leases. On etcd up to 3.5, a NOSPACE alarm that the primary raises later
 //! by itself would replace CORRUPT and allow deletes again, unless NOSPACE is already active.
 
-use async_trait::async_trait;
 use etcd_client::{AlarmAction, AlarmType};
 use etcd_syncer_base::etcd::ids::MemberId;
 use etcd_syncer_base::etcd::version::Version;
@@ -20,64 +19,40 @@ use itertools::Itertools as _;
 /// version.
 const FREEZE: [AlarmType; 2] = [AlarmType::Nospace, AlarmType::Corrupt];
 
-/// Freezes a cluster, and reads its freezes.
-#[async_trait]
-pub trait Freezing: Sync {
-    /// Raises both alarms for `member`. Once this returns, no key or lease changes in the cluster.
-    async fn freeze(&self, member: MemberId) -> Result<(), Fatal>;
-
-    /// Like `freeze`, for a cluster that may still have one alarm of an earlier freeze.
-    async fn freeze_again(&self, member: MemberId) -> Result<(), Fatal>;
-
-    /// Clears the alarms of these member ids. If no other alarm remains, the cluster accepts
-    /// writes.
-    async fn unfreeze(&self, members: &[MemberId]) -> Result<(), Fatal>;
-
-    /// The member ids of the freezes that have both alarms active.
-    async fn frozen_by(&self) -> Result<Vec<MemberId>, Fatal>;
-
-    /// Like `frozen_by`, but includes freezes with only one alarm left. From etcd 3.6 on, a single
-    /// remaining alarm still rejects writes.
-    async fn half_frozen_by(&self) -> Result<Vec<MemberId>, Fatal>;
-
-    /// True on etcd up to 3.5, where raising an alarm disables the permission checks for changes to
-    /// users and roles until the member restarts.
-    async fn alarms_disable_auth_checks(&self) -> Result<bool, Fatal>;
+/// Raises both alarms for `member`. Once this returns, no key or lease changes in the cluster.
+pub async fn raise(cluster: &Cluster, member: MemberId) -> Result<(), Fatal> {
+    cluster.set_alarms(AlarmAction::Activate, member, FREEZE).await
 }
 
-#[async_trait]
-impl Freezing for Cluster {
-    async fn freeze(&self, member: MemberId) -> Result<(), Fatal> {
-        self.set_alarms(AlarmAction::Activate, member, FREEZE).await
+/// Like `raise`, for a cluster that may still have one alarm of an earlier freeze.
+pub async fn raise_again(cluster: &Cluster, member: MemberId) -> Result<(), Fatal> {
+    // On etcd up to 3.5, a new alarm has no effect while an older one of its type is active.
+    if nospace_lifts_corrupt(&cluster.status().await?.version) {
+        clear_all(cluster).await?;
     }
+    raise(cluster, member).await
+}
 
-    async fn freeze_again(&self, member: MemberId) -> Result<(), Fatal> {
-        // On etcd up to 3.5, a new alarm has no effect while an older one of its type is active.
-        if nospace_lifts_corrupt(&self.status().await?.version) {
-            self.unfreeze(&self.half_frozen_by().await?).await?;
-        }
-        self.freeze(member).await
+/// Clears the alarms of these member ids. If no other alarm remains, the cluster accepts writes.
+pub async fn clear(cluster: &Cluster, members: &[MemberId]) -> Result<(), Fatal> {
+    for member in members {
+        let both = [AlarmType::Corrupt, AlarmType::Nospace];
+        cluster.set_alarms(AlarmAction::Deactivate, *member, both).await?;
     }
+    Ok(())
+}
 
-    async fn unfreeze(&self, members: &[MemberId]) -> Result<(), Fatal> {
-        for member in members {
-            let both = [AlarmType::Corrupt, AlarmType::Nospace];
-            self.set_alarms(AlarmAction::Deactivate, *member, both).await?;
-        }
-        Ok(())
-    }
+/// Clears every freeze, including those with only one alarm left. From etcd 3.6 on, a single
+/// remaining alarm still rejects writes.
+pub async fn clear_all(cluster: &Cluster) -> Result<(), Fatal> {
+    let members = half_frozen_by(&cluster.alarms().await?);
+    clear(cluster, &members).await
+}
 
-    async fn frozen_by(&self) -> Result<Vec<MemberId>, Fatal> {
-        Ok(frozen_by(&self.alarms().await?))
-    }
-
-    async fn half_frozen_by(&self) -> Result<Vec<MemberId>, Fatal> {
-        Ok(half_frozen_by(&self.alarms().await?))
-    }
-
-    async fn alarms_disable_auth_checks(&self) -> Result<bool, Fatal> {
-        Ok(nospace_lifts_corrupt(&self.status().await?.version))
-    }
+/// True on etcd up to 3.5, where raising an alarm disables the permission checks for changes to
+/// users and roles until the member restarts.
+pub async fn alarms_disable_auth_checks(cluster: &Cluster) -> Result<bool, Fatal> {
+    Ok(nospace_lifts_corrupt(&cluster.status().await?.version))
 }
 
 /// The question for the operator, if it is unknown whether a watch of `primary` has all keys.

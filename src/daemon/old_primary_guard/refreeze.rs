@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use etcd_syncer_base::exit::{Cause, Fatal};
 use etcd_syncer_base::text::message;
-use etcd_syncer_command::old_primary::freeze_alarms::Freezing as _;
+use etcd_syncer_command::old_primary::freeze_alarms::{self, frozen_by, half_frozen_by};
 use etcd_syncer_command::old_primary::identity_and_leases;
 use etcd_syncer_command::sites::Surveyor;
 use etcd_syncer_model::pipeline::freeze::{self, GuardPolicy};
@@ -159,20 +159,20 @@ async fn freeze_again(
     }
     // Another instance may have been faster. Up to etcd 3.5, freezing begins with unfreezing, to
     // which that instance would react in turn.
-    if !old.frozen_by().await?.is_empty() {
+    if !frozen_by(&old.alarms().await?).is_empty() {
         return Ok(LeaseSignal::Freezing.lower(new, &name).await?);
     }
     let member = freeze::member(context.new_id, context.stream, fastrand::u16(..));
-    let frozen = old.freeze_again(member).await;
+    let frozen = freeze_alarms::raise_again(old, member).await;
     // A load balancer in front of the old primary may have redirected the connection to the new
     // primary meanwhile.
-    if new.cluster().half_frozen_by().await?.contains(&member) {
-        new.cluster().unfreeze(&[member]).await?;
+    if half_frozen_by(&new.cluster().alarms().await?).contains(&member) {
+        freeze_alarms::clear(new.cluster(), &[member]).await?;
         let message = format!("{} now points to the new primary", old.endpoint());
         return Err(Fatal::new(Cause::ClusterMismatch, message));
     }
     if was_chosen_since(&survey, &surveyor.read().await) {
-        old.unfreeze(&[member]).await?;
+        freeze_alarms::clear(old, &[member]).await?;
     } else if frozen.is_ok() {
         context.page.send_modify(|page| page.freezes += 1);
         tracing::warn!(

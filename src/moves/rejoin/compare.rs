@@ -9,7 +9,7 @@ use etcd_syncer_base::etcd::ids::{LeaseId, MemberId, RaftIndex};
 use etcd_syncer_base::etcd::range::KeyRange;
 use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_command::files::temporary_database::TemporaryDatabase;
-use etcd_syncer_command::old_primary::freeze_alarms::Freezing as _;
+use etcd_syncer_command::old_primary::freeze_alarms::{alarms_disable_auth_checks, frozen_by};
 use etcd_syncer_model::pipeline::resolve::{Change, PrimaryState};
 use etcd_syncer_net::client::Cluster;
 use etcd_syncer_replica::{LedgerParts, promoted_user, state_at};
@@ -43,7 +43,7 @@ pub(super) struct Comparison {
 impl OldCluster {
     pub(super) async fn read(old: &Cluster) -> Result<Self, Fatal> {
         Ok(Self {
-            frozen_by: old.frozen_by().await?,
+            frozen_by: frozen_by(&old.alarms().await?),
             revision: old.revision().await?,
             database: None,
         })
@@ -123,7 +123,7 @@ impl RejoinOptions {
         let is_unchanged = is_new
             && promoted_at.frozen.is_some_and(|member| old.frozen_by.contains(&member))
             && promoted_at.revision.0 == old.revision
-            && !(recorded.auth().is_enabled() && both.old.alarms_disable_auth_checks().await?);
+            && !(recorded.auth().is_enabled() && alarms_disable_auth_checks(&both.old).await?);
         let mut leases = leases_in_scope(&recorded, &records.scope);
         let moved_leases = leases.keys().copied().collect();
         let mut lost_writes = LostWrites::default();

@@ -2,7 +2,7 @@
 
 use etcd_syncer_base::etcd::ids::LeaseId;
 use etcd_syncer_base::exit::Fatal;
-use etcd_syncer_command::old_primary::freeze_alarms::Freezing as _;
+use etcd_syncer_command::old_primary::freeze_alarms::{self, frozen_by};
 use etcd_syncer_command::sites::note_other_choice;
 use etcd_syncer_replica::standby::Leases as _;
 use etcd_syncer_replica::{LedgerParts, state_at};
@@ -20,8 +20,8 @@ impl RejoinOptions {
         claimed_at: Option<u64>,
     ) -> Result<(), Fatal> {
         // A guard may have frozen the old primary again after an interrupted command.
-        both.old.unfreeze(&both.old.half_frozen_by().await?).await?;
-        if !both.old.frozen_by().await?.is_empty() {
+        freeze_alarms::clear_all(&both.old).await?;
+        if !frozen_by(&both.old.alarms().await?).is_empty() {
             return Ok(());
         }
         let leases = self.leftover_leases(records, both).await?;

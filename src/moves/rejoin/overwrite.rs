@@ -10,7 +10,7 @@ use etcd_syncer_base::etcd::ids::{ClusterId, RaftIndex, Revision, Term};
 use etcd_syncer_base::etcd::range::KeyRange;
 use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_base::text::plural::pluralize;
-use etcd_syncer_command::old_primary::freeze_alarms::Freezing as _;
+use etcd_syncer_command::old_primary::freeze_alarms;
 use etcd_syncer_model::ledger::checkpoint::{Basis, Checkpoint, Numbering, Phase};
 use etcd_syncer_model::pipeline::reserved;
 use etcd_syncer_model::pipeline::resolve::{Change, KeyMeta, Lease, PrimaryState, Rules};
@@ -106,7 +106,7 @@ impl RejoinOptions {
             .await?
             .for_site(self.standby.site(), claimed_at)
             .replacing(replaced_streams);
-        old.unfreeze(&old.half_frozen_by().await?).await?;
+        freeze_alarms::clear_all(&old).await?;
         steps.progress("old-primary-unfrozen", "unfroze the old primary");
         // Once their keys are detached, a repeated command could not find these leases.
         let (moved, unreplicated): (Vec<_>, Vec<_>) =

@@ -7,7 +7,7 @@ use etcd_syncer_base::etcd::ids::Revision;
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::{Command, Escape as _, Message, message};
 use etcd_syncer_command::files::temporary_database::TemporaryDatabase;
-use etcd_syncer_command::old_primary::freeze_alarms::Freezing as _;
+use etcd_syncer_command::old_primary::freeze_alarms::{self, frozen_by};
 use etcd_syncer_command::sites::{Choice, lock_choice};
 use etcd_syncer_command::stream::held_lease_signals::HeldLeaseSignals;
 use etcd_syncer_model::pipeline::freeze;
@@ -169,7 +169,7 @@ impl Run<'_> {
         self.claim_for_primary().await?;
         let records = &self.plan.records;
         let is_replaced = records.stage() == Stage::Replaced && records.scope.is_whole();
-        if is_replaced && self.plan.both.old.frozen_by().await?.is_empty() {
+        if is_replaced && frozen_by(&self.plan.both.old.alarms().await?).is_empty() {
             self.raise_alarms().await?;
         }
         Ok(())
@@ -278,7 +278,7 @@ impl Run<'_> {
     async fn unfreeze(&mut self) -> Result<(), Fatal> {
         let is_frozen = self.plan.old.is_frozen();
         let plan = &mut self.plan;
-        plan.both.old.unfreeze(&plan.both.full_members).await?;
+        freeze_alarms::clear(&plan.both.old, &plan.both.full_members).await?;
         let Rejoin { options, records, comparison, .. } = plan;
         let Some(comparison) = comparison.take().filter(|_| records.needs_ledger()) else {
             return options.clear_leftovers(records, &mut plan.both, self.claimed_at).await;
@@ -379,7 +379,7 @@ impl Run<'_> {
     async fn raise_alarms(&mut self) -> Result<(), Fatal> {
         let stream = &self.plan.options.stream;
         let member = freeze::member(self.plan.both.new_id, stream, fastrand::u16(..));
-        self.plan.both.old.freeze_again(member).await?;
+        freeze_alarms::raise_again(&self.plan.both.old, member).await?;
         self.steps
             .progress("old-primary-frozen", "froze the old primary: it no longer accepts writes");
         Ok(())

@@ -7,9 +7,7 @@ use etcd_client::AlarmType;
 use etcd_syncer_base::etcd::ids::{ClusterId, MemberId};
 use etcd_syncer_base::exit::{Aftermath, Cause, Fatal, fatal};
 use etcd_syncer_base::text::{Command, ToMessage as _, message};
-use etcd_syncer_command::old_primary::freeze_alarms::{
-    Freezing as _, half_frozen_by, is_out_of_space,
-};
+use etcd_syncer_command::old_primary::freeze_alarms::{self, half_frozen_by, is_out_of_space};
 use etcd_syncer_command::old_primary::primary_status::PrimaryStatus;
 use etcd_syncer_command::stream::standby_login::StandbyConnection;
 use etcd_syncer_model::ledger::checkpoint::Promotion;
@@ -208,7 +206,7 @@ async fn unfreeze(
     let primary = clusters.connect_primary().await.map_err(still_frozen)?;
     let alarms = primary.alarms().await.map_err(still_frozen)?;
     let (own, others): (Vec<_>, Vec<_>) = half_frozen_by(&alarms).into_iter().partition(is_own);
-    primary.unfreeze(&own).await.map_err(still_frozen)?;
+    freeze_alarms::clear(&primary, &own).await.map_err(still_frozen)?;
     if !others.is_empty() {
         return Err(Clusters::frozen_for_another());
     }

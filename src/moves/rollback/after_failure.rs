@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use etcd_syncer_base::exit::{Aftermath, Cause, Fatal, fatal};
 use etcd_syncer_base::text::{Command, Message, message};
-use etcd_syncer_command::old_primary::freeze_alarms::{Freezing as _, frozen_by, half_frozen_by};
+use etcd_syncer_command::old_primary::freeze_alarms::{self, frozen_by, half_frozen_by};
 use etcd_syncer_model::ledger::checkpoint::Promotion;
 use etcd_syncer_net::client::log_if_slow;
 use etcd_syncer_replica::StoredRecord;
@@ -134,7 +134,7 @@ impl FailedMove<'_> {
             }
             let own = self.clusters.own_freeze(self.assessments[0].cluster);
             let primary = self.clusters.connect_primary().await?;
-            primary.unfreeze(&[own]).await.map(|()| None)
+            freeze_alarms::clear(&primary, &[own]).await.map(|()| None)
         };
         // The lock protects a command that may not raise alarms, or is of an earlier version.
         let lock = timeout(STANDBY_TIMEOUT, acquire_unfreeze_lock(self.clusters)).await;

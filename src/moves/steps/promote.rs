@@ -4,7 +4,7 @@
 use etcd_syncer_base::etcd::ids::Revision;
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::{Message, message};
-use etcd_syncer_command::old_primary::freeze_alarms::Freezing as _;
+use etcd_syncer_command::old_primary::freeze_alarms::{self, frozen_by};
 use etcd_syncer_command::sites::record_divergence;
 use etcd_syncer_net::client::log_if_slow;
 use etcd_syncer_replica::standby::EtcdStandby;
@@ -195,12 +195,12 @@ async fn freeze_primary(clusters: &Clusters, assessment: &Assessment) -> Result<
         let endpoint = endpoint.ok_or_else(denied)?;
         let primary = clusters.connect_primary().await?.member(endpoint);
         if assessment.primary.accepts_writes() {
-            return primary.freeze_again(member).await;
+            return freeze_alarms::raise_again(&primary, member).await;
         }
-        if primary.frozen_by().await?.is_empty() {
+        if frozen_by(&primary.alarms().await?).is_empty() {
             Err(fatal![Cause::Failed, "no switchover freezes it"])
         } else {
-            primary.freeze(member).await
+            freeze_alarms::raise(&primary, member).await
         }
     });
     freezing.await

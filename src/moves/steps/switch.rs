@@ -11,7 +11,7 @@ use std::time::Duration;
 use etcd_syncer_base::etcd::ids::{MemberId, Revision};
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::{Command, Message, Side, message};
-use etcd_syncer_command::old_primary::freeze_alarms::Freezing as _;
+use etcd_syncer_command::old_primary::freeze_alarms::{self, frozen_by};
 use etcd_syncer_command::sites::note_other_choice;
 use etcd_syncer_command::stream::wait_for_stream::{self, CheckpointRequest};
 use etcd_syncer_model::ledger::checkpoint::{Checkpoint, Phase, Promotion};
@@ -131,8 +131,8 @@ impl Switchover {
         self.frozen_at = (!self.earlier.has_any).then(Instant::now);
         let freezing = async || {
             // On etcd up to 3.5, a late alarm would keep this command's from taking effect.
-            self.primary.unfreeze(&self.earlier.late).await?;
-            self.primary.freeze(self.own).await
+            freeze_alarms::clear(&self.primary, &self.earlier.late).await?;
+            freeze_alarms::raise(&self.primary, self.own).await
         };
         clusters.group.freeze_once(freezing).await?;
         steps.progress("primary-frozen", "froze the primary: it no longer accepts writes");
@@ -203,8 +203,8 @@ impl Switchover {
 
     /// Fails unless the primary has been frozen ever since the standby's last entry.
     pub(crate) async fn require_frozen(&self, last: &Checkpoint) -> Result<(), Fatal> {
-        let (frozen_by, revision) =
-            future::try_join(self.primary.frozen_by(), self.revision()).await?;
+        let (alarms, revision) = future::try_join(self.primary.alarms(), self.revision()).await?;
+        let frozen_by = frozen_by(&alarms);
         let is_own = frozen_by.contains(&self.own);
         if is_own && ends_with_freeze(last, &frozen_by) && revision == last.revision {
             return Ok(());
@@ -257,7 +257,7 @@ fn ends_with_freeze(checkpoint: &Checkpoint, frozen_by: &[MemberId]) -> bool {
 
 /// The end of the error for a standby that has not received the last entries of the frozen primary.
 async fn why_late(primary: &Cluster, standby: &mut EtcdStandby, own: MemberId) -> Message {
-    if primary.frozen_by().await.is_ok_and(|by| !by.contains(&own)) {
+    if primary.alarms().await.is_ok_and(|alarms| !frozen_by(&alarms).contains(&own)) {
         return message![
             ", because another client cleared the alarms that froze the primary, for example with \
              `etcdctl alarm disarm`",
