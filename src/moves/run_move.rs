@@ -14,6 +14,7 @@ use etcd_syncer_replica::{LeaseKeeper, Promoting, Replica};
 use etcd_syncer_roles::{Contents, End, Survey};
 use futures_util::future::{self, FutureExt as _, LocalBoxFuture, OptionFuture};
 
+use super::archive_recovery::recover_from_archive::Recovered;
 use super::context::assessment::{Assessment, out_of_space};
 use super::context::clusters::Clusters;
 use super::end_stuck_step::{from_earlier_step, run_step};
@@ -59,7 +60,7 @@ struct Run<'a> {
     switchover: Option<Switchover>,
     /// `None` in a switchover, and if the standby is already open.
     lost_primary: Option<LostPrimary>,
-    recovered: promote::Recovered,
+    recovered: Recovered,
     replica: Option<Box<Replica<EtcdStandby>>>,
     promoting: Option<Box<Promoting<EtcdStandby>>>,
     /// `None` until the raft index has been dealt with.
@@ -97,7 +98,7 @@ pub(super) async fn run_move<'a>(
         keeper: LeaseKeeper::default(),
         switchover: None,
         lost_primary: is_watched.then(|| LostPrimary::watch(clusters, assessment)).flatten(),
-        recovered: promote::Recovered::default(),
+        recovered: Recovered::default(),
         replica: None,
         promoting: None,
         tokens_hang: None,

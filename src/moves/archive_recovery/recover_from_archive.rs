@@ -29,9 +29,10 @@ use crate::report::step_timings::StepLog;
 
 const GAP: &str = "the archive has a gap before them";
 
+/// What a failover has recovered of the primary's last writes.
 #[derive(Debug, Default)]
-pub(crate) struct FromArchive {
-    pub(crate) recovered: u64,
+pub(crate) struct Recovered {
+    pub(crate) entries: u64,
     /// The primary is known to have reached this revision.
     pub(crate) revision: Revision,
     /// How many entries or revisions of the standby's history were not recovered.
@@ -44,7 +45,7 @@ struct Recovery<'a> {
     clusters: &'a Clusters,
     archive: LaterWrites,
     checkpoint: Checkpoint,
-    result: FromArchive,
+    result: Recovered,
     missing: Option<Missing>,
     /// The revision that the standby should reach.
     expected: Revision,
@@ -97,9 +98,9 @@ pub(crate) async fn recover_from_archive(
     clusters: &Clusters,
     forecast: Option<ArchiveEnd>,
     steps: &mut StepLog<'_>,
-) -> Result<FromArchive, Fatal> {
+) -> Result<Recovered, Fatal> {
     if clusters.recovery.archive.is_none() {
-        return Ok(FromArchive::default());
+        return Ok(Recovered::default());
     }
     // The spool comes first, so that an upload during the recovery does not go unnoticed.
     let spooled = await_upload(clusters, &read_checkpoint(clusters).await?).await;
@@ -108,7 +109,7 @@ pub(crate) async fn recover_from_archive(
         Vec::new()
     });
     let before = read_checkpoint(clusters).await?;
-    let mut result = FromArchive::default();
+    let mut result = Recovered::default();
     let checked = match open(clusters, &before, Purpose::Recovery).await {
         Ok(Some(opened)) => {
             if let Some(successor) = opened.successor {
@@ -173,7 +174,7 @@ impl<'a> Recovery<'a> {
             archive: opened.writes,
             users_as_of: Timestamp(checkpoint.time.saturating_mul(1000)),
             checkpoint: checkpoint.clone(),
-            result: FromArchive::default(),
+            result: Recovered::default(),
             missing: None,
             expected: checkpoint.revision,
             lacks_entries: false,
@@ -223,7 +224,7 @@ impl<'a> Recovery<'a> {
                 write_entries(self.clusters, &self.archive, &log, &mut self.compacted).await;
             self.record_attempt(written).await?;
         }
-        self.result.recovered += before.distance_to(self.checkpoint.index);
+        self.result.entries += before.distance_to(self.checkpoint.index);
         Ok((self.checkpoint.index < log.last).then(|| Missing {
             timeline: log.timeline,
             restorable: Some(log.timeline),
@@ -253,7 +254,7 @@ impl<'a> Recovery<'a> {
                 // The later failure is the better explanation, unless the first has a remedy.
                 self.obstacle.take_if(|first| installed.is_err() && first.hints().next().is_none());
                 self.record_attempt(installed).await?;
-                self.result.recovered += self.checkpoint.revision.0.abs_diff(before.0);
+                self.result.entries += self.checkpoint.revision.0.abs_diff(before.0);
             }
             Some(_) | None => {
                 let why = if candidate.state.is_some() { OTHER_HISTORY } else { GAP };
@@ -359,7 +360,7 @@ impl<'a> Recovery<'a> {
                     }
                 }
             }
-            self.result.recovered += self.checkpoint.revision.0.abs_diff(before.0);
+            self.result.entries += self.checkpoint.revision.0.abs_diff(before.0);
             if self.checkpoint.revision != before {
                 self.missing = None;
             } else if !has_learned {

@@ -3,7 +3,7 @@
 
 use etcd_syncer_base::etcd::ids::Revision;
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
-use etcd_syncer_base::text::{Message, message};
+use etcd_syncer_base::text::message;
 use etcd_syncer_command::old_primary::freeze_alarms::{self, frozen_by};
 use etcd_syncer_command::sites::record_divergence;
 use etcd_syncer_net::client::log_if_slow;
@@ -17,7 +17,7 @@ use super::detect_primary_return::{LostPrimary, returned, unless_returned};
 use super::recover_entries::recover_entries;
 use super::refuse_live_primary::check_primary_is_lost;
 use super::{take_over, wait_for_instance};
-use crate::archive_recovery::recover_from_archive::recover_from_archive;
+use crate::archive_recovery::recover_from_archive::{Recovered, recover_from_archive};
 use crate::context::assessment::{Assessment, require_free_space, unguarded_warning};
 use crate::context::clusters::Clusters;
 use crate::report::promotion::ArchiveEnd;
@@ -25,17 +25,6 @@ use crate::report::step_timings::StepLog;
 
 const NOT_GUARDED: &str = "the old primary is not guarded: it was made a standby, or an earlier \
                            version promoted this cluster";
-
-#[derive(Debug, Default)]
-pub(crate) struct Recovered {
-    pub(crate) entries: u64,
-    /// The primary is known to have reached this revision.
-    pub(crate) revision: Revision,
-    /// What the archive has, and the standby still lacks.
-    pub(crate) missing: u64,
-    /// A loss that the operator has not accepted.
-    shortfall: Option<Message>,
-}
 
 /// Writes what is left of the primary to the standby.
 pub(crate) async fn recover(
@@ -70,25 +59,22 @@ pub(crate) async fn recover(
     // Replication from a primary that has returned never stops.
     let index = unless_returned(lost_primary, waiting).await.ok_or_else(returned)??;
     steps.progress("replication-stopped", format!("replication has stopped at index {index}"));
-    let mut recovered = Recovered {
-        entries: recover_entries(clusters, assessment, steps).await?,
-        revision: Revision(assessment.primary.revision().unwrap_or_default()),
-        ..Recovered::default()
-    };
+    let entries = recover_entries(clusters, assessment, steps).await?;
+    let revision = Revision(assessment.primary.revision().unwrap_or_default());
     // A frozen primary has accepted no later write. One that accepts writes may have lost its data.
-    if assessment.checkpoint.frozen.is_none() {
-        let archived = recover_from_archive(clusters, archive_end, steps).await?;
-        // The archive of a primary that continues is always ahead, which --force has accepted.
-        let continues = assessment.primary.accepts_writes()
-            && recovered.revision >= assessment.checkpoint.revision;
-        if !clusters.recovery.accepts_loss && !continues {
-            recovered.shortfall = archived.shortfall;
-        }
-        recovered.missing = archived.missing;
-        recovered.entries += archived.recovered;
-        recovered.revision = recovered.revision.max(archived.revision);
+    if assessment.checkpoint.frozen.is_some() {
+        return Ok(Recovered { entries, revision, ..Recovered::default() });
     }
-    Ok(recovered)
+    let archived = recover_from_archive(clusters, archive_end, steps).await?;
+    // The archive of a primary that continues is always ahead, which --force has accepted.
+    let continues =
+        assessment.primary.accepts_writes() && revision >= assessment.checkpoint.revision;
+    Ok(Recovered {
+        entries: entries + archived.entries,
+        revision: revision.max(archived.revision),
+        missing: archived.missing,
+        shortfall: archived.shortfall.filter(|_| !clusters.recovery.accepts_loss && !continues),
+    })
 }
 
 pub(crate) async fn take_stream(

@@ -17,8 +17,8 @@ impl Recovery<'_> {
             );
             steps.warning("standby-compacted", text);
         }
-        if self.result.recovered > 0 {
-            let entries = pluralize(self.result.recovered, "entry");
+        if self.result.entries > 0 {
+            let entries = pluralize(self.result.entries, "entry");
             let revision = self.checkpoint.revision;
             steps.progress(
                 "recovered-from-archive",
@@ -78,7 +78,7 @@ impl Recovery<'_> {
             steps.progress("users-recovered-from-archive", text);
         }
         let is_from_watch = !self.checkpoint.source.traits().has_raft_index;
-        if changed > 0 || self.result.recovered > 0 && is_from_watch {
+        if changed > 0 || self.result.entries > 0 && is_from_watch {
             let text = message![
                 "users, roles and the auth setting are known only up to {since}",
                 hint = "repeat any later change of them"
