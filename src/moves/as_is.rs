@@ -80,8 +80,7 @@ impl AsIs {
             .filter(|_| (is_refused || may_hide_refusal) && survey.topology.is_pair())
         {
             let reading = async {
-                borrowed_login =
-                    BorrowedLogin::find(&clusters.standby, other, &clusters.stream).await;
+                borrowed_login = BorrowedLogin::find(&clusters.standby, other).await;
                 if is_refused {
                     let chosen =
                         borrowed_login.as_ref().map_or(&clusters.standby, |login| &login.admin);

@@ -120,8 +120,7 @@ impl Rejoin {
     async fn read_records(mut options: RejoinOptions) -> Result<Self, Fatal> {
         future::join(sort_endpoints(&mut options.standby), sort_endpoints(&mut options.primary))
             .await;
-        options.borrowed_login =
-            BorrowedLogin::find(&options.standby, &options.primary, &options.stream).await;
+        options.borrowed_login = BorrowedLogin::find(&options.standby, &options.primary).await;
         options.survey().await.permit_rejoin()?;
         let mut both = options.connect_both().await?;
         let records = options.read_records(options.survey().await, &mut both).await?;

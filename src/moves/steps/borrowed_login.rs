@@ -4,10 +4,10 @@
 use etcd_client::UserAddOptions;
 use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_base::text::Escape as _;
+use etcd_syncer_command::stream::standby_login::StandbyLogins;
 use etcd_syncer_config::ClusterConfig;
 use etcd_syncer_net::client::{Failure, KnownError, Role};
 
-use crate::context::clusters::Clusters;
 use crate::report::step_timings::StepLog;
 
 pub(crate) const OLD_PRIMARY: Role = Role::STANDBY.with_name("old primary");
@@ -18,18 +18,13 @@ pub(crate) struct BorrowedLogin {
     own: ClusterConfig,
     /// The same cluster with the other cluster's login, which it accepts.
     pub(crate) admin: ClusterConfig,
-    stream: String,
 }
 
 impl BorrowedLogin {
     /// `None` unless `cluster` rejects its own login and accepts that of `other`. If it rejects
     /// both, the caller's next request reports that.
-    pub(crate) async fn find(
-        cluster: &ClusterConfig,
-        other: &ClusterConfig,
-        stream: &str,
-    ) -> Option<Box<Self>> {
-        let is_rejected = match log_in(cluster, stream).await {
+    pub(crate) async fn find(cluster: &ClusterConfig, other: &ClusterConfig) -> Option<Box<Self>> {
+        let is_rejected = match log_in(cluster).await {
             // The request may have succeeded as the user of the client certificate.
             Ok(config) => config.session.has_rejected_password(),
             Err(failure) => matches!(failure, Failure::Refused(_)),
@@ -42,8 +37,8 @@ impl BorrowedLogin {
             session: cluster.session.with_login_of(&other.session),
             ..cluster.clone()
         };
-        log_in(&admin, stream).await.ok()?;
-        Some(Box::new(Self { own: cluster.clone(), admin, stream: stream.to_owned() }))
+        log_in(&admin).await.ok()?;
+        Some(Box::new(Self { own: cluster.clone(), admin }))
     }
 
     /// Like `create_user`, for a site that becomes the primary. If the other site's user has the
@@ -59,7 +54,7 @@ impl BorrowedLogin {
     /// Creates the cluster's own user with role root. This is safe to repeat, and never changes the
     /// password of an existing user.
     pub(crate) async fn create_user(&self, steps: &mut StepLog<'_>) -> Result<(), Fatal> {
-        let admin = log_in(&self.admin, &self.stream).await?;
+        let admin = log_in(&self.admin).await?;
         let cluster = admin.connect(OLD_PRIMARY).await?;
         let user = self.own.user.as_str();
         let password = self
@@ -98,7 +93,6 @@ impl BorrowedLogin {
 }
 
 /// Returns the configuration with the login and the endpoint that have worked.
-async fn log_in(cluster: &ClusterConfig, stream: &str) -> Result<ClusterConfig, Failure> {
-    let clusters = Clusters::of_standby(cluster.clone(), stream.to_owned());
-    Ok(clusters.connect_standby().await?.config)
+async fn log_in(cluster: &ClusterConfig) -> Result<ClusterConfig, Failure> {
+    Ok(StandbyLogins::default().connect(cluster).await?.config)
 }
