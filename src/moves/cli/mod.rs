@@ -237,8 +237,7 @@ pub fn switch(
     connections: &mut Connections,
 ) -> Result<Exit, Fatal> {
     let mut options = Clusters { force: true, ..options(&args.common)? };
-    options.handover.accepts_any_version = args.force;
-    options.handover.abandons_v2_keys = args.force;
+    options.handover.forces_switchover = args.force;
     *connections = args.common.connections(&options, sources.config_file.clone());
     run(
         &args.common,
@@ -257,8 +256,7 @@ fn options(args: &Common) -> Result<Clusters, Fatal> {
             on_open: args.hook.hook(),
             application_endpoint: args.hook.application_endpoint(),
             fencing: Fencing::Never,
-            accepts_any_version: false,
-            abandons_v2_keys: false,
+            forces_switchover: false,
             are_clients_stopped: args.clients_stopped,
             is_attended: !args.dialogue.yes,
         },

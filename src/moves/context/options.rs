@@ -23,10 +23,9 @@ pub struct Handover {
     pub application_endpoint: Option<ApplicationEndpoint>,
     /// Whether to freeze the primary if it accepts writes, now or later.
     pub fencing: Fencing,
-    /// Switch over even if the standby's etcd version rules out a rejoin.
-    pub accepts_any_version: bool,
-    /// Switch over even if the primary has keys in the v2 API.
-    pub abandons_v2_keys: bool,
+    /// Switch over even if the standby's etcd version rules out a rejoin, or the primary has keys
+    /// in the v2 API.
+    pub forces_switchover: bool,
     /// The operator has confirmed that no client runs, so the move cannot mislead any.
     pub are_clients_stopped: bool,
     /// The operator reads the summary before anything is changed.

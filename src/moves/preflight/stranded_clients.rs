@@ -50,7 +50,7 @@ pub(crate) async fn check_version(
         return Ok(None);
     }
     match find_unsupported_version(&clusters.serving_standby_members()).await {
-        Some(found) if kind == MoveKind::Switchover && !clusters.handover.accepts_any_version => {
+        Some(found) if kind == MoveKind::Switchover && !clusters.handover.forces_switchover => {
             let error = Fatal::new(Cause::Failed, found);
             Err(error.with_hint("to switch over without a way back, pass --force"))
         }

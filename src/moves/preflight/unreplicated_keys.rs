@@ -65,7 +65,7 @@ pub(crate) async fn check_v2_keys(
     let log = |failure: &Failure| tracing::warn!(%failure, "cannot read the signal for v2 keys");
     let were_seen = signal.await.inspect_err(log).unwrap_or_default();
     match v2_keys::warning(listing.as_ref(), were_seen) {
-        Some(found) if is_new_switchover && !clusters.handover.abandons_v2_keys => {
+        Some(found) if is_new_switchover && !clusters.handover.forces_switchover => {
             let error = Fatal::new(Cause::Failed, found);
             Err(error.with_hint("to switch over without these keys, pass --force"))
         }
