@@ -10,7 +10,7 @@ use etcd_syncer_base::text::message;
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt as _, stream};
 
-use super::{Cluster, Failure, RESPONSE_BYTES_MAX, Role};
+use super::{Cluster, Failure, RESPONSE_BYTES_MAX, Responder, Role};
 
 const CONCURRENT_READS: usize = 32;
 
@@ -169,6 +169,6 @@ impl Cluster {
 }
 
 fn about(header: Option<&ResponseHeader>) -> Result<ClusterHeader, Failure> {
-    let header = header.ok_or_else(|| Failure::Unknown("a response without a header".into()))?;
-    Ok(ClusterHeader { cluster: ClusterId(header.cluster_id()), revision: header.revision() })
+    let Responder { cluster, revision, .. } = Responder::of(header)?;
+    Ok(ClusterHeader { cluster, revision })
 }

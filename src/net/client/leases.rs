@@ -52,13 +52,12 @@ impl Cluster {
         leases: &'a [(LeaseId, i64)],
     ) -> BoxFuture<'a, Vec<Result<(), Failure>>> {
         Box::pin(async move {
-            let all = |failure: &Failure| leases.iter().map(|_| Err(failure.clone())).collect();
             if leases.len() >= BULK_LEASES_MIN {
                 self.switch_to_leader().await;
             }
             let connection = match self.connection().await {
                 Ok(connection) => connection,
-                Err(failure) => return all(&failure),
+                Err(failure) => return vec![Err(failure); leases.len()],
             };
             let grants = leases.iter().copied().map(|(id, ttl)| {
                 let mut client = connection.client.lease_client();

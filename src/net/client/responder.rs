@@ -44,17 +44,14 @@ pub enum ForeignToken {
 
 impl Responder {
     pub fn of(header: Option<&ResponseHeader>) -> Result<Self, Failure> {
-        let header = header.ok_or_else(no_header)?;
+        let header =
+            header.ok_or_else(|| Failure::Unknown("a response without a header".into()))?;
         Ok(Self {
             cluster: ClusterId(header.cluster_id()),
             member: MemberId(header.member_id()),
             revision: header.revision(),
         })
     }
-}
-
-fn no_header() -> Failure {
-    Failure::Unknown("a response without a header".into())
 }
 
 /// etcd 3.4 to 3.7 serve an empty transaction without a login or a leader, and do not propose it.
@@ -69,12 +66,7 @@ impl Cluster {
             let connection = self.connection_without_login().await?;
             let request = empty_txn(connection.with_token(Token::default()));
             let response = self.attempt(async { Ok(request.await?) }).await?;
-            let header = response.header.ok_or_else(no_header)?;
-            Ok(Responder {
-                cluster: ClusterId(header.cluster_id),
-                member: MemberId(header.member_id),
-                revision: header.revision,
-            })
+            Responder::of(response.header.map(ResponseHeader).as_ref())
         })
     }
 
