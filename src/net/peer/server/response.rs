@@ -35,19 +35,17 @@ impl SafeStatus {
     pub(super) const UNAVAILABLE: Self = Self(StatusCode::SERVICE_UNAVAILABLE);
 }
 
-pub(super) struct PeerResponse {
-    status: SafeStatus,
-    headers: HeaderMap,
-    body: Body,
-}
+pub(super) struct PeerResponse(Response<Body>);
 
 impl PeerResponse {
     fn new(status: SafeStatus, body: Body) -> Self {
-        Self { status, headers: HeaderMap::new(), body }
+        let mut response = Response::new(body);
+        *response.status_mut() = status.0;
+        Self(response)
     }
 
     fn header(mut self, name: HeaderName, value: &'static str) -> Self {
-        self.headers.insert(name, HeaderValue::from_static(value));
+        self.0.headers_mut().insert(name, HeaderValue::from_static(value));
         self
     }
 
@@ -86,18 +84,13 @@ impl PeerResponse {
     }
 
     pub(super) fn with(mut self, headers: HeaderMap) -> Self {
-        self.headers.extend(headers);
+        self.0.headers_mut().extend(headers);
         self
     }
 
     /// Sets `Connection: close`. Members keep idle connections indefinitely, and lose a message if
     /// the server closes one just as they reuse it.
     pub(super) fn into_response(self) -> Response<Body> {
-        let mut response = Response::new(self.body);
-        *response.status_mut() = self.status.0;
-        *response.headers_mut() = self.headers;
-        let close = HeaderValue::from_static("close");
-        response.headers_mut().insert(CONNECTION, close);
-        response
+        self.header(CONNECTION, "close").0
     }
 }
