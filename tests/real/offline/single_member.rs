@@ -6,7 +6,6 @@ use etcd_client::CompactionOptions;
 use etcd_syncer_base::etcd::wal::WalEnd;
 use etcd_syncer_base::exit::{Cause, Fatal};
 use etcd_syncer_harness::{Cluster, PATIENCE, Version, Workload, eventually, http_get, on};
-use etcd_syncer_source::files::offline::CommitEvidence;
 
 use super::content::Content;
 use super::load::kill_under_load;
@@ -46,7 +45,7 @@ async fn stopped_and_killed(version: Version) -> Result<()> {
     let acknowledged = kill_under_load(&mut cluster).await?;
     let found = recovery(&cluster, &[0])?;
     // A sole voter commits every entry in its log.
-    ensure!(matches!(found.basis(), CommitEvidence::Elected { .. }));
+    ensure!(found.is_elected());
     ensure!(found.bound() == found.dirs()[0].last().index);
     ensure!(found.undetermined().is_empty());
     let from_log = Content::of_log(&cluster, &found)?;

@@ -5,7 +5,7 @@ use anyhow::{Context, Result, ensure};
 use etcd_syncer_base::etcd::wal::{self, Wal};
 use etcd_syncer_base::exit::{Cause, Fatal};
 use etcd_syncer_harness::{Cluster, Version, Workload, clusters, kill_with_uncommitted_puts, on};
-use etcd_syncer_source::files::offline::{CommitEvidence, Recovery};
+use etcd_syncer_source::files::offline::Recovery;
 
 use super::content::Content;
 use super::load::kill_under_load;
@@ -21,7 +21,7 @@ async fn all_killed(version: Version) -> Result<()> {
         let everything = recovery(&cluster, &[0, 1, 2])?;
         for pair in [[0, 1], [0, 2], [1, 2]] {
             let found = recovery(&cluster, &pair)?;
-            ensure!(matches!(found.basis(), CommitEvidence::Elected { .. }));
+            ensure!(found.is_elected());
             ensure!(found.bound() >= everything.known());
             let keys = Content::of_log(&cluster, &found)?.keys;
             for (key, revision) in &acknowledged {
@@ -50,7 +50,7 @@ async fn all_killed(version: Version) -> Result<()> {
 /// Asserts that one directory of three yields only the entries up to its commit index, and lists
 /// all later ones as undetermined.
 fn one_alone(found: &Recovery, everything: &Recovery) -> Result<()> {
-    ensure!(matches!(found.basis(), CommitEvidence::Known));
+    ensure!(!found.is_elected());
     let dir = &found.dirs()[0];
     ensure!(found.bound() == dir.commit() && found.bound() <= everything.bound());
     let open = dir.commit().distance_to(dir.last().index);
@@ -95,9 +95,8 @@ async fn overwritten(version: Version) -> Result<()> {
         cluster.kill(*other)?;
     }
     let all = recovery(&cluster, &[0, 1, 2])?;
-    let CommitEvidence::Elected { member } = *all.basis() else {
-        anyhow::bail!("{:?}", all.basis());
-    };
+    ensure!(all.is_elected());
+    let member = all.source_member();
     let loser = all.dirs()[leader].member();
     ensure!(member != loser);
     let from_log = Content::of_log(&cluster, &all)?;

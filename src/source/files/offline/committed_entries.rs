@@ -19,15 +19,6 @@ use super::member_dir::{MemberDir, restored_at};
 use super::snap_dir::MemberDatabase;
 use crate::raft::learner::Membership;
 
-/// The evidence that the entries up to the bound are committed.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum CommitEvidence {
-    /// A member's commit index. Later entries are undetermined, as too few voters are available.
-    Known,
-    /// A majority of the voters is available, and this member has the most up-to-date log.
-    Elected { member: MemberId },
-}
-
 /// Entries in one member's log whose commit only the missing members could confirm.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Undetermined {
@@ -59,7 +50,7 @@ pub struct Recovery {
     source: usize,
     known: RaftIndex,
     bound: RaftIndex,
-    basis: CommitEvidence,
+    is_elected: bool,
 }
 
 impl Recovery {
@@ -84,17 +75,8 @@ impl Recovery {
             .map(|dir| candidate(dir, known, &members))
             .collect::<Result<Vec<_>, _>>()?;
         let Election { winner, bound } = decide(known, &voters(&members), &candidates);
-        let elected = winner.and_then(|winner| candidates.get(winner));
-        let recovery = Self {
-            basis: match elected {
-                Some(&Candidate { member, .. }) => CommitEvidence::Elected { member },
-                None => CommitEvidence::Known,
-            },
-            dirs,
-            source: winner.unwrap_or(reference),
-            known,
-            bound,
-        };
+        let source = winner.unwrap_or(reference);
+        let recovery = Self { dirs, source, known, bound, is_elected: winner.is_some() };
         recovery.check_agreement()?;
         Ok(recovery)
     }
@@ -140,16 +122,17 @@ impl Recovery {
         self.bound
     }
 
-    pub fn basis(&self) -> &CommitEvidence {
-        &self.basis
+    /// True if a majority of the voters is available, and the chosen log is the most up to date.
+    /// Otherwise the bound rests on a member's commit index, and later entries are undetermined.
+    pub fn is_elected(&self) -> bool {
+        self.is_elected
     }
 
     /// Entries beyond the bound that may have been committed.
     pub fn undetermined(&self) -> Vec<Undetermined> {
-        let is_elected = matches!(self.basis, CommitEvidence::Elected { .. });
         let dirs = self.dirs.iter().enumerate();
         // The uncommitted entries of the members that lose the election would be overwritten.
-        let open = dirs.filter(|(at, _)| !is_elected || *at == self.source);
+        let open = dirs.filter(|(at, _)| !self.is_elected || *at == self.source);
         open.map(|(_, dir)| Undetermined {
             member: dir.member(),
             first: self.bound.next(),
@@ -161,7 +144,7 @@ impl Recovery {
 
     /// Treats the undetermined entries of the best available log as committed.
     pub fn with_undetermined(mut self) -> Result<Self, Fatal> {
-        if self.basis == CommitEvidence::Known {
+        if !self.is_elected {
             let dirs = self.dirs.iter().enumerate();
             let best = dirs.max_by_key(|(_, dir)| dir.last());
             self.source = best.map_or(self.source, |(at, _)| at);

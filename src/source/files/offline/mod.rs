@@ -36,7 +36,7 @@ mod v2_store;
 mod tests;
 
 pub use choose_log::{Candidate, Election, EntryId, VoterChange, decide};
-pub use committed_entries::{CommitEvidence, LocatedDatabase, Recovery, Undetermined};
+pub use committed_entries::{LocatedDatabase, Recovery, Undetermined};
 pub use convert_entry::with_members;
 pub use effects::{ComparedKeys, OfflineResolver};
 pub use error::ResumeError;

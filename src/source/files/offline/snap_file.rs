@@ -25,9 +25,6 @@ pub struct SnapName {
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct SnapFile {
-    /// The last entry in the snapshot.
-    pub index: RaftIndex,
-    pub term: Term,
     pub conf_state: raftpb::ConfState,
     /// The members according to the v2 store.
     pub members: Vec<Member>,
@@ -80,8 +77,6 @@ impl SnapFile {
         }
         let tree = v2_store::parse(&snapshot.data)?;
         Ok(Self {
-            index,
-            term,
             conf_state: metadata.conf_state.unwrap_or_default(),
             members: tree.members,
             removed: tree.removed,

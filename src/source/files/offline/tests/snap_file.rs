@@ -56,7 +56,6 @@ fn file_names_encode_term_and_index() {
 #[test]
 fn membership_is_read_from_a_snap_file() {
     let snap = decode(file(&snapshot())).unwrap();
-    assert_eq!((snap.term, snap.index), (Term(2), RaftIndex(500)));
     assert_eq!(snap.removed, [MemberId(3)]);
     // The learner is in raft's conf state, but not in the v2 store.
     let membership = snap.membership();
