@@ -16,7 +16,7 @@ use super::{ReplayFrom, ReplayOptions};
 use crate::files::offline::{MemberDir, Recovery, ResumeError, Undetermined};
 
 /// The input files of a replay, all from one primary.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct ReplayFiles {
     pub(super) recovery: Option<Recovery>,
     pub(super) saved: Option<SavedSnapshot>,
@@ -43,13 +43,8 @@ impl ReplayFiles {
                 (Some(SavedSnapshot::read(file, key)?), wal.as_slice())
             }
         };
-        let mut source = Self {
-            recovery: None,
-            saved,
-            version_override: options.primary_version,
-            tails: Vec::new(),
-            applied_tail: None,
-        };
+        let mut source =
+            Self { saved, version_override: options.primary_version, ..Self::default() };
         if !dirs.is_empty() {
             let dirs = dirs.iter().map(|path| MemberDir::open(path));
             let mut recovery = Recovery::of(dirs.collect::<Result<_, _>>()?)?;

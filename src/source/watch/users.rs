@@ -32,6 +32,7 @@ pub const NOT_SHARED: &str = "not replicated by a stream with --shared";
 const UNKNOWN_PASSWORD: Password = Password::Digest([0xff; 16]);
 const MINUTE: Duration = Duration::from_secs(60);
 
+#[derive(Default)]
 pub struct UserPoller {
     temp_dir: PathBuf,
     has_listed: bool,
@@ -57,15 +58,7 @@ struct SnapshotAttempt {
 impl UserPoller {
     /// Snapshots are stored in `temp_dir` while they are read.
     pub fn new(temp_dir: PathBuf) -> Self {
-        Self {
-            temp_dir,
-            has_listed: false,
-            last_attempt: None,
-            snapshot_error: None,
-            is_complete: false,
-            warning: None,
-            pause: Duration::ZERO,
-        }
+        Self { temp_dir, ..Self::default() }
     }
 
     /// Notes that the known users are from a snapshot that was taken for another purpose.

@@ -56,7 +56,7 @@ struct Peak {
     census: Census,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct DeletionGuard {
     /// The duration of a hold. Zero disables the guard.
     hold_for: Duration,
@@ -71,15 +71,8 @@ pub(super) struct DeletionGuard {
 
 impl DeletionGuard {
     pub(super) fn new(hold_for: Duration, stored: Census, hold: Option<Hold>) -> Self {
-        Self {
-            hold_for,
-            peaks: VecDeque::new(),
-            last: stored,
-            counted: Duration::ZERO,
-            grace_until: Duration::ZERO,
-            trend: None,
-            hold: hold.filter(|_| !hold_for.is_zero()),
-        }
+        let hold = hold.filter(|_| !hold_for.is_zero());
+        Self { hold_for, last: stored, hold, ..Self::default() }
     }
 
     /// Ends any hold, and accepts `live` as the new baseline.

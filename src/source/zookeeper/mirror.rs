@@ -386,7 +386,7 @@ impl Mirror {
             return Some(HeldDeletions {
                 keys,
                 reason: mismatch.to_string(),
-                id: mismatch.id(),
+                id: mismatch.into(),
                 seconds_left: None,
             });
         }

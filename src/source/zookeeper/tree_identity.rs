@@ -14,39 +14,33 @@ use etcd_syncer_model::ledger::checkpoint::zookeeper::{Anchor, Mark};
 use etcd_syncer_net::zookeeper::codec::Znode;
 use etcd_syncer_net::zookeeper::path;
 
-/// Why the tree may not be the replicated one, so that a missing node proves nothing.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+/// Why the tree may not be the replicated one, so that a missing node proves nothing. Converts
+/// into the identifier of its message.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, strum::IntoStaticStr)]
 pub(super) enum TreeMismatch {
     #[error(
         "ZooKeeper has no node {}: the ensemble was emptied, or --zookeeper-servers points to \
          another ensemble",
         String::from_utf8_lossy(.0)
     )]
+    #[strum(serialize = "zookeeper-tree-emptied")]
     Emptied(Bytes),
     #[error(
         "{} is not the node that was replicated: it was recreated, or --zookeeper-servers points \
          to another ensemble",
         String::from_utf8_lossy(.0)
     )]
+    #[strum(serialize = "zookeeper-tree-recreated")]
     Replaced(Bytes),
     #[error("ZooKeeper went back to an earlier zxid, as after a restore from a backup")]
+    #[strum(serialize = "zookeeper-tree-rewound")]
     Rewound,
     #[error("ZooKeeper had an emptied, replaced or restored tree before the move")]
+    #[strum(serialize = "zookeeper-tree-differed-before-move")]
     BeforeMove,
 }
 
-impl TreeMismatch {
-    pub(super) fn id(&self) -> &'static str {
-        match self {
-            Self::Emptied(_) => "zookeeper-tree-emptied",
-            Self::Replaced(_) => "zookeeper-tree-recreated",
-            Self::Rewound => "zookeeper-tree-rewound",
-            Self::BeforeMove => "zookeeper-tree-differed-before-move",
-        }
-    }
-}
-
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct TreeIdentity {
     pub(super) anchors: Vec<Anchor>,
     /// The highest zxid seen from the ensemble that has these anchors.
@@ -74,12 +68,8 @@ impl TreeIdentity {
             anchors: mark.anchors.clone(),
             zxid: mark.zxid,
             is_rewound: mark.is_rewound,
-            inherited: None,
-            is_behind: false,
             is_verified: mark.anchors.is_empty(),
-            lost_anchor: false,
-            mismatches: BTreeMap::new(),
-            candidates: BTreeMap::new(),
+            ..Self::default()
         }
     }
 

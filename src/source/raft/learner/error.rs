@@ -38,7 +38,7 @@ impl ToMessage for LearnerError {
                 Command::syncer("resync"),
                 " to overwrite the standby with the primary's new history"
             ]
-            .with_id(evidence.id()),
+            .with_id(evidence.into()),
             Self::Other(why) => why.clone(),
         }
     }

@@ -28,46 +28,40 @@ use etcd_syncer_net::peer::message_kind::MessageKind;
 use etcd_syncer_net::peer::removed_member::MemberHistory;
 use tokio::time::Instant;
 
-/// Evidence that the primary has a different history.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+/// Evidence that the primary has a different history. Converts into the identifier of its message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error, strum::IntoStaticStr)]
 pub enum NewHistory {
     #[error("an earlier run detected this at index {index}")]
+    #[strum(serialize = "history-detected-earlier")]
     FoundBefore { index: RaftIndex },
     #[error(
         "the primary never had member {former}, the id under which this stream replicated up to \
          index {index}"
     )]
+    #[strum(serialize = "history-unknown-member")]
     UnknownMemberId { former: MemberId, index: RaftIndex },
     #[error(
         "leader {leader} has term {theirs} at index {index}, but this stream applied term {ours}"
     )]
+    #[strum(serialize = "history-other-term")]
     OtherTerm { leader: MemberId, index: RaftIndex, theirs: Term, ours: Term },
     #[error(
         "leader {leader} has a different entry of term {term} at index {index} than this stream \
          applied: old data files were restored, as happens after a failed upgrade"
     )]
+    #[strum(serialize = "history-other-entry")]
     OtherEntry { leader: MemberId, index: RaftIndex, term: Term },
     #[error(
         "the log of leader {leader} ends at index {last}, but this stream applied index {applied}"
     )]
+    #[strum(serialize = "history-shorter-log")]
     ShorterLog { leader: MemberId, last: RaftIndex, applied: RaftIndex },
     #[error(
         "leader {leader} has term {theirs}, but this stream already followed a leader of term \
          {ours}"
     )]
+    #[strum(serialize = "history-other-term")]
     LowerTerm { leader: MemberId, theirs: Term, ours: Term },
-}
-
-impl NewHistory {
-    pub(super) fn id(&self) -> &'static str {
-        match self {
-            Self::FoundBefore { .. } => "history-detected-earlier",
-            Self::UnknownMemberId { .. } => "history-unknown-member",
-            Self::OtherTerm { .. } | Self::LowerTerm { .. } => "history-other-term",
-            Self::OtherEntry { .. } => "history-other-entry",
-            Self::ShorterLog { .. } => "history-shorter-log",
-        }
-    }
 }
 
 /// Checks the history by member id. `former` is the learner's id in the checkpoint at `index`, and
