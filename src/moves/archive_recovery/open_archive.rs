@@ -256,27 +256,18 @@ pub(crate) async fn archive_can_complete(clusters: &Clusters, checkpoint: &Check
         return false;
     }
     let finding = async {
-        match open(clusters, checkpoint, Purpose::Recovery).await? {
-            Some(archive) => {
-                let mut found = archive.candidates(checkpoint).await?;
-                found.retain(|candidate| archive.check_keys(candidate).is_ok());
-                Ok::<_, Fatal>(found)
-            }
-            None => Ok(Vec::new()),
-        }
+        let Some(archive) = open(clusters, checkpoint, Purpose::Recovery).await? else {
+            return Ok::<_, Fatal>(false);
+        };
+        let mut found = archive.candidates(checkpoint).await?;
+        found.retain(|candidate| candidate.is_related && archive.check_keys(candidate).is_ok());
+        let mut states = found.into_iter().filter_map(|candidate| candidate.state);
+        Ok(states.any(|state| state.check_standing().is_ok()))
     };
-    match finding.await {
-        Ok(found) => {
-            let related = found.iter().filter(|candidate| candidate.is_related);
-            related
-                .filter_map(|candidate| candidate.state)
-                .any(|state| state.check_standing().is_ok())
-        }
-        Err(error) => {
-            tracing::warn!("cannot complete the snapshot from the archive: {error}");
-            false
-        }
-    }
+    finding.await.unwrap_or_else(|error| {
+        tracing::warn!("cannot complete the snapshot from the archive: {error}");
+        false
+    })
 }
 
 impl OpenArchive {
@@ -336,24 +327,19 @@ pub(super) fn restore_hint(
     let Ok(Some(store)) = store_of(clusters) else {
         return Message::default();
     };
-    let key_file = store.key_file().map(|file| file.path.display());
+    let of_stream = |command: Command| {
+        command.option("archive", &store.location).option("stream", &clusters.stream)
+    };
+    let with_key = |command: Command| match store.key_file() {
+        Some(file) => command.option("archive-key-file", file.path.display()),
+        None => command,
+    };
     let Some(timeline) = timeline else {
-        let mut list = Command::syncer("archive")
-            .option("archive", &store.location)
-            .option("stream", &clusters.stream);
-        if let Some(path) = key_file {
-            list = list.option("archive-key-file", path);
-        }
+        let list = with_key(of_stream(Command::syncer("archive")));
         return message![hint = "find the primary's last timeline for a restore with ", list];
     };
-    let mut restore = Command::syncer("restore")
-        .arg("archived.db")
-        .option("archive", &store.location)
-        .option("stream", &clusters.stream)
-        .option("timeline", timeline);
-    if let Some(path) = key_file {
-        restore = restore.option("archive-key-file", path);
-    }
+    let restore = of_stream(Command::syncer("restore").arg("archived.db"));
+    let restore = with_key(restore.option("timeline", timeline));
     match until {
         Some(revision) => message![
             hint = "get the last intact state with ",
