@@ -8,13 +8,6 @@ use etcd_syncer_net::client::Role;
 use super::learner::Learner;
 use super::options::RejoinOptions;
 
-/// The instances as of the primary's promotion.
-struct RecordedInstances {
-    learner: RecordedLearner,
-    /// Empty if an interrupted or aborted move was the last writer before the promotion.
-    urls: Vec<String>,
-}
-
 impl RejoinOptions {
     /// The old learner is removed last, because it lists the URLs of all instances. A rebuilt site
     /// has none, but the promotion has recorded the instances too. Returns false if no list was
@@ -22,11 +15,17 @@ impl RejoinOptions {
     pub(super) async fn move_learner(&self, learner: &dyn Learner) -> Result<bool, Fatal> {
         let standby = self.standby.connect(Role::STANDBY).await?;
         let members = standby.member_list().await?;
-        let RecordedInstances { learner: recorded_id, urls: recorded } =
-            self.recorded_instances().await?;
+        let promoted = self.as_standby(&self.primary);
+        let record = promoted.record(&mut promoted.standby().await?).await?;
+        let last = record.as_ref().map(StreamRecord::checkpoint);
+        // There is no holder if an interrupted or aborted move wrote last before the promotion.
+        let holder = last.and_then(|last| last.holder.clone());
+        let recorded =
+            holder.map_or_else(Vec::new, |holder| [vec![holder.url], holder.others].concat());
         let old = members.iter().find(|member| {
             let mut urls = learner.urls().iter().chain(&recorded);
-            let is_recorded = recorded_id == RecordedLearner::Member(member.id);
+            let is_recorded =
+                last.is_some_and(|last| last.member == RecordedLearner::Member(member.id));
             member.is_learner && (is_recorded || urls.any(|url| member.has_peer_url(url)))
         });
         let urls = old.map_or(&recorded, |old| &old.peer_urls);
@@ -46,17 +45,5 @@ impl RejoinOptions {
             let mut urls = learner.urls().iter();
             member.peer_urls.len() > 1 && urls.any(|url| member.has_peer_url(url))
         }))
-    }
-
-    async fn recorded_instances(&self) -> Result<RecordedInstances, Fatal> {
-        let primary = self.as_standby(&self.primary);
-        let mut keys = primary.standby().await?;
-        let record = primary.record(&mut keys).await?;
-        let checkpoint = record.as_ref().map(StreamRecord::checkpoint);
-        let holder = checkpoint.and_then(|checkpoint| checkpoint.holder.clone());
-        Ok(RecordedInstances {
-            learner: checkpoint.map_or(RecordedLearner::None, |checkpoint| checkpoint.member),
-            urls: holder.map_or_else(Vec::new, |holder| [vec![holder.url], holder.others].concat()),
-        })
     }
 }
