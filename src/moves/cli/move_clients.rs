@@ -287,13 +287,8 @@ fn print_result(
     reports: &[PromotionReport],
     out: &mut Vec<u8>,
 ) -> io::Result<()> {
-    let standby = streams
-        .selected
-        .first()
-        .map(|clusters| &clusters.standby.connection_flags)
-        .cloned()
-        .unwrap_or_default();
-    report_text::print_headline(reports, &standby, streams.warning().as_ref(), out)?;
+    let standby = &streams.selected[0].standby.connection_flags;
+    report_text::print_headline(reports, standby, streams.warning().as_ref(), out)?;
     let mut texts = Vec::new();
     for (clusters, report) in streams.selected.iter().zip(reports) {
         let mut text = Vec::new();
