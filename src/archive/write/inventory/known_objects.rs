@@ -3,6 +3,7 @@
 //! which keeps the catalog current. IO.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -52,6 +53,7 @@ pub(crate) struct Inventory {
     pub(crate) unchecked: watch::Sender<Catalog>,
     /// Each listing in progress holds a read lock, and folding needs the write lock.
     pub(super) listing_lock: RwLock<()>,
+    pub(crate) is_listed: AtomicBool,
     /// The end of the last listing of all timelines.
     pub(super) all_listed_at: watch::Sender<Option<Instant>>,
     undecidable_at: watch::Sender<UndecidableTimes>,
@@ -81,6 +83,7 @@ impl Inventory {
             lost: watch::Sender::default(),
             unchecked: watch::Sender::default(),
             listing_lock: RwLock::default(),
+            is_listed: AtomicBool::new(false),
             all_listed_at: watch::Sender::default(),
             undecidable_at: watch::Sender::default(),
             recovered: Notify::new(),
@@ -107,7 +110,7 @@ impl Inventory {
     /// Returns false until this process has listed the archive. Until then, the catalog has only
     /// this process's uploads.
     pub(crate) fn is_listed(&self) -> bool {
-        self.all_listed_at.borrow().is_some()
+        self.is_listed.load(Ordering::Relaxed)
     }
 
     /// Returns true if the instance has recorded nothing since its last listing of all timelines,

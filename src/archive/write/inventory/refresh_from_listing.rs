@@ -5,6 +5,8 @@
 //! catalog's part before it lists, compares the listing with that copy, and applies only the
 //! differences. Replacing the catalog with the listing would undo the other tasks' changes.
 
+use std::sync::atomic::Ordering;
+
 use etcd_syncer_base::exit::Fatal;
 use tokio::time::Instant;
 
@@ -272,9 +274,7 @@ impl Inventory {
         if !changed.is_empty() {
             self.unchecked.send_modify(|all| all.segments.extend(changed));
         }
-        if matches!(part, ListedPart::AllTimelines) {
-            self.all_listed_at.send_replace(Some(Instant::now()));
-        }
+        self.is_listed.store(true, Ordering::Relaxed);
         added.tags = std::mem::take(&mut listed.tags);
         added.read_summaries = std::mem::take(&mut listed.read_summaries);
         let update = |known: &mut Catalog| {
@@ -291,6 +291,9 @@ impl Inventory {
             self.update_and_track_losses(update);
         } else {
             self.catalog.send_modify(update);
+        }
+        if matches!(part, ListedPart::AllTimelines) {
+            self.all_listed_at.send_replace(Some(Instant::now()));
         }
         for failure in &damage {
             self.mark_unusable(failure).await;
