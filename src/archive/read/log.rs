@@ -6,7 +6,8 @@ use std::sync::Arc;
 use etcd_syncer_base::etcd::fingerprint::Fingerprint;
 use etcd_syncer_base::etcd::pb::archivepb::Record;
 use etcd_syncer_base::exit::Fatal;
-use etcd_syncer_model::pipeline::entry::{self, Entry, EntryError};
+use etcd_syncer_base::text::Message;
+use etcd_syncer_model::pipeline::entry::{self, Entry};
 use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use tokio::runtime::Handle;
@@ -38,7 +39,7 @@ pub(super) struct Arrival {
     pub(super) record: Record,
     /// The index at which the log ends with this record.
     pub(super) last: u64,
-    pub(super) entries: Vec<(Option<Fingerprint>, Result<Entry, EntryError>)>,
+    pub(super) entries: Vec<(Option<Fingerprint>, Result<Entry, Message>)>,
 }
 
 pub(super) fn read(

@@ -3,13 +3,12 @@
 use etcd_syncer_base::etcd::ids::{RaftIndex, Revision};
 use etcd_syncer_base::text::{Message, ToMessage, message};
 
-use super::entry;
 use super::resolve::{self, DisplayKey, UnknownVersion};
 
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 #[error("{}", self.to_message())]
 pub enum PipelineError {
-    Decode(#[from] entry::EntryError),
+    Decode(Message),
     Resolve(#[from] resolve::ResolveError),
     Plan(Message),
     Version(#[from] UnknownVersion),
@@ -29,10 +28,9 @@ pub enum PipelineError {
 impl ToMessage for PipelineError {
     fn to_message(&self) -> Message {
         match self {
-            Self::Decode(error) => error.to_message(),
             Self::Resolve(error) => error.to_message(),
             Self::Version(error) => error.to_message(),
-            Self::Plan(why) | Self::Undetermined(why) => why.clone(),
+            Self::Decode(why) | Self::Plan(why) | Self::Undetermined(why) => why.clone(),
             Self::BeyondLastRevision { index, revision } => message![
                 "entry {index} creates revision {revision}, which is past the last requested \
                  revision"

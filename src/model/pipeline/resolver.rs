@@ -67,7 +67,7 @@ impl Resolver {
         let Some(committed) = self.queue.front().filter(|_| self.needed_keys.is_empty()) else {
             return Ok(None);
         };
-        let entry = entry::decode(&committed.entry)?;
+        let entry = entry::decode(&committed.entry).map_err(PipelineError::Decode)?;
         // A frozen primary up to 3.5 accepts auth changes from any client. Replicate such a change
         // only if the freeze is lifted, so that clients stay on the primary.
         if let Some(member) = frozen_by(state, frozen)

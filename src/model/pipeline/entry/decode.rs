@@ -9,7 +9,6 @@ use etcd_syncer_base::etcd::wire::{Wire, WireFields};
 use etcd_syncer_base::text::{Message, message};
 use prost::Message as _;
 
-use super::error::EntryError;
 use super::{Committed, Entry, Header, Op, StrippedParts};
 
 const CHECK_VERSION: &str =
@@ -23,13 +22,14 @@ const INSPECT: &str = "inspect the entry with etcd-dump-logs";
 /// can add to its own request are dropped instead, and recorded in [`StrippedParts`].
 ///
 /// # Errors
-/// Reports the entry's index and the part that was not understood. The stream must halt, because
-/// the entry may have changed anything.
+/// Reports the entry's index and the part that was not understood, but never a value, a name or a
+/// secret from the entry. The stream must halt, because the entry may have changed anything.
 ///
 /// # Source
 /// etcd `server/etcdserver/server.go`, `applyEntryNormal`, 3.4 to 3.6; `apply/apply.go`, 3.7.
-pub fn decode(committed: &Committed) -> Result<Entry, EntryError> {
-    decode_payload(committed).map_err(|problem| EntryError { index: committed.index, problem })
+pub fn decode(committed: &Committed) -> Result<Entry, Message> {
+    let index = committed.index;
+    decode_payload(committed).map_err(|problem| message!["cannot decode entry {index}: ", problem])
 }
 
 fn decode_payload(committed: &Committed) -> Result<Entry, Message> {

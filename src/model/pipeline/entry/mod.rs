@@ -5,7 +5,6 @@
 //! An entry that is not fully understood is rejected: see [`decode`].
 
 mod decode;
-mod error;
 mod op;
 mod password;
 
@@ -13,7 +12,6 @@ mod password;
 mod tests;
 
 pub use decode::decode;
-pub use error::EntryError;
 pub use etcd_syncer_base::etcd::schema::StrippedParts;
 pub use op::{Entry, Header, Op};
 pub use password::{storable_fingerprint, without_password};

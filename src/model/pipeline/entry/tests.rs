@@ -16,8 +16,7 @@ fn committed(kind: u32, data: impl Into<Bytes>) -> Committed {
 
 fn problem(kind: u32, data: impl Into<Bytes>) -> String {
     let error = decode(&committed(kind, data)).expect_err("is refused");
-    assert_eq!(error.index, RaftIndex(1042));
-    error.problem.cause().to_owned()
+    error.cause().strip_prefix("cannot decode entry 1042: ").expect("names the entry").to_owned()
 }
 
 fn header() -> etcdpb::RequestHeader {
@@ -451,7 +450,7 @@ fn nesting_has_a_limit() {
     let deepest = schema::DEPTH_MAX / 2;
     assert!(decode(&committed(0, nested(deepest).encode_to_vec())).is_ok());
     let error = decode(&committed(0, nested(deepest + 1).encode_to_vec())).unwrap_err();
-    assert_eq!(error.problem.id(), Some("nested-too-deeply"));
+    assert_eq!(error.id(), Some("nested-too-deeply"));
 }
 
 #[test]
