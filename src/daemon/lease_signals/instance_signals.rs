@@ -172,9 +172,9 @@ impl InstanceSignals {
         let [is_same, is_port_blocked] = self.are_raised(names).await?;
         let mut state = earlier.filter(|_| is_same);
         if state.is_none() {
-            let raised = self.are_raised(State::REPORTED.map(State::name)).await?;
-            let mut states = State::REPORTED.into_iter().zip(raised);
-            state = states.find_map(|(state, is_raised)| is_raised.then_some(state));
+            let leases = Vec::from_iter(State::reported().map(|state| self.lease(state.name())));
+            let found = self.standby.describe_leases(&leases).await?;
+            state = State::reported().zip(found).find_map(|(state, lease)| lease.map(|_| state));
         }
         Ok(Others { state, is_port_blocked, ..Others::default() })
     }

@@ -263,7 +263,7 @@ mod tests {
     /// Every situation of an active instance.
     fn active() -> impl Iterator<Item = Facts> {
         use State::{Disconnected, Installing, PrimaryUnreachable, Starting};
-        let streaming = State::REPORTED.map(|state| (PhaseName::Streaming, state));
+        let streaming = State::reported().map(|state| (PhaseName::Streaming, state));
         let others = [
             (PhaseName::Joining, Starting),
             (PhaseName::Contacting, Starting),
@@ -313,7 +313,7 @@ mod tests {
     fn both_instances_report_the_same_state_and_commands() {
         for active in active() {
             let expected = outcome(&active);
-            assert!(State::REPORTED.contains(&expected.0), "{active:?}");
+            assert!(State::reported().any(|state| state == expected.0), "{active:?}");
             let passive = passive(&active, Some(expected.0));
             assert_eq!(outcome(&passive), expected, "{active:?}");
         }

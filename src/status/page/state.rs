@@ -1,11 +1,12 @@
 //! The states of a stream, and how the status presents each. Pure.
 
 use serde::{Deserialize, Serialize};
-use strum::{EnumIter, IntoStaticStr};
+use strum::{EnumIter, IntoEnumIterator as _, IntoStaticStr};
 
 use super::archive::ArchivePage;
 
-/// The state of the stream, which all its instances report alike.
+/// The state of the stream, which all its instances report alike. The order matters for
+/// [`State::reported`].
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, EnumIter, IntoStaticStr,
 )]
@@ -71,24 +72,9 @@ struct Presentation {
 
 impl State {
     /// The states that the active instance reports to the passive ones, the worst first.
-    pub const REPORTED: [Self; 16] = [
-        Self::Halted,
-        Self::Voter,
-        Self::StandbyFull,
-        Self::StandbyUnavailable,
-        Self::PrimaryUnreachable,
-        Self::PrimaryWithoutQuorum,
-        Self::Disconnected,
-        Self::Frozen,
-        Self::Detached,
-        Self::Starting,
-        Self::Installing,
-        Self::Differs,
-        Self::MemberDiffers,
-        Self::Unverified,
-        Self::Behind,
-        Self::InSync,
-    ];
+    pub fn reported() -> impl Iterator<Item = Self> {
+        Self::iter().take_while(|state| *state != Self::Promoting)
+    }
 
     fn presentation(self) -> Presentation {
         use Severity::{Bad, Busy, Good};
