@@ -9,7 +9,7 @@ use etcd_syncer_model::ledger::checkpoint::Holder;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use tokio_util::sync::CancellationToken;
 
-use super::expiry_and_takeover::{HeldLock, LockWaiter, Lost, WaiterAction, has_missed_renewal};
+use super::expiry_and_takeover::{HeldLock, LockWaiter, Lost, has_missed_renewal};
 use super::port_probe::PortProbe;
 use crate::inspect::{ContactError, StandbyRetry, contact_error, read_active_checkpoint};
 use crate::standby::{EtcdStandby, Failure, Leases, Standby, lock_lease_id};
@@ -238,7 +238,17 @@ async fn try_acquire<S: Standby + Leases>(
     let is_free = !standby.is_granted(lease).await.map_err(contact_error)?;
     let stored = read_active_checkpoint(standby, stream).await?;
     let checkpoint = stored.map(|stored| stored.record);
-    let next = waiter.next(is_free, checkpoint.as_ref());
+    if waiter.has_command_taken_over(checkpoint.as_ref()) {
+        let why = message![
+            "a replay, resync or promotion has taken over stream {stream:?} from the active \
+             instance, so this passive instance exits too",
+            hint = "after a replay or resync, start this instance again"
+        ];
+        return Err(ContactError::Unusable(
+            Cause::Overwritten,
+            why.with_id("taken-over-by-command"),
+        ));
+    }
     let last = checkpoint.and_then(|found| found.holder);
     let held_by = || match last.as_ref().filter(|last| last.replica != request.replica) {
         Some(holder) if holder.url == request.url && request.url.starts_with("http") => format!(
@@ -248,34 +258,20 @@ async fn try_acquire<S: Standby + Leases>(
         Some(holder) => format!("the lock is held {holder}"),
         None => "the lock is held by an instance that has not written yet".to_owned(),
     };
-    match next {
-        WaiterAction::GiveUp => {
-            let why = message![
-                "a replay, resync or promotion has taken over stream {stream:?} from the active \
-                 instance, so this passive instance exits too",
-                hint = "after a replay or resync, start this instance again"
-            ];
-            return Err(ContactError::Unusable(
-                Cause::Overwritten,
-                why.with_id("taken-over-by-command"),
-            ));
-        }
-        WaiterAction::Take => {}
-        WaiterAction::Wait => {
-            let has_ended = match request.shortcut {
-                EarlyTakeover::PeerPorts => {
-                    let seen = others.probe(&urls(last.as_ref(), &request.url)).await;
-                    waiter.has_holder_exited(last.as_ref(), seen)
-                }
-                EarlyTakeover::OwnLockUntil(end) => Instant::now() < end,
-                EarlyTakeover::None => false,
-            };
-            if !has_ended {
-                return Ok(Err(held_by()));
+    if !is_free {
+        let has_ended = match request.shortcut {
+            EarlyTakeover::PeerPorts => {
+                let seen = others.probe(&urls(last.as_ref(), &request.url)).await;
+                waiter.has_holder_exited(last.as_ref(), seen)
             }
-            tracing::info!("the instance that held the lock has exited");
-            standby.revoke(&[lease]).await.map_err(contact_error)?;
+            EarlyTakeover::OwnLockUntil(end) => Instant::now() < end,
+            EarlyTakeover::None => false,
+        };
+        if !has_ended {
+            return Ok(Err(held_by()));
         }
+        tracing::info!("the instance that held the lock has exited");
+        standby.revoke(&[lease]).await.map_err(contact_error)?;
     }
     let sent = Instant::now();
     let ttl = i64::try_from(request.ttl.as_secs()).unwrap_or(i64::MAX);

@@ -97,27 +97,17 @@ pub(super) struct LockWaiter {
 /// is abandoned. If other instances are running, they take it over sooner.
 const PROBES_FOR_OWN_LOCK: u32 = 5;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum WaiterAction {
-    Take,
-    /// Wait, unless the holder has exited.
-    Wait,
-    /// A process without the lock (a replay, a resync or a promotion) has taken over the stream.
-    GiveUp,
-}
-
 impl LockWaiter {
     pub(super) fn new(replica: u64) -> Self {
         Self { replica, writer: None, has_listened: false, closed: 0 }
     }
 
-    pub(super) fn next(&mut self, is_free: bool, checkpoint: Option<&Checkpoint>) -> WaiterAction {
+    /// True if a process without the lock (a replay, a resync or a promotion) has taken over the
+    /// stream since the last call.
+    pub(super) fn has_command_taken_over(&mut self, checkpoint: Option<&Checkpoint>) -> bool {
         let before = std::mem::replace(&mut self.writer, checkpoint.map(|found| found.writer));
         let holder = checkpoint.map(|found| found.holder.as_ref());
-        if holder == Some(None) && before.is_some() && before != self.writer {
-            return WaiterAction::GiveUp;
-        }
-        if is_free { WaiterAction::Take } else { WaiterAction::Wait }
+        holder == Some(None) && before.is_some() && before != self.writer
     }
 
     /// Whether the holder of a taken lock has exited. `last` is the last holder that wrote the
@@ -190,43 +180,32 @@ mod tests {
     }
 
     #[test]
-    fn waiter_waits_takes_over_or_gives_up() {
+    fn waiter_gives_up_only_if_a_command_takes_over() {
         let us = 1;
         let other = 2;
         let old = written(10, None);
         let theirs = written(11, Some(other));
         let replay = written(13, None);
-        type Look<'a> = (bool, Option<&'a Checkpoint>, WaiterAction);
+        type Look<'a> = (Option<&'a Checkpoint>, bool);
         let cases: &[(&str, &[Look<'_>])] = &[
-            ("an empty standby", &[(true, None, WaiterAction::Take)]),
+            ("an empty standby", &[(None, false)]),
             (
                 "another one begins",
-                &[
-                    (false, None, WaiterAction::Wait),
-                    (false, Some(&theirs), WaiterAction::Wait),
-                    (true, Some(&theirs), WaiterAction::Take),
-                ],
+                &[(None, false), (Some(&theirs), false), (Some(&theirs), false)],
             ),
             (
                 "what a replay left",
-                &[
-                    (false, Some(&old), WaiterAction::Wait),
-                    (false, Some(&old), WaiterAction::Wait),
-                    (true, Some(&old), WaiterAction::Take),
-                ],
+                &[(Some(&old), false), (Some(&old), false), (Some(&old), false)],
             ),
             (
                 "a replay takes the stream from a replica",
-                &[
-                    (false, Some(&theirs), WaiterAction::Wait),
-                    (true, Some(&replay), WaiterAction::GiveUp),
-                ],
+                &[(Some(&theirs), false), (Some(&replay), true)],
             ),
         ];
         for (name, observations) in cases {
             let mut line = LockWaiter::new(us);
-            for (is_free, checkpoint, expected) in *observations {
-                assert_eq!(line.next(*is_free, *checkpoint), *expected, "{name}");
+            for (checkpoint, expected) in *observations {
+                assert_eq!(line.has_command_taken_over(*checkpoint), *expected, "{name}");
             }
         }
     }
