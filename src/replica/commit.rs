@@ -236,14 +236,13 @@ impl<S: Standby + Leases> Replica<S> {
     /// Replicates a compaction of the primary. A failed one is retried after the next batch.
     pub(super) async fn compact(&mut self) {
         let written_at = self.writer.written_at();
-        let Some(compaction) = self.compactor.plan(&self.checkpoint, written_at) else {
+        let Some(revision) = self.compactor.plan(&self.checkpoint, written_at) else {
             return;
         };
         let standby = self.writer.standby();
-        let revision = compaction.standby;
         let may_compact =
             self.stray_repair.may_compact(standby.client(), &self.options, revision).await;
-        if may_compact && self.compactor.compact(standby, compaction).await {
+        if may_compact && self.compactor.compact(standby, &self.checkpoint, revision).await {
             self.status.follow.send_modify(|view| view.compacted = revision);
         }
     }

@@ -14,13 +14,6 @@ pub(crate) struct Compactor {
     compacted: Revision,
 }
 
-/// The primary's compact revision, and the standby revision that corresponds to it.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Compaction {
-    primary: Revision,
-    pub(crate) standby: i64,
-}
-
 impl Compactor {
     /// Starts at a checkpoint, whose primary revision corresponds to `standby_revision`.
     pub(crate) fn new(
@@ -35,13 +28,9 @@ impl Compactor {
         }
     }
 
-    /// Records the standby revision at which `checkpoint` was written, and returns the compaction
-    /// that is due, if any.
-    pub(crate) fn plan(
-        &mut self,
-        checkpoint: &Checkpoint,
-        written_at: Option<i64>,
-    ) -> Option<Compaction> {
+    /// Records the standby revision at which `checkpoint` was written. Returns the standby revision
+    /// that corresponds to the checkpoint's compact revision, if that compaction is due.
+    pub(crate) fn plan(&mut self, checkpoint: &Checkpoint, written_at: Option<i64>) -> Option<i64> {
         let primary = checkpoint.compact_revision;
         if let Some(revision) = written_at {
             self.revision_map.note(checkpoint.revision, revision);
@@ -53,7 +42,7 @@ impl Compactor {
             self.compacted = primary;
             return None;
         };
-        Some(Compaction { primary, standby })
+        Some(standby)
     }
 
     /// True if the standby was compacted. A failed compaction stays due, unless permission was
@@ -61,16 +50,16 @@ impl Compactor {
     pub(crate) async fn compact(
         &mut self,
         standby: &mut impl Standby,
-        compaction: Compaction,
+        checkpoint: &Checkpoint,
+        revision: i64,
     ) -> bool {
-        let revision = compaction.standby;
         match compact_within_quota(standby, revision, revision).await {
             Ok(()) => {
-                self.compacted = compaction.primary;
+                self.compacted = checkpoint.compact_revision;
                 true
             }
             Err(failure) if failure.is_permission_denied() => {
-                self.compacted = compaction.primary;
+                self.compacted = checkpoint.compact_revision;
                 tracing::warn!(
                     error = %failure,
                     "cannot compact the standby, so its database keeps growing"
