@@ -67,7 +67,7 @@ impl<S: Standby> Promoting<S> {
             self.write_repairs(writes).await?;
             strays.note_repaired(&written);
             for key in chunk.iter().cloned() {
-                if strays.is_blocked() || strays.is_suspect(&key) {
+                if strays.is_blocked() || strays.suspects.contains(&key) {
                     report.left.insert(key);
                 } else {
                     report.repaired.insert(key);
@@ -106,7 +106,7 @@ impl<S: Standby> Promoting<S> {
             }
             found.writes.retain(|write| write.matters(&this.scope, &this.state));
             strays.add_history(found.writes, reading.now.revision).await;
-            keys.extend(strays.keys().cloned());
+            keys.extend(strays.suspects.keys().cloned());
             Ok(keys)
         })
         .await

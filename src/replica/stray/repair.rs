@@ -41,7 +41,7 @@ pub struct StrayStatus {
 pub(crate) struct Strays {
     /// `None` for a writer that makes no repairs, such as a replay.
     file: Option<PathBuf>,
-    pub(super) suspects: Suspects,
+    pub(crate) suspects: Suspects,
     unsaved: Vec<StrayWrite>,
     pub(super) view: watch::Sender<StrayStatus>,
 }
@@ -49,14 +49,6 @@ pub(crate) struct Strays {
 impl Strays {
     pub(crate) fn new(file: Option<PathBuf>, view: watch::Sender<StrayStatus>) -> Self {
         Self { file, suspects: Suspects::default(), unsaved: Vec::new(), view }
-    }
-
-    pub(crate) fn keys(&self) -> impl ExactSizeIterator<Item = &Bytes> {
-        self.suspects.keys()
-    }
-
-    pub(crate) fn is_suspect(&self, key: &[u8]) -> bool {
-        self.suspects.contains(key)
     }
 
     /// True while some writes are not saved to the file. Nothing is repaired until they are.

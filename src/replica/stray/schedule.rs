@@ -158,11 +158,12 @@ impl StrayRepair {
 
     /// True if every stray write found so far is repaired.
     pub(crate) fn is_settled(&self) -> bool {
-        self.strays.keys().len() == 0 && self.comparison == Comparison::NotNeeded
+        self.strays.suspects.keys().len() == 0 && self.comparison == Comparison::NotNeeded
     }
 
     fn due(&self) -> Option<Instant> {
-        let has_work = self.strays.keys().len() > 0 || (self.must_store && self.is_settled());
+        let has_work =
+            self.strays.suspects.keys().len() > 0 || (self.must_store && self.is_settled());
         let due = match self.comparison {
             _ if has_work => self.next_step,
             Comparison::Needed => self.next_step.max(self.next_comparison),
@@ -289,7 +290,7 @@ impl StrayRepair {
                 .ok()
         };
         // Keys that only the audit has found must not be forgotten.
-        if planned.is_none() && !keys.iter().all(|key| self.strays.is_suspect(key)) {
+        if planned.is_none() && !keys.iter().all(|key| self.strays.suspects.contains(key)) {
             self.comparison = Comparison::Needed;
         }
         planned
@@ -298,7 +299,7 @@ impl StrayRepair {
     /// Records which of `keys` were `repaired`, and returns the number that are still suspect.
     pub(super) fn note_repaired(&mut self, keys: &[Bytes], repaired: &[Bytes]) -> usize {
         self.strays.note_repaired(repaired);
-        keys.iter().filter(|key| self.strays.is_suspect(key)).count()
+        keys.iter().filter(|key| self.strays.suspects.contains(key)).count()
     }
 
     /// False while compacting at `revision` could discard stray writes that are not found yet, or

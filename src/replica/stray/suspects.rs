@@ -73,7 +73,7 @@ struct Span {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Suspects {
+pub(crate) struct Suspects {
     keys: BTreeMap<Bytes, Span>,
     /// The last key returned in the current round.
     cursor: Option<Bytes>,
@@ -82,7 +82,7 @@ pub(super) struct Suspects {
 }
 
 impl Suspects {
-    pub(super) fn keys(&self) -> impl ExactSizeIterator<Item = &Bytes> {
+    pub(crate) fn keys(&self) -> impl ExactSizeIterator<Item = &Bytes> {
         self.keys.keys()
     }
 
@@ -127,7 +127,7 @@ impl Suspects {
         self.cursor.take_if(|_| self.keys.is_empty());
     }
 
-    pub(super) fn contains(&self, key: &[u8]) -> bool {
+    pub(crate) fn contains(&self, key: &[u8]) -> bool {
         self.keys.contains_key(key)
     }
 
