@@ -17,7 +17,9 @@ use etcd_syncer_model::ledger::checkpoint::Checkpoint;
 use etcd_syncer_model::pipeline::reserved;
 use etcd_syncer_model::pipeline::resolve::PrimaryState;
 use etcd_syncer_model::pipeline::scope::Scope;
-use etcd_syncer_net::client::{Cluster, Failure, Watch, WatchMessage, over, to_stored_key_value};
+use etcd_syncer_net::client::{
+    Cluster, Failure, Responder, Watch, WatchMessage, over, to_stored_key_value,
+};
 use futures_util::future::try_join_all;
 use tokio::time::{Instant, timeout};
 
@@ -94,8 +96,7 @@ impl<'a> History<'a> {
         ];
         let gets = keys.each_ref().map(|key| TxnOp::get(key.as_ref(), None));
         let response = self.cluster.txn(&Txn::new().and_then(gets)).await?;
-        let no_header = || Failure::Unknown("a response without a header".into());
-        let revision = response.header().ok_or_else(no_header)?.revision();
+        let revision = Responder::of(response.header())?.revision;
         let mut found = response.op_responses().into_iter().map(|op| match op {
             TxnOpResponse::Get(mut get) => get.take_kvs().pop(),
             TxnOpResponse::Put(_) | TxnOpResponse::Delete(_) | TxnOpResponse::Txn(_) => None,
