@@ -317,9 +317,7 @@ fn known_until(catalog: &Catalog, predecessor: Timeline) -> Timestamp {
 
 /// The keys that were last written at or before `revision`.
 fn keys_until(state: &PrimaryState, revision: Revision) -> impl Iterator<Item = (&[u8], &KeyMeta)> {
-    state.keys().filter(move |(key, meta)| {
-        meta.modified <= revision && !key.starts_with(reserved::PREFIX.as_bytes())
-    })
+    state.keys().filter(move |(key, meta)| meta.modified <= revision && !reserved::is_reserved(key))
 }
 
 /// True if nothing in `new` contradicts that it has passed through the state `old`.

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use etcd_syncer_base::text::{Message, message, unescape};
 use etcd_syncer_kubernetes::{Category, Namespace, history_owners_of};
-use etcd_syncer_model::pipeline::reserved;
+use etcd_syncer_model::pipeline::reserved::is_reserved;
 use etcd_syncer_model::pipeline::scope::parse_key;
 use wildcard::Wildcard;
 
@@ -99,10 +99,6 @@ impl Selection {
         self.prefixes.iter().any(|prefix| prefix == key)
             || exact.any(|pattern| pattern.wildcard.is_match(key))
     }
-}
-
-pub(super) fn is_reserved(key: &[u8]) -> bool {
-    key.starts_with(reserved::PREFIX.as_bytes())
 }
 
 /// Replaces the escapes of printed keys, and leaves `\*` and `\?` to the pattern's syntax.

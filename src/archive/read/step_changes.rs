@@ -5,12 +5,13 @@ use etcd_syncer_base::etcd::pb::etcdpb::request_op::Request;
 use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_kubernetes::{DeletionMark, namespaces_of};
 use etcd_syncer_model::pipeline::entry::Op;
+use etcd_syncer_model::pipeline::reserved::is_reserved;
 use etcd_syncer_model::pipeline::resolve::Value;
 
 use super::key_changes::{KeyChange, KeyChanges, KeyVersions, RequestKind};
 use super::past_state::{PastState, version_of};
 use super::replay::Step;
-use super::selection::{Selection, is_reserved};
+use super::selection::Selection;
 use crate::object::Timeline;
 
 /// A change has only the deleted ranges, so `live` tracks the selected keys that exist.

@@ -266,7 +266,7 @@ impl<'a> Access<'a> {
             // The verdict reports the outage, and this error would outlast it until the next check.
             (None, Err(failure)) if failure.is_retryable() && is_down => None,
             (None, Err(failure)) if failure.is_login_rejected() || failure.is_retryable() => {
-                let name = cluster.role().name();
+                let name = cluster.role().name;
                 Some(message!["a new connection to the {name} fails: ", failure.detail()])
             }
             // A user may have permissions for a prefix only.

@@ -14,6 +14,10 @@ pub fn range() -> KeyRange {
     KeyRange::prefix(&Bytes::from_static(PREFIX.as_bytes()))
 }
 
+pub fn is_reserved(key: &[u8]) -> bool {
+    key.starts_with(PREFIX.as_bytes())
+}
+
 /// The prefix of all reserved keys of one stream.
 pub fn stream_prefix(stream: &str) -> String {
     format!("{PREFIX}{stream}/")

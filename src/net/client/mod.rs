@@ -100,10 +100,6 @@ impl Role {
     pub const fn with_name(self, name: &'static str) -> Self {
         Self { name, ..self }
     }
-
-    pub fn name(self) -> &'static str {
-        self.name
-    }
 }
 
 /// Endpoints and timeouts of a cluster.

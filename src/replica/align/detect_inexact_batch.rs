@@ -18,5 +18,5 @@ pub(crate) fn is_exact(batch: &Batch, scope: &Scope, at: i64) -> bool {
 
 /// False for a write to etcd-syncer's reserved keys, which no client watches.
 pub(crate) fn is_visible_to_clients(write: &Write) -> bool {
-    !write.first_key().starts_with(reserved::PREFIX.as_bytes())
+    !reserved::is_reserved(write.first_key())
 }

@@ -150,7 +150,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
             return Ok(());
         }
         if self.checkpoint.holder.is_some() && self.options.scope.is_whole() {
-            let source = self.checkpoint.source.seed_option();
+            let source = self.checkpoint.source.traits().option_value;
             return Err(InstallError::Other(seed_needed(missing, source)));
         }
         self.checkpoint.numbering = Numbering::Own;

@@ -133,9 +133,4 @@ impl RecordedSource {
     pub fn is_watch(&self) -> bool {
         matches!(self, Self::Watch(_))
     }
-
-    /// The value of `--source` with which `seed` prepares a standby, unless that is the default.
-    pub fn seed_option(&self) -> Option<&'static str> {
-        self.is_watch().then_some("watch")
-    }
 }

@@ -30,11 +30,11 @@ use etcd_syncer_base::etcd::pager::Landmarks;
 use etcd_syncer_base::etcd::range::KeyRange;
 use etcd_syncer_base::etcd::range_set::RangeSet;
 use etcd_syncer_model::pipeline::plan::{Nested, Put, Write};
+use etcd_syncer_model::pipeline::reserved::is_reserved;
 use etcd_syncer_model::pipeline::resolve::Value;
 use etcd_syncer_net::client::{Cluster, Failure};
 
 use super::request::Conditional;
-use ownership::is_reserved;
 
 impl Copies {
     /// Reads the keys that `writes` affect, and returns the operations that the ownership rule

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use etcd_syncer_base::etcd::ids::LeaseId;
 use etcd_syncer_base::etcd::range::KeyRange;
 use etcd_syncer_model::pipeline::plan::{Put, Write};
-use etcd_syncer_model::pipeline::reserved;
+use etcd_syncer_model::pipeline::reserved::{self, is_reserved};
 use etcd_syncer_model::pipeline::resolve::Value;
 
 use crate::standby::request::Conditional;
@@ -53,10 +53,6 @@ impl Copies {
         };
         Conditional { write, modified: None }
     }
-}
-
-pub(super) fn is_reserved(key: &[u8]) -> bool {
-    key.starts_with(reserved::PREFIX.as_bytes())
 }
 
 /// The state of a key. `value` and `lease` are valid only if values were read.
