@@ -190,7 +190,7 @@ async fn check_may_freeze(clusters: &Clusters, assessment: &Assessment) -> Resul
 
 /// Identifies the cluster at the old primary's endpoints as the guard does, so that no other is
 /// frozen. Returns the old primary's id, which a restore may have changed.
-async fn identify_old_primary(
+pub(crate) async fn identify_old_primary(
     clusters: &Clusters,
     survey: &Survey,
     last: &Checkpoint,

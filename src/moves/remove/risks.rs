@@ -17,6 +17,7 @@ use futures_util::future::{self, OptionFuture};
 use super::{Removal, RemovedStream};
 use crate::context::assessment::split_brain;
 use crate::context::clusters::Clusters;
+use crate::preflight::assess::identify_old_primary;
 use crate::preflight::remaining_clients::{ClientLeases, find_renewals, leases_in_scope};
 use crate::preflight::remaining_writers::{RemainingWriters, default_quiet_period};
 
@@ -106,17 +107,19 @@ async fn check_old_primary(
             was_frozen &= last.frozen.is_some();
         }
         if policy.is_some() && clusters.primary.is_some() {
-            guarded.push((&clusters.stream, last));
+            guarded.push((clusters, last));
         }
     }
     let queried = base.primary.as_ref().filter(|_| !guarded.is_empty());
     let mut primary = PrimaryStatus::query(queried).await;
     primary.disregard_new_primary(connection.cluster);
-    if must_be_frozen && primary.accepts_writes() {
-        found.risks.push(split_brain().message);
+    if let Some((clusters, last)) = guarded.first().filter(|_| must_be_frozen) {
+        let survey = clusters.surveyor().read().await;
+        identify_old_primary(clusters, &survey, last, &mut primary).await?;
+        found.risks.extend(primary.accepts_writes().then(|| split_brain().message));
     }
     let Some(member) = primary.serving() else {
-        let finding = "no quorum of the old primary responds at --primary-endpoints";
+        let finding = "--primary-endpoints is unset, or leads to no quorum of the old primary";
         found.risks.extend((!was_frozen).then(|| unreadable(finding, "the old primary")));
         return Ok(found);
     };
@@ -125,8 +128,8 @@ async fn check_old_primary(
     let writers = is_frozen.then(|| RemainingWriters::begin(&old, default_quiet_period()));
     let writers = OptionFuture::from(writers).await;
     let mut leases = ClientLeases::new();
-    for (stream, last) in guarded {
-        let state = state_at(standby, stream, last, LedgerParts::Everything).await?;
+    for (clusters, last) in guarded {
+        let state = state_at(standby, &clusters.stream, last, LedgerParts::Everything).await?;
         leases.extend(leases_in_scope(&state, &last.checked_scope()?));
     }
     let (renewals, writes) = future::join(

@@ -313,6 +313,7 @@ async fn the_records_of_a_full_cluster_can_be_removed() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn remove_ends_the_guard_of_a_failover_only_once_the_old_primary_is_frozen() -> Result<()> {
     let mut pair = Pair::start(Version::V3_6, Version::V3_6).await?;
+    pair.primary.client().await?.put("a", "1", None).await?;
     pair.wait_in_sync().await?;
     pair.syncer.kill()?;
     pair.primary.kill(0)?;
@@ -326,10 +327,19 @@ async fn remove_ends_the_guard_of_a_failover_only_once_the_old_primary_is_frozen
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn remove_keeps_the_login_that_another_learner_may_use() -> Result<()> {
-    let secured = || Cluster::builder(Version::V3_6).secured(Login::Passwords);
-    let mut pair = Pair::start(secured(), secured()).await?;
+async fn remove_takes_an_empty_old_primary_for_a_lost_one() -> Result<()> {
+    let mut pair = Pair::start(Version::V3_6, Version::V3_6).await?;
     pair.wait_in_sync().await?;
+    pair.syncer.kill()?;
+    pair.primary.kill(0)?;
+    pair.run_move("promote", &[]).await?;
+    pair.primary.restart(0).await?;
+    pair.try_move("remove", &[]).await?.assert_error(1, "old-primary-unreadable")
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn remove_keeps_the_login_that_another_learner_may_use() -> Result<()> {
+    let pair = secured_pair(Version::V3_6, Source::Raft, &[]).await?;
     pair.run_move("switch", &[]).await?;
     pair.standby.add_learner("http://127.0.0.1:1").await?;
     let removed = pair.run_move("remove", &[]).await?;
