@@ -147,8 +147,8 @@ fn reads_span_few_keys() {
         ("replica/standby/shared/read", "streams and residents are unknown"),
         ("replica/writer/bulk_delete", "the deletion walks these keys too"),
         ("source/watch/primary", "before the first copy"),
-        ("source/zookeeper/check", "other writers' keys are unknown"),
         ("source/zookeeper/operator_requests", "a few requests of operators"),
+        ("source/zookeeper/session", "other writers' keys are unknown"),
     ];
     let unbounded = ["Landmarks::unavailable", "BoundedRange::unchecked"];
     assert_eq!(files_with(&unbounded), exceptions.map(|(name, _)| name));

@@ -1,5 +1,5 @@
 //! Implements `etcd-syncer seed`: builds a database from which an aligned standby is restored, with
-//! the primary's keys and revisions. The submodule writes the output file.
+//! the primary's keys and revisions.
 //!
 //! ```text
 //! primary --snapshot--+

@@ -51,7 +51,7 @@ impl StatusClient {
     }
 
     /// Like `fetch`, but gives an instance that reports a move the time to notice its end. A status
-    /// directly after `switch` would otherwise advise aborting it, or show the route from before it.
+    /// directly after `switch` would otherwise advise aborting it, or show the earlier route.
     pub(super) async fn fetch_after_move(
         &self,
         address: &str,

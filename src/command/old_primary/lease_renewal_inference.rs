@@ -17,9 +17,8 @@ const SHORT_TTL: i64 = 6;
 const OBSERVATIONS: u32 = 10;
 const INTERVAL_MIN: Duration = Duration::from_millis(250);
 const INTERVAL_MAX: Duration = Duration::from_secs(5);
-/// The instance does not exit before each client has had time to renew its lease, which most
-/// clients do after a third of the TTL. Longer TTLs than this are not waited for, because
-/// Kubernetes events have a TTL of an hour.
+/// Each client gets time to renew its lease, which most clients do after a third of the TTL. Longer
+/// TTLs than this are not waited for, because Kubernetes events have a TTL of an hour.
 pub const AWAITED_TTL_MAX: i64 = 120;
 /// How long a lease with a longer TTL is observed: some clients renew at a fixed interval.
 const LONG_TTL_OBSERVED: Duration = Duration::from_secs(15);

@@ -55,7 +55,7 @@ impl Default for LedgerSizes {
     }
 }
 
-/// The ledger writes of one transaction. The checkpoint in that transaction must store `place`.
+/// The ledger writes of one transaction. The checkpoint in that transaction must store `extent`.
 #[derive(Clone, Debug)]
 pub struct LedgerWrites {
     pub puts: Vec<(Bytes, Bytes)>,
@@ -212,7 +212,7 @@ impl Ledger {
     }
 
     /// Plans the journals of a bulk deletion, each to be written in its own transaction. They
-    /// become live when a checkpoint stores the returned `place`. Must not be called while the
+    /// become live when a checkpoint stores the returned `extent`. Must not be called while the
     /// ledger [is in a group](Self::is_in_group).
     pub fn plan_bulk_delete_journals(
         &self,

@@ -327,19 +327,24 @@ pub(super) fn restore_hint(
     let Ok(Some(store)) = store_of(clusters) else {
         return Message::default();
     };
-    let of_stream = |command: Command| {
-        command.option("archive", &store.location).option("stream", &clusters.stream)
-    };
-    let with_key = |command: Command| match store.key_file() {
-        Some(file) => command.option("archive-key-file", file.path.display()),
-        None => command,
-    };
+    let key_file = store.key_file().map(|file| file.path.display());
     let Some(timeline) = timeline else {
-        let list = with_key(of_stream(Command::syncer("archive")));
+        let mut list = Command::syncer("archive")
+            .option("archive", &store.location)
+            .option("stream", &clusters.stream);
+        if let Some(path) = key_file {
+            list = list.option("archive-key-file", path);
+        }
         return message![hint = "find the primary's last timeline for a restore with ", list];
     };
-    let restore = of_stream(Command::syncer("restore").arg("archived.db"));
-    let restore = with_key(restore.option("timeline", timeline));
+    let mut restore = Command::syncer("restore")
+        .arg("archived.db")
+        .option("archive", &store.location)
+        .option("stream", &clusters.stream)
+        .option("timeline", timeline);
+    if let Some(path) = key_file {
+        restore = restore.option("archive-key-file", path);
+    }
     match until {
         Some(revision) => message![
             hint = "get the last intact state with ",

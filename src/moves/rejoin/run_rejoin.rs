@@ -252,8 +252,8 @@ impl Run<'_> {
     }
 
     /// Suspends the guard, and then repeats the checks. The old primary must be unfrozen before it
-    /// can get a checkpoint. Until the signals are released, no instance and no other rejoin changes
-    /// its alarms. They expire if the command dies, and the guard then freezes it again.
+    /// can get a checkpoint. Until the signals are released, no instance and no other rejoin
+    /// changes its alarms. They expire if the command dies, and the guard then freezes it again.
     async fn suspend_guard(&mut self) -> Result<(), Fatal> {
         let both = &self.plan.both;
         let name = self.plan.records.promoted_at.primary.to_string();

@@ -144,6 +144,11 @@ const ELSEWHERE: &[(&str, &str, &[&str])] = &[
         &["replay", "replay --data-dir", "replay --data-dir --primary-version"],
     ),
     (
+        "e2e/sites/move_preflight.rs",
+        "a_rebuilt_site_has_deleted_nothing_and_its_writes_can_be_copied",
+        &["undo --prefix --snapshot"],
+    ),
+    (
         "e2e/replay/saved.rs",
         "a_snapshot_and_the_following_log_are_replayed",
         &["replay --primary-cluster-id --snapshot", "replay --snapshot --wal"],

@@ -43,8 +43,6 @@ const OTHERS: &[(&str, &str)] = &[
     ("src/moves/cli/way_back.rs", "rejoin"),
     ("src/moves/context/streams.rs", "replay"),
     ("src/source/zookeeper/session.rs", "check"),
-    // This one needs a third cluster: see `e2e::sites::move_preflight`.
-    ("src/moves/rejoin/run_rejoin.rs", "replay"),
 ];
 /// The help has examples for every kind of configuration.
 const HELP: [&str; 2] = ["src/cli/help/", "src/cli/man_pages.rs"];

@@ -1,5 +1,5 @@
 //! The first stage of the pipeline: decodes committed raft entries into typed operations for the
-//! resolver. `op` defines the operations, `decode` parses them and `error` lists the failures.
+//! resolver. `op` defines the operations, and `decode` parses them.
 //! Pure.
 //!
 //! An entry that is not fully understood is rejected: see [`decode`].

@@ -1,7 +1,7 @@
 //! Defines which of the primary's keys are replicated, and their names on the standby. The planner,
 //! the resolver and the comparisons all map keys through a `Scope`, which is in
-//! `filter_and_rewrite`. `prefixes` and `prefix_syntax` parse the options, `validate` and `error`
-//! validate them, and `warnings` warns of likely typos. Pure.
+//! `filter_and_rewrite`. `prefixes` and `prefix_syntax` parse the options, and `validate_prefixes`
+//! validates them. Pure.
 //!
 //! The keys in scope are divided into parts. A part is a range of primary keys with a common
 //! prefix, which is either kept or replaced on the standby. Keys keep their order within a part, so

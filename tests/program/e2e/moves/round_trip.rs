@@ -194,12 +194,7 @@ async fn check_saved(sites: &SitesFile, old: &Cluster, version: Version) -> Resu
 }
 
 /// After `remove`, a promoted cluster can be replicated like any other primary.
-async fn attach_new_standby(old: &mut Cluster, version: Version) -> Result<()> {
-    let members = old.member_list().await?;
-    let learners = members.iter().filter(|member| member.is_learner());
-    for learner in learners {
-        old.remove_member(learner.id()).await?;
-    }
+async fn attach_new_standby(old: &Cluster, version: Version) -> Result<()> {
     let empty = Cluster::builder(version).secured(Login::Passwords).start().await?;
     let _syncer = attach(old, &empty, &[]).await?;
     wait_same_keys_and_values(old, &empty, PATIENCE).await
@@ -217,6 +212,12 @@ async fn round_trip(from: Version, to: Version) -> Result<()> {
     check_saved(&sites, &new, to).await?;
     drop(sites);
 
+    // The login stays for as long as a learner may use it.
+    let members = old.member_list().await?;
+    let learners = members.iter().filter(|member| member.is_learner());
+    for learner in learners {
+        old.remove_member(learner.id()).await?;
+    }
     let removed = command("remove", &old, &["--yes"]).await?;
     removed.assert_success()?;
     let client = old.client().await?;
@@ -225,7 +226,7 @@ async fn round_trip(from: Version, to: Version) -> Result<()> {
     ensure!(metadata.count() == 0, "{removed:?}");
     let users = client.auth_client().user_list().await?;
     ensure!(users.users() == ["root"], "{users:?}");
-    attach_new_standby(&mut old, to).await
+    attach_new_standby(&old, to).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -153,7 +153,7 @@ async fn status_and_detach_know_of_a_switchover_at_once() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_rebuilt_site_has_deleted_nothing_and_its_writes_can_be_replayed() -> Result<()> {
+async fn a_rebuilt_site_has_deleted_nothing_and_its_writes_can_be_copied() -> Result<()> {
     let mut sites = protected().await?;
     sites.report("switch --to berlin").await?;
     sites.kill_instance(0);
@@ -172,13 +172,12 @@ async fn a_rebuilt_site_has_deleted_nothing_and_its_writes_can_be_replayed() -> 
     let directory = sites.path("");
     let words = format!("rejoin paris --yes --dir={}", directory.display());
     let printed = sites.try_run(&words).await?.stderr;
-    let scratch = Cluster::builder(Version::V3_6).start().await?;
-    let mut terminal = Terminal::new(scratch.binaries()?)?;
+    let mut terminal = Terminal::new(sites[Paris].binaries()?)?;
     let file = sites.path("instance-0.yaml");
     terminal.export("ETCD_SYNCER_CONFIG", file.display().to_string());
-    let printed = printed.replace("=URL", &format!("={}", scratch.endpoints()));
-    terminal.paste(&printed, &["replay"]).await?;
-    ensure!(scratch.client().await?.get("probe", None).await?.count() == 1);
+    let printed = printed.replace("--prefix=PREFIX", "--prefix=probe");
+    terminal.paste(&printed, &["undo"]).await?;
+    ensure!(sites[Berlin].client().await?.get("probe", None).await?.count() == 1);
     Ok(())
 }
 

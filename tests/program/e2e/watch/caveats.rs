@@ -39,7 +39,7 @@ async fn user_without_role_root_opens_the_standby_or_fails_the_dry_run() -> Resu
         put_last(&primary.client().await?).await?;
         let done = report("promote", &standby, &["--yes", "--force"]).await?;
         ensure!(done["user"].is_null(), "{done}");
-        let (succeeded, text) = run_subcommand("remove", &standby, &["--yes"]).await?;
+        let (succeeded, text) = run_subcommand("remove", &standby, &["--yes", "--force"]).await?;
         ensure!(succeeded, "{text}");
         Ok(())
     })

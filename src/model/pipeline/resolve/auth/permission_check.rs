@@ -1,5 +1,5 @@
-//! The permission checks that etcd runs when it applies an entry. `Guard` decides which of them a
-//! request needs.
+//! The permission checks that etcd runs when it applies an entry. `PermissionCheck` decides which
+//! of them a request needs.
 //!
 //! # Source
 //! etcd `server/auth/store.go`, `IsAdminPermitted` and `isOpPermitted`.
