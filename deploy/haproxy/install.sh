@@ -16,7 +16,7 @@ if (($# < 3 || $# > 4)); then
   echo "usage: $0 STREAM ENDPOINTS_OF_A ENDPOINTS_OF_B [ADDRESS]" >&2
   exit 64
 fi
-stream=$1 address=${4:-} shipped=$(realpath "$(dirname "$0")")
+stream=$1 prefix=-etcd-syncer-meta-/$1 address=${4:-} shipped=$(realpath "$(dirname "$0")")
 readonly CONFIG=/etc/haproxy/haproxy.cfg CREDENTIALS=/etc/haproxy/etcd
 declare -A endpoints=([a]=$2 [b]=$3) responds=()
 declare -A tls_files=([ETCDCTL_CACERT]=ca.crt [ETCDCTL_CERT]=haproxy.crt [ETCDCTL_KEY]=haproxy.key)
@@ -124,21 +124,48 @@ check_ports() {
   done < <(binds_of etcd haproxy.cfg; binds_of etcd-route haproxy.cfg)
 }
 
-# A restart with unusable credentials would end a route that still works. One site may be down.
-check_credentials() {
-  local variable cluster errors='' environment=(ETCDCTL_API=3)
+# Prints the key $2 of the stream if the cluster $1 has it, with the staged credentials.
+find_key() {
+  local variable environment=(ETCDCTL_API=3)
   for variable in "${!tls_files[@]}"; do
     [[ ! -e ${tls_files[$variable]} ]] || environment+=("$variable=${tls_files[$variable]}")
   done
   [[ ! -e haproxy.env ]] || mapfile -t -O "${#environment[@]}" environment < <(grep ^ETCDCTL_ haproxy.env)
+  (export "${environment[@]}" && etcdctl --endpoints "${endpoints[$1]}" get --keys-only -- "$prefix/$2" 2>&1)
+}
+
+# A restart with unusable credentials or another stream would end a route that still works. One
+# site may be down.
+check_stream() {
+  local cluster output=''
   [[ ! -e haproxy.crt ]] || openssl x509 -in haproxy.crt -noout -checkend 0 > /dev/null ||
     fail "haproxy.crt has expired, or is not a certificate"
   for cluster in a b; do
-    errors+=$'\n'$(export "${environment[@]}" && etcdctl --endpoints "${endpoints[$cluster]}" \
-      get --keys-only -- "-etcd-syncer-meta-/$stream/open" 2>&1) && responds[$cluster]=yes
+    output+=$'\n'$(find_key "$cluster" open && find_key "$cluster" checkpoint) && responds[$cluster]=yes
   done
   ((${#responds[@]} > 0)) || fail "cannot read stream $stream in either site; check the endpoints, the credentials, and" \
-    "that create-user.sh has run for this stream:$errors"
+    "that create-user.sh has run for this stream:$output"
+  [[ ${#responds[@]} == 1 || $output == *"$prefix/"* ]] ||
+    fail "neither site has stream $stream; check its name, and start etcd-syncer first"
+}
+
+ask_haproxy() {
+  socat - UNIX-CONNECT:/run/haproxy/etcd.sock 2> /dev/null <<< "$1"
+}
+
+# Prints the cluster that has enabled servers.
+routed_cluster() {
+  ask_haproxy 'show servers state etcd' |
+    awk '$2 == "etcd" && $7 % 2 == 0 { cluster = substr($4, 1, 1) } END { print cluster; exit !cluster }'
+}
+
+# A new haproxy.cfg restarts HAProxy, which then routes only to a cluster that responds.
+check_route() {
+  local cluster
+  if cluster=$(routed_cluster) && ! cmp -s haproxy.cfg "$CONFIG"; then
+    [[ -n ${responds[$cluster]:-} ]] ||
+      fail "this router leads to cluster $cluster, which does not respond at ${endpoints[$cluster]}"
+  fi
 }
 
 # Only a lost site may lack a name. Otherwise it is probably misspelt.
@@ -180,13 +207,12 @@ install_and_restart() {
 
 # Prints the cluster that has enabled servers, if the script's checks have passed too.
 find_route() {
-  local state check
-  state=$(socat - UNIX-CONNECT:/run/haproxy/etcd.sock 2> /dev/null \
-    <<< 'show table etcd-route;show servers state etcd') || return
+  local table check
+  table=$(ask_haproxy 'show table etcd-route') || return
   for check in "${!responds[@]}" stream; do
-    [[ $state == *" key=$check "* ]] || return
+    [[ $table == *" key=$check "* ]] || return
   done
-  awk '$2 == "etcd" && $7 % 2 == 0 { print substr($4, 1, 1); found = 1; exit } END { exit !found }' <<< "$state"
+  routed_cluster
 }
 
 [[ $stream =~ ^[A-Za-z0-9._-]+$ ]] || fail "'$stream' is not the name of a stream"
@@ -196,7 +222,8 @@ stage_credentials
 stage_files
 check_installed_config
 check_ports
-check_credentials
+check_stream
+check_route
 check_names
 install_and_restart
 

@@ -45,6 +45,9 @@ is_refused() {
 }
 
 is_refused "cannot read stream orders" orders "$paris" "$berlin"
+as_root 10.0.0.1 role grant-permission haproxy --prefix -- read -etcd-syncer-meta-/orders/
+eventually is_refused "neither site has stream orders" orders "$paris" "$berlin"
+is_refused "cluster a, which does not respond" default "${paris//2379/2381}" "$berlin"
 is_refused "would change sides" default "$berlin" "$paris"
 is_refused "expected https://HOST:PORT" default "$paris" 10.1.0.1
 is_refused "cannot resolve typo.invalid" default "$paris" "$berlin,https://typo.invalid:2379"
