@@ -126,6 +126,7 @@ fn print_result(plan: &Plan, connections: &Connections, out: &mut impl Write) ->
     let cluster = connections.standby.host().unwrap_or_default();
     writeln!(out, "\nRemoved etcd-syncer from {cluster}.\nNext steps:")?;
     writeln!(out, "- stop each instance of etcd-syncer, and disable its service")?;
+    writeln!(out, "- give each router a fixed route, because it has no roles to follow now")?;
     if plan.retires_other {
         let other = connections.primary.host().unwrap_or_else(|| "the old primary".to_owned());
         writeln!(out, "- stop the members of {other}, which still serve stale reads")?;

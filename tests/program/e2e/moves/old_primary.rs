@@ -7,8 +7,8 @@ use anyhow::{Context, Result, ensure};
 use etcd_client::{AlarmAction, AlarmOptions, AlarmType, Client, PutOptions};
 use etcd_syncer_harness::Site::Paris;
 use etcd_syncer_harness::{
-    Capture as _, Cluster, Login, PATIENCE, Pair, SitesFile, Source, Version, as_strs, binary,
-    eventually, on, run_until_step, secured_pair, wait_phase, wait_same_keys_and_values,
+    Capture as _, Cluster, PATIENCE, Pair, SitesFile, Source, Version, as_strs, binary, eventually,
+    on, run_until_step, secured_pair, wait_phase, wait_same_keys_and_values,
 };
 use serde_json::{Value, json};
 
