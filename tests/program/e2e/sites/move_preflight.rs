@@ -175,6 +175,7 @@ async fn a_rebuilt_site_has_deleted_nothing_and_its_writes_can_be_copied() -> Re
     let mut terminal = Terminal::new(sites[Paris].binaries()?)?;
     let file = sites.path("instance-0.yaml");
     terminal.export("ETCD_SYNCER_CONFIG", file.display().to_string());
+    ensure!(printed.contains("undo --snapshot="), "{printed}");
     let printed = printed.replace("--prefix=PREFIX", "--prefix=probe");
     terminal.paste(&printed, &["undo"]).await?;
     ensure!(sites[Berlin].client().await?.get("probe", None).await?.count() == 1);
