@@ -200,6 +200,8 @@ install_and_restart() {
   systemctl enable --quiet haproxy etcd-route
   if [[ -n $changed ]]; then
     systemctl restart "${units[@]}" etcd-route
+    # A running HAProxy still has the checks of the previous script, which prove nothing now.
+    ((${#units[@]} > 0)) || ask_haproxy 'clear table etcd-route' > /dev/null
   else
     echo "Nothing has changed."
   fi
