@@ -55,7 +55,7 @@ pub struct Remainder {
 }
 
 impl Remainder {
-    /// When the last entry arrived, by the clock of the instance that has recorded it.
+    /// The time of the last segment with entries, by the clock of the recording instance.
     pub fn last_arrival(&self) -> Option<Timestamp> {
         let segments = self.newest.iter().map(|segment| segment.content);
         let with_entries = segments.filter(|segment| segment.last > segment.after);

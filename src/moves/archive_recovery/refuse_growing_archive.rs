@@ -21,6 +21,9 @@ const RECENT: Duration = Duration::from_secs(60);
 const QUIET_FOR: Duration = Duration::from_secs(6);
 /// An archive that receives recent writes for this long is growing, whatever their exact times.
 const OBSERVED_MAX: Duration = Duration::from_secs(20);
+/// A segment has the time of its last record. An instance still confirms a primary's last entries
+/// for half a second after it has lost that primary.
+const CONFIRMED_WITHIN: Duration = Duration::from_secs(1);
 const LIST_EVERY: Duration = Duration::from_secs(1);
 
 /// Fails while new writes of the primary arrive in the archive. Returns a warning if they have only
@@ -57,7 +60,7 @@ pub(crate) async fn check(
     }
 }
 
-/// True once a further write is stored that has arrived after `began`.
+/// True once further writes are stored, of a primary that has run after `began`.
 async fn is_growing(
     began: Timestamp,
     mut last: Timestamp,
@@ -68,7 +71,7 @@ async fn is_growing(
     while grown_at.elapsed() < QUIET_FOR {
         sleep(LIST_EVERY).await;
         if let Some(later) = read_last().await?.filter(|found| *found > last) {
-            if later > began || started.elapsed() > OBSERVED_MAX {
+            if later.since(began) > CONFIRMED_WITHIN || started.elapsed() > OBSERVED_MAX {
                 return Ok(true);
             }
             last = later;
@@ -91,6 +94,8 @@ mod tests {
             ("a running primary", 97, 999, true),
             ("a running primary with a slow clock", 50, 999, true),
             ("a lost primary", 97, 97, false),
+            ("a primary that was lost just before the command", 97, 101, false),
+            ("a primary with a single further write", 98, 102, true),
             ("a lost primary with a fast clock", 130, 130, false),
             ("the upload of a spool", 85, 99, false),
         ] {

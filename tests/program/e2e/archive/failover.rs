@@ -502,3 +502,23 @@ async fn a_log_with_more_history_than_the_quota_does_not_fill_the_standby() -> R
     scene.standby.client().await?.put("new", "", None).await?;
     step(&report, "standby-compacted").map(drop)
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_primary_that_has_just_been_lost_does_not_count_as_running() -> Result<()> {
+    let archive = Archive::in_directory()?;
+    let (mut primary, standby) = clusters(Version::V3_6, Version::V3_6).await?;
+    let mut syncer = archive.attach(&primary, Some(&standby), &[]).await?;
+    wait_in_sync(&mut syncer, &primary).await?;
+    let mut client = primary.client().await?;
+    // A lease without keys writes no checkpoint, so each segment is ahead of the standby.
+    let started = Instant::now();
+    while started.elapsed() < Duration::from_secs(6) {
+        client.lease_grant(600, None).await?;
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+    primary.kill(0)?;
+    let [url, key_file] = archive.options();
+    let output = command("promote", &standby, &["--yes", &url, &key_file]).await?;
+    output.assert_success()?;
+    assert_contains_all(&output.stderr, &["watching the archive for new writes"])
+}
