@@ -82,7 +82,7 @@ pub use inspect::read_checkpoint::{
     StoredRecord, decode_active_checkpoint, find_checkpoint, read_guard_policy, read_record,
     read_valid_record,
 };
-pub use inspect::read_ledger_unclaimed::{RecordedState, read_recorded_state, state_at};
+pub use inspect::read_ledger_unclaimed::{RecordedState, auth_at, read_recorded_state, state_at};
 pub use inspect::{
     Claim, Contact, ContactError, LedgerParts, check_no_overlap, check_not_promoted, check_scope,
     first_contact, unreadable_checkpoint_hint,

@@ -1,15 +1,15 @@
 //! The checks before a removal, which ends the guard of the old primary and deletes a login with
 //! role root. Neither cluster is changed.
 
+use std::collections::BTreeSet;
+
 use etcd_syncer_base::exit::{Cause, Fatal};
 use etcd_syncer_base::text::{Command, Message, Side, message};
 use etcd_syncer_command::old_primary::primary_status::PrimaryStatus;
-use etcd_syncer_model::ledger::checkpoint::Promotion;
+use etcd_syncer_model::ledger::checkpoint::Checkpoint;
 use etcd_syncer_model::pipeline::freeze::GuardPolicy;
 use etcd_syncer_model::pipeline::plan::auth::ROOT;
-use etcd_syncer_replica::{
-    LedgerParts, Promoting, StoredRecord, is_replaceable, read_guard_policy, state_at,
-};
+use etcd_syncer_replica::{LedgerParts, auth_at, is_replaceable, read_guard_policy, state_at};
 use etcd_syncer_roles::{End, Roles};
 use etcd_syncer_status::Writability;
 use futures_util::future::{self, OptionFuture};
@@ -30,12 +30,13 @@ pub(super) async fn check(base: &Clusters, removal: &Removal) -> Result<Vec<Mess
     }
     let mut promoted = Vec::new();
     for RemovedStream { clusters, promotion } in &removal.streams {
-        promoted.extend(promotion.as_ref().map(|stored| (clusters, stored)));
+        promoted.extend(promotion.as_ref().map(|stored| (clusters, &stored.record.checkpoint)));
     }
     let old_primary = check_old_primary(base, &promoted).await?;
     risks.extend(old_primary.risks);
-    for (clusters, stored) in promoted {
-        if let Some(risk) = root_lockout(clusters, stored, &removal.plan.users).await? {
+    for (clusters, last) in promoted {
+        let deleted = &removal.plan.users;
+        if let Some(risk) = root_lockout(clusters, last, deleted, &old_primary.locked_out).await? {
             risks.push(risk);
             break;
         }
@@ -84,13 +85,16 @@ struct OldPrimary {
     risks: Vec<Message>,
     /// Why clients that only try to write cannot be ruled out. The removal does them no harm.
     blind_spot: Option<String>,
+    /// The users that got a random password when this cluster was promoted. The next move has
+    /// passed that password on, unless the operator had set another.
+    locked_out: BTreeSet<String>,
 }
 
 /// Finds what the guard still protects against: writes to the old primary, and its clients, whose
 /// locks would expire in the new one.
 async fn check_old_primary(
     base: &Clusters,
-    promoted: &[(&Clusters, &StoredRecord<Promotion>)],
+    promoted: &[(&Clusters, &Checkpoint)],
 ) -> Result<OldPrimary, Fatal> {
     let mut connection = base.connect_standby().await?;
     let standby = &mut connection.standby;
@@ -99,9 +103,8 @@ async fn check_old_primary(
     // With sites, the roles have shown whether the old primary may accept writes.
     let mut must_be_frozen = false;
     let mut was_frozen = true;
-    for (clusters, stored) in promoted {
+    for &(clusters, last) in promoted {
         let policy = read_guard_policy(standby, &clusters.stream).await?;
-        let last = &stored.record.checkpoint;
         if policy == Some(GuardPolicy::Freeze) && !base.standby.topology().is_pair() {
             must_be_frozen = true;
             was_frozen &= last.frozen.is_some();
@@ -123,6 +126,10 @@ async fn check_old_primary(
         found.risks.extend((!was_frozen).then(|| unreadable(finding, "the old primary")));
         return Ok(found);
     };
+    if let Some(site) = queried.filter(|_| base.standby.topology().is_pair()) {
+        let site = Clusters::of_standby(site.clone(), base.stream.clone());
+        found.locked_out = locked_out_in(&site).await?;
+    }
     let old = base.connect_primary().await?;
     let is_frozen = primary.writability() == Writability::FROZEN;
     let writers = is_frozen.then(|| RemainingWriters::begin(&old, default_quiet_period()));
@@ -155,11 +162,22 @@ async fn check_old_primary(
     Ok(found)
 }
 
+/// The users whose passwords `site` lacked when it was promoted.
+async fn locked_out_in(site: &Clusters) -> Result<BTreeSet<String>, Fatal> {
+    let mut standby = site.standby().await?;
+    let Some(promotion) = site.promotion(&mut standby).await? else {
+        return Ok(BTreeSet::new());
+    };
+    let (_, locked_out) = auth_at(&mut standby, &site.stream, &promotion.checkpoint).await?;
+    Ok(locked_out)
+}
+
 /// The risk that `deleted` has the only user with role root that can log in.
 async fn root_lockout(
     clusters: &Clusters,
-    stored: &StoredRecord<Promotion>,
+    last: &Checkpoint,
     deleted: &[String],
+    locked_out_earlier: &BTreeSet<String>,
 ) -> Result<Option<Message>, Fatal> {
     let mut connection = clusters.connect_standby().await?;
     let login = connection.config.session.user().unwrap_or_default();
@@ -168,12 +186,9 @@ async fn root_lockout(
     }
     let mut remaining = connection.standby.cluster().users().await?;
     remaining.retain(|user| !deleted.contains(user));
-    // Resuming a finished promotion only reads.
-    let promoted =
-        Promoting::resume(connection.standby, &clusters.stream, stored.clone(), fastrand::u64(1..))
-            .await?;
-    let locked_out = promoted.unreplicated_passwords();
-    let has_other_admin = promoted.state().auth().users().iter().any(|(name, user)| {
+    let (auth, unreplicated) = auth_at(&mut connection.standby, &clusters.stream, last).await?;
+    let locked_out = &unreplicated | locked_out_earlier;
+    let has_other_admin = auth.users().iter().any(|(name, user)| {
         let is_admin = user.roles.iter().any(|role| role == ROOT);
         is_admin && !locked_out.contains(name) && remaining.contains(name)
     });
@@ -182,11 +197,11 @@ async fn root_lockout(
     }
     let change = Command::etcdctl(Side::Standby, "user passwd root");
     let risk = message![
-        "the password of user root was not replicated, and etcd-syncer's user is the only other \
+        "a move has given user root a random password, and etcd-syncer's user is the only other \
          one with role root",
-        hint = "first run ",
+        hint = "unless you have set root's password since, run ",
         clusters.standby.connection_flags.connect_as(Some(&login), change),
-        ", then run this command again with --force"
+        hint = "then run this command again with --force"
     ];
     Ok(Some(risk.with_id("root-locked-out")))
 }

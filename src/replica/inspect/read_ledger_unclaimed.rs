@@ -9,7 +9,7 @@ use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_model::ledger::checkpoint::Checkpoint;
 use etcd_syncer_model::ledger::{Ledger, Loaded};
 use etcd_syncer_model::pipeline::reserved;
-use etcd_syncer_model::pipeline::resolve::PrimaryState;
+use etcd_syncer_model::pipeline::resolve::{AuthState, PrimaryState};
 
 use super::{LedgerParts, load_ledger};
 use crate::decode_active_checkpoint;
@@ -52,6 +52,16 @@ pub async fn state_at<S: Standby>(
 ) -> Result<PrimaryState, Fatal> {
     let loaded = load_ledger(standby, stream, checkpoint, wanted, None).await?;
     Ok(loaded.state)
+}
+
+/// Like [`state_at`], for the users and roles, and the users whose passwords were not replicated.
+pub async fn auth_at<S: Standby>(
+    standby: &mut S,
+    stream: &str,
+    checkpoint: &Checkpoint,
+) -> Result<(AuthState, BTreeSet<String>), Fatal> {
+    let loaded = load_ledger(standby, stream, checkpoint, LedgerParts::Leases, None).await?;
+    Ok((loaded.state.auth().clone(), loaded.ledger.unreplicated_passwords().clone()))
 }
 
 /// Reads the current checkpoint and its ledger: all of it, or only leases and users.
