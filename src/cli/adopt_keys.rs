@@ -9,10 +9,11 @@ use etcd_syncer_base::text::plural::pluralize;
 use etcd_syncer_base::text::{Escape as _, message};
 use etcd_syncer_command::console::{confirm, output};
 use etcd_syncer_config::{StandbyArgs, StreamName};
+use etcd_syncer_model::ledger::KeyDecision;
 use etcd_syncer_model::pipeline::scope::Scope;
 use etcd_syncer_net::client::{RetryTimer, Role, log_if_slow};
 use etcd_syncer_replica::standby::{EtcdStandby, lock_lease_id};
-use etcd_syncer_replica::{Decision, OwnerlessKeys, UnclaimedKey, find_checkpoint};
+use etcd_syncer_replica::{OwnerlessKeys, UnclaimedKey, find_checkpoint};
 
 const ADOPTED_WITHIN: Duration = Duration::from_secs(60);
 
@@ -46,15 +47,15 @@ pub(super) fn main(args: Args, connections: &mut Connections) -> Result<Exit, Fa
     output::ignore_broken_pipe(print_ownerless(&ownerless, args.none, &mut io::stdout()))?;
     let keys = pluralize(ownerless.count(), "key");
     let (question, decision) = if args.none {
-        (format!("Leave {keys} unchanged?"), Decision::Leave)
+        (format!("Leave {keys} unchanged?"), KeyDecision::Settled)
     } else {
-        (format!("Give {keys} to stream {stream:?}?"), Decision::Adopt)
+        (format!("Give {keys} to stream {stream:?}?"), KeyDecision::Adopting)
     };
     if !args.yes {
         confirm::confirm(&question, "nothing was changed")?;
     }
     // An instance that has seen the decision releases its lock for a moment.
-    let lock = runtime.block_on(standby.cluster().describe_leases(&[lock_lease_id(stream)]))?;
+    let is_running = runtime.block_on(standby.cluster().has_lease(lock_lease_id(stream)))?;
     if !runtime.block_on(ownerless.decide(standby.cluster(), stream, decision))? {
         return Err(fatal![
             Cause::Failed,
@@ -64,7 +65,7 @@ pub(super) fn main(args: Args, connections: &mut Connections) -> Result<Exit, Fa
     }
     let result = if args.none {
         message!["left {keys} unchanged"]
-    } else if lock.iter().any(Option::is_some) {
+    } else if is_running {
         runtime.block_on(wait_for_adoption(&mut standby, stream, &scope))?;
         message!["stream {stream:?} has adopted the keys"]
     } else {

@@ -74,8 +74,7 @@ pub use errors::write_error::{WriteError, WriteFailure};
 use follow::compactor::Compactor;
 pub use follow::replication_loop::Input;
 pub use inherit::{
-    Decision, Inheritance, OwnerlessKeys, StoppedStream, UnclaimedKey,
-    mark_streams_of_former_primary,
+    Inheritance, OwnerlessKeys, StoppedStream, UnclaimedKey, mark_streams_of_former_primary,
 };
 pub use inspect::ledger_cache::{LedgerCache, LockedState};
 pub use inspect::read_checkpoint::{

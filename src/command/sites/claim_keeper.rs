@@ -65,8 +65,7 @@ impl ClaimKeeper {
         if !survey.may_have_lost_claim(self.end) || state.revision <= known {
             return Ok(None);
         }
-        let removal = [LeaseSignal::Removing.lease(&survey.stream)];
-        if cluster.describe_leases(&removal).await?.iter().any(Option::is_some) {
+        if cluster.has_lease(LeaseSignal::Removing.lease(&survey.stream)).await? {
             return Ok(None);
         }
         let site_key = reserved::site_key(&survey.stream);

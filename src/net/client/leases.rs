@@ -102,6 +102,10 @@ impl Cluster {
         )
     }
 
+    pub async fn has_lease(&self, lease: LeaseId) -> Result<bool, Failure> {
+        Ok(self.describe_leases(&[lease]).await?.iter().any(Option::is_some))
+    }
+
     /// Lists all leases, each with the result of calling `read` on its granted TTL in seconds and
     /// its keys.
     pub async fn lease_table<T>(

@@ -9,7 +9,8 @@ use etcd_syncer_model::pipeline::scope::Scope;
 use etcd_syncer_net::client::{Cluster, Failure};
 
 use super::marks::{MarkedStream, marked_streams};
-use crate::standby::shared::{first_key, is_running};
+use crate::standby::lock_lease_id;
+use crate::standby::shared::first_key;
 
 pub(super) struct AbsentStream {
     pub(super) name: String,
@@ -45,7 +46,7 @@ pub(super) async fn absent_streams(
         let absence = match decision {
             Some(KeyDecision::Settled) => continue,
             _ if !has_records(cluster, &name).await? => Absence::Ended,
-            _ if !has_abandoned_keys && is_running(cluster, &name).await? => continue,
+            _ if !has_abandoned_keys && cluster.has_lease(lock_lease_id(&name)).await? => continue,
             Some(KeyDecision::Adopting) => Absence::Replaced,
             None => Absence::Stopped,
         };

@@ -17,7 +17,7 @@ mod unclaimed;
 
 pub use marks::mark_streams_of_former_primary;
 pub(super) use marks::next_mark;
-pub use ownerless::{Decision, OwnerlessKeys, StoppedStream};
+pub use ownerless::{OwnerlessKeys, StoppedStream};
 pub(super) use past_moves::first_record;
 pub use take_over::Inheritance;
 pub use unclaimed::UnclaimedKey;

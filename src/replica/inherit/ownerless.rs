@@ -36,12 +36,6 @@ pub struct StoppedStream {
     marked_at: i64,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Decision {
-    Adopt,
-    Leave,
-}
-
 impl OwnerlessKeys {
     pub fn read<'a>(
         standby: &'a mut EtcdStandby,
@@ -116,12 +110,12 @@ impl OwnerlessKeys {
         &self,
         cluster: &Cluster,
         stream: &str,
-        decision: Decision,
+        decision: KeyDecision,
     ) -> Result<bool, Failure> {
         if let OwnershipRecord::Undecided { until } = self.record {
             let record = match decision {
-                Decision::Adopt => OwnershipRecord::Adopting { until },
-                Decision::Leave => OwnershipRecord::Settled,
+                KeyDecision::Adopting => OwnershipRecord::Adopting { until },
+                KeyDecision::Settled => OwnershipRecord::Settled,
             };
             let key = reserved::ownership_key(stream);
             let unchanged = Compare::mod_revision(key.clone(), CompareOp::Equal, self.recorded_at);
@@ -130,15 +124,11 @@ impl OwnerlessKeys {
                 return Ok(false);
             }
         }
-        let record = match decision {
-            Decision::Adopt => KeyDecision::Adopting,
-            Decision::Leave => KeyDecision::Settled,
-        };
         for other in &self.stopped {
             let mark = reserved::shared_mark_key(&other.name);
             let has_not_run = Compare::mod_revision(mark, CompareOp::Equal, other.marked_at);
             let put =
-                TxnOp::put(reserved::decision_key(stream, &other.name), record.encode(), None);
+                TxnOp::put(reserved::decision_key(stream, &other.name), decision.encode(), None);
             if !cluster.txn(&Txn::new().when([has_not_run]).and_then([put])).await?.succeeded() {
                 return Ok(false);
             }

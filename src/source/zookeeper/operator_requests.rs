@@ -90,8 +90,7 @@ impl Request {
         stream: &str,
         stop: &CancellationToken,
     ) -> Result<Message, Fatal> {
-        let lock = standby.describe_leases(&[lock_lease_id(stream)]).await?;
-        if lock.iter().all(Option::is_none) {
+        if !standby.has_lease(lock_lease_id(stream)).await? {
             return Err(fatal![
                 Cause::Failed,
                 "no instance is running for stream {stream:?}",

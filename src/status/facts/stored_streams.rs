@@ -109,8 +109,8 @@ async fn read(member: &mut EtcdStandby, name: &str) -> Result<Option<StoredStrea
     let mut replicas = Vec::new();
     let status_key = reserved::status_key(name);
     let (is_locked, is_client_waiting, addresses) = tokio::try_join!(
-        is_granted(standby, lock_lease_id(name)),
-        is_granted(standby, waiting_lease(name, "")),
+        standby.has_lease(lock_lease_id(name)),
+        standby.has_lease(waiting_lease(name, "")),
         standby.read(&status_key),
     )?;
     let addresses = addresses.map(|stored| String::from_utf8_lossy(&stored.value).into_owned());
@@ -121,7 +121,7 @@ async fn read(member: &mut EtcdStandby, name: &str) -> Result<Option<StoredStrea
         for url in [&holder.url].into_iter().chain(&holder.others) {
             replicas.push(StoredReplica {
                 url: canonical(url),
-                is_waiting: is_granted(standby, waiting_lease(name, url)).await?,
+                is_waiting: standby.has_lease(waiting_lease(name, url)).await?,
             });
         }
     }
@@ -136,11 +136,6 @@ async fn read(member: &mut EtcdStandby, name: &str) -> Result<Option<StoredStrea
         status_addresses: addresses.map(str::to_owned).collect(),
         replicas,
     }))
-}
-
-async fn is_granted(standby: &Cluster, lease: LeaseId) -> Result<bool, Failure> {
-    let found = standby.describe_leases(&[lease]).await?;
-    Ok(found.iter().any(Option::is_some))
 }
 
 impl StoredCheckpoint {

@@ -116,12 +116,8 @@ impl Upstream {
         let mut found = Vec::new();
         for hop in hops.into_iter().filter(FirstHop::makes_a_standby) {
             let contact = LeaseSignal::LeaderContact.lease(&hop.stream);
-            let signals = primary.describe_leases(&[contact]).await?;
-            found.push(Self {
-                stream: hop.stream,
-                primary: hop.primary,
-                is_connected: signals.iter().any(Option::is_some),
-            });
+            let is_connected = primary.has_lease(contact).await?;
+            found.push(Self { stream: hop.stream, primary: hop.primary, is_connected });
         }
         Ok(found.into_iter().min_by_key(|found| found.is_connected))
     }

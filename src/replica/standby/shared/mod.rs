@@ -23,8 +23,8 @@ use futures_util::future::BoxFuture;
 
 pub use other_writers::{KeySample, OtherWriters, OwnerlessSample, Survey, SurveyCounts};
 pub use ownership::{Adoption, Copies, KeyAndCopy, KeyState, Owner, Ownership};
+pub(crate) use read::read_mark;
 pub use read::{Detail, OwnedKey, Pairs, first_key, more_stream_names, stream_names};
-pub(crate) use read::{is_running, read_mark};
 
 use etcd_syncer_base::etcd::pager::Landmarks;
 use etcd_syncer_base::etcd::range::KeyRange;

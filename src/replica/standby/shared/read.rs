@@ -177,7 +177,7 @@ impl Copies {
                 return Ok(owned);
             }
             for name in stream_names(cluster).await? {
-                let is_running = is_running(cluster, &name).await?;
+                let is_running = cluster.has_lease(lock_lease_id(&name)).await?;
                 let mark = read_mark(cluster, &name).await?;
                 for (key, theirs) in Self::of(&name).pairs(cluster, keys, Detail::Revisions).await?
                 {
@@ -206,11 +206,6 @@ impl Copies {
         owned.retain(|_, OwnedKey { owner, .. }| *owner == Owner::Unknown);
         Ok(owned.into_keys().collect())
     }
-}
-
-pub(crate) async fn is_running(cluster: &Cluster, stream: &str) -> Result<bool, Failure> {
-    let lock = cluster.describe_leases(&[lock_lease_id(stream)]).await?;
-    Ok(lock.iter().any(Option::is_some))
 }
 
 /// The mark of a stream that has none is empty.
