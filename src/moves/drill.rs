@@ -211,9 +211,10 @@ impl LocalEtcd {
         certificate: &Certificate,
     ) -> Result<Self, Fatal> {
         let data = directory.path().join("data");
-        let client = format!("https://{HOST}:{}", free_port()?);
-        let peer = format!("https://{HOST}:{}", free_port()?);
+        let (client, client_port) = reserve_url()?;
+        let (peer, peer_port) = reserve_url()?;
         restore(etcd_dir, snapshot, &data, &peer)?;
+        drop((client_port, peer_port));
         let log = directory.path().join("etcd.log");
         let output = File::create(&log).map_err(|error| failed("write a log", &error))?;
         let mut etcd = program(etcd_dir, "etcd");
@@ -294,10 +295,9 @@ fn program(etcd_dir: Option<&Path>, name: &str) -> Command {
     Command::new(etcd_dir.unwrap_or(Path::new("")).join(name))
 }
 
-fn free_port() -> Result<u16, Fatal> {
-    let listener = TcpListener::bind((HOST, 0));
-    let address = listener
-        .and_then(|listener| listener.local_addr())
-        .map_err(|error| failed("find a free port", &error))?;
-    Ok(address.port())
+/// A URL with a free port. The port is given to no other socket until the listener is dropped.
+fn reserve_url() -> Result<(String, TcpListener), Fatal> {
+    let no_port = |error: std::io::Error| failed("find a free port", &error);
+    let listener = TcpListener::bind((HOST, 0)).map_err(no_port)?;
+    Ok((format!("https://{}", listener.local_addr().map_err(no_port)?), listener))
 }
