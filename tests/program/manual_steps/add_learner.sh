@@ -37,7 +37,8 @@ at_site paris member add paris2 --peer-urls http://10.0.0.2:2380
 prints "member count is unequal" etcd --name paris2 --initial-cluster-state existing \
   --initial-cluster paris1=http://10.0.0.1:2380,paris2=http://10.0.0.2:2380 \
   --listen-peer-urls http://10.0.0.2:2380 --initial-advertise-peer-urls http://10.0.0.2:2380
-prints "deadline exceeded" at_site paris put /app/size large --command-timeout 2s
+# etcd gets the deadline with the request, so either side may report the timeout.
+prints "deadline exceeded|request timed out" at_site paris put /app/size large --command-timeout 2s
 run_section "Adding a voter while the learner is attached"
 eventually at_site paris put /app/color red
 eventually prints red at_site berlin get /app/color
