@@ -102,7 +102,12 @@ async fn standby_quorum_loss_neither_loses_nor_duplicates_writes() -> Result<()>
     let is_failing =
         |status: &Value| status["phase"] == "streaming" && status["standby_trouble"].is_string();
     pair.syncer.wait_status("a write fails", PATIENCE, is_failing).await?;
-    assert_not_ready(&pair.syncer, "/standby_trouble").await?;
+    // The write's error depends on the endpoint. The periodic check of the standby replaces it.
+    let names_cause = |status: &Value| {
+        reason_at(status, "/not_ready").is_ok_and(|why| why.contains("the standby has no leader"))
+    };
+    pair.syncer.wait_status("the lost quorum is reported", PATIENCE, names_cause).await?;
+    assert_not_ready(&pair.syncer, "/not_ready").await?;
     for member in killed {
         pair.standby.spawn(member)?;
     }
