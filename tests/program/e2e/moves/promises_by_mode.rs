@@ -171,7 +171,9 @@ impl Mode {
         let any = "--revisions=any";
         let prefix = "--include-prefix=/app/";
         let pair = match self {
-            Self::Seeded | Self::Snapshot | Self::Repaired => pair.seeded(),
+            // Its watches continue only if no revision is merged, however slow the standby is.
+            Self::Seeded => pair.seeded().args(["--exact-replay-max=1h"]),
+            Self::Snapshot | Self::Repaired => pair.seeded(),
             Self::Unseeded | Self::Resync | Self::Replay => with_history(pair),
             Self::UnseededOrdered => with_history(pair).ordered(),
             Self::AnyRevisions => pair.seeded().args([any, "--history=last"]),
