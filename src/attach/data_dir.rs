@@ -48,11 +48,11 @@ pub(super) fn check(config: &Config, used_bytes: Option<u64>, report: &mut Check
     let Some(used_bytes) = used_bytes else {
         return;
     };
-    if used_bytes > config.snapshot_bytes_max {
+    if used_bytes > config.process.snapshot_bytes_max {
         let found = format!(
             "the primary's database is {}, but --snapshot-bytes-max is {}",
             size(used_bytes),
-            size(config.snapshot_bytes_max)
+            size(config.process.snapshot_bytes_max)
         );
         return report.error("data directory", found, Some("raise --snapshot-bytes-max".into()));
     }

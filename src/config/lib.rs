@@ -96,7 +96,7 @@ pub struct RunArgs {
 
 #[derive(Clone, Debug, clap::Args)]
 #[command(next_help_heading = "Process")]
-struct ProcessArgs {
+pub struct ProcessArgs {
     /// Data directory of this instance. It is locked, so only one instance can use it at a time.
     /// [default: STREAM.etcd-syncer]
     #[arg(long, env = "ETCD_SYNCER_DATA_DIR", value_name = "DIR")]
@@ -110,7 +110,7 @@ struct ProcessArgs {
         value_parser = url::ADDRESS,
         value_name = "ADDR"
     )]
-    listen_status: SocketAddr,
+    pub listen_status: SocketAddr,
 
     /// Addresses at which `etcd-syncer status` on other hosts reaches the stream's instances. They
     /// are published in the standby. [default: --listen-status, with the host name for 0.0.0.0]
@@ -121,7 +121,7 @@ struct ProcessArgs {
         value_parser = url::STATUS,
         value_name = "ADDR,.."
     )]
-    advertise_status: Vec<String>,
+    pub advertise_status: Vec<String>,
 
     /// Time after the active instance fails until a passive instance takes over the stream.
     #[arg(
@@ -131,7 +131,7 @@ struct ProcessArgs {
         value_parser = lock_ttl,
         value_name = "TIME"
     )]
-    lock_ttl: Duration,
+    pub lock_ttl: Duration,
 
     /// Server certificate for --listen-status. Without it, plain HTTP is served.
     #[arg(long, env = "ETCD_SYNCER_STATUS_CERT_FILE", value_name = "FILE")]
@@ -153,11 +153,11 @@ struct ProcessArgs {
         default_value = "text",
         value_parser = choice(LOG_FORMAT)
     )]
-    log_format: LogFormat,
+    pub log_format: LogFormat,
 
     /// Minimum log level. RUST_LOG overrides it.
     #[arg(long, env = "ETCD_SYNCER_LOG_LEVEL", default_value = "info", value_parser = choice(LOG_LEVEL))]
-    log_level: Level,
+    pub log_level: Level,
 
     /// Maximum memory for data that is received but not yet written to the standby.
     #[arg(
@@ -168,7 +168,7 @@ struct ProcessArgs {
         value_parser = size(RECEIVE_BYTES_MIN),
         value_name = "BYTES"
     )]
-    receive_bytes_max: usize,
+    pub receive_bytes_max: usize,
 
     /// Maximum size of a snapshot of the primary.
     #[arg(
@@ -179,7 +179,7 @@ struct ProcessArgs {
         value_parser = size(1_u64),
         value_name = "BYTES"
     )]
-    snapshot_bytes_max: u64,
+    pub snapshot_bytes_max: u64,
 
     /// Interval at which all keys of the standby are verified, and repaired if they differ; 0s
     /// disables this. Stray writes by other clients are detected within seconds regardless.
@@ -201,18 +201,18 @@ struct ProcessArgs {
         default_value = "halt",
         value_parser = choice(ON_NEW_HISTORY)
     )]
-    on_new_history: OnNewHistory,
+    pub on_new_history: OnNewHistory,
 
     /// When replication stops, write the metadata of the primary's keys and leases (no values) to
     /// this file, for comparison with the primary.
     #[arg(long, env = "ETCD_SYNCER_DUMP_STATE", value_name = "FILE")]
-    dump_state: Option<PathBuf>,
+    pub dump_state: Option<PathBuf>,
 
     /// Capture the primary's raft log, including values and passwords, in this directory for
     /// `etcd-syncer replay --data-dir`. With sites, each learner has a subdirectory. The directory
     /// grows without limit. If it cannot be written, replication continues.
     #[arg(long, env = "ETCD_SYNCER_CAPTURE", value_name = "DIR")]
-    capture: Option<PathBuf>,
+    pub capture: Option<PathBuf>,
 }
 
 /// The default address for status and metrics.
@@ -248,23 +248,13 @@ pub struct Config {
     /// How the standby is written.
     pub replica: etcd_syncer_replica::ReplicaOptions,
     pub data_dir: PathBuf,
-    /// In whole seconds.
-    pub lock_ttl: Duration,
-    pub listen_status: SocketAddr,
-    pub advertise_status: Vec<String>,
+    pub process: ProcessArgs,
     /// TLS for the status address, if any.
     pub status_tls: Option<Tls>,
-    pub log_format: LogFormat,
-    pub log_level: Level,
-    pub receive_bytes_max: usize,
-    pub snapshot_bytes_max: u64,
-    pub on_new_history: OnNewHistory,
     pub fencing: Fencing,
     pub application_endpoint: Option<ApplicationEndpoint>,
     /// The standby is the old primary, whose limits have been enough for the clients so far.
     pub is_failback: bool,
-    pub dump_state: Option<PathBuf>,
-    pub capture: Option<PathBuf>,
 }
 
 /// What to do with the standby when the primary has a different history, as after a restore.
@@ -305,7 +295,7 @@ impl Config {
             "a second instance (--replica-peer-urls) needs a standby, which has the lock"
         } else if !self.replica.scope.is_whole() {
             "always has all keys; the prefix options need --standby-endpoints"
-        } else if self.capture.is_some() || self.dump_state.is_some() {
+        } else if self.process.capture.is_some() || self.process.dump_state.is_some() {
             "--capture and --dump-state need --standby-endpoints"
         } else {
             return Ok(self);
@@ -326,18 +316,18 @@ impl Config {
     fn status_on_host_name(&self) -> String {
         let system = rustix::system::uname();
         let host = system.nodename().to_string_lossy();
-        format!("{host}:{}", self.listen_status.port())
+        format!("{host}:{}", self.process.listen_status.port())
     }
 
     /// The status addresses to publish in the standby.
     pub fn status_addresses(&self) -> Vec<String> {
-        if !self.advertise_status.is_empty() {
-            return self.advertise_status.clone();
+        if !self.process.advertise_status.is_empty() {
+            return self.process.advertise_status.clone();
         }
-        vec![if self.listen_status.ip().is_unspecified() {
+        vec![if self.process.listen_status.ip().is_unspecified() {
             self.status_on_host_name()
         } else {
-            self.listen_status.to_string()
+            self.process.listen_status.to_string()
         }]
     }
 
@@ -430,19 +420,10 @@ impl RunArgs {
             data_dir,
             replica,
             standby,
-            lock_ttl: process.lock_ttl,
-            listen_status: process.listen_status,
-            advertise_status: process.advertise_status,
-            log_format: process.log_format,
-            log_level: process.log_level,
-            receive_bytes_max: process.receive_bytes_max,
-            snapshot_bytes_max: process.snapshot_bytes_max,
-            on_new_history: process.on_new_history,
+            process: self.process,
             fencing: Fencing::IfAllKeys,
             application_endpoint: None,
             is_failback: false,
-            dump_state: process.dump_state,
-            capture: process.capture,
         };
         config.check_sites()?.check_archive()
     }

@@ -193,7 +193,7 @@ pub(super) fn check_overrides(overridden: &[String], topology: Topology) -> Resu
 impl Config {
     /// Two sites leave the choice of a history to the operator.
     pub(super) fn check_sites(self) -> Result<Self, Fatal> {
-        if self.standby_site().is_some() && self.on_new_history == OnNewHistory::Copy {
+        if self.standby_site().is_some() && self.process.on_new_history == OnNewHistory::Copy {
             return Err(fatal![
                 Cause::Usage,
                 "--on-new-history=copy cannot be combined with sites",

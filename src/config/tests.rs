@@ -55,16 +55,16 @@ fn omitted_options_have_defaults() {
     let config = with(&[]).unwrap();
     assert_eq!(config.replica.stream, "default");
     assert_eq!(config.data_dir, Path::new("default.etcd-syncer"));
-    assert_eq!(config.listen_status, "127.0.0.1:2391".parse().unwrap());
+    assert_eq!(config.process.listen_status, "127.0.0.1:2391".parse().unwrap());
     let endpoints = ["http://10.1.0.1:2379"];
     assert_eq!(standby(&config).endpoints, endpoints, "as etcdctl takes it");
     assert_eq!(config.source.learner().unwrap().advertise, "http://10.0.0.9:2390");
     assert_eq!(standby(&config).timeout, Duration::from_secs(5));
-    assert_eq!(config.lock_ttl, Duration::from_secs(5));
+    assert_eq!(config.process.lock_ttl, Duration::from_secs(5));
     assert_eq!(config.replica.compaction, CompactionPolicy::Follow);
-    let limits = (config.replica.batch_ops_max, config.receive_bytes_max);
+    let limits = (config.replica.batch_ops_max, config.process.receive_bytes_max);
     assert_eq!(limits, (1_000, 256 << 20));
-    assert!(config.dump_state.is_none() && config.primary.is_none());
+    assert!(config.process.dump_state.is_none() && config.primary.is_none());
     assert!(config.source.learner().unwrap().tls.is_none() && config.status_tls.is_none());
 }
 

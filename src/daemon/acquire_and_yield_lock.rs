@@ -46,7 +46,7 @@ impl Instance {
             shortcut: self.early_takeover(source.identity()),
             url: config.url(),
             is_first,
-            ttl: config.lock_ttl,
+            ttl: config.process.lock_ttl,
         };
         let client = standby.open_without_retries();
         // The login has worked if this instance has held the lock, or has seen another holder.
@@ -99,7 +99,7 @@ impl Instance {
         }
         // A lock is renewed after a third of its TTL, so it outlives its holder by more than half.
         let ago = self.data_dir.lock_held_ago();
-        let left = ago.and_then(|ago| (self.context.config.lock_ttl / 2).checked_sub(ago));
+        let left = ago.and_then(|ago| (self.context.config.process.lock_ttl / 2).checked_sub(ago));
         left.map_or(EarlyTakeover::None, |left| EarlyTakeover::OwnLockUntil(Instant::now() + left))
     }
 
@@ -228,7 +228,7 @@ impl Instance {
             }
             let grace_period =
                 facts.last_heard().map_or(Duration::ZERO, |_| PASSIVE_NOTICES_WITHIN);
-            if cut_off_since.elapsed() > grace_period.max(config.lock_ttl * 2) {
+            if cut_off_since.elapsed() > grace_period.max(config.process.lock_ttl * 2) {
                 break;
             }
         }

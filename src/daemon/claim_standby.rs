@@ -85,7 +85,7 @@ impl ActiveInstance {
             let Some(new) = session.validate(claimable.checkpoint()).await? else {
                 break claimable;
             };
-            match self.context.config.on_new_history {
+            match self.context.config.process.on_new_history {
                 OnNewHistory::Halt => {
                     // The roles of named sites depend on this record.
                     if self.standby.topology().is_pair() {

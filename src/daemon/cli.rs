@@ -55,8 +55,8 @@ pub fn main(
     let mut process = Board::new(&config.replica.stream, String::new(), Vec::new());
     process.facts.connections.config.clone_from(&sources.config_file);
     etcd_syncer_command::console::logging::start_log(
-        config.log_format,
-        config.log_level,
+        config.process.log_format,
+        config.process.log_level,
         process.events.clone(),
         commit,
     );
@@ -66,7 +66,7 @@ pub fn main(
         process.changed_settings.clone(),
     );
     let runtime = etcd_syncer_command::runtime()?;
-    let log_format = config.log_format;
+    let log_format = config.process.log_format;
     let result = runtime.block_on(async {
         // systemd counts death by SIGHUP as a clean exit, and would not restart the service.
         if !std::io::stdin().is_terminal() {

@@ -71,11 +71,12 @@ pub async fn run(
         ]
         .with_id("same-endpoint"));
     }
-    if let Some(path) = &config.dump_state {
+    if let Some(path) = &config.process.dump_state {
         dump_state::check(path)?;
     }
-    let status = std::net::TcpListener::bind(config.listen_status)
-        .map_err(|error| Fatal::cannot_listen("--listen-status", config.listen_status, &error))?;
+    let status = std::net::TcpListener::bind(config.process.listen_status).map_err(|error| {
+        Fatal::cannot_listen("--listen-status", config.process.listen_status, &error)
+    })?;
     let status_tls = config.status_tls.clone();
     let controls = current.subscribe();
     let board = move || Arc::clone(controls.borrow().board());
@@ -83,7 +84,7 @@ pub async fn run(
         .map_err(|error| fatal![Cause::Failed, "cannot serve the status page: {error}"])?;
     tracing::info!(
         version = env!("CARGO_PKG_VERSION"),
-        status = %config.listen_status,
+        status = %config.process.listen_status,
         source = %config.source.name(),
         peer = config.source.learner().map(|peers| tracing::field::display(peers.listen)),
         stream = %config.replica.stream,

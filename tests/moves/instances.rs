@@ -108,7 +108,7 @@ async fn supervise(world: Arc<World>, name: Name) {
     loop {
         let process = Process::start(&world, Role::Instance, None);
         let config = config(&process, name, Site::A);
-        let lock_ttl = config.lock_ttl;
+        let lock_ttl = config.process.lock_ttl;
         if process.run(Box::pin(run(&process, name, config))).await.is_some() {
             checks::guard::exit(&world, name);
         }

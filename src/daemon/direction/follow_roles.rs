@@ -276,7 +276,7 @@ async fn until_halted_learner_is_removed(facts: &InstanceFacts) {
 /// Fences the standby at `end`, which `config` writes, if its primary has lost data.
 async fn note_divergence(survey: &Survey, end: End, config: &Config) {
     let Some(standby) =
-        config.standby.as_ref().filter(|_| config.on_new_history != OnNewHistory::Copy)
+        config.standby.as_ref().filter(|_| config.process.on_new_history != OnNewHistory::Copy)
     else {
         return;
     };

@@ -72,7 +72,7 @@ impl ActiveInstance {
             return Err(Fatal::new(Cause::AccessLost, halt.reason));
         }
         if let Some(new) = new_history {
-            if self.context.config.on_new_history == OnNewHistory::Copy {
+            if self.context.config.process.on_new_history == OnNewHistory::Copy {
                 self.request_resync(&new.evidence).await?;
                 if !new.needs_restart {
                     return Ok(None);
@@ -114,7 +114,7 @@ impl ActiveInstance {
     fn dump(&self, replica: &Replica<EtcdStandby>) -> Result<(), Fatal> {
         let is_complete = replica.checkpoint().phase == checkpoint::Phase::Streaming
             && self.context.facts().unwritten() != Some(Unwritten::Snapshot);
-        match &self.context.config.dump_state {
+        match &self.context.config.process.dump_state {
             Some(path) if is_complete => dump_state::write(path, replica.state()),
             Some(_) | None => Ok(()),
         }

@@ -18,7 +18,7 @@ impl ActiveLearner<'_> {
         state: &mut ReplicationState,
         checkpoint: &Checkpoint,
     ) -> Result<(), Fatal> {
-        let Some(path) = &self.context.config.capture else {
+        let Some(path) = &self.context.config.process.capture else {
             return Ok(());
         };
         if state.capture.is_none() {

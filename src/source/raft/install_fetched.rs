@@ -133,7 +133,7 @@ impl ActiveLearner<'_> {
         let config = &self.context.config;
         let file = snapshot_file::create(&config.data_dir)
             .map_err(|error| fatal![Cause::DataDir, "cannot write to --data-dir: {error}"])?;
-        let bytes_max = config.snapshot_bytes_max;
+        let bytes_max = config.process.snapshot_bytes_max;
         let distrusted =
             self.context.control.archiver.get().map(|archiver| archiver.distrusted_members());
         let primary = &without_members(primary.clone(), &distrusted.unwrap_or_default()).await;

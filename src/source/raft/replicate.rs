@@ -104,7 +104,7 @@ impl ActiveLearner<'_> {
             covered: self.context.facts().replica.covered.subscribe(),
             view: self.context.facts().learner.clone(),
         };
-        let limit = self.context.config.receive_bytes_max;
+        let limit = self.context.config.process.receive_bytes_max;
         let transport = self.transport.clone();
         let mut learner = Learner::new(member, limit, transport, channels);
         if let Some(start) = start {

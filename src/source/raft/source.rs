@@ -55,7 +55,7 @@ impl RaftSource {
         let (transport, inbox) = Transport::new(peer::TransportConfig {
             tls: peers.tls.clone(),
             spool: Some(context.config.data_dir.join("spool")),
-            snapshot_bytes_max: context.config.snapshot_bytes_max,
+            snapshot_bytes_max: context.config.process.snapshot_bytes_max,
             ..peer::TransportConfig::default()
         });
         let log_retention_poll = context.config.primary.as_ref().map(|primary| {

@@ -65,8 +65,8 @@ impl Source for WatchSource {
     async fn connect<'a>(&'a self, context: &'a Context) -> Result<Box<dyn Session + 'a>, Stop> {
         let connection = self.connect_with_retry(context);
         let mut primary = context.unless_stopped(connection).await.ok_or(Stop::Cancelled)?;
-        primary.held_bytes_max = context.config.receive_bytes_max;
-        primary.snapshot_bytes_max = context.config.snapshot_bytes_max;
+        primary.held_bytes_max = context.config.process.receive_bytes_max;
+        primary.snapshot_bytes_max = context.config.process.snapshot_bytes_max;
         primary.is_namespace = self.is_namespace.load(Ordering::Relaxed);
         Ok(Box::new(WatchSession {
             context,
