@@ -205,6 +205,12 @@ impl Catalog {
         Ok(choices.collect())
     }
 
+    pub(super) fn with_earlier_base<'a>(&self, choice: &Choice<'a>) -> Option<Choice<'a>> {
+        let is_earlier = |base: Base| base.index < choice.base.content.index;
+        let Choice { range, base, .. } = self.last_base_of(&choice.range, is_earlier);
+        is_earlier(base.content).then_some(Choice { range, base, ..*choice })
+    }
+
     /// An earlier base stands in for one that is known to be damaged.
     fn last_base_of<'a>(&self, range: &Range<'a>, is_early: impl Fn(Base) -> bool) -> Choice<'a> {
         let unusable = self.unusable();

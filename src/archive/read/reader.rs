@@ -241,7 +241,16 @@ impl Reader {
             if reached.is_some_and(|reached| !may_improve(&reached, choice, target)) {
                 continue;
             }
-            match self.read_choice(catalog, choice, target).await {
+            let mut read = self.read_choice(catalog, choice, target).await;
+            // A base that was taken during an alarm lacks what the log shows about that alarm.
+            if let Err(failure) = &read
+                && let Obstacle::Undecidable(_) = failure.obstacle()
+                && let Some(earlier) = catalog.with_earlier_base(choice)
+            {
+                tracing::warn!("{}; trying an earlier base", failure.error.message.cause());
+                read = self.read_choice(catalog, &earlier, target).await.or(read);
+            }
+            match read {
                 Ok(read)
                     if Some(read.reached.revision) > reached.map(|reached| reached.revision) =>
                 {

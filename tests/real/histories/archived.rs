@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use etcd_syncer_base::time::Timestamp;
 use etcd_syncer_harness::{
-    Archive, Cluster, PATIENCE, Syncer, Version, eventually, flush_archive, on,
+    Archive, Cluster, NEW_KEY, OLD_KEY, PATIENCE, Syncer, Version, eventually, flush_archive, on,
 };
 use serde_json::Value;
 
@@ -116,5 +116,35 @@ async fn an_undecidable_put_is_followed_by_a_base() -> Result<()> {
     flush_archive(&mut syncer, &primary).await?;
     ensure!(archive.json(&["restore", "restored.db"]).await?["keys"] == 1);
     ensure!(archive.json(&["archive"]).await?["gaps"][0].is_object());
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_base_from_before_the_alarm_decides_a_put() -> Result<()> {
+    let primary = Cluster::builder(Version::V3_5).extra_args(["--quota-backend-bytes=1000000"]);
+    let primary = primary.start().await?;
+    let archive = Archive::in_directory()?.encrypted()?;
+    let mut syncer = archive.attach(&primary, None, &[]).await?;
+    let mut client = primary.client().await?;
+    client.put("accepted", "", None).await?;
+    ensure!(client.put("large", vec![0; 1_100_000], None).await.is_err());
+    // A new key causes a base, which has the alarm.
+    archive.set_keys(&[NEW_KEY, OLD_KEY])?;
+    eventually("the second base is stored", PATIENCE, async || {
+        ensure!(syncer.events("base-stored")?.len() == 2);
+        Ok(())
+    })
+    .await?;
+    flush_archive(&mut syncer, &primary).await?;
+    ensure!(client.put("refused", "", None).await.is_err());
+    syncer.wait_logged("archive-unrestorable").await?;
+    syncer.kill()?;
+    // The instance may already have taken a third base, from which a restore would start.
+    archive.files("base")?.iter().skip(2).try_for_each(std::fs::remove_file)?;
+
+    let restored = archive.run(&["restore", "restored.db", "--json"]).await?;
+    restored.assert_success()?;
+    ensure!(restored.stderr.contains("trying an earlier base"), "{}", restored.stderr);
+    ensure!(restored.json()?["keys"] == 1);
     Ok(())
 }
