@@ -160,7 +160,8 @@ impl Verifier {
             !catalog.are_joined(end.timeline, timeline) && is_linked && !own.is_empty()
         });
         let is_current = verified.is_some_and(|(range, _)| catalog.reaches_end_of_log(range));
-        let reported = verified.filter(|_| is_linked);
+        // Until the stored log reaches a base, entries from before its time may be unverified.
+        let reported = verified.filter(|(range, _)| is_linked && !range.segments.is_empty());
         let reported = reported.map(|(range, replay)| {
             restorable(range, replay, catalog.gapless_since(&ranges, range))
         });
@@ -178,8 +179,7 @@ impl Verifier {
                     && (earlier.timeline.is_watch() || timeline.is_watch())
                     && ranges.iter().any(is_intact)
             });
-            status.restorable =
-                if is_current && is_linked { reported } else { earlier.or(reported) };
+            status.restorable = reported.filter(|_| is_current).or(earlier).or(reported);
             status.needs_base = !is_current || !is_linked;
             status.obstacle.take_if(|_| is_current);
             status.rivals = rivals.collect();
