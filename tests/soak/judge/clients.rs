@@ -123,6 +123,7 @@ impl Clients {
             serde_json::from_value(self.program.send_command("verdict").await?)?;
         if self.has_merged {
             verdict.excuse("other mod revision in an old read");
+            verdict.excuse("put repeated in a move");
         }
         let count = verdict.counts["compacted_watches"];
         if !std::mem::take(&mut self.is_compacted) && count > 0 {

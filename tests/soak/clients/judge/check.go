@@ -18,6 +18,7 @@ const (
 	missedEvent       violation = "missed event"
 	missedFirstDelete violation = "missed delete in the first revision"
 	repeatedEvent     violation = "repeated event"
+	repeatedPut       violation = "put repeated in a move"
 	inventedEvent     violation = "invented event"
 	reorderedEvent    violation = "reordered event"
 )
@@ -138,7 +139,11 @@ func (v *verdict) checkWatch(h *history, w watch) {
 		delete(received, c.event)
 	}
 	for e := range received {
-		v.add(inventedEvent, "watch from %d: %v", w.from, e)
+		kind := inventedEvent
+		if h.isRepeatedPut(e) {
+			kind = repeatedPut
+		}
+		v.add(kind, "watch from %d: %v", w.from, e)
 	}
 }
 

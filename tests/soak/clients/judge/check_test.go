@@ -64,6 +64,15 @@ func TestCheck(t *testing.T) {
 		r.opened.found["a"], r.reads[0].found["a"] = again, again
 		deliver(a2, a3, again, b9)(r)
 	})
+	writeTwice := func(first event) func(*record) {
+		return func(r *record) {
+			again := event{"a", a3.value, 5}
+			r.opened.found["a"], r.reads[0].found["a"] = again, again
+			deliver(a2, a3, first, again, b9)(r)
+		}
+	}
+	expect("key written again twice", writeTwice(event{"a", a3.value, 4}), repeatedPut)
+	expect("older value written in a move", writeTwice(event{"a", a2.value, 4}), inventedEvent)
 	expect("standby below the primary", func(r *record) { r.opened.revision = 2 }, lowerRevision)
 	expect("old value", func(r *record) { r.reads[0].found["a"] = a2 }, staleRead, notLinearizable)
 	expect("old value and revision", func(r *record) { r.reads[1].old = false }, notLinearizable)

@@ -21,6 +21,12 @@ type change struct {
 	visible int64
 }
 
+// rewrite is a move's last put of a key. The move's revisions start at first.
+type rewrite struct {
+	last  event
+	first int64
+}
+
 // state holds the last put of each existing key.
 type state map[string]event
 
@@ -30,6 +36,7 @@ type history struct {
 	changes  []change
 	byKey    map[string][]change
 	byValue  map[string]int64 // The revision that first wrote each value.
+	rewrites []rewrite
 }
 
 func newHistory() *history {
@@ -71,8 +78,18 @@ func (h *history) jump(opened state, revision int64) {
 	slices.SortFunc(events, func(a, b event) int { return cmp.Compare(a.revision, b.revision) })
 	for _, e := range events {
 		h.add(change{e, max(e.revision, next)})
+		h.rewrites = append(h.rewrites, rewrite{e, next})
 	}
 	h.revision = revision
+}
+
+// isRepeatedPut is true if a move wrote the same key and value again after e. A move puts a merged
+// key once for each version that it lacks, and the opened standby shows only the last of those puts.
+func (h *history) isRepeatedPut(e event) bool {
+	return slices.ContainsFunc(h.rewrites, func(r rewrite) bool {
+		isSame := e.key == r.last.key && e.value == r.last.value
+		return isSame && r.first <= e.revision && e.revision < r.last.revision
+	})
 }
 
 // at returns the keys with a prefix as they were at a revision.
