@@ -120,8 +120,9 @@ impl RejoinOptions {
         let promoted_at = &records.promoted_at;
         let mut recorded = state_at(&mut both.new_keys, &self.stream, promoted_at, wanted).await?;
         let is_new = records.stage() == Stage::Replaced;
-        let is_unchanged = is_new
-            && promoted_at.frozen.is_some_and(|member| old.frozen_by.contains(&member))
+        let is_still_frozen =
+            is_new && promoted_at.frozen.is_some_and(|member| old.frozen_by.contains(&member));
+        let is_unchanged = is_still_frozen
             && promoted_at.revision.0 == old.revision
             && !(recorded.auth().is_enabled() && alarms_disable_auth_checks(&both.old).await?);
         let mut leases = leases_in_scope(&recorded, &records.scope);
@@ -136,7 +137,16 @@ impl RejoinOptions {
                 none => none.insert(database::download(&both.old, &self.dir).await?),
             };
             let settings = recorded.settings().clone();
-            let state = database::read(file, |source| database::state(source, settings)).await?;
+            let mut state =
+                database::read(file, |source| database::state(source, settings)).await?;
+            // The hashes of unchanged passwords can differ, as each member of etcd 3.4 has its own.
+            let (auth, recorded_auth) = (state.auth(), recorded.auth());
+            if is_still_frozen
+                && auth.revision() == recorded_auth.revision()
+                && auth.is_enabled() == recorded_auth.is_enabled()
+            {
+                state.restore_auth(recorded_auth.clone());
+            }
             leases.extend(leases_in_scope(&state, &records.scope));
             // Client writes made after an earlier command wrote the checkpoint are not saved.
             if is_new && !records.was_old_primary_emptied() {
