@@ -81,7 +81,7 @@ data-dir: /var/lib/etcd-syncer
 # Whether to compact the standby when the primary is compacted.
 #compaction: follow
 
-# Whether a seeded standby preserves the primary's revisions, so that clients can move to it without
+# Whether the standby preserves the primary's revisions, so that clients can move to it without
 # noticing (same), or uses as few revisions as possible (any).
 #revisions: same
 
@@ -89,7 +89,8 @@ data-dir: /var/lib/etcd-syncer
 #ordered-writes: auto
 
 # Maximum time to catch up one revision at a time. The revisions of a longer backlog are merged.
-# auto is one second, or a fifth of the outage that caused the backlog.
+# auto has no limit for a snapshot, nor with ordered writes while the standby keeps up. Otherwise it
+# is one second, or a fifth of the outage that caused the backlog.
 #exact-replay-max: auto
 
 # Interval at which the standby's keys are verified and repaired; 0s disables this.

@@ -144,7 +144,7 @@ async fn mark(config: &Config) -> Result<(), Fatal> {
     if !config.topology().is_pair() {
         return Ok(());
     }
-    log_if_slow("writing the first checkpoint", mark_standby(config)).await
+    log_if_slow("claiming the standby", mark_standby(config)).await
 }
 
 /// Adds the learner for an old primary that has become the standby, also with `other_urls`. Prints

@@ -36,14 +36,14 @@ pub async fn check_roles(config: &Config) -> Result<Option<Survey>, Fatal> {
     Ok(Some(survey))
 }
 
-/// Writes the first checkpoint. An instance never does: an empty site may be the primary, which has
-/// lost its data.
+/// Claims the site as the standby. An instance never does: an empty site may be the primary, which
+/// has lost its data.
 pub async fn mark_standby(config: &Config) -> Result<(), Fatal> {
     let Some((survey, standby)) = check_roles(config).await?.zip(config.standby_site()) else {
         return Ok(());
     };
     let Some(primary) = survey.state(End::Source).filter(|_| survey.target.reading.is_ok()) else {
-        return survey.require(false, "write the first checkpoint");
+        return survey.require(false, "claim the standby");
     };
     if survey.contents(End::Target) == Some(Contents::Checkpoint) {
         return Ok(());

@@ -113,7 +113,7 @@ pub struct StreamArgs {
     )]
     compaction: CompactionPolicy,
 
-    /// Whether a seeded standby preserves the primary's revisions, so that clients can move to it
+    /// Whether the standby preserves the primary's revisions, so that clients can move to it
     /// without noticing (same), or uses as few revisions as possible (any).
     #[arg(
         long,
@@ -124,10 +124,11 @@ pub struct StreamArgs {
     revisions: RevisionMode,
 
     /// Maximum time that an aligned (revision-preserving) standby may need to catch up one revision
-    /// at a time. The revisions of a longer backlog are merged, which is many times faster; after a
-    /// promotion, clients that request merged revisions get "compacted". auto allows 1s or a fifth
-    /// of the outage that caused the backlog, and 30s in `replay`. 0s merges a backlog of over 500
-    /// entries.
+    /// at a time. The revisions of a longer backlog are merged, which is many times faster, but a
+    /// move then cancels watches, and `switch` may refuse. auto has no limit for a snapshot, nor
+    /// with ordered writes while the standby keeps up. Otherwise it allows 1s or a fifth of the
+    /// outage that caused the backlog, and 30s in `replay`. 0s merges a backlog of over 500
+    /// entries, and every snapshot but the first.
     #[arg(
         long,
         env = "ETCD_SYNCER_EXACT_REPLAY_MAX",

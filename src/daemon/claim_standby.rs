@@ -77,9 +77,9 @@ impl ActiveInstance {
         let primary = session.primary();
         let mut claimable = loop {
             self.wait_for_roles().await?;
-            let claimable = self.read_stream(&primary).await?;
+            let mut claimable = self.read_stream(&primary).await?;
             // The site was emptied just now.
-            if claimable.is_first() && self.standby.topology().is_pair() {
+            if self.standby.topology().is_pair() && !claimable.is_claimed().await {
                 continue;
             }
             let Some(new) = session.validate(claimable.checkpoint()).await? else {

@@ -117,7 +117,7 @@ fn is_working(facts: &InstanceFacts) -> bool {
         Phase::Installing(_) => {
             let install = facts.replica.install.borrow();
             let stage = install.as_ref().map(|progress| progress.stage);
-            matches!(stage, Some(Stage::Replaying | Stage::Writing))
+            matches!(stage, Some(Stage::Replaying | Stage::Reconstructing | Stage::Writing))
         }
         Phase::Waiting(_)
         | Phase::Joining(_)

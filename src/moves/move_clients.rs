@@ -32,7 +32,7 @@ use super::rollback::abort::abort_promotion;
 use super::rollback::after_failure::roll_back;
 use super::run_move::{Confirmed, run_move};
 use super::step_order_and_deadlines::MoveKind;
-use super::steps::prepare_switch::{CatchUpMode, ready_to_switch, switchover_impact};
+use super::steps::prepare_switch::{CatchUpMode, ready_to_switch, scan_keys, switchover_impact};
 use super::steps::raise_index::IndexGoal;
 use super::steps::refuse_lock_waiters;
 use super::steps::take_over::preload_ledger;
@@ -62,6 +62,8 @@ pub struct Preflight {
     pub findings: etcd_syncer_replica::ClientImpact,
     /// The locks to which a failover would give a second holder, as its summary warns.
     named_locks: Vec<Bytes>,
+    /// The revisions by which the move is known to raise the standby.
+    padding: i64,
 }
 
 impl Preflight {
@@ -220,7 +222,7 @@ async fn preflight(streams: &Streams, kind: MoveKind) -> Result<Vec<Preflight>, 
             }
             let prediction =
                 forecast(clusters, &assessment, archive, is_switchover.then_some(mode));
-            let Prediction { mut forecast, findings, named_locks } =
+            let Prediction { mut forecast, findings, named_locks, padding } =
                 log_if_slow("checking the effect on clients", prediction)
                     .await
                     .map_err(|error| offer_abort(clusters, &assessment, error))?;
@@ -229,7 +231,7 @@ async fn preflight(streams: &Streams, kind: MoveKind) -> Result<Vec<Preflight>, 
             if assessment.repeats_blindly {
                 forecast.caveats.push(Caveat::new("roles", NEW_FAILOVER));
             }
-            Ok(Preflight { assessment, mode, forecast, findings, named_locks })
+            Ok(Preflight { assessment, mode, forecast, findings, named_locks, padding })
         })
         .await?;
     let representative = streams.representative();
@@ -309,8 +311,7 @@ fn offer_abort(clusters: &Clusters, assessment: &Assessment, error: Fatal) -> Fa
     error.with_hint(message!["the primary is frozen; unfreeze it with ", abort])
 }
 
-/// Forecasts the pause of a switchover, and refuses one that may fill the standby. A failover has
-/// nowhere else to go, so it only warns.
+/// Forecasts the pause of a switchover, and refuses a move that may fill the standby.
 async fn check_leased_keys(
     streams: &Streams,
     checks: &mut [Preflight],
@@ -321,23 +322,26 @@ async fn check_leased_keys(
     let Some((first, _)) = new.first() else {
         return Ok(());
     };
-    let mut size = RewrittenSize::default();
+    let padding = new.iter().map(|(_, check)| check.padding).max();
+    let mut size = RewrittenSize::with_padding(padding.unwrap_or_default());
     let mut puts = Vec::new();
     let checking = async {
         let standby = first.standby().await?;
         let status = standby.cluster().status().await?;
         let space = Space::of(standby.cluster(), &status).await;
-        let is_scarce = space.is_some_and(|space| !space.has_room_for(space.used));
-        let reads_max = match (kind, is_scarce) {
+        let reads_max = match (kind, space.is_some_and(|space| size.may_exceed(space))) {
             (MoveKind::Failover, false) => return Ok(Ok(())),
+            (MoveKind::Switchover, false) => SAMPLE_KEYS,
             // A refusal must not depend on a sample.
-            (MoveKind::Switchover, true) => usize::MAX,
-            (MoveKind::Failover, true) | (MoveKind::Switchover, false) => SAMPLE_KEYS,
+            (_, true) => usize::MAX,
         };
-        for (clusters, check) in &new {
-            let findings = &check.findings;
+        for (clusters, Preflight { findings, .. }) in &new {
+            let rewritten = match kind {
+                MoveKind::Switchover => &findings.rewritten_keys,
+                MoveKind::Failover => &scan_keys(clusters).await?.rewritten_keys,
+            };
             puts.push(RepeatedPuts {
-                leased_keys: size.add(clusters, &findings.rewritten_keys, reads_max).await?,
+                leased_keys: size.add(clusters, rewritten, reads_max).await?,
                 merged_keys: findings.merged_keys,
                 differences: findings.differences,
             });
@@ -346,6 +350,9 @@ async fn check_leased_keys(
     };
     let warning = match (kind, checking.await) {
         (MoveKind::Switchover, fit) => fit?.map(|()| None)?,
+        (MoveKind::Failover, Ok(Err(why))) if !first.force => {
+            return Err(why.with_hint("or pass --force, and risk a standby that accepts no writes"));
+        }
         (MoveKind::Failover, Ok(fit)) => fit.err().map(|why| why.message),
         (MoveKind::Failover, Err(why)) => Some(message!["could not check for free space: ", why]),
     };
@@ -375,6 +382,7 @@ struct Prediction {
     forecast: Forecast,
     findings: etcd_syncer_replica::ClientImpact,
     named_locks: Vec<Bytes>,
+    padding: i64,
 }
 
 /// Determines the caveats, the missing entries and the impact on clients. `mode` is set only for a
@@ -397,6 +405,7 @@ async fn forecast(
     let mut findings = etcd_syncer_replica::ClientImpact::default();
     let mut goal = IndexGoal::after(assessment, &assessment.checkpoint, false);
     let mut named_locks = Vec::new();
+    let mut padding = 0;
     let clients = match mode {
         _ if assessment.is_open() => None,
         _ if assessment.promotion.is_some() => {
@@ -407,13 +416,15 @@ async fn forecast(
             refuse_lock_waiters::wait_for_none(clusters).await?;
             let impact = switchover_impact(clusters, mode).await?;
             findings = impact.findings;
+            padding = impact.missing_revisions;
             goal.is_planned = true;
             goal.enables_auth = impact.has_auth;
             Some(impact.clients)
         }
         None => {
             let impact = failover_impact(clusters, assessment, archive.end).await?;
-            let warning = etcd_syncer_replica::padding_warning(impact.missing_revisions);
+            padding = impact.missing_revisions;
+            let warning = etcd_syncer_replica::padding_warning(padding);
             caveats.extend(warning.map(|text| Caveat::new("history", text)));
             named_locks = locks_to_name(clusters, assessment).await?;
             let warning = refuse_lock_waiters::warning(&named_locks);
@@ -437,7 +448,7 @@ async fn forecast(
         pause_seconds: None,
         archive: archive.end,
     };
-    Ok(Prediction { forecast, findings, named_locks })
+    Ok(Prediction { forecast, findings, named_locks, padding })
 }
 
 /// The locks to which a failover would give a second holder. Fails if there is no prompt at which

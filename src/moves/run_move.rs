@@ -210,7 +210,7 @@ impl Run<'_> {
     }
 
     async fn take_over(&mut self) -> Result<(), Fatal> {
-        let replica = match &mut self.switchover {
+        let mut replica = match &mut self.switchover {
             Some(switchover) => switchover.take_stream(self.clusters, &mut self.steps).await?,
             None => promote::take_stream(self.clusters, &self.recovered, &mut self.steps).await?,
         };
@@ -220,6 +220,7 @@ impl Run<'_> {
         let scope = &replica.options().scope;
         let waiters = Waiters::before(kind, self.assessment);
         check_final_state(self.clusters, replica.state(), scope, waiters, named_locks, kind)?;
+        replica.delete_placeholders().await.map_err(|error| Fatal::new(error.cause(), error))?;
         self.replica = Some(Box::new(replica));
         Ok(())
     }
@@ -413,7 +414,10 @@ impl Run<'_> {
 
     fn outgoing_primary(&self) -> Result<OutgoingPrimary, Fatal> {
         let last = &from_earlier_step(self.promoting.as_ref())?.record().checkpoint;
-        Ok(outgoing_primary(self.clusters, self.assessment, last))
+        let needs_exact_keys =
+            self.switchover.is_some() && !self.clusters.handover.accepts_inexact_keys();
+        let primary = outgoing_primary(self.clusters, self.assessment, last);
+        Ok(OutgoingPrimary { needs_exact_keys, ..primary })
     }
 
     /// The hints for a standby that lacks something that the frozen primary has. A switchover that

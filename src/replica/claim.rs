@@ -5,8 +5,11 @@
 //! Claimable::inspect: check the standby, and load its state         read-only
 //! Claimable::take:    write a checkpoint with a new writer id       writes
 //! ```
+//!
+//! An unused cluster is claimed with a lease instead, and gets its first checkpoint with the
+//! primary's first revision.
 
-use etcd_syncer_base::etcd::ids::{ClusterId, MemberId};
+use etcd_syncer_base::etcd::ids::{ClusterId, LeaseId, MemberId};
 use etcd_syncer_base::etcd::range::KeyRange;
 use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_base::text::Message;
@@ -19,7 +22,6 @@ use etcd_syncer_model::pipeline::resolve::{PrimaryState, Rules};
 use tokio_util::sync::CancellationToken;
 
 use super::align::aligner::Aligner;
-use super::align::keys_behind::KeysBehind;
 use super::align::merge_policy::MergePolicy;
 use super::align::padding::Padding;
 use super::audit::Auditor;
@@ -30,12 +32,15 @@ use super::query_primary::ttl_checks::TtlChecks;
 use super::start_records::{Start, read_tenancy};
 use super::stray::{self, StrayRepair};
 use super::writer::bulk_delete::BulkDelete;
-use super::writer::exactly_once_writer::StreamWriter;
+use super::writer::exactly_once_writer::{LeaseCall, StreamWriter};
 use super::{
     AuthReconciler, LedgerCache, Replica, ReplicaControl, ReplicaOptions, ReplicaStatus,
     RevisionMode, Tenancy, pipeline,
 };
-use crate::standby::{Guard, Leases, Standby};
+use crate::standby::{Guard, Leases, Standby, claim_lease_id};
+
+/// Ten years, in seconds: a claim lasts until the first checkpoint replaces it.
+const CLAIM_TTL: i64 = 10 * 365 * 86_400;
 
 /// The primary for which a standby is claimed.
 #[derive(Clone, Copy, Debug)]
@@ -174,6 +179,12 @@ impl<S: Standby> Claimable<S> {
 }
 
 impl<S: Standby + Leases> Claimable<S> {
+    /// True if the standby is known to have this stream's checkpoint, or the lease of its claim.
+    pub async fn is_claimed(&mut self) -> bool {
+        let lease = claim_lease_id(&self.options.stream, self.checkpoint.primary);
+        !self.is_first() || self.standby.is_granted(lease).await == Ok(true)
+    }
+
     /// Writes a checkpoint with a new writer id, which fences all other writers of the stream. Then
     /// completes an interrupted bulk delete, if any, and advances the checkpoint past it. `None` if
     /// cancelled.
@@ -205,7 +216,10 @@ impl<S: Standby + Leases> Claimable<S> {
         checkpoint.writer = fastrand::u64(1..);
         checkpoint.batch = 0;
         let key = reserved::checkpoint_key(&options.stream);
-        let mut writer = StreamWriter::new(standby, key, contact.guard, status.write_error.clone());
+        let claim_lease =
+            claim_lease(&contact, &checkpoint, &options).filter(|_| records.is_empty());
+        let guard = if claim_lease.is_some() { Guard::NoKey } else { contact.guard };
+        let mut writer = StreamWriter::new(standby, key, guard, status.write_error.clone());
         // If this write succeeds, the loaded state is still current, because the ledger only
         // changes together with the checkpoint. An aligned standby skips the write, which would
         // cost a revision, and relies on the lock until the first batch. Another process may have
@@ -214,7 +228,10 @@ impl<S: Standby + Leases> Claimable<S> {
         let record = first_record(&contact, &checkpoint);
         let defers_fence =
             may_defer_fence && !is_first && records.is_empty() && checkpoint.is_aligned();
-        let mut standby_revision = if defers_fence {
+        let mut standby_revision = if let Some(lease) = claim_lease {
+            writer.call_lease(lease, LeaseCall::Grant(CLAIM_TTL)).await?;
+            seen
+        } else if defers_fence {
             writer.remember_record().await?;
             seen
         } else {
@@ -237,10 +254,10 @@ impl<S: Standby + Leases> Claimable<S> {
             aligner: Aligner::new(standby_revision),
             merge_policy: MergePolicy::default(),
             padding: Padding::default(),
-            keys_behind: KeysBehind::default(),
             backlog: None,
             compactor: Compactor::new(options.compaction, &checkpoint, standby_revision),
             checkpoint,
+            claim_lease,
             is_halted: false,
             ledger: stored.ledger,
             auditor: Auditor::new(&options),
@@ -257,6 +274,18 @@ impl<S: Standby + Leases> Claimable<S> {
         replica.detach_keys().await.map_err(|error| Fatal::new(error.cause(), error))?;
         Ok(replica)
     }
+}
+
+/// The lease that claims an unused cluster whose revision 2 is worth keeping free. Other streams
+/// must see the scope of a partial one in its checkpoint.
+fn claim_lease(
+    contact: &Contact,
+    checkpoint: &Checkpoint,
+    options: &ReplicaOptions,
+) -> Option<LeaseId> {
+    let is_unused = contact.guard == Guard::EmptyScope && contact.revision == 1;
+    (is_unused && checkpoint.is_aligned() && options.scope.is_whole())
+        .then(|| claim_lease_id(&options.stream, checkpoint.primary))
 }
 
 /// The writes that accompany a writer's first checkpoint.

@@ -14,7 +14,7 @@ use super::align::aligner::{Aligner, padding_target};
 use super::align::chain::{PreparedTxn, TxnEffect};
 use super::align::detect_inexact_batch::is_exact;
 use super::writer::exactly_once_writer::{Oversized, Written};
-use super::{CommitError, Replica, WriteError, unix_now};
+use super::{CommitError, Replica, WriteError, site_write, unix_now};
 use crate::standby::{Failure, Leases, Link, Standby};
 
 impl<S: Standby + Leases> Replica<S> {
@@ -31,6 +31,7 @@ impl<S: Standby + Leases> Replica<S> {
                 continue;
             }
             let Some(mut batch) = batches.pop() else {
+                self.end_claim().await;
                 return Ok(total);
             };
             let standby_revision = self.aligner.standby_revision();
@@ -56,6 +57,25 @@ impl<S: Standby + Leases> Replica<S> {
                     None => total.add(self.commit_oversized(&batch).await?),
                 },
             }
+        }
+    }
+
+    /// The writes that the first checkpoint needs, if the claim has not written them.
+    pub(super) fn claim_writes(&self, before: &Checkpoint) -> Option<Write> {
+        let site = self.options.site.as_deref();
+        site_write(
+            &self.options.stream,
+            site.filter(|_| self.claim_lease.is_some() && before.batch == 0),
+        )
+    }
+
+    /// Revokes the lease that a checkpoint has replaced. One that remains means nothing beside a
+    /// checkpoint, and a promotion revokes it.
+    async fn end_claim(&mut self) {
+        if let Some(lease) = self.claim_lease.take_if(|_| self.writer.written_at().is_some())
+            && let Err(failure) = self.writer.standby().revoke(&[lease]).await
+        {
+            tracing::debug!(%failure, "cannot revoke the lease of the claim");
         }
     }
 
@@ -156,7 +176,7 @@ impl<S: Standby + Leases> Replica<S> {
         }
         checkpoint.batch += 1;
         checkpoint.time = unix_now();
-        let mut writes: Vec<Write> = batch.writes().collect();
+        let mut writes: Vec<Write> = batch.writes().chain(self.claim_writes(before)).collect();
         checkpoint.expect_commit_at(standby_revision + 1);
         if checkpoint.is_aligned() && !is_exact(batch, &self.options.scope, standby_revision + 1) {
             checkpoint.note_merged(before.revision, standby_revision + 1);
@@ -212,12 +232,10 @@ impl<S: Standby + Leases> Replica<S> {
     /// `standby_revision`.
     pub(super) fn advance(&mut self, batch: &Batch, next: Checkpoint, standby_revision: i64) {
         let scope = &self.options.scope;
-        self.aligner.count_misaligned_keys(
-            &self.checkpoint,
-            scope,
-            batch.change(),
-            standby_revision,
-        );
+        if !is_exact(batch, scope, standby_revision) {
+            let change = batch.change();
+            self.aligner.count_misaligned_keys(&self.checkpoint, scope, change, standby_revision);
+        }
         let before = std::mem::replace(&mut self.checkpoint, next);
         // In a chain, `next` was built before the previous transaction's revision was known, so it
         // may be missing merged revisions.
@@ -227,10 +245,6 @@ impl<S: Standby + Leases> Replica<S> {
         self.checkpoint.note_committed_at(standby_revision);
         self.aligner.note_commit(&before, &mut self.checkpoint, standby_revision);
         self.stray_repair.note_stored();
-        if self.aligner.needs_padding(&self.checkpoint) {
-            self.keys_behind.note_merged(batch, &self.options.scope);
-        }
-        self.forget_keys_unless_owing();
     }
 
     /// Replicates a compaction of the primary. A failed one is retried after the next batch.

@@ -92,12 +92,16 @@ pub use progress::metrics::Metrics;
 pub use progress::status_channels::{BatchStats, ReplicaStatus, ReplicationProgress};
 pub use promotion::grant_and_attach_leases::moved_leases;
 pub use promotion::lease_keeper::LeaseKeeper;
+pub use promotion::merged_revisions::Correction;
 pub use promotion::rejoin::Rejoining;
 pub use promotion::revision_diff::KeyDifferences;
 pub use promotion::revision_scan::RevisionScan;
 pub use promotion::seen_revisions::{Reach, SeenRevisions};
-pub use promotion::switchover_precheck::{ClientImpact, client_impact, scan_revisions};
+pub use promotion::switchover_precheck::{
+    ClientImpact, ScannedKeys, client_impact, scan_revisions,
+};
 pub use promotion::users::{is_replaceable, restore_stream_user};
+pub use promotion::write_repairs::PROMOTION_CHAIN_LEN_MAX;
 pub use promotion::{Attached, Promoting};
 pub use query_primary::revision_verifier::{
     Agreement, RevisionHistory, RevisionMismatch, RevisionVerifier,
@@ -108,7 +112,7 @@ pub use stray::{
 pub use tenancy::{StoredOptions, StoredOwners, Tenancy, TenantShare, update_owners};
 pub use writer::exactly_once_writer::{StreamWriter, Written};
 
-use etcd_syncer_base::etcd::ids::Revision;
+use etcd_syncer_base::etcd::ids::{LeaseId, Revision};
 use etcd_syncer_model::ledger::checkpoint::{Checkpoint, Phase};
 use etcd_syncer_model::ledger::{Ledger, LedgerSizes};
 use etcd_syncer_model::pipeline::plan::auth::{CannotEnable, StandbyLogin, UserSelection};
@@ -157,6 +161,12 @@ impl ReplicaOptions {
     pub fn has_users(&self) -> bool {
         !self.scope.is_shared() && self.users != Some(UserSelection::None)
     }
+
+    /// True if the standby may have the keys of others, whose history must not be compacted. The
+    /// primary's revisions could fill such a standby.
+    pub fn keeps_others_history(&self) -> bool {
+        self.is_configured && !self.scope.is_whole() && !self.compaction.follows()
+    }
 }
 
 /// Exclusive write access to one stream of a standby, together with the stream's checkpoint, ledger
@@ -172,13 +182,14 @@ pub struct Replica<S> {
     aligner: align::aligner::Aligner,
     merge_policy: align::merge_policy::MergePolicy,
     padding: align::padding::Padding,
-    keys_behind: align::keys_behind::KeysBehind,
     backlog: Option<progress::backlog::Backlog>,
     compactor: Compactor,
     auth: AuthReconciler,
     auditor: audit::Auditor,
     stray_repair: Box<stray::StrayRepair>,
     ttl_checks: query_primary::ttl_checks::TtlChecks,
+    /// The lease that stands for the checkpoint until that is written.
+    claim_lease: Option<LeaseId>,
     /// Replication has halted at an entry, and the checkpoint can still be written.
     is_halted: bool,
     /// Each write of the affected user would repeat that warning.
@@ -212,6 +223,10 @@ impl<S> Replica<S> {
     /// Makes replication stop at the first entry that would create a revision above `revision`.
     pub fn stop_after_revision(&mut self, revision: Option<Revision>) {
         self.pipeline.set_last_revision(revision);
+    }
+
+    pub fn set_replay_limit(&mut self, limit: ReplayLimit) {
+        self.options.exact_replay_max = limit;
     }
 
     pub fn options(&self) -> &ReplicaOptions {

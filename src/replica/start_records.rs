@@ -12,7 +12,7 @@ use etcd_syncer_net::client::{Cluster, Failure};
 use super::auth::own_users;
 use super::inspect::{StandbyRetry, contact_error};
 use super::{ReplicaOptions, ReplicaStatus, StoredOptions, Tenancy, inherit};
-use crate::standby::Standby;
+use crate::standby::{Standby, claim_lease_id};
 
 #[derive(Clone, Copy)]
 pub(super) struct Start {
@@ -78,7 +78,10 @@ async fn read(
 ) -> Result<TenantSetup, Failure> {
     let mut setup = TenantSetup::default();
     if spares_own_users && is_first {
-        let record = own_users::first_record(cluster, options).await?;
+        // The users are an earlier process's if it has claimed the standby with a lease.
+        let claim = cluster.describe_leases(&[claim_lease_id(&options.stream, primary)]).await?;
+        let is_claimed = claim.iter().any(Option::is_some);
+        let record = own_users::first_record(cluster, options).await?.filter(|_| !is_claimed);
         setup.has_own_users = record.is_some();
         setup.records.extend(record);
     } else if spares_own_users {

@@ -341,7 +341,7 @@ impl State {
             Guard::WrittenAt(_) => {
                 1 + usize::from(transaction.replaces.is_some() && !transaction.is_link)
             }
-            Guard::SeparatePromotion(_) => 1,
+            Guard::SeparatePromotion(_) | Guard::NoKey => 1,
             Guard::NoRecord => 2,
             Guard::EmptyScope => 2 + self.scope.standby_ranges().len(),
         };
@@ -381,6 +381,7 @@ impl State {
                 kept.modified == revision
                     && transaction.replaces.iter().all(|value| *value == kept.value)
             }),
+            Guard::NoKey => self.keys.is_empty(),
             Guard::EmptyScope | Guard::NoRecord => {
                 let may_have_keys = transaction.guard == Guard::NoRecord;
                 let is_empty = may_have_keys || self.foreign().next().is_none();

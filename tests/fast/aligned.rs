@@ -199,8 +199,8 @@ async fn a_slow_page_of_the_audit_delays_no_write_and_shows_only_true_difference
 /// Another client attached a key to a lease, which expires while the repair is detaching the key.
 #[tokio::test(start_paused = true)]
 async fn key_that_expires_during_a_repair_is_restored() {
-    // Writes 0 to 2 are two first contacts and one entry.
-    let connection = faulty(&[(3, Event::Lost(false))]);
+    // Writes 0 to 3 are the claim, one entry, the end of the claim, and another first contact.
+    let connection = faulty(&[(4, Event::Lost(false))]);
     let mut process = Process::begin(connection.clone(), setup()).await;
     process.stream(log([put("a", "1", 0)])).await;
     let mut process = Process::begin_checking(connection.clone(), setup()).await;

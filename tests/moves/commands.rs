@@ -176,6 +176,8 @@ fn options(process: &Process) -> Clusters {
     let mut options = Clusters::of_standby(standby, process.world.streams()[0].to_owned());
     options.primary = Some(primary);
     options.clock = crate::clock::time_of_day(process.world.started, Duration::ZERO);
+    // Stray writes, aborted moves and other streams all leave keys with other revisions.
+    options.handover.are_numbers_unused = true;
     options.handover.on_open = hook::option(process);
     options.margins = margins(process);
     options

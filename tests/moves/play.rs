@@ -26,7 +26,7 @@ pub(crate) async fn play(world: &Arc<World>) {
     if world.scenario.has_merged {
         merge_revisions(world).await;
     }
-    if world.scenario.has_merged || world.scenario.start != Start::Together {
+    if world.scenario.has_merged || world.scenario.start == Start::CopyWithAnyRevisions {
         checks::replication::has_other_revisions(world).await;
     }
     if world.scenario.has_sites {

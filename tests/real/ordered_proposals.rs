@@ -78,15 +78,21 @@ fn chain(seed: u64) -> Vec<Link> {
 async fn outcome(subject: &Real, mut chain: Vec<Link>) -> Result<(String, Contents)> {
     let (standby, guard) = claimed(subject).await?;
     let mut writer = StreamWriter::new(standby, checkpoint_key(), guard, Default::default());
-    let first = chain.remove(0);
-    let length = chain.len() + 1;
-    let end = match writer.write_chain(first, chain).await {
-        Ok((_, count)) if count == length => "complete".to_owned(),
-        Ok(_) => "over a limit".to_owned(),
-        Err(WriteError::Refused(why @ (Failure::Refused(_) | Failure::Diverged(_)))) => {
-            why.reason().to_owned()
+    let end = loop {
+        let Some((first, later)) = chain.split_first() else {
+            break "complete".to_owned();
+        };
+        // A refusal after some links is reported for the rest of the chain.
+        match writer.write_chain(first.clone(), later.to_vec()).await {
+            Ok((_, count)) => drop(chain.drain(..count)),
+            Err(WriteError::Refused(Failure::TooLarge(_) | Failure::TooManyOps(_))) => {
+                break "over a limit".to_owned();
+            }
+            Err(WriteError::Refused(why @ (Failure::Refused(_) | Failure::Diverged(_)))) => {
+                break why.reason().to_owned();
+            }
+            Err(other) => return Err(other.into()),
         }
-        Err(other) => return Err(other.into()),
     };
     Ok((end, subject.contents().await?))
 }

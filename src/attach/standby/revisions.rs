@@ -32,24 +32,19 @@ pub(super) async fn check(config: &Config, contact: &Contact, report: &mut Check
     let source = config.source.learner().is_none().then(|| config.source.name());
     let seed = scope.is_whole().then(|| {
         message![
-            "to preserve the primary's revisions, seed the standby: ",
+            "a seeded standby starts with the primary's revisions: ",
             seed_command(source),
             " writes a copy of the primary and prints the next steps"
         ]
     });
-    if may_align && missing <= FIRST_GAP_MAX {
-        let padding = (missing > RAISED_MAX).then(|| {
-            format!(". For {} after the first copy, {OUT_OF_REACH}", padding_time(missing))
-        });
-        let found = format!(
-            "the standby is not seeded: clients may lose their watches and locks when they move to \
-             it{}",
-            padding.as_deref().unwrap_or_default()
-        );
-        if seed.is_some() || padding.is_some() {
+    if may_align && missing <= FIRST_GAP_MAX && !config.replica.keeps_others_history() {
+        let mut found = "the first copy gives each key the primary's revisions".to_owned();
+        if missing > RAISED_MAX {
+            let time = padding_time(missing);
+            found += &format!(", which takes {time}, and longer without ordered writes");
             report.warning("revisions", found, seed);
         } else {
-            report.ok("revisions", "a part of the keys is replicated: a move may cancel watches");
+            report.ok("revisions", found);
         }
     } else if may_align && scope.is_whole() {
         report.error("revisions", seed_needed(missing, source), None);

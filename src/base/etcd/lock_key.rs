@@ -18,6 +18,10 @@ use super::ids::LeaseId;
 /// The length of a Unix time in nanoseconds, from 2001 to 2286.
 const NANOSECOND_DIGITS: usize = 19;
 
+/// A move keeps the order of the keys in a directory that has at most this many. Each of them needs
+/// a transaction of its own.
+pub const ORDERED_KEYS_MAX: usize = 1_000;
+
 /// A key's directory with the final slash, which may be empty, and its name.
 pub fn split_key(key: &[u8]) -> (&[u8], &[u8]) {
     key.split_at(key.iter().rposition(|byte| *byte == b'/').map_or(0, |slash| slash + 1))

@@ -192,10 +192,11 @@ fn stream(page: &Page) -> Message {
 
 fn progress(snapshot: &SnapshotPage) -> String {
     let stage = &snapshot.stage;
-    if snapshot.is_replayed() {
+    let done = if snapshot.revisions_left > 0 {
+        format!("{} to write", pluralize(count(snapshot.revisions_left), "revision"))
+    } else if snapshot.is_replayed() {
         return format!("snapshot: {stage}");
-    }
-    let done = if snapshot.keys == 0 {
+    } else if snapshot.keys == 0 {
         let rate = HumanBytes(snapshot.received_bytes_per_second);
         format!("{}, {rate}/s", HumanBytes(snapshot.received_bytes))
     } else {
@@ -271,6 +272,9 @@ fn instance(page: &Page) -> Option<Message> {
     Some(message!["{url} is active; {passive}"])
 }
 
+const MAY_REFUSE: &str = "if a switchover cannot correct every key, it needs --clients-stopped or \
+                          --accept-inexact-keys, which its --dry-run shows";
+
 /// Describes whether the standby is aligned, and what that means for clients after a promotion.
 fn revisions(page: &Page) -> Option<String> {
     let revision = &page.revision;
@@ -281,7 +285,9 @@ fn revisions(page: &Page) -> Option<String> {
         return Some(format!("not aligned, and far below the primary's: {OUT_OF_REACH}"));
     }
     if !revision.is_aligned {
-        return Some("not aligned: after a move, clients must re-list and watch again".to_owned());
+        return Some(format!(
+            "not aligned: after a move, clients must re-list and watch again; {MAY_REFUSE}"
+        ));
     }
     let mut text = "aligned".to_owned();
     if !is_replicating(page) {
@@ -294,8 +300,7 @@ fn revisions(page: &Page) -> Option<String> {
     match revision.merged {
         Some([_, last]) if last >= revision.primary_compact => {
             text += &format!(
-                ": a move cancels watches that have not passed the merged revision {last}; no \
-                 action is needed"
+                ": a move cancels watches that have not passed the merged revision {last}"
             );
         }
         Some(_) => text += ": watches survive a move; keys of merged revisions get a new revision",
@@ -311,6 +316,9 @@ fn revisions(page: &Page) -> Option<String> {
         text += &format!("; locks or elections that would be lost: up to {keys}");
     } else if revision.merged.is_some() && page.check.is_none() {
         text += "; locks have not been checked";
+    }
+    if revision.merged.is_some() {
+        text += &format!("; {MAY_REFUSE}");
     }
     Some(text)
 }

@@ -5,6 +5,7 @@ use etcd_syncer_base::text::Escape as _;
 use etcd_syncer_base::topology::Topology;
 use etcd_syncer_config::{ClusterConfig, DEFAULT_STREAM};
 use etcd_syncer_net::client::{Cluster, Role};
+use etcd_syncer_replica::standby::claim_lease_id;
 use etcd_syncer_roles::{Contents, End, Roles, Site, SiteState, Survey, Unreadable};
 use futures_util::future::{self, BoxFuture, FutureExt as _};
 use tokio::time::timeout;
@@ -163,9 +164,34 @@ impl Surveyor {
                 topology,
                 stream: self.target.stream.clone(),
             };
+            for end in End::BOTH {
+                self.check_claim(&mut survey, end).boxed().await;
+            }
             self.check_deleted_choice(&mut survey).boxed().await;
             survey
         })
+    }
+
+    /// An empty site is the standby if it has the lease that stands for its first checkpoint.
+    async fn check_claim(&self, survey: &mut Survey, end: End) {
+        let (Some(&state), Some(other), Some(member)) =
+            (survey.state(end), survey.state(end.other()), self.client(end))
+        else {
+            return;
+        };
+        if state.contents != Contents::Empty {
+            return;
+        }
+        let lease = [claim_lease_id(&self.target.stream, other.cluster)];
+        let claimed =
+            SiteState { contents: Contents::Checkpoint, partner: Some(other.cluster), ..state };
+        let reading = match timeout(READ_WITHIN, member.describe_leases(&lease)).await {
+            Ok(Ok(found)) if found.iter().any(Option::is_some) => Ok(claimed),
+            Ok(Ok(_)) => Ok(state),
+            Ok(Err(failure)) => Err(unreachable(failure.detail().cause())),
+            Err(_) => Err(unreachable("no response to a read of its leases")),
+        };
+        set_reading(survey, end, reading);
     }
 
     /// Searches the history of a site without records for its last choice, and updates `survey`.
@@ -184,10 +210,14 @@ impl Surveyor {
             Ok(Err(failure)) => Err(unreachable(failure.detail().cause())),
             Err(_) => Err(unreachable("no response to a read of its history")),
         };
-        match end {
-            End::Source => survey.source.reading = reading,
-            End::Target => survey.target.reading = reading,
-        }
+        set_reading(survey, end, reading);
+    }
+}
+
+fn set_reading(survey: &mut Survey, end: End, reading: Result<SiteState, Unreadable>) {
+    match end {
+        End::Source => survey.source.reading = reading,
+        End::Target => survey.target.reading = reading,
     }
 }
 

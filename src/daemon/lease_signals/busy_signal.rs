@@ -40,7 +40,18 @@ impl ActiveInstance {
         is_raised: bool,
     ) -> Result<bool, Failure> {
         let stream = &self.context.config.replica.stream;
-        if self.is_worth_waiting_for() && LeaseSignal::Hurry.is_raised(standby, stream).await? {
+        let is_busy = match self.context.facts().unwritten() {
+            None => false,
+            // Preflight checks ask too, and must not end an exact copy by hurrying it.
+            Some(Unwritten::Snapshot) => true,
+            // A leader that still responds would never stop sending entries.
+            Some(Unwritten::Entries) => {
+                let heard = self.context.facts().last_heard();
+                heard.is_none_or(|heard| heard.elapsed() > CHECK_EVERY)
+                    && LeaseSignal::Hurry.is_raised(standby, stream).await?
+            }
+        };
+        if is_busy {
             LeaseSignal::Busy.raise(standby, stream).await?;
             return Ok(true);
         }
@@ -48,17 +59,5 @@ impl ActiveInstance {
             LeaseSignal::Busy.lower(standby, stream).await?;
         }
         Ok(false)
-    }
-
-    fn is_worth_waiting_for(&self) -> bool {
-        match self.context.facts().unwritten() {
-            None => false,
-            Some(Unwritten::Snapshot) => true,
-            // A leader that still responds would never stop sending entries.
-            Some(Unwritten::Entries) => {
-                let heard = self.context.facts().last_heard();
-                heard.is_none_or(|heard| heard.elapsed() > CHECK_EVERY)
-            }
-        }
     }
 }

@@ -36,8 +36,12 @@ impl Group {
         changes: impl Iterator<Item = &'a Change>,
         digest_key: &DigestKey,
     ) -> Option<Self> {
+        let mut changes = changes.peekable();
+        // An empty change needs no record.
+        changes.peek().filter(|first| !first.is_empty())?;
         let mut body = Vec::new();
         let mut count = 0;
+        let mut journals = 0;
         // A stored auth change has digests in place of passwords, so it must not be merged again.
         for change in changes.take_while(|change| change.auth.is_none() && change.alarms.is_none())
         {
@@ -49,8 +53,9 @@ impl Group {
             encode_varint(encoded.len() as u64, &mut body);
             body.extend(encoded);
             count += 1;
+            journals += usize::from(!change.is_empty());
         }
-        (count >= CHANGES_MIN).then_some(Self { body, changes: count })
+        (journals >= CHANGES_MIN).then_some(Self { body, changes: count })
     }
 
     pub fn changes(&self) -> usize {

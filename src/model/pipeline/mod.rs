@@ -21,6 +21,7 @@ pub mod reserved;
 pub mod resolve;
 mod resolver;
 pub mod scope;
+mod value_cache;
 mod version_range;
 mod version_tracking;
 
@@ -221,6 +222,20 @@ impl Pipeline {
             if let Some(key) = self.scope.to_primary(&name) {
                 self.resolver.values.insert(key, value);
             }
+        }
+    }
+
+    /// The standby names of further keys that are worth reading for [`Polled::Read`], because
+    /// queued entries compare them.
+    pub fn keys_compared_later(&self) -> Vec<Bytes> {
+        let keys = self.resolver.cache.lacking(&self.resolver.queue, &self.state);
+        keys.iter().filter_map(|key| self.scope.to_standby(key)).collect()
+    }
+
+    /// Keeps a value of the standby for later comparisons.
+    pub fn cache_value(&mut self, name: &Bytes, value: &[u8]) {
+        if let Some(key) = self.scope.to_primary(name) {
+            self.resolver.cache.insert(&key, value);
         }
     }
 

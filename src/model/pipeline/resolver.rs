@@ -14,6 +14,7 @@ use super::resolve::{
     self, Disagreement, EntryOutcome, PrimaryState, Resolution, ResolveProblem, Resolved, Values,
 };
 use super::scope::Scope;
+use super::value_cache::ValueCache;
 use super::version_tracking::{LookAhead, VersionTracker};
 use super::{CommittedEntry, PipelineError, VersionRange, liveness_probe};
 
@@ -33,6 +34,7 @@ pub(super) struct Resolver {
     /// The standby names of the keys whose values the next entry needs.
     pub(super) needed_keys: Vec<Bytes>,
     pub(super) values: Values,
+    pub(super) cache: ValueCache,
     pub(super) lookup: PrimaryLookup,
     /// `None` if the apply rules are fixed instead of derived from the members' versions.
     pub(super) versions: Option<VersionTracker>,
@@ -113,6 +115,7 @@ impl Resolver {
                         None => return Ok(None),
                     }
                 }
+                Ok(Resolution::NeedsValues(wanted)) if self.take_cached(&wanted, state) => continue,
                 resolution => {
                     if let Some(versions) = &mut self.versions {
                         versions.note_entry(entry);
@@ -132,6 +135,18 @@ impl Resolver {
         }
     }
 
+    /// True if the cache had any of the values.
+    fn take_cached(&mut self, wanted: &[Bytes], state: &PrimaryState) -> bool {
+        let mut has_any = false;
+        for key in wanted {
+            if let Some(value) = self.cache.get(key, state).filter(|_| !self.values.knows(key)) {
+                self.values.insert(key.clone(), Some(value.clone()));
+                has_any = true;
+            }
+        }
+        has_any
+    }
+
     fn finish(
         &mut self,
         state: &mut PrimaryState,
@@ -140,6 +155,7 @@ impl Resolver {
     ) -> Option<Update> {
         let CommittedEntry { entry, members } = self.queue.pop_front()?;
         self.values = Values::default();
+        self.cache.update(&resolved.change);
         self.lookup = PrimaryLookup::default();
         self.open_bytes += entry.data.len();
         let tally = self.tallies.entry(resolved.kind).or_default();

@@ -114,6 +114,10 @@ pub struct Switch {
     /// standby's etcd version.
     #[arg(long)]
     force: bool,
+    /// Continue although keys get a lower version, an earlier create revision or another order,
+    /// because the standby is not an exact copy.
+    #[arg(long, conflicts_with = "abort")]
+    accept_inexact_keys: bool,
     #[command(flatten)]
     common: Common,
 }
@@ -238,6 +242,7 @@ pub fn switch(
 ) -> Result<Exit, Fatal> {
     let mut options = Clusters { force: true, ..options(&args.common)? };
     options.handover.forces_switchover = args.force;
+    options.handover.are_numbers_unused = args.accept_inexact_keys;
     *connections = args.common.connections(&options, sources.config_file.clone());
     run(
         &args.common,
@@ -257,6 +262,7 @@ fn options(args: &Common) -> Result<Clusters, Fatal> {
             application_endpoint: args.hook.application_endpoint(),
             fencing: Fencing::Never,
             forces_switchover: false,
+            are_numbers_unused: false,
             are_clients_stopped: args.clients_stopped,
             is_attended: !args.dialogue.yes,
         },

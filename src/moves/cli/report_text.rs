@@ -126,9 +126,9 @@ fn contents(report: &PromotionReport) -> String {
     let primary = report.primary;
     let revision = report.revision;
     let index = report.index;
-    // As in a cluster that was chosen with `--as-is`.
+    // As in a cluster that was chosen with `--as-is`, or opened during its first copy.
     if index == 0 && revision <= 1 {
-        return "nothing that was replicated from the old primary".to_owned();
+        return "no complete copy of the old primary".to_owned();
     }
     format!("the data of {primary} up to revision {revision} (index {index})")
 }

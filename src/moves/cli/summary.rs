@@ -59,9 +59,7 @@ impl Summary<'_> {
         }
         self.print_clients(out)?;
         if let Some(seconds) = self.forecast.pause_seconds {
-            let text =
-                format!("up to about {seconds:.1} s without writes, judging by the leased keys");
-            row(out, "Pause", text)?;
+            row(out, "Pause", format!("up to about {seconds:.1} s without writes"))?;
         }
         let incoming = self.forecast.incoming_streams.iter();
         for stream in incoming.filter(|stream| stream.follows_moves) {

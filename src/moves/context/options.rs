@@ -28,11 +28,17 @@ pub struct Handover {
     pub forces_switchover: bool,
     /// The operator has confirmed that no client runs, so the move cannot mislead any.
     pub are_clients_stopped: bool,
+    /// The operator has confirmed that no client relies on the keys' revisions and versions.
+    pub are_numbers_unused: bool,
     /// The operator reads the summary before anything is changed.
     pub is_attended: bool,
 }
 
 impl Handover {
+    pub(crate) fn accepts_inexact_keys(&self) -> bool {
+        self.are_clients_stopped || self.are_numbers_unused
+    }
+
     /// The time that the operator allows for moving the clients.
     pub(crate) fn time_limit(&self) -> Duration {
         let hook = self.on_open.iter().map(|hook| hook.timeout);

@@ -10,8 +10,8 @@ use etcd_syncer_base::text::plural::pluralize;
 use etcd_syncer_base::text::{Message, message};
 use etcd_syncer_model::pipeline::resolve::PrimaryState;
 use etcd_syncer_model::pipeline::scope::Scope;
-use etcd_syncer_replica::ClientImpact;
 use etcd_syncer_replica::standby::{EtcdStandby, Failure, Space, Standby as _};
+use etcd_syncer_replica::{ClientImpact, PROMOTION_CHAIN_LEN_MAX};
 use indicatif::HumanBytes;
 use tokio::time::Instant;
 
@@ -41,9 +41,20 @@ pub(crate) struct RewrittenSize {
     keys: u64,
     /// The estimated size of the keys and their values.
     bytes: u64,
+    /// The padding revisions that precede the puts.
+    padding: u64,
 }
 
 impl RewrittenSize {
+    pub(crate) fn with_padding(revisions: i64) -> Self {
+        Self { padding: revisions.max(0).unsigned_abs(), ..Self::default() }
+    }
+
+    /// True if the standby could not take the padding and another copy of all its keys.
+    pub(crate) fn may_exceed(self, space: Space) -> bool {
+        !space.has_room_for(space.used + self.padding * RECORD_BYTES)
+    }
+
     /// Adds the leased and the `merged` keys of a stream that still replicates, and reads
     /// `reads_max` of each kind at most. Returns the number of leased keys.
     pub(crate) async fn add(
@@ -98,22 +109,23 @@ impl RewrittenSize {
         })
     }
 
-    /// Fails if attaching may exceed the standby's quota.
+    /// Fails if the padding and the puts may exceed the standby's quota.
     pub(crate) fn require_fit(self, space: Space) -> Result<(), Fatal> {
         // A sample can exaggerate.
-        let bytes = self.bytes.min(space.used);
+        let bytes = self.bytes.min(space.used) + self.padding * RECORD_BYTES;
         if space.has_room_for(bytes) {
             return Ok(());
         }
         let needed = Space::taken_by(bytes);
         // The advised quota leaves room for growth, and for an abort, which stores the keys again.
         let advised = (space.used + 2 * needed).next_multiple_of(1 << 20);
+        let puts = format!("one more put for {}", pluralize(self.keys, "key"));
+        let padding = (self.padding > 0).then(|| pluralize(self.padding, "padding revision"));
         Err(fatal![
             Cause::StandbyRefuses,
             format!(
-                "the standby may exceed its quota: one more put for {} may take {}, but only {} \
-                 of {} is free",
-                pluralize(self.keys, "key"),
+                "the standby may exceed its quota: {} may take {}, but only {} of {} is free",
+                padding.map_or(puts.clone(), |padding| format!("{padding} and {puts}")),
                 HumanBytes(needed),
                 HumanBytes(space.free()),
                 HumanBytes(space.quota)
@@ -128,10 +140,9 @@ impl RewrittenSize {
 /// distance to the standby.
 pub(crate) async fn pause_for_requests(
     standby: &mut EtcdStandby,
-    findings: impl Iterator<Item = &ClientImpact> + Clone,
+    findings: impl Iterator<Item = &ClientImpact>,
 ) -> Result<Duration, Failure> {
-    let lock_txns: usize = findings.clone().map(|impact| impact.lock_txns).sum();
-    let serial_txns: usize = findings.map(|impact| impact.repeated_txns).sum();
+    let txns: usize = findings.map(|impact| impact.ordered_txns).sum();
     let mut round_trip = Duration::MAX;
     // The first request may have to connect, and the second to wait for a busy member.
     for _ in 0..3 {
@@ -139,8 +150,8 @@ pub(crate) async fn pause_for_requests(
         standby.about().await?;
         round_trip = round_trip.min(began.elapsed());
     }
-    let groups = lock_txns.div_ceil(standby.probe_chain_len().await?);
-    Ok(time_of_requests(round_trip, groups + serial_txns, lock_txns + serial_txns))
+    let groups = txns.div_ceil(standby.probe_chain_len().await?.min(PROMOTION_CHAIN_LEN_MAX));
+    Ok(time_of_requests(round_trip, groups, txns))
 }
 
 /// The time for the requests of any switchover, and for `writes` in `requests` further ones.
@@ -181,7 +192,7 @@ mod tests {
             [(50_000, 100, 1.8), (50_000, 100, 3.6), (15_000, 5_100, 1.3), (30_000, 5_100, 4.0)];
         for (keys, bytes_per_key, measured) in pauses {
             let bytes = keys * bytes_per_key;
-            let ratio = RewrittenSize { keys, bytes }.pause().as_secs_f64() / measured;
+            let ratio = RewrittenSize { keys, bytes, padding: 0 }.pause().as_secs_f64() / measured;
             assert!((1.25..3.25).contains(&ratio), "{keys} keys: {ratio}");
         }
     }
@@ -202,7 +213,7 @@ mod tests {
         let keys = 20_000;
         let bytes = 31_000_000;
         let used = 42_000_000;
-        let size = RewrittenSize { keys, bytes };
+        let size = RewrittenSize { keys, bytes, padding: 0 };
         let quota = |quota| Space { used, quota };
         let error = size.require_fit(quota(66_000_000)).unwrap_err().to_string();
         let advised = error.rsplit('=').next().unwrap().parse().unwrap();

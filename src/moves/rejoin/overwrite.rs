@@ -18,8 +18,8 @@ use etcd_syncer_model::pipeline::scope::Scope;
 use etcd_syncer_replica::install::SnapshotFile;
 use etcd_syncer_replica::standby::Standby as _;
 use etcd_syncer_replica::{
-    Rejoining, ReplicaStatus, StoredOptions, StoredOwners, locked_out_users, restore_stream_user,
-    update_owners,
+    Rejoining, ReplayLimit, ReplicaStatus, StoredOptions, StoredOwners, locked_out_users,
+    restore_stream_user, update_owners,
 };
 
 use super::compare::Comparison;
@@ -172,9 +172,10 @@ impl RejoinOptions {
         let standby = old.standby().await?;
         let status = ReplicaStatus::default();
         let mut replica = old.take_over_stream(standby, status.clone()).await?;
-        if copying == Copying::CurrentKeys {
-            replica.skip_snapshot_history();
-        }
+        replica.set_replay_limit(match copying {
+            Copying::History => ReplayLimit::Auto,
+            Copying::CurrentKeys => ReplayLimit::Fixed(Duration::ZERO),
+        });
         replica.install(target, Rules::newest()).await.map_err(|error| {
             let halt = error.halt();
             Fatal::new(halt.cause, halt.reason)

@@ -203,16 +203,22 @@ impl RepeatedPuts {
                  the value again"
             )
         }));
-        let KeyDifferences { lower_versions, reordered_keys } = self.differences;
+        let KeyDifferences { lower_versions, earlier_creations, reordered_keys } = self.differences;
         if lower_versions > 0 {
             lines.push(format!(
                 "the version is LOWER than before for {}: restart the clients that compare versions",
                 pluralize(lower_versions, "key")
             ));
         }
+        if earlier_creations > 0 {
+            lines.push(format!(
+                "the create revision is EARLIER than before for {}, and may be a former owner's",
+                pluralize(earlier_creations, "key")
+            ));
+        }
         if reordered_keys > 0 {
             lines.push(format!(
-                "the order by mod revision, in which a queue serves its keys, can change for {}",
+                "the order by revision, on which queues and elections rely, can change for {}",
                 pluralize(reordered_keys, "key")
             ));
         }

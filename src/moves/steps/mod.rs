@@ -16,6 +16,7 @@ pub(super) mod raise_index;
 pub(super) mod recover_entries;
 mod refuse_chain;
 pub(super) mod refuse_changed_keys;
+pub(crate) mod refuse_inexact_keys;
 pub(super) mod refuse_live_primary;
 pub(super) mod refuse_lock_waiters;
 pub(super) mod refuse_stray_writes;

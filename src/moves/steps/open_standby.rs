@@ -11,7 +11,7 @@ use etcd_syncer_replica::standby::shared::KeySample;
 use etcd_syncer_replica::standby::{Leases, Standby};
 use etcd_syncer_replica::{Attached, Promoting, SeenRevisions, WatermarkReading};
 
-use super::refuse_stray_writes;
+use super::{refuse_inexact_keys, refuse_stray_writes};
 use crate::report::client_impact::ClientImpact;
 use crate::report::step_timings::StepLog;
 
@@ -33,6 +33,8 @@ pub struct OutgoingPrimary {
     /// True if the primary is frozen with all its data, so that clients can return to it. In that
     /// case no key may be missing in the standby.
     pub can_resume: bool,
+    /// True if the move must fail unless the correction of the keys is complete.
+    pub needs_exact_keys: bool,
 }
 
 /// An opened standby that is yet to be inspected.
@@ -59,7 +61,7 @@ pub async fn attach<S: Standby + Leases>(
         steps.detail("revision-not-raised", below(seen, reached));
     }
     if reached >= seen.known {
-        rewrite_keys(promoting, reached, steps).await?;
+        rewrite_keys(promoting, reached, primary.needs_exact_keys, steps).await?;
     }
     let count = log_if_slow("ordering locks", promoting.restore_lock_order()).await?;
     if count > 0 {
@@ -178,9 +180,15 @@ async fn cancel_watches<S: Standby>(
 async fn rewrite_keys<S: Standby>(
     promoting: &mut Promoting<S>,
     seen: i64,
+    needs_exact_keys: bool,
     steps: &mut StepLog<'_>,
 ) -> Result<(), Fatal> {
-    let count = log_if_slow("correcting the keys' revisions", promoting.rewrite_keys(seen)).await?;
+    let doing = "correcting the keys' revisions";
+    let correction = log_if_slow(doing, promoting.plan_correction(seen)).await?;
+    if needs_exact_keys {
+        refuse_inexact_keys::require_none(promoting.key_differences())?;
+    }
+    let count = log_if_slow(doing, promoting.rewrite_keys(correction)).await?;
     let what = format!(
         "padded the revision, and corrected keys with {}; leased keys with a different create \
          revision: {}",

@@ -17,7 +17,8 @@ use etcd_syncer_model::pipeline::{freeze, liveness_probe, reserved};
 use etcd_syncer_net::client::{Cluster, MemberClients, log_if_slow};
 use etcd_syncer_replica::standby::{EtcdStandby, Standby as _};
 use etcd_syncer_replica::{
-    LeaseKeeper, Reach, Watermark, client_impact, moved_leases, padding_warning, scan_revisions,
+    LeaseKeeper, Reach, ScannedKeys, Watermark, client_impact, moved_leases, padding_warning,
+    scan_revisions,
 };
 use tokio::time::Instant;
 
@@ -27,7 +28,7 @@ use super::raise_index::IndexGoal;
 use super::refuse_chain::refuse_chain;
 use super::revoke_ended_leases::revoke_ended_leases;
 use super::target_revision::{require_reach, seen_up_to};
-use super::{refuse_lock_waiters, refuse_stray_writes, wait_for_instance};
+use super::{refuse_inexact_keys, refuse_lock_waiters, refuse_stray_writes, wait_for_instance};
 use crate::context::assessment::Assessment;
 use crate::context::clusters::Clusters;
 use crate::report::client_impact::ClientImpact;
@@ -152,7 +153,10 @@ async fn wait_for_standby(
     };
     tokio::select! {
         close = wait_for_low_lag(clusters, primary) => close.map(|()| mode),
-        too_slow = steering => too_slow.map(|()| CatchUpMode::Merging),
+        too_slow = steering => {
+            too_slow?;
+            refuse_inexact_keys::check_merging(&clusters.handover).map(|()| CatchUpMode::Merging)
+        }
     }
 }
 
@@ -261,6 +265,7 @@ pub(crate) struct SwitchoverImpact {
     pub(crate) clients: ClientImpact,
     /// True if auth is enabled in the primary.
     pub(crate) has_auth: bool,
+    pub(crate) missing_revisions: i64,
     /// The facts from which `clients` follows.
     pub(crate) findings: etcd_syncer_replica::ClientImpact,
 }
@@ -276,7 +281,9 @@ pub(crate) async fn switchover_impact(
     let mut findings =
         client_impact(&mut standby, stream, &recorded, &clusters.revision_scan()).await?;
     let seen = seen_up_to(clusters, recorded.checkpoint.revision.0);
-    let reach = require_reach(seen, standby.about().await?.revision)?;
+    let current = standby.about().await?.revision;
+    let reach = require_reach(seen, current)?;
+    refuse_inexact_keys::check(&clusters.handover, findings.differences)?;
     let clients = match &findings.misaligned_leased_keys {
         _ if reach == Reach::Skipped => {
             findings = etcd_syncer_replica::ClientImpact {
@@ -291,7 +298,12 @@ pub(crate) async fn switchover_impact(
         }
         None => ClientImpact::Ahead,
     };
-    Ok(SwitchoverImpact { clients, has_auth: recorded.state.auth().is_enabled(), findings })
+    Ok(SwitchoverImpact {
+        clients,
+        has_auth: recorded.state.auth().is_enabled(),
+        missing_revisions: if reach == Reach::Skipped { 0 } else { seen.known - current },
+        findings,
+    })
 }
 
 /// Does the slow work that does not disturb clients, and returns with the standby following
@@ -320,7 +332,8 @@ pub(crate) async fn prepare(
             )
             .await?;
         }
-        log_if_slow("reading the latest changes", refresh(clusters)).await?;
+        let keys = log_if_slow("reading the latest changes", scan_keys(clusters)).await?;
+        refuse_inexact_keys::check(&clusters.handover, keys.differences)?;
         let revoking = revoke_ended_leases(clusters, keeper, &mut pacer);
         let revoked = log_if_slow("revoking ended leases", revoking).await?;
         if revoked > 0 {
@@ -338,7 +351,7 @@ pub(crate) async fn prepare(
 }
 
 /// Reads now what the promotion would otherwise read while clients wait.
-async fn refresh(clusters: &Clusters) -> Result<(), Fatal> {
+pub(crate) async fn scan_keys(clusters: &Clusters) -> Result<ScannedKeys, Fatal> {
     let mut standby = clusters.standby().await?;
     let stream = &clusters.stream;
     let recorded = clusters.recorded(&mut standby).await?;

@@ -76,8 +76,8 @@ pub(crate) async fn promote_backup(
     if !may_compact(clusters, promoting.standby()).await? {
         promoting.keep_history();
     }
-    open_standby::attach(&mut promoting, OutgoingPrimary { seen, can_resume: false }, steps)
-        .await?;
+    let primary = OutgoingPrimary { seen, can_resume: false, needs_exact_keys: false };
+    open_standby::attach(&mut promoting, primary, steps).await?;
     let leases = pluralize(promoting.attached().leases, "lease");
     steps.progress("leases-granted", format!("restored {leases} of the standby's backup"));
     Ok(())

@@ -16,7 +16,7 @@ use etcd_syncer_command::sites::note_other_choice;
 use etcd_syncer_command::stream::wait_for_stream::{self, CheckpointRequest};
 use etcd_syncer_model::ledger::checkpoint::{Checkpoint, Phase, Promotion};
 use etcd_syncer_net::client::Cluster;
-use etcd_syncer_replica::standby::{EtcdStandby, Leases as _, Standby as _};
+use etcd_syncer_replica::standby::{EtcdStandby, Leases as _};
 use etcd_syncer_replica::{LeaseKeeper, Replica, Watermark};
 use etcd_syncer_source::watch::LastPoll;
 use futures_util::future;
@@ -32,7 +32,6 @@ use crate::report::step_timings::StepLog;
 
 /// How long the primary stays frozen while the standby is missing its last entries.
 const FROZEN_MAX: Duration = Duration::from_secs(10);
-const PADDING_WAIT_MAX: Duration = Duration::from_secs(2);
 const POLL_EVERY: Duration = Duration::from_millis(10);
 
 pub(crate) struct Switchover {
@@ -183,7 +182,7 @@ impl Switchover {
             "standby-caught-up",
             format!("the standby has replicated every write, up to revision {revision}"),
         );
-        wait_for_padding(&mut standby, &checkpoint).await
+        Ok(())
     }
 
     /// Takes over the stream, and records the last poll and the freeze in it.
@@ -219,20 +218,6 @@ impl Switchover {
     async fn revision(&self) -> Result<Revision, Fatal> {
         self.primary.revision().await.map(Revision)
     }
-}
-
-/// Lets the instance finish the padding of a merge, with which it also raises the keys' versions.
-/// The promotion pads the rest without them.
-async fn wait_for_padding(standby: &mut EtcdStandby, last: &Checkpoint) -> Result<(), Fatal> {
-    let began = Instant::now();
-    let is_merging = last.merged().is_some_and(|merged| merged.last >= last.revision);
-    while is_merging
-        && began.elapsed() < PADDING_WAIT_MAX
-        && standby.about().await?.revision < last.revision.0
-    {
-        tokio::time::sleep(POLL_EVERY).await;
-    }
-    Ok(())
 }
 
 /// Returns `None` if the source does not poll.

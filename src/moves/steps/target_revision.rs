@@ -65,7 +65,8 @@ pub(crate) fn require_reach(seen: SeenRevisions, current: i64) -> Result<Reach, 
 /// The revisions of a primary whose last one is, or will be, known to be `revision`.
 pub(crate) fn seen_up_to(clusters: &Clusters, revision: i64) -> SeenRevisions {
     let are_clients_stopped = clusters.handover.are_clients_stopped;
-    SeenRevisions { are_clients_stopped, ..SeenRevisions::up_to(revision) }
+    let keeps_history = clusters.sharing.keeps_history;
+    SeenRevisions { are_clients_stopped, keeps_history, ..SeenRevisions::up_to(revision) }
 }
 
 pub(crate) fn outgoing_primary(
@@ -87,6 +88,7 @@ pub(crate) fn outgoing_primary(
     }
     OutgoingPrimary {
         seen,
+        needs_exact_keys: false,
         can_resume: is_frozen && assessment.primary.has_quorum() && !clusters.recovery.accepts_loss,
     }
 }

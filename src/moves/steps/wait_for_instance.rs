@@ -130,7 +130,7 @@ pub(crate) async fn is_being_completed(
 ) -> Result<bool, Fatal> {
     let started = Instant::now();
     while started.elapsed() < 2 * IDLE_FOR {
-        if request_merging(standby, stream).await
+        if LeaseSignal::Busy.is_raised(standby, stream).await?
             || checkpoint(standby, stream).await?.is_consistent()
         {
             return Ok(true);

@@ -17,7 +17,7 @@ use etcd_syncer_model::ledger::checkpoint::Checkpoint;
 use etcd_syncer_model::pipeline::plan::Batch;
 
 use super::aligner::padding_target;
-use crate::standby::{Failure, GROUP_BYTES_MAX, Leases, Link, Standby};
+use crate::standby::{Failure, GROUP_BYTES_MAX, GROUP_LEN_MAX, Leases, Link, Standby};
 use crate::{Replica, WriteError, Written};
 
 /// How many links of a full-length chain carry a step of folding the ledger. Steps are small and
@@ -49,12 +49,15 @@ pub(crate) struct Chain {
 
 impl Chain {
     pub(crate) fn push(&mut self, batch: Batch) {
-        self.bytes += batch.size().bytes;
+        let repairs = batch.repairs.iter().map(|write| write.first_key().len());
+        self.bytes += batch.size().bytes + repairs.sum::<usize>();
         self.batches.push(batch);
     }
 
     pub(crate) fn is_full(&self, standby: &impl Standby) -> bool {
-        self.batches.len() >= standby.chain_len_max() || self.bytes >= GROUP_BYTES_MAX
+        let len_max = standby.chain_len_max();
+        let groups = len_max.div_ceil(GROUP_LEN_MAX);
+        self.batches.len() >= len_max || self.bytes >= groups * GROUP_BYTES_MAX
     }
 }
 

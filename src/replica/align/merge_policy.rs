@@ -1,10 +1,12 @@
 //! The policy that decides whether an aligned standby's backlog is replayed exactly, one revision
 //! at a time, or merged. Pure.
 //!
-//! Merging is many times faster, but makes the standby's history differ from the primary's. A
-//! backlog is lost if the primary fails, so the default favours low lag: see [`ReplayLimit`].
-//! Shortly after a merge the threshold is lower, because a promotion also compacts the exact
-//! revisions between two merges, so they do not justify their lag.
+//! Merging is many times faster, but makes the standby's history differ from the primary's. With
+//! ordered writes it is the last resort, for a standby that keeps falling behind.
+//!
+//! The client API alone is too slow for a busy primary, and a backlog is lost if the primary fails.
+//! So the default then favours low lag: see [`ReplayLimit`]. Shortly after a merge the threshold is
+//! lower, because a promotion also compacts the exact revisions between two merges.
 
 use std::time::Duration;
 
@@ -15,7 +17,8 @@ use super::replay_rate::ReplayRate;
 /// The value of `--exact-replay-max`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReplayLimit {
-    /// One second, or until the replay deadline that is set after an outage.
+    /// With ordered writes, no limit unless the standby keeps falling behind. Without them, one
+    /// second, or until the replay deadline that is set after an outage.
     Auto,
     Fixed(Duration),
 }
@@ -25,6 +28,13 @@ const LIVE_LAG_MAX: Duration = Duration::from_secs(1);
 /// The lag that exact replay may add within [`RECENTLY`] of a merge.
 const LAG_AFTER_MERGE_MAX: Duration = Duration::from_millis(250);
 const RECENTLY: Duration = Duration::from_secs(3);
+
+/// With ordered writes, a backlog is merged once it has grown in each of these periods, and takes
+/// longer than all of them to replay.
+const GROWTH_PERIOD: Duration = Duration::from_secs(10);
+const GROWTH_PERIODS: u32 = 3;
+/// Ordered writes resume within this time after an outage or an election of the standby.
+const RECONNECT_MAX: Duration = Duration::from_secs(10);
 
 /// With a fixed limit, a backlog of up to this many entries is never merged.
 const UNMERGED_ENTRIES_MAX: usize = 500;
@@ -46,6 +56,25 @@ pub(crate) struct MergePolicy {
     merged: ReplayRate,
     stage: Stage,
     estimated: Option<Instant>,
+    path: WritePath,
+    growth: Option<Growth>,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+enum WritePath {
+    #[default]
+    ClientApi,
+    Ordered,
+    /// Ordered writes have stopped working at this time.
+    Interrupted(Instant),
+}
+
+/// The size of a backlog at the start of a period, after so many periods in which it has grown.
+#[derive(Clone, Copy, Debug)]
+struct Growth {
+    since: Instant,
+    size: usize,
+    periods: u32,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -99,7 +128,13 @@ impl MergePolicy {
 
     /// Discards the measurements when the write path changes: ordered writes and the client API
     /// differ too much in speed.
-    pub(crate) fn note_chain_len_max(&mut self, len: usize) {
+    pub(crate) fn note_chain_len_max(&mut self, now: Instant, len: usize) {
+        self.path = match self.path {
+            _ if len > 1 => WritePath::Ordered,
+            WritePath::Ordered => WritePath::Interrupted(now),
+            WritePath::Interrupted(then) if now - then < RECONNECT_MAX => self.path,
+            WritePath::Interrupted(_) | WritePath::ClientApi => WritePath::ClientApi,
+        };
         if std::mem::replace(&mut self.chain_len_max, len) != len {
             self.exact = ReplayRate::default();
         }
@@ -111,7 +146,7 @@ impl MergePolicy {
 
     /// Resets the policy, so that the next backlog is measured from scratch.
     pub(crate) fn end(&mut self) {
-        *self = Self::default();
+        *self = Self { path: self.path, ..Self::default() };
     }
 
     pub(crate) fn is_recent(&self) -> bool {
@@ -143,6 +178,10 @@ impl MergePolicy {
         if backlog.is_owing || is_unfinished {
             return self.merge(backlog, limit);
         }
+        if !matches!(self.path, WritePath::ClientApi) {
+            self.stage = Stage::Following;
+            return self.decide_ordered(backlog);
+        }
         let limit = match self.stage {
             Stage::Merging => {
                 self.stage = Stage::Merged(now);
@@ -157,6 +196,26 @@ impl MergePolicy {
         // A single entry cannot be merged.
         match self.estimate(backlog).filter(|_| received > 1) {
             Some(time) if time > limit => Decision::TooLong(limit),
+            Some(time) => Decision::Takes(time),
+            None => Decision::Exact,
+        }
+    }
+
+    fn decide_ordered(&mut self, backlog: BacklogSample) -> Decision {
+        let BacklogSample { now, known, .. } = backlog;
+        let first = Growth { since: now, size: known, periods: 0 };
+        let growth = self.growth.get_or_insert(first);
+        if now - growth.since >= GROWTH_PERIOD {
+            let periods = if known > growth.size { growth.periods + 1 } else { 0 };
+            *growth = Growth { periods, ..first };
+        }
+        let keeps_growing = growth.periods >= GROWTH_PERIODS;
+        let limit = GROWTH_PERIOD * GROWTH_PERIODS;
+        match self.estimate(backlog).filter(|_| backlog.received > 1) {
+            Some(time) if time > limit && keeps_growing => {
+                self.growth = None;
+                Decision::TooLong(limit)
+            }
             Some(time) => Decision::Takes(time),
             None => Decision::Exact,
         }
@@ -225,11 +284,22 @@ mod tests {
     /// Runs the steps against a standby that writes 1,000 entries per second exactly, or 5,000
     /// merged. The outage deadline is `until_deadline` milliseconds after the start.
     fn play(limit: ReplayLimit, until_deadline: u64, steps: impl IntoIterator<Item = Step>) {
+        play_on(|_| 1, limit, until_deadline, steps);
+    }
+
+    /// Like [`play`], with the length of a chain at each time.
+    fn play_on(
+        chain_len: impl Fn(u64) -> usize,
+        limit: ReplayLimit,
+        until_deadline: u64,
+        steps: impl IntoIterator<Item = Step>,
+    ) {
         let mut merging = MergePolicy::default();
         let zero = Instant::now();
         let mut is_measured = true;
         for (at, waiting, is_owing, expected) in steps {
             let now = zero + millis(at);
+            merging.note_chain_len_max(now, chain_len(at));
             for _ in (0..100).filter(|_| is_measured) {
                 merging.note_exact(now, 8, millis(8));
                 merging.note_merged(now, 40, millis(8));
@@ -248,6 +318,39 @@ mod tests {
                 is_measured = limit == ReplayLimit::Auto;
             }
         }
+    }
+
+    fn replayed(at: u64, waiting: usize) -> Step {
+        (at, waiting, false, Takes(millis(waiting as u64)))
+    }
+
+    #[test]
+    fn ordered_writes_replay_any_backlog_that_shrinks() {
+        let steps = (0..90).map(|number| replayed(number * 10_000, 900_000 - number as usize));
+        play_on(|_| 1_024, ReplayLimit::Auto, 0, steps);
+    }
+
+    #[test]
+    fn ordered_writes_merge_a_long_backlog_that_keeps_growing() {
+        let short = (0..9).map(|number| replayed(number * 10_000, 21_000 + number as usize));
+        let long = [
+            replayed(90_000, 20_000),
+            replayed(100_000, 40_000),
+            replayed(110_000, 50_000),
+            (120_000, 60_000, false, TooLong(LIMIT)),
+        ];
+        play_on(|_| 1_024, ReplayLimit::Auto, 0, short.chain(long));
+    }
+
+    #[test]
+    fn a_short_interruption_of_ordered_writes_merges_nothing() {
+        let steps = [
+            replayed(0, 9_000),
+            replayed(1_000, 9_000),
+            replayed(10_900, 9_000),
+            (11_000, 9_000, false, TooLong(LIVE_LAG_MAX)),
+        ];
+        play_on(|at| if at == 0 { 1_024 } else { 1 }, ReplayLimit::Auto, 0, steps);
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Limits the padding that a standby may owe, and describes its effect on a move. Pure.
 //!
-//! After a first copy or a long outage, the standby has the primary's keys within minutes, but etcd
-//! creates only one revision for each write. A move must first write all that are still missing.
+//! After a merge, the standby has the primary's keys but not its revision, because etcd creates
+//! only one revision for each write. A move must first write all that are still missing.
 
 use etcd_syncer_base::text::{Command, Message, message};
 
@@ -11,7 +11,7 @@ pub(crate) const PADDING_RATE: i64 = 4_000;
 pub(crate) const QUICK_MAX: i64 = 200_000;
 /// The most missing revisions that a move writes. More would take about ten minutes.
 pub const RAISED_MAX: i64 = 2_000_000;
-/// The most revisions that a new or a rejoining standby pads. More would take over an hour.
+/// The most revisions of a snapshot that are written one by one. More would take over an hour.
 pub const FIRST_GAP_MAX: i64 = 20_000_000;
 /// With more missing revisions, a standby stops being aligned, because padding would take most of a
 /// day. A restore of the primary typically skips a billion revisions.
@@ -56,8 +56,8 @@ pub fn seed_command(source: Option<&str>) -> Command {
 pub fn seed_needed(missing: i64, source: Option<&str>) -> Message {
     let time = padding_time(missing);
     message![
-        "an empty standby would need {missing} padding revisions to reach the primary's revision, \
-         which takes {time}",
+        "an empty standby would have to write {missing} revisions to reach the primary's, which \
+         takes {time}",
         hint = "seed the standby: ",
         seed_command(source),
         " writes a copy of the primary and prints the next steps"

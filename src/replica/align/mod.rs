@@ -1,7 +1,6 @@
 //! Keeps an aligned standby at the primary's revision numbers. `aligner` tracks them. The
 //! directory also contains the decision between exact replay and merging, chains of transactions,
-//! padding, the keys that a merge leaves behind, and deferred entries. The replication loop and
-//! snapshot installation call it.
+//! padding, and deferred entries. The replication loop and snapshot installation call it.
 //!
 //! ```text
 //!   primary  .. 7  8  9  10 11 12 13     one transaction per revision; as a last resort,
@@ -16,7 +15,6 @@ pub(super) mod aligner;
 pub(super) mod chain;
 pub(super) mod deferred_entries;
 pub(super) mod detect_inexact_batch;
-pub(super) mod keys_behind;
 pub(super) mod merge_policy;
 pub(super) mod missing_revisions;
 pub(super) mod padding;

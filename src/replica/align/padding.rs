@@ -52,9 +52,11 @@ impl Padding {
         is_due
     }
 
-    pub(super) fn record_duration(&mut self, took: Duration) {
+    /// A round need not be shorter than a chain, whose time is mostly that of its round trips.
+    pub(super) fn record_duration(&mut self, took: Duration, chain_len: usize) {
         if took > ROUND_MAX {
-            self.limit = (self.limit * 3 / 4).max(4 * EXTRA);
+            let fewest = i64::try_from(chain_len).unwrap_or_default().max(4 * EXTRA);
+            self.limit = (self.limit * 3 / 4).max(fewest);
         } else {
             self.limit = self.limit.max(self.last * 3 / 2);
         }
@@ -76,7 +78,7 @@ mod tests {
             revision += rate * all.last().unwrap_or(&0);
             let count = padding.next_round(Revision(revision), revision - at);
             let millis = 3 + count / 10;
-            padding.record_duration(Duration::from_millis(millis as u64));
+            padding.record_duration(Duration::from_millis(millis as u64), 1);
             at += count;
             all.push(millis);
         }

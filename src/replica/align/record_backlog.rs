@@ -6,6 +6,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use etcd_syncer_model::ledger::checkpoint::Checkpoint;
+use etcd_syncer_model::pipeline::plan::Nested;
 use tokio::time::{Instant, timeout};
 
 use super::merge_policy::{BacklogSample, Decision, ReplayLimit};
@@ -35,7 +36,7 @@ impl<S: Standby + Leases> Replica<S> {
             is_owing: self.aligner.needs_padding(&self.checkpoint),
             deadline: *self.control.replay_deadline.borrow(),
         };
-        self.merge_policy.note_chain_len_max(self.writer.standby().chain_len_max());
+        self.merge_policy.note_chain_len_max(backlog.now, self.writer.standby().chain_len_max());
         let decision = self.merge_policy.decide(backlog, self.options.exact_replay_max);
         let (reason, limit) = match decision {
             Decision::TooLong(limit) => ("would take longer than --exact-replay-max", limit),
@@ -94,17 +95,21 @@ impl<S: Standby + Leases> Replica<S> {
         }
         next.batch += 1;
         next.expect_commit_at(self.aligner.standby_revision() + 1);
-        let written = self.writer.write(Vec::new(), next.encode()).await?;
+        let writes = Vec::from_iter(self.claim_writes(&self.checkpoint).map(Nested::Op));
+        let written = self.writer.write(writes, next.encode()).await?;
         self.advance(&self.batch(None), next, written.revision);
         Ok(())
     }
 
-    /// True if this instance is shutting down, or a command has raised `LeaseSignal::Hurry`. Errors
-    /// are ignored, since the next write reports them.
+    /// True if this instance is shutting down, or a promotion is waiting.
     pub(crate) async fn is_hurried(&mut self) -> bool {
-        if *self.control.is_shutting_down.borrow() {
-            return true;
-        }
+        let is_shutting_down = *self.control.is_shutting_down.borrow();
+        is_shutting_down || self.is_promotion_waiting().await
+    }
+
+    /// True if a command has raised `LeaseSignal::Hurry`. Errors are ignored, since the next write
+    /// reports them.
+    pub(crate) async fn is_promotion_waiting(&mut self) -> bool {
         let query = LeaseSignal::Hurry.is_raised(self.writer.standby(), &self.options.stream);
         matches!(timeout(SIGNAL_TIMEOUT, query).await, Ok(Ok(true)))
     }

@@ -312,8 +312,8 @@ async fn confirm(
     state: &PrimaryState,
     suspects: &[Bytes],
 ) -> Result<Vec<Difference>, WriteError> {
-    let found = writer.read_keys(suspects).await?.into_iter();
-    let mut found: BTreeMap<_, _> = found.map(|kv| (kv.key.clone(), kv)).collect();
+    let mut found = BTreeMap::new();
+    writer.read_each(suspects, |kv, _| found.extend([(kv.key.clone(), kv)])).await?;
     let compare = |name| {
         let page = Vec::from_iter(found.remove(name));
         differences(scope, state, &KeyRange::single(name), page)

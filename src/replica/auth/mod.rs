@@ -5,3 +5,4 @@ pub(crate) mod enable_before_keys;
 pub(crate) mod own_users;
 pub(crate) mod promoted_login;
 pub(crate) mod reconciler;
+mod reread;

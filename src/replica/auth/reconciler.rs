@@ -28,13 +28,15 @@ use etcd_syncer_model::pipeline::plan::auth::{
 };
 use etcd_syncer_model::pipeline::resolve::{AuthState, DigestKey};
 use etcd_syncer_net::backoff::Backoff;
+use etcd_syncer_net::client::Cluster;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::change_log;
 use super::promoted_login::is_promoted_user;
+use super::reread::Reread;
 use crate::errors::write_error::{WriteError, WriteFailure};
-use crate::standby::{Auth, Failure, read_store};
+use crate::standby::{Auth, EtcdStandby, Failure, read_store};
 use crate::{ReplicaOptions, StoredOwners, Tenancy, TenantShare};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -56,6 +58,8 @@ pub struct AuthReconciler {
     access: StandbyLogin,
     passwords: KnownPasswords,
     store: Option<Store>,
+    /// Dropped before any change, which it might miss.
+    reread: Option<Reread>,
     /// `None` if the stream owns the whole standby.
     tenancy: Option<Box<Tenancy>>,
     recheck_at: Option<Instant>,
@@ -90,8 +94,8 @@ const VERSION_CHECK_PERIOD: Duration = Duration::from_secs(60);
 /// How often to check whether replication has caught up, so that auth may be disabled.
 const CATCH_UP_PERIOD: Duration = Duration::from_millis(500);
 
-/// How often to check for the catch-up while all changes are postponed. Such a check sends no auth
-/// request.
+/// How often to check for the catch-up while all changes are postponed, and for the end of a
+/// reread. Such a check sends no auth request.
 const POSTPONED_PERIOD: Duration = Duration::from_millis(100);
 
 /// Whether an earlier instance has applied changes that follow the checkpoint. They must not be
@@ -142,6 +146,7 @@ impl AuthReconciler {
             access,
             passwords,
             store: None,
+            reread: None,
             tenancy: None,
             recheck_at: None,
             unreplicated_passwords: BTreeSet::new(),
@@ -258,8 +263,23 @@ impl AuthReconciler {
         self.recheck_at
     }
 
+    /// Starts the read for a recheck that is due. True if the recheck must wait for that read.
+    pub(crate) fn awaits_reread(&mut self, cluster: &Cluster) -> bool {
+        // A lost change may still be pending at the writer's endpoint.
+        if self.is_postponed() || self.late_until.is_some() {
+            return false;
+        }
+        let start = || Reread::start(EtcdStandby::new(cluster.another_connection()));
+        let is_reading = !self.reread.get_or_insert_with(start).is_finished();
+        if is_reading {
+            self.recheck_at = Some(Instant::now() + POSTPONED_PERIOD);
+        }
+        is_reading
+    }
+
     /// Schedules an immediate reread, because another client may have changed users or roles.
     pub(crate) fn schedule_reread(&mut self) {
+        self.reread = None;
         self.recheck_at = self.recheck_at.map(|_| Instant::now());
     }
 
@@ -321,6 +341,7 @@ impl AuthReconciler {
             }
         }
         let period = recheck_period(&plan, &store);
+        let period = if self.reread.is_some() { POSTPONED_PERIOD } else { period };
         self.recheck_at = self.late_until.or(Some(Instant::now() + period));
         self.unreplicated_passwords =
             plan.shortfall.passwords.iter().map(|(user, _)| user.clone()).collect();
@@ -346,7 +367,10 @@ impl AuthReconciler {
                 store
             }
             Some(store) => store,
-            None => read_store(standby).await.map_err(read_failed)?,
+            None => match self.reread.take().and_then(Reread::into_store) {
+                Some(store) => store,
+                None => read_store(standby).await.map_err(read_failed)?,
+            },
         };
         let tenant = match &mut self.tenancy {
             Some(tenancy) => {
@@ -394,6 +418,7 @@ impl AuthReconciler {
         store: &mut Store,
         calls: &[AuthCall],
     ) -> Result<(), Failed> {
+        self.reread = None;
         for call in calls {
             change_log::sending(call, &self.passwords);
             // From here on the call may have been applied, even if it fails or is cancelled.

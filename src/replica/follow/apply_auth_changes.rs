@@ -27,12 +27,15 @@ impl<S: Standby + Auth + Leases> Replica<S> {
 
     /// Compares the users and roles again, if that is due.
     pub(crate) async fn recheck_auth(&mut self, stop: &CancellationToken) -> Result<(), FollowEnd> {
-        let recheck_at = self.auth.recheck_at();
-        if recheck_at.is_some_and(|at| at <= Instant::now()) {
-            self.reconcile_auth_or_stop(stop).await?;
-            self.record_missing_passwords(stop).await?;
+        if self.auth.recheck_at().is_none_or(|at| at > Instant::now()) {
+            return Ok(());
         }
-        Ok(())
+        let cluster = self.writer.standby().client().filter(|_| self.options.has_users());
+        if cluster.is_some_and(|cluster| self.auth.awaits_reread(cluster)) {
+            return Ok(());
+        }
+        self.reconcile_auth_or_stop(stop).await?;
+        self.record_missing_passwords(stop).await
     }
 
     /// Applies the auth changes of the deferred entries. Returns the time after which those entries

@@ -51,7 +51,10 @@ impl<S: Standby + Auth + Leases> Replica<S> {
                 state.restore_position(position);
                 self.reset_compactor();
             }
-            UpdateOrigin::History | UpdateOrigin::Difference | UpdateOrigin::Correction => {}
+            UpdateOrigin::History
+            | UpdateOrigin::Reconstructed
+            | UpdateOrigin::Difference
+            | UpdateOrigin::Correction => {}
         }
         let view =
             BatchStats { entries: 1, ops: size.ops, bytes: size.bytes, took: started.elapsed() };

@@ -8,12 +8,13 @@
 //! [`Replica::run_loop`] is the loop. Its writes are in `loop_writes`, and its changes of users in
 //! `apply_auth_changes`.
 
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use etcd_syncer_base::etcd::ids::{RaftIndex, Revision};
+use etcd_syncer_base::etcd::ids::RaftIndex;
 use etcd_syncer_model::pipeline::plan::Batch;
 use etcd_syncer_model::pipeline::resolve::UnknownVersion;
 use etcd_syncer_model::pipeline::{
@@ -243,10 +244,6 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         self.publish_progress();
         let history = RevisionHistory::beginning(self.checkpoint.index, self.checkpoint.revision);
         self.status.history.send_replace(history);
-        if let Some(merged) = self.checkpoint.merged() {
-            self.keys_behind.review(Revision(merged.first.0 - 1));
-            self.forget_keys_unless_owing();
-        }
         self.begin_auth(stop).await?;
         let state = self.pipeline.state();
         self.ttl_checks.add(state.leases().map(|(id, lease)| (id, lease.ttl())));
@@ -327,21 +324,20 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         }
     }
 
-    /// Reads from the standby the values that the resolver needs for an entry.
+    /// Reads from the standby the values that the resolver needs for an entry, and for later ones.
     async fn provide_values(
         &mut self,
         keys: Vec<Bytes>,
         stop: &CancellationToken,
     ) -> Result<(), FollowEnd> {
-        let mut values = Vec::new();
-        for key in keys {
-            // This waits while the standby is down. Cancelling it loses nothing.
-            let value = tokio::select! {
-                value = self.writer.value(&key) => value?,
-                () = stop.cancelled() => return Err(FollowEnd::Stopped),
-            };
-            values.push((key, value));
-        }
+        let mut values = BTreeMap::from_iter(keys.iter().map(|key| (key.clone(), None)));
+        let keys = [keys, self.pipeline.keys_compared_later()].concat();
+        let reading = self.writer.read_each(&keys, |found, _| {
+            self.pipeline.cache_value(&found.key, &found.value);
+            values.entry(found.key).and_modify(|value| *value = Some(found.value));
+        });
+        // This waits while the standby is down. Cancelling it loses nothing.
+        stop.run_until_cancelled(reading).await.ok_or(FollowEnd::Stopped)??;
         self.pipeline.provide_values(values);
         Ok(())
     }

@@ -18,15 +18,10 @@ use itertools::EitherOrBoth::{Both, Left, Right};
 use itertools::Itertools as _;
 
 /// Operations per part. Larger parts do not increase the standby's throughput.
-const OPS_MAX: usize = 1_000;
+pub(super) const OPS_MAX: usize = 1_000;
 /// Keys compared per part, so that progress is reported even if nothing differs.
 const COMPARED_MAX: usize = 50_000;
 const LEASES_MAX: usize = 20_000;
-/// This many candidates get the primary's create revisions in an aligned standby, at the cost of a
-/// transaction and its padding each. Further ones keep only their order.
-const EXACT_LOCKS_MAX: usize = 1_000;
-/// The revision of a part that needs no padding.
-pub(super) const ANY_REVISION: Revision = Revision(0);
 /// Encoding overhead of a row in a request, in addition to its key (twice) and its value.
 const ROW_BYTES: usize = 64;
 
@@ -43,18 +38,41 @@ pub struct InstallCounts {
     pub value_bytes: u64,
 }
 
-pub(super) struct Diff<'a, S> {
-    pub(super) source: &'a S,
-    pub(super) contents: &'a Contents,
-    /// The standby's state.
-    pub(super) before: &'a PrimaryState,
+/// What the standby has before a snapshot is installed.
+#[derive(Clone, Copy)]
+pub(super) struct Before<'a> {
+    pub(super) state: &'a PrimaryState,
     /// The revision of that state, if it is known.
     pub(super) replicated: Option<Revision>,
     /// That state is from the snapshot's own history, unlike that of an old primary that rejoins.
     pub(super) is_followed: bool,
     pub(super) scope: &'a Scope,
+}
+
+impl Before<'_> {
+    /// In another history, a different create revision does not show that the key was deleted. A
+    /// lock needs its place among the candidates even then.
+    pub(super) fn is_recreated(&self, live: &LiveKey<'_>) -> bool {
+        self.replicated.is_some_and(|replicated| live.created > replicated)
+            && (self.is_followed || is_lock_key(live.key, live.lease))
+            && self.scope.contains(live.key)
+            && self.state.key(live.key).is_some_and(|old| old.created != live.created)
+    }
+
+    /// True if the lock was created since the standby's state. A session that takes a lock again
+    /// creates the same key again.
+    fn is_new_lock(&self, live: &LiveKey<'_>) -> bool {
+        is_lock_key(live.key, live.lease)
+            && self.scope.contains(live.key)
+            && (self.state.key(live.key).is_none() || self.is_recreated(live))
+    }
+}
+
+pub(super) struct Diff<'a, S> {
+    pub(super) source: &'a S,
+    pub(super) contents: &'a Contents,
+    pub(super) before: Before<'a>,
     pub(super) bytes_max: usize,
-    pub(super) is_aligned: bool,
 }
 
 /// A new candidate of a lock, with its position among the snapshot's keys.
@@ -68,28 +86,28 @@ const UNREAD: [u8; 16] = [0; 16];
 
 impl<S: PageSource> Diff<'_, S> {
     /// Sends the new leases, the deletions of recreated keys, the new locks, and the other changed
-    /// keys, each part with its revision. A part may be empty. Returns the snapshot's state, for
-    /// [`remaining_change`].
+    /// keys. A part may be empty. Returns the snapshot's state, for [`remaining_change`].
     pub(super) fn walk(
         &self,
         settings: ResolverSettings,
         tally: &mut InstallCounts,
-        mut send: impl FnMut(Change, Revision, InstallCounts),
+        mut send: impl FnMut(Change, InstallCounts),
     ) -> Result<PrimaryState, bbolt::BboltError> {
         let locks = self.new_locks();
-        let leases = new_leases(self.contents, self.before);
+        let leases = new_leases(self.contents, self.before.state);
         for part in leases.split_until(&|part| part.leases.len() <= LEASES_MAX) {
-            send(part, ANY_REVISION, *tally);
+            send(part, *tally);
         }
         let mut digests = vec![Digest::from_bytes(UNREAD); self.contents.keys.len()];
         for part in self.recreated_keys().split_until(&|part| part.deletes.len() <= OPS_MAX) {
-            send(part, ANY_REVISION, *tally);
+            send(part, *tally);
         }
         self.send_locks(&locks, &mut digests, tally, &mut send)?;
         let mut position = 0;
         let live = self.contents.keys.iter();
-        let mut pairs =
-            live.merge_join_by(self.before.keys(), |live, (key, _)| live.key.cmp(key)).peekable();
+        let mut pairs = live
+            .merge_join_by(self.before.state.keys(), |live, (key, _)| live.key.cmp(key))
+            .peekable();
         while pairs.peek().is_some() {
             let mut change = Change::default();
             let mut wanted = Vec::new();
@@ -99,7 +117,7 @@ impl<S: PageSource> Diff<'_, S> {
                 match pair {
                     Right((key, _)) => {
                         bytes += ROW_BYTES + 2 * key.len();
-                        tally.deletes += usize::from(self.scope.contains(key));
+                        tally.deletes += usize::from(self.before.scope.contains(key));
                         change.delete(KeyRange::single(&Bytes::copy_from_slice(key)));
                     }
                     Both(live, (_, old)) if self.is_same(old, &live) => {
@@ -118,7 +136,7 @@ impl<S: PageSource> Diff<'_, S> {
             }
             tally.compared = position;
             self.read(wanted, &mut change, &mut digests, tally)?;
-            send(change, ANY_REVISION, *tally);
+            send(change, *tally);
         }
         let unread = Digest::from_bytes(UNREAD);
         Ok(self.contents.primary_state(settings, |position, _| {
@@ -129,13 +147,13 @@ impl<S: PageSource> Diff<'_, S> {
     /// The positions of the new locks among the snapshot's keys.
     fn new_locks(&self) -> BTreeSet<usize> {
         let keys = self.contents.keys.iter();
-        keys.positions(|live| self.is_new_lock(&live)).collect()
+        keys.positions(|live| self.before.is_new_lock(&live)).collect()
     }
 
     /// Deletes the keys that were created again. With its old create revision, a key would still
     /// match the comparisons of its previous owner.
     fn recreated_keys(&self) -> Change {
-        let keys = self.contents.keys.iter().filter(|live| self.is_recreated(live));
+        let keys = self.contents.keys.iter().filter(|live| self.before.is_recreated(live));
         Change::deleting(keys.map(|live| KeyRange::single(&Bytes::copy_from_slice(live.key))))
     }
 
@@ -144,7 +162,7 @@ impl<S: PageSource> Diff<'_, S> {
         positions: &BTreeSet<usize>,
         digests: &mut [Digest],
         tally: &mut InstallCounts,
-        send: &mut impl FnMut(Change, Revision, InstallCounts),
+        send: &mut impl FnMut(Change, InstallCounts),
     ) -> Result<(), bbolt::BboltError> {
         let candidates = positions.iter().filter_map(|&position| {
             let live = self.contents.keys.get(position)?;
@@ -153,23 +171,14 @@ impl<S: PageSource> Diff<'_, S> {
         let mut candidates = Vec::from_iter(candidates);
         candidates.sort_by_key(|candidate| candidate.live.created);
 
-        let mut send_part = |part: &[Candidate<'_>], revision| {
-            let wanted = part.iter().map(|new| (new.live.value, new.position));
-            let mut change = Change::default();
-            self.read(wanted.collect(), &mut change, digests, tally)?;
-            send(change, revision, *tally);
-            Ok::<_, bbolt::BboltError>(())
-        };
-        let exact_max = if self.is_aligned { EXACT_LOCKS_MAX } else { 0 };
-        let later = candidates.split_off(exact_max.min(candidates.len()));
-        for part in candidates.chunk_by(|one, next| one.live.created == next.live.created) {
-            send_part(part, part[0].live.created)?;
-        }
-        for round in in_rounds(later, |new| lock_of(new.live.key, new.live.lease)) {
+        for round in in_rounds(candidates, |new| lock_of(new.live.key, new.live.lease)) {
             let largest = round.iter().map(|new| self.put_bytes(&new.live)).max();
             let part_len = self.bytes_max / largest.unwrap_or(ROW_BYTES);
             for part in round.chunks(part_len.clamp(1, OPS_MAX)) {
-                send_part(part, ANY_REVISION)?;
+                let wanted = part.iter().map(|new| (new.live.value, new.position));
+                let mut change = Change::default();
+                self.read(wanted.collect(), &mut change, digests, tally)?;
+                send(change, *tally);
             }
         }
         Ok(())
@@ -181,29 +190,13 @@ impl<S: PageSource> Diff<'_, S> {
         ROW_BYTES + 2 * live.key.len() + value_bytes
     }
 
-    /// True if the lock was created since the standby's state. A session that takes a lock again
-    /// creates the same key again.
-    fn is_new_lock(&self, live: &LiveKey<'_>) -> bool {
-        is_lock_key(live.key, live.lease)
-            && self.scope.contains(live.key)
-            && (self.before.key(live.key).is_none() || self.is_recreated(live))
-    }
-
-    /// In another history, a different create revision does not show that the key was deleted. A
-    /// lock needs its place among the candidates even then.
-    fn is_recreated(&self, live: &LiveKey<'_>) -> bool {
-        self.replicated.is_some_and(|replicated| live.created > replicated)
-            && (self.is_followed || is_lock_key(live.key, live.lease))
-            && self.scope.contains(live.key)
-            && self.before.key(live.key).is_some_and(|old| old.created != live.created)
-    }
-
     /// Compares metadata only: within one history, a key's revision identifies its value.
     fn is_same(&self, old: &KeyMeta, live: &LiveKey<'_>) -> bool {
         // After a restore from a backup, a key may refer to a lease that no longer exists.
         let leases = &self.contents.leases;
         let has_lease = leases.binary_search_by_key(&live.lease, |lease| lease.id);
-        *old == live.meta(old.digest) && self.before.lease(old.lease).is_some() == has_lease.is_ok()
+        *old == live.meta(old.digest)
+            && self.before.state.lease(old.lease).is_some() == has_lease.is_ok()
     }
 
     /// Reads the `wanted` values from the snapshot, and adds their rows to `change`.
@@ -221,11 +214,11 @@ impl<S: PageSource> Diff<'_, S> {
             else {
                 continue;
             };
-            *digest = self.before.digest_key().digest(value);
+            *digest = self.before.state.digest_key().digest(value);
             let mut row = Row::from(live.meta(*digest));
-            let in_scope = self.scope.contains(live.key);
-            let has_value = self.before.key(live.key).map(|old| old.digest) == Some(*digest);
-            if has_value && !self.is_recreated(&live) {
+            let in_scope = self.before.scope.contains(live.key);
+            let has_value = self.before.state.key(live.key).map(|old| old.digest) == Some(*digest);
+            if has_value && !self.before.is_recreated(&live) {
                 tally.same_value += usize::from(in_scope);
             } else if in_scope {
                 tally.puts += 1;
@@ -236,15 +229,6 @@ impl<S: PageSource> Diff<'_, S> {
         }
         Ok(())
     }
-}
-
-/// The primary's create revision, if a part has only locks of one revision.
-pub(super) fn revision_of_locks(part: &Change) -> Option<Revision> {
-    let mut revisions = part
-        .puts
-        .iter()
-        .map(|(key, row)| is_lock_key(key, row.meta.lease).then_some(row.meta.created));
-    revisions.all_equal_value().ok()?
 }
 
 /// The leases that are new or have a different TTL. They must be applied before their keys.

@@ -1,10 +1,10 @@
 //! Installs a snapshot of the primary by writing only its differences from the standby. The
-//! directory contains the reader thread, the history check, the replay of revisions, the diff, and
-//! the loop that commits the updates.
+//! directory contains the reader thread, the history check, the reconstruction and the replay of
+//! revisions, the diff, and the loop that commits their steps.
 //!
 //! ```text
 //! database --read--> Contents --+
-//!                               +--Diff--> Update, Update, .. --commit--> standby
+//!                               +--reconstruct, replay, diff--> Step, Step, .. --commit--> standby
 //! the standby's state ----------+
 //! ```
 //!
@@ -13,19 +13,29 @@
 //! - Each update is one transaction with its journal and a checkpoint that marks the installation
 //!   as in progress. So the ledger always describes the standby exactly, and after a crash the next
 //!   installation resumes from there, even with a different snapshot.
-//! - An aligned standby gets the changes since its revision in their original order, one revision
-//!   at a time, if the snapshot's history reaches back that far and the merge policy allows the
-//!   time.
+//! - An aligned standby gets each revision: `plan` makes up those that the primary has compacted,
+//!   and the others are replayed. The diff writes whatever is left, which is everything in a
+//!   standby with its own revisions.
 //! - The last transaction sets the checkpoint to the snapshot's index.
 
+mod baseline;
 mod diff;
 mod error;
 mod history_check;
+mod make_room;
+mod pace;
+mod plan;
 mod progress;
 mod reader;
+mod reader_event;
+mod reconstruct;
 mod replay_history;
+mod revisions;
 mod run;
 mod standby_keys;
+mod steps;
+mod timetable;
+mod write_steps;
 
 pub use diff::InstallCounts;
 pub use error::InstallError;

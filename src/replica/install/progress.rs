@@ -20,6 +20,9 @@ pub struct InstallProgress {
     pub finished: Option<Instant>,
     /// Live keys in the snapshot; 0 until it has been read.
     pub keys: usize,
+    /// The revisions that the standby has yet to get one by one, and their estimated time.
+    pub revisions_left: usize,
+    pub revisions_time: Option<Duration>,
     pub tally: InstallCounts,
 }
 
@@ -29,6 +32,8 @@ pub enum Stage {
     /// The snapshot's history is being written one revision at a time, so the standby stays
     /// consistent.
     Replaying,
+    /// The standby gets each revision, but is not consistent until it has them all.
+    Reconstructing,
     Writing,
     /// The standby is at the snapshot's index.
     Done,
@@ -39,6 +44,7 @@ impl Stage {
         match self {
             Self::Reading => "reading the snapshot",
             Self::Replaying => "replaying its history; the standby can be promoted",
+            Self::Reconstructing => "copying the keys with their revisions",
             Self::Writing => "writing the differences",
             Self::Done => "done",
         }
@@ -48,6 +54,9 @@ impl Stage {
 impl InstallProgress {
     /// The estimated time remaining, or `None` until a rate is known.
     pub fn left(&self, now: Instant) -> Option<Duration> {
+        if matches!(self.stage, Stage::Replaying | Stage::Reconstructing) {
+            return self.revisions_time;
+        }
         let since = self.read.filter(|_| self.stage == Stage::Writing)?;
         let done = self.tally.compared;
         let rest = self.keys.checked_sub(done)?;

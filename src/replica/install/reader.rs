@@ -3,25 +3,23 @@
 
 use std::io;
 use std::path::PathBuf;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
-use etcd_syncer_base::etcd::ids::{MemberId, RaftIndex, Revision, Term};
+use etcd_syncer_base::etcd::ids::{MemberId, RaftIndex, Term};
 use etcd_syncer_base::text::{Command, message};
 use etcd_syncer_model::pipeline::plan::{Update, UpdateOrigin};
-use etcd_syncer_model::pipeline::resolve::{
-    AuthState, Change, DisplayKey, Position, PrimaryState, ResolverSettings,
-};
-use etcd_syncer_model::pipeline::scope::Scope;
+use etcd_syncer_model::pipeline::resolve::{Change, DisplayKey, PrimaryState, ResolverSettings};
 use etcd_syncer_model::snapshot::bbolt::PageSource;
 use etcd_syncer_model::snapshot::{self, Contents, DbFile, LeaseRecord};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 
+use super::baseline::Baseline;
 use super::diff::{Diff, InstallCounts, remaining_change};
 use super::error::InstallError;
 use super::history_check::{DivergentWrite, contradiction, never_written};
-use super::replay_history;
+use super::reader_event::{FinalUpdate, ReaderEvent, Summary};
+use super::revisions::{Revisions, history_start};
+use super::steps::{ANY_REVISION, Step, Steps};
 
 /// The number of updates to read ahead. Each may be as large as a batch.
 const QUEUE_LEN: usize = 16;
@@ -37,48 +35,18 @@ pub struct SnapshotFile {
     pub learners: Vec<MemberId>,
 }
 
-/// The state that a snapshot is compared with.
-pub(super) struct Baseline {
-    pub(super) before: PrimaryState,
-    /// The primary revision that the standby has replicated completely, if any.
-    pub(super) replicated_revision: Option<Revision>,
-    /// `replicated_revision` came from this primary's log, so the snapshot's history must agree
-    /// with the standby up to that revision.
-    pub(super) is_followed: bool,
-    /// Users and leases without keys were polled, so they may be newer than the snapshot's.
-    pub(super) is_polled: bool,
-    pub(super) is_aligned: bool,
-    /// The snapshot's history is replayed while this is true.
-    pub(super) replays: Arc<AtomicBool>,
-    pub(super) scope: Arc<Scope>,
-    /// The keys that the ledger is certain to contain. A watch may have no permission to read the
-    /// others.
-    pub(super) ledger_scope: Arc<Scope>,
-}
-
-pub(super) enum ReaderEvent {
-    Contents { keys: usize, revision: Revision, auth: Box<AuthState> },
-    Update(Box<Update>, InstallCounts),
-    End(Box<FinalUpdate>),
-}
-
-/// The update that completes an installation, with the snapshot's state.
-pub(super) struct FinalUpdate {
-    pub(super) update: Update,
-    pub(super) state: PrimaryState,
-    pub(super) tally: InstallCounts,
-}
-
 pub(super) fn start(
     target: &SnapshotFile,
     baseline: Baseline,
+    before: PrimaryState,
     settings: ResolverSettings,
     bytes_max: usize,
 ) -> (JoinHandle<Result<(), InstallError>>, mpsc::Receiver<ReaderEvent>) {
     let (sender, events) = mpsc::channel(QUEUE_LEN);
     let target = target.clone();
-    let reader =
-        tokio::task::spawn_blocking(move || read(&target, baseline, settings, bytes_max, &sender));
+    let reader = tokio::task::spawn_blocking(move || {
+        read(&target, &baseline, before, settings, bytes_max, &sender)
+    });
     (reader, events)
 }
 
@@ -104,7 +72,8 @@ impl PageSource for CancellableFile<'_> {
 /// Must run on a blocking thread: it reads files and compares many keys.
 fn read(
     target: &SnapshotFile,
-    mut baseline: Baseline,
+    baseline: &Baseline,
+    mut before: PrimaryState,
     settings: ResolverSettings,
     bytes_max: usize,
     events: &mpsc::Sender<ReaderEvent>,
@@ -113,47 +82,44 @@ fn read(
         .map_err(|error| InstallError::Other(message!["cannot open the snapshot: ", error]))?;
     let source = CancellableFile { file, events };
     let mut contents = snapshot::read(&source)?;
-    check(&source, &contents, target, &baseline)?;
+    check(&source, &contents, target, baseline, &before)?;
     if contents.is_from_client_api() {
-        contents.auth = baseline.before.auth().clone();
+        contents.auth = before.auth().clone();
     } else if baseline.is_polled {
-        keep_polled(&mut contents, target, &baseline)?;
+        keep_polled(&mut contents, target, baseline, &before)?;
     }
     // Up to etcd 3.4, the database's consistent index does not advance with every entry.
     contents.raft.index = target.index;
-    let keys = contents.keys.len();
     let revision = contents.revision;
     // The receiver is dropped when a write to the standby fails, and reports that error itself.
     let send = |event| events.blocking_send(event).is_ok();
-    let auth = Box::new(contents.auth.clone());
-    send(ReaderEvent::Contents { keys, revision, auth });
-    let at = |revision| Position { revision, ..Position::START };
-    let replicated = at(baseline.replicated_revision.unwrap_or_default());
-    let mut last = Update::new(UpdateOrigin::History, replicated, Change::default());
+    let summary = Summary {
+        keys: contents.keys.len(),
+        revision,
+        compacted: history_start(&contents),
+        auth: contents.auth.clone(),
+    };
+    let (reply, decision) = oneshot::channel();
+    send(ReaderEvent::Contents(Box::new(summary), reply));
+    let replicated = baseline.replicated_revision.unwrap_or_default();
+    let mut last = Step::new(UpdateOrigin::History, replicated, Change::default()).update;
     let mut tally = InstallCounts::default();
-    let replays = || baseline.replays.load(Ordering::Relaxed);
-    let followed = baseline.is_followed.then_some(&baseline.before);
-    if replays() && replay_history::has_history_since(&contents, followed, replicated.revision) {
-        replay_history::replay(&source, &contents, &mut baseline.before, &mut last, |update| {
-            tally.revisions += 1;
-            send(ReaderEvent::Update(Box::new(update), tally)) && replays()
+    let send_step = |step, tally| send(ReaderEvent::Step(Box::new(step), tally));
+    if let Some(given_up) = decision.blocking_recv().ok().filter(|token| !token.is_cancelled()) {
+        Revisions { source: &source, baseline, send: &send }.add_to(&mut Steps {
+            snapshot: &contents,
+            state: &mut before,
+            tally: &mut tally,
+            last: &mut last,
+            send: &|step, tally| send_step(step, tally) && !given_up.is_cancelled(),
         })?;
     }
-    let diff = Diff {
-        source: &source,
-        contents: &contents,
-        before: &baseline.before,
-        replicated: baseline.replicated_revision,
-        is_followed: baseline.is_followed,
-        scope: &baseline.scope,
-        bytes_max,
-        is_aligned: baseline.is_aligned,
-    };
-    let state = diff.walk(settings, &mut tally, |change, revision, tally| {
-        let update = Update::new(UpdateOrigin::Difference, at(revision), change);
-        send(ReaderEvent::Update(Box::new(update), tally));
+    let diff =
+        Diff { source: &source, contents: &contents, before: baseline.before(&before), bytes_max };
+    let state = diff.walk(settings, &mut tally, |change, tally| {
+        send_step(Step::new(UpdateOrigin::Difference, ANY_REVISION, change), tally);
     })?;
-    last.change.merge(&remaining_change(&baseline.before, &state));
+    last.change.merge(&remaining_change(&before, &state));
     let ids = |members: &[MemberId]| members.iter().map(|id| id.0).collect::<Vec<_>>();
     let end = Update {
         // Keys may have been created and deleted in the skipped revisions.
@@ -173,8 +139,9 @@ fn keep_polled(
     contents: &mut Contents,
     target: &SnapshotFile,
     baseline: &Baseline,
+    before: &PrimaryState,
 ) -> Result<(), InstallError> {
-    let has_older_users = contents.auth.revision() < baseline.before.auth().revision();
+    let has_older_users = contents.auth.revision() < before.auth().revision();
     // With a term, raft replication continues from the snapshot, and needs exactly its state.
     if target.term > Term(0) {
         if has_older_users {
@@ -187,14 +154,11 @@ fn keep_polled(
         return Ok(());
     }
     if has_older_users {
-        contents.auth = baseline.before.auth().clone();
+        contents.auth = before.auth().clone();
     }
     if baseline.replicated_revision == Some(contents.revision) {
-        let polled = baseline.before.leases().map(|(id, lease)| LeaseRecord {
-            id,
-            ttl: lease.ttl(),
-            remaining: 0,
-        });
+        let polled =
+            before.leases().map(|(id, lease)| LeaseRecord { id, ttl: lease.ttl(), remaining: 0 });
         contents.leases.extend(polled);
         // A stable sort, so that the snapshot's own record of a lease is the one kept.
         contents.leases.sort_by_key(|lease| lease.id);
@@ -208,6 +172,7 @@ fn check(
     contents: &Contents,
     target: &SnapshotFile,
     baseline: &Baseline,
+    before: &PrimaryState,
 ) -> Result<(), InstallError> {
     let found = contents.raft.index;
     // etcd 3.5 and later advance the consistent index with every entry; older versions only with
@@ -229,8 +194,7 @@ fn check(
     if !baseline.is_followed {
         return Ok(());
     }
-    let digests = snapshot::digests(source, &contents.keys, baseline.before.digest_key())?;
-    let before = &baseline.before;
+    let digests = snapshot::digests(source, &contents.keys, before.digest_key())?;
     let scope = &baseline.ledger_scope;
     let keys = contents.keys.iter().zip(digests);
     let keys = keys.map(|(live, digest)| (live.key, live.meta(digest)));

@@ -1,67 +1,25 @@
 //! Runs an installation: commits the updates from the reader thread as they arrive, and publishes
 //! the progress.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-
+use bytes::Bytes;
 use etcd_syncer_base::etcd::ids::{RaftIndex, Revision};
 use etcd_syncer_base::text::message;
 use etcd_syncer_model::ledger::checkpoint::{Basis, Numbering, Phase};
-use etcd_syncer_model::pipeline::Alignment;
-use etcd_syncer_model::pipeline::plan::{Batch, Update, UpdateOrigin};
-use etcd_syncer_model::pipeline::resolve::{ResolverSettings, Rules};
-use etcd_syncer_model::pipeline::scope::Scope;
+use etcd_syncer_model::pipeline::plan::UpdateOrigin;
+use etcd_syncer_model::pipeline::resolve::{AuthState, Change, ResolverSettings, Rules};
 use tokio::time::Instant;
 
-use super::diff::{ANY_REVISION, InstallCounts, revision_of_locks};
+use super::diff::InstallCounts;
 use super::error::InstallError;
+use super::plan::{StoredKey, StoredKeys};
 use super::progress::{InstallProgress, Stage};
-use super::reader::{Baseline, FinalUpdate, ReaderEvent, SnapshotFile, start};
-use super::standby_keys::state_from_keys;
-use crate::align::chain::Chain;
-use crate::align::merge_policy::Decision;
+use super::reader::{SnapshotFile, start};
+use super::reader_event::{FinalUpdate, ReaderEvent, Summary};
+use super::steps::{ANY_REVISION, Step};
+use super::write_steps::Pending;
 use crate::align::missing_revisions::{FIRST_GAP_MAX, seed_needed};
-use crate::standby::{Auth, Leases, Standby};
-use crate::{CommitError, Replica};
-
-/// The most padding, about ten seconds, with which an installation gives locks the primary's create
-/// revisions. Later locks keep only their order.
-const PADDED_FOR_LOCKS_MAX: u64 = 100_000;
-
-/// The most ledger rows that wait for the next write. A promoted primary can have 65,536 journals
-/// of its former ledger. At about 20 bytes each, their rows fit into etcd's default request size.
-const DEFERRED_ROWS_MAX: usize = 70_000;
-
-/// Updates that have been read but not written.
-#[derive(Default)]
-struct Pending {
-    /// The snapshot's revision.
-    revision: Revision,
-    /// Revisions of the snapshot's history, collected for the next chain.
-    chain: Chain,
-    /// Parts of the difference that need no padding, such as the rounds of a lock's candidates.
-    parts: Chain,
-    /// Revisions that the standby's own revision has already passed, and differences that only
-    /// change the ledger. They are merged into the next update.
-    merged: Vec<Update>,
-    /// Cleared to stop the replay, so that the remaining history is written as a diff.
-    replays: Arc<AtomicBool>,
-}
-
-impl Pending {
-    /// The batches for the merged updates and `update`.
-    fn with(&mut self, update: Update, scope: &Arc<Scope>) -> Vec<Batch> {
-        Batch::in_lock_order(scope, self.merged.drain(..).chain([update]).collect())
-    }
-
-    fn difference_rows(&self) -> usize {
-        self.merged
-            .iter()
-            .filter(|update| update.origin == UpdateOrigin::Difference)
-            .map(|update| update.change.puts.len() + update.change.deletes.len())
-            .sum()
-    }
-}
+use crate::standby::{Auth, KeyValue, Leases, Standby};
+use crate::{CommitError, Replica, WriteError};
 
 impl<S: Standby + Auth + Leases> Replica<S> {
     /// Installs a snapshot by writing its differences from the ledger, or from the standby's keys
@@ -77,7 +35,8 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         target: SnapshotFile,
         rules: Rules,
     ) -> Result<(), InstallError> {
-        self.status.install.send_replace(Some(initial_progress(&target)));
+        let previous = self.status.install.send_replace(Some(initial_progress(&target)));
+        let previous = previous.filter(|progress| progress.finished.is_some());
         let settings = ResolverSettings {
             rules,
             voters: target.voters.len().max(1),
@@ -88,39 +47,29 @@ impl<S: Standby + Auth + Leases> Replica<S> {
             Phase::Installing { basis, .. } => basis,
         };
         let known_auth = self.state().auth().clone();
-        // The keys in the ledger describe nothing if the standby is compared by content.
-        let replicated =
-            if basis == Basis::Content { Revision(0) } else { self.checkpoint.revision };
-        let baseline = self.load_baseline(basis, &settings).await?;
-        let mut pending = Pending { replays: Arc::clone(&baseline.replays), ..Pending::default() };
+        let (baseline, before) = self.load_baseline(basis, &settings).await?;
+        let mut pending = Pending::new(previous.map(|progress| progress.began.elapsed()));
         let bytes_max = self.options.batch_bytes_max;
-        let (reader, mut events) = start(&target, baseline, settings, bytes_max);
+        let (reader, mut events) = start(&target, baseline, before, settings, bytes_max);
         let mut is_complete = false;
+        // A reader that no longer waits for a reply has failed, which its task reports.
         while let Some(event) = events.recv().await {
             match event {
-                ReaderEvent::Contents { keys, revision, auth } => {
-                    pending.revision = revision;
-                    self.check_first_copy(revision)?;
-                    self.protect_for_snapshot(&known_auth, &auth).await?;
-                    self.begin_writing(&target, basis, revision, keys);
+                ReaderEvent::Contents(summary, reply) => {
+                    self.check_first_copy(summary.revision)?;
+                    self.protect_for_snapshot(&known_auth, &summary.auth).await?;
+                    self.begin_writing(&target, basis, &summary);
+                    drop(reply.send(self.begin_steps(&summary, &mut pending).await));
                 }
-                ReaderEvent::Update(update, tally) => {
-                    self.install_update(*update, &mut pending).await?;
+                ReaderEvent::LookUp(keys, reply) => drop(reply.send(self.look_up(&keys).await?)),
+                ReaderEvent::Step(step, tally) => {
+                    self.write_step(*step, &mut pending).await?;
                     self.publish_install(|progress| progress.tally = tally);
                 }
+                ReaderEvent::Merged(merged) => self.checkpoint.add_merged(merged),
+                ReaderEvent::Reconstructed => self.end_reconstruction(&mut pending).await?,
                 ReaderEvent::End(end) => {
-                    let FinalUpdate { update, state, tally } = *end;
-                    self.replay_chain(&mut pending).await?;
-                    self.commit_parts(&mut pending).await?;
-                    self.publish_install(|progress| progress.tally = tally);
-                    self.set_state(state);
-                    // Auth must be applied before the final commit. The ledger stores no password
-                    // hashes, so a later instance could not apply them.
-                    if known_auth.is_used() || self.state().auth().is_used() {
-                        self.reconcile_auth().await?;
-                    }
-                    self.commit(pending.with(update, &self.options.scope)).await?;
-                    self.reset_compactor();
+                    self.complete(*end, &known_auth, &mut pending).await?;
                     is_complete = true;
                 }
             }
@@ -136,35 +85,47 @@ impl<S: Standby + Auth + Leases> Replica<S> {
             return Err(panicked());
         }
         self.merge_policy.end();
-        self.keys_behind.review(replicated);
         self.publish_installed();
         Ok(())
     }
 
-    /// Refuses a first copy at `revision` whose padding would take too long. A command, and a
-    /// stream with a scope, continue with their own revisions, because they cannot use a seed.
-    fn check_first_copy(&mut self, revision: Revision) -> Result<(), InstallError> {
-        let missing = revision.0 - self.aligner.standby_revision();
-        let is_first = self.checkpoint.index == RaftIndex(0) && self.checkpoint.is_aligned();
-        if !is_first || missing <= FIRST_GAP_MAX {
+    /// Deletes the keys to which an unfinished first copy has not given their values yet.
+    pub async fn delete_placeholders(&mut self) -> Result<(), CommitError> {
+        if self.checkpoint.index > RaftIndex(0) {
             return Ok(());
         }
-        if self.checkpoint.holder.is_some() && self.options.scope.is_whole() {
+        let state = self.state();
+        let keys = state.keys().filter(|(_, meta)| meta.is_unfinished()).map(|(key, _)| key);
+        let change = Change { deletes: state.ranges_of(keys), ..Change::default() };
+        if change.is_empty() {
+            return Ok(());
+        }
+        self.apply(Step::new(UpdateOrigin::Difference, ANY_REVISION, change).update).await
+    }
+
+    /// Refuses a first copy at `revision` that would take too long. A command, and a stream with a
+    /// scope, continue with their own revisions, because they cannot use a seed.
+    fn check_first_copy(&mut self, revision: Revision) -> Result<(), InstallError> {
+        if self.checkpoint.index > RaftIndex(0) || !self.checkpoint.is_aligned() {
+            return Ok(());
+        }
+        let missing = revision.0 - self.aligner.standby_revision();
+        if missing > FIRST_GAP_MAX
+            && self.checkpoint.holder.is_some()
+            && self.options.scope.is_whole()
+        {
             let source = self.checkpoint.source.traits().option_value;
             return Err(InstallError::Other(seed_needed(missing, source)));
         }
-        self.checkpoint.numbering = Numbering::Own;
+        if missing > FIRST_GAP_MAX || self.options.keeps_others_history() {
+            self.checkpoint.numbering = Numbering::Own;
+        }
         Ok(())
     }
 
     /// Enters the writing stage, once the snapshot's revision and number of keys are known.
-    fn begin_writing(
-        &mut self,
-        target: &SnapshotFile,
-        basis: Basis,
-        revision: Revision,
-        keys: usize,
-    ) {
+    fn begin_writing(&mut self, target: &SnapshotFile, basis: Basis, snapshot: &Summary) {
+        let Summary { revision, keys, .. } = *snapshot;
         self.checkpoint.expect_snapshot(target.index, revision);
         // A primary that was rolled back reuses revisions that the standby already has.
         if revision < self.checkpoint.revision {
@@ -183,145 +144,42 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         });
     }
 
-    /// Builds the standby's current state from the ledger or from its keys.
-    async fn load_baseline(
-        &mut self,
-        basis: Basis,
-        settings: &ResolverSettings,
-    ) -> Result<Baseline, InstallError> {
-        let by_ledger = self.take_state();
-        let scope = Arc::clone(&self.options.scope);
-        let source = self.checkpoint.source.traits();
-        let ledger_scope =
-            if source.has_scoped_ledger { Arc::clone(&scope) } else { Arc::default() };
-        // A standby that used to be a primary has its checkpoint at the first entry, and has not
-        // followed this log.
-        let is_followed = self.checkpoint.index > RaftIndex(1);
-        // A watch that has found no key may not have counted its second update yet.
-        let is_empty_watch = !source.has_raft_index && by_ledger.keys().len() == 0;
-        Ok(match basis {
-            Basis::Ledger | Basis::Revisions => Baseline {
-                before: by_ledger,
-                replicated_revision: Some(self.checkpoint.revision),
-                is_followed: is_followed || is_empty_watch,
-                is_polled: is_followed && source.polls_users_and_leases,
-                is_aligned: self.checkpoint.is_aligned(),
-                // Do not replay history over a half-written diff, where it would overwrite later
-                // states, or while much padding is owed, when it would get the wrong revisions.
-                // A part of a first copy's history must not count as a state to fail over to.
-                replays: Arc::new(AtomicBool::new(
-                    self.checkpoint.is_consistent()
-                        && self.checkpoint.index > RaftIndex(0)
-                        && matches!(
-                            self.aligner.alignment(&self.checkpoint),
-                            Some(Alignment::Next(_) | Alignment::Behind)
-                        ),
-                )),
-                scope,
-                ledger_scope,
-            },
-            Basis::Content => Baseline {
-                before: state_from_keys(&mut self.writer, &scope, settings.clone()).await?,
-                replicated_revision: None,
-                is_followed: false,
-                is_polled: false,
-                is_aligned: self.checkpoint.is_aligned(),
-                replays: Arc::default(),
-                scope,
-                ledger_scope,
-            },
-        })
+    /// Reads keys by their names on the primary. Retries while the standby is unavailable.
+    async fn look_up(&mut self, keys: &[Bytes]) -> Result<StoredKeys, WriteError> {
+        let scope = &self.options.scope;
+        let names = Vec::from_iter(keys.iter().filter_map(|key| scope.to_standby(key)));
+        let mut stored = StoredKeys::new();
+        let note = |found: KeyValue, revisions| {
+            let key = StoredKey { revisions, value_bytes: found.value.len() as u64 };
+            stored.extend(scope.to_primary(&found.key).map(|name| (name, key)));
+        };
+        self.writer.read_each(&names, note).await?;
+        Ok(stored)
     }
 
-    /// Writes an update, or buffers it for the next write.
-    async fn install_update(
+    async fn complete(
         &mut self,
-        update: Update,
+        FinalUpdate { update, state, tally }: FinalUpdate,
+        known_auth: &AuthState,
         pending: &mut Pending,
     ) -> Result<(), InstallError> {
-        if update.origin == UpdateOrigin::Difference {
-            self.replay_chain(pending).await?;
-            if update.change.is_empty() {
-                return Ok(());
-            }
-            // A promoted primary has records that its history does not explain. Written alone,
-            // they would take the number of the snapshot's last revision.
-            let can_wait = self.checkpoint.is_aligned()
-                && !update.change.has_writes(&self.options.scope)
-                && pending.difference_rows() < DEFERRED_ROWS_MAX;
-            if can_wait {
-                pending.merged.push(update);
-            } else {
-                self.write_difference(update, pending).await?;
-            }
-        } else if update.position.revision.0 <= self.aligner.standby_revision() {
-            pending.merged.push(update);
-        } else {
-            for batch in pending.with(update, &self.options.scope) {
-                pending.chain.push(batch);
-            }
-            if pending.chain.is_full(self.writer.standby()) {
-                self.replay_chain(pending).await?;
-            }
+        self.write_collected(pending).await?;
+        self.publish_install(|progress| progress.tally = tally);
+        self.set_state(state);
+        // Auth must be applied before the final commit. The ledger stores no password hashes, so a
+        // later instance could not apply them.
+        if known_auth.is_used() || self.state().auth().is_used() {
+            self.reconcile_auth().await?;
         }
-        Ok(())
-    }
-
-    async fn write_difference(
-        &mut self,
-        update: Update,
-        pending: &mut Pending,
-    ) -> Result<(), CommitError> {
-        self.publish_install(|progress| progress.stage = Stage::Writing);
-        let can_chain = update.position.revision == ANY_REVISION;
-        if !can_chain {
-            self.commit_parts(pending).await?;
-            self.pad_for_locks(&update).await?;
-        }
-        for batch in pending.with(update, &self.options.scope) {
-            pending.parts.push(batch);
-        }
-        if !can_chain || pending.parts.is_full(self.writer.standby()) {
-            self.commit_parts(pending).await?;
-        }
-        Ok(())
-    }
-
-    async fn commit_parts(&mut self, pending: &mut Pending) -> Result<(), CommitError> {
-        let parts = std::mem::take(&mut pending.parts);
-        self.commit(parts.batches).await.map(drop)
-    }
-
-    async fn pad_for_locks(&mut self, update: &Update) -> Result<(), CommitError> {
-        if self.checkpoint.is_aligned()
-            && let Some(created) = revision_of_locks(&update.change)
-            && self.checkpoint.distance_to(created) <= PADDED_FOR_LOCKS_MAX
-        {
-            self.pad(created.0 - 1).await?;
-        }
-        Ok(())
-    }
-
-    /// Writes the collected revisions, and stops the replay if the rest would take too long.
-    async fn replay_chain(&mut self, pending: &mut Pending) -> Result<(), InstallError> {
-        let count = pending.chain.batches.len();
-        let started = Instant::now();
-        if count == 0 {
-            return Ok(());
-        }
-        self.commit(std::mem::take(&mut pending.chain).batches).await?;
-        self.publish_install(|progress| progress.stage = Stage::Replaying);
-        let left = usize::try_from(pending.revision.0 - self.checkpoint.revision.0).unwrap_or(0);
-        self.merge_policy.note_exact(Instant::now(), count, started.elapsed());
-        if self.decide_merge(left).await != Decision::Exact {
-            pending.replays.store(false, Ordering::Relaxed);
-        }
+        self.write_last(update, pending).await?;
+        self.reset_compactor();
         Ok(())
     }
 
     fn publish_installed(&self) {
         self.publish_install(|progress| {
             progress.stage = Stage::Done;
+            progress.revisions_left = 0;
             progress.finished = Some(Instant::now());
         });
         if let Some(progress) = self.status.install.borrow().as_ref() {
@@ -329,7 +187,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
         }
     }
 
-    fn publish_install(&self, change: impl FnOnce(&mut InstallProgress)) {
+    pub(super) fn publish_install(&self, change: impl FnOnce(&mut InstallProgress)) {
         self.status.install.send_modify(|progress| {
             if let Some(progress) = progress {
                 change(progress);
@@ -347,6 +205,8 @@ fn initial_progress(target: &SnapshotFile) -> InstallProgress {
         read: None,
         finished: None,
         keys: 0,
+        revisions_left: 0,
+        revisions_time: None,
         tally: InstallCounts::default(),
     }
 }

@@ -10,6 +10,8 @@ use etcd_syncer_model::ledger::checkpoint::PromotionStep;
 use etcd_syncer_model::pipeline::resolve::{Lease, PrimaryState};
 use etcd_syncer_net::client::RetryTimer;
 
+use super::leased_key_order::{Round, rounds};
+use super::write_repairs::Events;
 use super::{Attached, Promoting, RETRY_FOR};
 use crate::keys::key_diff;
 use crate::promotion::lease_keeper::{LeaseKeeper, revoke_without_keys};
@@ -42,16 +44,6 @@ impl<S: Standby> Promoting<S> {
         keys.filter_map(|key| self.scope.to_standby(&Bytes::copy_from_slice(key)))
     }
 
-    fn keys_of_leases(&self) -> Vec<(Bytes, LeaseId)> {
-        let mut keys: Vec<(Bytes, LeaseId)> = Vec::new();
-        for (id, _) in self.state.leases() {
-            keys.extend(self.keys_of(id).map(|key| (key, id)));
-        }
-        // etcd finds adjacent keys in its index faster.
-        keys.sort_unstable();
-        keys
-    }
-
     /// The leased keys that are known to have expired in the standby.
     pub fn expired_keys(&self) -> BTreeSet<Bytes> {
         let keys = self.lease_keeper.expired().into_iter().flat_map(|lease| self.keys_of(lease));
@@ -75,18 +67,15 @@ impl<S: Standby> Promoting<S> {
         &mut self,
         keys: Vec<(Bytes, LeaseId)>,
     ) -> Result<usize, WriteError> {
-        let step = self.record.step;
         let mut attacher = LeaseAttacher::new(keys);
-        while let Some(puts) = attacher.next_puts() {
-            attacher.handle_result(self.write_step(step, puts).await)?;
-        }
+        self.put_again(&mut attacher, Events::Shown).await?;
         Ok(attacher.missing.len())
     }
 
     /// Detaches the keys from their leases. Returns the number of keys that have already expired.
     pub(super) async fn detach_keys(&mut self) -> Result<usize, WriteError> {
-        let without = self.keys_of_leases().into_iter().map(|(key, _)| (key, LeaseId(0))).collect();
-        self.put_leases(without).await
+        let keys = rounds(&self.state, &self.scope).into_iter().flatten();
+        self.put_leases(keys.map(|(key, _)| (key, LeaseId(0))).collect()).await
     }
 }
 
@@ -152,21 +141,19 @@ impl<S: Standby + Leases> Promoting<S> {
         self.reclaim_keys().await?;
         // No key is attached yet, so none was lost.
         self.lease_keeper.take_renewed_late();
-        let keys = self.keys_of_leases();
-        let step = self.record.step;
         let mut wait = RetryTimer::new(RETRY_FOR);
-        let mut attacher = LeaseAttacher::new(self.unattached(&keys).await?);
-        while let Some(puts) = attacher.next_puts() {
-            let written = self.write_step(step, puts).await;
+        let mut attacher = LeaseAttacher::in_rounds(self.unattached().await?);
+        loop {
+            let written = self.put_again(&mut attacher, Events::Shown).await;
             if let Err(WriteError::Refused(gone @ Failure::LeaseNotFound(_))) = &written
                 && wait.wait_for_retry("an expired lease to be granted again", gone).await
             {
                 self.grant_leases().await?;
                 // Keys that were already attached have expired with the lease.
-                attacher = LeaseAttacher::new(keys.clone());
+                attacher = LeaseAttacher::in_rounds(rounds(&self.state, &self.scope));
                 continue;
             }
-            attacher.handle_result(written)?;
+            break written?;
         }
         self.missing = attacher.missing.into_iter().collect();
         self.write_step(PromotionStep::Attached, Vec::new()).await
@@ -174,14 +161,11 @@ impl<S: Standby + Leases> Promoting<S> {
 
     /// Leaves out the keys that an earlier command has attached, unless clients may have seen that
     /// revision since. Each put stores the value again, so repeating them could fill the standby.
-    async fn unattached(
-        &mut self,
-        keys: &[(Bytes, LeaseId)],
-    ) -> Result<Vec<(Bytes, LeaseId)>, WriteError> {
-        let mut keys = keys.to_vec();
+    async fn unattached(&mut self) -> Result<Vec<Round>, WriteError> {
+        let mut rounds = rounds(&self.state, &self.scope);
         // Attaching a shared key also takes it over from other streams.
         if self.is_resumed && !self.scope.is_shared() {
-            let names = Vec::from_iter(keys.iter().map(|(key, _)| key.clone()));
+            let names = Vec::from_iter(rounds.iter().flatten().map(|(key, _)| key.clone()));
             let seen = self.seen;
             let reading = self.retry(async |this| {
                 let mut attached = BTreeMap::new();
@@ -192,9 +176,11 @@ impl<S: Standby + Leases> Promoting<S> {
                 Ok(attached)
             });
             let attached = reading.await?;
-            keys.retain(|(key, lease)| attached.get(key) != Some(lease));
+            for round in &mut rounds {
+                round.retain(|(key, lease)| attached.get(key) != Some(lease));
+            }
         }
-        Ok(keys)
+        Ok(rounds)
     }
 
     /// Those of these keys that exist.

@@ -3,23 +3,21 @@
 //! The standby is compacted past the merged revisions, so that reads and watches at them fail with
 //! "compacted". The keys that `revision_diff` selects are put again with their current values.
 
-use std::time::Duration;
-
 use bytes::Bytes;
 use etcd_syncer_base::etcd::ids::{LeaseId, Revision};
 use etcd_syncer_base::etcd::lock_key::{in_rounds, queue_of};
-use itertools::Itertools as _;
-use tokio::time::Instant;
 
 use super::Promoting;
+use super::write_repairs::Events;
 use crate::WriteError;
 use crate::promotion::revision_diff::{KeyDifferences, RevisionDiff, Rewrite};
 use crate::promotion::revision_scan::{Expected, RevisionScan};
 use crate::standby::{Standby, compact_within_quota};
 use crate::writer::lease_attach::LeaseAttacher;
 
-/// How long clients wait for puts in order.
-const IN_ORDER_FOR: Duration = Duration::from_secs(5);
+/// The puts that correct the keys' revisions.
+#[derive(Debug)]
+pub struct Correction(RevisionDiff);
 
 impl<S: Standby> Promoting<S> {
     /// The leased keys that have another create revision in an aligned standby.
@@ -27,7 +25,7 @@ impl<S: Standby> Promoting<S> {
         &self.lost_locks
     }
 
-    /// What [`Self::rewrite_keys`] could not correct.
+    /// What the planned correction leaves different.
     pub fn key_differences(&self) -> KeyDifferences {
         self.key_differences
     }
@@ -37,11 +35,10 @@ impl<S: Standby> Promoting<S> {
         self.scan = scan;
     }
 
-    /// Puts the keys again whose revisions could mislead a client, and returns the number of puts.
-    /// The standby must have reached `seen`, the highest revision that clients have seen.
-    pub async fn rewrite_keys(&mut self, seen: i64) -> Result<usize, WriteError> {
+    /// Finds the keys whose revisions could mislead a client. The standby must have reached `seen`,
+    /// the highest revision that clients have seen.
+    pub async fn plan_correction(&mut self, seen: i64) -> Result<Correction, WriteError> {
         let last = self.record.checkpoint.revision;
-        let is_aligned = self.record.checkpoint.is_aligned();
         self.seen = seen;
         let scan = self.retry(async |this| {
             let expected = Expected {
@@ -53,64 +50,34 @@ impl<S: Standby> Promoting<S> {
             this.scan.update(this.writer.standby(), expected, last, Revision(seen)).await
         });
         let diff: RevisionDiff = scan.await?;
-        if is_aligned {
+        self.key_differences = diff.differences;
+        Ok(Correction(diff))
+    }
+
+    /// Returns the number of puts.
+    pub async fn rewrite_keys(
+        &mut self,
+        Correction(diff): Correction,
+    ) -> Result<usize, WriteError> {
+        let checkpoint = &mut self.record.checkpoint;
+        let is_lossless = checkpoint.is_aligned() && self.seen == checkpoint.revision.0;
+        if diff.rewrite == Rewrite::InBulk {
+            // The compaction past the merged revisions then cancels every watch.
+            checkpoint.note_merged(checkpoint.revision, self.seen + 1);
+        }
+        if checkpoint.is_aligned() {
             self.record.strayed_keys = diff.misaligned_leased_keys.len() as u64;
             self.lost_locks = diff.misaligned_leased_keys;
         }
         self.record.rewritten_keys = self.record.rewritten_keys.max(diff.merged_keys);
-        self.key_differences = diff.differences;
         let count = diff.bulk_puts.len() + diff.ordered_puts.len();
-        if diff.rewrite == Rewrite::InBulk {
-            self.put_in_bulk(diff.bulk_puts).await?;
-        }
-        let can_resume = diff.rewrite == Rewrite::InOrder && is_aligned && seen == last.0;
-        self.put_in_order(diff.ordered_puts, can_resume).await?;
-        Ok(count)
-    }
-
-    /// Writes the rest in bulk if that takes too long, as with a distant standby.
-    async fn put_in_order(&mut self, puts: Vec<Bytes>, can_resume: bool) -> Result<(), WriteError> {
-        let began = Instant::now();
+        let can_resume = is_lossless && diff.rewrite == Rewrite::InOrder;
         // Kubernetes expects one object for each revision of a resumed watch.
-        let mut rounds = in_rounds(puts, |key| (!can_resume).then(|| queue_of(key))).into_iter();
-        while began.elapsed() < IN_ORDER_FOR {
-            let Some(round) = rounds.next() else {
-                return Ok(());
-            };
-            if can_resume {
-                self.put_leases(without_leases(round)).await?;
-            } else {
-                self.put_together(round).await?;
-            }
-        }
-        let rest = rounds.flatten().counts();
-        if rest.is_empty() {
-            return Ok(());
-        }
-        let differences = &mut self.key_differences;
-        differences.lower_versions += rest.values().filter(|count| **count > 1).count() as u64;
-        differences.reordered_keys += rest.len() as u64;
-        self.put_in_bulk(rest.into_keys().collect()).await
-    }
-
-    /// The compaction past the merged revisions then cancels every watch.
-    async fn put_in_bulk(&mut self, keys: Vec<Bytes>) -> Result<(), WriteError> {
-        let checkpoint = &mut self.record.checkpoint;
-        checkpoint.note_merged(checkpoint.revision, self.seen + 1);
-        self.put_together(keys).await
-    }
-
-    /// Puts keys in as few transactions as possible, whose revisions count as merged.
-    async fn put_together(&mut self, keys: Vec<Bytes>) -> Result<(), WriteError> {
-        let step = self.record.step;
-        let last = self.record.checkpoint.revision;
-        let mut attacher = LeaseAttacher::new(without_leases(keys));
-        while let Some(puts) = attacher.next_puts() {
-            let next = self.seen.max(self.writer.written_at().unwrap_or_default()) + 1;
-            self.record.checkpoint.note_merged(last, next);
-            attacher.handle_result(self.write_step(step, puts).await)?;
-        }
-        Ok(())
+        let ordered = in_rounds(diff.ordered_puts, |key| (!can_resume).then(|| queue_of(key)));
+        let rounds = std::iter::once(diff.bulk_puts).chain(ordered).map(without_leases);
+        let events = if can_resume { Events::Shown } else { Events::Hidden };
+        self.put_again(&mut LeaseAttacher::in_rounds(rounds), events).await?;
+        Ok(count)
     }
 
     /// Compacts the standby past its merged revisions, unless `cancel_watches` has done so. Returns

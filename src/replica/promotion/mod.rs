@@ -13,8 +13,9 @@
 mod abort;
 pub(super) mod grant_and_attach_leases;
 pub(super) mod lease_keeper;
+mod leased_key_order;
 mod lock_order;
-mod merged_revisions;
+pub(super) mod merged_revisions;
 mod open;
 mod raise_revision;
 pub(super) mod rejoin;
@@ -25,7 +26,7 @@ pub(super) mod revision_scan;
 pub(super) mod seen_revisions;
 pub(super) mod switchover_precheck;
 pub(super) mod users;
-mod write_repairs;
+pub(super) mod write_repairs;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

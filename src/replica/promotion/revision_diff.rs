@@ -9,17 +9,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use etcd_syncer_base::etcd::ids::Revision;
-use etcd_syncer_base::etcd::lock_key::split_key;
+use etcd_syncer_base::etcd::lock_key::{ORDERED_KEYS_MAX, is_lock_key, split_key};
 use etcd_syncer_base::etcd::range::KeyRange;
 use etcd_syncer_model::pipeline::resolve::{KeyMeta, PrimaryState};
 use etcd_syncer_model::pipeline::scope::Scope;
 use itertools::Itertools as _;
 
-use crate::align::keys_behind::IN_ORDER_MAX;
 use crate::standby::KeyRevisions;
 
-/// The most puts for one directory that are made in order if the other keys are put in bulk.
-const SHORT_QUEUE_MAX: usize = 100;
+/// A promotion writes up to this many puts in order, which takes about a second.
+const IN_ORDER_MAX: usize = 1_000;
 
 /// The standby's copies that differ from the primary's keys, by their names on the primary. `None`
 /// if the standby lacks the key.
@@ -31,7 +30,7 @@ pub(crate) enum Rewrite {
     #[default]
     InOrder,
     /// Every watch is cancelled, so only mod revisions that would match a stale comparison matter,
-    /// and the order of short queues.
+    /// and the order of directories up to [`ORDERED_KEYS_MAX`]. Versions are not corrected.
     InBulk,
 }
 
@@ -40,8 +39,16 @@ pub(crate) enum Rewrite {
 pub struct KeyDifferences {
     /// The keys with a lower version.
     pub lower_versions: u64,
-    /// The keys that may have another place in the order by mod revision.
+    /// The keys with an earlier create revision, which may be that of a former owner.
+    pub earlier_creations: u64,
+    /// The keys that may have another place in their directory, by mod or by create revision.
     pub reordered_keys: u64,
+}
+
+impl KeyDifferences {
+    pub fn is_empty(self) -> bool {
+        self == Self::default()
+    }
 }
 
 #[derive(Debug, Default)]
@@ -89,6 +96,10 @@ impl Key<'_> {
         usize::try_from(owed).unwrap_or(0)
     }
 
+    fn directory(&self) -> Bytes {
+        self.name.slice_ref(split_key(self.name).0)
+    }
+
     fn has_other_mod_revision(&self) -> bool {
         !self.is_leased && self.copy.modified != self.on_primary.modified
     }
@@ -101,6 +112,15 @@ impl<'a> Comparison<'a> {
             |key: &Key<'_>| key.is_leased && key.copy.created != key.on_primary.created;
         diff.misaligned_leased_keys =
             self.keys().filter(misaligned).map(|key| key.name.clone()).collect();
+        let earlier = self.keys().filter(|key| key.copy.created < key.on_primary.created);
+        diff.differences.earlier_creations = earlier.count() as u64;
+        // Finding more would only repeat what the other differences say.
+        if diff.differences.is_empty() {
+            let later = self.keys().filter(|key| key.copy.created > key.on_primary.created);
+            let directories = BTreeSet::from_iter(later.map(|key| key.directory()));
+            let overtaking = directories.iter().map(|directory| self.overtaking_keys(directory));
+            diff.differences.reordered_keys = overtaking.sum();
+        }
         diff
     }
 
@@ -135,11 +155,11 @@ impl<'a> Comparison<'a> {
                 return None;
             }
             if !key.is_leased {
-                directories.insert(key.name.slice_ref(split_key(key.name).0));
+                directories.insert(key.directory());
             }
         }
         for directory in directories.iter().filter(|directory| !directory.is_empty()) {
-            self.keep_order(directory, &mut puts);
+            self.keep_order(&self.queue(directory), &mut puts);
             if puts.values().sum::<usize>() > IN_ORDER_MAX {
                 return None;
             }
@@ -151,15 +171,44 @@ impl<'a> Comparison<'a> {
         Some(RevisionDiff { ordered_puts: names.collect(), merged_keys, ..RevisionDiff::default() })
     }
 
-    /// Adds the keys of a directory that an older one would overtake. A queue serves the key with
-    /// the lowest mod revision first.
-    fn keep_order(self, directory: &Bytes, puts: &mut OrderedPuts<'a>) {
-        let range = KeyRange::prefix(directory);
-        let keys = self.state.keys_in(&range).filter(|(key, meta)| {
-            split_key(key).0 == directory && !self.is_leased(meta) && self.scope.contains(key)
+    fn keys_in(self, directory: &Bytes) -> Vec<(&'a [u8], &'a KeyMeta)> {
+        let is_inside = |key: &[u8]| split_key(key).0 == directory && self.scope.contains(key);
+        self.state.keys_in(&KeyRange::prefix(directory)).filter(|(key, _)| is_inside(key)).collect()
+    }
+
+    /// How many keys of a directory the standby has created before an older one. The promotion
+    /// orders the candidates of locks itself.
+    fn overtaking_keys(self, directory: &Bytes) -> u64 {
+        let mut keys = self.keys_in(directory);
+        keys.retain(|(key, meta)| {
+            !is_lock_key(key, meta.lease) && (!directory.is_empty() || self.is_leased(meta))
         });
-        let mut queue = Vec::from_iter(keys.map(|(key, meta)| (meta.modified, key)));
-        queue.sort_unstable();
+        keys.sort_unstable_by_key(|(_, meta)| meta.created);
+        let mut count = 0;
+        // The highest create revision in the standby among the older keys. Leased keys must not
+        // even share one, because each would take itself for the leader of an election.
+        let mut latest = (Revision(0), false);
+        for peers in keys.chunk_by(|(_, one), (_, next)| one.created == next.created) {
+            let earlier = latest;
+            for &(key, meta) in peers {
+                let copy = self.copies.get(key).copied().flatten();
+                let created = copy.map_or(meta.created, |copy| copy.created);
+                let is_leased = self.is_leased(meta);
+                count += u64::from(created < earlier.0 || is_leased && earlier == (created, true));
+                latest = latest.max((created, is_leased));
+            }
+        }
+        count
+    }
+
+    /// The keys of a directory that have no lease, in the order in which a queue serves them.
+    fn queue(self, directory: &Bytes) -> Vec<(Revision, &'a [u8])> {
+        let keys = self.keys_in(directory).into_iter().filter(|(_, meta)| !self.is_leased(meta));
+        keys.map(|(key, meta)| (meta.modified, key)).sorted_unstable().collect()
+    }
+
+    /// Adds the keys of a queue that an older one would overtake.
+    fn keep_order(self, queue: &[(Revision, &'a [u8])], puts: &mut OrderedPuts<'a>) {
         // The highest mod revision in the standby among the older keys.
         let mut latest = Revision(0);
         for peers in queue.chunk_by(|(one, _), (next, _)| one == next) {
@@ -178,18 +227,27 @@ impl<'a> Comparison<'a> {
 
     fn in_bulk(self) -> RevisionDiff {
         let mut diff = RevisionDiff { rewrite: Rewrite::InBulk, ..RevisionDiff::default() };
-        let (queues, ordered) = self.short_queues();
-        for key in self.keys() {
-            let is_put = if queues.contains(split_key(key.name).0) {
-                ordered.contains_key(&(key.on_primary.modified, key.name))
+        let mut ordered = OrderedPuts::new();
+        let differing = self.keys().filter(Key::has_other_mod_revision);
+        for (directory, keys) in differing.into_group_map_by(Key::directory) {
+            let stale = keys.iter().filter(|key| self.matches_stale_comparison(key));
+            let may_order = !directory.is_empty() && keys.len() <= ORDERED_KEYS_MAX;
+            let queue = may_order.then(|| self.queue(&directory));
+            if let Some(queue) = queue.filter(|queue| queue.len() <= ORDERED_KEYS_MAX) {
+                ordered.extend(stale.map(|key| ((key.on_primary.modified, &key.name[..]), 1)));
+                self.keep_order(&queue, &mut ordered);
             } else {
-                diff.differences.reordered_keys += u64::from(key.has_other_mod_revision());
-                let is_stale = self.matches_stale_comparison(&key);
-                diff.bulk_puts.extend(self.scope.to_standby(key.name).filter(|_| is_stale));
-                is_stale
-            };
-            diff.differences.lower_versions += u64::from(key.owed_versions() > is_put.into());
+                diff.bulk_puts.extend(stale.filter_map(|key| self.scope.to_standby(key.name)));
+                diff.differences.reordered_keys += keys.len() as u64;
+            }
         }
+        diff.bulk_puts.sort_unstable();
+        let has_lower_version = |key: &Key<'_>| {
+            let is_put = self.matches_stale_comparison(key)
+                || ordered.contains_key(&(key.on_primary.modified, key.name));
+            key.owed_versions() > is_put.into()
+        };
+        diff.differences.lower_versions = self.keys().filter(has_lower_version).count() as u64;
         let names = ordered.into_keys().map(|(_, key)| Bytes::copy_from_slice(key));
         diff.ordered_puts = names.filter_map(|name| self.scope.to_standby(&name)).collect();
         diff.merged_keys = (diff.bulk_puts.len() + diff.ordered_puts.len()) as u64;
@@ -200,34 +258,7 @@ impl<'a> Comparison<'a> {
         let modified = key.copy.modified;
         // A client may associate a lost revision with a lost value of this key.
         let is_lost_revision = self.last < modified && modified <= self.seen;
-        !key.is_leased && (modified < key.on_primary.modified || is_lost_revision)
-    }
-
-    /// The directories that few puts keep in order, and those puts. The directories with the fewest
-    /// differing keys have precedence.
-    fn short_queues(self) -> (BTreeSet<&'a [u8]>, OrderedPuts<'a>) {
-        let differing = self.keys().filter(Key::has_other_mod_revision);
-        let mut directories = differing.into_group_map_by(|key| split_key(key.name).0);
-        directories.retain(|name, keys| !name.is_empty() && keys.len() <= SHORT_QUEUE_MAX);
-        let mut queues = BTreeSet::new();
-        let mut all_puts = OrderedPuts::new();
-        for (name, keys) in
-            directories.into_iter().sorted_by_key(|(name, keys)| (keys.len(), *name))
-        {
-            let stale = keys.iter().filter(|key| self.matches_stale_comparison(key));
-            let mut puts: OrderedPuts<'a> =
-                stale.map(|key| ((key.on_primary.modified, &key.name[..]), 1)).collect();
-            self.keep_order(&Bytes::copy_from_slice(name), &mut puts);
-            if puts.len() > SHORT_QUEUE_MAX {
-                continue;
-            }
-            if all_puts.len() + puts.len() > IN_ORDER_MAX {
-                break;
-            }
-            queues.insert(name);
-            all_puts.extend(puts);
-        }
-        (queues, all_puts)
+        key.has_other_mod_revision() && (modified < key.on_primary.modified || is_lost_revision)
     }
 }
 

@@ -1,8 +1,8 @@
 //! Tracks the keys whose revisions in the standby differ from the primary's. Only the first update
 //! reads all keys, so a switchover does that before it pauses the clients.
 //!
-//! A key's revisions in the standby change only if the ledger's do, if the padding puts the key, or
-//! if another client writes it. The ledger shows the first, and the watermark the others.
+//! A key's revisions in the standby change only if the ledger's do, or if another client writes
+//! it. The ledger shows the first, and the watermark the second.
 
 use std::sync::Arc;
 
@@ -100,15 +100,9 @@ impl Scanned {
         let has_merged =
             !expected.checkpoint.is_aligned() || self.merged != expected.checkpoint.merged();
         let is_changed = |meta: &KeyMeta| meta.modified > self.revision;
-        let may_have_padded = expected.checkpoint.is_aligned()
-            && (has_merged || self.watermark.is_some_and(|then| then.revision < self.revision.0));
-        let is_outdated = |meta: &KeyMeta, copy: &KeyRevisions| {
-            let is_behind = copy.version < meta.version || copy.modified < meta.modified;
-            is_changed(meta) || may_have_padded && is_behind
-        };
         // A repair counts as a merge, and can restore a missing key.
         let known = self.differing.iter().filter(|(key, copy)| {
-            state.key(key).is_some_and(|meta| copy.is_none_or(|copy| is_outdated(meta, &copy)))
+            state.key(key).is_some_and(|meta| copy.is_none() || is_changed(meta))
         });
         let mut keys: Vec<_> = known.map(|(key, _)| key.clone()).collect();
         // Without another merge, a key that was equal has stayed equal.

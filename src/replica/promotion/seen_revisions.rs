@@ -21,6 +21,8 @@ pub struct SeenRevisions {
     pub margin: i64,
     /// The operator has confirmed that no client runs.
     pub are_clients_stopped: bool,
+    /// The cluster is not compacted, because others use it. Padding would stay in its database.
+    pub keeps_history: bool,
 }
 
 /// Whether a cluster can be raised above the revisions that clients have seen.
@@ -29,7 +31,7 @@ pub enum Reach {
     Whole,
     /// The time limit may end the margin early.
     PartOfMargin,
-    /// The clients are stopped, so the revision is not worth the wait.
+    /// The clients are stopped, so the revision is not worth the wait or the space.
     Skipped,
     /// The move must refuse.
     TooFar,
@@ -38,7 +40,7 @@ pub enum Reach {
 impl SeenRevisions {
     /// The revisions of a primary that was frozen at `revision`.
     pub const fn up_to(revision: i64) -> Self {
-        Self { known: revision, margin: 0, are_clients_stopped: false }
+        Self { known: revision, margin: 0, are_clients_stopped: false, keeps_history: false }
     }
 
     pub fn highest(self) -> i64 {
@@ -49,7 +51,8 @@ impl SeenRevisions {
     pub fn reach_from(self, current: i64) -> Reach {
         let missing = self.known - current;
         let estimated = self.highest() - self.known.max(current);
-        if self.are_clients_stopped && missing > QUICK_MAX {
+        let affordable = if self.keeps_history { 0 } else { QUICK_MAX };
+        if self.are_clients_stopped && missing > affordable {
             Reach::Skipped
         } else if missing > RAISED_MAX {
             Reach::TooFar

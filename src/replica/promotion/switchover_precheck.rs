@@ -13,6 +13,7 @@ use etcd_syncer_model::pipeline::reserved;
 use etcd_syncer_model::pipeline::scope::Scope;
 use etcd_syncer_net::client::over;
 
+use super::leased_key_order;
 use super::lock_order::LockOrder;
 use super::restore_lock_order::read_lock_order;
 use super::revision_diff::{KeyDifferences, RevisionDiff, Rewrite};
@@ -34,10 +35,8 @@ pub struct ClientImpact {
     /// The keys that are put again, or that have another create revision or version.
     pub merged_keys: u64,
     pub differences: KeyDifferences,
-    /// The transactions with which the promotion would restore the order of locks.
-    pub lock_txns: usize,
-    /// Those with which it would put other keys again in their order.
-    pub repeated_txns: usize,
+    /// The transactions with which the promotion would keep or restore the order of keys.
+    pub ordered_txns: usize,
     /// Users whose passwords could not be replicated.
     pub locked_out: BTreeSet<String>,
 }
@@ -65,16 +64,23 @@ pub async fn client_impact(
         Rewrite::InOrder => diff.ordered_puts.len(),
         Rewrite::InBulk => in_rounds(&diff.ordered_puts, |key| queue_of(key)).len(),
     };
+    let leased_txns = leased_key_order::rounds(&recorded.state, &scope).len().saturating_sub(1);
     Ok(ClientImpact {
         misaligned_leased_keys: is_aligned.then(|| locks.lost_with(diff.misaligned_leased_keys)),
         is_merged: is_aligned && is_merged,
         rewritten_keys: [diff.bulk_puts, diff.ordered_puts].concat(),
         merged_keys: diff.merged_keys,
         differences: diff.differences,
-        lock_txns: locks.misplaced.len(),
-        repeated_txns,
+        ordered_txns: locks.misplaced.len() + repeated_txns + leased_txns,
         locked_out,
     })
+}
+
+/// What a promotion would put again now, and what it would leave different.
+#[derive(Debug)]
+pub struct ScannedKeys {
+    pub rewritten_keys: Vec<Bytes>,
+    pub differences: KeyDifferences,
 }
 
 /// Brings `scan` up to date, so that the promotion reads only the keys that change from now on.
@@ -83,8 +89,10 @@ pub async fn scan_revisions(
     stream: &str,
     recorded: &RecordedState,
     scan: &RevisionScan,
-) -> Result<(), Fatal> {
-    revision_diff(standby, stream, recorded, scan).await.map(drop)
+) -> Result<ScannedKeys, Fatal> {
+    let diff = revision_diff(standby, stream, recorded, scan).await?;
+    let rewritten_keys = [diff.bulk_puts, diff.ordered_puts].concat();
+    Ok(ScannedKeys { rewritten_keys, differences: diff.differences })
 }
 
 async fn revision_diff(

@@ -1,12 +1,18 @@
-//! The fixed ids of the leases that serve as a stream's locks in the standby. Pure.
+//! The fixed ids of the leases that serve as a stream's locks and its claim in the standby. Pure.
 
-use etcd_syncer_base::etcd::ids::LeaseId;
+use etcd_syncer_base::etcd::ids::{ClusterId, LeaseId};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The id of the lease that serves as a stream's lock.
 pub fn lock_lease_id(stream: &str) -> LeaseId {
     // etcd accepts any positive id. 0 would make it choose one.
     LeaseId((xxh3_64(stream.as_bytes()) >> 1).max(1).cast_signed())
+}
+
+/// The id of the lease that stands for a stream's first checkpoint in an unused cluster. A key
+/// would take revision 2, which the primary's first write needs.
+pub fn claim_lease_id(stream: &str, primary: ClusterId) -> LeaseId {
+    lock_lease_id(&format!("{stream}\0claim {primary}"))
 }
 
 /// The id of a lease that prevents the standby from being opened for clients while the primary is

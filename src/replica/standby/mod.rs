@@ -23,11 +23,12 @@ use bytes::Bytes;
 pub use compaction::compact_within_quota;
 pub use etcd::EtcdStandby;
 use futures_util::future::BoxFuture;
-pub use lease_ids::{lock_lease_id, unfreeze_lease_id};
+pub use lease_ids::{claim_lease_id, lock_lease_id, unfreeze_lease_id};
 pub use leases::Leases;
 pub use member_metric::member_metrics;
 pub use ordered::{
-    GROUP_BYTES_MAX, OVERSIZED_BYTES_MAX, OrderedStatus, OversizedProposal, PeerPort, PortChoice,
+    GROUP_BYTES_MAX, GROUP_LEN_MAX, OVERSIZED_BYTES_MAX, OrderedStatus, OversizedProposal,
+    PeerPort, PortChoice,
 };
 pub use pages::{Pages, read_all_revisions, summarize_page};
 pub use space::Space;
@@ -86,6 +87,8 @@ pub enum Guard {
     SeparatePromotion(i64),
     /// No checkpoint or promotion record exists, and no key in the stream's scope.
     EmptyScope,
+    /// No key exists at all, not even the record of another stream.
+    NoKey,
     /// No checkpoint or promotion record exists. Other keys may exist.
     NoRecord,
 }

@@ -125,6 +125,10 @@ fn guard(transaction: &Transaction, scope: &[KeyRange]) -> Vec<Compare> {
     let key = &transaction.checkpoint_key;
     let absent = |key: &Bytes| equal(key, TargetUnion::Version(0));
     let no_record = || [key, &promotion_key(key)].map(absent);
+    // etcd applies a range comparison to every key in the range. Existing keys have a version above
+    // 0, so this holds only if the range is empty.
+    let empty =
+        |range: &KeyRange| Compare { range_end: range.request_end(), ..absent(range.start()) };
     match transaction.guard {
         Guard::WrittenAt(at) => {
             let value = transaction.replaces.clone().map(TargetUnion::Value);
@@ -135,14 +139,8 @@ fn guard(transaction: &Transaction, scope: &[KeyRange]) -> Vec<Compare> {
             vec![equal(&promotion_key(key), TargetUnion::ModRevision(at))]
         }
         Guard::NoRecord => no_record().into(),
-        Guard::EmptyScope => {
-            // etcd applies a range comparison to every key in the range. Existing keys have a
-            // version above 0, so this holds only if the range is empty.
-            let empty = scope
-                .iter()
-                .map(|range| Compare { range_end: range.request_end(), ..absent(range.start()) });
-            no_record().into_iter().chain(empty).collect()
-        }
+        Guard::EmptyScope => no_record().into_iter().chain(scope.iter().map(empty)).collect(),
+        Guard::NoKey => vec![empty(&KeyRange::from(Bytes::from_static(b"\0")))],
     }
 }
 

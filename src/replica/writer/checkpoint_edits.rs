@@ -2,7 +2,7 @@
 //! standby: the next transaction stores the change.
 
 use etcd_syncer_base::etcd::ids::{Revision, Term};
-use etcd_syncer_model::ledger::checkpoint::{Basis, Phase, RecordedLearner, RecordedSource};
+use etcd_syncer_model::ledger::checkpoint::{RecordedLearner, RecordedSource};
 
 use crate::Replica;
 
@@ -30,15 +30,6 @@ impl<S> Replica<S> {
     /// Records that the primary is no longer known to be frozen.
     pub fn clear_freeze(&mut self) {
         self.checkpoint.frozen = None;
-    }
-
-    /// Makes the snapshot that is due write only the differences, without replaying its history.
-    pub fn skip_snapshot_history(&mut self) {
-        if let Phase::Installing { basis: basis @ Basis::Revisions, .. } =
-            &mut self.checkpoint.phase
-        {
-            *basis = Basis::Ledger;
-        }
     }
 
     /// Raises the recorded backlog to the distance from the primary's `revision`.

@@ -108,7 +108,9 @@ impl<S: Standby> StreamWriter<S> {
     pub fn written_at(&self) -> Option<i64> {
         match self.guard {
             Guard::WrittenAt(revision) => Some(revision),
-            Guard::SeparatePromotion(_) | Guard::EmptyScope | Guard::NoRecord => None,
+            Guard::SeparatePromotion(_) | Guard::EmptyScope | Guard::NoKey | Guard::NoRecord => {
+                None
+            }
         }
     }
 
@@ -145,7 +147,7 @@ impl<S: Standby> StreamWriter<S> {
     }
 
     /// Like `write`, for several batches that each get their own revision. Also returns how many
-    /// were written, which is fewer than all if the standby rejects the next one as too large.
+    /// were written, which is fewer than all if the standby refuses the next one.
     ///
     /// Retries use the same checkpoint values, because a delayed proposal may still apply any of
     /// them and must be recognised.
@@ -176,11 +178,7 @@ impl<S: Standby> StreamWriter<S> {
         let mut applied = 0;
         loop {
             let progress = match self.attempt(&chain).await {
-                Err(WriteError::Refused(Failure::TooLarge(_) | Failure::TooManyOps(_)))
-                    if applied > 0 =>
-                {
-                    return Ok((written, applied));
-                }
+                Err(WriteError::Refused(_)) if applied > 0 => return Ok((written, applied)),
                 Err(WriteError::Refused(Failure::TooLarge(refusal)))
                     if oversized == Oversized::Propose =>
                 {
@@ -355,12 +353,16 @@ impl<S: Standby> StreamWriter<S> {
         }
     }
 
-    /// Reads those of `keys` that exist, retrying like [`StreamWriter::read`].
-    pub(crate) async fn read_keys(&mut self, keys: &[Bytes]) -> Result<Vec<KeyValue>, WriteError> {
+    /// Visits those of `keys` that exist, some of them again after a failure. Retries like
+    /// [`StreamWriter::read`].
+    pub(crate) async fn read_each(
+        &mut self,
+        keys: &[Bytes],
+        mut visit: impl FnMut(KeyValue, KeyRevisions) + Send,
+    ) -> Result<(), WriteError> {
         loop {
-            let mut found = Vec::new();
-            match self.standby.read_each(keys.to_vec(), |kv, _| found.push(kv)).await {
-                Ok(()) => return Ok(found),
+            match self.standby.read_each(keys.to_vec(), &mut visit).await {
+                Ok(()) => return Ok(()),
                 Err(failure) => self.retry_or_fail(failure).await?,
             }
         }
@@ -401,7 +403,10 @@ impl<S: Standby> StreamWriter<S> {
             {
                 Ok(None)
             }
-            (None, Guard::SeparatePromotion(_) | Guard::EmptyScope | Guard::NoRecord) => Ok(None),
+            (
+                None,
+                Guard::SeparatePromotion(_) | Guard::EmptyScope | Guard::NoKey | Guard::NoRecord,
+            ) => Ok(None),
             (Some(stored), _) => Err(self.foreign_write_error(&stored)),
             (None, Guard::WrittenAt(_)) => match self.read(&request::promotion_key(&key)).await? {
                 Some(_) => Err(WriteError::Promoted),
@@ -417,7 +422,7 @@ impl<S: Standby> StreamWriter<S> {
             Guard::SeparatePromotion(_) | Guard::NoRecord => {
                 self.fenced("missing, replaced by the record of a promotion")
             }
-            Guard::EmptyScope => WriteError::Refused(Failure::Refused(message![
+            Guard::EmptyScope | Guard::NoKey => WriteError::Refused(Failure::Refused(message![
                 "keys were written to the standby after it was found empty",
                 hint = "stop other clients of the standby, which must be empty at the first start"
             ])),

@@ -28,12 +28,33 @@ pub(crate) struct LeaseAttacher {
 impl LeaseAttacher {
     /// Lease 0 detaches a key.
     pub(crate) fn new(keys: Vec<(Bytes, LeaseId)>) -> Self {
-        Self { parts: parts(keys).into_iter().rev().collect(), missing: Vec::new() }
+        Self::in_rounds([keys])
+    }
+
+    /// No transaction has the keys of two rounds.
+    pub(crate) fn in_rounds(rounds: impl IntoIterator<Item = Vec<(Bytes, LeaseId)>>) -> Self {
+        let mut parts = Vec::from_iter(rounds.into_iter().flat_map(parts));
+        parts.reverse();
+        Self { parts, missing: Vec::new() }
     }
 
     pub(crate) fn next_puts(&self) -> Option<Vec<Write>> {
-        let keys = self.parts.last()?.iter().cloned();
-        Some(keys.map(|(key, lease)| Write::attach(key, lease)).collect())
+        self.parts.last().map(|part| puts(part))
+    }
+
+    /// The puts of up to `len_max` next parts that together are no larger than a full one.
+    pub(crate) fn next_small_parts(&self, len_max: usize) -> Vec<Vec<Write>> {
+        let mut keys = 0;
+        let small = self.parts.iter().rev().take(len_max).take_while(|part| {
+            keys += part.len();
+            keys < KEYS_MAX
+        });
+        small.map(|part| puts(part)).collect()
+    }
+
+    /// Records that the next `count` parts were written.
+    pub(crate) fn skip(&mut self, count: usize) {
+        self.parts.truncate(self.parts.len() - count);
     }
 
     /// Takes the result of writing the current part. etcd rejects the whole transaction if one
@@ -58,6 +79,10 @@ impl LeaseAttacher {
         }
         Ok(())
     }
+}
+
+fn puts(part: &[(Bytes, LeaseId)]) -> Vec<Write> {
+    part.iter().map(|(key, lease)| Write::attach(key.clone(), *lease)).collect()
 }
 
 /// Splits keys into parts that each fit into one request.

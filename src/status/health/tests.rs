@@ -105,6 +105,8 @@ fn no_snapshot_is_needed_for_entries_that_change_no_key() {
         read: None,
         finished: None,
         keys: 0,
+        revisions_left: 0,
+        revisions_time: None,
         tally: InstallCounts::default(),
     }));
     let why = Page::of(&board, now).not_in_sync;

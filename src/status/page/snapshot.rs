@@ -26,6 +26,9 @@ pub struct SnapshotPage {
     /// Live keys in the snapshot, once it has been read.
     pub keys: usize,
     pub keys_compared: usize,
+    /// The revisions that the standby has yet to get one by one; 0 in the other stages.
+    #[serde(default)]
+    pub revisions_left: usize,
     pub puts: usize,
     pub deletes: usize,
     /// Keys whose revisions changed but whose value did not.
@@ -87,6 +90,7 @@ impl SnapshotPage {
             received_bytes_per_second: transfer.map_or(0, |transfer| transfer.bytes_per_second),
             keys: install.map_or(0, |install| install.keys),
             keys_compared: tally.compared,
+            revisions_left: install.map_or(0, |install| install.revisions_left),
             puts: tally.puts,
             deletes: tally.deletes,
             same_value: tally.same_value,
@@ -115,6 +119,7 @@ mod tests {
             ("cancelled: a", false),
             (Stage::Reading.name(), true),
             (Stage::Replaying.name(), true),
+            (Stage::Reconstructing.name(), true),
             (Stage::Writing.name(), true),
             ("done", false),
             ("verifying", true),

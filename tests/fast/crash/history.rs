@@ -103,6 +103,7 @@ async fn switch(connection: &FaultyConnection, primary: &Primary) -> ClientImpac
     let frozen = open_standby::OutgoingPrimary {
         seen: SeenRevisions::up_to(primary.last().state.position().revision.0),
         can_resume: true,
+        needs_exact_keys: false,
     };
     promote_after(connection, frozen).await.unwrap().clients
 }
@@ -149,7 +150,7 @@ async fn readable_history_matches_the_primary_after_random_faults() {
 #[tokio::test(start_paused = true)]
 async fn foreign_write_within_a_chain_is_recorded_as_merged() {
     let primary = primary(puts(40, 5));
-    for call in 3..12 {
+    for call in 2..6 {
         let standby = FakeStandby::new().recording_states();
         let connection =
             FaultyConnection::new(standby, Counted::Writes, [(call, Event::Lost(true))]);
@@ -202,6 +203,7 @@ async fn no_watch_sees_two_rewritten_keys_in_one_revision() {
         let frozen = open_standby::OutgoingPrimary {
             seen: SeenRevisions::up_to(seen_revision),
             can_resume: true,
+            needs_exact_keys: false,
         };
         assert_eq!(promote_after(&connection, frozen).await.unwrap().clients, ClientImpact::Merged);
         let standby = connection.keys.state();
@@ -259,7 +261,7 @@ async fn replay_rate_is_measured_for_each_backlog() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_history_after_a_few_compacted_revisions_is_replayed() {
+async fn compacted_revisions_are_reconstructed_and_the_later_ones_replayed() {
     let gap =
         [put("gone", "", 0), delete("gone", ""), put("a", "", 0), put("b", "", 0), compact(8)];
     let primary = primary(gap.into_iter().chain(puts(20, 3)));
@@ -268,6 +270,7 @@ async fn the_history_after_a_few_compacted_revisions_is_replayed() {
     let mut process = Process::begin(connection.clone(), setup()).await;
     process.stream(primary.0.entries(RaftIndex(0), UNSEEN + 1)).await;
     catch_up(&mut process, &primary, true).await;
-    assert_eq!(stored(&connection).merged().unwrap().last.0, 8);
-    assert_exact_from(&connection, &primary.0, 9, "after the gap");
+    assert_eq!(stored(&connection).merged(), None);
+    assert_eq!(connection.keys.state().compacted, 8);
+    assert_exact_from(&connection, &primary.0, 8, "after the gap");
 }

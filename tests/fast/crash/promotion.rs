@@ -26,7 +26,7 @@ use crate::requests::{
 
 /// A primary that is lost, as in a failover.
 const PRIMARY: OutgoingPrimary =
-    OutgoingPrimary { seen: SeenRevisions::up_to(100), can_resume: false };
+    OutgoingPrimary { seen: SeenRevisions::up_to(100), can_resume: false, needs_exact_keys: false };
 
 /// A standby whose ledger has users, and leases with and without keys.
 async fn standby() -> FaultyConnection {

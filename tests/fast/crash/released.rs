@@ -209,8 +209,11 @@ async fn recorded_merges_mean_the_same_as_when_they_were_stored() {
         Setup { sizes: LedgerSizes::default(), at_a_time: 4, revisions: RevisionMode::Same };
     let mut process = Process::begin_merging(connection.clone(), setup, Duration::ZERO).await;
     process.stream_last(log((0..510).map(|number| put(&(number % 30).to_string(), "v", 0)))).await;
-    let frozen =
-        open_standby::OutgoingPrimary { seen: SeenRevisions::up_to(511), can_resume: true };
+    let frozen = open_standby::OutgoingPrimary {
+        seen: SeenRevisions::up_to(511),
+        can_resume: true,
+        needs_exact_keys: false,
+    };
     for phase in ["merged", "promotion-open"] {
         if let Some(directory) = std::env::var_os("ETCD_SYNCER_TEST_STORE") {
             let file = Path::new(&directory).join(format!("{phase}.txt"));

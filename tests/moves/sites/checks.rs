@@ -88,7 +88,8 @@ pub(super) fn apply(process: &Process, site: Site, call: &Call) -> Reply {
     // To attach the emptied site as the standby is to choose the other one.
     let is_given_up =
         world.state().damaged == Some(site) && order.verb == Verb::Attach && is_chosen;
-    if is_given_up && is_written {
+    // An unused cluster is claimed with a lease.
+    if is_given_up && (is_written || call.method == "LeaseGrant") {
         tracing::info!("CHOSEN: {:?}", site.other());
         let mut state = world.state();
         state.chosen = site.other();

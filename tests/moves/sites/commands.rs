@@ -161,6 +161,7 @@ impl Order {
         if !matches!(self.verb, Verb::Switch | Verb::Abort) {
             clusters.handover.fencing = Fencing::Always;
         }
+        clusters.handover.are_numbers_unused = true;
         clusters.handover.on_open = world.has_hooks.then(|| Hook {
             command: format!(": > '{}'", self.hook_file(world).display()),
             timeout: Duration::from_secs(10),

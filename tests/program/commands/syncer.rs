@@ -285,9 +285,7 @@ impl Scene<'_> {
         let shown = self.run("etcd-syncer status --watch", &[twice]).await?;
         ensure!(shown.matches(STREAM).count() == 2, "{shown}");
         self.run("etcd-syncer check", &[]).await?;
-        // This file is flat. The tutorial's test runs the command with sites.
-        let seed = "etcd-syncer seed --to berlin seed.db";
-        let shown = self.run(seed, &[(" --to berlin", "")]).await?;
+        let shown = self.run("etcd-syncer seed seed.db", &[]).await?;
         let printed = shown.lines().filter_map(|line| line.trim_end().strip_prefix("    "));
         let [_flags, restore, attach, run] = printed.collect::<Vec<_>>()[..] else {
             anyhow::bail!("not the flags and three commands: {shown}");

@@ -17,7 +17,7 @@ held=$(lock_key)
 
 page docs/start/migrate.md
 run_section "1. Give etcd-syncer a login"
-run_section "2. Copy the database"
+run_section "2. Describe both clusters"
 start_berlin
 run_section "4. Replicate"
 application put greeting before
@@ -42,5 +42,5 @@ records=$(as_root 10.1.0.1 get --prefix --keys-only -- -etcd-syncer)
 test -z "$records"
 test "$(as_root 10.1.0.1 user list | xargs)" = "app root"
 test "$(as_root 10.1.0.1 member list | wc -l)" = 3
-# The page promises ten commands.
-test "$(cat .steps/[0-9]*.sh | grep -cE '^(openssl|etcdctl|cat|etcd-syncer) ')" = 10
+# The page promises nine commands.
+test "$(cat .steps/[0-9]*.sh | grep -cE '^(openssl|etcdctl|cat|etcd-syncer) ')" = 9

@@ -6,7 +6,7 @@
 
 page docs/start/migrate.md
 run_section "1. Give etcd-syncer a login"
-run_section "2. Copy the database"
+run_section "2. Describe both clusters"
 start_berlin
 run_section "4. Replicate"
 run_section "5. Move the clients"

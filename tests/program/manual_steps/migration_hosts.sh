@@ -7,6 +7,9 @@ directory_of_etcd() {
 }
 
 new_etcd=$(directory_of_etcd 3.7)
+# A cluster that has run for a while has compacted its log, and sends a snapshot.
+# shellcheck disable=SC2034 # production_hosts.sh reads it.
+old_index=110000
 usual_path=$PATH
 PATH=$(directory_of_etcd 3.4):$PATH
 # shellcheck source=/dev/null
@@ -40,15 +43,14 @@ route_to() {
   eventually application get greeting
 }
 
-# Restores and starts berlin's members with what `seed` has printed.
+# Starts berlin's members as an empty cluster.
 start_berlin() {
-  local number host command flags own=members/berlin
-  read -ra flags < <(grep -h -e --quota-backend-bytes .steps/*.out)
+  local number host own=members/berlin
+  local cluster=berlin1=https://10.1.0.1:2380,berlin2=https://10.1.0.2:2380,berlin3=https://10.1.0.3:2380
   for number in 1 2 3; do
-    read -ra command < <(grep -h -e "--name=berlin$number " .steps/*.out)
-    PATH=$new_etcd:$PATH "${command[@]}" --data-dir "members/berlin$number"
     host=https://10.1.0.$number
-    "$new_etcd/etcd" --name "berlin$number" --data-dir "members/berlin$number" "${flags[@]}" \
+    "$new_etcd/etcd" --name "berlin$number" --data-dir "members/berlin$number" --quota-backend-bytes 3221225472 \
+      --initial-cluster "$cluster" --initial-advertise-peer-urls "$host:2380" \
       --listen-client-urls "$host:2379" --advertise-client-urls "$host:2379" --listen-peer-urls "$host:2380" \
       --client-cert-auth --trusted-ca-file both-ca.crt --cert-file "$own.crt" --key-file "$own.key" \
       --peer-client-cert-auth --peer-trusted-ca-file both-ca.crt \

@@ -86,13 +86,13 @@ restore_old_primary() {
   done
 }
 
-# Raises the raft index of paris, unless it is above a million.
+# Raises the raft index of paris, unless it is above $old_index, or by default a million.
 has_old_index() {
   local fields
   admin 10.0.0.1 get greeting || return
   fields=$(admin 10.0.0.1 endpoint status --write-out fields) || return
   field() { awk -v name="\"$1\"" '$1 == name { print $3; exit }' <<< "$fields"; }
-  (($(field RaftAppliedIndex) < 1050000)) || return 0
+  (($(field RaftAppliedIndex) < ${old_index-1050000})) || return 0
   "$REPOSITORY/tests/tools/etcd/raise-index.sh" https://10.0.0.1:2380 "$(field ClusterID)" "$(field MemberID)" \
     --cacert ca.crt --cert members/paris.crt --key members/paris.key
   false
@@ -178,7 +178,7 @@ issue paris 10.0.0 ca
 [ -z "${has_old_primary-}" ] || restore_old_primary
 for number in 1 2 3; do start_in_paris "$number"; done
 until admin 10.0.0.1 put greeting hello; do sleep 0.1; done
-[ -z "${has_old_primary-}" ] || eventually has_old_index
+[ -z "${has_old_primary-}${old_index-}" ] || eventually has_old_index
 # etcd rejects a new member until the others have been connected for 5 s.
 until admin 10.0.0.1 member add probe --learner --peer-urls https://10.0.0.4:2380; do
   sleep 0.2

@@ -141,6 +141,10 @@ watch_registry() {
   done
 }
 
+registered_at() {
+  ask "http://${site_hosts[$1]}:2379" consumer get --prefix --keys-only "$providers/" | grep . | sort
+}
+
 lists_living_providers() {
   diff <({ cat zookeeper.idle; find direct -type f -printf "$providers/%f\n"; } | sort) \
     <(ask "$1" consumer get --prefix --keys-only "$providers/" | grep . | sort)
@@ -261,6 +265,8 @@ kill -STOP "${service_pids[paris-etcd-syncer]}"
 resume_providers
 eventually has_lines direct.journal $((replicated + 4))
 kill_host paris
+# berlin creates these keys later, so the rejoin of paris creates them again.
+comm -23 <(registered_at paris) <(registered_at berlin) >> within-lag
 kill_site paris
 start_host berlin
 move promote --to berlin

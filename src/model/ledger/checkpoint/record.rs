@@ -203,7 +203,7 @@ impl Checkpoint {
             UpdateOrigin::History | UpdateOrigin::Installed(_) => {
                 self.distance_to(update.position.revision)
             }
-            UpdateOrigin::Difference | UpdateOrigin::Correction => 0,
+            UpdateOrigin::Reconstructed | UpdateOrigin::Difference | UpdateOrigin::Correction => 0,
         });
         match update.origin {
             UpdateOrigin::Entry(term, fingerprint) => {
@@ -221,7 +221,9 @@ impl Checkpoint {
                 self.revision = update.position.revision;
                 return self.install_by(Basis::Revisions);
             }
-            UpdateOrigin::Difference => return self.install_by(Basis::Ledger),
+            UpdateOrigin::Reconstructed | UpdateOrigin::Difference => {
+                return self.install_by(Basis::Ledger);
+            }
             UpdateOrigin::Correction => return,
         }
         self.index = update.position.index;

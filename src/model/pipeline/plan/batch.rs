@@ -24,7 +24,8 @@ pub struct Batch {
     pub(super) merges_leased: bool,
     /// The etcd versions that may apply the entry after this batch, if known.
     pub versions: Option<VersionRange>,
-    /// Writes that do not correspond to a change on the primary, such as repairs.
+    /// Writes that change nothing in the ledger: repairs, and the earlier versions of the keys in a
+    /// reconstruction.
     pub repairs: Vec<Write>,
 }
 
@@ -110,8 +111,7 @@ impl Batch {
 
     /// The revision at which an aligned standby must write the batch, if that matters. For log
     /// entries it matters if the last revision created a key with a lease, because locks are
-    /// ordered by create revision. A snapshot's difference precedes its padding, which can then
-    /// raise the versions of its keys.
+    /// ordered by create revision.
     pub fn needs_revision(&self) -> Option<Revision> {
         let update = self.updates.last()?;
         let last = update.position.revision;
@@ -124,7 +124,7 @@ impl Batch {
             }
             UpdateOrigin::Entry(..) | UpdateOrigin::Correction => false,
             UpdateOrigin::Installed(_) => !update.is_merged,
-            UpdateOrigin::History | UpdateOrigin::Difference => true,
+            UpdateOrigin::History | UpdateOrigin::Reconstructed | UpdateOrigin::Difference => true,
         };
         is_needed.then_some(last)
     }
@@ -173,6 +173,10 @@ impl Batch {
             [] if self.repairs.len() < 2 => return None,
             [] => {
                 repairs.extend(self.repairs.drain(..self.repairs.len() / 2));
+                Vec::new()
+            }
+            [_] if !self.repairs.is_empty() => {
+                repairs.append(&mut self.repairs);
                 Vec::new()
             }
             [only] => vec![only.split_first()?],

@@ -31,6 +31,9 @@ pub enum UpdateOrigin {
     /// A revision from a snapshot's history. The standby is consistent afterwards, but the
     /// checkpoint's index does not change.
     History,
+    /// A revision that gives keys the primary's numbers, but need not be one of the primary's
+    /// states. The standby is inconsistent afterwards.
+    Reconstructed,
     /// A part of the difference that leads to the position. The standby is inconsistent afterwards.
     Difference,
     /// The last part of that difference.
@@ -48,9 +51,10 @@ impl Update {
     pub(super) fn split_first(&mut self) -> Option<Self> {
         let origin = match self.origin {
             UpdateOrigin::Entry(..) => return None,
-            UpdateOrigin::History | UpdateOrigin::Difference | UpdateOrigin::Installed(_) => {
-                UpdateOrigin::Difference
-            }
+            UpdateOrigin::History
+            | UpdateOrigin::Reconstructed
+            | UpdateOrigin::Difference
+            | UpdateOrigin::Installed(_) => UpdateOrigin::Difference,
             UpdateOrigin::Correction => UpdateOrigin::Correction,
         };
         let second = self.change.split_off()?;

@@ -67,8 +67,7 @@ fn decide(
             Target::Value(_, digest) if digest == meta.digest => {
                 matches(compare.result, Ordering::Equal)
             }
-            // The values differ. Only these two operators need to know which one is greater.
-            Target::Value(operand, _) if [GREATER, LESS].contains(&compare.result) => {
+            Target::Value(operand, _) if needs_value(compare) => {
                 match fetched(state, values, key, meta)? {
                     Some(value) => matches(compare.result, value.as_ref().cmp(operand)),
                     None => {
@@ -86,6 +85,11 @@ fn decide(
         }
     }
     Ok(if needed.is_empty() { Verdict::Holds } else { Verdict::Needs(needed) })
+}
+
+/// True if digests cannot decide the compare, because it asks which of two values is greater.
+pub(in crate::pipeline) fn needs_value(compare: &Compare) -> bool {
+    compare.target == VALUE && [GREATER, LESS].contains(&compare.result)
 }
 
 /// The key's value, if it was fetched. Fails if it does not match the primary's digest.
@@ -125,8 +129,8 @@ impl<'a> Target<'a> {
             (1, _) => Self::Number(|key| key.created.0, 0),
             (2, Some(TargetUnion::ModRevision(n))) => Self::Number(|key| key.modified.0, *n),
             (2, _) => Self::Number(|key| key.modified.0, 0),
-            (3, Some(TargetUnion::Value(operand))) => value(operand),
-            (3, _) => value(&[]),
+            (VALUE, Some(TargetUnion::Value(operand))) => value(operand),
+            (VALUE, _) => value(&[]),
             (4, Some(TargetUnion::Lease(n))) => Self::Number(|key| key.lease.0, *n),
             (4, _) => Self::Number(|key| key.lease.0, 0),
             (_, _) => Self::Unknown,
@@ -144,6 +148,8 @@ fn matches(operator: i32, order: Ordering) -> bool {
         _ => true,
     }
 }
+
+const VALUE: i32 = 3;
 
 const EQUAL: i32 = 0;
 const GREATER: i32 = 1;

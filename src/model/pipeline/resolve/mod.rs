@@ -66,6 +66,7 @@ pub use auth::{
     AuthChange, AuthState, Login, Password, Permission, ROOT, Role, StaleUser, StaleUsers, User,
 };
 pub use change::{Change, Row, Value};
+pub(super) use compare::needs_value;
 pub use digest::{Digest, DigestKey};
 pub use error::{DisplayKey, ResolveError, ResolveProblem};
 pub use etcd_syncer_base::etcd::version::Version;

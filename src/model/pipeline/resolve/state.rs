@@ -56,6 +56,16 @@ impl KeyMeta {
     pub fn of_value(digest: Digest) -> Self {
         Self { created: Revision(0), modified: Revision(0), version: 0, lease: LeaseId(0), digest }
     }
+
+    /// The metadata of this key while a reconstruction has yet to give it its last put.
+    #[must_use]
+    pub fn unfinished(self) -> Self {
+        Self { modified: self.created, version: 0, ..self }
+    }
+
+    pub fn is_unfinished(&self) -> bool {
+        self.version == 0 && self.created > Revision(0)
+    }
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

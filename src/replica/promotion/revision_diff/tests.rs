@@ -1,3 +1,4 @@
+use etcd_syncer_base::etcd::ids::LeaseId;
 use etcd_syncer_model::pipeline::resolve::{
     DEFAULT_LEASE_TTL_MIN, DigestKey, Position, ResolverSettings, Rules,
 };
@@ -107,4 +108,35 @@ fn no_key_misleads_a_client_or_the_difference_is_reported() {
         rewrites.push(diff.rewrite);
     }
     assert!(rewrites.contains(&Rewrite::InOrder) && rewrites.contains(&Rewrite::InBulk));
+}
+
+/// The differences of keys with these create revisions on the primary and in the standby.
+fn created(directory: &str, lease: i64, revisions: &[[i64; 2]]) -> KeyDifferences {
+    let digest_key = DigestKey::new(&[0; 32]);
+    let unwritten = KeyMeta::of_value(digest_key.digest(b""));
+    let mut state =
+        PrimaryState::new(ResolverSettings::new(digest_key, Rules::newest()), Position::START);
+    state.restore_lease(LeaseId(7), 60);
+    let mut copies = Copies::new();
+    for (number, [on_primary, in_standby]) in revisions.iter().enumerate() {
+        let key = Bytes::from(format!("{directory}host-{number}"));
+        let (created, modified) = (Revision(*on_primary), Revision(LAST));
+        let lease = LeaseId(lease);
+        state.restore_key(&key, KeyMeta { created, modified, version: 2, lease, ..unwritten });
+        let copy = KeyRevisions { created: Revision(*in_standby), modified, version: 2 };
+        copies.insert(key, Some(copy));
+    }
+    let (scope, last) = (&Scope::default(), Revision(LAST));
+    Comparison { copies: &copies, scope, state: &state, last, seen: last }.diff().differences
+}
+
+#[test]
+fn a_create_revision_may_only_be_later_and_must_keep_the_order() {
+    assert_eq!(created("a/", 0, &[[5, 4], [6, 6]]).earlier_creations, 1);
+    assert!(created("a/", 7, &[[5, 6], [7, 7]]).is_empty());
+    let reordered =
+        |directory, lease, second| created(directory, lease, &[[5, 8], [6, second]]).reordered_keys;
+    assert_eq!([7, 8, 9].map(|second| reordered("a/", 0, second)), [1, 0, 0]);
+    assert_eq!([7, 8, 9].map(|second| reordered("a/", 7, second)), [1, 1, 0]);
+    assert_eq!([0, 7].map(|lease| reordered("", lease, 7)), [0, 1]);
 }

@@ -22,7 +22,7 @@ use etcd_syncer_model::pipeline::scope::Scope;
 use etcd_syncer_net::client::Cluster;
 use futures_util::future::{BoxFuture, try_join_all};
 
-use super::ordered::{GROUP_LEN_MAX, OrderedWriter, OversizedProposal, PeerPort};
+use super::ordered::{OrderedWriter, OversizedProposal, PeerPort};
 use super::shared::{self, Adoption, Copies};
 use super::{
     ClusterHeader, Failure, GrantedLease, KeyRevisions, KeyValue, Leases, Standby, StoredValue,
@@ -191,7 +191,7 @@ impl Standby for EtcdStandby {
         match (self.ordered.is_available(), &self.copies) {
             (false, _) => 1,
             (true, Some(_)) => SHARED_CHAIN_LEN_MAX,
-            (true, None) => GROUP_LEN_MAX,
+            (true, None) => self.ordered.len_max(),
         }
     }
 

@@ -24,5 +24,5 @@ mod validation;
 
 pub use fallback::{OrderedStatus, PeerPort, PortChoice};
 pub use oversized::{OVERSIZED_BYTES_MAX, OversizedProposal};
-pub use send_group::GROUP_BYTES_MAX;
-pub(super) use send_group::{GROUP_LEN_MAX, OrderedWriter, Sent};
+pub use send_group::{GROUP_BYTES_MAX, GROUP_LEN_MAX};
+pub(super) use send_group::{OrderedWriter, Sent};

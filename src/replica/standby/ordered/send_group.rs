@@ -14,7 +14,9 @@ use crate::standby::request::TXN;
 
 /// The maximum number of transactions in a group. etcd's client API rejects writes while 5,000
 /// committed entries are unapplied, and several instances may write to one standby.
-pub(in crate::standby) const GROUP_LEN_MAX: usize = 1_024;
+pub const GROUP_LEN_MAX: usize = 1_024;
+/// A distant leader gets this many groups before a round trip confirms them all.
+const DISTANT_GROUPS: usize = 4;
 /// A long group is split into proposals of this length, so that the standby applies one while the
 /// next is encoded and synced to disk. Groups for a distant leader are not split, because the round
 /// trips would cost more.
@@ -29,6 +31,8 @@ pub(in crate::standby) struct OrderedWriter {
     leader: Option<Box<Leader>>,
     /// The previous group failed. One failure is normal when the leader changes.
     has_failed: bool,
+    /// The last known leader was distant.
+    is_distant: bool,
 }
 
 /// The outcome of [`OrderedWriter::send`].
@@ -65,6 +69,15 @@ impl OrderedWriter {
 
     pub(in crate::standby) fn is_available(&self) -> bool {
         self.port.as_ref().is_some_and(PeerPort::is_available)
+    }
+
+    /// How many transactions one call of [`Self::send`] takes.
+    pub(in crate::standby) fn len_max(&self) -> usize {
+        self.groups() * GROUP_LEN_MAX
+    }
+
+    fn groups(&self) -> usize {
+        if self.is_distant { DISTANT_GROUPS } else { 1 }
     }
 
     /// Drops the connection to the leader. The next write goes through the client API, which
@@ -137,6 +150,7 @@ impl OrderedWriter {
         first: TxnRequest,
         later: impl ExactSizeIterator<Item = TxnRequest> + Send,
     ) -> ProposedGroup {
+        let (len_max, bytes_max) = (self.len_max(), self.groups() * GROUP_BYTES_MAX);
         let Some(leader) = self.leader.as_mut().filter(|_| later.len() > 0) else {
             return ProposedGroup { proposed: 0, last: first };
         };
@@ -144,11 +158,12 @@ impl OrderedWriter {
         let mut last = first.clone();
         let mut count = 0;
         let mut bytes = 0;
-        let mut later = later.take(GROUP_LEN_MAX - 1);
+        let mut later = later.take(len_max - 1);
         loop {
+            let proposal_end = bytes_max.min(bytes + GROUP_BYTES_MAX);
             // A transaction that fails validation becomes the last of the group.
             while (proposal.len() < PROPOSAL_LEN_MAX || leader.is_distant())
-                && bytes < GROUP_BYTES_MAX
+                && bytes < proposal_end
                 && leader.limits.admit(&last)
                 && let Some(next) = later.next()
             {
@@ -171,7 +186,10 @@ impl OrderedWriter {
                 return;
             };
             match port.connect(cluster).await {
-                Ok(leader) => self.leader = Some(Box::new(leader)),
+                Ok(leader) => {
+                    self.is_distant = leader.is_distant();
+                    self.leader = Some(Box::new(leader));
+                }
                 Err(error) => port.fall_back(&error),
             }
         })

@@ -189,7 +189,8 @@ async fn an_interrupted_installation_is_completed() -> Result<()> {
     scene.standby.restart(0).await?;
     let link = Link::to(&scene.standby.endpoints()).await?;
     link.pause_after(1_700_000);
-    let args = ["promote", "--yes", "--force", "--standby-endpoints", &link.url];
+    let args =
+        ["promote", "--yes", "--force", "--ordered-writes=off", "--standby-endpoints", &link.url];
     tokio::select! {
         output = Box::pin(scene.archive.run(&args)) => anyhow::bail!("not held: {output:?}"),
         paused = link.wait_paused() => paused?,

@@ -225,7 +225,8 @@ async fn an_abandoned_site_is_not_restored_as_the_latest_state() -> Result<()> {
     sites.wait_role(Berlin, "replaced", "frozen").await?;
     sites.report("rejoin berlin").await?;
     sites.wait_replicating(Paris).await?;
-    sites.report("switch --to berlin").await?;
+    // A site that rejoins a primary which was chosen as it is gets its own revisions.
+    sites.report("switch --to berlin --accept-inexact-keys").await?;
     eventually("berlin follows paris again", PATIENCE, async || {
         let listing = archive.text(&["archive"]).await?;
         ensure!(listing.matches("follows").count() == 3, "{listing}");

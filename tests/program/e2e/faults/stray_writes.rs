@@ -258,16 +258,30 @@ async fn unsaved_stray_writes_are_not_repaired_and_block_a_switchover() -> Resul
     ensure!(app(&pair.standby).await? == written);
 
     std::fs::remove_dir(stray_file(&pair))?;
-    pair.run_move("switch", &[]).await?;
+    pair.run_move("switch", &["--accept-inexact-keys"]).await?;
     ensure!(saved(&stray_file(&pair))? == SAVED);
     pair.syncer.kill()?;
     assert_right(&pair.standby).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_switch_rolls_back_if_a_late_repair_changes_the_order_of_keys() -> Result<()> {
+    let mut pair = aligned(Version::V3_6).await?;
+    let args = pair.move_args(&[])?;
+    let args = as_strs(&args);
+    let switching = run_until_step("switch", &pair.standby, &args, "primary-frozen").await?;
+    write_strays(&pair.standby).await?;
+    switching.finish().await?.assert_error(1, "keys-inexact")?;
+    pair.primary.client().await?.put("x", "", None).await?;
+    pair.wait_in_sync().await?;
+    ensure!(pair.standby.client().await?.get("x", None).await?.count() == 1);
+    assert_right(&pair.standby).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_switch_repairs_writes_just_before_the_fence() -> Result<()> {
     let pair = aligned(Version::V3_6).await?;
-    let args = pair.move_args(&[])?;
+    let args = pair.move_args(&["--accept-inexact-keys"])?;
     let args = as_strs(&args);
     let switching = run_until_step("switch", &pair.standby, &args, "primary-frozen").await?;
     write_strays(&pair.standby).await?;

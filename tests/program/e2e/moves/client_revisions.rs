@@ -1,4 +1,4 @@
-//! Tests the versions, mod revisions and order that clients find in keys after merged revisions.
+//! Tests the versions, mod revisions and order that clients find in keys after a move.
 
 use std::time::{Duration, Instant};
 
@@ -6,23 +6,23 @@ use anyhow::{Context, Result, ensure};
 use etcd_client::{Client, GetOptions, LeaseGrantOptions, PutOptions, SortOrder, SortTarget};
 use etcd_syncer_harness::Site::{Berlin, Paris};
 use etcd_syncer_harness::{
-    Cluster, NamedSites, PATIENCE, Pair, Source, Version, at_one_revision, attach, clusters, fill,
-    read_keys,
+    Cluster, NamedSites, PATIENCE, Pair, Source, Version, as_strs, at_one_revision, attach,
+    clusters, fill, read_keys,
 };
-use serde_json::Value;
 
 /// Writes while the instance is stopped, and compacts both the log and the history. The standby
-/// then gets the result from a snapshot, and pads the revisions.
+/// then gets the result from a snapshot, and pads the revisions, because its limit allows no more.
 async fn merged(write: impl AsyncFnOnce(&mut Client) -> Result<()>) -> Result<Pair> {
     let primary = Cluster::builder(Version::V3_6).snapshot_count(20).catch_up_entries(5);
     let pair = Pair::builder(primary, Version::V3_6).source(Source::Raft).with_primary_endpoints();
-    let mut pair = Box::pin(pair.key("counter", "0").seeded().start()).await?;
+    let pair = pair.key("other", "").key("compacted", "");
+    let mut pair =
+        Box::pin(pair.key("counter", "0").seeded().args(["--exact-replay-max=0s"]).start()).await?;
     pair.wait_in_sync().await?;
     pair.syncer.kill()?;
     let mut primary = pair.primary.client().await?;
     write(&mut primary).await?;
-    // A snapshot's history is replayed after a gap of up to 100 revisions.
-    put_times(&mut primary, "other", 0, 110).await?;
+    put_times(&mut primary, "other", 0, 30).await?;
     compact(&mut primary).await?;
     pair.syncer.respawn()?;
     ensure!(!pair.wait_in_sync().await?["revision"]["merged"].is_null());
@@ -54,11 +54,23 @@ async fn keys_by(cluster: &Cluster, prefix: &str, order: SortTarget) -> Result<V
     found.kvs().iter().map(|kv| Ok(kv.key_str()?.to_owned())).collect()
 }
 
+/// Requires that a switchover and its dry run refuse for this reason, before any change.
+async fn assert_refused(pair: &Pair, reason: &str) -> Result<()> {
+    let (before, _) = read_keys(&pair.standby.client().await?).await?;
+    for args in [&["--dry-run"][..], &[]] {
+        let refusal = pair.try_move("switch", args).await?;
+        refusal.assert_error(1, "keys-inexact")?;
+        let words = Vec::from_iter(refusal.stderr.split_whitespace()).join(" ");
+        ensure!(words.contains(reason), "{words}");
+    }
+    ensure!(read_keys(&pair.standby.client().await?).await?.0 == before);
+    Ok(())
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_padding_gives_a_merged_key_its_version() -> Result<()> {
+async fn a_switchover_gives_a_merged_key_its_version() -> Result<()> {
     let mut pair =
         Box::pin(merged(async |client| put_times(client, "counter", 0, 40).await)).await?;
-    ensure!(version(&pair.standby, "counter").await? == 41);
     let mut primary = pair.primary.client().await?;
     put_times(&mut primary, "counter", 0, 6).await?;
     compact(&mut primary).await?;
@@ -70,22 +82,85 @@ async fn the_padding_gives_a_merged_key_its_version() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_version_beyond_the_budget_is_reported_and_cancels_the_watches() -> Result<()> {
+async fn a_version_that_stays_lower_must_be_accepted() -> Result<()> {
     let write = async |client: &mut Client| {
         for _ in 0..5 {
             put_times(client, "counter", 0, 250).await?;
         }
-        put_times(client, "counter", 100_000, 1).await
+        Ok(())
     };
     let mut pair = Box::pin(merged(write)).await?;
     compact(&mut pair.primary.client().await?).await?;
     pair.wait_in_sync().await?;
-    for args in [&["--dry-run"][..], &[]] {
-        let report = pair.run_move("switch", args).await?;
-        ensure!(report["clients"] == "merged", "{report}");
-        ensure!(report["repeated_puts"]["lower_versions"] == 1, "{report}");
-    }
+    assert_refused(&pair, "a lower version for 3 keys").await?;
+    pair.run_move("switch", &["--dry-run", "--clients-stopped"]).await?;
+    let report = pair.run_move("switch", &["--accept-inexact-keys"]).await?;
+    ensure!(report["clients"] == "merged", "{report}");
+    ensure!(report["repeated_puts"]["lower_versions"] == 3, "{report}");
     ensure!(version(&pair.standby, "counter").await? < 10);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_earlier_create_revision_must_be_accepted() -> Result<()> {
+    let change_owner = async |client: &mut Client| {
+        for _ in 0..10 {
+            client.delete("owner", None).await?;
+            client.put("owner", "", None).await?;
+        }
+        Ok(())
+    };
+    let pair = Box::pin(merged(change_owner)).await?;
+    assert_refused(&pair, "an earlier create revision for 1 key").await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn leased_keys_keep_their_order_whatever_they_are_called() -> Result<()> {
+    for is_ordered in [false, true] {
+        let pair = Pair::builder(Version::V3_6, Version::V3_6).key("first", "").seeded();
+        let pair = if is_ordered { pair.ordered() } else { pair };
+        let pair = Box::pin(pair.with_primary_endpoints().start()).await?;
+        let mut primary = pair.primary.client().await?;
+        for key in ["a/carol", "b/2", "a/bob", "b/3", "a/alice", "b/1", "a/carol"] {
+            let lease = primary.lease_grant(600, None).await?.id();
+            primary.put(key, "", Some(PutOptions::new().with_lease(lease))).await?;
+        }
+        let path = if is_ordered { pair.standby.ordered_args()? } else { Vec::new() };
+        pair.run_move("switch", &as_strs(&path)).await?;
+        let order = async |prefix| keys_by(&pair.standby, prefix, SortTarget::Mod).await;
+        ensure!(order("a/").await? == ["a/bob", "a/alice", "a/carol"]);
+        ensure!(order("b/").await? == ["b/2", "b/3", "b/1"]);
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_failover_that_could_fill_the_standby_is_refused() -> Result<()> {
+    let standby = Cluster::builder(Version::V3_6).extra_args(["--quota-backend-bytes=20000000"]);
+    let pair = Pair::builder(Version::V3_6, standby).with_primary_endpoints();
+    let mut pair = Box::pin(pair.args(["--revisions=any", "--history=last"]).start()).await?;
+    pair.syncer.kill()?;
+    put_times(&mut pair.primary.client().await?, "counter", 0, 250).await?;
+    fill(&pair.primary, 1_500, |_| (6_000, 0)).await?;
+    pair.syncer.respawn()?;
+    pair.wait_in_sync().await?;
+    pair.primary.kill_all()?;
+    pair.try_move("promote", &[]).await?.assert_error(22, "standby-too-small")?;
+    pair.run_move("promote", &["--force", "--dry-run"]).await?;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_tenant_whose_clients_are_stopped_pays_for_no_padding() -> Result<()> {
+    let (mut primary, standby) = clusters(Version::V3_6, Version::V3_6).await?;
+    primary.client().await?.put("/blue/key", "value", None).await?;
+    primary.bump_revision(150_000).await?;
+    let tenant = ["--include-prefix=/blue/", "--compaction=none"];
+    let syncer = attach(&primary, &standby, &tenant).await?;
+    let pair = Pair { syncer, primary, standby };
+    pair.run_move("promote", &["--clients-stopped"]).await?;
+    let (revision, keys) = read_keys(&pair.standby.client().await?).await?;
+    ensure!(revision < 100 && keys[&b"/blue/key"[..]].value == b"value", "{revision}");
     Ok(())
 }
 
@@ -100,7 +175,7 @@ async fn a_queue_keeps_its_order() -> Result<()> {
     let pair = Box::pin(merged(async |client| enqueue(client, &[5, 9, 7]).await)).await?;
     enqueue(&mut pair.primary.client().await?, &[8, 1, 6]).await?;
     let order = keys_by(&pair.primary, "/queue/", SortTarget::Mod).await?;
-    pair.run_move("switch", &[]).await?;
+    pair.run_move("switch", &["--accept-inexact-keys"]).await?;
     ensure!(keys_by(&pair.standby, "/queue/", SortTarget::Mod).await? == order);
     Ok(())
 }
@@ -116,8 +191,8 @@ async fn a_recreated_key_does_not_match_its_previous_create_revision() -> Result
     pair.run_move("switch", &[]).await?;
     let (_, keys) = read_keys(&pair.standby.client().await?).await?;
     let counter = &keys[&b"counter"[..]];
-    // The first put of a cluster has revision 2.
-    ensure!(counter.value == b"0" && counter.create_revision > 2, "{counter:?}");
+    // The key was the cluster's third put, which has revision 4.
+    ensure!(counter.value == b"0" && counter.create_revision > 4, "{counter:?}");
     Ok(())
 }
 
@@ -167,7 +242,7 @@ async fn an_election_with_decimal_names_keeps_its_order() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_padding_of_a_first_copy_leaves_only_a_queue_for_the_pause() -> Result<()> {
+async fn a_first_copy_leaves_nothing_to_correct() -> Result<()> {
     let (mut primary, standby) = clusters(Version::V3_6, Version::V3_6).await?;
     primary.bump_revision(2_000).await?;
     fill(&primary, 3_000, |_| (10, 0)).await?;
@@ -175,23 +250,13 @@ async fn the_padding_of_a_first_copy_leaves_only_a_queue_for_the_pause() -> Resu
         primary.client().await?.put(format!("/queue/{job}"), "", None).await?;
     }
     primary.bump_revision(6_000).await?;
-    let order = keys_by(&primary, "/queue/", SortTarget::Mod).await?;
-    let mut syncer = attach(&primary, &standby, &[]).await?;
-    let is_aligned = |status: &Value| status["revision"]["is_aligned"] == true;
-    syncer.wait_status("the first copy", PATIENCE, is_aligned).await?;
-    let (_, keys, copies) =
-        at_one_revision(&primary.client().await?, &standby.client().await?, PATIENCE).await?;
-    for (key, stored) in keys.iter().filter(|(key, _)| key.starts_with(b"k/")) {
-        ensure!(copies[key].mod_revision >= stored.mod_revision, "{stored:?}, {:?}", copies[key]);
-    }
-
+    let (_, keys) = read_keys(&primary.client().await?).await?;
+    let syncer = attach(&primary, &standby, &[]).await?;
     let pair = Pair { syncer, primary, standby };
     let report = pair.run_move("switch", &[]).await?;
-    ensure!(report["clients"] == "merged", "{report}");
-    ensure!(report["repeated_puts"]["merged_keys"].as_u64() < Some(5 + 4), "{report}");
-    ensure!(keys_by(&pair.standby, "/queue/", SortTarget::Mod).await? == order);
+    ensure!(report["clients"] == "same", "{report}");
     let (_, promoted) = read_keys(&pair.standby.client().await?).await?;
-    ensure!(keys.iter().all(|(key, stored)| promoted[key].mod_revision >= stored.mod_revision));
+    ensure!(keys.iter().all(|(key, stored)| promoted[key] == *stored));
     Ok(())
 }
 

@@ -144,7 +144,7 @@ async fn leases_of_living_clients_survive_a_switchover() -> Result<()> {
     wait_phase(&mut pair.syncer, "streaming").await?;
     ensure!(leased(&pair.primary).await? == count, "keys expired before the switchover");
 
-    let done = pair.run_move("switch", &[]).await?;
+    let done = pair.run_move("switch", &["--accept-inexact-keys"]).await?;
     // Leases that expired before the freeze are not the switchover's fault.
     let expected = leased(&pair.primary).await?;
     ensure!(expected > count * 9 / 10, "{expected} of {count}");
@@ -203,7 +203,8 @@ async fn leases_that_end_during_the_preparation_are_revoked_before_the_freeze() 
     pair.wait_in_sync().await?;
     let merges = || Ok::<_, anyhow::Error>(pair.syncer.log()?.matches("merging-revisions").count());
     let merges_before = merges()?;
-    let args = pair.move_args(&[])?;
+    // The grants without a revision have put the standby ahead, so some keys share a revision.
+    let args = pair.move_args(&["--accept-inexact-keys"])?;
     let args = as_strs(&args);
     let mut switch = run_until_step("switch", &pair.standby, &args, "leases-granted-early").await?;
     // A lease with a TTL of 30 s must not expire instead.

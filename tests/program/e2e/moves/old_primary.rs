@@ -87,7 +87,8 @@ async fn lock_renewed_on_the_frozen_primary_stays_held_on_the_new_one() -> Resul
                 tokio::time::sleep(Duration::from_secs(1)).await;
             }
         });
-        pair.run_move("switch", &[]).await?;
+        // The users came before the first key and put the standby ahead, so keys share a revision.
+        pair.run_move("switch", &["--accept-inexact-keys"]).await?;
         let opened = Instant::now();
         let is_listed = |status: &Value| status["promotion"]["leases_left_behind"] == 1;
         let status = pair.syncer.wait_status("a lease", PATIENCE, is_listed).await?;

@@ -11,8 +11,8 @@ use anyhow::{Context, Result, ensure};
 use etcd_client::{DeleteOptions, GetOptions};
 use etcd_syncer_harness::go_client::GoClient;
 use etcd_syncer_harness::{
-    Archive, Cluster, META_PREFIX, PATIENCE, Pair, PairBuilder, Source, Version, as_strs, attach,
-    clusters, eventually, flush_archive, primary_args, read_keys, report, run_resync,
+    Archive, Cluster, META_PREFIX, PATIENCE, Pair, PairBuilder, Source, Syncer, Version, clusters,
+    eventually, flush_archive, primary_args, read_keys, report, run_resync,
 };
 use serde_json::Value;
 
@@ -83,14 +83,14 @@ macro_rules! table {
 
 table! {
     seeded:           Seeded,          Complete;
-    unseeded:         Unseeded,        CompleteOrCancelled;
-    unseeded_ordered: UnseededOrdered, CompleteOrCancelled;
-    old_primary:      OldPrimary,      CompleteOrCancelled;
+    unseeded:         Unseeded,        Complete;
+    unseeded_ordered: UnseededOrdered, Complete;
+    old_primary:      OldPrimary,      Complete;
     any_revisions:    AnyRevisions,    Cancelled;
     merged:           Merged,          CompleteOrCancelled;
     filtered:         Filtered,        Cancelled;
     shared:           Shared,          Cancelled;
-    watch:            Watch,           CompleteOrCancelled;
+    watch:            Watch,           Complete;
     unaligned_watch:  UnalignedWatch,  Cancelled;
     snapshot:         Snapshot,        CompleteOrCancelled;
     resync:           Resync,          CompleteOrCancelled;
@@ -134,7 +134,12 @@ impl Row {
             pair.primary.kill_all()?;
             watches = Watches::Cancelled;
         }
-        let moved = pair.try_move(subcommand, &[]).await?;
+        let is_inexact = subcommand == "switch" && self.mode.is_inexact();
+        if is_inexact {
+            pair.try_move(subcommand, &[]).await?.assert_error(1, "keys-inexact")?;
+        }
+        let accept = is_inexact.then_some("--accept-inexact-keys");
+        let moved = pair.try_move(subcommand, accept.as_slice()).await?;
         moved.assert_success()?;
         let summary = moved.stderr;
         let (opened_at, copies) = read_keys(&pair.standby.client().await?).await?;
@@ -157,6 +162,18 @@ impl Row {
 }
 
 impl Mode {
+    /// True if a switchover cannot correct every key.
+    fn is_inexact(self) -> bool {
+        matches!(
+            self,
+            Self::AnyRevisions
+                | Self::Merged
+                | Self::Filtered
+                | Self::Shared
+                | Self::UnalignedWatch
+        )
+    }
+
     async fn start(self) -> Result<Pair> {
         let primary = Cluster::builder(Version::V3_6);
         let primary = match self {
@@ -240,21 +257,28 @@ impl Mode {
     }
 }
 
-/// Returns once the standby has padded its first copy.
+/// Returns once the standby has its first copy.
 async fn old_primary_and_empty_standby() -> Result<Pair> {
     let (mut primary, standby) = clusters(Version::V3_6, Version::V3_6).await?;
     primary.bump_revision(OLD_REVISION).await?;
     let args = [primary_args(&primary)?, standby.ordered_args()?].concat();
-    let mut syncer = attach(&primary, &standby, &as_strs(&args)).await?;
-    // Only progress has a deadline, because the time for all padding depends on the machine's load.
-    for goal in (0..=OLD_REVISION).step_by(10_000) {
-        let is_padded = |status: &Value| status["revision"]["standby"].as_i64() >= Some(goal);
-        syncer.wait_status("the padding", PATIENCE, is_padded).await?;
+    let builder = Syncer::builder(&primary, &standby)?.source(Source::Raft).args(args);
+    primary.add_learner(&builder.peer_url()).await?;
+    let syncer = builder.spawn()?;
+    // Only progress has a deadline, because the time for all revisions depends on the machine's
+    // load.
+    for goal in (10_000..=OLD_REVISION).step_by(10_000) {
+        eventually("the first copy advances", PATIENCE, async || {
+            let response = standby.client().await?.get("any", None).await?;
+            ensure!(response.header().context("no header")?.revision() >= goal);
+            Ok(())
+        })
+        .await?;
     }
     Ok(Pair { syncer, primary, standby })
 }
 
-/// Gives the primary revisions that the first copy merges.
+/// Gives the primary revisions that the first copy has to write.
 fn with_history(pair: PairBuilder) -> PairBuilder {
     (0..300).fold(pair, |pair, _| pair.key("/app/first", ""))
 }

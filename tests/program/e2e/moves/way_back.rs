@@ -99,7 +99,9 @@ async fn a_failback_that_the_previous_release_has_begun_is_finished() -> Result<
         same.with_context(|| format!("{step}: {}", sites.log()))?;
         ensure!(value(&old, "kept").await?.as_deref() == Some("changed"), "{step}");
         ensure!(value(&old, "lost").await?.is_none(), "{step}");
-        sites.invocation().run("switch --to paris --yes").await.context(step)?;
+        // That release has given the old primary its own revisions.
+        let switch = "switch --to paris --yes --accept-inexact-keys";
+        sites.invocation().run(switch).await.context(step)?;
         old.client().await?.put("back", "", None).await?;
     }
     Ok(())

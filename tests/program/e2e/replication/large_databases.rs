@@ -177,28 +177,30 @@ async fn after_a_merge_only_the_first_scan_reads_all_keys() -> Result<()> {
     let scan = RevisionScan::default();
     let (first, all) = scan_again(&pair, &scan).await?;
     ensure!(first.rewritten_keys.len() > 10, "{first:?}");
+    let distinct = |keys: &[_]| std::collections::BTreeSet::from_iter(keys).len();
     let assert_current = async |pair: &Pair, sent_max: f64| -> Result<usize> {
         let (updated, sent) = scan_again(pair, &scan).await?;
         let (fresh, _) = scan_again(pair, &RevisionScan::default()).await?;
         ensure!(updated == fresh && sent < sent_max, "{updated:?}, {fresh:?}, {sent}");
-        Ok(fresh.rewritten_keys.len())
+        Ok(distinct(&fresh.rewritten_keys))
     };
 
     Box::pin(merge(&mut pair, 10..40)).await?;
     let merged = assert_current(&pair, all / 10.0).await?;
-    ensure!(merged > first.rewritten_keys.len());
+    ensure!(merged > distinct(&first.rewritten_keys));
     let mut client = pair.primary.client().await?;
     client.put("merged/5", "exact", None).await?;
     client.delete("merged/6", None).await?;
     pair.wait_same().await?;
-    let exact = assert_current(&pair, all / 10.0).await?;
-    ensure!(exact <= merged - 2);
-    // The ledger does not show a repair.
-    pair.standby.client().await?.put("merged/5", "stray", None).await?;
+    ensure!(assert_current(&pair, all / 10.0).await? <= merged - 2);
+    // The ledger does not show a repair, which gives this key a later create revision.
+    let (before, _) = scan_again(&pair, &scan).await?;
+    pair.standby.client().await?.delete("merged/30", None).await?;
     pair.wait_same().await?;
-    ensure!(assert_current(&pair, f64::MAX).await? > exact);
+    assert_current(&pair, f64::MAX).await?;
+    ensure!(scan_again(&pair, &scan).await?.0.differences != before.differences);
 
-    let args = pair.move_args(&[])?;
+    let args = pair.move_args(&["--accept-inexact-keys"])?;
     let args = as_strs(&args);
     let switch = run_until_step("switch", &pair.standby, &args, "primary-frozen").await?;
     let at_freeze = pair.standby.metric(0, SENT).await?;
@@ -241,7 +243,7 @@ async fn a_full_primary_of_3_5_is_switched_over_as_advised() -> Result<()> {
 async fn a_switchover_that_may_fill_the_standby_is_refused() -> Result<()> {
     for version in [Version::V3_5, Version::V3_6] {
         let standby = Cluster::builder(version).extra_args(["--quota-backend-bytes=9000000"]);
-        let mut pair = Pair::start(version, standby).await?;
+        let mut pair = Box::pin(Pair::builder(version, standby).key("first", "").start()).await?;
         let mut client = pair.primary.client().await?;
         let lease = client.lease_grant(3_600, None).await?.id();
         fill(&pair.primary, 3_000, |_| (1_500, lease)).await?;

@@ -4,6 +4,7 @@ pub(crate) mod aligned;
 mod backlog;
 mod busy_keys;
 pub(crate) mod differential;
+mod exact_copy;
 mod in_sync;
 mod large_databases;
 mod largest_requests;

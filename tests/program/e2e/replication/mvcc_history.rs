@@ -206,12 +206,12 @@ async fn merged_revisions_are_compacted_before_clients_arrive() -> Result<()> {
     }
 
     let urls = primary.endpoints();
-    let dry =
-        command("switch", &standby, &["--dry-run", "--json", "--primary-endpoints", &urls]).await?;
+    let args = ["--yes", "--accept-inexact-keys", "--primary-endpoints", &urls];
+    let dry = command("switch", &standby, &[&args[..], &["--dry-run", "--json"]].concat()).await?;
     ensure!(dry.json()?["clients"] == "merged");
     let printed = &dry.stderr;
     ensure!(printed.contains("revisions were merged"), "{printed}");
-    let done = report("switch", &standby, &["--yes", "--primary-endpoints", &urls]).await?;
+    let done = report("switch", &standby, &args).await?;
     ensure!(done["clients"] == "merged", "{done}");
     ensure!(events(&other, merged, merged).await?.is_none());
     let old = other.get("k/first", Some(GetOptions::new().with_revision(merged))).await;
@@ -245,7 +245,7 @@ async fn promotion_finishes_the_replay_of_a_snapshot_history() -> Result<()> {
     Ok(())
 }
 
-/// Until the instance has written the snapshot's whole difference, the standby is inconsistent.
+/// Until the instance has written all revisions that the primary has compacted, the standby is inconsistent.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn promotion_waits_for_a_snapshot_installation() -> Result<()> {
     let (mut pair, link) = Box::pin(behind_paused_link(Version::V3_6, true)).await?;
@@ -256,10 +256,10 @@ async fn promotion_waits_for_a_snapshot_installation() -> Result<()> {
     }
     let (last, _) = read_keys(&client).await?;
     client.compact(last, None).await?;
-    pair.syncer.respawn_with(PATIENT.into_iter().chain(["--batch-bytes-max=1"]))?;
+    pair.syncer.respawn_with(PATIENT)?;
     let is_writing = |status: &Value, _| status["snapshot"]["puts"].as_u64() > Some(0);
     let status = advance_until(&pair, &link, is_writing).await?;
-    ensure!(status["snapshot"]["stage"] == Stage::Writing.name(), "{status}");
+    ensure!(status["snapshot"]["stage"] == Stage::Reconstructing.name(), "{status}");
     let done = promote_while_held(&mut pair, &link).await?;
     ensure!(done["revision"] == last, "{done}");
     Ok(())

@@ -195,7 +195,7 @@ async fn the_standby_is_restored_from_the_primarys_backup(sites: &mut NamedSites
 
 /// Berlin's own backup says that it has replaced Paris, which has rejoined and been chosen since.
 async fn an_outdated_claim_is_restored(sites: &mut NamedSites) -> Result<()> {
-    sites.hang_up("switch --yes --to paris", "primary-frozen").await?;
+    sites.hang_up("switch --yes --to paris --accept-inexact-keys", "primary-frozen").await?;
     let backup = sites.path("berlin.db");
     sites[Berlin].kill(0)?;
     sites[Berlin].restore(&backup).await?;

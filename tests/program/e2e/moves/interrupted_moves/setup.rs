@@ -63,6 +63,8 @@ impl Setup for NamedSites {
 
     fn words(next: Move) -> String {
         match next {
+            // A rejoin after a failover restores keys whose revisions the site has passed.
+            Move::Switchover(Paris) => format!("switch --yes --to {Paris} --accept-inexact-keys"),
             Move::Switchover(to) => format!("switch --yes --to {to}"),
             Move::Failover => format!("promote --yes --to {Berlin}"),
             Move::Rejoin(_) | Move::RejoinAfterFailover => {
