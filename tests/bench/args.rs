@@ -21,7 +21,8 @@ pub(crate) struct Args {
         long,
         value_delimiter = ',',
         default_value = "copy,follow,lag,recover,large,restore,restore-day,archive-costs,\
-                         archive-age,undo,reading,feed-change,lease-turnover,registrations,moves"
+                         archive-age,undo,reading,feed-change,lease-turnover,registrations,moves,\
+                         exact-copy,leased-pause"
     )]
     pub(crate) parts: Vec<Part>,
     #[arg(long, value_delimiter = ',', default_value = "full,paced,light")]
@@ -71,7 +72,7 @@ pub(crate) struct Args {
     #[arg(long, value_name = "FILE")]
     pub(crate) etcdbrctl: Option<PathBuf>,
     /// The absolute path of another etcd-syncer, for `follow`, `lag`, `registrations`, `moves`,
-    /// `restore`, `restore-day`, `archive-costs` and `undo`.
+    /// `exact-copy`, `leased-pause`, `restore`, `restore-day`, `archive-costs` and `undo`.
     #[arg(long, value_name = "FILE")]
     pub(crate) baseline: Option<String>,
     /// Write all figures to this file as JSON.
@@ -100,4 +101,6 @@ pub(crate) enum Part {
     LeaseTurnover,
     Registrations,
     Moves,
+    ExactCopy,
+    LeasedPause,
 }

@@ -19,6 +19,8 @@
 //! 13. **Moves** (`moves`). Switchovers and failovers, and the padding of an empty standby.
 //! 14. **Lag** (`lag`). Each set-up under each load, to a distant standby.
 //! 15. **Reading** (`reading`). `history` and `show` for a snapshot, beside etcd's own tools.
+//! 16. **Exact copy** (`exact_copy`). A first copy of a million revisions, and the pause of a
+//!     switchover with 50,000 leased keys.
 //!
 //! The primary, the standby, the tool and the writers share one machine's CPUs.
 
@@ -29,6 +31,7 @@ mod archive_age;
 mod args;
 mod copy;
 mod encryption;
+mod exact_copy;
 mod feed_change;
 mod follow;
 mod lag;
@@ -139,6 +142,12 @@ async fn run(args: &Args) -> Result<()> {
             }
             Part::Registrations => {
                 figures.registrations = Box::pin(registrations::run(setup, baseline)).await?;
+            }
+            Part::ExactCopy => {
+                figures.first_copies = Box::pin(exact_copy::first_copies(setup, baseline)).await?;
+            }
+            Part::LeasedPause => {
+                figures.leased_pauses = Box::pin(exact_copy::pauses(setup, baseline)).await?;
             }
             Part::Moves => figures.moves = Box::pin(moves::run(setup, baseline)).await?,
         }

@@ -37,11 +37,11 @@ enum Move {
     LateFailover,
 }
 
-struct Stream<'a> {
+pub(crate) struct Stream<'a> {
     kind: Kind,
     program: Program<'a>,
-    syncer: Syncer,
-    primary: Cluster,
+    pub(crate) syncer: Syncer,
+    pub(crate) primary: Cluster,
     standby: Cluster,
 }
 
@@ -114,7 +114,7 @@ async fn seeded_move(setup: &Setup, kind: Kind, program: Program<'_>, which: Mov
 }
 
 impl<'a> Stream<'a> {
-    async fn start(
+    pub(crate) async fn start(
         setup: &Setup,
         kind: Kind,
         program: Program<'a>,
@@ -127,7 +127,6 @@ impl<'a> Stream<'a> {
         Ok(Self { kind, program, syncer, primary, standby })
     }
 
-    /// The primary's keys have the last of its revisions, so each needs one more put.
     async fn with_empty_standby(
         setup: &Setup,
         kind: Kind,
@@ -153,7 +152,7 @@ impl<'a> Stream<'a> {
     }
 
     /// Returns the pause.
-    async fn switch(&self) -> Result<f64> {
+    pub(crate) async fn switch(&self) -> Result<f64> {
         self.command("switch").await?["seconds_without_writes"].as_f64().context("no pause")
     }
 

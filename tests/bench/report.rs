@@ -141,6 +141,33 @@ fn lease_and_move_tables(figures: &Figures) -> Vec<String> {
         });
         parts.push(table("move | mode | program | seconds", rows));
     }
+    parts.extend(exact_copy(figures));
+    parts
+}
+
+fn exact_copy(figures: &Figures) -> Vec<String> {
+    let mut parts = Vec::new();
+    if !figures.first_copies.is_empty() {
+        let rows = figures.first_copies.iter().map(|row| {
+            format!(
+                "{} | {} | {} | {:.1} | {} | {}",
+                row.tool.name(),
+                row.program,
+                row.round_trip_millis,
+                row.seconds,
+                row.inexact_keys,
+                row.standby_bytes / 1_000_000
+            )
+        });
+        let head = "first copy | program | round trip, ms | seconds | inexact keys | standby, MB";
+        parts.push(table(head, rows));
+    }
+    if !figures.leased_pauses.is_empty() {
+        let rows = figures.leased_pauses.iter();
+        let rows =
+            rows.map(|row| format!("{} | {} | {:.2}", row.directories, row.program, row.seconds));
+        parts.push(table("directories of 50,000 leased keys | program | pause, s", rows));
+    }
     parts
 }
 

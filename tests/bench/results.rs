@@ -20,6 +20,8 @@ pub(crate) struct Figures {
     pub(crate) lease_turnover: Vec<crate::lease_turnover::Pause>,
     pub(crate) registrations: Vec<crate::registrations::CatchUp>,
     pub(crate) moves: Vec<crate::moves::Timing>,
+    pub(crate) first_copies: Vec<crate::exact_copy::FirstCopy>,
+    pub(crate) leased_pauses: Vec<crate::exact_copy::Pause>,
     pub(crate) undo: Vec<crate::restore::Restore>,
     pub(crate) restore_day: Vec<crate::restore::Restore>,
     pub(crate) encryption: Vec<crate::encryption::Comparison>,
