@@ -245,7 +245,7 @@ async fn promotion_finishes_the_replay_of_a_snapshot_history() -> Result<()> {
     Ok(())
 }
 
-/// Until the instance has written all revisions that the primary has compacted, the standby is inconsistent.
+/// The standby is inconsistent until it has all revisions that the primary has compacted.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn promotion_waits_for_a_snapshot_installation() -> Result<()> {
     let (mut pair, link) = Box::pin(behind_paused_link(Version::V3_6, true)).await?;
@@ -258,7 +258,17 @@ async fn promotion_waits_for_a_snapshot_installation() -> Result<()> {
     client.compact(last, None).await?;
     pair.syncer.respawn_with(PATIENT)?;
     let is_writing = |status: &Value, _| status["snapshot"]["puts"].as_u64() > Some(0);
-    let status = advance_until(&pair, &link, is_writing).await?;
+    let mut status = advance_until(&pair, &link, is_writing).await?;
+    // The instance announces a snapshot on a timer, and through the same link.
+    let mut standby = pair.standby.client().await?;
+    while standby.lease_time_to_live(LeaseSignal::Busy.lease(STREAM).0, None).await?.ttl() < 0 {
+        tokio::time::sleep(Duration::from_millis(200)).await;
+        status = advance_until(&pair, &link, |_, _| true).await?;
+        ensure!(
+            status["snapshot"]["stage"] != Stage::Done.name(),
+            "the snapshot was not announced"
+        );
+    }
     ensure!(status["snapshot"]["stage"] == Stage::Reconstructing.name(), "{status}");
     let done = promote_while_held(&mut pair, &link).await?;
     ensure!(done["revision"] == last, "{done}");

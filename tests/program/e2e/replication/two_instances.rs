@@ -40,6 +40,16 @@ async fn takes_over(syncer: &mut Syncer, seconds: u64) -> Result<()> {
     active.await.map(drop)
 }
 
+/// Waits until `passive` has read the holder's URL, which comes with the first key's checkpoint. An
+/// early takeover needs to have seen that port open.
+async fn wait_holder_known(passive: &mut Syncer, holder: &Syncer) -> Result<()> {
+    let url = holder.peer_url();
+    let known = passive.wait_status("the holder is known", PATIENCE, |status| {
+        status["waiting_for"].as_str().is_some_and(|reason| reason.contains(&url))
+    });
+    known.await.map(drop)
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn passive_instance_takes_over_from_the_active_one() -> Result<()> {
     let (primary, standby) = clusters(secured(Version::V3_5), secured(Version::V3_6)).await?;
@@ -51,9 +61,7 @@ async fn passive_instance_takes_over_from_the_active_one() -> Result<()> {
     ensure!(waiting.status == 200, "{waiting:?}");
     let port = two.peer_url().replace("https://", "");
     ensure!(TcpStream::connect(&port).await.is_err(), "{port} is open");
-    let status = two.status().await?;
-    let holder = status["waiting_for"].as_str().context("a reason")?;
-    ensure!(holder.contains(&one.peer_url()), "{holder}");
+    wait_holder_known(&mut two, &one).await?;
 
     let stop = Arc::new(AtomicBool::new(false));
     let counting = tokio::spawn(count(primary.client().await?, Arc::clone(&stop)));
@@ -100,6 +108,7 @@ async fn dead_lock_holder_is_replaced_early_and_restarts_as_passive() -> Result<
     let [mut one, mut two] = attach_pair(&primary, &standby, &args).await?;
     primary.client().await?.put("first", "", None).await?;
     wait_same_keys_and_values(&primary, &standby, PATIENCE).await?;
+    wait_holder_known(&mut two, &one).await?;
     one.kill()?;
     wait_phase(&mut two, "streaming").await?;
     one.respawn()?;
