@@ -47,6 +47,7 @@ route_to() {
 start_berlin() {
   local number host own=members/berlin
   local cluster=berlin1=https://10.1.0.1:2380,berlin2=https://10.1.0.2:2380,berlin3=https://10.1.0.3:2380
+  openssl genrsa -out members/jwt.key 2048
   for number in 1 2 3; do
     host=https://10.1.0.$number
     "$new_etcd/etcd" --name "berlin$number" --data-dir "members/berlin$number" --quota-backend-bytes 3221225472 \
@@ -55,6 +56,7 @@ start_berlin() {
       --client-cert-auth --trusted-ca-file both-ca.crt --cert-file "$own.crt" --key-file "$own.key" \
       --peer-client-cert-auth --peer-trusted-ca-file both-ca.crt \
       --peer-cert-file "$own.crt" --peer-key-file "$own.key" \
+      --auth-token jwt,priv-key=members/jwt.key,sign-method=RS256 \
       --unsafe-no-fsync >> "$top/berlin$number.log" 2>&1 &
   done
   eventually as_root 10.1.0.1 get greeting
