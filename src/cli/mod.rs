@@ -155,7 +155,11 @@ fn parse_and_execute() -> Result<Exit, Fatal> {
         return Ok(Exit::Ok);
     };
     let mut reverse = directions.next();
+    logging::note_retired(std::mem::take(&mut given.retired));
     let command = &given.command;
+    if let Command::Replay(_) = command {
+        replay::start_log();
+    }
     let wanted = if given.sources.file.writes_to_primary() {
         command.direction_into_primary()?
     } else {
@@ -171,7 +175,6 @@ fn parse_and_execute() -> Result<Exit, Fatal> {
     {
         std::mem::swap(&mut given, reverse);
     }
-    logging::note_retired(given.retired);
     if let Some(data_dir) = &given.sources.data_dir {
         use_for_temporary_files(data_dir);
     }

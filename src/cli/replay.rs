@@ -11,7 +11,7 @@ use etcd_syncer_base::exit::{Exit, Fatal};
 use etcd_syncer_base::text::Message;
 use etcd_syncer_base::text::plural::pluralize;
 use etcd_syncer_command::arguments::value_parsers::{cluster, version};
-use etcd_syncer_command::console::output;
+use etcd_syncer_command::console::{logging, output};
 use etcd_syncer_config::{ClusterConfig, LogFormat, SnapshotKeyArgs, StandbyArgs, StreamArgs};
 use etcd_syncer_replica::{FILES_REPLAY_LIMIT, ReplayLimit};
 use etcd_syncer_source::files::{self, ReplayFrom, ReplayReport, Tail};
@@ -70,6 +70,12 @@ pub(super) struct Args {
     json: bool,
 }
 
+/// The log must start before the sites' roles are read, which would start a minimal one.
+pub(super) fn start_log() {
+    let commit = super::version::commit();
+    logging::start_log(LogFormat::Text, tracing::Level::INFO, Events::default(), commit);
+}
+
 pub(super) fn main(args: Args, connections: &mut Connections) -> Result<Exit, Fatal> {
     let from = match args.snapshot {
         Some(file) => ReplayFrom::Snapshot { file, key: args.key.read(), wal: args.wal },
@@ -91,12 +97,6 @@ pub(super) fn main(args: Args, connections: &mut Connections) -> Result<Exit, Fa
         replica,
         dump_state: args.dump_state,
     };
-    etcd_syncer_command::console::logging::start_log(
-        LogFormat::Text,
-        tracing::Level::INFO,
-        Events::default(),
-        super::version::commit(),
-    );
     let runtime = etcd_syncer_command::runtime()?;
     let report = runtime.block_on(replay_until_stopped(standby, options));
     // A thread may still be reading a file.

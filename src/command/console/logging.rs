@@ -68,11 +68,10 @@ pub fn start_log(format: LogFormat, level: tracing::Level, events: Events, commi
         .with_ansi(std::io::stderr().is_terminal())
         .with_writer(StandardError);
     let registry = tracing_subscriber::registry().with(events.with_filter(LevelFilter::INFO));
-    // A command that has read the sites' roles keeps the minimal log that it has started for that.
-    let _is_first = match format {
-        LogFormat::Text => registry.with(log.with_target(false).with_filter(filter)).try_init(),
-        LogFormat::Json => registry.with(log.json().with_filter(filter)).try_init(),
-    };
+    match format {
+        LogFormat::Text => registry.with(log.with_target(false).with_filter(filter)).init(),
+        LogFormat::Json => registry.with(log.json().with_filter(filter)).init(),
+    }
     let commit = commit.unwrap_or("unknown");
     tracing::info!(version = env!("CARGO_PKG_VERSION"), commit, "etcd-syncer");
     warn_of_retired();
