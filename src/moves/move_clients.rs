@@ -337,13 +337,13 @@ async fn check_leased_keys(
         };
         for (clusters, Preflight { findings, .. }) in &new {
             let rewritten = match kind {
-                MoveKind::Switchover => &findings.rewritten_keys,
-                MoveKind::Failover => &scan_keys(clusters).await?.rewritten_keys,
+                MoveKind::Switchover => &findings.keys.rewritten,
+                MoveKind::Failover => &scan_keys(clusters).await?.rewritten,
             };
             puts.push(RepeatedPuts {
                 leased_keys: size.add(clusters, rewritten, reads_max).await?,
                 merged_keys: findings.merged_keys,
-                differences: findings.differences,
+                differences: findings.keys.differences,
             });
         }
         Ok::<_, Fatal>(space.map_or(Ok(()), |space| size.require_fit(space)))

@@ -19,8 +19,6 @@ use tokio::time::timeout;
 
 use super::plan::{Item, Plan};
 
-/// What etcd stores with a key and its value.
-const RECORD_BYTES: u64 = 64;
 const PAGE_BYTES: u64 = 4096;
 const STATUS_WITHIN: Duration = Duration::from_secs(3);
 
@@ -129,7 +127,7 @@ pub async fn check_space(plan: &Plan, cluster: &Cluster) -> Result<bool, Fatal> 
         return Ok(false);
     };
     let records = plan.pending().map(|item| &item.evidence).map(|item| {
-        let bytes = (item.key.len() + item.wanted.value_bytes) as u64 + RECORD_BYTES;
+        let bytes = (item.key.len() + item.wanted.value_bytes) as u64 + Space::RECORD_BYTES;
         Space::taken_by(bytes).min(bytes + PAGE_BYTES)
     });
     let needed: u64 = records.sum();

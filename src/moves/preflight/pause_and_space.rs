@@ -19,8 +19,6 @@ use crate::context::clusters::Clusters;
 
 /// The ledger has no sizes, so values are read. This many are enough for a rough estimate.
 pub(crate) const SAMPLE_KEYS: usize = 256;
-/// What etcd stores with a key and its value.
-const RECORD_BYTES: u64 = 64;
 
 /// The pause without leased keys, and what each key and each KiB add. The costs exceed those on the
 /// slowest host that was measured: see docs/development/benchmarks.md.
@@ -52,7 +50,7 @@ impl RewrittenSize {
 
     /// True if the standby could not take the padding and another copy of all its keys.
     pub(crate) fn may_exceed(self, space: Space) -> bool {
-        !space.has_room_for(space.used + self.padding * RECORD_BYTES)
+        !space.has_room_for(space.used + self.padding * Space::RECORD_BYTES)
     }
 
     /// Adds the leased and the `merged` keys of a stream that still replicates, and reads
@@ -77,8 +75,9 @@ impl RewrittenSize {
         for SampledKeys { count, sample } in [leased, merged] {
             let mut bytes = 0;
             let sampled = sample.len().max(1) as u64;
-            let add =
-                |kv: KeyValue| bytes += (kv.key().len() + kv.value().len()) as u64 + RECORD_BYTES;
+            let add = |kv: KeyValue| {
+                bytes += (kv.key().len() + kv.value().len()) as u64 + Space::RECORD_BYTES;
+            };
             standby.cluster().read_each(sample, add).await?;
             self.keys += count;
             self.bytes += bytes.saturating_mul(count) / sampled;
@@ -112,7 +111,7 @@ impl RewrittenSize {
     /// Fails if the padding and the puts may exceed the standby's quota.
     pub(crate) fn require_fit(self, space: Space) -> Result<(), Fatal> {
         // A sample can exaggerate.
-        let bytes = self.bytes.min(space.used) + self.padding * RECORD_BYTES;
+        let bytes = self.bytes.min(space.used) + self.padding * Space::RECORD_BYTES;
         if space.has_room_for(bytes) {
             return Ok(());
         }

@@ -9,8 +9,6 @@ use etcd_syncer_model::snapshot::{self, DatabaseError};
 use etcd_syncer_replica::standby::Space;
 use indicatif::HumanBytes;
 
-/// What etcd stores with a key and its value.
-const RECORD_BYTES: u64 = 64;
 /// What the ledger stores for a key, after compression.
 const LEDGER_BYTES: u64 = 32;
 /// The checkpoint and the journal record that accompany each replayed revision.
@@ -49,7 +47,7 @@ impl Growth {
         let digests = snapshot::digests(new, &contents.keys, old.digest_key())?;
         let record = |key: &[u8], value_bytes: u64| {
             if scope.contains(key) {
-                key.len() as u64 + value_bytes + RECORD_BYTES + LEDGER_BYTES
+                key.len() as u64 + value_bytes + Space::RECORD_BYTES + LEDGER_BYTES
             } else {
                 LEDGER_BYTES
             }

@@ -283,7 +283,7 @@ pub(crate) async fn switchover_impact(
     let seen = seen_up_to(clusters, recorded.checkpoint.revision.0);
     let current = standby.about().await?.revision;
     let reach = require_reach(seen, current)?;
-    refuse_inexact_keys::check(&clusters.handover, findings.differences)?;
+    refuse_inexact_keys::check(&clusters.handover, findings.keys.differences)?;
     let clients = match &findings.misaligned_leased_keys {
         _ if reach == Reach::Skipped => {
             findings = etcd_syncer_replica::ClientImpact {

@@ -7,9 +7,8 @@ use etcd_syncer_model::ledger::checkpoint::{Checkpoint, Merged};
 use crate::Replica;
 use crate::standby::{Space, Standby, compact_within_quota};
 
-/// What etcd stores for a checkpoint and its share of the ledger, and for a padding revision.
+/// What etcd stores for a checkpoint and its share of the ledger.
 const LINK_BYTES: u64 = 400;
-const PADDING_BYTES: u64 = 100;
 /// What is written between two compactions, unless the quota is short or the database large.
 const USUAL_BYTES: u64 = 64 << 20;
 
@@ -34,7 +33,7 @@ impl Room {
     }
 
     pub(super) fn note_padding(&mut self, revisions: i64) {
-        self.note_stored(revisions.unsigned_abs() * PADDING_BYTES);
+        self.note_stored(Space::taken_by(revisions.unsigned_abs() * Space::RECORD_BYTES));
     }
 
     pub(super) fn is_used_up(&self) -> bool {

@@ -30,11 +30,9 @@ pub struct ClientImpact {
     pub misaligned_leased_keys: Option<Vec<Bytes>>,
     /// True if the promotion would compact merged revisions that the primary still serves.
     pub is_merged: bool,
-    /// The key of each put with which the promotion would correct revisions.
-    pub rewritten_keys: Vec<Bytes>,
+    pub keys: ScannedKeys,
     /// The keys that are put again, or that have another create revision or version.
     pub merged_keys: u64,
-    pub differences: KeyDifferences,
     /// The transactions with which the promotion would keep or restore the order of keys.
     pub ordered_txns: usize,
     /// Users whose passwords could not be replicated.
@@ -66,21 +64,28 @@ pub async fn client_impact(
     };
     let leased_txns = leased_key_order::rounds(&recorded.state, &scope).len().saturating_sub(1);
     Ok(ClientImpact {
+        keys: ScannedKeys::of(&diff),
         misaligned_leased_keys: is_aligned.then(|| locks.lost_with(diff.misaligned_leased_keys)),
         is_merged: is_aligned && is_merged,
-        rewritten_keys: [diff.bulk_puts, diff.ordered_puts].concat(),
         merged_keys: diff.merged_keys,
-        differences: diff.differences,
         ordered_txns: locks.misplaced.len() + repeated_txns + leased_txns,
         locked_out,
     })
 }
 
 /// What a promotion would put again now, and what it would leave different.
-#[derive(Debug)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ScannedKeys {
-    pub rewritten_keys: Vec<Bytes>,
+    /// The key of each put with which the promotion would correct revisions.
+    pub rewritten: Vec<Bytes>,
     pub differences: KeyDifferences,
+}
+
+impl ScannedKeys {
+    fn of(diff: &RevisionDiff) -> Self {
+        let rewritten = [&diff.bulk_puts[..], &diff.ordered_puts].concat();
+        Self { rewritten, differences: diff.differences }
+    }
 }
 
 /// Brings `scan` up to date, so that the promotion reads only the keys that change from now on.
@@ -90,9 +95,7 @@ pub async fn scan_revisions(
     recorded: &RecordedState,
     scan: &RevisionScan,
 ) -> Result<ScannedKeys, Fatal> {
-    let diff = revision_diff(standby, stream, recorded, scan).await?;
-    let rewritten_keys = [diff.bulk_puts, diff.ordered_puts].concat();
-    Ok(ScannedKeys { rewritten_keys, differences: diff.differences })
+    Ok(ScannedKeys::of(&revision_diff(standby, stream, recorded, scan).await?))
 }
 
 async fn revision_diff(

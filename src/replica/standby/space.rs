@@ -19,6 +19,9 @@ pub struct Space {
 }
 
 impl Space {
+    /// What etcd stores with a key and its value. A padding revision is little more than that.
+    pub const RECORD_BYTES: u64 = 64;
+
     pub fn free(self) -> u64 {
         self.quota.saturating_sub(self.used)
     }

@@ -176,18 +176,18 @@ async fn after_a_merge_only_the_first_scan_reads_all_keys() -> Result<()> {
     Box::pin(merge(&mut pair, 0..20)).await?;
     let scan = RevisionScan::default();
     let (first, all) = scan_again(&pair, &scan).await?;
-    ensure!(first.rewritten_keys.len() > 10, "{first:?}");
+    ensure!(first.keys.rewritten.len() > 10, "{first:?}");
     let distinct = |keys: &[_]| std::collections::BTreeSet::from_iter(keys).len();
     let assert_current = async |pair: &Pair, sent_max: f64| -> Result<usize> {
         let (updated, sent) = scan_again(pair, &scan).await?;
         let (fresh, _) = scan_again(pair, &RevisionScan::default()).await?;
         ensure!(updated == fresh && sent < sent_max, "{updated:?}, {fresh:?}, {sent}");
-        Ok(distinct(&fresh.rewritten_keys))
+        Ok(distinct(&fresh.keys.rewritten))
     };
 
     Box::pin(merge(&mut pair, 10..40)).await?;
     let merged = assert_current(&pair, all / 10.0).await?;
-    ensure!(merged > distinct(&first.rewritten_keys));
+    ensure!(merged > distinct(&first.keys.rewritten));
     let mut client = pair.primary.client().await?;
     client.put("merged/5", "exact", None).await?;
     client.delete("merged/6", None).await?;
@@ -198,7 +198,7 @@ async fn after_a_merge_only_the_first_scan_reads_all_keys() -> Result<()> {
     pair.standby.client().await?.delete("merged/30", None).await?;
     pair.wait_same().await?;
     assert_current(&pair, f64::MAX).await?;
-    ensure!(scan_again(&pair, &scan).await?.0.differences != before.differences);
+    ensure!(scan_again(&pair, &scan).await?.0.keys.differences != before.keys.differences);
 
     let args = pair.move_args(&["--accept-inexact-keys"])?;
     let args = as_strs(&args);
