@@ -30,7 +30,7 @@ use super::proposal::Login;
 use super::validation::Limits;
 use crate::standby::member_metric::member_metric;
 
-/// The longest that a write waits before it falls back to the client API.
+/// The longest that a request or a group waits before writes fall back to the client API.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(1);
 /// etcd closes a peer connection after five idle seconds.
 const IDLE_MAX: Duration = Duration::from_secs(3);

@@ -1,6 +1,8 @@
 //! Decides how many transactions form a group, proposes them to the standby's leader, and confirms
 //! them through the client API. IO.
 
+use std::time::Duration;
+
 use etcd_client::proto::PbTxnResponse;
 use etcd_syncer_base::etcd::pb::etcdpb::TxnRequest;
 use etcd_syncer_net::client::Cluster;
@@ -15,7 +17,8 @@ use crate::standby::request::TXN;
 /// The maximum number of transactions in a group. etcd's client API rejects writes while 5,000
 /// committed entries are unapplied, and several instances may write to one standby.
 pub const GROUP_LEN_MAX: usize = 1_024;
-/// A distant leader gets this many groups before a round trip confirms them all.
+/// A distant leader gets this many groups in one proposal, and applies them while the transaction
+/// that confirms them is on its way.
 const DISTANT_GROUPS: usize = 4;
 /// A long group is split into proposals of this length, so that the standby applies one while the
 /// next is encoded and synced to disk. Groups for a distant leader are not split, because the round
@@ -48,6 +51,11 @@ struct ProposedGroup {
     proposed: usize,
     /// The transaction to send through the client API.
     last: TxnRequest,
+}
+
+/// Each group's worth of bytes gets the whole timeout, so a slow link can take several groups too.
+fn time_to_send(bytes: usize) -> Duration {
+    TIMEOUT.saturating_mul(u32::try_from(bytes.div_ceil(GROUP_BYTES_MAX)).unwrap_or(u32::MAX))
 }
 
 impl Sent {
@@ -160,10 +168,9 @@ impl OrderedWriter {
         let mut bytes = 0;
         let mut later = later.take(len_max - 1);
         loop {
-            let proposal_end = bytes_max.min(bytes + GROUP_BYTES_MAX);
             // A transaction that fails validation becomes the last of the group.
             while (proposal.len() < PROPOSAL_LEN_MAX || leader.is_distant())
-                && bytes < proposal_end
+                && bytes < bytes_max
                 && leader.limits.admit(&last)
                 && let Some(next) = later.next()
             {
@@ -173,7 +180,8 @@ impl OrderedWriter {
             let Some(message) = proposal.take() else {
                 return ProposedGroup { proposed: count, last };
             };
-            if let Err(error) = leader.propose(message, TIMEOUT).await {
+            let timeout = time_to_send(message.len());
+            if let Err(error) = leader.propose(message, timeout).await {
                 self.note_failure(&error);
                 return ProposedGroup { proposed: 0, last: first };
             }
