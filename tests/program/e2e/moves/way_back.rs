@@ -6,9 +6,8 @@ use etcd_syncer_harness::Direction::Forward;
 use etcd_syncer_harness::Site::Paris;
 use etcd_syncer_harness::program::assert_contains_all;
 use etcd_syncer_harness::{
-    Capture as _, Cluster, Installation, PATIENCE, Pair, SitesFile, Source, Terminal, Version,
-    WayBack, as_strs, clusters, command, eventually, primary_args, repository,
-    wait_same_keys_and_values,
+    Cluster, Installation, PATIENCE, Pair, SitesFile, Source, Terminal, Version, WayBack, as_strs,
+    clusters, command, primary_args, unpack_members, wait_same_keys_and_values,
 };
 
 async fn value(cluster: &Cluster, key: &str) -> Result<Option<String>> {
@@ -66,31 +65,13 @@ async fn a_tenant_gets_no_file_and_cannot_rejoin() -> Result<()> {
     Ok(())
 }
 
-/// Gives the cluster's member a data directory of `fixtures/interrupted-failback`.
-async fn load(cluster: &mut Cluster, directory: &std::path::Path) -> Result<()> {
-    cluster.kill(0)?;
-    cluster.restore_files(0, directory)?;
-    cluster.spawn(0)?;
-    // The member has the peer URL of the recording.
-    eventually("the member has its new peer URL", PATIENCE, async || {
-        let members = cluster.member_list().await?;
-        let voter = members.iter().find(|member| !member.is_learner()).context("no voter")?;
-        cluster.client().await?.member_update(voter.id(), cluster.peer_urls()).await?;
-        Ok(())
-    })
-    .await
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_failback_that_the_previous_release_has_begun_is_finished() -> Result<()> {
-    let unpacked = tempfile::tempdir()?;
-    let mut tar = tokio::process::Command::new("tar");
-    tar.arg("-xf").arg(repository().join("fixtures/interrupted-failback/members.tar.gz"));
-    tar.current_dir(unpacked.path()).capture().await?.assert_success()?;
+    let recorded = unpack_members("interrupted-failback").await?;
     for step in ["old-primary-unfrozen", "checkpoint-written", "old-primary-updated"] {
         let (mut old, mut new) = clusters(Version::V3_6, Version::V3_6).await?;
-        load(&mut old, &unpacked.path().join(step).join("old")).await?;
-        load(&mut new, &unpacked.path().join(step).join("new")).await?;
+        old.load_recorded(&recorded.path().join(step).join("old")).await?;
+        new.load_recorded(&recorded.path().join(step).join("new")).await?;
         let sites = SitesFile::write(&old, &new, Source::Raft, "")?.started()?;
         let report = sites.rejoin(Paris, &["--yes"]).await.context(step)?;
         ensure!(report["is_replicating"] == true, "{step}: {report}");

@@ -10,6 +10,7 @@ use etcd_client::{Compare, CompareOp, GetOptions, Txn, TxnOp};
 use etcd_syncer_harness::{
     Cluster, Link, META_PREFIX, NamedSites, PATIENCE, Pair, Site, Source, Syncer, Version,
     assert_aligned, at_distance, attach_within, clusters, fill, on, primary_args, read_keys,
+    unpack_members,
 };
 use etcd_syncer_replica::install::Stage;
 use serde_json::Value;
@@ -211,6 +212,21 @@ async fn a_half_copy_is_opened_without_the_keys_that_lack_their_values() -> Resu
     Ok(())
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_recorded_half_copy_is_finished_exactly() -> Result<()> {
+    let recorded = unpack_members("interrupted-copy").await?;
+    let (mut primary, mut standby) = clusters(Version::V3_6, Version::V3_6).await?;
+    primary.load_recorded(&recorded.path().join("primary")).await?;
+    standby.load_recorded(&recorded.path().join("standby")).await?;
+    let (_, copies) = read_keys(&standby.client().await?).await?;
+    ensure!(copies[&b"often/0"[..]].value.is_empty(), "the copy is finished");
+    let builder = Syncer::builder(&primary, &standby)?.source(Source::Watch).default_replay_limit();
+    let syncer = builder.args(standby.ordered_args()?).spawn()?;
+    let mut pair = Pair { syncer, primary, standby };
+    pair.wait_in_sync().await?;
+    assert_aligned(&pair.primary, &pair.standby).await
+}
+
 /// A failover prints this command if no instance is left to finish the copy.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn replay_writes_a_snapshot_to_a_named_site() -> Result<()> {
@@ -223,7 +239,10 @@ async fn replay_writes_a_snapshot_to_a_named_site() -> Result<()> {
     sites[Site::Paris].save(0, &file).await?;
     let primary = sites[Site::Paris].cluster_id().await?;
     let snapshot = file.display();
-    sites.run(&format!("replay --snapshot {snapshot} --primary-cluster-id {primary:x}")).await?;
+    let replay = format!("replay --snapshot {snapshot} --primary-cluster-id {primary:x}");
+    let replayed = sites.try_run(&replay).await?;
+    replayed.assert_success()?;
+    ensure!(replayed.stderr.contains("INFO"), "no progress is logged: {}", replayed.stderr);
     ensure!(sites[Site::Berlin].client().await?.get("later", None).await?.count() == 1);
     Ok(())
 }
@@ -254,14 +273,18 @@ async fn many_versions_of_a_large_value_stay_within_the_quota() -> Result<()> {
 
 async fn distant_instance(primary: Cluster, standby: Cluster) -> Result<(Pair, impl Sized)> {
     let round_trip = Duration::from_millis(40);
-    let client_port = at_distance(&standby.endpoints(), round_trip).await?;
-    let peer_port = at_distance(&standby.peer_urls()[0], round_trip).await?;
+    let client_port = at_distance(&standby.client_endpoints()[0], round_trip).await?;
+    let mut ports = Vec::new();
+    for url in standby.peer_urls() {
+        ports.push(at_distance(&url, round_trip).await?);
+    }
+    let peer_urls = Vec::from_iter(ports.iter().map(|port| port.url.clone()));
     let builder = Syncer::builder(&primary, &standby)?.source(Source::Raft).default_replay_limit();
     let builder = builder.standby_endpoints(vec![client_port.url.clone()]);
-    let builder = builder.args(standby.ordered_args_via(std::slice::from_ref(&peer_port.url))?);
+    let builder = builder.args(standby.ordered_args_via(&peer_urls)?);
     let builder = builder.args(primary_args(&primary)?);
     let (syncer, _) = Box::pin(attach_within(&primary, builder, PATIENCE)).await?;
-    Ok((Pair { syncer, primary, standby }, [client_port, peer_port]))
+    Ok((Pair { syncer, primary, standby }, (client_port, ports)))
 }
 
 /// The number of calls of a method at the client API.
@@ -279,6 +302,23 @@ async fn a_distant_standby_gets_several_groups_for_each_round_trip() -> Result<(
     assert_aligned(&pair.primary, &pair.standby).await?;
     let transactions = calls(&pair.standby, "Txn").await?;
     ensure!(transactions < 80_000.0 / 1_024.0, "{transactions}");
+    Ok(())
+}
+
+/// The leader must split such a proposal for its followers.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_distant_standby_of_three_members_takes_proposals_of_several_megabytes() -> Result<()> {
+    let standby = Cluster::builder(Version::V3_4).members(3);
+    let (primary, standby) = clusters(Version::V3_4, standby).await?;
+    let mut client = primary.client().await?;
+    for number in 0..500 {
+        client.put(format!("large/{number:03}"), vec![b'v'; 30_000], None).await?;
+    }
+    let (pair, _ports) = Box::pin(distant_instance(primary, standby)).await?;
+    assert_aligned(&pair.primary, &pair.standby).await?;
+    let status = pair.syncer.status().await?;
+    let ordered = &status["ordered_writes"];
+    ensure!(ordered["fallbacks"] == 0 && ordered["proposed"].as_u64() > Some(400), "{status}");
     Ok(())
 }
 
