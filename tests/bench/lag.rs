@@ -21,7 +21,8 @@ const FIRST: &str = "probe/first";
 const LAST: &str = "probe/last";
 const FOLLOWS_WITHIN: Duration = Duration::from_secs(30);
 /// An instance treats its start as an outage, whose backlog may take longer, until it is in sync.
-const REST: Duration = Duration::from_secs(3);
+/// It drops an idle connection to the peer port after 3 s, so every load begins without one.
+const REST: Duration = Duration::from_secs(5);
 const CAUGHT_UP_WITHIN: Duration = Duration::from_secs(5);
 const PREFIXES: &str = "--include-prefix=load/,marker/,probe/";
 
