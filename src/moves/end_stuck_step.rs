@@ -123,8 +123,3 @@ async fn until_unwritable(clusters: &Clusters) -> Fatal {
         }
     }
 }
-
-/// The result of an earlier step. It is missing only if the table of steps is wrong.
-pub(super) fn from_earlier_step<T>(result: Option<T>) -> Result<T, Fatal> {
-    result.ok_or_else(|| fatal![Cause::Failed, "internal error: the steps are out of order"])
-}

@@ -1,5 +1,9 @@
-//! Runs a failover or a switchover for one stream, with one method for each step. The table in
-//! `step` decides which steps run, and `rollback` handles a failure of any of them.
+//! Runs a failover or a switchover for one stream. Each phase returns what the next one takes, so
+//! the compiler checks their order. `rollback` handles a failure of any of them.
+//!
+//! ```text
+//! Outgoing --fence--> Fenced --restore--> Restored --open--> Open --hand over--> report
+//! ```
 
 use std::time::Duration;
 
@@ -8,16 +12,17 @@ use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_base::text::{Command, Message, message};
 use etcd_syncer_command::old_primary::freeze_alarms;
 use etcd_syncer_command::sites::Choice;
+use etcd_syncer_model::ledger::checkpoint::Promotion;
 use etcd_syncer_net::client::log_if_slow;
 use etcd_syncer_replica::standby::{Auth as _, EtcdStandby, Leases as _};
-use etcd_syncer_replica::{LeaseKeeper, Promoting, Replica};
+use etcd_syncer_replica::{LeaseKeeper, Promoting, Replica, StoredRecord};
 use etcd_syncer_roles::{Contents, End, Survey};
-use futures_util::future::{self, FutureExt as _, LocalBoxFuture, OptionFuture};
+use futures_util::future::{self, FutureExt as _, OptionFuture};
 
 use super::archive_recovery::recover_from_archive::Recovered;
 use super::context::assessment::{Assessment, out_of_space};
 use super::context::clusters::Clusters;
-use super::end_stuck_step::{from_earlier_step, run_step};
+use super::end_stuck_step::run_step;
 use super::preflight::direction::check_direction;
 use super::report::client_impact::ClientImpact;
 use super::report::promotion::{ArchiveEnd, PromotionReport};
@@ -27,10 +32,10 @@ use super::steps::detect_primary_return::{
     LostPrimary, returned_warning, returned_while_opening, unless_returned,
 };
 use super::steps::hold_leases::{hand_over_leases, renew_in_background};
-use super::steps::open_standby::{self, Opening, OutgoingPrimary};
+use super::steps::open_standby::{self, OutgoingPrimary};
 use super::steps::pacer::Pacer;
 use super::steps::prepare_switch::CatchUpMode;
-use super::steps::raise_index::{IndexGoal, RaisedIndex};
+use super::steps::raise_index::IndexGoal;
 use super::steps::refuse_changed_keys::check_after_fence;
 use super::steps::refuse_lock_waiters::{Waiters, check_final_state};
 use super::steps::switch::Switchover;
@@ -49,24 +54,41 @@ pub(super) struct Confirmed<'a> {
     pub(super) named_locks: &'a [Bytes],
 }
 
-/// One stream's part in a move: its input, and what each step leaves for the later ones.
+/// One stream's part in a move.
 struct Run<'a> {
     clusters: &'a Clusters,
     assessment: &'a Assessment,
     confirmed: Confirmed<'a>,
     steps: StepLog<'a>,
     keeper: LeaseKeeper,
-    /// `None` in a failover, and if the standby is already open.
-    switchover: Option<Switchover>,
-    /// `None` in a switchover, and if the standby is already open.
-    lost_primary: Option<LostPrimary>,
+}
+
+/// What keeps the old primary from accepting writes unnoticed.
+enum Outgoing {
+    Frozen(Box<Switchover>),
+    Watched(LostPrimary),
+    /// The standby is already open, or the primary was not lost at the preflight checks.
+    Unwatched,
+}
+
+/// A standby that no longer replicates.
+struct Fenced {
+    promoting: Box<Promoting<EtcdStandby>>,
+    outgoing: Outgoing,
     recovered: Recovered,
-    replica: Option<Box<Replica<EtcdStandby>>>,
-    promoting: Option<Box<Promoting<EtcdStandby>>>,
-    /// `None` until the raft index has been dealt with.
+}
+
+/// A fenced standby that has what clients need, and only awaits the opening.
+struct Restored {
+    fenced: Fenced,
+    /// `None` if the raft index is yet to be raised.
     tokens_hang: Option<bool>,
-    opening: Option<Opening>,
-    report: Option<PromotionReport>,
+}
+
+/// A standby that accepts clients.
+struct Open {
+    restored: Restored,
+    report: PromotionReport,
 }
 
 /// Promotes the standby that `assess` inspected, or finishes its promotion.
@@ -89,27 +111,16 @@ pub(super) async fn run_move<'a>(
         log_if_slow("unfreezing the standby", unfreeze_standby(clusters, assessment)).await?;
         steps.progress("standby-unfrozen", "cleared the standby's alarms from an earlier move");
     }
-    let is_watched = kind == MoveKind::Failover && !assessment.is_open();
-    let mut run = Run {
-        clusters,
-        assessment,
-        confirmed,
-        steps,
-        keeper: LeaseKeeper::default(),
-        switchover: None,
-        lost_primary: is_watched.then(|| LostPrimary::watch(clusters, assessment)).flatten(),
-        recovered: Recovered::default(),
-        replica: None,
-        promoting: None,
-        tokens_hang: None,
-        opening: None,
-        report: None,
-    };
+    let mut run = Run { clusters, assessment, confirmed, steps, keeper: LeaseKeeper::default() };
     let _renewing = renew_in_background(clusters, &run.keeper);
-    for step in Step::sequence(kind, assessment.start()) {
-        run_step(clusters, step, run.perform(step)).await?;
-    }
-    let mut report = run.into_report()?;
+    let outgoing = run.stop_primary().await?;
+    let fenced = match assessment.promotion.clone() {
+        None => Box::pin(run.fence(outgoing)).await?,
+        Some(record) => run_step(clusters, Step::Resume, run.resume(record, outgoing)).await?,
+    };
+    let restored = Box::pin(run.restore(fenced)).await?;
+    let open = Box::pin(run.open(restored)).await?;
+    let mut report = run_step(clusters, Step::HandOver, run.hand_over(open).map(Ok)).await?;
     if is_outrun {
         report.clients = ClientImpact::Below;
     }
@@ -151,68 +162,84 @@ async fn unfreeze_standby(clusters: &Clusters, assessment: &Assessment) -> Resul
     freeze_alarms::clear_all(standby.cluster()).await
 }
 
-impl Run<'_> {
-    fn perform(&mut self, step: Step) -> LocalBoxFuture<'_, Result<(), Fatal>> {
-        match step {
-            Step::Prepare => self.prepare().boxed_local(),
-            Step::Freeze => self.freeze().boxed_local(),
-            Step::CatchUp => self.catch_up().boxed_local(),
-            Step::Recover => self.recover().boxed_local(),
-            Step::TakeOver => self.take_over().boxed_local(),
-            Step::Resume => self.resume().boxed_local(),
-            Step::Fence => self.fence().boxed_local(),
-            Step::Secure => self.secure().boxed_local(),
-            Step::Repair => self.repair().boxed_local(),
-            Step::ReplaceUser => self.replace_user().boxed_local(),
-            Step::Attach => self.attach().boxed_local(),
-            Step::CheckStandby => self.check_standby().boxed_local(),
-            Step::CheckPrimary => self.check_primary().boxed_local(),
-            Step::Open => self.open().boxed_local(),
-            Step::Inspect => self.inspect().boxed_local(),
-            Step::EnableAuth => self.enable_auth().boxed_local(),
-            Step::HandOver => self.hand_over().boxed_local(),
+impl Outgoing {
+    fn switchover(&self) -> Option<&Switchover> {
+        match self {
+            Self::Frozen(switchover) => Some(switchover),
+            Self::Watched(_) | Self::Unwatched => None,
         }
     }
 
-    async fn prepare(&mut self) -> Result<(), Fatal> {
-        let preparing = Switchover::prepare(
-            self.clusters,
-            self.assessment,
-            self.confirmed.mode,
-            &self.keeper,
-            &mut self.steps,
-        );
-        self.switchover = Some(preparing.await?);
-        Ok(())
+    fn lost_primary(&self) -> Option<&LostPrimary> {
+        match self {
+            Self::Watched(primary) => Some(primary),
+            Self::Frozen(_) | Self::Unwatched => None,
+        }
+    }
+}
+
+impl Run<'_> {
+    /// Freezes the primary of a switchover, or begins to watch a lost one.
+    async fn stop_primary(&mut self) -> Result<Outgoing, Fatal> {
+        let Self { clusters, assessment, confirmed, steps, keeper } = self;
+        if assessment.is_open() {
+            return Ok(Outgoing::Unwatched);
+        }
+        if confirmed.kind == MoveKind::Failover {
+            let watched = LostPrimary::watch(clusters, assessment);
+            return Ok(watched.map_or(Outgoing::Unwatched, Outgoing::Watched));
+        }
+        let preparing = Switchover::prepare(clusters, assessment, confirmed.mode, keeper, steps);
+        let mut switchover = Box::new(run_step(clusters, Step::Prepare, preparing).await?);
+        run_step(clusters, Step::Freeze, switchover.freeze(clusters, steps)).await?;
+        Ok(Outgoing::Frozen(switchover))
     }
 
-    async fn freeze(&mut self) -> Result<(), Fatal> {
-        let switchover = from_earlier_step(self.switchover.as_mut())?;
-        switchover.freeze(self.clusters, &mut self.steps).await
+    /// Gives the standby the primary's last writes, and ends replication.
+    async fn fence(&mut self, mut outgoing: Outgoing) -> Result<Fenced, Fatal> {
+        let clusters = self.clusters;
+        let recovered = if let Some(switchover) = outgoing.switchover() {
+            let waiting = switchover.wait_for_last_write(clusters, &mut self.steps);
+            run_step(clusters, Step::CatchUp, waiting).await?;
+            Recovered::default()
+        } else {
+            run_step(clusters, Step::Recover, self.recover(outgoing.lost_primary())).await?
+        };
+        let taking = self.take_over(&mut outgoing, &recovered);
+        let replica = run_step(clusters, Step::TakeOver, taking).await?;
+        let last_holder = self.assessment.checkpoint.holder.clone();
+        let fencing = async { Ok(replica.fence(last_holder).await?) };
+        let promoting = run_step(clusters, Step::Fence, fencing).await?;
+        let what = "fenced the standby against further replication";
+        match outgoing.switchover() {
+            Some(_) => self.steps.detail("standby-fenced", what),
+            None => self.steps.progress("standby-fenced", what),
+        }
+        Ok(Fenced { promoting: self.configure(promoting), outgoing, recovered })
     }
 
-    async fn catch_up(&mut self) -> Result<(), Fatal> {
-        let switchover = from_earlier_step(self.switchover.as_ref())?;
-        switchover.wait_for_last_write(self.clusters, &mut self.steps).await
-    }
-
-    async fn recover(&mut self) -> Result<(), Fatal> {
-        self.recovered = promote::recover(
-            self.clusters,
-            self.assessment,
-            self.confirmed.archive_end,
-            self.lost_primary.as_ref(),
-            &mut self.steps,
-        )
-        .await?;
+    async fn recover(&mut self, lost_primary: Option<&LostPrimary>) -> Result<Recovered, Fatal> {
+        let Self { clusters, assessment, confirmed, steps, .. } = self;
+        let recovered =
+            promote::recover(clusters, assessment, confirmed.archive_end, lost_primary, steps)
+                .await?;
         // Up to here, replication continues without an abort.
-        self.lost_primary.iter().try_for_each(LostPrimary::require_not_returned)
+        lost_primary.into_iter().try_for_each(LostPrimary::require_not_returned)?;
+        Ok(recovered)
     }
 
-    async fn take_over(&mut self) -> Result<(), Fatal> {
-        let mut replica = match &mut self.switchover {
-            Some(switchover) => switchover.take_stream(self.clusters, &mut self.steps).await?,
-            None => promote::take_stream(self.clusters, &self.recovered, &mut self.steps).await?,
+    async fn take_over(
+        &mut self,
+        outgoing: &mut Outgoing,
+        recovered: &Recovered,
+    ) -> Result<Box<Replica<EtcdStandby>>, Fatal> {
+        let mut replica = match outgoing {
+            Outgoing::Frozen(switchover) => {
+                switchover.take_stream(self.clusters, &mut self.steps).await?
+            }
+            Outgoing::Watched(_) | Outgoing::Unwatched => {
+                promote::take_stream(self.clusters, recovered, &mut self.steps).await?
+            }
         };
         self.clusters.group.note_writer(replica.checkpoint().writer);
         // The freeze or the recovery may have brought more waiters than the preflight checks saw.
@@ -221,65 +248,68 @@ impl Run<'_> {
         let waiters = Waiters::before(kind, self.assessment);
         check_final_state(self.clusters, replica.state(), scope, waiters, named_locks, kind)?;
         replica.delete_placeholders().await.map_err(|error| Fatal::new(error.cause(), error))?;
-        self.replica = Some(Box::new(replica));
-        Ok(())
+        Ok(Box::new(replica))
     }
 
     /// Takes over the promotion from the earlier command that ended replication.
-    async fn resume(&mut self) -> Result<(), Fatal> {
-        let record = from_earlier_step(self.assessment.promotion.clone())?;
-        self.continue_with(take_over::resume(self.clusters, record).await?);
+    async fn resume(
+        &mut self,
+        record: StoredRecord<Promotion>,
+        outgoing: Outgoing,
+    ) -> Result<Fenced, Fatal> {
+        let promoting = self.configure(take_over::resume(self.clusters, record).await?);
         self.steps.progress("promotion-resumed", "resumed the earlier promotion");
-        Ok(())
+        Ok(Fenced { promoting, outgoing, recovered: Recovered::default() })
     }
 
-    async fn fence(&mut self) -> Result<(), Fatal> {
-        let replica = from_earlier_step(self.replica.take())?;
-        let last_holder = self.assessment.checkpoint.holder.clone();
-        self.continue_with(replica.fence(last_holder).await?);
-        let what = "fenced the standby against further replication";
-        match self.switchover {
-            Some(_) => self.steps.detail("standby-fenced", what),
-            None => self.steps.progress("standby-fenced", what),
+    /// Restores what clients need. A standby that is already open gets only the repeatable steps.
+    async fn restore(&mut self, mut fenced: Fenced) -> Result<Restored, Fatal> {
+        let clusters = self.clusters;
+        run_step(clusters, Step::Secure, self.secure(&mut fenced)).await?;
+        run_step(clusters, Step::Repair, self.repair(&mut fenced)).await?;
+        run_step(clusters, Step::ReplaceUser, self.replace_user(&mut fenced.promoting)).await?;
+        if self.assessment.is_open() {
+            return Ok(Restored { fenced, tokens_hang: None });
         }
-        Ok(())
+        let tokens_hang = run_step(clusters, Step::Attach, self.attach(&mut fenced)).await?;
+        run_step(clusters, Step::CheckStandby, self.check_standby(&mut fenced)).await?;
+        Ok(Restored { fenced, tokens_hang })
     }
 
-    async fn secure(&mut self) -> Result<(), Fatal> {
+    async fn secure(&mut self, fenced: &mut Fenced) -> Result<(), Fatal> {
         wait_for_unfreeze(self.clusters).await?;
-        if self.switchover.is_some() {
+        if fenced.outgoing.switchover().is_some() {
             return Ok(());
         }
-        let promoting = from_earlier_step(self.promoting.as_mut())?;
+        let promoting = &mut fenced.promoting;
         promote::secure_primary(self.clusters, self.assessment, promoting, &mut self.steps).await
     }
 
-    async fn repair(&mut self) -> Result<(), Fatal> {
-        let choices = self.choices();
-        let verified = self.switchover.as_ref().and_then(Switchover::verified);
-        let promoting = from_earlier_step(self.promoting.as_mut())?;
+    async fn repair(&mut self, fenced: &mut Fenced) -> Result<(), Fatal> {
+        let choices = self.choices(&fenced.outgoing);
         refuse_stray_writes::repair(
             self.clusters,
             self.assessment,
-            promoting,
-            verified,
+            &mut fenced.promoting,
+            fenced.outgoing.switchover().and_then(Switchover::verified),
             &choices,
             &mut self.steps,
         )
         .await
     }
 
-    async fn replace_user(&mut self) -> Result<(), Fatal> {
-        let promoting = from_earlier_step(self.promoting.as_mut())?;
+    async fn replace_user(&mut self, promoting: &mut Promoting<EtcdStandby>) -> Result<(), Fatal> {
         take_over::replace_user(self.clusters, promoting, &mut self.steps).await?;
         take_over::adopt_user(self.clusters, promoting);
         Ok(())
     }
 
-    async fn attach(&mut self) -> Result<(), Fatal> {
+    /// Returns [`Restored::tokens_hang`].
+    async fn attach(&mut self, fenced: &mut Fenced) -> Result<Option<bool>, Fatal> {
         let _turn = self.clusters.group.turn().await;
-        let primary = self.outgoing_primary()?;
-        let promoting = from_earlier_step(self.promoting.as_mut())?;
+        let primary = self.outgoing_primary(fenced);
+        let promoting = &mut fenced.promoting;
+        let mut tokens_hang = None;
         // Once auth is enabled, a command without a login can no longer raise the index. A
         // switchover has raised it before the freeze.
         if promoting.record().checkpoint.frozen.is_none()
@@ -290,140 +320,127 @@ impl Run<'_> {
             let goal = IndexGoal::after(self.assessment, last, true);
             let raised = goal.raise(self.clusters, &mut Pacer::unlimited()).await;
             self.steps.record(raised.step);
-            self.tokens_hang = Some(raised.tokens_hang);
+            tokens_hang = Some(raised.tokens_hang);
         }
-        open_standby::attach(promoting, primary, &mut self.steps).await
+        open_standby::attach(promoting, primary, &mut self.steps).await?;
+        Ok(tokens_hang)
     }
 
-    async fn check_standby(&mut self) -> Result<(), Fatal> {
-        let choices = self.choices();
-        let primary = self.outgoing_primary()?;
-        let promoting = from_earlier_step(self.promoting.as_mut())?;
+    async fn check_standby(&mut self, fenced: &mut Fenced) -> Result<(), Fatal> {
+        let choices = self.choices(&fenced.outgoing);
+        let primary = self.outgoing_primary(fenced);
         // A failover does not stop for the standby's space now: it has nowhere else to go.
-        if self.switchover.is_some()
-            && let Some(error) = out_of_space(&promoting.standby().alarms().await?)
+        if fenced.outgoing.switchover().is_some()
+            && let Some(error) = out_of_space(&fenced.promoting.standby().alarms().await?)
         {
             return Err(error);
         }
-        open_standby::check_leases(promoting, primary, &choices, &mut self.steps).await
+        open_standby::check_leases(&mut fenced.promoting, primary, &choices, &mut self.steps).await
+    }
+
+    /// Opens the standby. Nothing comes between the last check of the primary and the opening.
+    async fn open(&mut self, mut restored: Restored) -> Result<Open, Fatal> {
+        let Self { clusters, assessment, .. } = *self;
+        let fenced = &mut restored.fenced;
+        if !assessment.is_open() {
+            run_step(clusters, Step::CheckPrimary, self.check_primary(fenced)).await?;
+        }
+        let primary = self.outgoing_primary(fenced);
+        let Fenced { promoting, outgoing, .. } = fenced;
+        let opening = async {
+            let chosen_at = assessment.chosen_at.max(clusters.clock.unix_seconds());
+            promoting.set_choice(clusters.standby.site(), chosen_at);
+            let opening = open_standby::open(promoting, &mut self.steps);
+            let opened = unless_returned(outgoing.lost_primary(), opening).await;
+            opened.ok_or_else(returned_while_opening)?
+        };
+        let opening = run_step(clusters, Step::Open, opening).await?;
+        let inspecting = async {
+            let opened = opening.inspect(promoting, primary, &mut self.steps).await?;
+            build_report::report(clusters, assessment, promoting, opened, &mut self.steps).await
+        };
+        let mut report = run_step(clusters, Step::Inspect, inspecting).await?;
+        let enabling = async {
+            let _turn = clusters.group.turn().await;
+            Ok(promoting.enable_auth().await?)
+        };
+        report.is_open_to_anybody = run_step(clusters, Step::EnableAuth, enabling).await?;
+        let pause = outgoing.switchover().and_then(Switchover::frozen_for);
+        report.seconds_without_writes = pause.as_ref().map(Duration::as_secs_f64);
+        Ok(Open { restored, report })
     }
 
     /// Prevents two writable clusters, by a new query directly before the opening.
-    async fn check_primary(&mut self) -> Result<(), Fatal> {
-        let promoting = from_earlier_step(self.promoting.as_ref())?;
-        let last = &promoting.record().checkpoint;
+    async fn check_primary(&self, fenced: &Fenced) -> Result<(), Fatal> {
+        let last = &fenced.promoting.record().checkpoint;
         if self.assessment.moves_stopped_keys {
-            check_after_fence(self.clusters, promoting.state(), last, false).await?;
+            check_after_fence(self.clusters, fenced.promoting.state(), last, false).await?;
         }
-        if let Some(switchover) = &self.switchover {
-            switchover.require_frozen(last).await?;
+        match &fenced.outgoing {
+            Outgoing::Frozen(switchover) => switchover.require_frozen(last).await,
+            Outgoing::Watched(primary) => primary.require_no_writes(last).await,
+            Outgoing::Unwatched => Ok(()),
         }
-        if let Some(lost_primary) = &self.lost_primary {
-            lost_primary.require_no_writes(last).await?;
-        }
-        Ok(())
     }
 
-    async fn open(&mut self) -> Result<(), Fatal> {
-        let promoting = from_earlier_step(self.promoting.as_mut())?;
-        let chosen_at = self.assessment.chosen_at.max(self.clusters.clock.unix_seconds());
-        promoting.set_choice(self.clusters.standby.site(), chosen_at);
-        let opening = open_standby::open(promoting, &mut self.steps);
-        let opened = unless_returned(self.lost_primary.as_ref(), opening).await;
-        self.opening = Some(opened.ok_or_else(returned_while_opening)??);
-        Ok(())
-    }
-
-    async fn inspect(&mut self) -> Result<(), Fatal> {
-        let primary = self.outgoing_primary()?;
-        let promoting = from_earlier_step(self.promoting.as_mut())?;
-        let opened = from_earlier_step(self.opening.take())?
-            .inspect(promoting, primary, &mut self.steps)
-            .await?;
-        let reporting = build_report::report(
-            self.clusters,
-            self.assessment,
-            promoting,
-            opened,
-            &mut self.steps,
-        );
-        self.report = Some(reporting.await?);
-        Ok(())
-    }
-
-    async fn enable_auth(&mut self) -> Result<(), Fatal> {
-        let _turn = self.clusters.group.turn().await;
-        let promoting = from_earlier_step(self.promoting.as_mut())?;
-        let report = from_earlier_step(self.report.as_mut())?;
-        report.is_open_to_anybody = promoting.enable_auth().await?;
-        let pause = self.switchover.as_ref().and_then(Switchover::frozen_for);
-        report.seconds_without_writes = pause.as_ref().map(Duration::as_secs_f64);
-        Ok(())
-    }
-
-    async fn hand_over(&mut self) -> Result<(), Fatal> {
-        let promoting = from_earlier_step(self.promoting.as_mut())?;
+    async fn hand_over(&mut self, open: Open) -> PromotionReport {
+        let Open { restored: Restored { fenced, mut tokens_hang }, report } = open;
+        let Fenced { mut promoting, outgoing, recovered } = fenced;
         let last = promoting.record().checkpoint.clone();
         // A client with a password login only waits until the index reaches that of its token, so
         // the index can be raised after the opening.
-        let raising = self.tokens_hang.is_none().then_some(async {
+        let raising = tokens_hang.is_none().then_some(async {
             let _turn = self.clusters.group.turn().await;
             let goal = IndexGoal::after(self.assessment, &last, false);
             goal.raise(self.clusters, &mut Pacer::unlimited()).await
         });
         let moving = wait_for_route::move_clients(self.clusters, self.assessment.cluster, &last);
-        let guarding = hand_over_leases(self.clusters, self.assessment, promoting);
+        let guarding = hand_over_leases(self.clusters, self.assessment, &mut promoting);
         let (moved, unguarded, raised) =
             future::join3(moving, guarding, OptionFuture::from(raising)).await;
-        if let Some(RaisedIndex { step, tokens_hang }) = raised {
-            self.steps.record(step);
-            self.tokens_hang = Some(tokens_hang);
+        if let Some(raised) = raised {
+            self.steps.record(raised.step);
+            tokens_hang = Some(raised.tokens_hang);
         }
         if let Some(warning) = unguarded {
             self.steps.record(warning);
         }
-        if self.lost_primary.iter().any(LostPrimary::has_returned) {
+        if outgoing.lost_primary().is_some_and(LostPrimary::has_returned) {
             self.steps.warning("primary-returned", returned_warning());
         }
-        let report = from_earlier_step(self.report.as_mut())?;
-        report.on_open = moved.on_open;
-        report.application_endpoint = moved.route;
-        report.tokens_hang = self.tokens_hang == Some(true);
-        Ok(())
-    }
-
-    fn into_report(mut self) -> Result<PromotionReport, Fatal> {
-        let report = from_earlier_step(self.report)?;
-        let in_archive = Some(self.recovered.missing).filter(|count| *count > 0);
-        Ok(PromotionReport {
+        let in_archive = Some(recovered.missing).filter(|count| *count > 0);
+        PromotionReport {
             missing_at_least: report.missing_at_least.max(in_archive),
-            brought_over: self.recovered.entries,
+            brought_over: recovered.entries,
+            on_open: moved.on_open,
+            application_endpoint: moved.route,
+            tokens_hang: tokens_hang == Some(true),
             steps: self.steps.take_done(),
             ..report
-        })
+        }
     }
 
-    fn continue_with(&mut self, mut promoting: Promoting<EtcdStandby>) {
+    fn configure(&self, mut promoting: Promoting<EtcdStandby>) -> Box<Promoting<EtcdStandby>> {
         promoting.set_lease_keeper(self.keeper.clone());
         promoting.set_revision_scan(self.clusters.revision_scan());
         if self.clusters.sharing.keeps_history {
             promoting.keep_history();
         }
-        self.promoting = Some(Box::new(promoting));
+        Box::new(promoting)
     }
 
-    fn outgoing_primary(&self) -> Result<OutgoingPrimary, Fatal> {
-        let last = &from_earlier_step(self.promoting.as_ref())?.record().checkpoint;
-        let needs_exact_keys =
-            self.switchover.is_some() && !self.clusters.handover.accepts_inexact_keys();
+    fn outgoing_primary(&self, fenced: &Fenced) -> OutgoingPrimary {
+        let last = &fenced.promoting.record().checkpoint;
+        let needs_exact_keys = fenced.outgoing.switchover().is_some()
+            && !self.clusters.handover.accepts_inexact_keys();
         let primary = outgoing_primary(self.clusters, self.assessment, last);
-        Ok(OutgoingPrimary { needs_exact_keys, ..primary })
+        OutgoingPrimary { needs_exact_keys, ..primary }
     }
 
     /// The hints for a standby that lacks something that the frozen primary has. A switchover that
     /// this command began needs none, because it rolls back.
-    fn choices(&self) -> Message {
-        if self.switchover.is_some() && self.assessment.promotion.is_none() {
+    fn choices(&self, outgoing: &Outgoing) -> Message {
+        if outgoing.switchover().is_some() && self.assessment.promotion.is_none() {
             return Message::default();
         }
         let accept = Command::syncer("promote --accept-loss");

@@ -1,7 +1,7 @@
 //! The steps of a move, each with its deadline and its rollback. Pure.
 //!
-//! `Step::sequence` selects the steps of a failover or a switchover from the table, and `run_move`
-//! has one method for each. `RejoinStep` is the same for `rejoin`.
+//! `run_move` takes the steps of a failover or a switchover in this order, and `run_rejoin` those
+//! of `RejoinStep`.
 
 use std::time::Duration;
 
@@ -58,66 +58,39 @@ pub(crate) enum Rollback {
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Rule {
-    step: Step,
-    kinds: &'static [MoveKind],
-    starts: &'static [Start],
     pub(crate) deadline: Duration,
     pub(crate) rollback: Rollback,
     /// What the step does, for the messages about a slow step and a missed deadline.
     pub(crate) doing: &'static str,
 }
 
-const SWITCH: &[MoveKind] = &[MoveKind::Switchover];
-const PROMOTE: &[MoveKind] = &[MoveKind::Failover];
-const BOTH: &[MoveKind] = &[MoveKind::Switchover, MoveKind::Failover];
-
-const NEW: &[Start] = &[Start::Replicating];
-const BEGUN: &[Start] = &[Start::Fenced, Start::Open];
-const CLOSED: &[Start] = &[Start::Replicating, Start::Fenced];
-const ANY: &[Start] = &[Start::Replicating, Start::Fenced, Start::Open];
-
-/// Steps whose work grows with the database have minutes. All of them end much sooner if the
-/// standby is lost: see `end_stuck_step`.
-#[rustfmt::skip]
-const TABLE: [Rule; 17] = [
-    row(Step::Prepare,      SWITCH,  CLOSED, 3_600, Nothing,      "preparing the standby"),
-    row(Step::Freeze,       SWITCH,  CLOSED, 20,    Unfreeze,     "freezing the primary"),
-    row(Step::CatchUp,      SWITCH,  NEW,    20,    Unfreeze,     "replicating the last writes"),
-    row(Step::Recover,      PROMOTE, NEW,    3_600, Unfreeze,     "recovering unreplicated writes"),
-    row(Step::TakeOver,     BOTH,    NEW,    120,   Unfreeze,     "loading the metadata"),
-    row(Step::Resume,       BOTH,    BEGUN,  120,   Unfreeze,     "resuming the promotion"),
-    row(Step::Fence,        BOTH,    NEW,    30,    Unfreeze,     "fencing the standby"),
-    row(Step::Secure,       BOTH,    ANY,    60,    Unfreeze,     "securing the old primary"),
-    row(Step::Repair,       BOTH,    ANY,    600,   Unfreeze,     "checking for stray writes"),
-    row(Step::ReplaceUser,  BOTH,    ANY,    90,    Unfreeze,     "replacing etcd-syncer's user"),
-    row(Step::Attach,       BOTH,    CLOSED, 600,   Unfreeze,     "restoring revisions and leases"),
-    row(Step::CheckStandby, BOTH,    CLOSED, 60,    Unfreeze,     "checking the leases"),
-    row(Step::CheckPrimary, BOTH,    CLOSED, 30,    Unfreeze,     "checking the primary"),
-    row(Step::Open,         BOTH,    ANY,    30,    RestoreFirst, "opening the standby"),
-    row(Step::Inspect,      BOTH,    ANY,    60,    Impossible,   "inspecting the new primary"),
-    row(Step::EnableAuth,   BOTH,    ANY,    90,    Impossible,   "enabling auth"),
-    row(Step::HandOver,     BOTH,    ANY,    600,   Impossible,   "handing over to the clients"),
-];
-
-const fn row(
-    step: Step,
-    kinds: &'static [MoveKind],
-    starts: &'static [Start],
-    seconds: u64,
-    rollback: Rollback,
-    doing: &'static str,
-) -> Rule {
-    Rule { step, kinds, starts, deadline: Duration::from_secs(seconds), rollback, doing }
-}
-
 impl Step {
-    pub(crate) fn sequence(kind: MoveKind, start: Start) -> impl Iterator<Item = Self> {
-        let applies = move |rule: &Rule| rule.kinds.contains(&kind) && rule.starts.contains(&start);
-        TABLE.into_iter().filter(applies).map(|rule| rule.step)
-    }
-
+    /// Steps whose work grows with the database have minutes. All of them end much sooner if the
+    /// standby is lost: see `end_stuck_step`.
+    #[rustfmt::skip]
     pub(crate) fn rule(self) -> Rule {
-        TABLE[self as usize]
+        let row = |seconds, rollback, doing| {
+            Rule { deadline: Duration::from_secs(seconds), rollback, doing }
+        };
+        match self {
+            Self::Prepare =>       row(3_600, Nothing,      "preparing the standby"),
+            Self::Freeze =>        row(20,    Unfreeze,     "freezing the primary"),
+            Self::CatchUp =>       row(20,    Unfreeze,     "replicating the last writes"),
+            Self::Recover =>       row(3_600, Unfreeze,     "recovering unreplicated writes"),
+            Self::TakeOver =>      row(120,   Unfreeze,     "loading the metadata"),
+            Self::Resume =>        row(120,   Unfreeze,     "resuming the promotion"),
+            Self::Fence =>         row(30,    Unfreeze,     "fencing the standby"),
+            Self::Secure =>        row(60,    Unfreeze,     "securing the old primary"),
+            Self::Repair =>        row(600,   Unfreeze,     "checking for stray writes"),
+            Self::ReplaceUser =>   row(90,    Unfreeze,     "replacing etcd-syncer's user"),
+            Self::Attach =>        row(600,   Unfreeze,     "restoring revisions and leases"),
+            Self::CheckStandby =>  row(60,    Unfreeze,     "checking the leases"),
+            Self::CheckPrimary =>  row(30,    Unfreeze,     "checking the primary"),
+            Self::Open =>          row(30,    RestoreFirst, "opening the standby"),
+            Self::Inspect =>       row(60,    Impossible,   "inspecting the new primary"),
+            Self::EnableAuth =>    row(90,    Impossible,   "enabling auth"),
+            Self::HandOver =>      row(600,   Impossible,   "handing over to the clients"),
+        }
     }
 
     /// True if no cluster accepts the clients of a switchover.
@@ -129,7 +102,7 @@ impl Step {
 /// The steps run in this order, and those before `Unfreeze` overwrite nothing. Only `Unfreeze` is
 /// rolled back: once the old primary has a checkpoint, it is a standby, and a repeated command
 /// completes it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::EnumIter)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RejoinStep {
     DeleteOldLogin,
     Fetch,
@@ -177,24 +150,6 @@ impl RejoinStep {
             Self::MoveLearner =>      row(600,    false, "moving the learner to the primary"),
             Self::ReleaseInstances => row(90,     false, "ending the guard"),
             Self::WaitForInstance =>  row(90,     false, "waiting for an instance to replicate"),
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_table_has_each_step_in_order() {
-        assert!(TABLE.iter().map(|rule| rule.step as usize).eq(0..=Step::HandOver as usize));
-    }
-
-    #[test]
-    fn nothing_comes_between_the_check_of_the_primary_and_the_opening() {
-        for (kind, start) in itertools::iproduct!(BOTH, CLOSED) {
-            let before = Step::sequence(*kind, *start).take_while(|step| *step != Step::Open);
-            assert_eq!(before.last(), Some(Step::CheckPrimary));
         }
     }
 }

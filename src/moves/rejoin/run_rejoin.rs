@@ -10,6 +10,7 @@ use etcd_syncer_command::files::temporary_database::TemporaryDatabase;
 use etcd_syncer_command::old_primary::freeze_alarms::{self, frozen_by};
 use etcd_syncer_command::sites::{Choice, lock_choice};
 use etcd_syncer_command::stream::held_lease_signals::HeldLeaseSignals;
+use etcd_syncer_model::ledger::checkpoint::Checkpoint;
 use etcd_syncer_model::pipeline::freeze;
 use etcd_syncer_model::pipeline::freeze::GuardPolicy;
 use etcd_syncer_model::pipeline::plan::auth::AuthCall;
@@ -19,8 +20,6 @@ use etcd_syncer_replica::standby::Auth as _;
 use etcd_syncer_replica::{LeaseSignal, promoted_user};
 use etcd_syncer_roles::{Contents, End, Roles};
 use etcd_syncer_source::raft::fetch_snapshot::fetch_target;
-use futures_util::future::{FutureExt as _, LocalBoxFuture};
-use strum::IntoEnumIterator as _;
 
 use super::compare::OldCluster;
 use super::database;
@@ -28,7 +27,7 @@ use super::overwrite::first_checkpoint;
 use super::preflight::{NO_HISTORY, Rejoin};
 use super::records::Stage;
 use super::report::RejoinReport;
-use crate::end_stuck_step::{from_earlier_step, limit};
+use crate::end_stuck_step::limit;
 use crate::step_order_and_deadlines::RejoinStep;
 use crate::step_timings::{FinishedStep, StepLog};
 
@@ -36,19 +35,18 @@ struct Run<'a> {
     plan: Rejoin,
     steps: StepLog<'a>,
     report: RejoinReport,
-    /// `None` if the old primary is already the standby.
-    fetched: Option<Fetched>,
     suspension: Option<HeldLeaseSignals>,
     claimed_at: Option<u64>,
     /// Held until the site has its checkpoint.
     lock: Option<HeldLeaseSignals>,
 }
 
-/// The new primary's database.
-struct Fetched {
-    target: SnapshotFile,
-    /// The target's path is valid while this is open.
-    _file: TemporaryDatabase,
+/// What is left to install in the old primary.
+enum Work {
+    /// The new primary's database. Its path is valid while the file is open.
+    Database { target: SnapshotFile, _file: TemporaryDatabase },
+    /// Nothing: the old primary is already the standby, at this checkpoint.
+    Done(Box<Checkpoint>),
 }
 
 impl Rejoin {
@@ -68,46 +66,41 @@ impl Rejoin {
             plan: self,
             steps: StepLog::new(&mut show),
             report,
-            fetched: None,
             suspension: None,
             claimed_at: None,
             lock: None,
         });
-        for step in RejoinStep::iter() {
-            run.run_step(step).await?;
-        }
+        run.step(RejoinStep::DeleteOldLogin, Run::delete_old_login).await?;
+        let work = run.step(RejoinStep::Fetch, Run::fetch).await?;
+        run.step(RejoinStep::Freeze, Run::freeze).await?;
+        run.step(RejoinStep::SaveLostWrites, Run::save_lost_writes).await?;
+        run.step(RejoinStep::CheckWriters, Run::check_writers).await?;
+        run.step(RejoinStep::CreateLogin, Run::create_login).await?;
+        run.step(RejoinStep::SuspendGuard, Run::suspend_guard).await?;
+        run.step(RejoinStep::Unfreeze, Run::unfreeze).await?;
+        run.step(RejoinStep::EndGuard, Run::end_guard).await?;
+        run.step(RejoinStep::Install, async |run| run.install(work).await).await?;
+        run.step(RejoinStep::Inspect, Run::inspect).await?;
+        run.step(RejoinStep::MoveLearner, Run::move_learner).await?;
+        run.step(RejoinStep::ReleaseInstances, async |run| run.release_instances().await).await?;
+        run.step(RejoinStep::WaitForInstance, Run::wait_for_instance).await?;
         Ok(RejoinReport { steps: run.steps.take_done(), ..run.report })
     }
 }
 
 impl Run<'_> {
-    async fn run_step(&mut self, step: RejoinStep) -> Result<(), Fatal> {
+    async fn step<T>(
+        &mut self,
+        step: RejoinStep,
+        work: impl AsyncFnOnce(&mut Self) -> Result<T, Fatal>,
+    ) -> Result<T, Fatal> {
         let rule = step.rule();
         let old = self.plan.options.old_primary();
         let watched = rule.needs_writes.then_some(&old);
-        let running = limit(self.perform(step), rule.doing, rule.deadline, watched);
+        let running = limit(Box::pin(work(self)), rule.doing, rule.deadline, watched);
         match log_if_slow(rule.doing, running).await {
-            Ok(()) => Ok(()),
+            Ok(done) => Ok(done),
             Err(error) => Err(log_if_slow("cleaning up", self.clean_up(step, error)).await),
-        }
-    }
-
-    fn perform(&mut self, step: RejoinStep) -> LocalBoxFuture<'_, Result<(), Fatal>> {
-        match step {
-            RejoinStep::DeleteOldLogin => self.delete_old_login().boxed_local(),
-            RejoinStep::Fetch => self.fetch().boxed_local(),
-            RejoinStep::Freeze => self.freeze().boxed_local(),
-            RejoinStep::SaveLostWrites => self.save_lost_writes().boxed_local(),
-            RejoinStep::CheckWriters => self.check_writers().boxed_local(),
-            RejoinStep::CreateLogin => self.create_login().boxed_local(),
-            RejoinStep::SuspendGuard => self.suspend_guard().boxed_local(),
-            RejoinStep::Unfreeze => self.unfreeze().boxed_local(),
-            RejoinStep::EndGuard => self.end_guard().boxed_local(),
-            RejoinStep::Install => self.install().boxed_local(),
-            RejoinStep::Inspect => self.inspect().boxed_local(),
-            RejoinStep::MoveLearner => self.move_learner().boxed_local(),
-            RejoinStep::ReleaseInstances => self.release_instances().boxed_local(),
-            RejoinStep::WaitForInstance => self.wait_for_instance().boxed_local(),
         }
     }
 
@@ -134,9 +127,11 @@ impl Run<'_> {
         Ok(())
     }
 
-    async fn fetch(&mut self) -> Result<(), Fatal> {
-        if !self.plan.has_work() {
-            return Ok(());
+    async fn fetch(&mut self) -> Result<Work, Fatal> {
+        if let Some(checkpoint) =
+            self.plan.records.existing.clone().filter(|_| !self.plan.has_work())
+        {
+            return Ok(Work::Done(Box::new(checkpoint)));
         }
         self.plan.new_revision = self.plan.both.new.revision().await?;
         let options = &self.plan.options;
@@ -152,8 +147,7 @@ impl Run<'_> {
         }
         self.plan.copying = copying;
         self.plan.check_request_limit(Some(&file)).await?;
-        self.fetched = Some(Fetched { target, _file: file });
-        Ok(())
+        Ok(Work::Database { target, _file: file })
     }
 
     /// Stops writes to an old primary that is overwritten as a whole. One that has other tenants
@@ -293,22 +287,23 @@ impl Run<'_> {
     }
 
     async fn end_guard(&mut self) -> Result<(), Fatal> {
-        from_earlier_step(self.suspension.take())?.release().await;
-        self.unlock().await;
+        self.release_signals().await;
         self.steps.detail("guard-ended", "ended the guard of the old primary");
         Ok(())
     }
 
-    async fn install(&mut self) -> Result<(), Fatal> {
+    async fn install(&mut self, work: Work) -> Result<(), Fatal> {
         let Rejoin { options, records, .. } = &self.plan;
-        if let (Stage::Standby, Some(checkpoint)) = (records.stage(), &records.existing) {
-            self.steps.progress("already-a-standby", "the old primary is already a standby");
-            self.report.set_position(checkpoint);
-            return Ok(());
-        }
+        let target = match &work {
+            Work::Database { target, .. } => target.clone(),
+            Work::Done(checkpoint) => {
+                self.steps.progress("already-a-standby", "the old primary is already a standby");
+                self.report.set_position(checkpoint);
+                return Ok(());
+            }
+        };
         let both = &self.plan.both;
         options.reverse_ownership(records.promoted_at.primary, both.new_id).await?;
-        let target = from_earlier_step(self.fetched.as_ref())?.target.clone();
         options.install(target, self.plan.copying, &mut self.report, &mut self.steps).await
     }
 
@@ -350,10 +345,7 @@ impl Run<'_> {
             state =
                 message!["THE OLD PRIMARY MAY ACCEPT WRITES, so keep clients away (", why, "): "];
         }
-        if let Some(suspension) = self.suspension.take() {
-            suspension.release().await;
-        }
-        self.unlock().await;
+        self.release_signals().await;
         let error = fatal![error.cause, state, error];
         let has_become_primary = self.plan.records.survey.roles().primary() == Some(End::Target);
         if has_become_primary || step == RejoinStep::CheckWriters {
@@ -362,9 +354,9 @@ impl Run<'_> {
         error.with_hint("to continue, run this command again")
     }
 
-    async fn unlock(&mut self) {
-        if let Some(lock) = self.lock.take() {
-            lock.release().await;
+    async fn release_signals(&mut self) {
+        for signals in [self.suspension.take(), self.lock.take()].into_iter().flatten() {
+            signals.release().await;
         }
     }
 
