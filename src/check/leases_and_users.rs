@@ -14,7 +14,7 @@ use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::plural::pluralize;
 use etcd_syncer_command::probes::stray_users::ReplicatedUsers;
 use etcd_syncer_command::probes::user_differences::{
-    Finding, ROUND_INTERVAL, ROUNDS, differing_users, store_of,
+    Finding, ROUND_INTERVAL, ROUNDS, differing_users, roles_that_write, store_of,
 };
 use etcd_syncer_command::stream::wait_for_stream::{self, Goal};
 use etcd_syncer_config::ClusterConfig;
@@ -23,7 +23,7 @@ use etcd_syncer_model::pipeline::plan::auth::{Name, Store, UserSelection};
 use etcd_syncer_model::pipeline::resolve::PrimaryState;
 use etcd_syncer_net::client::{Cluster, Role};
 use etcd_syncer_replica::standby::{Auth, EtcdStandby, Failure, read_users, read_users_of};
-use etcd_syncer_replica::{LedgerParts, RecordedState, Tenancy, read_recorded_state};
+use etcd_syncer_replica::{LeaseSignal, LedgerParts, RecordedState, Tenancy, read_recorded_state};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::CheckOptions;
@@ -151,6 +151,7 @@ impl CheckOptions {
         }
         let mut actual = read_users(standby).await.map_err(users_unreadable("standby"))?;
         users.enabled = ledger.enabled;
+        let is_read_only = tenancy.is_none() && users.enabled;
         if let Some(mut tenancy) = tenancy {
             tenancy.inherit(known.state.auth());
             let share = tenancy.share(&users.to_state(), &actual, own_user).await?.share;
@@ -170,6 +171,9 @@ impl CheckOptions {
                 content: String::new(),
                 name: None,
             });
+        }
+        if is_read_only && !LeaseSignal::Writable.is_raised(standby, &self.stream).await? {
+            differing.extend(roles_that_write(&actual));
         }
         state.standby.extend(differing);
         state.ledger.extend(recorded);

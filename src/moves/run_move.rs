@@ -267,12 +267,21 @@ impl Run<'_> {
         let clusters = self.clusters;
         run_step(clusters, Step::Secure, self.secure(&mut fenced)).await?;
         run_step(clusters, Step::Repair, self.repair(&mut fenced)).await?;
-        run_step(clusters, Step::ReplaceUser, self.replace_user(&mut fenced.promoting)).await?;
-        if self.assessment.is_open() {
-            return Ok(Restored { fenced, tokens_hang: None });
+        let has_writes =
+            run_step(clusters, Step::ReplaceUser, self.replace_user(&mut fenced)).await?;
+        let is_closed = !self.assessment.is_open();
+        let mut tokens_hang = None;
+        if is_closed {
+            tokens_hang = run_step(clusters, Step::Attach, self.attach(&mut fenced)).await?;
         }
-        let tokens_hang = run_step(clusters, Step::Attach, self.attach(&mut fenced)).await?;
-        run_step(clusters, Step::CheckStandby, self.check_standby(&mut fenced)).await?;
+        // The permissions come last, so that an early client is rejected for as long as possible.
+        if !has_writes {
+            let granting = open_standby::grant_writes(&mut fenced.promoting, &mut self.steps);
+            run_step(clusters, Step::GrantWrites, granting).await?;
+        }
+        if is_closed {
+            run_step(clusters, Step::CheckStandby, self.check_standby(&mut fenced)).await?;
+        }
         Ok(Restored { fenced, tokens_hang })
     }
 
@@ -298,10 +307,19 @@ impl Run<'_> {
         .await
     }
 
-    async fn replace_user(&mut self, promoting: &mut Promoting<EtcdStandby>) -> Result<(), Fatal> {
+    /// Returns true if the roles are known to have their write permissions. The new user outdates
+    /// that evidence, so it is checked first.
+    async fn replace_user(&mut self, fenced: &mut Fenced) -> Result<bool, Fatal> {
+        let Fenced { promoting, outgoing, .. } = fenced;
+        let has_writes = match outgoing {
+            Outgoing::Frozen(switchover) => {
+                switchover.has_granted_writes(promoting.standby()).await?
+            }
+            Outgoing::Watched(_) | Outgoing::Unwatched => false,
+        };
         take_over::replace_user(self.clusters, promoting, &mut self.steps).await?;
         take_over::adopt_user(self.clusters, promoting);
-        Ok(())
+        Ok(has_writes)
     }
 
     /// Returns [`Restored::tokens_hang`].

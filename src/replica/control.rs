@@ -1,6 +1,7 @@
 //! The watch channels through which an instance and its source steer a replica.
 
 use etcd_syncer_base::etcd::ids::{RaftIndex, Revision};
+use etcd_syncer_model::pipeline::plan::auth::WriteAccess;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -19,6 +20,8 @@ pub struct ReplicaControl {
     pub in_sync_at: watch::Sender<Option<u64>>,
     /// The peer URLs of the stream's other instances, which the checkpoint lists.
     pub other_instances: watch::Sender<Vec<String>>,
+    /// Granted while a switchover asks for that.
+    pub write_access: watch::Sender<WriteAccess>,
     /// The instance is shutting down, and has the only copy of its backlog.
     pub is_shutting_down: watch::Sender<bool>,
 }

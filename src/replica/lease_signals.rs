@@ -42,6 +42,8 @@ pub enum LeaseSignal {
     PrimaryRevision(u32),
     /// From `promote` or `switch` while the command is running.
     Promoting,
+    /// From `switch`, before the freeze: grant the standby's roles their write permissions.
+    Writable,
     /// From the single process that may freeze or unfreeze the old primary.
     Freezing,
     /// From `rejoin`, while the old primary is unfrozen and has no checkpoint yet.
@@ -71,6 +73,7 @@ impl LeaseSignal {
             Self::PrimaryRevision(low) => return with_value(stream, "revision", low.into()),
             Self::Drained => format!("{stream}\0drained"),
             Self::Promoting => format!("{stream}\0promoting"),
+            Self::Writable => format!("{stream}\0writable"),
             Self::Freezing => format!("{stream}\0freezing"),
             Self::Rejoining => format!("{stream}\0rejoining"),
             Self::Choosing => format!("{stream}\0choosing"),
@@ -114,6 +117,7 @@ impl LeaseSignal {
             | Self::Watching
             | Self::Poll
             | Self::Promoting
+            | Self::Writable
             | Self::Freezing
             | Self::Rejoining
             | Self::Choosing

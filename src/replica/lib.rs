@@ -66,6 +66,7 @@ pub use audit::AuditResult;
 pub use auth::enable_before_keys::PrimaryAuth;
 pub use auth::promoted_login::{locked_out_users, promoted_user};
 pub use auth::reconciler::{AuthReconciler, AuthSyncStatus};
+pub use auth::write_access::{access_changes, set_write_access};
 pub use claim::{Claimable, ClaimedPrimary};
 pub use control::ReplicaControl;
 pub use errors::commit_error::CommitError;
@@ -115,7 +116,9 @@ pub use writer::exactly_once_writer::{StreamWriter, Written};
 use etcd_syncer_base::etcd::ids::{LeaseId, Revision};
 use etcd_syncer_model::ledger::checkpoint::{Checkpoint, Phase};
 use etcd_syncer_model::ledger::{Ledger, LedgerSizes};
-use etcd_syncer_model::pipeline::plan::auth::{CannotEnable, StandbyLogin, UserSelection};
+use etcd_syncer_model::pipeline::plan::auth::{
+    CannotEnable, StandbyLogin, UserSelection, WriteAccess,
+};
 use etcd_syncer_model::pipeline::plan::{BatchLimits, CompactionPolicy, Write};
 use etcd_syncer_model::pipeline::resolve::{Position, PrimaryState, ResolverSettings};
 use etcd_syncer_model::pipeline::scope::Scope;
@@ -227,6 +230,11 @@ impl<S> Replica<S> {
 
     pub fn set_replay_limit(&mut self, limit: ReplayLimit) {
         self.options.exact_replay_max = limit;
+    }
+
+    /// Keeps the next changes of users from making the roles read-only again.
+    pub fn keep_write_access(&mut self) {
+        self.auth.set_write_access(WriteAccess::Granted);
     }
 
     pub fn options(&self) -> &ReplicaOptions {

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use etcd_syncer_model::pipeline::plan::auth::{Name, Permissions, ROOT, Store};
-use etcd_syncer_model::pipeline::resolve::AuthState;
+use etcd_syncer_model::pipeline::plan::auth::{Name, Permissions, ROOT, Store, WriteAccess};
+use etcd_syncer_model::pipeline::resolve::{AuthState, Permission};
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Finding {
@@ -32,8 +32,8 @@ pub fn store_of(auth: &AuthState) -> Store {
     }
 }
 
-/// Compares effective permissions, not their stored form. Skips etcd-syncer's own user,
-/// which is not replicated from the primary.
+/// Compares effective permissions, not their stored form, and counts those that a standby
+/// withholds. Skips etcd-syncer's own user, which is not replicated from the primary.
 pub fn differing_users(
     primary: &Store,
     other: &Store,
@@ -71,7 +71,8 @@ pub fn differing_users(
     for name in roles.into_iter().filter(|name| *name != ROOT) {
         let permissions = |store: &Store| {
             let stored = store.roles.get(name)?;
-            let allowed: Vec<_> = Permissions::of(stored).iter().collect();
+            let allowed: Vec<_> =
+                Permissions::of(&WriteAccess::Granted.apply(stored)).iter().collect();
             Some(format!("{allowed:?}"))
         };
         compare(Name::Role(name.clone()), permissions(primary), permissions(other));
@@ -79,10 +80,22 @@ pub fn differing_users(
     found
 }
 
+/// The roles of a standby whose write permissions are not withheld.
+pub fn roles_that_write(standby: &Store) -> impl Iterator<Item = Finding> {
+    let writes = |stored: &Permission| {
+        matches!(stored.kind, Permission::WRITE | Permission::BOTH) && stored.has_valid_range()
+    };
+    let roles = standby.roles.iter();
+    let roles = roles.filter(move |(name, stored)| *name != ROOT && stored.iter().any(writes));
+    roles.map(|(name, _)| {
+        let name = Name::Role(name.clone());
+        let text = format!("{name} can write to the standby");
+        Finding { content: text.clone(), text, name: Some(name) }
+    })
+}
+
 #[cfg(test)]
 mod tests {
-    use etcd_syncer_model::pipeline::resolve::Permission;
-
     use super::*;
 
     fn texts(found: &BTreeSet<Finding>) -> Vec<&str> {

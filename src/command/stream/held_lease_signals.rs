@@ -39,12 +39,26 @@ impl HeldLeaseSignals {
         for signal in others {
             signal.raise(&mut *leases, name).await?;
         }
-        let signals = [&[lock], others].concat();
-        Ok(Self {
-            cluster: Box::new(cluster.another_connection()),
+        Ok(Self::hold(leases, name, [&[lock], others].concat()))
+    }
+
+    /// Raises a signal that other processes may raise too.
+    pub async fn raise(
+        cluster: &Cluster,
+        name: &str,
+        signal: LeaseSignal,
+    ) -> Result<Self, Failure> {
+        let mut leases = Box::new(EtcdStandby::new(cluster.another_connection()));
+        signal.raise(&mut *leases, name).await?;
+        Ok(Self::hold(leases, name, vec![signal]))
+    }
+
+    fn hold(leases: Box<EtcdStandby>, name: &str, signals: Vec<LeaseSignal>) -> Self {
+        Self {
+            cluster: Box::new(leases.cluster().another_connection()),
             leases: signals.iter().map(|signal| signal.lease(name)).collect(),
             renewing: AbortOnDropHandle::new(tokio::spawn(renew(leases, name.to_owned(), signals))),
-        })
+        }
     }
 
     pub async fn release(self) {

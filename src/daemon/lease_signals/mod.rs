@@ -3,3 +3,4 @@
 mod busy_signal;
 pub(crate) mod instance_signals;
 mod leader_contact_signal;
+pub(crate) mod writable_signal;

@@ -11,10 +11,13 @@ use etcd_syncer_command::stream::standby_login::{StandbyConnection, StandbyLogin
 use etcd_syncer_config::ClusterConfig;
 use etcd_syncer_model::ledger::checkpoint::{Promotion, StreamRecord};
 use etcd_syncer_model::pipeline::freeze::GuardPolicy;
+use etcd_syncer_model::pipeline::plan::auth::WriteAccess;
 use etcd_syncer_model::pipeline::reserved;
-use etcd_syncer_net::client::{Failure, RetryTimer};
-use etcd_syncer_replica::standby::{Guard, Leases as _, Standby as _, lock_lease_id};
-use etcd_syncer_replica::{LeaseSignal, StoredRecord, read_guard_policy, read_valid_record};
+use etcd_syncer_net::client::{Failure, RetryTimer, Role};
+use etcd_syncer_replica::standby::{EtcdStandby, Guard, Leases as _, Standby as _, lock_lease_id};
+use etcd_syncer_replica::{
+    LeaseSignal, StoredRecord, read_guard_policy, read_valid_record, set_write_access,
+};
 use etcd_syncer_source::Event;
 use etcd_syncer_status::{OldPrimaryState, PromotionPage};
 use tokio::sync::watch;
@@ -36,6 +39,9 @@ const RETRY_REFUSED_AFTER: Duration = Duration::from_secs(20);
 const COMMAND_ENDED_AFTER: Duration = Duration::from_secs(2);
 /// `rejoin` has finished when the checkpoint has not changed for this long.
 const REJOINED_AFTER: Duration = Duration::from_secs(10);
+
+/// Long enough for a leader election.
+const GRANT_WITHIN: Duration = Duration::from_secs(20);
 
 pub(crate) enum Next {
     Replicate,
@@ -229,6 +235,7 @@ impl Instance {
         self.context.facts().standby.send_replace(Some(context.new_id));
         let standby = new.config.clone();
         tokio::select! {
+            never = grant_late_writes(&context) => match never {},
             () = self.supervise(new, &context, records) => {}
             never = self.run_duties(&standby, &context) => match never {},
         }
@@ -313,6 +320,22 @@ impl Instance {
             records = self.read_records_with_retry(new).await;
         }
     }
+}
+
+/// Changes of roles have no guard, so this instance may have withheld a permission after the
+/// promotion has granted it.
+async fn grant_late_writes(context: &GuardContext<'_>) -> Infallible {
+    let is_whole = context.last.checked_scope().is_ok_and(|scope| scope.is_whole());
+    let mut new = EtcdStandby::new(context.new_primary.cluster(Role::STANDBY, GRANT_WITHIN));
+    if is_whole && context.new_primary.session.has_user() {
+        match set_write_access(&mut new, WriteAccess::Granted).await {
+            Ok(true) => tracing::warn!("granted write permissions that the new primary lacked"),
+            Ok(false) => {}
+            Err(failure) if failure.is_permission_denied() => {}
+            Err(failure) => tracing::warn!(%failure, "cannot check the new primary's roles"),
+        }
+    }
+    std::future::pending().await
 }
 
 fn lost_records(fences_primary: bool) -> Message {

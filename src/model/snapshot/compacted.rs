@@ -46,16 +46,23 @@ pub fn write_compacted<W: Write + Seek>(
     let at = Some(revision);
     write_meta(&mut writer, Compaction { scheduled: at, finished: at })?;
     write_auth_setting(&mut writer, auth)?;
-    let mut bucket = writer.bucket("authRoles");
-    for (name, role) in auth.into_iter().flat_map(AuthState::roles) {
-        bucket.put(name.as_bytes(), &stored_role(name, role).encode_to_vec())?;
-    }
-    bucket.finish()?;
+    write_roles(&mut writer, auth)?;
     write_users(&mut writer, auth)?;
     for name in EMPTY {
         writer.bucket(name).finish()?;
     }
     writer.finish()
+}
+
+pub(super) fn write_roles<W: Write + Seek>(
+    writer: &mut BboltWriter<W>,
+    auth: Option<&AuthState>,
+) -> io::Result<()> {
+    let mut bucket = writer.bucket("authRoles");
+    for (name, role) in auth.into_iter().flat_map(AuthState::roles) {
+        bucket.put(name.as_bytes(), &stored_role(name, role).encode_to_vec())?;
+    }
+    bucket.finish()
 }
 
 pub(super) fn write_meta<W: Write + Seek>(

@@ -5,7 +5,7 @@
 //! | --- | --- |
 //! | `key` | the primary's records with their history, without leases; then etcd-syncer's keys |
 //! | `authUsers` | the primary's users; with auth also etcd-syncer's own |
-//! | `authRoles` | copied from the primary |
+//! | `authRoles` | the primary's roles; with auth, those of a whole cluster are read-only |
 //! | `auth` | the primary's auth revision, and whether auth is enabled |
 //! | `meta` | the primary's compact revision |
 //! | the others | empty: `snapshot restore` adds the members, which then agree on a version |
@@ -23,10 +23,11 @@ use etcd_syncer_base::etcd::ids::Revision;
 use etcd_syncer_base::text::{Message, ToMessage};
 
 use super::bbolt::{self, BboltWriter, Database, NamedBucket, Order, PageSource, Walker};
-use super::compacted::{write_auth_setting, write_meta, write_users};
+use super::compacted::{write_auth_setting, write_meta, write_roles, write_users};
 use super::contents::Contents;
 use super::error::DatabaseError;
 use super::store::{self, KeyRecord, RecordKey};
+use crate::pipeline::plan::auth::WriteAccess;
 use crate::pipeline::resolve::AuthState;
 use crate::pipeline::scope::Scope;
 
@@ -73,14 +74,13 @@ pub fn write_seed<S: PageSource, W: Write + Seek>(
     let (mut walker, buckets) = database.buckets()?;
     let mut writer = BboltWriter::new(out)?;
     for named in buckets {
-        match &*named.name {
-            b"key" => {
-                write_keys(&mut walker, named.bucket, contents.revision, scope, own, &mut writer)?
-            }
-            b"authRoles" => copy_bucket(&mut walker, named, &mut writer)?,
-            _ => {}
+        if &*named.name == b"key" {
+            write_keys(&mut walker, named.bucket, contents.revision, scope, own, &mut writer)?;
         }
     }
+    let is_read_only = auth.is_enabled() && scope.is_whole();
+    let access = if is_read_only { WriteAccess::Withheld } else { WriteAccess::Granted };
+    write_roles(&mut writer, Some(&access.apply_to_state(auth)))?;
     write_users(&mut writer, Some(auth))?;
     write_auth_setting(&mut writer, Some(auth))?;
     write_meta(&mut writer, contents.compaction)?;

@@ -48,6 +48,7 @@ impl PromotionSignal {
             drop(renewal);
             let lowering = async {
                 let mut standby = clusters.standby().await?;
+                LeaseSignal::Writable.lower(&mut standby, &clusters.stream).await?;
                 LeaseSignal::Promoting.lower(&mut standby, &clusters.stream).await
             };
             if tokio::time::timeout(LOWER_WITHIN, lowering).await != Ok(Ok(())) {

@@ -28,6 +28,7 @@ use crate::context::assessment::{Assessment, not_promotable, require_free_space,
 use crate::context::clusters::Clusters;
 use crate::context::lost_contact::LostContact;
 use crate::step_order_and_deadlines::MoveKind;
+use crate::steps::grant_writes::check_may_grant;
 use crate::steps::recover_entries::{can_complete, check_data_dirs_are_usable, check_survivor};
 use crate::steps::refuse_live_primary::check_primary_is_lost;
 use crate::steps::{refuse_changed_keys, wait_for_instance};
@@ -156,6 +157,7 @@ async fn require_promotable(
     if assessment.promotion.is_none() {
         check_emptied(clusters, assessment)?;
         check_survivor(clusters, assessment)?;
+        check_may_grant(clusters, assessment, standby).await?;
         // A freeze raises NOSPACE too. The failover checks again once it has cleared that alarm.
         if !assessment.has_leftover_freeze {
             require_free_space(standby).await?;

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use etcd_syncer_base::text::Escape as _;
+use etcd_syncer_model::pipeline::plan::auth::{Permissions, WriteAccess};
 use etcd_syncer_model::pipeline::resolve::{AuthState, DigestKey, PrimaryState, Role, User};
 use etcd_syncer_model::pipeline::scope::Scope;
 
@@ -70,7 +71,9 @@ fn changed(
         old.roles == recorded.roles
             && (recorded.password.was_plaintext() || digest(old) == digest(recorded))
     };
-    let is_same_role = |old: &Role, recorded: &Role| old.permissions() == recorded.permissions();
+    // An interrupted rejoin, or the guard, may have made the old primary read-only.
+    let effective = |role: &Role| Permissions::of(&WriteAccess::Granted.apply(role.permissions()));
+    let is_same_role = |old: &Role, recorded: &Role| effective(old) == effective(recorded);
     let users: BTreeSet<&String> = old.users().keys().chain(recorded.users().keys()).collect();
     let roles: BTreeSet<&String> = old.roles().keys().chain(recorded.roles().keys()).collect();
     let users = users.into_iter().filter(|name| !own_users.contains(*name)).filter(|name| {

@@ -13,11 +13,11 @@ use etcd_syncer_command::stream::held_lease_signals::HeldLeaseSignals;
 use etcd_syncer_model::ledger::checkpoint::Checkpoint;
 use etcd_syncer_model::pipeline::freeze;
 use etcd_syncer_model::pipeline::freeze::GuardPolicy;
-use etcd_syncer_model::pipeline::plan::auth::AuthCall;
+use etcd_syncer_model::pipeline::plan::auth::{AuthCall, WriteAccess};
 use etcd_syncer_net::client::log_if_slow;
 use etcd_syncer_replica::install::SnapshotFile;
 use etcd_syncer_replica::standby::Auth as _;
-use etcd_syncer_replica::{LeaseSignal, promoted_user};
+use etcd_syncer_replica::{LeaseSignal, promoted_user, set_write_access};
 use etcd_syncer_roles::{Contents, End, Roles};
 use etcd_syncer_source::raft::fetch_snapshot::fetch_target;
 
@@ -76,6 +76,7 @@ impl Rejoin {
         run.step(RejoinStep::SaveLostWrites, Run::save_lost_writes).await?;
         run.step(RejoinStep::CheckWriters, Run::check_writers).await?;
         run.step(RejoinStep::CreateLogin, Run::create_login).await?;
+        run.step(RejoinStep::WithholdWrites, Run::withhold_writes).await?;
         run.step(RejoinStep::SuspendGuard, Run::suspend_guard).await?;
         run.step(RejoinStep::Unfreeze, Run::unfreeze).await?;
         run.step(RejoinStep::EndGuard, Run::end_guard).await?;
@@ -242,6 +243,21 @@ impl Run<'_> {
         // The login that the checks have used may be gone now.
         self.plan.options.borrowed_login = None;
         self.plan.both = self.plan.options.connect_both().await?;
+        Ok(())
+    }
+
+    /// Makes the roles read-only while the freeze still rejects the clients.
+    async fn withhold_writes(&mut self) -> Result<(), Fatal> {
+        let Rejoin { records, both, .. } = &mut self.plan;
+        if !records.needs_ledger() || !records.scope.is_whole() {
+            return Ok(());
+        }
+        // A login without role root does not replicate users either.
+        if both.old_keys.is_auth_enabled().await? && both.old.root_denial().await.is_none() {
+            self.require_same_records().await?;
+            set_write_access(&mut self.plan.both.old_keys, WriteAccess::Withheld).await?;
+            self.steps.detail("writes-withheld", "made the old primary's roles read-only");
+        }
         Ok(())
     }
 

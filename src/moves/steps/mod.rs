@@ -4,6 +4,7 @@ pub(super) mod borrowed_login;
 pub(super) mod build_report;
 mod catch_up_policy;
 pub(super) mod detect_primary_return;
+pub(super) mod grant_writes;
 pub(super) mod hold_leases;
 pub(super) mod hook;
 mod lag_allowance;

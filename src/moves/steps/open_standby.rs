@@ -8,7 +8,7 @@ use etcd_syncer_base::text::plural::pluralize;
 use etcd_syncer_model::ledger::checkpoint::Promotion;
 use etcd_syncer_net::client::log_if_slow;
 use etcd_syncer_replica::standby::shared::KeySample;
-use etcd_syncer_replica::standby::{Leases, Standby};
+use etcd_syncer_replica::standby::{Auth, Leases, Standby};
 use etcd_syncer_replica::{Attached, Promoting, SeenRevisions, WatermarkReading};
 
 use super::{refuse_inexact_keys, refuse_stray_writes};
@@ -84,6 +84,16 @@ pub async fn attach<S: Standby + Leases>(
     if let Some(revision) = log_if_slow("compacting", promoting.compact_merged()).await? {
         let what = format!("compacted at revision {revision}, past the merged revisions");
         steps.detail("merged-revisions-compacted", what);
+    }
+    Ok(())
+}
+
+pub(crate) async fn grant_writes<S: Standby + Auth>(
+    promoting: &mut Promoting<S>,
+    steps: &mut StepLog<'_>,
+) -> Result<(), Fatal> {
+    if promoting.grant_writes().await? {
+        steps.detail("writes-granted", "granted the roles their write permissions");
     }
     Ok(())
 }

@@ -23,6 +23,7 @@ use etcd_syncer_replica::{
 use tokio::time::Instant;
 
 use super::catch_up_policy::{CatchUpPolicy, Decision, Probe};
+use super::grant_writes::EarlyGrant;
 use super::pacer::Pacer;
 use super::raise_index::IndexGoal;
 use super::refuse_chain::refuse_chain;
@@ -306,17 +307,25 @@ pub(crate) async fn switchover_impact(
     })
 }
 
+/// What the preparation has established about the standby.
+#[derive(Default)]
+pub(crate) struct Prepared {
+    /// The point up to which it has no stray writes.
+    pub(crate) verified: Option<Watermark>,
+    pub(crate) grant: Option<EarlyGrant>,
+}
+
 /// Does the slow work that does not disturb clients, and returns with the standby following
-/// closely. The result is the point up to which the standby is verified to have no stray writes.
+/// closely.
 pub(crate) async fn prepare(
     clusters: &Clusters,
     primary: &Cluster,
     mut mode: CatchUpMode,
     keeper: &LeaseKeeper,
     steps: &mut StepLog<'_>,
-) -> Result<Option<Watermark>, Fatal> {
+) -> Result<Prepared, Fatal> {
     catch_up(clusters, primary, &mut mode).await?;
-    let mut verified = None;
+    let mut prepared = Prepared::default();
     for _ in 0..PREPARED_MAX {
         let mut pacer = match mode {
             CatchUpMode::Exact => Pacer::beside_replication(clusters, primary).await?,
@@ -324,9 +333,13 @@ pub(crate) async fn prepare(
         };
         let began_at = primary.index().await?;
         prepare_at(clusters, began_at, primary, keeper, &mut pacer, steps).await?;
+        if prepared.grant.is_none() {
+            let granting = EarlyGrant::request(clusters);
+            prepared.grant = log_if_slow("granting write permissions", granting).await?;
+        }
         // A merging instance does not repair stray writes; this command does so after the fence.
         if mode == CatchUpMode::Exact {
-            verified = log_if_slow(
+            prepared.verified = log_if_slow(
                 "checking for stray writes",
                 refuse_stray_writes::wait_for_repair(clusters),
             )
@@ -347,7 +360,7 @@ pub(crate) async fn prepare(
             break;
         }
     }
-    Ok(verified)
+    Ok(prepared)
 }
 
 /// Reads now what the promotion would otherwise read while clients wait.

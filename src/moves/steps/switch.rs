@@ -2,7 +2,7 @@
 //! its last write.
 //!
 //! ```text
-//! grant leases, raise the revision                       clients still write
+//! grant leases and permissions, raise the revision       clients still write
 //! freeze --> standby catches up --> fence --> open       clients wait
 //! ```
 
@@ -22,7 +22,7 @@ use etcd_syncer_source::watch::LastPoll;
 use futures_util::future;
 use tokio::time::Instant;
 
-use super::prepare_switch::{CatchUpMode, prepare};
+use super::prepare_switch::{CatchUpMode, Prepared, prepare};
 use super::take_over::take_stream;
 use super::unfreeze_lock::wait_for_unfreeze;
 use crate::context::assessment::Assessment;
@@ -41,7 +41,7 @@ pub(crate) struct Switchover {
     earlier: EarlierFreezes,
     /// `None` if the source does not poll, and once the poll is recorded.
     last_poll: Option<LastPoll>,
-    verified: Option<Watermark>,
+    prepared: Prepared,
     /// When clients began to wait. `None` if the primary was already frozen.
     frozen_at: Option<Instant>,
 }
@@ -71,7 +71,7 @@ impl Switchover {
         }
         let earlier = clusters.frozen_for(&primary, assessment.cluster).await?;
         let mut last_poll = None;
-        let mut verified = None;
+        let mut prepared = Prepared::default();
         match promotion {
             Some(record) if ends_with_freeze(&record.checkpoint, &earlier.whole) => {}
             Some(_) => {
@@ -99,14 +99,14 @@ impl Switchover {
                 ];
                 steps.warning("choice-not-noted", text);
             }
-            verified = prepare(clusters, &primary, mode, keeper, steps).await?;
+            prepared = prepare(clusters, &primary, mode, keeper, steps).await?;
         }
         Ok(Self {
             primary,
             own: clusters.own_freeze(assessment.cluster),
             earlier,
             last_poll,
-            verified,
+            prepared,
             frozen_at: None,
         })
     }
@@ -118,7 +118,18 @@ impl Switchover {
 
     /// The point up to which the standby is known to have no stray writes.
     pub(crate) fn verified(&self) -> Option<Watermark> {
-        self.verified
+        self.prepared.verified
+    }
+
+    /// True if the fenced standby still has the write permissions that the preparation has seen.
+    pub(crate) async fn has_granted_writes(
+        &mut self,
+        standby: &EtcdStandby,
+    ) -> Result<bool, Fatal> {
+        match self.prepared.grant.take() {
+            Some(grant) => grant.is_current(standby).await,
+            None => Ok(false),
+        }
     }
 
     /// Raises this command's alarms, also on a primary that is already frozen.
@@ -195,6 +206,7 @@ impl Switchover {
         let Some(poll) = self.last_poll.take() else {
             return Ok(replica);
         };
+        replica.keep_write_access();
         let step = poll.finish(&mut replica, self.own).await?;
         steps.progress("last-poll-recorded", step);
         Ok(replica)

@@ -6,3 +6,4 @@ pub(crate) mod own_users;
 pub(crate) mod promoted_login;
 pub(crate) mod reconciler;
 mod reread;
+pub(crate) mod write_access;

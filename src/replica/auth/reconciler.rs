@@ -24,7 +24,7 @@ use etcd_syncer_base::etcd::ids::RaftIndex;
 use etcd_syncer_base::text::Message;
 use etcd_syncer_model::pipeline::plan::auth::{
     AuthCall, AuthNotReplicated, KnownPasswords, Name, Owners, Plan, ROOT, ReconcileOptions,
-    StandbyLogin, Store, reconcile,
+    StandbyLogin, Store, WriteAccess, reconcile,
 };
 use etcd_syncer_model::pipeline::resolve::{AuthState, DigestKey};
 use etcd_syncer_net::backoff::Backoff;
@@ -70,6 +70,8 @@ pub struct AuthReconciler {
     late_until: Option<Instant>,
     /// See [`ReconcileOptions::is_outdated`].
     is_outdated: bool,
+    /// Applies if the stream owns the whole standby.
+    write_access: WriteAccess,
     standby_lead: StandbyLead,
     /// The last deferred entry with an auth change.
     deferred: Option<RaftIndex>,
@@ -153,6 +155,7 @@ impl AuthReconciler {
             has_lost_response: false,
             late_until: None,
             is_outdated: false,
+            write_access: WriteAccess::Withheld,
             standby_lead: StandbyLead::Possible,
             deferred: None,
             backoff: Backoff::new(FIRST_WAIT, LONGEST_WAIT),
@@ -240,6 +243,13 @@ impl AuthReconciler {
     /// auth.
     pub(crate) fn set_outdated(&mut self, is_outdated: bool) {
         self.is_outdated = is_outdated;
+    }
+
+    /// Sets whether the roles may write. A change makes a comparison due at once.
+    pub fn set_write_access(&mut self, access: WriteAccess) {
+        if std::mem::replace(&mut self.write_access, access) != access {
+            self.schedule_reread();
+        }
     }
 
     /// Records that replication has passed any entries that an earlier instance had deferred.
@@ -397,6 +407,7 @@ impl AuthReconciler {
             digest_key,
             is_outdated: self.is_outdated,
             managed: share.and_then(|share| share.managed.as_ref()),
+            write_access: if share.is_some() { WriteAccess::Granted } else { self.write_access },
         };
         let mut plan = reconcile(wanted, &self.passwords, &store, &options);
         plan.shortfall.is_own_user_taken &= !self.expects_own_user;

@@ -27,6 +27,7 @@ impl<S: Standby + Auth + Leases> Replica<S> {
 
     /// Compares the users and roles again, if that is due.
     pub(crate) async fn recheck_auth(&mut self, stop: &CancellationToken) -> Result<(), FollowEnd> {
+        self.auth.set_write_access(*self.control.write_access.borrow());
         if self.auth.recheck_at().is_none_or(|at| at > Instant::now()) {
             return Ok(());
         }

@@ -1,10 +1,14 @@
-//! The steps of a promotion that concern auth: replaces the stream's user, and enables auth.
+//! The steps of a promotion that concern auth: replaces the stream's user, grants the write
+//! permissions, and enables auth.
 
-use etcd_syncer_model::pipeline::plan::auth::{AuthCall, FirstPassword, NewPassword, ROOT};
+use etcd_syncer_model::pipeline::plan::auth::{
+    AuthCall, FirstPassword, NewPassword, ROOT, WriteAccess,
+};
 
 use super::Promoting;
 use crate::WriteError;
 use crate::auth::promoted_login::promoted_user;
+use crate::auth::write_access::set_write_access;
 use crate::standby::{Auth, Failure, Standby};
 use crate::tenancy::may_enable_auth;
 
@@ -51,6 +55,22 @@ impl<S: Standby + Auth> Promoting<S> {
         replace_user(standby, own_user, &name).await?;
         self.record.user.clone_from(&name);
         Ok(Some(name))
+    }
+
+    /// Gives the roles the write permissions that were withheld. True if there were any.
+    pub async fn grant_writes(&mut self) -> Result<bool, WriteError> {
+        if !self.scope.is_whole() {
+            return Ok(false);
+        }
+        let has_users = self.state.auth().is_used();
+        self.retry(async |this| {
+            match set_write_access(this.writer.standby(), WriteAccess::Granted).await {
+                // The standby has its own users, and the stream has never needed role root.
+                Err(failure) if failure.is_permission_denied() && !has_users => Ok(false),
+                granted => granted,
+            }
+        })
+        .await
     }
 
     /// Enables auth if it was enabled on the primary. Returns true if auth had to stay disabled,

@@ -63,9 +63,14 @@ pub async fn read_store<S: Auth>(standby: &mut S) -> Result<Store, Failure> {
 pub async fn read_users<S: Auth>(standby: &mut S) -> Result<Store, Failure> {
     let users = standby.users().await?;
     let users = by_name(standby.roles_of(&users).await?, users);
+    Ok(Store { users, roles: read_roles(standby).await?, ..Store::default() })
+}
+
+pub(crate) async fn read_roles<S: Auth>(
+    standby: &mut S,
+) -> Result<BTreeMap<String, Vec<Permission>>, Failure> {
     let roles = standby.roles().await?;
-    let roles = by_name(standby.permissions_of(&roles).await?, roles);
-    Ok(Store { users, roles, ..Store::default() })
+    Ok(by_name(standby.permissions_of(&roles).await?, roles))
 }
 
 /// Like [`read_users`], for a cluster that is only read, such as the primary.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use etcd_syncer_base::text::{Message, ToMessage as _, message};
-use etcd_syncer_net::client::Cluster;
+use etcd_syncer_net::client::{Cluster, Failure};
 use etcd_syncer_net::tls::http_client::{HttpCall, HttpError};
 use tokio::time::timeout;
 
@@ -35,6 +35,16 @@ pub(super) async fn member_metric(cluster: &Cluster, name: &str) -> Option<u64> 
     let log = |error: &_| tracing::debug!(%error, "cannot read the member's metrics");
     let metrics = member_metrics(cluster, RESPONSE_TIMEOUT).await.inspect_err(log).ok()?;
     parse(&metrics, name)
+}
+
+/// The cluster's auth revision. etcd 3.4 has no request for it, and later versions allow theirs
+/// only for role root.
+pub async fn auth_revision(cluster: &Cluster) -> Result<Option<u64>, Failure> {
+    match cluster.auth_status().await {
+        Ok(Some((_, revision))) => Ok(Some(revision)),
+        Err(failure) if !failure.is_permission_denied() => Err(failure),
+        Ok(None) | Err(_) => Ok(member_metric(cluster, "etcd_debugging_auth_revision").await),
+    }
 }
 
 fn parse(metrics: &str, name: &str) -> Option<u64> {

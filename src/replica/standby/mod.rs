@@ -18,6 +18,7 @@ pub(crate) mod request;
 pub mod shared;
 mod space;
 
+pub(crate) use auth::read_roles;
 pub use auth::{Auth, read_store, read_users, read_users_of};
 use bytes::Bytes;
 pub use compaction::compact_within_quota;
@@ -25,7 +26,7 @@ pub use etcd::EtcdStandby;
 use futures_util::future::BoxFuture;
 pub use lease_ids::{claim_lease_id, lock_lease_id, unfreeze_lease_id};
 pub use leases::Leases;
-pub use member_metric::member_metrics;
+pub use member_metric::{auth_revision, member_metrics};
 pub use ordered::{
     GROUP_BYTES_MAX, GROUP_LEN_MAX, OVERSIZED_BYTES_MAX, OrderedStatus, OversizedProposal,
     PeerPort, PortChoice,

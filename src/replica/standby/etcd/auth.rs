@@ -15,7 +15,7 @@ use etcd_syncer_net::client::auth_session::Connection;
 use futures_util::future::BoxFuture;
 
 use super::EtcdStandby;
-use super::auth_waves::send_in_waves;
+use super::auth_waves::{ROLES_AT_ONCE, USERS_AT_ONCE, send_in_waves};
 use crate::standby::{Auth, Failure, Standby as _};
 
 /// A response whose content is not needed.
@@ -60,7 +60,10 @@ impl Auth for EtcdStandby {
             Ok(connection) => connection,
             Err(failure) => return all(&failure),
         };
-        let mut responses = send_in_waves(calls, |call| self.attempt(&connection, call)).await;
+        let changes_roles = calls.iter().all(|call| call.changed_role().is_some());
+        let at_once = if changes_roles { ROLES_AT_ONCE } else { USERS_AT_ONCE };
+        let mut responses =
+            send_in_waves(calls, at_once, |call| self.attempt(&connection, call)).await;
         if self.cluster.session().is_refused() {
             if let Err(failure) = self.cluster.log_in(&connection).await {
                 return all(&failure);

@@ -10,7 +10,9 @@ use tokio::time::Instant;
 
 use crate::standby::Failure;
 
-const CONCURRENT_MAX: usize = 4;
+pub(super) const USERS_AT_ONCE: usize = 4;
+/// A change of a role hashes nothing.
+pub(super) const ROLES_AT_ONCE: usize = 64;
 /// After a faster wave, twice as many changes still finish well within their timeout.
 const FAST_WAVE: Duration = Duration::from_millis(500);
 
@@ -18,6 +20,7 @@ const FAST_WAVE: Duration = Duration::from_millis(500);
 /// standby may still be hashing.
 pub(super) async fn send_in_waves<'a, C, F: Future<Output = Result<(), Failure>>>(
     calls: &'a [C],
+    concurrent_max: usize,
     send: impl Fn(&'a C) -> F,
 ) -> Vec<Result<(), Failure>> {
     let mut results = Vec::new();
@@ -32,7 +35,7 @@ pub(super) async fn send_in_waves<'a, C, F: Future<Output = Result<(), Failure>>
             results.resize(calls.len(), Err(unsent));
         }
         concurrent =
-            if started.elapsed() < FAST_WAVE { CONCURRENT_MAX.min(2 * concurrent) } else { 1 };
+            if started.elapsed() < FAST_WAVE { concurrent_max.min(2 * concurrent) } else { 1 };
     }
     results
 }
@@ -49,7 +52,7 @@ mod tests {
     async fn add_users(hash_millis: u64, cpus: u64) -> (usize, u128) {
         let started = Instant::now();
         let hashing = &Cell::new(0_u64);
-        let results = send_in_waves(&[(); 11], |()| {
+        let results = send_in_waves(&[(); 11], USERS_AT_ONCE, |()| {
             hashing.set(hashing.get() + 1);
             async move {
                 let takes = Duration::from_millis(hash_millis * hashing.get().div_ceil(cpus));

@@ -28,7 +28,7 @@ use tokio::time::Instant;
 
 use super::proposal::Login;
 use super::validation::Limits;
-use crate::standby::member_metric::member_metric;
+use crate::standby::member_metric::auth_revision;
 
 /// The longest that a request or a group waits before writes fall back to the client API.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(1);
@@ -36,7 +36,6 @@ pub(super) const TIMEOUT: Duration = Duration::from_secs(1);
 const IDLE_MAX: Duration = Duration::from_secs(3);
 /// A round trip below this is shorter than applying one proposal.
 const NEAR: Duration = Duration::from_millis(5);
-const AUTH_REVISION_METRIC: &str = "etcd_debugging_auth_revision";
 /// Enough for a member list.
 const RESPONSE_BYTES_MAX: usize = 256 << 10;
 
@@ -166,13 +165,7 @@ pub(super) async fn read_login(cluster: &Cluster) -> Result<Login, LeaderError> 
     let Some(user) = cluster.session().user() else {
         return Ok(Login::default());
     };
-    // etcd 3.4 has no such request, and later versions allow it only for role root.
-    let auth_revision = match cluster.auth_status().await {
-        Ok(Some((_, revision))) => Some(revision),
-        Err(failure) if !failure.is_permission_denied() => return Err(failure.into()),
-        Ok(None) | Err(_) => member_metric(cluster, AUTH_REVISION_METRIC).await,
-    };
-    let auth_revision = auth_revision.ok_or_else(|| {
+    let auth_revision = auth_revision(cluster).await?.ok_or_else(|| {
         LeaderError::Other(message![
             "the standby's auth revision cannot be read, neither by a request nor from /metrics"
         ])

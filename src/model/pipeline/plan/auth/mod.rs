@@ -18,15 +18,17 @@
 //! that the stream owns, according to `owners` and `selection`.
 //!
 //! Permissions are compared by the access that they grant. As in etcd, several permissions of a
-//! role for the same range count as their union.
+//! role for the same range count as their union. `write_access` keeps a standby's roles from writing.
 
 mod known_passwords;
 mod owners;
 mod protection;
 mod reconcile;
+mod roles;
 mod selection;
 mod standby_store;
 mod tenant_rules;
+mod write_access;
 
 pub use crate::pipeline::resolve::ROOT;
 pub use known_passwords::KnownPasswords;
@@ -39,6 +41,7 @@ pub use reconcile::{AuthNotReplicated, Plan, ReconcileOptions, reconcile};
 pub use selection::{Name, Names, UserSelection, list_of_names, names_of};
 pub use standby_store::{Permissions, Store};
 pub use tenant_rules::{Neighbour, Neighbours, Share, Tenant};
+pub use write_access::WriteAccess;
 
 use bytes::Bytes;
 use etcd_syncer_base::etcd::secret::Secret;
@@ -119,14 +122,26 @@ pub enum NewPassword {
 }
 
 impl AuthCall {
-    /// True if this call and `next` are of the same kind and for different users, so that they can
-    /// run concurrently.
+    /// True if this call and `next` can run concurrently: they are of the same kind and for
+    /// different users, or for roles in ascending order, so that no series has a role twice.
     pub fn can_run_with(&self, next: &Self) -> bool {
         match (self, next) {
             (Self::AddUser { name, .. }, Self::AddUser { name: other, .. })
             | (Self::SetPassword { name, .. }, Self::SetPassword { name: other, .. })
             | (Self::DeleteUser { name }, Self::DeleteUser { name: other }) => name != other,
-            _ => false,
+            _ => self.changed_role().zip(next.changed_role()).is_some_and(|(a, b)| a < b),
+        }
+    }
+
+    /// The role that the call creates, or whose permissions it changes.
+    pub fn changed_role(&self) -> Option<&str> {
+        if let Self::AddRole { name: role }
+        | Self::GrantPermission { role, .. }
+        | Self::RevokePermission { role, .. } = self
+        {
+            Some(role)
+        } else {
+            None
         }
     }
 

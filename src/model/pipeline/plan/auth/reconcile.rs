@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use bytes::Bytes;
 use etcd_syncer_base::text::{Message, message};
 
 use super::known_passwords::{StandbyPassword, may_log_in};
+use super::roles::{in_rounds, permission_calls};
 use super::{
     AuthCall, CannotEnable, FirstPassword, KnownPasswords, Name, Names, NewPassword, Permissions,
-    ROOT, StandbyLogin, Store,
+    ROOT, StandbyLogin, Store, WriteAccess,
 };
 use crate::pipeline::resolve::{AuthState, DigestKey, Password, Permission, User};
 
@@ -24,6 +24,8 @@ pub struct ReconcileOptions<'a> {
     pub is_outdated: bool,
     /// In a standby that others use, the names that may be deleted. Auth then stays enabled too.
     pub managed: Option<&'a Names>,
+    /// Applies while the standby has auth enabled. Otherwise the roles are the primary's.
+    pub write_access: WriteAccess,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -72,9 +74,7 @@ pub fn reconcile(
     draft.disable();
     draft.remove_users();
     draft.remove_roles();
-    for (name, role) in wanted.roles() {
-        draft.role(name, role.permissions());
-    }
+    draft.roles();
     // Run each step for all users before the next step, as independent calls may run concurrently.
     let users = wanted.users().iter().filter(|(name, _)| *name != options.own_user);
     let added: Vec<bool> = users.clone().map(|(name, user)| draft.add_user(name, user)).collect();
@@ -190,59 +190,26 @@ impl Draft<'_> {
         }
     }
 
-    fn role(&mut self, name: &str, wanted: &[Permission]) {
-        if !self.store.roles.contains_key(name) {
-            self.push(AuthCall::AddRole { name: name.to_owned() });
-        }
-        // The root role needs no permissions, and etcd 3.6 reports one that was never granted.
-        if name == ROOT {
-            return;
-        }
-        let stored = self.store.roles.get(name).map_or(&[][..], Vec::as_slice);
-        let goal = Permissions::of(wanted);
-        let have = Permissions::of(stored);
-        let superfluous: BTreeSet<(Bytes, Bytes)> = stored
-            .iter()
-            .filter(|old| goal.kind(&old.key, &old.range_end).is_none())
-            .map(|old| (old.key.clone(), old.range_end.clone()))
-            .collect();
-        for (key, range_end) in superfluous {
-            self.revoke(name, key, range_end);
-        }
-        // Grant in the primary's order, so that a new role lists its permissions identically.
-        let mut seen = BTreeSet::new();
-        for Permission { key, range_end, .. } in wanted {
-            let kind = goal.kind(key, range_end);
-            let is_first = seen.insert((key.clone(), range_end.clone()));
-            let Some(kind) = kind.filter(|_| is_first) else {
-                continue;
-            };
-            let permission = Permission { kind, key: key.clone(), range_end: range_end.clone() };
-            if !permission.has_valid_range() {
-                let shortfall = &mut self.plan.shortfall.permissions;
-                shortfall.push((name.to_owned(), permission));
-            } else if have.kind(key, range_end) != Some(kind) {
-                self.permission(name, permission);
+    fn roles(&mut self) {
+        let has_auth = self.wanted.is_enabled() || self.keeps_auth();
+        let access = if has_auth { self.options.write_access } else { WriteAccess::Granted };
+        let mut changes = Vec::new();
+        for (name, role) in self.wanted.roles() {
+            if !self.store.roles.contains_key(name) {
+                self.push(AuthCall::AddRole { name: name.clone() });
             }
+            // The root role needs no permissions, and etcd 3.6 reports one that was never granted.
+            if name == ROOT {
+                continue;
+            }
+            let wanted = access.apply(role.permissions());
+            let stored = self.store.roles.get(name).map_or(&[][..], Vec::as_slice);
+            changes.push(permission_calls(name, stored, &wanted));
+            let effective = Permissions::of(&wanted);
+            let rejected = effective.iter().filter(|permission| !permission.has_valid_range());
+            self.plan.shortfall.permissions.extend(rejected.map(|it| (name.clone(), it)));
         }
-    }
-
-    fn permission(&mut self, role: &str, permission: Permission) {
-        let stored = self.store.roles.get(role).map_or(&[][..], Vec::as_slice);
-        let is_granted = stored.iter().any(|old| old.has_same_range(&permission));
-        let of_key = stored.iter().filter(|old| old.key == permission.key);
-        // A grant only replaces the first permission of its key, and the order of several depends
-        // on the standby's build. Revoke first unless there is just one.
-        if is_granted && of_key.count() > 1 {
-            let key = permission.key.clone();
-            let range_end = permission.range_end.clone();
-            self.revoke(role, key, range_end);
-        }
-        self.push(AuthCall::GrantPermission { role: role.to_owned(), permission });
-    }
-
-    fn revoke(&mut self, role: &str, key: Bytes, range_end: Bytes) {
-        self.push(AuthCall::RevokePermission { role: role.to_owned(), key, range_end });
+        in_rounds(changes.into_iter()).into_iter().for_each(|call| self.push(call));
     }
 
     /// Returns true if the user had to be added.

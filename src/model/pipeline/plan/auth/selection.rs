@@ -9,7 +9,7 @@ use etcd_syncer_base::text::Escape as _;
 use itertools::Itertools as _;
 use serde::{Deserialize, Serialize};
 
-use super::ROOT;
+use super::{ROOT, WriteAccess};
 use crate::pipeline::resolve::{AuthState, Permission, Role};
 use crate::pipeline::scope::Scope;
 
@@ -78,8 +78,10 @@ impl UserSelection {
             Self::Scope => {}
         }
         for (name, role) in auth.roles().iter().filter(|(name, _)| *name != ROOT) {
+            // The primary may be the standby of another stream.
+            let permissions = WriteAccess::Granted.apply(role.permissions());
             let renamed: Vec<_> =
-                role.permissions().iter().map(|permission| in_standby(permission, scope)).collect();
+                permissions.iter().map(|permission| in_standby(permission, scope)).collect();
             if renamed.iter().all(Option::is_none) {
                 continue;
             }
