@@ -88,6 +88,7 @@ struct Attached<'a> {
 pub fn attach(args: Attach, connections: &mut Connections) -> Result<Exit, Fatal> {
     let mut config = args.run.check()?;
     config.fencing = args.fence.fencing();
+    config.unchecked_auth = args.fence.unchecked_auth;
     *connections = config.connections();
     check_logins(&config)?;
     let survey = etcd_syncer_command::runtime()?

@@ -1,9 +1,11 @@
 //! The checks of `attach` that a failover could freeze the old primary.
 
+use std::time::Duration;
+
 use etcd_syncer_base::text::message;
-use etcd_syncer_command::old_primary::freeze_alarms::fencing_doubt;
+use etcd_syncer_command::old_primary::freeze_alarms::{auth_hazard, fencing_doubt};
 use etcd_syncer_config::Config;
-use etcd_syncer_net::client::Cluster;
+use etcd_syncer_net::client::{Cluster, Role};
 
 use super::checklist::Checklist;
 
@@ -38,5 +40,17 @@ pub(super) async fn check_watch(config: &Config, primary: &Cluster, report: &mut
             hint = "{BY_HAND}"
         ];
         report.error(CHECK, found, None);
+    }
+}
+
+/// Warns of a primary that every move would refuse to freeze.
+pub(super) async fn check_auth_kept(config: &Config, report: &mut Checklist<'_>) {
+    let Some(primary) = config.primary.as_ref().filter(|_| config.fences_primary()) else {
+        return;
+    };
+    let primary = primary.cluster(Role::PRIMARY, Duration::ZERO);
+    // The other checks report a primary that cannot be read.
+    if let Ok(Some(hazard)) = auth_hazard(&primary, config.unchecked_auth).await {
+        report.warning(CHECK, message!["a move will refuse to freeze the primary: ", hazard], None);
     }
 }

@@ -105,6 +105,9 @@ impl AttachOptions {
             }
         }
         fencing::check_learner(config, &mut report);
+        if connection.is_some() {
+            fencing::check_auth_kept(config, &mut report).await;
+        }
         let used_bytes = connection.as_ref().map(|connection| connection.used_bytes);
         data_dir::check(config, used_bytes, &mut report);
         let cluster = connection.as_ref().map(|connection| &connection.cluster);

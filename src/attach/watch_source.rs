@@ -53,6 +53,7 @@ async fn check(
     chain::check(config, cluster, report).await;
     super::v2_api::check(cluster, report).await;
     super::fencing::check_watch(config, cluster, report).await;
+    super::fencing::check_auth_kept(config, report).await;
     data_dir::check(config, used_bytes, report);
     if config.archive.is_some() {
         check_snapshot_permission(cluster, report).await;

@@ -45,7 +45,7 @@ pub use convert_to_sites::{OLD_SITE, file_with_sites};
 pub use effective::{OptionOrigin, Setting, settings};
 pub use error::NOTHING_SELECTED;
 pub use etcdctl::{ENDPOINTS_VARIABLE, EtcdctlEnvironment, OnlyCluster};
-pub use fence_primary::{FenceArgs, Fencing};
+pub use fence_primary::{FenceArgs, Fencing, UncheckedAuth};
 pub use hook::{ApplicationEndpoint, Hook, HookArgs};
 pub use login::OwnLogin;
 pub use misspelled_names::{check_variables, unknown_variables};
@@ -252,6 +252,7 @@ pub struct Config {
     /// TLS for the status address, if any.
     pub status_tls: Option<Tls>,
     pub fencing: Fencing,
+    pub unchecked_auth: UncheckedAuth,
     pub application_endpoint: Option<ApplicationEndpoint>,
     /// The standby is the old primary, whose limits have been enough for the clients so far.
     pub is_failback: bool,
@@ -421,7 +422,8 @@ impl RunArgs {
             replica,
             standby,
             process: self.process,
-            fencing: Fencing::IfAllKeys,
+            fencing: Fencing::IfAllClients,
+            unchecked_auth: UncheckedAuth::default(),
             application_endpoint: None,
             is_failback: false,
         };

@@ -39,6 +39,7 @@ impl Checked {
         let args: Args = sources.options()?;
         let mut config = args.run.check().map_err(|error| sources.locate(error))?;
         config.fencing = args.fence.fencing();
+        config.unchecked_auth = args.fence.unchecked_auth;
         config.application_endpoint = args.hook.application_endpoint();
         Ok(Self { config, hook: args.hook.hook() })
     }

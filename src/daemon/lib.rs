@@ -106,6 +106,7 @@ pub async fn run(
     let result = tokio::select! {
         biased;
         never = instance.name_archived_primary(reverse.as_ref(), &current) => match never {},
+        never = instance.freeze_replaced_site(reverse.as_ref(), &current) => match never {},
         result = service => result,
     };
     if let Some(archiver) = instance.context.control.archiver.get() {

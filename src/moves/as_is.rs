@@ -1,37 +1,46 @@
 //! Implements `promote --as-is`: makes a cluster the primary with the data that it has, where the
-//! records show no primary, or one that is lost.
+//! records show no primary, or one that is lost. The phases are those of any move:
+//!
+//! ```text
+//! freeze the rival --> Alone --raise and correct--> Restored --> open
+//! ```
 
 use std::time::Duration;
 
 use etcd_syncer_base::etcd::ids::Revision;
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
-use etcd_syncer_base::text::{Message, message};
+use etcd_syncer_base::text::{Command, Message, message};
 use etcd_syncer_base::time::Timestamp;
-use etcd_syncer_command::old_primary::freeze_alarms;
-use etcd_syncer_command::sites::{Choice, Surveyor, lock_choice, lower_guard, release_guard};
+use etcd_syncer_command::old_primary::freeze_alarms::{self, half_frozen_by};
+use etcd_syncer_command::sites::{Choice, Surveyor, lock_choice, release_guard};
 use etcd_syncer_command::stream::held_lease_signals::HeldLeaseSignals;
 use etcd_syncer_config::Fencing;
 use etcd_syncer_model::ledger::checkpoint::Checkpoint;
 use etcd_syncer_model::pipeline::freeze;
+use etcd_syncer_model::pipeline::plan::auth::WriteAccess;
 use etcd_syncer_model::pipeline::scope::Prefixes;
 use etcd_syncer_net::client::log_if_slow;
-use etcd_syncer_replica::SeenRevisions;
 use etcd_syncer_replica::standby::Standby as _;
+use etcd_syncer_replica::{LeaseSignal, SeenRevisions, set_write_access};
 use etcd_syncer_roles::{Contents, End, Roles, SiteState, Survey};
 
 use super::context::clusters::Clusters;
+use super::preflight::remaining_writers::{RemainingWriters, default_quiet_period};
 use super::report::promotion::{HookReport, RouteReport};
 use super::report::step_timings::{FinishedStep, StepLog};
 use super::steps::borrowed_login::BorrowedLogin;
 use super::steps::promote::mark_if_diverged;
 use super::steps::raise_chosen_site::{
-    promote_backup, raise_site, seen_in_both_sites, unfinished_promotion,
+    RaisedSite, promote_backup, raise_site, seen_in_both_sites, unfinished_promotion,
 };
 use super::steps::target_revision::require_reach;
+use super::steps::wait_for_clients::wait_for_clients;
 use super::steps::wait_for_route::move_clients;
 
 /// The time limit for each response of the archive. It is short, because clients are waiting.
 const RESPONSE_WITHIN: Duration = Duration::from_secs(4);
+
+const OR_STOP: &str = "or stop its members, or pass --fence-primary=false";
 
 /// A choice that the roles permit, and that has changed nothing yet.
 pub struct AsIs {
@@ -55,7 +64,23 @@ pub struct AsIsReport {
     pub has_rival: bool,
     pub on_open: Option<HookReport>,
     pub application_endpoint: Option<RouteReport>,
+    /// Describes the clients that still use the other cluster, which is frozen.
+    pub clients_left_behind: Option<Message>,
     pub steps: Vec<FinishedStep>,
+}
+
+/// The other site accepts no writes, as far as this command can or may see to that.
+struct Alone {
+    /// Has the other site's last revision.
+    survey: Survey,
+}
+
+/// The chosen site is above the revisions that clients have seen, and only awaits the opening.
+struct Restored {
+    survey: Survey,
+    raised: Option<RaisedSite>,
+    /// Keeps instances from freezing a site that is unfrozen, and not yet recorded as chosen.
+    signal: Option<HeldLeaseSignals>,
 }
 
 /// An archived state that the chosen site may lack.
@@ -117,27 +142,65 @@ impl AsIs {
         }))
     }
 
-    /// Fails if the chosen site cannot be raised above a revision that its clients have seen.
-    pub fn require_reach(&self) -> Result<(), Fatal> {
-        let current = self.survey.state(End::Target).map_or(0, |state| state.revision);
-        self.seen().map_or(Ok(()), |seen| require_reach(seen, current).map(drop))
+    /// Fails if the choice would mislead clients, or open the other site to anyone.
+    pub async fn require_safe(&self) -> Result<(), Fatal> {
+        let Self { clusters, survey, .. } = self;
+        let current = survey.state(End::Target).map_or(0, |state| state.revision);
+        if let Some(seen) = self.seen(survey) {
+            require_reach(seen, current)?;
+            if !self.is_refused {
+                self.require_no_early_writers().await?;
+            }
+        }
+        if self.freezes_rival() && !self.has_standby() {
+            let unchecked = clusters.handover.unchecked_auth;
+            let rival = clusters.connect_primary().await?;
+            let checking = freeze_alarms::require_auth_kept(&rival, unchecked);
+            checking.await.map_err(|error| error.with_hint(OR_STOP))?;
+        }
+        Ok(())
+    }
+
+    /// Without its peer port, a frozen site can only be raised once it accepts writes.
+    async fn require_no_early_writers(&self) -> Result<(), Fatal> {
+        let is_frozen = self.survey.state(End::Target).is_some_and(SiteState::is_frozen);
+        if !is_frozen || self.clusters.handover.are_clients_stopped {
+            return Ok(());
+        }
+        let site = self.clusters.standby().await?;
+        if site.can_propose(0).await {
+            return Ok(());
+        }
+        let writers = RemainingWriters::begin(site.cluster(), default_quiet_period()).await;
+        if writers.observe().await.found.is_none() {
+            return Ok(());
+        }
+        let name = &self.survey.target.name;
+        Err(fatal![
+            Cause::Failed,
+            "clients try to write to {name}, and would get revisions that other clients have seen",
+            hint = "stop them, and run this command again",
+            hint = "or make the peer port of {name} reachable, through which it is prepared while \
+                    it stays frozen"
+        ]
+        .with_id("chosen-site-in-use"))
     }
 
     /// The revisions that clients have seen. `None` if the chosen site is above all of them.
-    fn seen(&self) -> Option<SeenRevisions> {
-        let Self { clusters, survey, .. } = self;
+    fn seen(&self, survey: &Survey) -> Option<SeenRevisions> {
         let is_above =
-            self.has_standby() || keeps_promotion(survey) && !survey.has_outrun_promotion();
-        (!is_above).then(|| seen_in_both_sites(clusters, survey, self.archived_revision))
+            self.has_standby() || keeps_promotion(&self.survey) && !survey.has_outrun_promotion();
+        (!is_above).then(|| seen_in_both_sites(&self.clusters, survey, self.archived_revision))
     }
 
     pub async fn execute(self, mut show: impl FnMut(&FinishedStep)) -> Result<AsIsReport, Fatal> {
-        self.require_reach()?;
+        let current = self.survey.state(End::Target).map_or(0, |state| state.revision);
+        self.seen(&self.survey).map(|seen| require_reach(seen, current)).transpose()?;
         let mut steps = StepLog::new(&mut show);
         let current = log_if_slow("recording the choice", self.record(&mut steps)).await?;
         let has_standby = current.has_standby();
         let mut has_rival = false;
-        if !has_standby && let Err(error) = current.replace_other(&mut steps).await {
+        if !has_standby && let Err(error) = current.confirm_alone(&mut steps).await {
             let state = current.survey.state(End::Source);
             has_rival = state.is_some_and(SiteState::is_writable_candidate);
             let other = &current.survey.source.name;
@@ -157,7 +220,14 @@ impl AsIs {
             ..Checkpoint::initial(replaced.cluster, [0; 32], Prefixes::default())
         };
         let moved = move_clients(&current.clusters, chosen.cluster, &last).await;
+        let has_moved = moved.on_open.iter().all(|hook| hook.error.is_none())
+            && moved.route.iter().all(|route| route.error.is_none());
+        let mut clients_left_behind = None;
+        if has_moved && !has_standby && !has_rival && replaced.is_candidate() {
+            clients_left_behind = wait_for_clients(&current.clusters).await;
+        }
         Ok(AsIsReport {
+            clients_left_behind,
             primary: current.survey.target.name.clone(),
             revision: current.clusters.standby().await?.about().await?.revision,
             has_standby,
@@ -191,8 +261,8 @@ impl AsIs {
             current.choose(steps).await.map(|()| current)
         };
         let recorded = recording.await;
-        // The other site is about to be frozen, and would then keep the lease.
-        if let Some(lock) = lock {
+        // A frozen site revokes no lease. It has expired there once the site is unfrozen.
+        if let Some(lock) = lock.filter(|_| !steps.has("primary-frozen")) {
             lock.release().await;
         }
         recorded
@@ -244,96 +314,156 @@ impl AsIs {
         if self.has_standby() {
             return Ok(());
         }
+        let alone = self.stop_rival(steps).await?;
+        let opening = async {
+            let restored = Box::pin(self.restore(alone, steps)).await?;
+            self.open(restored, steps).await
+        };
+        let opened = opening.await.map_err(|error| error.with_hint("run this command again"));
+        if !steps.has("primary-frozen") {
+            return opened;
+        }
+        let other = &self.survey.source.name;
+        let back = Command::syncer("promote --as-is").option("to", other);
+        let hint = match self.survey.topology.is_pair() {
+            true => message!["{other} IS FROZEN: to return to it instead, run ", back],
+            false => message!["the other cluster IS FROZEN"],
+        };
+        opened.map_err(|error| error.with_hint(hint))
+    }
+
+    fn freezes_rival(&self) -> bool {
+        self.survey.state(End::Source).is_some_and(SiteState::is_writable_candidate)
+            && self.clusters.handover.fencing != Fencing::Never
+    }
+
+    async fn stop_rival(&self, steps: &mut StepLog<'_>) -> Result<Alone, Fatal> {
         let Self { clusters, survey, .. } = self;
-        let other = &survey.source.name;
         mark_if_diverged(clusters, survey, steps).await;
         // Otherwise an instance would freeze the chosen site again at once.
-        if let Some(time) = self.rival_claim() {
-            let lowering = async {
-                let rival = clusters.connect_primary().await?;
-                let site = survey.topology.is_pair().then_some(other.as_str());
-                Ok::<_, Fatal>(lower_guard(&rival, site, &clusters.stream, time).await?)
-            };
-            if let Err(error) = lowering.await {
-                steps.warning(
-                    "guard-not-lowered",
-                    message!["cannot write to {other}: ", cause_in_other_site(&error)],
-                );
-            }
+        if let Err(error) = self.end_claim(survey).await {
+            let other = &survey.source.name;
+            let text = message!["cannot write to {other}: ", cause_in_other_site(&error)];
+            steps.warning("guard-not-lowered", text);
         }
-        let standby = clusters.standby().await?;
-        let chosen = standby.cluster();
-        freeze_alarms::clear_all(chosen).await?;
-        let survey = &self.prepare_for_clients(steps).await?;
+        if !self.freezes_rival() {
+            return Ok(Alone { survey: survey.clone() });
+        }
+        self.freeze_rival(steps).await.map_err(|error| {
+            let other = &survey.source.name;
+            let why = cause_in_other_site(&error);
+            fatal![error.cause, "cannot freeze {other}: ", why, hint = OR_STOP]
+        })?;
+        let source = clusters.surveyor().read().await.source;
+        let source = if source.reading.is_ok() { source } else { survey.source.clone() };
+        Ok(Alone { survey: Survey { source, ..survey.clone() } })
+    }
+
+    /// Ends the other site's claim to have replaced the chosen one.
+    async fn end_claim(&self, survey: &Survey) -> Result<(), Fatal> {
+        let claimant = survey.state(End::Source).filter(|state| state.claims());
+        if let Some(time) = claimant.and_then(|state| state.chosen_at) {
+            let rival = self.clusters.connect_primary().await?;
+            release_guard(&rival, &self.clusters.stream, time).await?;
+        }
+        Ok(())
+    }
+
+    async fn freeze_rival(&self, steps: &mut StepLog<'_>) -> Result<(), Fatal> {
+        let Self { clusters, survey, .. } = self;
+        let rival = clusters.connect_primary().await?;
+        freeze_alarms::require_auth_kept(&rival, clusters.handover.unchecked_auth).await?;
+        let chosen = survey.state(End::Target).map(|state| state.cluster).unwrap_or_default();
+        let member = freeze::member(chosen, &clusters.stream, fastrand::u16(..));
+        freeze_alarms::raise_again(&rival, member).await?;
+        let what = format!("froze {}: it no longer accepts writes", survey.source.name);
+        steps.progress("primary-frozen", what);
+        Ok(())
+    }
+
+    /// Raises the site above the revisions that clients have seen, and lets its roles write.
+    async fn restore(&self, alone: Alone, steps: &mut StepLog<'_>) -> Result<Restored, Fatal> {
+        let clusters = &self.clusters;
+        let Alone { mut survey } = alone;
+        let mut site = clusters.standby().await?;
+        let mut raised = None;
+        let mut signal = None;
+        if let Some(seen) = self.seen(&survey) {
+            let backup = clusters.stored_record(&mut site).await?.and_then(unfinished_promotion);
+            // The record may also be that of a rejoin that has just begun.
+            clusters.surveyor().read_target().await.permit_choice()?;
+            let mut frozen_by = half_frozen_by(&site.cluster().alarms().await?);
+            if backup.is_some() || !frozen_by.is_empty() && !site.can_propose(0).await {
+                signal = Some(self.unfreeze().await?);
+                frozen_by.clear();
+            }
+            match backup {
+                Some(record) => promote_backup(clusters, record, seen, steps).await?,
+                None => raised = Some(raise_site(clusters, &survey, seen, frozen_by, steps).await?),
+            }
+            survey = Survey { source: survey.source, ..clusters.surveyor().read_target().await };
+            survey.permit_choice()?;
+        }
+        match set_write_access(&mut site, WriteAccess::Granted).await {
+            Ok(true) => steps.detail("writes-granted", "granted the roles their write permissions"),
+            Ok(false) => {}
+            Err(failure) if failure.is_permission_denied() => steps.warning(
+                "roles-not-checked",
+                "without role root, this command cannot check that the site's roles may write",
+            ),
+            Err(failure) => return Err(failure.into()),
+        }
+        Ok(Restored { survey, raised, signal })
+    }
+
+    async fn unfreeze(&self) -> Result<HeldLeaseSignals, Fatal> {
+        let site = self.clusters.standby().await?;
+        freeze_alarms::clear_all(site.cluster()).await?;
+        let stream = &self.clusters.stream;
+        Ok(HeldLeaseSignals::raise(site.cluster(), stream, LeaseSignal::Promoting).await?)
+    }
+
+    async fn open(&self, restored: Restored, steps: &mut StepLog<'_>) -> Result<(), Fatal> {
+        let clusters = &self.clusters;
+        let Restored { survey, raised, signal } = restored;
+        let signal = match signal {
+            Some(signal) => signal,
+            None => self.unfreeze().await?,
+        };
+        if let Some(raised) = raised {
+            raised.compact(clusters).await?;
+        }
         let choice = Choice {
-            survey,
+            survey: &survey,
             chosen: End::Target,
             time: survey.next_choice(clusters.clock.unix_seconds()),
             policy: clusters.handover.guard_policy(&Prefixes::default()),
-            keeps_promotion: keeps_promotion(survey),
+            keeps_promotion: keeps_promotion(&self.survey),
         };
-        choice.write(chosen).await.map_err(|error| error.with_hint("run this command again"))?;
+        choice.write(clusters.standby().await?.cluster()).await?;
+        signal.release().await;
         steps.progress("site-chosen", format!("recorded {} as the primary", survey.target.name));
         Ok(())
     }
 
-    /// Raises the site above the revisions that clients have seen. Returns the records as they are
-    /// afterwards.
-    async fn prepare_for_clients(&self, steps: &mut StepLog<'_>) -> Result<Survey, Fatal> {
-        let clusters = &self.clusters;
-        let Some(seen) = self.seen() else {
-            return Ok(self.survey.clone());
-        };
-        let mut standby = clusters.standby().await?;
-        let stored = clusters.stored_record(&mut standby).await?;
-        // The record may also be that of a rejoin that has just begun.
-        clusters.surveyor().read_target().await.permit_choice()?;
-        match stored.and_then(unfinished_promotion) {
-            Some(record) => promote_backup(clusters, record, seen, steps).await?,
-            None => raise_site(clusters, &self.survey, seen, steps).await?,
+    /// Freezes a rival that has returned, or that another command has opened meanwhile.
+    async fn confirm_alone(&self, steps: &mut StepLog<'_>) -> Result<(), Fatal> {
+        let current = self.clusters.surveyor().read().await;
+        match current.state(End::Source) {
+            Some(other) if other.is_writable_candidate() => {}
+            Some(_) => return Ok(()),
+            None if steps.has("primary-frozen") => return Ok(()),
+            None => {
+                let why = "it cannot be read, and only a running instance can freeze it later";
+                return Err(Fatal::new(Cause::Failed, why));
+            }
         }
-        let current = Survey {
-            source: self.survey.source.clone(),
-            ..clusters.surveyor().read_target().await
-        };
-        current.permit_choice().map(|()| current)
-    }
-
-    /// The time of the other site's choice, if that site claims to have replaced the chosen one.
-    fn rival_claim(&self) -> Option<u64> {
-        self.survey.state(End::Source).filter(|state| state.claims())?.chosen_at
-    }
-
-    async fn replace_other(&self, steps: &mut StepLog<'_>) -> Result<(), Fatal> {
-        let Self { clusters, survey, .. } = self;
-        if survey.source.reading.is_err() {
-            return Err(fatal![
-                Cause::Failed,
-                "it cannot be read, and only a running instance can freeze it later"
-            ]);
-        }
-        if !survey.state(End::Source).is_some_and(SiteState::is_writable_candidate) {
-            return Ok(());
-        }
-        let other = clusters.connect_primary().await?;
-        if let Some(time) = self.rival_claim() {
-            release_guard(&other, &clusters.stream, time).await?;
-        }
-        if clusters.handover.fencing == Fencing::Never {
+        if self.clusters.handover.fencing == Fencing::Never {
             return Err(fatal![Cause::Failed, "--fence-primary is off"]);
         }
-        let current = clusters.surveyor().read().await;
         current.require(current.roles() == Roles::Replaced(End::Target), "freeze it")?;
-        if current.has_split_brain() {
-            let chosen = current.state(End::Target).map(|state| state.cluster).unwrap_or_default();
-            let member = freeze::member(chosen, &clusters.stream, fastrand::u16(..));
-            freeze_alarms::raise_again(&other, member).await?;
-        }
-        steps.progress(
-            "primary-frozen",
-            format!("froze {}: it no longer accepts writes", survey.source.name),
-        );
-        Ok(())
+        self.end_claim(&current).await?;
+        self.freeze_rival(steps).await
     }
 }
 

@@ -110,7 +110,7 @@ pub(crate) async fn drill(
         kind: MoveKind::Failover,
         mode: CatchUpMode::Exact,
         archive_end: None,
-        named_locks: &[],
+        readers: None,
     };
     run_move(&rehearsal, &assessment, confirmed, StepLog::new(&mut show))
         .await

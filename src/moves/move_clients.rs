@@ -1,9 +1,8 @@
 //! `Move`, the entry point of `promote` and `switch`: selects the streams, runs their preflight
 //! checks, and promotes them. The command line adds only the output and the prompt.
 
-use bytes::Bytes;
 use etcd_syncer_base::exit::Fatal;
-use etcd_syncer_base::text::{Command, message};
+use etcd_syncer_base::text::{Command, Message, message};
 use etcd_syncer_command::old_primary::primary_status::sort_endpoints;
 use etcd_syncer_net::client::log_if_slow;
 use etcd_syncer_replica::standby::Space;
@@ -22,7 +21,7 @@ use super::preflight::pause_and_space::{RewrittenSize, SAMPLE_KEYS, pause_for_re
 use super::preflight::stranded_clients::{
     check_hook, check_renewals, check_route, check_tokens, check_version,
 };
-use super::preflight::{other_tenants, unreplicated_keys};
+use super::preflight::{lockouts, other_tenants, unreplicated_keys};
 use super::report::advice::with_advice_of_move;
 use super::report::caveat::Caveat;
 use super::report::client_impact::{ClientImpact, RepeatedPuts, lost_locks};
@@ -34,9 +33,11 @@ use super::run_move::{Confirmed, run_move};
 use super::step_order_and_deadlines::MoveKind;
 use super::steps::prepare_switch::{CatchUpMode, ready_to_switch, scan_keys, switchover_impact};
 use super::steps::raise_index::IndexGoal;
+use super::steps::refuse_early_watches::{self, Readers};
 use super::steps::refuse_lock_waiters;
 use super::steps::take_over::preload_ledger;
 use super::steps::target_revision::failover_impact;
+use super::steps::wait_for_clients::wait_for_clients;
 
 /// The subject of the caveat about keys that no stream replicates.
 const LEFT_BEHIND: &str = "scope";
@@ -60,8 +61,7 @@ pub struct Preflight {
     pub forecast: Forecast,
     /// The facts behind the impact on clients. Only a new switchover has any.
     pub findings: etcd_syncer_replica::ClientImpact,
-    /// The locks to which a failover would give a second holder, as its summary warns.
-    named_locks: Vec<Bytes>,
+    readers: Option<Readers>,
     /// The revisions by which the move is known to raise the standby.
     padding: i64,
 }
@@ -115,7 +115,7 @@ impl Move {
                 kind: self.kind,
                 mode: check.mode,
                 archive_end: check.forecast.archive,
-                named_locks: &check.named_locks,
+                readers: check.readers,
             };
             run_move(clusters, &check.assessment, confirmed, StepLog::new(&mut show))
                 .await
@@ -151,14 +151,28 @@ impl Move {
             // Only the forecast considers the standby's version.
             report.tokens_hang |= check.forecast.tokens_hang;
             report.lost_keys = losses.cloned().collect();
-            let users = check
-                .forecast
-                .caveats
-                .iter()
-                .filter(|caveat| caveat.subject == other_tenants::OWNERSHIP);
-            report.ownership_warnings = users.map(|caveat| caveat.text.clone()).collect();
+            let texts = |subjects: &[&str]| {
+                let caveats = check.forecast.caveats.iter();
+                let caveats = caveats.filter(|caveat| subjects.contains(&caveat.subject));
+                caveats.map(|caveat| caveat.text.clone()).collect()
+            };
+            report.ownership_warnings = texts(&[other_tenants::OWNERSHIP]);
+            report.client_warnings = texts(&[lockouts::SUBJECT, refuse_early_watches::SUBJECT]);
         }
         Ok(reports)
+    }
+
+    /// Waits for the clients to leave an old primary that is frozen, and describes those that
+    /// stay. The `reports` are those of [`Self::execute`].
+    pub async fn clients_left_behind(&self, reports: &[PromotionReport]) -> Option<Message> {
+        let representative = self.streams.representative();
+        let report = reports.get(representative)?;
+        let has_failed = reports.iter().any(PromotionReport::has_failed_to_move_clients);
+        let is_running = self.checks[representative].assessment.primary.has_quorum();
+        if has_failed || !is_running || !report.is_primary_fenced {
+            return None;
+        }
+        wait_for_clients(&self.streams.selected[representative]).await
     }
 
     /// Rolls back an unfinished move.
@@ -222,7 +236,7 @@ async fn preflight(streams: &Streams, kind: MoveKind) -> Result<Vec<Preflight>, 
             }
             let prediction =
                 forecast(clusters, &assessment, archive, is_switchover.then_some(mode));
-            let Prediction { mut forecast, findings, named_locks, padding } =
+            let Prediction { mut forecast, findings, padding } =
                 log_if_slow("checking the effect on clients", prediction)
                     .await
                     .map_err(|error| offer_abort(clusters, &assessment, error))?;
@@ -231,7 +245,12 @@ async fn preflight(streams: &Streams, kind: MoveKind) -> Result<Vec<Preflight>, 
             if assessment.repeats_blindly {
                 forecast.caveats.push(Caveat::new("roles", NEW_FAILOVER));
             }
-            Ok(Preflight { assessment, mode, forecast, findings, named_locks, padding })
+            let mut readers = None;
+            if !is_switchover {
+                let checking = Readers::check(clusters, &assessment, &mut forecast.caveats);
+                readers = log_if_slow("looking for watches on the standby", checking).await?;
+            }
+            Ok(Preflight { assessment, mode, forecast, findings, readers, padding })
         })
         .await?;
     let representative = streams.representative();
@@ -270,6 +289,7 @@ async fn check_together(
             caveats.extend(check_version(clusters, assessment, kind).await?);
             caveats.extend(check_renewals(clusters, kind).await?);
             caveats.extend(check_route(clusters, assessment, kind).await);
+            caveats.extend(lockouts::compare_endpoints(clusters, assessment).await);
             Ok::<_, Fatal>(())
         };
         log_if_slow("checking the endpoints", checking).await?;
@@ -287,6 +307,9 @@ async fn check_together(
     }
     for check in checks.iter_mut() {
         check.forecast.caveats.extend(caveats.iter().cloned());
+        if is_new_switchover {
+            lockouts::require_none(clusters, &check.forecast.caveats, &check.findings.locked_out)?;
+        }
     }
     log_if_slow("checking the standby's space", check_leased_keys(streams, checks, kind)).await?;
     let unfinished = checks.iter().find(|check| check.is_new());
@@ -381,7 +404,6 @@ async fn check_leased_keys(
 struct Prediction {
     forecast: Forecast,
     findings: etcd_syncer_replica::ClientImpact,
-    named_locks: Vec<Bytes>,
     padding: i64,
 }
 
@@ -404,7 +426,6 @@ async fn forecast(
     caveats.extend(warnings.map(|text| Caveat::new("archive", text)));
     let mut findings = etcd_syncer_replica::ClientImpact::default();
     let mut goal = IndexGoal::after(assessment, &assessment.checkpoint, false);
-    let mut named_locks = Vec::new();
     let mut padding = 0;
     let clients = match mode {
         _ if assessment.is_open() => None,
@@ -426,9 +447,7 @@ async fn forecast(
             padding = impact.missing_revisions;
             let warning = etcd_syncer_replica::padding_warning(padding);
             caveats.extend(warning.map(|text| Caveat::new("history", text)));
-            named_locks = locks_to_name(clusters, assessment).await?;
-            let warning = refuse_lock_waiters::warning(&named_locks);
-            caveats.extend(warning.map(|text| Caveat::new("locks", text)));
+            check_locks(clusters, assessment).await?;
             Some(impact.clients)
         }
     };
@@ -448,14 +467,13 @@ async fn forecast(
         pause_seconds: None,
         archive: archive.end,
     };
-    Ok(Prediction { forecast, findings, named_locks, padding })
+    Ok(Prediction { forecast, findings, padding })
 }
 
-/// The locks to which a failover would give a second holder. Fails if there is no prompt at which
-/// the operator could accept that.
-async fn locks_to_name(clusters: &Clusters, assessment: &Assessment) -> Result<Vec<Bytes>, Fatal> {
+/// Fails if a failover would give a lock a second holder.
+async fn check_locks(clusters: &Clusters, assessment: &Assessment) -> Result<(), Fatal> {
     if assessment.checkpoint.is_by_content() {
-        return Ok(Vec::new());
+        return Ok(());
     }
     // The failover checks again once it has taken over the stream, and reports a damaged ledger.
     let waiters = refuse_lock_waiters::Waiters::before(MoveKind::Failover, assessment);
@@ -463,8 +481,5 @@ async fn locks_to_name(clusters: &Clusters, assessment: &Assessment) -> Result<V
         tracing::warn!(%error, "cannot look for locks that have waiters");
         Vec::new()
     });
-    if !clusters.handover.is_attended {
-        refuse_lock_waiters::require_none(&locks, MoveKind::Failover)?;
-    }
-    Ok(locks)
+    refuse_lock_waiters::require_none(&locks, MoveKind::Failover)
 }

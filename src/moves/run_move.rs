@@ -7,7 +7,6 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_base::text::{Command, Message, message};
 use etcd_syncer_command::old_primary::freeze_alarms;
@@ -37,6 +36,7 @@ use super::steps::pacer::Pacer;
 use super::steps::prepare_switch::CatchUpMode;
 use super::steps::raise_index::IndexGoal;
 use super::steps::refuse_changed_keys::check_after_fence;
+use super::steps::refuse_early_watches::Readers;
 use super::steps::refuse_lock_waiters::{Waiters, check_final_state};
 use super::steps::switch::Switchover;
 use super::steps::target_revision::outgoing_primary;
@@ -45,20 +45,20 @@ use super::steps::{build_report, promote, refuse_stray_writes, take_over, wait_f
 
 /// What the operator has confirmed for one stream.
 #[derive(Clone, Copy)]
-pub(super) struct Confirmed<'a> {
+pub(super) struct Confirmed {
     pub(super) kind: MoveKind,
     pub(super) mode: CatchUpMode,
     /// What the operator was told that the archive has.
     pub(super) archive_end: Option<ArchiveEnd>,
-    /// The locks whose second holders the operator has accepted.
-    pub(super) named_locks: &'a [Bytes],
+    /// The watches on the standby that the checks of a failover have found harmless.
+    pub(super) readers: Option<Readers>,
 }
 
 /// One stream's part in a move.
 struct Run<'a> {
     clusters: &'a Clusters,
     assessment: &'a Assessment,
-    confirmed: Confirmed<'a>,
+    confirmed: Confirmed,
     steps: StepLog<'a>,
     keeper: LeaseKeeper,
 }
@@ -95,7 +95,7 @@ struct Open {
 pub(super) async fn run_move<'a>(
     clusters: &'a Clusters,
     assessment: &'a Assessment,
-    confirmed: Confirmed<'a>,
+    confirmed: Confirmed,
     mut steps: StepLog<'a>,
 ) -> Result<PromotionReport, Fatal> {
     let kind = confirmed.kind;
@@ -243,10 +243,10 @@ impl Run<'_> {
         };
         self.clusters.group.note_writer(replica.checkpoint().writer);
         // The freeze or the recovery may have brought more waiters than the preflight checks saw.
-        let Confirmed { kind, named_locks, .. } = self.confirmed;
+        let kind = self.confirmed.kind;
         let scope = &replica.options().scope;
         let waiters = Waiters::before(kind, self.assessment);
-        check_final_state(self.clusters, replica.state(), scope, waiters, named_locks, kind)?;
+        check_final_state(self.clusters, replica.state(), scope, waiters, kind)?;
         replica.delete_placeholders().await.map_err(|error| Fatal::new(error.cause(), error))?;
         Ok(Box::new(replica))
     }
@@ -352,6 +352,9 @@ impl Run<'_> {
             && let Some(error) = out_of_space(&fenced.promoting.standby().alarms().await?)
         {
             return Err(error);
+        }
+        if let Some(readers) = self.confirmed.readers {
+            readers.require_no_more(self.clusters).await?;
         }
         open_standby::check_leases(&mut fenced.promoting, primary, &choices, &mut self.steps).await
     }

@@ -14,6 +14,8 @@ const TTL: i64 = 5;
 /// The TTL of the signals about the leader. Shorter, because a promotion may have to wait for one
 /// to expire.
 const CONTACT_TTL: i64 = 2;
+/// A failover must still find this signal if the instance was lost with the primary.
+const READERS_TTL: i64 = 3_600;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LeaseSignal {
@@ -57,6 +59,9 @@ pub enum LeaseSignal {
     Removing,
     /// From an instance that has found keys in the primary's v2 API.
     V2Keys,
+    /// From an instance: the standby was in sync after this member had opened so many watch
+    /// streams. Their clients have seen no write that a failover loses.
+    Readers { member: MemberId, started_at: u64, streams: u64 },
 }
 
 impl LeaseSignal {
@@ -80,6 +85,9 @@ impl LeaseSignal {
             Self::Guard => format!("{stream}\0guard"),
             Self::Removing => format!("{stream}\0forgetting"),
             Self::V2Keys => format!("{stream}\0v2-keys"),
+            Self::Readers { member, started_at, streams } => {
+                format!("{stream}\0readers\0{member}\0{started_at}\0{streams}")
+            }
         })
     }
 
@@ -124,6 +132,7 @@ impl LeaseSignal {
             | Self::Removing
             | Self::V2Keys
             | Self::Guard => TTL,
+            Self::Readers { .. } => READERS_TTL,
         };
         match standby.grant(&[(self.lease(stream), ttl)]).await.pop() {
             Some(Err(Failure::AlreadyDone(_))) => Ok(false),

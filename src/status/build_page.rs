@@ -211,8 +211,8 @@ impl Page {
         self.not_ready.clone_from(&health.not_ready);
         self.not_in_sync = health.finding().map(|finding| finding.why.clone());
         self.not_in_sync_id = self.not_in_sync.as_ref().and_then(id_of);
-        if let (Some(survey), Some(end)) = (&readings.sites, replaced_by_archive(readings)) {
-            self.sites.iter_mut().for_each(|site| site.note_replaced(&survey[end].name));
+        if let (Some(survey), Some(old)) = (&readings.sites, replaced_by_archive(readings)) {
+            self.sites.iter_mut().for_each(|site| site.note_replaced(&survey[old.end].name));
         }
         let route = readings.checks.application_route.as_ref();
         self.application_endpoint =

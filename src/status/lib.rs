@@ -34,6 +34,7 @@ pub use facts::poll_primary_flags::poll_log_retention;
 pub use facts::poll_standby_space::poll_standby_space;
 pub use facts::stored_streams::{StoredState, StoredStream, stored_streams, waiting_lease};
 pub use facts::upstream::{FirstHop, Upstream};
+pub use health::role_verdict::ReplacedSite;
 pub use health::verdict::LEARNER_NOT_ADDED;
 pub use health::{COMMIT_INDEX_KNOWN_AFTER, Health};
 pub use page::application_endpoint::{Destination, Route};

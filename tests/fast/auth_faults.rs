@@ -6,7 +6,7 @@ use std::time::Duration;
 use etcd_syncer_base::etcd::secret::Secret;
 use etcd_syncer_fakes::auth_model::SYNCER_USER;
 use etcd_syncer_fakes::fake_auth::{FakeAuth, Fault};
-use etcd_syncer_model::pipeline::plan::auth::{KnownPasswords, StandbyLogin};
+use etcd_syncer_model::pipeline::plan::auth::{KnownPasswords, StandbyLogin, WriteAccess};
 use etcd_syncer_model::pipeline::resolve::{
     AuthState, DigestKey, Login, Password, Permission, Role, User,
 };
@@ -45,6 +45,12 @@ fn history() -> Vec<AuthState> {
     vec![full(true, "1", "a"), full(true, "2", "b"), bare, full(true, "3", "c")]
 }
 
+/// With auth, the standby's roles are read-only.
+fn in_standby(state: &AuthState) -> AuthState {
+    let access = if state.is_enabled() { WriteAccess::Withheld } else { WriteAccess::Granted };
+    access.apply_to_state(state)
+}
+
 fn reconciler(given: KnownPasswords) -> AuthReconciler {
     let view = watch::Sender::new(None);
     let standby_error = watch::Sender::new(None);
@@ -57,7 +63,7 @@ async fn live(standby: &FakeAuth) -> usize {
     for state in history() {
         let done = reconciler.reconcile_to(&mut standby.clone(), &state, &key()).await;
         done.unwrap();
-        let left = standby.state().model.differences(&state);
+        let left = standby.state().model.differences(&in_standby(&state));
         assert!(left.is_empty(), "{left:?}");
         assert!(standby.state().model.allows_syncer());
     }
@@ -102,7 +108,7 @@ async fn user_deleted_by_another_client_is_recreated() {
         let mut again = self::reconciler(given);
         let done = again.reconcile_to(&mut standby.clone(), &last, &key()).await;
         done.unwrap();
-        let left = standby.state().model.differences(&last);
+        let left = standby.state().model.differences(&in_standby(&last));
         assert!(left.is_empty(), "{at}: {left:?}");
     }
 }

@@ -9,7 +9,8 @@ use etcd_syncer_base::etcd::secret::Secret;
 use etcd_syncer_fakes::auth_model::{Model, SYNCER_USER, StoredPassword};
 use etcd_syncer_model::pipeline::plan::auth::{
     AuthCall, FirstPassword, KnownPasswords, Name, Names, Neighbour, Neighbours, NewPassword,
-    Owners, ReconcileOptions, Share, StandbyLogin, Tenant, UserSelection, Version, reconcile,
+    Owners, ReconcileOptions, Share, StandbyLogin, Tenant, UserSelection, Version, WriteAccess,
+    reconcile,
 };
 use etcd_syncer_model::pipeline::resolve::{
     AuthState, DigestKey, Login, Password, Permission, Role, User,
@@ -179,6 +180,7 @@ impl World {
         let stream = &mut self.streams[number];
         share.inform(&mut stream.given);
         let terms = ReconcileOptions {
+            write_access: WriteAccess::Granted,
             own_user: SYNCER_USER,
             access: StandbyLogin::Password,
             digest_key: &DigestKey::new(&[7; 32]),

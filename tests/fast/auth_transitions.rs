@@ -9,7 +9,7 @@ use etcd_syncer_base::etcd::secret::Secret;
 use etcd_syncer_fakes::auth_model::{Model, SYNCER_USER, StoredPassword};
 use etcd_syncer_model::pipeline::plan::auth::{
     AuthCall, FirstPassword, KnownPasswords, NewPassword, Plan, ReconcileOptions, StandbyLogin,
-    Store, reconcile,
+    Store, WriteAccess, reconcile,
 };
 use etcd_syncer_model::pipeline::resolve::{
     AuthState, DigestKey, Login, Password, Permission, Role, User,
@@ -151,6 +151,7 @@ pub(super) fn store_of(model: &Model) -> Store {
 fn plan(wanted: &AuthState, given: &KnownPasswords, model: &Model, access: StandbyLogin) -> Plan {
     let digest_key = key();
     let terms = ReconcileOptions {
+        write_access: WriteAccess::Granted,
         own_user: model.ours,
         access,
         digest_key: &digest_key,

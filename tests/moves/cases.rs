@@ -88,6 +88,33 @@ fn single_faults_in_a_failover_with_sites() {
 }
 
 #[test]
+fn single_faults_in_a_switchover_with_auth() {
+    let base = Scenario { has_auth: true, ..switchover() };
+    assert_all_hold(at_each_call(&base, &Fault::in_moves(), SAMPLED));
+}
+
+#[test]
+fn single_faults_in_a_failover_with_auth() {
+    let base = Scenario { has_auth: true, ..Scenario::plain(Situation::FAILOVER) };
+    assert_all_hold(at_each_call(&base, &Fault::in_moves(), SAMPLED));
+}
+
+#[test]
+fn a_failback_with_auth_is_interrupted() {
+    let moves = [Move::and_failback(Situation::Switchover)];
+    let base = Scenario { has_auth: true, clients_stay: false, ..Scenario::of(moves) };
+    assert_all_hold(at_each_call(&base, &INTERRUPTIONS, SAMPLED));
+}
+
+#[test]
+fn roles_write_only_in_the_primary_there_and_back() {
+    let moves = [Situation::Switchover, Situation::FAILOVER].map(Move::and_failback);
+    let base = Scenario { has_auth: true, ..Scenario::of(moves) };
+    let all = iproduct!(SOURCES, [Start::Together, Start::Copy]);
+    assert_all_hold(all.map(|(source, start)| Scenario { source, start, ..base.clone() }));
+}
+
+#[test]
 fn single_faults_in_a_failback() {
     let bases =
         [Situation::Switchover, Situation::LostPrimary { fences: false }].map(|situation| {

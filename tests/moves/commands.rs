@@ -196,5 +196,11 @@ fn margins(process: &Process) -> Margins {
     let tenants = world.streams().len() as u32 + 1;
     let later = if is_forced && !world.scenario.has_no_faults() { WRITES_MAX * tenants } else { 0 };
     let unseen_revisions = 5 + u32::try_from(unreplicated).unwrap_or(0) + later;
-    Margins { entries: 1, unseen_revisions, unseen_max: 200 + unseen_revisions, later_revisions: 1 }
+    Margins {
+        entries: 1,
+        unseen_revisions,
+        idle_rate: 1,
+        unseen_max: 200 + unseen_revisions,
+        later_revisions: 1,
+    }
 }

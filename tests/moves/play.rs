@@ -18,6 +18,9 @@ use crate::{afterwards, checks, clients, commands, instances, operator};
 const SECOND: Duration = Duration::from_secs(1);
 
 pub(crate) async fn play(world: &Arc<World>) {
+    if world.scenario.has_auth {
+        checks::permissions::set_up(world);
+    }
     if world.scenario.start != Start::Together {
         write_history(world);
     }

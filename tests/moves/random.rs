@@ -29,6 +29,7 @@ pub(crate) fn scenario(seed: u64) -> Scenario {
         has_tenant_without_stream: streams > 1 && rng.bool(),
         instances: pick(rng, &[1, 1, 1, 1, 2]),
         has_sites: rng.bool(),
+        has_auth: seed % 4 == 3,
         start,
         // Only an aligned standby merges revisions.
         has_merged: rng.u8(..10) == 0 && start != Start::CopyWithAnyRevisions,

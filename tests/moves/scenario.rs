@@ -15,6 +15,8 @@ pub(crate) struct Scenario {
     pub(crate) instances: usize,
     /// The file has `sites` from the first move on. Otherwise it gets them for the first failback.
     pub(crate) has_sites: bool,
+    /// Both clusters have auth enabled, and the primary has roles that write.
+    pub(crate) has_auth: bool,
     pub(crate) start: Start,
     /// The standby has merged revisions, which the primary has since compacted.
     pub(crate) has_merged: bool,
@@ -184,6 +186,7 @@ impl Scenario {
             has_tenant_without_stream: false,
             instances: 1,
             has_sites: false,
+            has_auth: false,
             start: Start::Together,
             has_merged: false,
             delay: 2,
@@ -205,6 +208,8 @@ impl Scenario {
     pub(crate) fn without_impossible_steps(mut self) -> Self {
         let is_whole = self.streams == 1;
         self.has_sites &= is_whole;
+        // A freeze would disable the auth of this patch of 3.5.
+        self.has_auth &= is_whole && !self.version.starts_with("3.5.");
         let mut has_sites = self.has_sites;
         for planned in &mut self.moves {
             planned.failback.take_if(|_| !is_whole);

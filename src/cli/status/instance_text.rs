@@ -421,6 +421,7 @@ pub(super) fn warnings(page: &Page) -> Vec<Message> {
     if let Some(endpoint) = &page.application_endpoint {
         warnings.extend(endpoint.warning.clone());
     }
+    warnings.extend(super::problem::stray_writes(page));
     warnings.extend(page.changed_settings.clone());
     warnings.extend(page.failover_risks.iter().map(|risk| risk.text.clone()));
     if let Some(archive) = &page.archive {

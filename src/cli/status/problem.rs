@@ -1,6 +1,6 @@
 //! Decides whether a standby that is in sync still makes `status` fail. Pure.
 
-use etcd_syncer_base::text::Message;
+use etcd_syncer_base::text::{Message, message};
 use etcd_syncer_status::Page;
 
 use super::instance_text::warnings;
@@ -9,6 +9,7 @@ use super::instance_text::warnings;
 /// lacks the data that the archive has. With `is_strict`, any warning that needs action counts.
 pub(super) fn of(page: &Page, is_strict: bool) -> Option<Message> {
     wrong_route(page)
+        .or_else(|| stray_writes(page))
         .or_else(|| page.archive.as_ref()?.warning.clone())
         .or_else(|| warnings(page).into_iter().next().filter(|_| is_strict))
 }
@@ -17,4 +18,15 @@ pub(super) fn of(page: &Page, is_strict: bool) -> Option<Message> {
 pub(super) fn wrong_route(page: &Page) -> Option<Message> {
     let route = page.application_endpoint.as_ref();
     route.filter(|route| route.leads_to == "wrong_cluster")?.warning.clone()
+}
+
+/// A repair does not move the client that has written, nor return its writes to it.
+pub(super) fn stray_writes(page: &Page) -> Option<Message> {
+    let file = page.stray_writes.unreviewed_file.as_ref()?;
+    let warning = message![
+        "a client has written to the standby, and its writes were undone",
+        hint = "they are saved in {file}: move that client to the primary, then move the file away \
+                (runbook split-brain.md)"
+    ];
+    Some(warning.with_id("stray-writes-undone"))
 }

@@ -1,5 +1,5 @@
-//! Finds the clients that still use a frozen cluster, from the metrics of its members: they count
-//! the requests that they reject, and their open watches.
+//! Finds the clients of a frozen cluster or a standby, from the metrics of its members: they count
+//! the requests that they reject, their open watches, and their streams.
 //!
 //! Only requests that would store something count. A load balancer probes with a revoke, `/health`
 //! reads, and etcd revokes an expired lease without a request.
@@ -11,13 +11,18 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use etcd_syncer_base::etcd::ids::MemberId;
-use etcd_syncer_net::client::{Failure, FromMember, MemberClients, MemberSurvey, member_names};
+use etcd_syncer_net::client::{
+    AtEndpoint, Failure, FromMember, MemberClients, MemberSurvey, member_names,
+};
+use etcd_syncer_replica::LeaseSignal;
 use etcd_syncer_replica::standby::member_metrics;
 
 /// The metrics of five members take about 15 s over an idle line of 512 kbit/s.
 const DOWNLOAD_MAX: Duration = Duration::from_secs(30);
 
 const REQUESTS: &str = "grpc_server_handled_total";
+const STARTED: &str = "grpc_server_started_total";
+const START_TIME: &str = "process_start_time_seconds";
 const WATCHES: &str = "etcd_debugging_mvcc_watcher_total";
 const MEMBER: &str = "etcd_server_id";
 const PEERS: &str = "etcd_network_active_peers";
@@ -37,6 +42,11 @@ struct MemberActivity {
     /// Since the member started.
     rejected_writes: u64,
     open_watches: u64,
+    /// Each client that renews leases has one.
+    renewal_streams: u64,
+    /// The watch streams that were ever opened since the member started, at `started_at`.
+    watch_streams: u64,
+    started_at: u64,
     connected_peers: BTreeSet<MemberId>,
 }
 
@@ -44,15 +54,21 @@ impl MemberActivity {
     fn parse(metrics: &str) -> Result<FromMember<Self>, Failure> {
         let mut id = None;
         let mut value = Self::default();
+        let mut ended_renewals = 0;
         for sample in metrics.lines().filter_map(Sample::parse) {
             match sample.name {
                 MEMBER => id = sample.member("server_id"),
                 WATCHES => value.open_watches = sample.value,
                 PEERS if sample.value > 0 => value.connected_peers.extend(sample.member("Remote")),
                 REQUESTS if sample.is_rejected_write() => value.rejected_writes += sample.value,
+                REQUESTS if sample.is_of("LeaseKeepAlive") => ended_renewals += sample.value,
+                STARTED if sample.is_of("LeaseKeepAlive") => value.renewal_streams += sample.value,
+                STARTED if sample.is_of("Watch") => value.watch_streams += sample.value,
+                START_TIME => value.started_at = sample.value,
                 _ => {}
             }
         }
+        value.renewal_streams = value.renewal_streams.saturating_sub(ended_renewals);
         let foreign = || Failure::Refused("the response is not from a member of etcd".into());
         let member = id.ok_or_else(foreign)?;
         Ok(FromMember { member, value })
@@ -116,6 +132,26 @@ impl ClientActivity {
         let counts = self.0.values().map(|member| member.open_watches);
         counts.reduce(|sum, count| sum + count)
     }
+
+    pub fn renewal_streams(&self) -> u64 {
+        self.0.values().map(|member| member.renewal_streams).sum()
+    }
+
+    /// True if any member has rejected a write since it started.
+    pub fn has_rejected_writes(&self) -> bool {
+        self.0.values().any(|member| member.rejected_writes > 0)
+    }
+
+    /// One signal for each member that has watches. It changes with every new watch stream there.
+    pub fn reader_signals(&self) -> Vec<LeaseSignal> {
+        let watched = self.0.responses.iter().filter(|(_, member)| member.value.open_watches > 0);
+        let signals = watched.map(|(id, AtEndpoint { value, .. })| LeaseSignal::Readers {
+            member: *id,
+            started_at: value.started_at,
+            streams: value.watch_streams,
+        });
+        signals.collect()
+    }
 }
 
 /// A line of Prometheus' text format whose labels contain no comma or space.
@@ -144,6 +180,12 @@ impl<'a> Sample<'a> {
         MemberId::parse_hex(self.label(label)?)
     }
 
+    fn is_of(&self, method: &str) -> bool {
+        let is_of_etcd =
+            self.label("grpc_service").is_some_and(|it| it.starts_with("etcdserverpb"));
+        is_of_etcd && self.label("grpc_method") == Some(method)
+    }
+
     fn is_rejected_write(&self) -> bool {
         let has = |name, values: &[&str]| self.label(name).is_some_and(|it| values.contains(&it));
         has("grpc_method", &WRITES) && has("grpc_code", &REJECTIONS)
@@ -153,7 +195,6 @@ impl<'a> Sample<'a> {
 #[cfg(test)]
 mod tests {
     use etcd_syncer_base::etcd::member::Member;
-    use etcd_syncer_net::client::AtEndpoint;
 
     use super::*;
 

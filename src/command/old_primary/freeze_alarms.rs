@@ -8,11 +8,12 @@
 use etcd_client::{AlarmAction, AlarmType};
 use etcd_syncer_base::etcd::ids::MemberId;
 use etcd_syncer_base::etcd::version::Version;
-use etcd_syncer_base::exit::Fatal;
-use etcd_syncer_base::text::{Message, message};
-use etcd_syncer_config::Fencing;
+use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::text::{Escape as _, Message, message};
+use etcd_syncer_config::{Fencing, UncheckedAuth};
 use etcd_syncer_model::pipeline::freeze;
-use etcd_syncer_net::client::Cluster;
+use etcd_syncer_model::pipeline::resolve::Rules;
+use etcd_syncer_net::client::{Cluster, MemberClients};
 use itertools::Itertools as _;
 
 /// The alarms that freeze a cluster. In this order, no write gets through afterwards on any etcd
@@ -49,15 +50,52 @@ pub async fn clear_all(cluster: &Cluster) -> Result<(), Fatal> {
     clear(cluster, &members).await
 }
 
-/// True on etcd up to 3.5, where raising an alarm disables the permission checks for changes to
-/// users and roles until the member restarts.
-pub async fn alarms_disable_auth_checks(cluster: &Cluster) -> Result<bool, Fatal> {
-    Ok(nospace_lifts_corrupt(&cluster.status().await?.version))
+/// The version of a member that checks no permissions once an alarm is raised, if there is one.
+pub async fn unchecked_auth_version(cluster: &Cluster) -> Result<Option<String>, Fatal> {
+    let members = MemberClients::new(cluster.endpoints().to_vec(), cluster.session());
+    let mut versions =
+        Vec::from_iter(members.survey_statuses().await.values().map(|it| it.version.clone()));
+    if versions.is_empty() {
+        versions.push(cluster.status().await?.version);
+    }
+    Ok(versions.into_iter().find(|version| {
+        let rules = Version::parse(version).and_then(|version| Rules::of(version).ok());
+        rules.map_or(nospace_lifts_corrupt(version), |rules| !rules.alarms_keep_auth)
+    }))
+}
+
+/// The reason not to freeze `cluster`, if that would open it to anyone.
+pub async fn auth_hazard(
+    cluster: &Cluster,
+    unchecked: UncheckedAuth,
+) -> Result<Option<Message>, Fatal> {
+    if unchecked.is_accepted {
+        return Ok(None);
+    }
+    let Some(version) = unchecked_auth_version(cluster).await? else {
+        return Ok(None);
+    };
+    let hazard = message![
+        format!(
+            "etcd {} checks no permissions while it is frozen, so anyone who can connect to it \
+             could read its keys and make itself root",
+            version.escaped()
+        ),
+        hint = "upgrade it to 3.5.36 or later",
+        hint = "or, if only trusted clients can connect to it, set --accept-unchecked-auth for this \
+                command and for `run`"
+    ];
+    Ok(cluster.is_auth_enabled().await?.then(|| hazard.with_id("freeze-disables-auth")))
+}
+
+/// Fails if freezing `cluster` would open it to anyone.
+pub async fn require_auth_kept(cluster: &Cluster, unchecked: UncheckedAuth) -> Result<(), Fatal> {
+    auth_hazard(cluster, unchecked).await?.map_or(Ok(()), |why| Err(Fatal::new(Cause::Failed, why)))
 }
 
 /// The question for the operator, if it is unknown whether a watch of `primary` has all keys.
 pub async fn fencing_doubt(primary: &Cluster, fencing: Fencing) -> Option<Message> {
-    let is_proxy = fencing == Fencing::IfAllKeys && primary.try_member_list().await == Ok(None);
+    let is_proxy = fencing == Fencing::IfAllClients && primary.try_member_list().await == Ok(None);
     is_proxy.then(|| {
         message![
             "the primary is behind grpc-proxy, whose --namespace may hide keys, and a failover \

@@ -76,35 +76,12 @@ pub async fn note_other_choice(cluster: &Cluster, stream: &str, time: u64) -> Re
     cluster.txn(&Txn::new().and_then([put])).await.map(drop)
 }
 
-/// Forbids instances to freeze the other site on behalf of the choice at `time`. `site` is the
-/// cluster's name, without which the file's default would apply.
-pub async fn lower_guard(
-    cluster: &Cluster,
-    site: Option<&str>,
-    stream: &str,
-    time: u64,
-) -> Result<(), Failure> {
-    let alert = GuardPolicy::Alert.encode();
-    let mut puts = vec![TxnOp::put(reserved::guard_key(stream), alert, None)];
-    puts.extend(site.map(|site| TxnOp::put(reserved::site_key(stream), site, None)));
-    change_guard(cluster, stream, time, puts).await
-}
-
 /// Ends the claim of the choice at `time` to have replaced the other site.
 pub async fn release_guard(cluster: &Cluster, stream: &str, time: u64) -> Result<(), Failure> {
-    let delete = TxnOp::delete(reserved::guard_key(stream), None);
-    change_guard(cluster, stream, time, vec![delete]).await
-}
-
-async fn change_guard(
-    cluster: &Cluster,
-    stream: &str,
-    time: u64,
-    changes: Vec<TxnOp>,
-) -> Result<(), Failure> {
     let is_same_claim = [
         Compare::value(reserved::open_key(stream), CompareOp::Equal, time.to_string()),
         Compare::version(reserved::guard_key(stream), CompareOp::Greater, 0),
     ];
-    cluster.txn(&Txn::new().when(is_same_claim).and_then(changes)).await.map(drop)
+    let delete = TxnOp::delete(reserved::guard_key(stream), None);
+    cluster.txn(&Txn::new().when(is_same_claim).and_then([delete])).await.map(drop)
 }

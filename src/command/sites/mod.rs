@@ -10,7 +10,7 @@ mod site_reader;
 mod surveyor;
 pub mod table;
 
-pub use choice::{Choice, lower_guard, note_other_choice, release_guard};
+pub use choice::{Choice, note_other_choice, release_guard};
 pub use choice_lock::lock_choice;
 pub use claim_keeper::ClaimKeeper;
 pub use divergence::record_divergence;

@@ -55,7 +55,7 @@ impl Instance {
         }
     }
 
-    fn cluster_at(&self, end: End, reverse: Option<&Config>) -> Option<ClusterConfig> {
+    pub(crate) fn cluster_at(&self, end: End, reverse: Option<&Config>) -> Option<ClusterConfig> {
         match (end, reverse) {
             (End::Source, _) => self.context.config.primary.clone(),
             (End::Target, Some(reverse)) => reverse.primary.clone(),

@@ -3,4 +3,5 @@
 mod busy_signal;
 pub(crate) mod instance_signals;
 mod leader_contact_signal;
+pub(crate) mod readers_signal;
 pub(crate) mod writable_signal;

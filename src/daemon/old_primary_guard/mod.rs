@@ -16,15 +16,17 @@ mod duties;
 mod examine;
 mod leases_while_unreachable;
 mod moved_keys_monitor;
+mod protect_auth;
 mod refreeze;
 mod rejected_writes;
 mod renew_leases;
+mod replaced_site;
 mod start_and_end;
 
 use std::time::Duration;
 
 use etcd_syncer_base::etcd::ids::ClusterId;
-use etcd_syncer_config::ClusterConfig;
+use etcd_syncer_config::{ClusterConfig, UncheckedAuth};
 use etcd_syncer_model::ledger::checkpoint::Checkpoint;
 use etcd_syncer_model::pipeline::freeze::GuardPolicy;
 use etcd_syncer_net::client::{Cluster, Role};
@@ -43,6 +45,7 @@ struct GuardContext<'a> {
     last: &'a Checkpoint,
     stream: &'a str,
     default_policy: GuardPolicy,
+    unchecked_auth: UncheckedAuth,
     page: &'a watch::Sender<PromotionPage>,
     duties: watch::Sender<GuardDuties>,
 }

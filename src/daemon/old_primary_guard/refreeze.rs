@@ -20,6 +20,7 @@ use super::GuardContext;
 use super::duties::OldPrimaryFinding;
 use super::examine::{Examination, OldPrimaryMembers};
 use super::moved_keys_monitor::MovedKeysMonitor;
+use super::protect_auth::AuthProtection;
 
 /// Writes that the old primary acknowledges within this time are lost.
 const POLL_TO_FREEZE: Duration = Duration::from_millis(200);
@@ -40,6 +41,7 @@ pub(super) async fn guard(context: &GuardContext<'_>, members: &OldPrimaryMember
     let may_serve_others =
         !context.last.scope.has_all_keys() && !context.new_primary.topology().is_pair();
     let mut moved_keys = MovedKeysMonitor::default();
+    let mut protection = AuthProtection::new(context.unchecked_auth);
     loop {
         let before = context.duties.borrow().finding;
         let rejoining = async {
@@ -66,6 +68,9 @@ pub(super) async fn guard(context: &GuardContext<'_>, members: &OldPrimaryMember
             }
         }
         let finding = examination.finding;
+        if finding != OldPrimaryFinding::Writable {
+            protection = AuthProtection::new(context.unchecked_auth);
+        }
         report(context, &examination);
         let mut detail = examination.detail;
         let is_lasting = finding == before
@@ -74,7 +79,8 @@ pub(super) async fn guard(context: &GuardContext<'_>, members: &OldPrimaryMember
         if finding == OldPrimaryFinding::Writable
             && freezes
             && let Some(old) = members.serving()
-            && let Err(error) = freeze_again(context, &members.surveyor, &mut new, old).await
+            && let Err(error) =
+                freeze_again(context, &members.surveyor, &mut new, old, &mut protection).await
         {
             new.cluster().switch_endpoint();
             detail = Some(error.message);
@@ -137,6 +143,7 @@ async fn freeze_again(
     surveyor: &Surveyor,
     new: &mut EtcdStandby,
     old: &Cluster,
+    protection: &mut AuthProtection,
 ) -> Result<(), Fatal> {
     // Up to etcd 3.5, two interleaved freezes can leave both alarms raised and deletes allowed.
     // The signal is named after the old primary, which several streams may guard.
@@ -161,6 +168,10 @@ async fn freeze_again(
     // which that instance would react in turn.
     if !frozen_by(&old.alarms().await?).is_empty() {
         return Ok(LeaseSignal::Freezing.lower(new, &name).await?);
+    }
+    if let Err(refusal) = Box::pin(protection.permit_freeze(old)).await {
+        LeaseSignal::Freezing.lower(new, &name).await?;
+        return Err(refusal);
     }
     let member = freeze::member(context.new_id, context.stream, fastrand::u16(..));
     let frozen = freeze_alarms::raise_again(old, member).await;

@@ -229,6 +229,7 @@ impl Instance {
             last: &promotion.checkpoint,
             stream: &self.context.config.replica.stream,
             default_policy: new.default_policy,
+            unchecked_auth: self.context.config.unchecked_auth,
             page: &self.context.facts().promotion,
             duties: watch::Sender::new(GuardDuties::new(records.policy)),
         };

@@ -9,11 +9,12 @@ use etcd_syncer_command::console::confirm::confirm;
 use etcd_syncer_command::console::output::{self, output_error};
 use etcd_syncer_command::sites::table::site_table;
 use etcd_syncer_config::Fencing;
+use etcd_syncer_net::client::log_if_slow;
 use etcd_syncer_roles::{End, Roles};
 use etcd_syncer_status::SitePage;
 
 use super::Dialogue;
-use super::move_clients::{exit_after_hook, require_route, unless_interrupted};
+use super::move_clients::{exit_after_hook, require_none_left, require_route, unless_interrupted};
 use super::progress::printer;
 use super::report_text::{print_hook, print_route};
 use super::way_back::REJOIN;
@@ -27,10 +28,10 @@ pub(super) fn main(
     sources: &Sources,
     connections: &Connections,
 ) -> Result<Exit, Fatal> {
-    let has_all_keys = !["include-prefix", "exclude-prefix"].iter().any(|name| sources.sets(name));
-    if clusters.handover.fencing == Fencing::IfAllKeys {
+    let has_all_clients = !sources.sets("include-prefix");
+    if clusters.handover.fencing == Fencing::IfAllClients {
         // The records that describe the stream's keys may be lost.
-        if has_all_keys && sources.config_file.is_none() {
+        if has_all_clients && sources.config_file.is_none() {
             return Err(fatal![
                 Cause::Usage,
                 "without a configuration file, it is unknown whether the stream had all keys",
@@ -38,8 +39,9 @@ pub(super) fn main(
                         --fence-primary=false if it serves other keys"
             ]);
         }
-        clusters.handover.fencing = if has_all_keys { Fencing::Always } else { Fencing::Never };
+        clusters.handover.fencing = if has_all_clients { Fencing::Always } else { Fencing::Never };
     }
+    let has_all_keys = has_all_clients && !sources.sets("exclude-prefix");
     let replaces_other = has_all_keys || clusters.handover.fencing == Fencing::Always;
     let runtime = etcd_syncer_command::runtime()?;
     let mut plan = runtime.block_on(AsIs::check(clusters))?;
@@ -55,7 +57,7 @@ pub(super) fn main(
             describe_archive(runtime.block_on(plan.later_state_in_archive()), &chosen)
         )
     };
-    plan.require_reach()?;
+    runtime.block_on(log_if_slow("checking the effect on clients", plan.require_safe()))?;
     writeln!(io::stderr(), "{}\n\n{effect}", site_table(&sites)).map_err(output_error)?;
     if args.dry_run {
         if args.json {
@@ -82,6 +84,7 @@ pub(super) fn main(
         return Err(split_brain());
     }
     require_route(report.application_endpoint.iter())?;
+    require_none_left(report.clients_left_behind)?;
     exit_after_hook(report.on_open.and_then(|hook| hook.error), None)
 }
 

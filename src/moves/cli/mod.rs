@@ -24,7 +24,7 @@ use etcd_syncer_command::arguments::option_sources::Sources;
 use etcd_syncer_command::console::output;
 use etcd_syncer_command::sites::direction::{SiteArgument, Wanted};
 use etcd_syncer_config::{
-    ArchiveUrl, FenceArgs, Fencing, HookArgs, PrimaryArgs, RunArgs, StandbyArgs, StreamName,
+    ArchiveUrl, FenceArgs, HookArgs, PrimaryArgs, RunArgs, StandbyArgs, StreamName, UncheckedAuth,
 };
 use etcd_syncer_net::client::log_if_slow;
 
@@ -57,7 +57,8 @@ struct Common {
     hold: Option<Duration>,
     /// Confirm that all clients are stopped until the move is complete. Needed if the new primary
     /// cannot reach the revisions that they have seen, if a waiter would take a lock that is held,
-    /// or to move one prefix from a running primary.
+    /// to move one prefix from a running primary, or to choose a frozen site whose peer port is
+    /// closed.
     #[arg(long, conflicts_with = "abort")]
     clients_stopped: bool,
     #[command(flatten)]
@@ -95,6 +96,10 @@ pub struct Promote {
     /// Fail over without recovering unreplicated entries from the members at --primary-endpoints.
     #[arg(long)]
     accept_loss: bool,
+    /// Fail over although clients may have begun to watch the standby after the primary was lost.
+    /// Their watches are not cancelled, so restart them afterwards.
+    #[arg(long, conflicts_with_all = ["abort", "as_is"])]
+    accept_watches: bool,
     /// Make a cluster the primary with its current data, and copy nothing: when the roles are
     /// undecided, or the new primary was lost before the old one rejoined.
     #[arg(long, conflicts_with_all = ["abort", "all_streams", "data_dir", "hold"])]
@@ -110,8 +115,8 @@ pub struct Promote {
 /// Options of `switch`.
 #[derive(Debug, clap::Args)]
 pub struct Switch {
-    /// Continue although the primary has v2 keys, or etcd-syncer could not replicate from the
-    /// standby's etcd version.
+    /// Continue although some clients could not use the standby, the primary has v2 keys, or
+    /// etcd-syncer could not replicate from the standby's etcd version.
     #[arg(long)]
     force: bool,
     /// Continue although keys get a lower version, an earlier create revision or another order,
@@ -120,6 +125,8 @@ pub struct Switch {
     accept_inexact_keys: bool,
     #[command(flatten)]
     common: Common,
+    #[command(flatten)]
+    unchecked_auth: UncheckedAuth,
 }
 
 /// Options of `drill`.
@@ -221,6 +228,8 @@ pub fn promote(
         ..options(&args.common)?
     };
     options.handover.fencing = args.fence.fencing();
+    options.handover.unchecked_auth = args.fence.unchecked_auth;
+    options.handover.accepts_watches = args.accept_watches;
     *connections = args.common.connections(&options, sources.config_file.clone());
     connections.fence_primary = options.handover.fencing.setting();
     if args.as_is {
@@ -242,6 +251,7 @@ pub fn switch(
 ) -> Result<Exit, Fatal> {
     let mut options = Clusters { force: true, ..options(&args.common)? };
     options.handover.forces_switchover = args.force;
+    options.handover.unchecked_auth = args.unchecked_auth;
     options.handover.are_numbers_unused = args.accept_inexact_keys;
     *connections = args.common.connections(&options, sources.config_file.clone());
     run(
@@ -260,11 +270,8 @@ fn options(args: &Common) -> Result<Clusters, Fatal> {
         handover: Handover {
             on_open: args.hook.hook(),
             application_endpoint: args.hook.application_endpoint(),
-            fencing: Fencing::Never,
-            forces_switchover: false,
-            are_numbers_unused: false,
             are_clients_stopped: args.clients_stopped,
-            is_attended: !args.dialogue.yes,
+            ..Handover::default()
         },
         ..Clusters::of_standby(standby, args.stream.name.clone())
     })

@@ -8,7 +8,7 @@ use std::time::Duration;
 use etcd_syncer_base::command_hints::Connections;
 use etcd_syncer_base::exit::{Cause, Exit, Fatal, fatal};
 use etcd_syncer_base::text::plural::pluralize;
-use etcd_syncer_base::text::{Command, message};
+use etcd_syncer_base::text::{Command, Message, message};
 use etcd_syncer_command::console::confirm::confirm;
 use etcd_syncer_command::console::output::{self, output_error};
 use etcd_syncer_command::console::unix_signals::{stop_on_signals, survive_hangups};
@@ -212,7 +212,13 @@ async fn execute(
         RefCell::new(SharedProgress::new(args.dialogue.verbose, args.all_streams, connections));
     let execution = plan.execute(|stream, step| progress.borrow_mut().show(stream, step));
     let streams = &plan.streams;
-    let reports = several::with_common_figures(unless_interrupted(execution).await?);
+    let mut reports = several::with_common_figures(unless_interrupted(execution).await?);
+    // With --hold, the clients have that time to move.
+    let mut left_behind = None;
+    if args.hold.is_none() {
+        left_behind = unless_stopped(plan.clients_left_behind(&reports)).await?;
+        reports.iter_mut().for_each(|report| report.clients_left_behind.clone_from(&left_behind));
+    }
     let printed = output::print(&json(args, streams, &reports), args.dialogue.json, |_, out| {
         print_result(args, streams, &reports, out)?;
         way_back::print(&reports, connections, settings, out)
@@ -220,6 +226,7 @@ async fn execute(
     // The leases must be renewed even if the terminal is closed.
     if let Some(time) = args.hold {
         hold(streams, time).await?;
+        left_behind = unless_stopped(plan.clients_left_behind(&reports)).await?;
     }
     printed?;
     let mut all = izip!(&streams.selected, &plan.checks, &reports);
@@ -227,6 +234,7 @@ async fn execute(
         return Err(split_brain());
     }
     require_route(reports.iter().flat_map(|report| &report.application_endpoint))?;
+    require_none_left(left_behind)?;
     let site = streams.selected.first().and_then(|clusters| clusters.standby.site());
     exit_after_hook(reports.into_iter().find_map(|report| report.on_open?.error), site)
 }
@@ -240,6 +248,30 @@ fn leaves_rival(clusters: &Clusters, check: &Preflight, report: &PromotionReport
     }
     let has_frozen = has_step("primary-frozen") || report.seconds_without_writes.is_some();
     check.assessment.has_rival(fencing) && !has_frozen
+}
+
+/// Lets a signal end the wait for the clients. The move is then still reported.
+pub(super) async fn unless_stopped(
+    waiting: impl Future<Output = Option<Message>>,
+) -> Result<Option<Message>, Fatal> {
+    let stop = stop_on_signals(std::future::ready(()))?;
+    let interrupted = || Some("the wait for the old primary's clients was interrupted".into());
+    Ok(stop.run_until_cancelled(waiting).await.unwrap_or_else(interrupted))
+}
+
+pub(super) fn require_none_left(clients: Option<Message>) -> Result<(), Fatal> {
+    let Some(clients) = clients else {
+        return Ok(());
+    };
+    Err(fatal![
+        Cause::Failed,
+        "the new primary accepts writes, but NOT ALL CLIENTS HAVE MOVED: ",
+        clients,
+        hint = "they read outdated values: point them at the new primary, or stop the old \
+                primary's members",
+        hint = "to check again, repeat this command"
+    ]
+    .with_id("clients-not-moved"))
 }
 
 /// Fails if `--application-endpoint` has not reached the new primary in time.

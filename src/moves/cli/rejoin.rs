@@ -8,7 +8,7 @@ use etcd_syncer_base::exit::{Cause, Exit, Fatal, fatal};
 use etcd_syncer_command::console::confirm::confirm;
 use etcd_syncer_command::console::output::{self, output_error};
 use etcd_syncer_command::sites::direction::SiteArgument;
-use etcd_syncer_config::RunArgs;
+use etcd_syncer_config::{RunArgs, UncheckedAuth};
 
 use super::progress::printer;
 use super::{Dialogue, learner, rejoin_text, summary};
@@ -31,6 +31,8 @@ pub struct Args {
     dialogue: Dialogue,
     #[command(flatten)]
     run: RunArgs,
+    #[command(flatten)]
+    unchecked_auth: UncheckedAuth,
 }
 
 pub fn main(args: Args, connections: &mut Connections) -> Result<Exit, Fatal> {
@@ -40,6 +42,7 @@ pub fn main(args: Args, connections: &mut Connections) -> Result<Exit, Fatal> {
     };
     let mut options = RejoinOptions::new(standby, primary, config.replica.stream.clone(), args.dir);
     options.force = args.force;
+    options.unchecked_auth = args.unchecked_auth;
     options.scope = config.replica.scope.prefixes().clone();
     *connections = config.connections();
     options.learner = learner::configured(config);

@@ -27,6 +27,12 @@ const KEEP_RUNNING: &str = "keep etcd-syncer running, which keeps the old primar
                             frozen cluster still serves stale reads";
 const KEEP_GUARDING: &str = "keep etcd-syncer running, which freezes the old primary if it can reach \
                              it with role root; a frozen cluster still serves stale reads";
+const PAUSE_OPERATOR: &str = "if etcd-operator manages the old primary, set spec.paused: true, or \
+                              it clears the freeze";
+const MAY_OUTRUN: &str = "a primary that keeps serving behind a partition can get there: restart \
+                          its clients before they move";
+const VERSIONS_REUSED: &str = "the versions of lost writes are used again: restart the clients \
+                               that compare versions, such as Pulsar, M3 and dskit";
 const NOT_GUARDED: &str = "the old primary is no longer guarded";
 
 /// `others` is the warning about streams that still write to the cluster.
@@ -75,7 +81,7 @@ pub(super) fn print_outcome(
     };
     if report.clients.needs_restart() {
         writeln!(out, "- {RESTART_CLIENTS}")?;
-    } else if !have_moved {
+    } else if !have_moved || report.clients_left_behind.is_some() {
         writeln!(out, "- {MOVE_CLIENTS}")?;
     }
     if report.tokens_hang && !report.clients.needs_restart() {
@@ -91,7 +97,8 @@ pub(super) fn print_outcome(
         (false, false) if report.is_primary_needed => &[STILL_WRITABLE],
         (false, false) => &[NOT_FENCED],
     };
-    lines.iter().try_for_each(|line| writeln!(out, "- {line}"))
+    let operator = report.is_primary_fenced.then_some(&PAUSE_OPERATOR);
+    lines.iter().chain(operator).try_for_each(|line| writeln!(out, "- {line}"))
 }
 
 pub(super) fn print_hook(hook: Option<&HookReport>, out: &mut impl Write) -> io::Result<()> {
@@ -174,8 +181,8 @@ fn print_warnings(
         let keys = pluralize(report.leases.missing, "key");
         warn(&format!("this cluster is missing {keys} whose lease expired"))?;
     }
-    let mut texts =
-        report.lost_keys.iter().chain(&report.lost_locks).chain(&report.ownership_warnings);
+    let texts = report.lost_keys.iter().chain(&report.lost_locks);
+    let mut texts = texts.chain(&report.ownership_warnings).chain(&report.client_warnings);
     texts.try_for_each(|text| warn(text))?;
     let locked_out = &report.users_without_password;
     let is_root_locked_out = locked_out.iter().any(|user| user == "root");
@@ -221,6 +228,10 @@ fn print_clients(
     let routes = &report.application_endpoint;
     if routes.iter().any(|route| route.error.is_some()) {
         writeln!(out, "Clients: NOT MOVED. Once they are, {outcome}.")?;
+    } else if report.clients_left_behind.is_some() {
+        writeln!(out, "Clients: NOT ALL MOVED. Once they are, {outcome}.")?;
+    } else if !report.client_warnings.is_empty() {
+        writeln!(out, "Clients: SEE THE WARNINGS BELOW; for the others, {outcome}.")?;
     } else {
         writeln!(out, "Clients: {outcome}.")?;
     }
@@ -229,7 +240,13 @@ fn print_clients(
     }
     match report.told_up_to.filter(|_| !report.clients.needs_restart()) {
         Some(revision) if !report.is_planned => {
-            writeln!(out, "- this assumes that the primary did not get beyond revision {revision}")?
+            writeln!(
+                out,
+                "- this assumes that the primary did not get beyond revision {revision}"
+            )?;
+            if !report.is_primary_checked {
+                writeln!(out, "- {MAY_OUTRUN}")?;
+            }
         }
         Some(revision)
             if report.clients.lets_watches_resume() && !report.clients.keeps_watches() =>
@@ -237,6 +254,9 @@ fn print_clients(
             writeln!(out, "- the history is compacted past revision {revision}")?;
         }
         Some(_) | None => {}
+    }
+    if !report.is_planned && !report.are_moved_keys_equal && !report.clients.needs_restart() {
+        writeln!(out, "- {VERSIONS_REUSED}")?;
     }
     for line in report.repeated_puts.describe() {
         writeln!(out, "- {line}")?;

@@ -189,7 +189,7 @@ fn summary_of_a_failover() {
     case("a survivor refuses the login", failover(&[no_login]));
     let live = || failover(&[healthy(1)]);
     case("--force: the primary is healthy, 1 entry ahead", live());
-    let fenced = live().with(|input| input.handover.fencing = Fencing::IfAllKeys);
+    let fenced = live().with(|input| input.handover.fencing = Fencing::IfAllClients);
     case("the same with the default of --fence-primary", fenced);
     let frozen = failover(&[member(0, true, &[FREEZE])]).with(|input| {
         input.assessment.checkpoint.frozen = Some(FREEZE);

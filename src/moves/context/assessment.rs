@@ -69,7 +69,7 @@ impl Assessment {
 
     /// False if the primary is meant to keep serving the keys that the stream does not have.
     pub(crate) fn replaces_primary(&self, fencing: Fencing) -> bool {
-        fencing == Fencing::Always || self.checkpoint.scope.has_all_keys()
+        fencing.applies_to(&self.checkpoint.scope) || self.checkpoint.scope.has_all_keys()
     }
 
     /// True if the primary was emptied or restored since the checkpoint.

@@ -6,8 +6,6 @@ use super::revision_margins::Margins;
 
 /// The primary may have become this much busier than it was before the contact ended.
 const RATE_FACTOR: u64 = 2;
-/// Even an idle primary is assumed to use up `Margins::unseen_revisions` within this time.
-const MARGIN_LASTS_SECONDS: u64 = 50;
 
 /// The period for which no member vouches for the primary's revision.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -34,8 +32,8 @@ impl LostContact {
     /// How far beyond its last known revision clients may have seen the primary.
     pub(crate) fn unseen_revisions(self, margins: Margins) -> i64 {
         let margin = u64::from(margins.unseen_revisions);
-        let rate = (RATE_FACTOR * self.revisions_per_second).max(margin / MARGIN_LASTS_SECONDS);
-        let unseen = self.seconds.saturating_mul(rate.max(1)).saturating_add(margin);
+        let rate = (RATE_FACTOR * self.revisions_per_second).max(margins.idle_rate.into());
+        let unseen = self.seconds.saturating_mul(rate).saturating_add(margin);
         u32::try_from(unseen).unwrap_or(u32::MAX).min(margins.unseen_max).into()
     }
 
@@ -55,6 +53,7 @@ mod tests {
         let margins = Margins {
             entries: 0,
             unseen_revisions: 5_000,
+            idle_rate: 100,
             unseen_max: 2_000_000,
             later_revisions: 0,
         };

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use etcd_syncer_config::{ApplicationEndpoint, ArchiveUrl, Fencing, Hook};
+use etcd_syncer_config::{ApplicationEndpoint, ArchiveUrl, Fencing, Hook, UncheckedAuth};
 use etcd_syncer_model::pipeline::freeze::GuardPolicy;
 use etcd_syncer_model::pipeline::scope::Prefixes;
 
@@ -23,15 +23,16 @@ pub struct Handover {
     pub application_endpoint: Option<ApplicationEndpoint>,
     /// Whether to freeze the primary if it accepts writes, now or later.
     pub fencing: Fencing,
-    /// Switch over even if the standby's etcd version rules out a rejoin, or the primary has keys
-    /// in the v2 API.
+    pub unchecked_auth: UncheckedAuth,
+    /// Switch over even if clients would be locked out, the standby's etcd version rules out a
+    /// rejoin, or the primary has keys in the v2 API.
     pub forces_switchover: bool,
     /// The operator has confirmed that no client runs, so the move cannot mislead any.
     pub are_clients_stopped: bool,
     /// The operator has confirmed that no client relies on the keys' revisions and versions.
     pub are_numbers_unused: bool,
-    /// The operator reads the summary before anything is changed.
-    pub is_attended: bool,
+    /// The operator accepts that watches on the standby are not cancelled.
+    pub accepts_watches: bool,
 }
 
 impl Handover {

@@ -4,7 +4,7 @@
 use etcd_syncer_base::etcd::ids::ClusterId;
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::message;
-use etcd_syncer_command::old_primary::freeze_alarms::fencing_doubt;
+use etcd_syncer_command::old_primary::freeze_alarms::{fencing_doubt, require_auth_kept};
 use etcd_syncer_command::old_primary::identity_and_leases::{
     self, Identity, Replaced, UNKNOWN_CLUSTER,
 };
@@ -32,6 +32,8 @@ use crate::steps::grant_writes::check_may_grant;
 use crate::steps::recover_entries::{can_complete, check_data_dirs_are_usable, check_survivor};
 use crate::steps::refuse_live_primary::check_primary_is_lost;
 use crate::steps::{refuse_changed_keys, wait_for_instance};
+
+const OR_STOP: &str = "or stop the primary's members, or pass --fence-primary=false";
 
 /// What the checks found about a standby that may be promoted.
 pub(crate) struct Promotable {
@@ -186,8 +188,10 @@ async fn check_may_freeze(clusters: &Clusters, assessment: &Assessment) -> Resul
     primary.require_root().await.map_err(|error| {
         error
             .with_hint("freezing the primary needs a --primary-user with role root")
-            .with_hint("or stop the primary's members, or pass --fence-primary=false")
-    })
+            .with_hint(OR_STOP)
+    })?;
+    let unchecked = clusters.handover.unchecked_auth;
+    require_auth_kept(&primary, unchecked).await.map_err(|error| error.with_hint(OR_STOP))
 }
 
 /// Identifies the cluster at the old primary's endpoints as the guard does, so that no other is

@@ -7,6 +7,7 @@ pub(super) mod differences;
 pub(super) mod direction;
 pub(crate) mod incoming_streams;
 pub(super) mod last_contact;
+pub(super) mod lockouts;
 pub(super) mod other_tenants;
 pub(super) mod pause_and_space;
 pub(super) mod remaining_clients;

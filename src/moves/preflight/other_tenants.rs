@@ -3,10 +3,11 @@
 
 use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_base::text::{Escape as _, message};
-use etcd_syncer_model::pipeline::plan::auth::UserSelection;
+use etcd_syncer_model::pipeline::plan::auth::{UserSelection, users_without_access};
 use etcd_syncer_replica::standby::{Auth as _, EtcdStandby, read_users};
 use etcd_syncer_replica::{Tenancy, is_replaceable, promoted_user};
 
+use super::lockouts;
 use crate::context::assessment::Assessment;
 use crate::context::clusters::Clusters;
 use crate::report::caveat::Caveat;
@@ -33,6 +34,7 @@ pub(crate) async fn users(
     let auth = clusters.recorded(&mut standby).await?.state.auth().clone();
     let lacks_auth = auth.is_enabled() && !standby.is_auth_enabled().await?;
     let mut may_enable = false;
+    let mut lockout = None;
     let mut texts = if tenancy.selection() == UserSelection::None {
         vec![NO_USERS.into()]
     } else if !auth.is_used() {
@@ -46,12 +48,17 @@ pub(crate) async fn users(
             return Ok(None);
         }
         may_enable = share.wanted.is_enabled();
+        if auth.is_enabled() && !lacks_auth {
+            let users =
+                users_without_access(&auth, &store, &assessment.checkpoint.checked_scope()?);
+            lockout = lockouts::missing_roles(clusters, &users);
+        }
         share.warnings()
     };
     texts.extend((lacks_auth && !may_enable).then(|| NO_AUTH.into()));
     let caveats = texts.into_iter().map(|text| Caveat::new(OWNERSHIP, text));
     let login = replaced_login(clusters, &mut standby).await?;
-    Ok(Some(caveats.chain(login).collect()))
+    Ok(Some(caveats.chain(lockout).chain(login).collect()))
 }
 
 /// The administrator of a shared cluster has created the stream's user, and may use it again.

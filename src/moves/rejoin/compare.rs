@@ -9,7 +9,7 @@ use etcd_syncer_base::etcd::ids::{LeaseId, MemberId, RaftIndex};
 use etcd_syncer_base::etcd::range::KeyRange;
 use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_command::files::temporary_database::TemporaryDatabase;
-use etcd_syncer_command::old_primary::freeze_alarms::{alarms_disable_auth_checks, frozen_by};
+use etcd_syncer_command::old_primary::freeze_alarms::{frozen_by, unchecked_auth_version};
 use etcd_syncer_model::pipeline::resolve::{Change, PrimaryState};
 use etcd_syncer_net::client::Cluster;
 use etcd_syncer_replica::{LedgerParts, promoted_user, state_at};
@@ -124,7 +124,8 @@ impl RejoinOptions {
             is_new && promoted_at.frozen.is_some_and(|member| old.frozen_by.contains(&member));
         let is_unchanged = is_still_frozen
             && promoted_at.revision.0 == old.revision
-            && !(recorded.auth().is_enabled() && alarms_disable_auth_checks(&both.old).await?);
+            && !(recorded.auth().is_enabled()
+                && unchecked_auth_version(&both.old).await?.is_some());
         let mut leases = leases_in_scope(&recorded, &records.scope);
         let moved_leases = leases.keys().copied().collect();
         let mut lost_writes = LostWrites::default();

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use etcd_syncer_base::time::Clock;
 use etcd_syncer_command::sites::Surveyor;
-use etcd_syncer_config::ClusterConfig;
+use etcd_syncer_config::{ClusterConfig, UncheckedAuth};
 use etcd_syncer_model::pipeline::scope::Prefixes;
 use etcd_syncer_roles::Survey;
 
@@ -27,6 +27,7 @@ pub struct RejoinOptions {
     pub dir: PathBuf,
     /// Continue although clients still use the old primary.
     pub force: bool,
+    pub unchecked_auth: UncheckedAuth,
     /// How long the old primary must have rejected no write.
     pub quiet_period: Duration,
     /// The keys to replicate, if the new primary has no record of them.
@@ -51,6 +52,7 @@ impl RejoinOptions {
             stream,
             dir,
             force: false,
+            unchecked_auth: UncheckedAuth::default(),
             quiet_period: default_quiet_period(),
             scope: Prefixes::default(),
             clock: Clock::system(),

@@ -8,6 +8,7 @@ use etcd_syncer_base::etcd::ids::ClusterId;
 use etcd_syncer_base::exit::Fatal;
 use etcd_syncer_command::files::durable_directory::check_durable;
 use etcd_syncer_command::files::temporary_database::TemporaryDatabase;
+use etcd_syncer_command::old_primary::freeze_alarms::require_auth_kept;
 use etcd_syncer_command::old_primary::primary_status::sort_endpoints;
 use etcd_syncer_net::client::log_if_slow;
 use etcd_syncer_replica::standby::{Space, lock_lease_id};
@@ -71,6 +72,10 @@ impl Rejoin {
             // Fails now if the directory is not writable.
             database::create(&plan.options.dir)?;
         }
+        if plan.needs_freeze() && !plan.old.is_frozen() {
+            let checking = require_auth_kept(&plan.both.old, plan.options.unchecked_auth);
+            log_if_slow("checking the old primary's version", checking).await?;
+        }
         log_if_slow("comparing both clusters", plan.compare()).await?;
         if !plan.lost_writes().is_empty() {
             check_durable(&plan.options.dir)?;
@@ -110,6 +115,12 @@ impl Rejoin {
     /// False if the old primary is already the standby.
     pub fn has_work(&self) -> bool {
         self.records.stage() != Stage::Standby
+    }
+
+    /// True for an old primary that is overwritten as a whole. One that has other tenants keeps
+    /// serving them.
+    pub(super) fn needs_freeze(&self) -> bool {
+        self.records.stage() == Stage::Replaced && self.records.scope.is_whole()
     }
 
     pub(super) fn lost_writes(&self) -> LostWrites {

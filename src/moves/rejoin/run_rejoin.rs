@@ -76,7 +76,7 @@ impl Rejoin {
         run.step(RejoinStep::SaveLostWrites, Run::save_lost_writes).await?;
         run.step(RejoinStep::CheckWriters, Run::check_writers).await?;
         run.step(RejoinStep::CreateLogin, Run::create_login).await?;
-        run.step(RejoinStep::WithholdWrites, Run::withhold_writes).await?;
+        run.step(RejoinStep::SetWriteAccess, Run::set_write_access).await?;
         run.step(RejoinStep::SuspendGuard, Run::suspend_guard).await?;
         run.step(RejoinStep::Unfreeze, Run::unfreeze).await?;
         run.step(RejoinStep::EndGuard, Run::end_guard).await?;
@@ -151,8 +151,6 @@ impl Run<'_> {
         Ok(Work::Database { target, _file: file })
     }
 
-    /// Stops writes to an old primary that is overwritten as a whole. One that has other tenants
-    /// keeps serving them.
     async fn freeze(&mut self) -> Result<(), Fatal> {
         let locked = lock_choice(&self.plan.both.new, &self.plan.options.stream).await;
         // A primary that was replaced in the meantime is frozen, and grants no lock.
@@ -162,9 +160,9 @@ impl Run<'_> {
         self.lock = Some(locked?);
         self.require_same_records().await?;
         self.claim_for_primary().await?;
-        let records = &self.plan.records;
-        let is_replaced = records.stage() == Stage::Replaced && records.scope.is_whole();
-        if is_replaced && frozen_by(&self.plan.both.old.alarms().await?).is_empty() {
+        let old = &self.plan.both.old;
+        if self.plan.needs_freeze() && frozen_by(&old.alarms().await?).is_empty() {
+            freeze_alarms::require_auth_kept(old, self.plan.options.unchecked_auth).await?;
             self.raise_alarms().await?;
         }
         Ok(())
@@ -246,17 +244,22 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Makes the roles read-only while the freeze still rejects the clients.
-    async fn withhold_writes(&mut self) -> Result<(), Fatal> {
+    /// Makes the roles read-only while the freeze still rejects the clients. A standby that others
+    /// may use gets back the permissions that the guard has withheld.
+    async fn set_write_access(&mut self) -> Result<(), Fatal> {
         let Rejoin { records, both, .. } = &mut self.plan;
-        if !records.needs_ledger() || !records.scope.is_whole() {
+        let access =
+            if records.scope.is_whole() { WriteAccess::Withheld } else { WriteAccess::Granted };
+        // A login without role root does not replicate users either.
+        if !records.needs_ledger()
+            || !both.old_keys.is_auth_enabled().await?
+            || both.old.root_denial().await.is_some()
+        {
             return Ok(());
         }
-        // A login without role root does not replicate users either.
-        if both.old_keys.is_auth_enabled().await? && both.old.root_denial().await.is_none() {
-            self.require_same_records().await?;
-            set_write_access(&mut self.plan.both.old_keys, WriteAccess::Withheld).await?;
-            self.steps.detail("writes-withheld", "made the old primary's roles read-only");
+        self.require_same_records().await?;
+        if set_write_access(&mut self.plan.both.old_keys, access).await? {
+            self.steps.detail("roles-changed", "gave the roles the permissions of a standby");
         }
         Ok(())
     }

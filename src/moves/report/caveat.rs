@@ -4,8 +4,9 @@ use etcd_syncer_base::text::Message;
 
 #[derive(Clone, Debug, serde::Serialize)]
 pub struct Caveat {
-    /// `archive`, `history`, `hook`, `keys`, `locks`, `ownership`, `primary`, `roles`, `route`,
-    /// `scope`, `space`, `standby`, `streams`, `tokens`, `users`, `v2`, `version` or `watches`.
+    /// `archive`, `history`, `hook`, `keys`, `lockout`, `locks`, `ownership`, `primary`, `readers`,
+    /// `roles`, `route`, `scope`, `space`, `standby`, `streams`, `tokens`, `users`, `v2`, `version`
+    /// or `watches`.
     pub subject: &'static str,
     pub text: Message,
     /// True if keys of the primary will not be in the promoted standby.

@@ -41,6 +41,10 @@ pub struct PromotionReport {
     pub are_keys_checked: bool,
     /// The warnings about users and roles that were not replicated into a standby that others use.
     pub ownership_warnings: Vec<Message>,
+    /// The warnings about clients that cannot use this cluster, or must be restarted.
+    pub client_warnings: Vec<Message>,
+    /// Describes the clients that still use the frozen old primary.
+    pub clients_left_behind: Option<Message>,
     /// Users that need a new password.
     pub users_without_password: Vec<String>,
     pub alarms: Vec<String>,
@@ -117,6 +121,12 @@ pub enum DataLoss {
 }
 
 impl PromotionReport {
+    /// True if the hook or the route has failed.
+    pub fn has_failed_to_move_clients(&self) -> bool {
+        self.on_open.iter().any(|hook| hook.error.is_some())
+            || self.application_endpoint.iter().any(|route| route.error.is_some())
+    }
+
     pub fn data_loss(&self) -> DataLoss {
         let is_warned = self.leases.missing > 0 || !self.lost_keys.is_empty();
         let has_every_write = self.is_planned || self.are_moved_keys_equal;

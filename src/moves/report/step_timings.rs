@@ -80,6 +80,10 @@ impl<'a> StepLog<'a> {
     }
 
     /// Returns the steps that have finished since the last call.
+    pub(crate) fn has(&self, id: &str) -> bool {
+        self.done.iter().any(|step| step.id == id)
+    }
+
     pub(crate) fn take_done(&mut self) -> Vec<FinishedStep> {
         std::mem::take(&mut self.done)
     }

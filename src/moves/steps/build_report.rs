@@ -77,6 +77,8 @@ pub(crate) async fn report(
         lost_keys: Vec::new(),
         lost_locks: lost_locks(promoting.lost_locks()),
         ownership_warnings: Vec::new(),
+        client_warnings: Vec::new(),
+        clients_left_behind: None,
         are_keys_checked: opened.are_keys_checked,
         seconds_without_writes: None,
         steps: Vec::new(),

@@ -63,8 +63,8 @@ impl EarlyGrant {
         }
     }
 
-    /// True if no user or role has changed since.
-    pub(crate) async fn is_current(self, standby: &EtcdStandby) -> Result<bool, Fatal> {
+    /// Ends the request. True if no user or role has changed since.
+    pub(crate) async fn confirm(self, standby: &EtcdStandby) -> Result<bool, Fatal> {
         let now = auth_revision(standby.cluster()).await?;
         Ok(now.is_some() && now == self.auth_revision)
     }

@@ -9,7 +9,9 @@ use etcd_syncer_base::etcd::ids::{LeaseId, MemberId, RaftIndex, Revision};
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::plural::pluralize;
 use etcd_syncer_base::text::{Command, Side, message};
-use etcd_syncer_command::old_primary::freeze_alarms::{is_out_of_space, nospace_lifts_corrupt};
+use etcd_syncer_command::old_primary::freeze_alarms::{
+    is_out_of_space, nospace_lifts_corrupt, require_auth_kept,
+};
 use etcd_syncer_command::stream::diverged_history::diverged_history_message;
 use etcd_syncer_command::stream::wait_for_stream;
 use etcd_syncer_command::stream::wait_for_stream::Goal;
@@ -107,6 +109,7 @@ pub(crate) async fn ready_to_switch(
     if earlier.has_any {
         return Ok(CatchUpMode::Exact);
     }
+    require_auth_kept(&primary, clusters.handover.unchecked_auth).await?;
     refuse_chain(clusters, assessment, &primary).await?;
     let mut standby = clusters.standby().await?;
     let source = wait_for_stream::source_traits(&mut standby, &clusters.stream).await?;

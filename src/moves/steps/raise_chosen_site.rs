@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use bytes::Bytes;
-use etcd_client::{Compare, CompareOp, PutOptions, Txn, TxnOp};
+use etcd_syncer_base::etcd::ids::MemberId;
 use etcd_syncer_base::etcd::lock_key::{in_rounds, queue_of};
 use etcd_syncer_base::etcd::pager::Landmarks;
 use etcd_syncer_base::exit::Fatal;
@@ -13,9 +13,9 @@ use etcd_syncer_base::text::plural::pluralize;
 use etcd_syncer_model::ledger::checkpoint::{Promotion, PromotionStep, StreamRecord};
 use etcd_syncer_model::pipeline::reserved;
 use etcd_syncer_model::pipeline::scope::Scope;
-use etcd_syncer_net::client::{RetryTimer, log_if_slow};
+use etcd_syncer_net::client::{Failure, RetryTimer, log_if_slow};
 use etcd_syncer_replica::standby::{
-    EtcdStandby, KeyRevisions, Standby as _, compact_within_quota, read_all_revisions,
+    ChosenSite, EtcdStandby, KeyRevisions, Standby as _, compact_within_quota, read_all_revisions,
 };
 use etcd_syncer_replica::{SeenRevisions, StoredOptions, StoredRecord};
 use etcd_syncer_roles::{Contents, End, SiteState, Survey};
@@ -27,10 +27,6 @@ use crate::context::clusters::Clusters;
 use crate::context::lost_contact::LostContact;
 use crate::report::step_timings::StepLog;
 
-/// How often a site is raised again, because the other one has used up half of the margin.
-const ROUNDS_MAX: usize = 5;
-/// Within etcd's default `--max-txn-ops`, which also counts the nested operations.
-const PUTS_AT_ONCE: usize = 100;
 /// Long enough for a leader election.
 const RETRY_FOR: Duration = Duration::from_secs(20);
 
@@ -47,8 +43,9 @@ pub(crate) fn seen_in_both_sites(
         None | Some(Contents::Empty) => LostContact::UNKNOWN,
         Some(_) => LostContact::default(),
     };
+    let is_final = survey.state(End::Source).is_some_and(|it| it.is_candidate() && it.is_frozen());
     SeenRevisions {
-        margin: lost_contact.unseen_revisions(clusters.margins),
+        margin: if is_final { 0 } else { lost_contact.unseen_revisions(clusters.margins) },
         ..seen_up_to(clusters, revisions.fold(archived_revision, i64::max))
     }
 }
@@ -83,39 +80,36 @@ pub(crate) async fn promote_backup(
     Ok(())
 }
 
-/// Raises a site that has its leases.
+/// A site that is above the revisions that clients have seen, and is yet to be compacted there.
+pub(crate) struct RaisedSite {
+    revision: i64,
+    /// The site's revision before it was raised.
+    last_write: i64,
+}
+
+/// Raises a site that has its leases. It stays frozen for its clients by `frozen_by`.
 pub(crate) async fn raise_site(
     clusters: &Clusters,
     survey: &Survey,
-    mut seen: SeenRevisions,
+    seen: SeenRevisions,
+    frozen_by: Vec<MemberId>,
     steps: &mut StepLog<'_>,
-) -> Result<(), Fatal> {
-    let mut site = clusters.standby().await?;
-    let last_write = site.about().await?.revision;
-    let has_rival = survey.state(End::Source).is_some_and(SiteState::is_writable_candidate);
-    let mut reached = last_write;
-    for _ in 0..ROUNDS_MAX {
-        let raising = seen.raise(reached, async |to| pad(&mut site, &clusters.stream, to).await);
-        reached =
-            log_if_slow(&format!("raising the revision to {}", seen.highest()), raising).await?;
-        if !has_rival || reached < seen.highest() {
-            break;
-        }
-        let survey = clusters.surveyor().read().await;
-        match survey.state(End::Source) {
-            Some(rival) if rival.revision > seen.known + seen.margin / 2 => {
-                seen.known = rival.revision
-            }
-            Some(_) | None => break,
-        }
-    }
+) -> Result<RaisedSite, Fatal> {
+    let padding_key = reserved::padding_key(&clusters.stream);
+    let mut chosen = ChosenSite { site: clusters.standby().await?, padding_key, frozen_by };
+    let last_write = chosen.site.about().await?.revision;
+    let raising =
+        seen.raise(last_write, async |to| retry(&mut chosen, async |it| it.pad(to).await).await);
+    let reached =
+        log_if_slow(&format!("raising the revision to {}", seen.highest()), raising).await?;
     if reached < seen.highest() {
         steps.detail("revision-not-raised", below(seen, reached));
     }
+    let has_rival = survey.state(End::Source).is_some_and(SiteState::is_candidate);
     if let Some(common) =
         last_common_revision(survey).filter(|_| has_rival && reached >= seen.known)
     {
-        let putting = put_again(&mut site, common + 1..=reached);
+        let putting = put_again(&mut chosen, common + 1..=reached);
         let keys = pluralize(log_if_slow("correcting the keys' revisions", putting).await?, "key");
         steps.detail(
             "revision-padded",
@@ -123,12 +117,20 @@ pub(crate) async fn raise_site(
         );
     }
     // etcd still serves a watch that starts at the compact revision.
-    let raised = pad(&mut site, &clusters.stream, reached + 2).await?;
-    if may_compact(clusters, &site).await? {
-        compact_within_quota(&mut site, raised, last_write).await?;
+    let revision = retry(&mut chosen, async |it| it.pad(reached + 2).await).await?;
+    steps.detail("revision-raised", format!("raised the revision to {revision}"));
+    Ok(RaisedSite { revision, last_write })
+}
+
+impl RaisedSite {
+    /// Cancels the watches that resume. A frozen cluster rejects this.
+    pub(crate) async fn compact(self, clusters: &Clusters) -> Result<(), Fatal> {
+        let mut site = clusters.standby().await?;
+        if may_compact(clusters, &site).await? {
+            compact_within_quota(&mut site, self.revision, self.last_write).await?;
+        }
+        Ok(())
     }
-    steps.detail("revision-raised", format!("raised the revision to {raised}"));
-    Ok(())
 }
 
 /// The revision at which one site was last promoted from the other.
@@ -141,7 +143,7 @@ fn last_common_revision(survey: &Survey) -> Option<i64> {
 /// Puts the keys again whose mod revision the other site may have used for another value. The keys
 /// of each directory keep their order, because a queue serves them by mod revision. Leased keys are
 /// left alone, because the site's own clients may be waiting for a lock by that order.
-async fn put_again(site: &mut EtcdStandby, diverged: RangeInclusive<i64>) -> Result<usize, Fatal> {
+async fn put_again(chosen: &mut ChosenSite, diverged: RangeInclusive<i64>) -> Result<usize, Fatal> {
     let mut keys = Vec::new();
     let mut note = |key: Bytes, revisions: KeyRevisions| {
         if diverged.contains(&revisions.modified.0) {
@@ -149,37 +151,31 @@ async fn put_again(site: &mut EtcdStandby, diverged: RangeInclusive<i64>) -> Res
         }
     };
     for range in Scope::default().standby_ranges() {
-        read_all_revisions(site, range, &Landmarks::unavailable(), &mut note).await?;
+        read_all_revisions(&mut chosen.site, range, &Landmarks::unavailable(), &mut note).await?;
     }
     keys.sort_unstable();
-    for round in in_rounds(&keys, |(_, key)| queue_of(key)) {
-        for part in round.chunks(PUTS_AT_ONCE) {
-            let puts = part.iter().map(|(modified, key)| put_if_unchanged(key, *modified));
-            site.cluster().txn(&Txn::new().and_then(Vec::from_iter(puts))).await?;
-        }
-    }
+    let rounds = in_rounds(&keys, |(_, key)| queue_of(key))
+        .into_iter()
+        .map(|round| round.into_iter().map(|(modified, key)| (key.clone(), *modified)).collect());
+    let rounds = Vec::from_iter(rounds);
+    retry(chosen, async |it| it.put_again(&rounds).await).await?;
     Ok(keys.len())
 }
 
-fn put_if_unchanged(key: &Bytes, modified: i64) -> TxnOp {
-    let is_unchanged = Compare::mod_revision(key.clone(), CompareOp::Equal, modified);
-    let is_unleased = Compare::lease(key.clone(), CompareOp::Equal, 0);
-    let put = TxnOp::put(key.clone(), "", Some(PutOptions::new().with_ignore_value()));
-    TxnOp::txn(Txn::new().when([is_unchanged, is_unleased]).and_then([put]))
-}
-
-async fn pad(site: &mut EtcdStandby, stream: &str, to: i64) -> Result<i64, Fatal> {
-    let padding = reserved::padding_key(stream);
+async fn retry<T>(
+    chosen: &mut ChosenSite,
+    mut attempt: impl AsyncFnMut(&mut ChosenSite) -> Result<T, Failure>,
+) -> Result<T, Fatal> {
     let mut wait = RetryTimer::new(RETRY_FOR);
     loop {
-        let failure = match site.raise_revision(&padding, None, to).await {
-            Ok(reached) => return Ok(reached),
+        let failure = match attempt(chosen).await {
+            Ok(done) => return Ok(done),
             Err(failure) => failure,
         };
         if !failure.is_retryable() || !wait.wait_for_retry("the site", &failure).await {
-            return Err(Fatal::from(failure).with_hint("run this command again"));
+            return Err(failure.into());
         }
-        site.try_another_endpoint();
+        chosen.site.try_another_endpoint();
     }
 }
 

@@ -8,8 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use etcd_syncer_base::etcd::lock_key::ModOrderedCandidate;
-use etcd_syncer_base::exit::{Cause, Fatal};
-use etcd_syncer_base::text::{Message, message};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_model::pipeline::resolve::PrimaryState;
 use etcd_syncer_model::pipeline::scope::Scope;
 use etcd_syncer_net::client::log_if_slow;
@@ -83,49 +82,38 @@ pub(crate) async fn wait_for_none(clusters: &Clusters) -> Result<(), Fatal> {
     log_if_slow("waiting until no lock has a waiter", waiting).await
 }
 
-/// The check of the final state. The operator has accepted the locks that the summary has `named`.
+/// The check of the final state.
 pub(crate) fn check_final_state(
     clusters: &Clusters,
     state: &PrimaryState,
     scope: &Scope,
     waiters: Waiters,
-    named: &[Bytes],
     kind: MoveKind,
 ) -> Result<(), Fatal> {
     if clusters.handover.are_clients_stopped {
         return Ok(());
     }
-    let mut locks = locks_with_waiters(state, scope, waiters);
-    locks.retain(|lock| !named.contains(lock));
-    require_none(&locks, kind)
+    require_none(&locks_with_waiters(state, scope, waiters), kind)
 }
 
 pub(crate) fn require_none(locks: &[Bytes], kind: MoveKind) -> Result<(), Fatal> {
     if locks.is_empty() {
         return Ok(());
     }
-    let otherwise = match kind {
-        MoveKind::Switchover => "or switch over when no client waits for these locks",
-        MoveKind::Failover => "or run this command without --yes, and accept that at the prompt",
-    };
-    let refusal = message![
-        describe(locks),
-        hint = "stop the clients of these locks, and pass --clients-stopped",
-        hint = otherwise
-    ];
-    Err(Fatal::new(Cause::Failed, refusal.with_id("lock-has-waiters")))
-}
-
-/// The warning above the prompt of a failover.
-pub(crate) fn warning(locks: &[Bytes]) -> Option<Message> {
-    let hint = "stop the clients of these locks before you continue";
-    (!locks.is_empty()).then(|| describe(locks).with_hint(hint).with_id("lock-has-waiters"))
-}
-
-fn describe(locks: &[Bytes]) -> Message {
-    message![format!(
-        "LOCKS CAN GET A SECOND HOLDER: those under {} queue by mod revision, so each waiter \
-         would take its lock at the move",
-        KeySample::naming(NAMED_KEYS, locks.iter())
-    )]
+    let refusal = fatal![
+        Cause::Failed,
+        format!(
+            "LOCKS CAN GET A SECOND HOLDER: those under {} queue by mod revision, so each waiter \
+             would take its lock at the move",
+            KeySample::naming(NAMED_KEYS, locks.iter())
+        ),
+        hint = "stop the clients of these locks, and pass --clients-stopped"
+    ]
+    .with_id("lock-has-waiters");
+    Err(match kind {
+        MoveKind::Switchover => {
+            refusal.with_hint("or switch over when no client waits for these locks")
+        }
+        MoveKind::Failover => refusal,
+    })
 }

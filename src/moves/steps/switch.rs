@@ -127,7 +127,7 @@ impl Switchover {
         standby: &EtcdStandby,
     ) -> Result<bool, Fatal> {
         match self.prepared.grant.take() {
-            Some(grant) => grant.is_current(standby).await,
+            Some(grant) => grant.confirm(standby).await,
             None => Ok(false),
         }
     }

@@ -204,7 +204,7 @@ impl ConnectionSlot {
             Ok(Ok(None)) | Err(_) => return,
             Ok(Err(error)) => return self.port.refuse(self.address, error.to_message()),
         };
-        let certificate = stream.client_certificate();
+        let certificate = stream.peer_certificate();
         if let Err(why) = Box::pin(self.port.check_address(certificate, self.address)).await {
             return self.port.refuse(self.address, why.into());
         }

@@ -118,8 +118,8 @@ impl Stream {
         Arc::clone(&self.refusal)
     }
 
-    /// The verified certificate of the client.
-    pub(super) fn client_certificate(&self) -> Option<Certificate> {
+    /// The verified certificate of the other end.
+    pub(super) fn peer_certificate(&self) -> Option<Certificate> {
         let Either::Right(tls) = &self.inner else {
             return None;
         };

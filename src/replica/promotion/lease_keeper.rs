@@ -276,7 +276,7 @@ impl LeaseKeeper {
 }
 
 /// A lease with keys belongs to another client, and revoking it would delete them.
-pub(super) async fn revoke_without_keys<S: Leases>(
+pub(crate) async fn revoke_without_keys<S: Leases>(
     standby: &mut S,
     leases: Vec<LeaseId>,
 ) -> Result<(), Failure> {

@@ -12,7 +12,7 @@ use tokio::sync::watch;
 
 use super::Promoting;
 use crate::keys::key_diff::{Difference, KeyMismatch};
-use crate::standby::{Failure, Standby};
+use crate::standby::{Failure, Leases, Standby};
 use crate::stray::{History, KEYS_PER_REPAIR, StrayStatus, Strays, WatermarkReading};
 use crate::{Watermark, WriteError};
 
@@ -38,7 +38,10 @@ impl<S: Standby> Promoting<S> {
         since: Option<Watermark>,
         primary: Option<&MemberClients>,
         file: &Path,
-    ) -> Result<StrayReport, WriteError> {
+    ) -> Result<StrayReport, WriteError>
+    where
+        S: Leases,
+    {
         if self.record.step != PromotionStep::Fenced || !self.record.checkpoint.is_consistent() {
             return Ok(StrayReport::default());
         }
@@ -74,6 +77,8 @@ impl<S: Standby> Promoting<S> {
                 }
             }
         }
+        self.retry(async |this| strays.revoke_leases(this.writer.standby(), &this.state).await)
+            .await?;
         report.save_error = view.borrow().save_error.clone();
         // Store the watermark for a retry, in case this promotion is interrupted after compacting
         // the history.

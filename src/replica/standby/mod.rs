@@ -23,6 +23,7 @@ pub use auth::{Auth, read_store, read_users, read_users_of};
 use bytes::Bytes;
 pub use compaction::compact_within_quota;
 pub use etcd::EtcdStandby;
+pub use etcd::chosen_site::ChosenSite;
 use futures_util::future::BoxFuture;
 pub use lease_ids::{claim_lease_id, lock_lease_id, unfreeze_lease_id};
 pub use leases::Leases;

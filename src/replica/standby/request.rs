@@ -65,6 +65,24 @@ pub(super) fn padding(key: &Bytes, record: Option<&(Bytes, i64)>, to: i64) -> Tx
     }
 }
 
+pub(super) fn put(key: &Bytes, value: &Bytes) -> TxnRequest {
+    TxnRequest { success: operations(key, value, &[]), ..TxnRequest::default() }
+}
+
+/// Puts the present value of each key that has this mod revision, and no lease.
+pub(super) fn puts_if_unchanged(keys: &[(Bytes, i64)]) -> TxnRequest {
+    let puts = keys.iter().map(|(key, modified)| {
+        let compare = [TargetUnion::ModRevision(*modified), TargetUnion::Lease(0)];
+        let put = PutRequest { key: key.clone(), ignore_value: true, ..PutRequest::default() };
+        of(Request::RequestTxn(TxnRequest {
+            compare: compare.map(|to| equal(key, to)).into(),
+            success: vec![of(Request::RequestPut(put))],
+            failure: Vec::new(),
+        }))
+    });
+    TxnRequest { success: puts.collect(), ..TxnRequest::default() }
+}
+
 /// A transaction that succeeds and creates a raft entry, but no revision.
 pub(super) fn no_op() -> TxnRequest {
     let inner = unexecuted_put(&Bytes::from_static(b"-"));

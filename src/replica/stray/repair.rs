@@ -1,9 +1,11 @@
 //! Logs, counts and saves stray writes, and computes the writes that repair them. Used by a running
 //! stream and by promotion.
 
-use std::path::PathBuf;
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+use etcd_syncer_base::etcd::ids::LeaseId;
 use etcd_syncer_base::etcd::range::KeyRange;
 use etcd_syncer_base::text::Escape as _;
 use etcd_syncer_model::pipeline::plan::Write;
@@ -17,6 +19,8 @@ use super::history::History;
 use super::save_file;
 use super::suspects::{StrayWrite, Suspects};
 use crate::keys::key_diff::{Difference, ExpectedKey, KeyMismatch};
+use crate::promotion::lease_keeper::revoke_without_keys;
+use crate::standby::Leases;
 
 /// Keys per repair step. Batches wait during a step.
 pub(crate) const KEYS_PER_REPAIR: usize = 50;
@@ -34,6 +38,8 @@ pub struct StrayStatus {
     pub is_comparing: bool,
     /// Why the writes cannot be saved, which blocks their repair.
     pub save_error: Option<String>,
+    /// The file to which this instance has saved writes, until an operator moves it away.
+    pub unreviewed_file: Option<String>,
 }
 
 /// The stray writes that have been found but not repaired.
@@ -43,12 +49,15 @@ pub(crate) struct Strays {
     file: Option<PathBuf>,
     pub(crate) suspects: Suspects,
     unsaved: Vec<StrayWrite>,
+    /// The leases of stray keys, until they are revoked.
+    pub(super) leases: BTreeSet<LeaseId>,
     pub(super) view: watch::Sender<StrayStatus>,
 }
 
 impl Strays {
     pub(crate) fn new(file: Option<PathBuf>, view: watch::Sender<StrayStatus>) -> Self {
-        Self { file, suspects: Suspects::default(), unsaved: Vec::new(), view }
+        let suspects = Suspects::default();
+        Self { file, suspects, unsaved: Vec::new(), leases: BTreeSet::new(), view }
     }
 
     /// True while some writes are not saved to the file. Nothing is repaired until they are.
@@ -79,6 +88,7 @@ impl Strays {
             view.total += writes.len() as u64;
             view.unrepaired_keys = self.suspects.keys().len();
         });
+        self.leases.extend(writes.iter().map(|write| write.lease).filter(|lease| lease.0 != 0));
         self.unsaved.extend(writes);
         self.save().await;
     }
@@ -98,6 +108,7 @@ impl Strays {
             None => {
                 tracing::info!(count = self.unsaved.len(), %file, "saved stray writes");
                 self.unsaved = Vec::new();
+                self.view.send_modify(|view| view.unreviewed_file = Some(file.to_string()));
             }
             Some(error) if self.view.borrow().save_error.as_ref() != Some(error) => {
                 tracing::error!(%error, "cannot save stray writes, so they are not repaired");
@@ -105,6 +116,30 @@ impl Strays {
             Some(_) => {}
         }
         self.view.send_modify(|view| view.save_error = error);
+    }
+
+    /// Notices that an operator has moved the file away.
+    pub(super) fn check_review(&self) {
+        let is_gone = |file: &mut String| !Path::new(file).exists();
+        self.view.send_if_modified(|view| view.unreviewed_file.take_if(is_gone).is_some());
+    }
+
+    /// Ends the sessions of the clients whose keys were repaired. Such a client would otherwise
+    /// believe that it still holds its lock. A lease is spared while it has any other key, and if
+    /// the primary has it too, because a switchover grants those in advance.
+    pub(crate) async fn revoke_leases(
+        &mut self,
+        standby: &mut impl Leases,
+        state: &PrimaryState,
+    ) -> Result<(), Failure> {
+        self.leases.retain(|lease| state.lease(*lease).is_none());
+        if !self.leases.is_empty() {
+            revoke_without_keys(standby, self.leases.iter().copied().collect()).await?;
+        }
+        if self.suspects.keys().len() == 0 {
+            self.leases.clear();
+        }
+        Ok(())
     }
 
     /// Compares keys with the ledger, saves those that differ, and returns the writes that repair

@@ -17,6 +17,7 @@ impl<S: Standby + Leases> Replica<S> {
         primary: Option<&MemberClients>,
         stop: &CancellationToken,
     ) -> Result<(), CommitError> {
+        self.stray_repair.strays.check_review();
         let finding = self.stray_repair.take_finding();
         let has_finding = finding.is_some();
         if let Some(finding) = finding {
@@ -66,6 +67,13 @@ impl<S: Standby + Leases> Replica<S> {
             });
             let left = self.repair_strays(&keys, primary).await?;
             self.stray_repair.pause_after_step(began, count, left);
+        }
+        let strays = &mut self.stray_repair.strays;
+        if let Err(failure) =
+            strays.revoke_leases(self.writer.standby(), self.pipeline.state()).await
+        {
+            tracing::warn!(%failure, "cannot revoke the leases of stray keys, retrying");
+            return Ok(());
         }
         if self.stray_repair.is_settled() {
             self.status.follow.send_modify(|view| view.last_audit.left = 0);

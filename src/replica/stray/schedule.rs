@@ -45,7 +45,7 @@ enum Comparison {
 /// The progress and schedule of a running stream's handling of stray writes.
 #[derive(Debug)]
 pub(crate) struct StrayRepair {
-    strays: Strays,
+    pub(super) strays: Strays,
     monitor: Option<Monitor>,
     arrived: Option<Finding>,
     /// All stray writes up to this point have been found.
@@ -162,8 +162,9 @@ impl StrayRepair {
     }
 
     fn due(&self) -> Option<Instant> {
-        let has_work =
-            self.strays.suspects.keys().len() > 0 || (self.must_store && self.is_settled());
+        let has_work = self.strays.suspects.keys().len() > 0
+            || !self.strays.leases.is_empty()
+            || (self.must_store && self.is_settled());
         let due = match self.comparison {
             _ if has_work => self.next_step,
             Comparison::Needed => self.next_step.max(self.next_comparison),

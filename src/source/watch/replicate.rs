@@ -43,7 +43,7 @@ impl WatchSession<'_> {
     /// The endpoints expose only a namespace, which the next session follows like a prefix.
     fn reconnect_as_namespace(&self, evidence: &Interruption) -> Stop {
         let config = &self.context.config;
-        if config.fencing == Fencing::IfAllKeys && config.fences_primary() {
+        if config.fencing == Fencing::IfAllClients && config.fences_primary() {
             let why = message![
                 evidence,
                 "; a failover would freeze the clients of the other keys too",

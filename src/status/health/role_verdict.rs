@@ -1,24 +1,31 @@
 //! What the roles of both sites mean for the verdict. Pure.
 
+use etcd_syncer_base::etcd::ids::ClusterId;
 use etcd_syncer_base::text::message;
 use etcd_syncer_roles::{End, Roles, Survey};
+use tokio::time::Instant;
 
 use super::verdict::Finding;
+use crate::facts::instance_facts::InstanceFacts;
 use crate::facts::readings::Readings;
 use crate::page::state::State;
 
 /// The records of both sites outrank `own`, which is what this instance's direction shows.
 pub(crate) fn finding_by_roles(readings: &Readings, own: State) -> Option<Finding> {
     let survey = readings.sites.as_ref()?;
-    if let Some(end) = replaced_by_archive(readings) {
+    if let Some(ReplacedSite { end, is_frozen, .. }) = replaced_by_archive(readings) {
         let (old, new) = (&survey[end].name, &survey[end.other()].name);
+        let (state, condition, remedy) = if is_frozen {
+            (State::Promoted, "is frozen, because it", "move its clients")
+        } else {
+            (State::SplitBrain, "accepts writes, but", "stop its members, and move its clients")
+        };
         let why = message![
-            "{old} accepts writes, but was replaced: the archive shows that {new} was promoted",
-            hint = "stop the members of {old}, which no instance can freeze while {new} cannot be \
-                    read, and move its clients",
+            "{old} {condition} was replaced: the archive shows that {new} was promoted",
+            hint = remedy,
             hint = "if {new} is permanently lost, see the runbook split-brain.md"
         ];
-        return Some(State::SplitBrain.because(why.with_id("primary-replaced")));
+        return Some(state.because(why.with_id("primary-replaced")));
     }
     let state = state_by_roles(survey, own, readings.promotion.is_some())?;
     let why = if state == State::SplitBrain {
@@ -29,17 +36,31 @@ pub(crate) fn finding_by_roles(readings: &Readings, own: State) -> Option<Findin
     Some(state.because(why))
 }
 
-/// The site that is only presumed to be the primary, if the archive shows that the unreadable site
+/// A site that nothing but the archive shows to be replaced: the other site cannot be read, and
 /// was promoted after this one was last chosen.
-pub(crate) fn replaced_by_archive(readings: &Readings) -> Option<End> {
+#[derive(Clone, Copy, Debug)]
+pub struct ReplacedSite {
+    pub end: End,
+    pub by: ClusterId,
+    pub is_frozen: bool,
+}
+
+impl ReplacedSite {
+    pub fn of(facts: &InstanceFacts) -> Option<Self> {
+        replaced_by_archive(&Readings::of(facts, Instant::now()))
+    }
+}
+
+pub(crate) fn replaced_by_archive(readings: &Readings) -> Option<ReplacedSite> {
     let survey = readings.sites.as_ref().filter(|survey| survey.topology.is_pair())?;
     let replacement = readings.archive.as_ref()?.replacement?;
     let end = survey.end_of(replacement.replaced)?;
     let state = survey.state(end)?;
     let is_chosen_since =
         state.chosen_at.is_some_and(|chosen| chosen as f64 >= replacement.at.unix_seconds());
-    let is_presumed = survey.roles() == Roles::Presumed(end) && !state.claims();
-    (is_presumed && !is_chosen_since).then_some(end)
+    let is_alone = survey.state(end.other()).is_none();
+    let is_replaced = is_alone && state.is_candidate() && state.guard.is_none() && !is_chosen_since;
+    is_replaced.then_some(ReplacedSite { end, by: replacement.by, is_frozen: state.is_frozen() })
 }
 
 fn state_by_roles(survey: &Survey, own: State, has_promotion: bool) -> Option<State> {

@@ -126,6 +126,7 @@ fn stray_writes_are_out_of_sync_until_they_are_repaired() {
             unrepaired_keys,
             is_comparing,
             save_error: save_error.map(str::to_owned),
+            unreviewed_file: None,
         });
         Page::of(&board, now).not_in_sync
     };

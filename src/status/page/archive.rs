@@ -51,6 +51,7 @@ pub struct ArchivePage {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Replacement {
     pub(crate) replaced: ClusterId,
+    pub(crate) by: ClusterId,
     pub(crate) at: Timestamp,
 }
 
@@ -141,8 +142,10 @@ impl ArchivePage {
             is_starting,
             warning: restorable.and_then(|_| warn_of_rivals(status)),
             replacement: restorable.and_then(|own| {
-                let at = status.rivals.iter().filter_map(|rival| rival.promoted_at).max()?;
-                Some(Replacement { replaced: own.timeline.cluster, at })
+                let rivals = status.rivals.iter();
+                let promoted = rivals.filter_map(|it| Some((it.promoted_at?, it.timeline.cluster)));
+                let (at, by) = promoted.max()?;
+                Some(Replacement { replaced: own.timeline.cluster, by, at })
             }),
         }
     }

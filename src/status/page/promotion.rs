@@ -148,6 +148,12 @@ impl PromotionPage {
                 "this instance found the old primary writable, and froze it ({times})",
                 hint = "the dry run of a rejoin lists any writes"
             ]);
+            warnings.extend((self.freezes > 1).then(|| {
+                message![
+                    "something keeps clearing the old primary's alarms, which lets clients write",
+                    hint = "stop the job that does so, or set spec.paused: true for etcd-operator"
+                ]
+            }));
         }
         if let Some(count) = self.rejected_writes.filter(|count| *count > 0) {
             let writes = pluralize(count, "write");

@@ -20,6 +20,7 @@ use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::{self, HeaderMap, Response};
 
+use super::auth::Auth;
 use super::{FakeEtcd, MEMBER, Member, Renewal, snapshot, store, watch};
 
 /// As on a real stream, a message does not wait for the response to the previous one.
@@ -132,6 +133,7 @@ impl Call {
             "Txn" => !store::is_read_only(&self.decode()),
             "Alarm" => self.decode::<etcdpb::AlarmRequest>().action != AlarmAction::Get as i32,
             "Put" | "DeleteRange" | "Compact" | "MemberAdd" | "MemberRemove" => true,
+            "RoleAdd" | "RoleGrantPermission" | "RoleRevokePermission" => true,
             method => ["LeaseGrant", "LeaseKeepAlive", "LeaseRevoke"].contains(&method),
         }
     }
@@ -172,7 +174,10 @@ impl Call {
             "DeleteRange" => drop(member.apply(Request::RequestDeleteRange(self.decode()))?),
             "Compact" => member.compact(self.decode::<etcdpb::CompactionRequest>().revision)?,
             "LeaseRevoke" => member.revoke(self.decode::<etcdpb::LeaseRevokeRequest>().id)?,
-            "UserList" | "RoleList" | "Downgrade" => {}
+            "RoleAdd" => member.add_role(self.decode())?,
+            "RoleGrantPermission" => member.grant_permission(self.decode())?,
+            "RoleRevokePermission" => member.revoke_permission(&self.decode())?,
+            "Downgrade" => {}
             _ => return self.apply_to_leases(member),
         }
         let header = member.header();
@@ -210,6 +215,33 @@ impl Call {
                     keys: Vec::from_iter(keys.then(|| member.store.leased(id))).concat(),
                 })
             }
+            _ => return self.read_auth(member),
+        })
+    }
+
+    fn read_auth(&self, member: &mut Member) -> Result<Bytes, Status> {
+        let Auth { is_enabled, revision, roles } = member.auth.clone();
+        Ok(match self.method.as_str() {
+            "AuthStatus" => {
+                encode(&etcdpb::AuthStatusResponse { enabled: is_enabled, auth_revision: revision })
+            }
+            "Authenticate" if is_enabled => {
+                let text = "auth: authentication failed, password was given for no password user";
+                return Err(Status::unknown(text));
+            }
+            "Authenticate" => {
+                let text = "etcdserver: authentication is not enabled";
+                return Err(Status::failed_precondition(text));
+            }
+            "UserList" => encode(&etcdpb::AuthUserListResponse { users: member.auth.users() }),
+            "UserGet" => encode(&etcdpb::AuthUserGetResponse { roles: member.auth.users() }),
+            "RoleList" => {
+                encode(&etcdpb::AuthRoleListResponse { roles: roles.into_keys().collect() })
+            }
+            "RoleGet" => {
+                let perm = member.permissions(&self.decode::<etcdpb::AuthRoleGetRequest>().role)?;
+                encode(&etcdpb::AuthRoleGetResponse { perm })
+            }
             _ => return self.apply_to_member(member),
         })
     }
@@ -245,13 +277,6 @@ impl Call {
                     .map(|(member_id, kind)| pb::PbAlarmMember { member_id, alarm: kind as i32 });
                 let alarms = alarms.collect();
                 encode(&pb::PbAlarmResponse { header, alarms })
-            }
-            "AuthStatus" => {
-                encode(&etcdpb::AuthStatusResponse { enabled: false, auth_revision: 1 })
-            }
-            "Authenticate" => {
-                let text = "etcdserver: authentication is not enabled";
-                return Err(Status::failed_precondition(text));
             }
             "MemberList" => encode(&pb::PbMemberListResponse { header, members: member.members() }),
             "MemberAdd" => {

@@ -1,7 +1,8 @@
-//! An etcd cluster of one member in memory, without auth: keys, leases, alarms, a raft log,
+//! An etcd cluster of one member in memory: keys, leases, roles, alarms, a raft log,
 //! snapshots, restarts, a learner. It serves gRPC, so etcd-syncer's own client talks to it.
 //! `tests/real/fake_etcd_suite.rs` holds it to real etcd.
 
+pub mod auth;
 pub mod grpc;
 mod membership;
 mod snapshot;
@@ -51,6 +52,7 @@ pub struct Member {
     /// The term and the data of each entry, from index 1 on.
     pub log: Vec<(u64, Bytes)>,
     pub store: Store,
+    pub auth: auth::Auth,
     /// When each revision was created.
     pub times: BTreeMap<i64, Instant>,
     leases: BTreeMap<i64, Lease>,
@@ -119,6 +121,7 @@ impl Member {
             term: 1,
             log: vec![(1, Bytes::new())],
             store: Store::new(),
+            auth: auth::Auth::unused(),
             times: BTreeMap::new(),
             leases: BTreeMap::new(),
             alarms: BTreeSet::new(),
@@ -158,6 +161,7 @@ impl Member {
     pub fn restore(&mut self, backup: &Self) {
         self.rebuild();
         self.store = backup.store.clone();
+        self.auth = backup.auth.clone();
         self.leases = backup.leases.clone();
         self.alarms = backup.alarms.clone();
         self.start();
@@ -192,10 +196,12 @@ impl Member {
 
     /// Adds a request to the log, which also contains those that an alarm rejects.
     fn append(&mut self, fill: impl FnOnce(&mut InternalRaftRequest)) {
-        let mut request = InternalRaftRequest {
-            header: Some(RequestHeader { id: self.log.len() as u64, ..RequestHeader::default() }),
-            ..InternalRaftRequest::default()
-        };
+        let mut header = RequestHeader { id: self.log.len() as u64, ..RequestHeader::default() };
+        if self.auth.is_enabled {
+            (header.username, header.auth_revision) = (auth::ROOT.to_owned(), self.auth.revision);
+        }
+        let mut request =
+            InternalRaftRequest { header: Some(header), ..InternalRaftRequest::default() };
         fill(&mut request);
         self.log.push((self.term, request.encode_to_vec().into()));
         self.changed.send_replace(());

@@ -32,9 +32,11 @@ pub(super) fn save(member: &Member) -> Vec<u8> {
     write("members", single(&format!("{MEMBER:x}"), &record));
     let (minor, _patch) = member.version.rsplit_once('.').unwrap();
     write("cluster", single("clusterVersion", &format!("{minor}.0")));
-    for name in ["auth", "authRoles", "authUsers", "members_removed"] {
-        write(name, Bucket::new());
+    for (name, bucket) in ["auth", "authUsers", "authRoles"].into_iter().zip(member.auth.buckets())
+    {
+        write(name, bucket);
     }
+    write("members_removed", Bucket::new());
     let mut file = writer.finish().unwrap().into_inner();
     file.extend(Sha256::digest(&file));
     file

@@ -10,7 +10,7 @@ use etcd_syncer_model::pipeline::reserved;
 use tokio::time::Instant;
 
 use super::contents::{has_checkpoint, tenant_of};
-use super::{opening, strays};
+use super::{opening, permissions, strays};
 use crate::process::Process;
 use crate::scenario::{Afterwards, Verb};
 use crate::world::Site;
@@ -165,4 +165,6 @@ fn unfroze(process: &Process) {
         && matches!(process.verb, None | Some(Verb::Promote { fence: true, .. }));
     let is_permitted = !is_relied_on || freezes_again || process.is_failback();
     require!(world, is_permitted, "split brain: {process:?} unfroze a replaced primary");
+    let is_exposed = process.is_failback() && permissions::can_write(&world.primary());
+    require!(world, !is_exposed, "a failback unfroze a site whose roles can write");
 }

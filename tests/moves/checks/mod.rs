@@ -21,6 +21,7 @@ pub(crate) mod guard;
 pub(crate) mod locks;
 mod opening;
 pub(crate) mod outcomes;
+pub(crate) mod permissions;
 pub(crate) mod replication;
 mod reports;
 pub(crate) mod revisions;

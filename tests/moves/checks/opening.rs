@@ -60,6 +60,7 @@ pub(super) fn check(process: &Process, stream: &'static str) {
     }
     no_revision_misleads(process, stream, &opening);
     locks_have_their_leases(world, stream);
+    super::permissions::are_granted(world, &world.standby());
     let mut history = world.history();
     history.pause = history.pause.or(history.frozen_at.map(|at| at.elapsed()));
     history.openings.insert(stream, opening);

@@ -6,6 +6,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use super::contents::{differences, flaw_as_standby, of_tenant};
+use super::permissions;
 use crate::clients;
 use crate::world::World;
 
@@ -19,9 +20,12 @@ pub(crate) async fn resumes(world: &World) {
     clients::write_to_all_streams(world);
     let calls = Duration::from_millis(100 * world.scenario.delay);
     let deadline = Instant::now() + RESUMES_WITHIN + calls;
-    while !unreplicated(world).is_empty() && Instant::now() < deadline {
+    let is_writable = || permissions::can_write(&world.standby());
+    while (!unreplicated(world).is_empty() || is_writable()) && Instant::now() < deadline {
         sleep(Duration::from_millis(200)).await;
     }
+    require!(world, !is_writable(), "the standby's roles can write");
+    permissions::are_granted(world, &world.primary());
     require!(world, world.standby().alarms.is_empty(), "the standby is left with an alarm");
     let keys = unreplicated(world);
     require!(world, keys.is_empty(), "replication has not resumed: {keys:?}");

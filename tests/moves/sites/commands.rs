@@ -185,6 +185,7 @@ impl Order {
         Margins {
             entries: 1,
             unseen_revisions: if can_read { 5 } else { unseen_max },
+            idle_rate: 1,
             unseen_max: unseen_max.max(200),
             later_revisions: 1,
         }

@@ -152,8 +152,13 @@ pub fn parse(
 impl Prefixes {
     /// True if every key of an etcd primary is replicated, under whichever name.
     pub fn has_all_keys(&self) -> bool {
-        let is_etcd = self.mode.traits().foreign_primary.is_none();
-        is_etcd && self.include.is_empty() && self.exclude.is_empty()
+        self.moves_all_clients() && self.exclude.is_empty()
+    }
+
+    /// True if no client stays on the primary after a move. An excluded prefix only leaves out
+    /// keys that are not worth replicating, whereas an included one selects a tenant.
+    pub fn moves_all_clients(&self) -> bool {
+        self.mode.traits().foreign_primary.is_none() && self.include.is_empty()
     }
 
     /// Sorts the prefixes, and drops those that are covered by others.

@@ -25,6 +25,8 @@ fn failover() -> PromotionReport {
         lost_keys: Vec::new(),
         lost_locks: None,
         ownership_warnings: Vec::new(),
+        client_warnings: Vec::new(),
+        clients_left_behind: None,
         are_keys_checked: true,
         users_without_password: Vec::new(),
         alarms: Vec::new(),

@@ -4,6 +4,7 @@
 
 mod auth;
 mod auth_waves;
+pub(super) mod chosen_site;
 mod flush_log;
 mod raise_revision;
 mod read;

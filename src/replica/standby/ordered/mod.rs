@@ -1,6 +1,7 @@
 //! Ordered writes: the fast path that sends several transactions to the standby's leader in one
 //! raft proposal. The directory contains leader discovery, proposal encoding and validation, the
-//! fallback to the client API, and the proposal of a revision that the client API would refuse.
+//! fallback to the client API, and the proposals that the client API would refuse: of a large
+//! revision, and of writes to a frozen cluster.
 //!
 //! etcd's client API reorders concurrent requests, and sequential requests cost one fsync each. A
 //! `MsgProp` on the leader's peer port carries any number of entries, which are appended in order:
@@ -15,6 +16,7 @@
 //! delayed or duplicated proposal does no harm. After any failure, writes use the client API, and
 //! [`PeerPort`] decides when to retry.
 
+mod behind_freeze;
 mod fallback;
 mod leader;
 mod oversized;

@@ -5,8 +5,11 @@
 //! `isOpPermitted`; `pkg/idutil/id.go`.
 
 use bytes::Bytes;
+use etcd_client::{AlarmAction, AlarmType};
 use etcd_syncer_base::etcd::ids::MemberId;
-use etcd_syncer_base::etcd::pb::etcdpb::{InternalRaftRequest, RequestHeader, TxnRequest};
+use etcd_syncer_base::etcd::pb::etcdpb::{
+    AlarmRequest, InternalRaftRequest, RequestHeader, TxnRequest,
+};
 use etcd_syncer_base::etcd::pb::raftpb::{Entry, Message};
 use etcd_syncer_net::peer::message_kind::MessageKind;
 use prost::Message as _;
@@ -53,12 +56,17 @@ impl Proposal {
 
     /// Appends a transaction, and returns the size of its entry.
     pub(super) fn push(&mut self, txn: TxnRequest) -> usize {
+        self.push_request(InternalRaftRequest { txn: Some(txn), ..InternalRaftRequest::default() })
+    }
+
+    pub(super) fn push_alarm(&mut self, action: AlarmAction, member: MemberId, kind: AlarmType) {
+        let alarm = AlarmRequest { action: action as i32, member_id: member.0, alarm: kind as i32 };
+        self.push_request(InternalRaftRequest { alarm: Some(alarm), ..Default::default() });
+    }
+
+    fn push_request(&mut self, mut request: InternalRaftRequest) -> usize {
         self.header.id = self.header.id % REQUEST_IDS + 1;
-        let request = InternalRaftRequest {
-            header: Some(self.header.clone()),
-            txn: Some(txn),
-            ..InternalRaftRequest::default()
-        };
+        request.header = Some(self.header.clone());
         let data = Bytes::from(request.encode_to_vec());
         let bytes = data.len();
         self.message.entries.push(Entry { data, ..Entry::default() });

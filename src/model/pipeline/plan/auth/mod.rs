@@ -38,7 +38,7 @@ pub use protection::{
     with_role_root,
 };
 pub use reconcile::{AuthNotReplicated, Plan, ReconcileOptions, reconcile};
-pub use selection::{Name, Names, UserSelection, list_of_names, names_of};
+pub use selection::{Name, Names, UserSelection, list_of_names, names_of, users_without_access};
 pub use standby_store::{Permissions, Store};
 pub use tenant_rules::{Neighbour, Neighbours, Share, Tenant};
 pub use write_access::WriteAccess;

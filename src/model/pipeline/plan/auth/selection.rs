@@ -9,7 +9,7 @@ use etcd_syncer_base::text::Escape as _;
 use itertools::Itertools as _;
 use serde::{Deserialize, Serialize};
 
-use super::{ROOT, WriteAccess};
+use super::{ROOT, Store, WriteAccess};
 use crate::pipeline::resolve::{AuthState, Permission, Role};
 use crate::pipeline::scope::Scope;
 
@@ -100,6 +100,24 @@ impl UserSelection {
         }
         Selection { selected, mixed }
     }
+}
+
+/// The users of the primary that have access to keys in `scope` through a role that they lack in
+/// the standby.
+pub fn users_without_access(auth: &AuthState, standby: &Store, scope: &Scope) -> BTreeSet<String> {
+    let is_in_scope = |permission: &Permission| {
+        let range = KeyRange::of_request(&permission.key, &permission.range_end);
+        range.is_some_and(|range| !scope.ranges_to_standby(&range).is_empty())
+    };
+    let has_access = |name: &&String| {
+        let permissions = auth.roles().get(*name).map_or(&[][..], Role::permissions);
+        *name == ROOT || WriteAccess::Granted.apply(permissions).iter().any(is_in_scope)
+    };
+    let users = auth.users().iter().filter(|(name, user)| {
+        let is_held = |role| standby.users.get(*name).is_some_and(|held| held.contains(role));
+        !standby.is_root(name) && !user.roles.iter().filter(has_access).all(is_held)
+    });
+    users.map(|(name, _)| name.clone()).collect()
 }
 
 /// The permission for the same keys in the standby. `None` unless all of them are in the scope.
