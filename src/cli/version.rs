@@ -106,7 +106,7 @@ mod tests {
         let mut file = tempfile::NamedTempFile::new().unwrap();
         write!(file, "{}", completion_script(Shell::Bash)).unwrap();
         for (typed, expected) in [
-            ("promote --acc", "--accept-loss"),
+            ("promote --accept-l", "--accept-loss"),
             ("allow-deletions --ye", "--yes"),
             ("dump snapshot --js", "--json"),
             ("undo --endp", "--endpoints"),

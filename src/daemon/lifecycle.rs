@@ -13,6 +13,7 @@ use tokio::time::sleep;
 use super::halts::detect_promotion;
 use super::halts::halt::halt;
 use super::instance::{ActiveInstance, Instance};
+use super::lease_signals::writable_signal;
 use super::old_primary_guard::Next;
 
 /// How long an instance that has yielded leaves the lock to the others.
@@ -143,7 +144,12 @@ impl ActiveInstance {
         loop {
             let outcome = match self.start_session(source).await {
                 Ok(ClaimedSession { mut session, mut replica }) => {
-                    let stop = self.run_session(&mut *session, &mut replica).await;
+                    let following = writable_signal::follow(&self.standby, &self.context);
+                    let stop = tokio::select! {
+                        biased;
+                        never = following => match never {},
+                        stop = self.run_session(&mut *session, &mut replica) => stop,
+                    };
                     self.handle_stop(stop, Some(&mut replica)).await?
                 }
                 Err(stop) => self.handle_stop(stop, None).await?,

@@ -15,7 +15,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use tracing::Instrument as _;
 
 use super::checks::{check_application_endpoint, check_clusters, check_members, check_v2_keys};
-use super::lease_signals::{readers_signal, writable_signal};
+use super::lease_signals::readers_signal;
 use super::process::return_memory;
 use super::{flush_standby_log, known_members, note_in_sync};
 
@@ -37,7 +37,6 @@ pub(super) async fn run(context: &Context) -> Infallible {
     if let Some(standby) = &config.standby {
         tasks.add("in-sync", note_in_sync::run(facts, &control.replica));
         tasks.add("readers-signal", readers_signal::publish(standby, context));
-        tasks.add("writable-signal", writable_signal::follow(standby, context));
         tasks.add("standby-reach", check_clusters::standby_reach(standby, facts));
         tasks.add("standby-access", check_clusters::standby_access(standby, config, facts));
         tasks.add("standby-members", check_members::standby_members(standby, config, facts));

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use etcd_client::{Client, LeaseGrantOptions, PutOptions};
 use etcd_syncer_harness::{
-    as_strs, attach_within, clusters, fill, primary_args, report, seed, wait_in_sync,
+    as_strs, attach_within, clusters, command, fill, primary_args, report, seed, wait_in_sync,
 };
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use serde::Serialize;
@@ -55,7 +55,8 @@ async fn measure(setup: &Setup, turnover_per_second: u32) -> Result<Pause> {
 
     let switching = async {
         let forecast = report("switch", &standby, &[&args, &["--dry-run"][..]].concat()).await?;
-        let report = report("switch", &standby, &[&args, &["--yes"][..]].concat()).await?;
+        let args = [&args, &["--yes", "--json"][..]].concat();
+        let report = command("switch", &standby, &args).await?.opened_report()?;
         for step in report["steps"].as_array().context("no steps")? {
             let seconds = step["seconds"].as_f64().context("no time")?;
             eprintln!("switch: {seconds:.2} s  {}", step["what"]);

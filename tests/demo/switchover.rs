@@ -5,6 +5,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use etcd_client::GetOptions;
 use etcd_syncer_harness::{Cluster, Fatal, eventually};
+use etcd_syncer_model::pipeline::reserved;
 use tokio::time::{sleep, timeout};
 
 use crate::clients::{Clients, LOCK, ORDERS, acquire_lock, read_key};
@@ -48,15 +49,23 @@ async fn switch(
 ) -> Result<()> {
     clients.disconnect_watch();
     sleep(DISCONNECTED_FOR).await;
-    commands.show(screen, &format!("switch --to {site} --yes")).await?;
-    let (written, watched, revision) = {
-        let now = clients.progress();
-        (now.written.len(), now.watched.len(), now.watched_up_to)
+    let mut opening = standby.client().await?.watch(reserved::open_key("default"), None).await?;
+    let following = async {
+        while opening.message().await?.context("the watch has ended")?.events().is_empty() {}
+        let before = {
+            let now = clients.progress();
+            (now.written.len(), now.watched.len(), now.watched_up_to)
+        };
+        clients.move_to(standby.client_endpoints());
+        Ok(before)
     };
+    let switch = format!("switch --to {site} --yes");
+    let (_, (written, watched, revision)) =
+        tokio::try_join!(commands.show(screen, &switch), following)?;
+    drop(opening);
     screen.say(format!(
-        "\n   The clients reconnect to {site}. In production, a load balancer moves them."
+        "\n   The clients have reconnected to {site}. In production, a load balancer moves them."
     ));
-    clients.move_to(standby.client_endpoints());
     let total = check_watch(clients, written).await?;
     let pending = written - watched;
     let new = total - written;

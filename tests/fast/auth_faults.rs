@@ -153,5 +153,5 @@ async fn unreplicated_passwords_are_reported_and_retried() {
     reconciler.reconcile_to(&mut standby.clone(), state, &key()).await.unwrap();
     let shown = view.borrow().clone().unwrap();
     assert_eq!(shown.shortfall.passwords, []);
-    assert_eq!(standby.state().model.differences(state), [""; 0]);
+    assert_eq!(standby.state().model.differences(&in_standby(state)), [""; 0]);
 }

@@ -24,6 +24,7 @@ mod harness_checks;
 mod identifiers;
 mod import_graph;
 mod peer;
+mod read_only_standby;
 mod real_entries;
 mod requests;
 mod simulation;

@@ -52,6 +52,21 @@ impl CommandOutput {
         self.assert_code(0)
     }
 
+    /// For a move that a test's clients follow only afterwards. It must have opened the standby,
+    /// and may have found those clients on the old primary.
+    pub fn assert_opened(&self) -> Result<()> {
+        if self.is_success() {
+            return Ok(());
+        }
+        self.assert_error(1, "clients-not-moved")
+    }
+
+    /// The JSON report of such a move.
+    pub fn opened_report(&self) -> Result<Value> {
+        self.assert_opened()?;
+        self.json()
+    }
+
     /// Accepts any exit code but 0.
     pub fn assert_failure(&self) -> Result<()> {
         ensure!(self.code.is_some_and(|code| code != 0), "expected a failure of {self:?}");

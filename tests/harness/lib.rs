@@ -56,6 +56,7 @@ mod named_sites;
 mod observer;
 mod old_cluster;
 mod pair;
+mod permissions;
 mod poll;
 mod ports;
 mod prefix_check;
@@ -122,6 +123,7 @@ pub use memory_s3::{MemoryS3, Requests};
 pub use named_sites::{NamedSites, Site};
 pub use observer::{Observations, Observer};
 pub use pair::{Pair, PairBuilder, as_strs, clusters, secured_pair};
+pub use permissions::permissions_once_open;
 pub use poll::{Fatal, PATIENCE, bound, eventually};
 pub use ports::free_port;
 pub use prefix_check::{PrefixCheck, compare_at_checkpoint};
@@ -139,8 +141,9 @@ pub use start_replication::{
     wait_in_sync, wait_phase,
 };
 pub use subcommand::{
-    BlockedCommand, SMALL_MARGIN, STREAM, command, command_without_stream, report, report_via,
-    run_killed_at_each_step, run_quoted_commands, run_resync, run_until_step, run_until_step_with,
+    BlockedCommand, SMALL_MARGIN, STREAM, command, command_via, command_without_stream, report,
+    report_via, run_killed_at_each_step, run_quoted_commands, run_resync, run_until_step,
+    run_until_step_with,
 };
 pub use syncer::{Host, Syncer, SyncerBuilder};
 pub use tcp_proxy::TcpProxy;

@@ -248,6 +248,13 @@ impl NamedSites {
         serde_json::from_str(&printed).context(printed)
     }
 
+    /// Runs a move without a prompt, while clients stay on the primary. Returns its stdout.
+    pub async fn move_ahead_of_clients(&self, words: &str) -> Result<String> {
+        let output = self.try_run(&format!("{words} --yes --on-open-timeout=5s")).await?;
+        output.assert_opened().with_context(|| self.logs())?;
+        Ok(output.stdout)
+    }
+
     /// Runs a subcommand that must fail with the error `id`, and returns its stderr.
     pub async fn refusal(&self, words: &str, id: &str) -> Result<String> {
         let output = self.try_run(words).await?;

@@ -176,6 +176,11 @@ impl Pair {
     pub async fn run_move(&self, subcommand: &str, more: &[&str]) -> Result<Value> {
         report(subcommand, &self.standby, &as_strs(&self.move_args(more)?)).await
     }
+
+    /// Like [`Pair::run_move`] for `switch`, while clients stay on the primary.
+    pub async fn switch_ahead_of_clients(&self, more: &[&str]) -> Result<Value> {
+        self.try_move("switch", &[more, &["--json"]].concat()).await?.opened_report()
+    }
 }
 
 /// Starts two clusters with a CA each, a certificate login and a password login, and

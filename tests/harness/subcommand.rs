@@ -70,6 +70,16 @@ pub async fn command(subcommand: &str, standby: &Cluster, args: &[&str]) -> Resu
     program(subcommand, standby, args)?.capture().await
 }
 
+/// Like [`command`], but through other URLs of the standby.
+pub async fn command_via(
+    urls: &[String],
+    subcommand: &str,
+    standby: &Cluster,
+    args: &[&str],
+) -> Result<CommandOutput> {
+    program_via(urls, subcommand, standby, args)?.capture().await
+}
+
 /// Runs a confirmed `resync`, and discards the copy of the standby that it saves.
 pub async fn run_resync(standby: &Cluster) -> Result<CommandOutput> {
     let directory = tempfile::tempdir()?;
@@ -147,7 +157,7 @@ impl BlockedCommand {
                     continue 'restart;
                 }
             }
-            command.finish().await?.assert_success()?;
+            command.finish().await?.assert_opened()?;
             return Ok(steps);
         }
     }

@@ -2,7 +2,9 @@
 //! and failover. They are the Go program in `clients/`, which uses etcd's official client.
 
 use anyhow::{Context, Result, ensure};
-use etcd_syncer_harness::{Cluster, Login, PASSWORD, Pair, Version, as_strs, cases, report};
+use etcd_syncer_harness::{
+    Cluster, Login, PASSWORD, Pair, Version, as_strs, cases, command, report,
+};
 use serde_json::{Value, json};
 
 use etcd_syncer_harness::go_client::{GoClient, RESPONSE_TIMEOUT};
@@ -111,7 +113,8 @@ async fn run_switchover(
         args.push(format!("--primary-password-file={}", password.display()));
     }
 
-    let done = report("switch", &pair.standby, &as_strs(&args)).await?;
+    args.push("--json".to_owned());
+    let done = command("switch", &pair.standby, &as_strs(&args)).await?.opened_report()?;
     println!("{:#}", done["steps"]);
     // The standby was not seeded, so its first revisions were merged.
     ensure!(done["clients"] == "merged", "{done}");

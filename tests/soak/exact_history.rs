@@ -43,7 +43,7 @@ async fn a_switchover_under_load_merges_no_revision() -> Result<()> {
     ensure!(writers.try_join_next().is_none(), "a writer has failed");
     ensure!(!pair.syncer.has_logged("merging-revisions")?, "the machine is too busy");
 
-    let report = pair.run_move("switch", &[]).await?;
+    let report = pair.switch_ahead_of_clients(&[]).await?;
     ensure!(!pair.syncer.has_logged("merging-revisions")?, "{report:#}");
     ensure!(report["clients"] == "same", "{report:#}");
     Ok(())

@@ -161,7 +161,7 @@ async fn run_switchover(server: Server, is_busy: bool) -> Result<()> {
     } else {
         tokio::time::sleep(WORK).await;
     }
-    let done = fixture.pair.run_move("switch", &[]).await;
+    let done = fixture.pair.switch_ahead_of_clients(&[]).await;
     let done = done.with_context(|| fixture.pair.syncer.log().unwrap_or_default())?;
     println!("{:#}", done["steps"]);
     ensure!(done["clients"] == "same", "{done}");

@@ -105,8 +105,8 @@ impl Fixture {
         let commands = self.sites.invocation();
         tokio::time::timeout(SOON, commands.run("status --wait")).await??;
         lock(&self.gaps).longest = Duration::ZERO;
-        let done = commands.run(&format!("switch --yes --json --to {}", names[to])).await?;
-        let done: serde_json::Value = serde_json::from_str(&done)?;
+        let words = format!("switch --yes --json --to {}", names[to]);
+        let done = commands.try_run(&words).await?.opened_report()?;
         for step in done["steps"].as_array().context("steps")? {
             if step["seconds"].as_f64() > Some(0.3) {
                 println!("  {:>6.2} s  {}", step["seconds"], step["what"]);

@@ -406,6 +406,17 @@ fn unverified(page: &Page) -> Vec<Message> {
         .collect()
 }
 
+/// A repair does not move the client that has written, nor return its writes to it.
+pub(super) fn stray_writes(page: &Page) -> Option<Message> {
+    let file = page.stray_writes.unreviewed_file.as_ref()?;
+    let warning = message![
+        "a client has written to the standby, and its writes were undone",
+        hint = "they are saved in {file}: move that client to the primary, then move the file away \
+                (runbook split-brain.md)"
+    ];
+    Some(warning.with_id("stray-writes-undone"))
+}
+
 /// The problems that need an operator, and that the verdict does not report.
 pub(super) fn warnings(page: &Page) -> Vec<Message> {
     let mut warnings: Vec<Message> = page
@@ -421,7 +432,7 @@ pub(super) fn warnings(page: &Page) -> Vec<Message> {
     if let Some(endpoint) = &page.application_endpoint {
         warnings.extend(endpoint.warning.clone());
     }
-    warnings.extend(super::problem::stray_writes(page));
+    warnings.extend(stray_writes(page));
     warnings.extend(page.changed_settings.clone());
     warnings.extend(page.failover_risks.iter().map(|risk| risk.text.clone()));
     if let Some(archive) = &page.archive {

@@ -1,9 +1,9 @@
 //! Decides whether a standby that is in sync still makes `status` fail. Pure.
 
-use etcd_syncer_base::text::{Message, message};
+use etcd_syncer_base::text::Message;
 use etcd_syncer_status::Page;
 
-use super::instance_text::warnings;
+use super::instance_text::{stray_writes, warnings};
 
 /// The reason to fail although the stream is in sync: clients use the wrong cluster, or the primary
 /// lacks the data that the archive has. With `is_strict`, any warning that needs action counts.
@@ -18,15 +18,4 @@ pub(super) fn of(page: &Page, is_strict: bool) -> Option<Message> {
 pub(super) fn wrong_route(page: &Page) -> Option<Message> {
     let route = page.application_endpoint.as_ref();
     route.filter(|route| route.leads_to == "wrong_cluster")?.warning.clone()
-}
-
-/// A repair does not move the client that has written, nor return its writes to it.
-pub(super) fn stray_writes(page: &Page) -> Option<Message> {
-    let file = page.stray_writes.unreviewed_file.as_ref()?;
-    let warning = message![
-        "a client has written to the standby, and its writes were undone",
-        hint = "they are saved in {file}: move that client to the primary, then move the file away \
-                (runbook split-brain.md)"
-    ];
-    Some(warning.with_id("stray-writes-undone"))
 }

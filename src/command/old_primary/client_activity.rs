@@ -133,6 +133,11 @@ impl ClientActivity {
         counts.reduce(|sum, count| sum + count)
     }
 
+    /// grpc-proxy reports the metrics of one member, and its own watches among them.
+    pub fn is_through_proxy(&self) -> bool {
+        self.0.voters.is_none()
+    }
+
     pub fn renewal_streams(&self) -> u64 {
         self.0.values().map(|member| member.renewal_streams).sum()
     }

@@ -16,6 +16,7 @@ pub(crate) async fn follow(standby: &ClusterConfig, context: &Context) -> Infall
     let mut standby = standby.open_without_retries();
     let options = &context.config.replica;
     let access = &context.control.replica.write_access;
+    access.send_replace(WriteAccess::Withheld);
     loop {
         tokio::time::sleep(CHECK_EVERY).await;
         let has_auth = context.facts().replica.auth.borrow().iter().any(|auth| auth.enabled);

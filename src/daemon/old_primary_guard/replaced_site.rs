@@ -35,7 +35,7 @@ impl Instance {
         let mut reported = None;
         loop {
             tokio::time::sleep(CHECK_EVERY).await;
-            let replaced = ReplacedSite::of(current.borrow().facts());
+            let replaced = ReplacedSite::of(current.borrow().facts(), tokio::time::Instant::now());
             let Some(replaced) = replaced.filter(|site| !site.is_frozen) else {
                 protection = AuthProtection::new(config.unchecked_auth);
                 continue;

@@ -38,7 +38,8 @@ impl EarlyGrant {
         loop {
             let auth_revision = auth_revision(standby.cluster()).await?;
             let left = access_changes(&mut standby, WriteAccess::Granted).await?.len();
-            if left == 0 {
+            // The last grants may have arrived during a reading, and outdated its auth revision.
+            if left == 0 && (signal.is_none() || fewest.0 == 0) {
                 return Ok(Some(Self { auth_revision, _signal: signal }));
             }
             if signal.is_none() {

@@ -336,10 +336,6 @@ pub(crate) async fn prepare(
         };
         let began_at = primary.index().await?;
         prepare_at(clusters, began_at, primary, keeper, &mut pacer, steps).await?;
-        if prepared.grant.is_none() {
-            let granting = EarlyGrant::request(clusters);
-            prepared.grant = log_if_slow("granting write permissions", granting).await?;
-        }
         // A merging instance does not repair stray writes; this command does so after the fence.
         if mode == CatchUpMode::Exact {
             prepared.verified = log_if_slow(
@@ -362,6 +358,12 @@ pub(crate) async fn prepare(
         if now.0.saturating_sub(began_at.0) <= FRESH_ENTRIES {
             break;
         }
+    }
+    // The permissions come last, because the standby accepts stray writes from then on.
+    let granting = EarlyGrant::request(clusters);
+    prepared.grant = log_if_slow("granting write permissions", granting).await?;
+    if prepared.grant.is_some() {
+        catch_up(clusters, primary, &mut mode).await?;
     }
     Ok(prepared)
 }

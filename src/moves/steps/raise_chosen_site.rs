@@ -43,9 +43,8 @@ pub(crate) fn seen_in_both_sites(
         None | Some(Contents::Empty) => LostContact::UNKNOWN,
         Some(_) => LostContact::default(),
     };
-    let is_final = survey.state(End::Source).is_some_and(|it| it.is_candidate() && it.is_frozen());
     SeenRevisions {
-        margin: if is_final { 0 } else { lost_contact.unseen_revisions(clusters.margins) },
+        margin: lost_contact.unseen_revisions(clusters.margins),
         ..seen_up_to(clusters, revisions.fold(archived_revision, i64::max))
     }
 }

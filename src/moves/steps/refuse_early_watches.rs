@@ -45,8 +45,9 @@ impl Readers {
         let began = Instant::now();
         loop {
             let activity = ClientActivity::read(&clusters.serving_standby_members()).await;
-            let Some(watches) = activity.open_watches() else {
-                let text = "the standby's /metrics cannot be read: restart any client that began \
+            let Some(watches) = activity.open_watches().filter(|_| !activity.is_through_proxy())
+            else {
+                let text = "the standby's watches cannot be counted: restart any client that began \
                             to watch it after the primary was lost";
                 caveats.push(Caveat::new(SUBJECT, text));
                 return Ok(None);

@@ -43,8 +43,9 @@ pub(crate) async fn wait_for_clients(clusters: &Clusters) -> Option<Message> {
 }
 
 fn describe(now: &ClientActivity, earlier: &ClientActivity) -> Option<Message> {
+    let watches = now.open_watches().filter(|_| !now.is_through_proxy());
     let counts = [
-        ("open watches", now.open_watches().unwrap_or_default()),
+        ("open watches", watches.unwrap_or_default()),
         ("clients that renew leases", now.renewal_streams()),
         ("rejected writes", now.rejected_since(earlier).unwrap_or_default()),
     ];

@@ -14,7 +14,7 @@ use super::leased_key_order::{Round, rounds};
 use super::write_repairs::Events;
 use super::{Attached, Promoting, RETRY_FOR};
 use crate::keys::key_diff;
-use crate::promotion::lease_keeper::{LeaseKeeper, revoke_without_keys};
+use crate::promotion::lease_keeper::LeaseKeeper;
 use crate::standby::{
     Failure, KeyRevisions, KeyValue, Leases, Standby, lock_lease_id, unfreeze_lease_id,
 };
@@ -133,7 +133,7 @@ impl<S: Standby + Leases> Promoting<S> {
         let own_leases = [lock_lease_id(&self.stream), unfreeze_lease_id(&self.stream), command];
         let others: Vec<LeaseId> =
             others.into_iter().filter(|lease| !own_leases.contains(lease)).collect();
-        revoke_without_keys(self.standby(), others).await
+        self.standby().revoke_without_keys(others).await
     }
 
     /// Attaches keys to their leases, keeping their values. An expired lease is granted again.

@@ -148,7 +148,7 @@ impl LeaseKeeper {
         for lease in part {
             self.0.lock().kept.remove(lease);
         }
-        revoke_without_keys(standby, part.to_vec()).await
+        standby.revoke_without_keys(part.to_vec()).await
     }
 
     /// Grants leases, and keeps them alive. Returns false if one already existed, which is left to
@@ -273,21 +273,6 @@ impl LeaseKeeper {
             tokio::time::sleep(RENEW_CHECK_INTERVAL).await;
         }
     }
-}
-
-/// A lease with keys belongs to another client, and revoking it would delete them.
-pub(crate) async fn revoke_without_keys<S: Leases>(
-    standby: &mut S,
-    leases: Vec<LeaseId>,
-) -> Result<(), Failure> {
-    let found = standby.query_leases(&leases).await?;
-    let idle: Vec<LeaseId> = leases
-        .into_iter()
-        .zip(found)
-        .filter(|(_, found)| found.is_some_and(|found| !found.has_keys))
-        .map(|(lease, _)| lease)
-        .collect();
-    standby.revoke(&idle).await
 }
 
 #[cfg(test)]

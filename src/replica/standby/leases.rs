@@ -40,6 +40,23 @@ pub trait Leases: Send {
     /// Revokes leases, which deletes their keys.
     fn revoke(&mut self, leases: &[LeaseId]) -> impl Future<Output = Result<(), Failure>> + Send;
 
+    /// Skips a lease with keys. It belongs to another client, and revoking it would delete them.
+    fn revoke_without_keys(
+        &mut self,
+        leases: Vec<LeaseId>,
+    ) -> impl Future<Output = Result<(), Failure>> + Send {
+        async move {
+            let found = self.query_leases(&leases).await?;
+            let idle: Vec<LeaseId> = leases
+                .into_iter()
+                .zip(found)
+                .filter(|(_, found)| found.is_some_and(|found| !found.has_keys))
+                .map(|(lease, _)| lease)
+                .collect();
+            self.revoke(&idle).await
+        }
+    }
+
     /// The active alarms, by member and type.
     fn alarms(
         &mut self,

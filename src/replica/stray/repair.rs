@@ -19,7 +19,6 @@ use super::history::History;
 use super::save_file;
 use super::suspects::{StrayWrite, Suspects};
 use crate::keys::key_diff::{Difference, ExpectedKey, KeyMismatch};
-use crate::promotion::lease_keeper::revoke_without_keys;
 use crate::standby::Leases;
 
 /// Keys per repair step. Batches wait during a step.
@@ -134,7 +133,7 @@ impl Strays {
     ) -> Result<(), Failure> {
         self.leases.retain(|lease| state.lease(*lease).is_none());
         if !self.leases.is_empty() {
-            revoke_without_keys(standby, self.leases.iter().copied().collect()).await?;
+            standby.revoke_without_keys(self.leases.iter().copied().collect()).await?;
         }
         if self.suspects.keys().len() == 0 {
             self.leases.clear();

@@ -46,8 +46,8 @@ pub struct ReplacedSite {
 }
 
 impl ReplacedSite {
-    pub fn of(facts: &InstanceFacts) -> Option<Self> {
-        replaced_by_archive(&Readings::of(facts, Instant::now()))
+    pub fn of(facts: &InstanceFacts, now: Instant) -> Option<Self> {
+        replaced_by_archive(&Readings::of(facts, now))
     }
 }
 

@@ -41,7 +41,7 @@ impl SitePage {
     fn of(survey: &Survey, end: End) -> Self {
         let site = &survey[end];
         let role = match survey.roles() {
-            Roles::Undecided if survey.is_unreadable() => "unknown",
+            Roles::Undecided if site.reading.as_ref().is_err_and(|it| !it.is_misnamed) => "unknown",
             Roles::Undecided => "undecided",
             // The unreadable site may have replaced this one.
             Roles::Presumed(primary)

@@ -293,6 +293,11 @@ impl Call {
                 blob: snapshot::save(member),
                 ..pb::PbSnapshotResponse::default()
             }),
+            // Only ever asked for a future revision, to test for role root.
+            "HashKV" => {
+                let text = "etcdserver: mvcc: required revision is a future revision";
+                return Err(Status::out_of_range(text));
+            }
             other => panic!("the fake has no method {other}"),
         })
     }

@@ -38,12 +38,14 @@ expect_replication() {
 switch_under_writes() {
   local count=0 writer
   while sleep 0.1; do
-    if at "$1" put "/app/load/$1/$((++count))" x > /dev/null 2>&1; then echo "/app/load/$1/$count"; fi
+    if at "$1" put "/app/load/$1/$((++count))" x &> "$1.response"; then echo "/app/load/$1/$count"; fi
+    # The switchover waits for its clients to leave.
+    if grep -qE "corrupt cluster|space exceeded" "$1.response"; then break; fi
   done > "$1.acknowledged" &
   writer=$!
   eventually 60 test -s "$1.acknowledged"
   "${@:3}"
-  kill "$writer"
+  wait "$writer"
   ! at "$1" put /app/too-late x 2> /dev/null || fail "$1 still accepts writes"
   expect "acknowledged writes that $2 is missing" "" \
     "$(comm -23 <(sort "$1.acknowledged") <(at "$2" get --prefix /app/load/ --keys-only | sort))"

@@ -21,9 +21,10 @@ run_section "2. Describe both clusters"
 start_berlin
 run_section "4. Replicate"
 application put greeting before
-run_section "5. Move the clients"
+run_section "5. Move the clients" fails
 prints clients-left-behind etcd-syncer remove --yes
 route_to 10.1.0.1
+etcd-syncer switch --to berlin --yes
 run_section "6. Remove etcd-syncer"
 stop_syncer
 repeated=$(etcd-syncer remove)

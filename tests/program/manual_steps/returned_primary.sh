@@ -15,14 +15,13 @@ start_paris_instance
 
 page deploy/runbooks/split-brain.md
 replace "etcd-syncer status" "${in_paris[*]} etcd-syncer status --listen-status 192.0.2.2:2391"
-run_section "The sites cannot reach each other" until_prints "^paris +replaced"
-eventually holds 'etcd_syncer_split_brain{instance="192.0.2.2:2391"} == 1'
+run_section "The sites cannot reach each other" until_prints "^paris +replaced +frozen"
+eventually holds 'etcd_syncer_split_brain{instance="192.0.2.2:2391"} == 0'
 etcd-syncer promote --to berlin --fence-primary --yes &> repeated
 prints "DID NOT FREEZE THE PRIMARY" cat repeated
 prints "has NOT FROZEN the old primary" cat repeated
 
 ip link set wan up
-eventually holds 'etcd_syncer_old_primary_freezes_total > 0'
 eventually etcd-syncer rejoin paris --yes
 eventually holds 'count(etcd_syncer_in_sync == 1) == 2 unless on () ALERTS{severity="critical"}'
 rejoined=$SECONDS

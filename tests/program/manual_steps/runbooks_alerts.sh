@@ -28,13 +28,15 @@ wait "$passive"
 page deploy/runbooks/split-brain.md
 at_site berlin put services/web/1 stray
 run_block "jq -c" until_prints "services/web/1"
-wait_in_sync
+eventually prints "a client has written to the standby" etcd-syncer status
 # The last stray write of a key may be a deletion, which has no value.
 saved=/var/lib/etcd-syncer/stray-writes.jsonl
 last_put=$(grep services/web/1 "$saved" | tail -n 1)
 jq -c '.operation = "delete" | .value_base64 = null' <<< "$last_put" >> "$saved"
 run_block "put services"
 prints stray at_site paris get services/web/1
+rm value "$saved"
+wait_in_sync
 
 page deploy/runbooks/failover-at-risk.md
 run_section "A database is nearly full"
@@ -92,5 +94,5 @@ page deploy/runbooks/split-brain.md
 lease=$(at_site paris lease grant 20 | cut -d ' ' -f 2)
 at_site paris put --lease "$lease" /locks/billing worker
 at_site paris lease keep-alive "$lease" &
-etcd-syncer switch --to berlin 2>&1
+prints clients-not-moved etcd-syncer switch --to berlin
 run_section "Clients still use the old primary" until_prints "^WARNING +lease .*billing"

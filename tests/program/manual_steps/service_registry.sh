@@ -187,8 +187,9 @@ churn_and_check() {
 }
 
 # Moves the clients with the given command, and restarts their proxy as the page requires.
+# The watchers of each site stay there.
 move() {
-  eventually etcd-syncer "$@" --yes
+  eventually prints "now accepts writes" etcd-syncer "$@" --yes
   eventually as_provider put /dubbo/moved ""
   kill -9 "$proxy_pid"
   wait "$proxy_pid" 2> /dev/null || true
@@ -269,7 +270,7 @@ kill_host paris
 comm -23 <(registered_at paris) <(registered_at berlin) >> within-lag
 kill_site paris
 start_host berlin
-move promote --to berlin
+move promote --to berlin --accept-watches
 pause_providers
 # As Dubbo's client does, these providers register again, or stay away.
 for name in $(tail -n "+$((replicated + 1))" direct.journal); do

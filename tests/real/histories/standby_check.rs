@@ -79,7 +79,10 @@ pub(crate) fn differences(
     if ours.is_none_or(|user| !user.roles.iter().any(|role| role == "root")) {
         found.push("etcd-syncer's user lacks role root".to_owned());
     }
-    let a = roles(primary, Some(reported));
+    let mut a = roles(primary, Some(reported));
+    if primary.enabled {
+        a.values_mut().for_each(|allowed| *allowed = withheld(allowed));
+    }
     let mut b = roles(standby, None);
     // etcd cannot delete role root while auth is enabled.
     if standby.enabled && !a.contains_key("root") {
@@ -240,6 +243,29 @@ fn roles(
         });
     }
     all
+}
+
+/// The access of a role in a read-only standby, as the reference on security describes it.
+fn withheld(allowed: &BTreeMap<(Bytes, Bytes), u8>) -> BTreeMap<(Bytes, Bytes), u8> {
+    let mut withheld = BTreeMap::new();
+    for ((key, end), bits) in allowed {
+        if bits & 1 != 0 {
+            withheld.insert((key.clone(), end.clone()), 1);
+        }
+        let name = match bits {
+            2 => "-etcd-syncer-meta-/@write",
+            3 => "-etcd-syncer-meta-/@readwrite",
+            _ => continue,
+        };
+        let below = |key: &[u8]| Bytes::from([name.as_bytes(), b"/", key].concat());
+        let end = match &end[..] {
+            [] => Bytes::new(),
+            [0] => format!("{name}0").into(),
+            end => below(end),
+        };
+        withheld.insert((below(key), end), 1);
+    }
+    withheld
 }
 
 fn each<K: Ord + Debug, V: Debug + PartialEq>(

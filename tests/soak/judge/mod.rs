@@ -146,7 +146,7 @@ impl Recording {
         let promoted = eventually("the standby is promoted", SOON, async || {
             attempts += 1;
             let words = format!("{subcommand} --yes --json --to {}", self.standby_site);
-            Ok(serde_json::from_str(&self.sites.invocation().run(&words).await?)?)
+            self.sites.invocation().try_run(&words).await?.opened_report()
         });
         Ok((promoted.await?, attempts))
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::{Client, GetOptions, WatchOptions};
-use etcd_syncer_harness::Syncer;
+use etcd_syncer_harness::{Syncer, permissions_once_open};
 use etcd_syncer_model::ledger::checkpoint::{Checkpoint, Phase};
 use etcd_syncer_model::pipeline::reserved;
 use serde_json::Value;
@@ -191,10 +191,7 @@ async fn store(client: &Client) -> Result<AuthState> {
     }
     for role in auth.role_list().await?.roles() {
         if let Ok(found) = auth.role_get(role.as_str()).await {
-            let all = found.permissions();
-            let mut all: Vec<String> = all.iter().map(|one| format!("{one:?}")).collect();
-            all.sort_unstable();
-            store.1.insert(role.clone(), all);
+            store.1.insert(role.clone(), permissions_once_open(&found.permissions()));
         }
     }
     Ok(store)

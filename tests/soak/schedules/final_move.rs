@@ -4,7 +4,7 @@
 use std::sync::atomic::Ordering;
 
 use anyhow::{Context, Result, ensure};
-use etcd_syncer_harness::{Stored, as_strs, eventually, report_via};
+use etcd_syncer_harness::{Stored, as_strs, command_via, eventually};
 use serde_json::Value;
 
 use super::history::History;
@@ -44,10 +44,11 @@ impl Stage {
         if self.setup.is_ordered {
             args.extend(self.standby.ordered_args()?);
         }
-        args.push("--yes".to_owned());
+        args.extend(["--yes", "--json"].map(str::to_owned));
         let args = as_strs(&args);
         eventually("the standby is promoted", PATIENCE, async || {
-            let opened = report_via(&urls, subcommand, &self.standby, &args).await;
+            let opened =
+                command_via(&urls, subcommand, &self.standby, &args).await?.opened_report();
             opened.inspect_err(|error| {
                 println!("  {subcommand} refused: {error:#}");
                 self.tally.add(format!("refusals of {subcommand}"), 1);

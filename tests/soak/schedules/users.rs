@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::{Client, ConnectOptions, Error, Permission, RoleRevokePermissionOptions};
-use etcd_syncer_harness::{SYNCER, Source, Version, eventually};
+use etcd_syncer_harness::{
+    META_PREFIX, SYNCER, Source, Version, eventually, permissions_once_open,
+};
 use fastrand::Rng;
 use tonic::Code;
 
@@ -29,7 +31,7 @@ pub(super) struct Users {
 type Listed = BTreeMap<String, Vec<String>>;
 
 /// Omits etcd-syncer's own user, which is not replicated and which a promotion renames.
-async fn list(client: &Client) -> Result<Listed> {
+async fn list(client: &Client, is_open: bool) -> Result<Listed> {
     let mut auth = client.auth_client();
     let mut listed = Listed::new();
     for user in auth.user_list().await?.users() {
@@ -40,8 +42,9 @@ async fn list(client: &Client) -> Result<Listed> {
     }
     for role in auth.role_list().await?.roles() {
         let permissions = auth.role_get(role).await?.permissions();
-        let permissions = permissions.iter().map(|one| format!("{one:?}"));
-        listed.insert(format!("role {role}"), permissions.collect());
+        let is_withheld = permissions.iter().any(|one| one.key().starts_with(META_PREFIX));
+        ensure!(!(is_open && is_withheld), "role {role} cannot write: {permissions:?}");
+        listed.insert(format!("role {role}"), permissions_once_open(&permissions));
     }
     listed.values_mut().for_each(|values| values.sort());
     Ok(listed)
@@ -110,7 +113,7 @@ impl Stage {
             .await?;
         }
         eventually("the users are listed", PATIENCE, async || {
-            self.users.listed = list(&client).await?;
+            self.users.listed = list(&client, true).await?;
             let put = client.kv_client().put("users-changed", "", None).await?;
             self.users.unverified = Some(put.header().context("no header")?.revision());
             Ok(())
@@ -122,10 +125,12 @@ impl Stage {
     pub(super) async fn compare_users(&mut self) -> Result<()> {
         if self.setup.deployment.source == Source::Watch {
             // The watch source gets users by polling, and passwords only from a snapshot.
-            eventually("the users are polled", PATIENCE, async || self.ensure_same_users().await)
-                .await?;
+            eventually("the users are polled", PATIENCE, async || {
+                self.ensure_same_users(false).await
+            })
+            .await?;
         } else {
-            self.ensure_same_users().await?;
+            self.ensure_same_users(false).await?;
         }
         self.users.unverified = None;
         Ok(())
@@ -138,17 +143,18 @@ impl Stage {
             |changed| changed > revision || self.setup.deployment.source == Source::Watch;
         match is_lost && self.users.unverified.is_some_and(may_be_lost) {
             true => Ok(()),
-            false => self.ensure_same_users().await,
+            false => self.ensure_same_users(true).await,
         }
     }
 
-    async fn ensure_same_users(&self) -> Result<()> {
+    async fn ensure_same_users(&self, is_open: bool) -> Result<()> {
         let Users { listed, passwords, .. } = &self.users;
         let Some(security) = self.standby.security().filter(|_| !listed.is_empty()) else {
             return Ok(());
         };
         let client = self.standby.client().await?;
-        let reading = eventually("the users are listed", PATIENCE, async || list(&client).await);
+        let reading =
+            eventually("the users are listed", PATIENCE, async || list(&client, is_open).await);
         let found = reading.await?;
         ensure!(found == *listed, "primary {listed:?}, standby {found:?}");
         // etcd 3.4 accepts no password hashes.

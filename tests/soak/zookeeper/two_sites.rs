@@ -82,7 +82,7 @@ impl Registry {
             if verb == "promote" {
                 sites[to.other()].pause(0)?;
             }
-            sites.report(&format!("{verb} --to {to}")).await.map(drop)
+            sites.move_ahead_of_clients(&format!("{verb} --to {to}")).await.map(drop)
         };
         let watcher = client.clone();
         let following = async {

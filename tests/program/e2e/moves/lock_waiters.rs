@@ -65,18 +65,15 @@ async fn a_waiter_that_arrives_before_the_freeze_rolls_the_switchover_back() -> 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_failover_names_the_lock_and_refuses_a_plain_yes() -> Result<()> {
+async fn a_failover_names_the_lock_and_refuses_until_the_clients_are_stopped() -> Result<()> {
     let mut sites = protected().await?;
     // The lost writes may have added a waiter to any lock that is held.
     sites[Paris].kill_all()?;
     let refusal = sites.refusal("promote --to berlin --yes", REFUSAL).await?;
     assert_contains_all(&refusal, &["/jobs/", SHARD_LOCK, "--clients-stopped"])?;
     ensure!(!refusal.contains("user.rpc"), "{refusal}");
-    let summary = sites.try_run("promote --to berlin --dry-run").await?;
-    summary.assert_success()?;
-    assert_contains_all(&summary.stderr, &["SECOND HOLDER", "/jobs/"])?;
-
-    // The other command only fills the time at the prompt.
-    let meanwhile = "promote --to berlin --dry-run --clients-stopped";
-    sites.confirm_after("promote --to berlin", meanwhile, "now accepts writes").await
+    // Neither the dry run nor the prompt accepts more than `--yes` does.
+    sites.refusal("promote --to berlin --dry-run", REFUSAL).await?;
+    sites.refusal("promote --to berlin", REFUSAL).await?;
+    sites.report("promote --to berlin --clients-stopped").await.map(drop)
 }

@@ -144,7 +144,7 @@ async fn leases_of_living_clients_survive_a_switchover() -> Result<()> {
     wait_phase(&mut pair.syncer, "streaming").await?;
     ensure!(leased(&pair.primary).await? == count, "keys expired before the switchover");
 
-    let done = pair.run_move("switch", &["--accept-inexact-keys"]).await?;
+    let done = pair.switch_ahead_of_clients(&["--accept-inexact-keys"]).await?;
     // Leases that expired before the freeze are not the switchover's fault.
     let expected = leased(&pair.primary).await?;
     ensure!(expected > count * 9 / 10, "{expected} of {count}");

@@ -88,7 +88,7 @@ async fn lock_renewed_on_the_frozen_primary_stays_held_on_the_new_one() -> Resul
             }
         });
         // The users came before the first key and put the standby ahead, so keys share a revision.
-        pair.run_move("switch", &["--accept-inexact-keys"]).await?;
+        pair.switch_ahead_of_clients(&["--accept-inexact-keys"]).await?;
         let opened = Instant::now();
         let is_listed = |status: &Value| status["promotion"]["leases_left_behind"] == 1;
         let status = pair.syncer.wait_status("a lease", PATIENCE, is_listed).await?;
@@ -191,12 +191,12 @@ async fn a_lost_primary_that_returns_is_only_reported_while_fencing_is_off() -> 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn by_default_a_failover_freezes_the_old_primary_only_if_it_has_all_keys() -> Result<()> {
+async fn by_default_a_failover_freezes_the_old_primary_only_if_all_clients_move() -> Result<()> {
     for (scope, is_frozen) in [
         ("", true),
         ("--rewrite-prefix==b/", true),
         ("--include-prefix=a/", false),
-        ("--exclude-prefix=b/", false),
+        ("--exclude-prefix=b/", true),
     ] {
         let args = [scope].into_iter().filter(|arg| !arg.is_empty());
         let pair = Pair::builder(Version::V3_6, Version::V3_6).key("a/1", "1").args(args);

@@ -127,7 +127,7 @@ async fn the_guard_protects_a_lock_through_an_outage_of_the_old_primary() -> Res
     pair.syncer.respawn_with([format!("--primary-endpoints={}", link.url)])?;
     let _holder = hold_lock(&pair.primary, TTL.into()).await?;
     pair.wait_in_sync().await?;
-    pair.run_move("switch", &[]).await?;
+    pair.switch_ahead_of_clients(&[]).await?;
     let is_listed = |status: &Value| status["promotion"]["leases_left_behind"] == 1;
     pair.syncer.wait_status("a lease", PATIENCE, is_listed).await?;
 

@@ -140,7 +140,7 @@ impl Row {
         }
         let accept = is_inexact.then_some("--accept-inexact-keys");
         let moved = pair.try_move(subcommand, accept.as_slice()).await?;
-        moved.assert_success()?;
+        moved.assert_opened()?;
         let summary = moved.stderr;
         let (opened_at, copies) = read_keys(&pair.standby.client().await?).await?;
         ensure!(opened_at > revision, "opened at {opened_at}, below {revision}: {summary}");

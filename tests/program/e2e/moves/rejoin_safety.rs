@@ -22,7 +22,7 @@ struct Moved {
 impl Moved {
     async fn by(mut pair: Pair, subcommand: &str, args: &[&str]) -> Result<Self> {
         pair.wait_in_sync().await?;
-        pair.run_move(subcommand, args).await?;
+        pair.try_move(subcommand, args).await?.assert_opened()?;
         Self::converted(pair, "")
     }
 
@@ -92,7 +92,7 @@ async fn other_tenants_of_the_old_primary_are_never_frozen() -> Result<()> {
     let pair = Pair::builder(Version::V3_6, Version::V3_6).key("/blue/a", "1");
     let mut pair = Box::pin(pair.args(["--exclude-prefix=/red/"]).start()).await?;
     pair.wait_in_sync().await?;
-    pair.run_move("promote", &["--force"]).await?;
+    pair.run_move("promote", &["--force", "--fence-primary=false"]).await?;
     let moved = Moved::converted(pair, "exclude-prefix: /red/\nfence-primary: false")?;
     moved.pair.standby.client().await?.put("/blue/a", "2", None).await?;
     let mut tenant = moved.pair.primary.client().await?;

@@ -84,7 +84,7 @@ pub(crate) async fn switch_under_writes(from: Version, to: Version) -> Result<()
     })
     .await?;
     // Two concurrent switchovers: one must succeed, and the other must do no harm.
-    let switch = || pair.run_move("switch", &[]);
+    let switch = || pair.switch_ahead_of_clients(&[]);
     let (one, other) = tokio::join!(switch(), switch());
     let done = one.or(other);
     stop.store(true, Ordering::Relaxed);

@@ -166,9 +166,9 @@ async fn a_snapshot_is_replayed_and_a_promotion_pads_through_the_peer_port() -> 
     let before = requests().await?;
     let done = report("promote", &pair.standby, &["--yes", &args[0]]).await?;
     let raised = done["told_up_to"].as_i64().zip(done["revision"].as_i64());
-    ensure!(raised.is_some_and(|(to, from)| to >= from + 5_000), "{done}");
+    ensure!(raised.is_some_and(|(to, from)| to >= from + 100_000), "{done}");
     let sent = requests().await? - before;
-    ensure!(sent < 100.0, "{sent} transactions through the client API");
+    ensure!(sent < 1_000.0, "{sent} transactions through the client API");
     Ok(())
 }
 

@@ -11,7 +11,7 @@ use etcd_syncer_harness::{
     Capture as _, Cluster, ClusterBuilder, PATIENCE, Pair, Syncer, SyncerBuilder, Version, binary,
     cases, clusters, error_id, eventually, on, standby, wait_phase,
 };
-use etcd_syncer_model::pipeline::plan::auth::Store;
+use etcd_syncer_model::pipeline::plan::auth::{Store, WriteAccess};
 use etcd_syncer_net::client::auth_session::AuthSession;
 use etcd_syncer_replica::standby::{EtcdStandby, read_store};
 use serde_json::Value;
@@ -166,7 +166,11 @@ impl AuthPair {
             for store in [&mut found, &mut on_primary] {
                 store.roles.entry("root".to_owned()).and_modify(Vec::clear);
             }
-            ensure!(found == on_primary, "{found:?} for {on_primary:?}");
+            let mut expected = on_primary.clone();
+            if expected.enabled {
+                WriteAccess::Withheld.plan(&on_primary).iter().for_each(|it| expected.apply(it));
+            }
+            ensure!(found == expected, "{found:?} for {on_primary:?}");
             Ok(())
         });
         same.await.with_context(|| {

@@ -93,7 +93,8 @@ async fn a_second_standby_gets_no_advice_to_finish_the_move_of_another() -> Resu
     paris.client().await?.put("key", "value", None).await?;
     let _first = watch(&paris, &berlin, "test", &[]).await?;
     let mut second = watch(&paris, &rome, "test", &[]).await?;
-    report("switch", &berlin, &[&endpoints(&paris), "--yes"]).await?;
+    let switched = command("switch", &berlin, &[&endpoints(&paris), "--yes"]).await?;
+    switched.assert_error(1, "clients-not-moved")?;
     let is_frozen = |status: &Value| status["not_in_sync_id"] == "primary-frozen";
     let status = second.wait_status("frozen", PATIENCE, is_frozen).await?;
     assert_contains_all(&status["not_in_sync"].to_string(), &["another standby"])?;

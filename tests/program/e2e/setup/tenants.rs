@@ -239,7 +239,9 @@ async fn a_shared_login_stays_until_its_last_stream_is_promoted() -> Result<()> 
         wait_in_sync(syncer, &old).await?;
     }
     let from_old = as_primary(&old)?;
-    run(&new, &["switch", "--stream=blue", "--yes"], &from_old).await?;
+    // The other stream still watches the old primary.
+    let args = [&["switch", "--stream=blue", "--yes"], &as_strs(&from_old)[..]].concat();
+    command_without_stream(&new, &args).await?.assert_error(1, "clients-not-moved")?;
     ensure!(users(&new).await? == ["blue", "etcd-syncer", "green", "root"]);
     let text = run(&new, &["switch", "--all-streams", "--yes"], &from_old).await?;
     ensure!(text.contains("revision of the whole standby"), "{text}");

@@ -108,7 +108,7 @@ impl Case {
             Ok(output.stderr)
         });
         let dry_run = dry_run.await?;
-        let report = sites.run(&format!("{words} --yes")).await?;
+        let report = sites.move_ahead_of_clients(&words).await?;
         let address = sites[to].client_address(0)?;
         clients.send_command(&format!("move {address}")).await?;
         let seen = clients.send_command("end").await?;

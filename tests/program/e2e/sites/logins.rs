@@ -106,7 +106,7 @@ async fn auth_can_be_enabled_after_a_move() -> Result<()> {
 async fn remove_keeps_the_last_administrator_after_a_way_back_to_3_4() -> Result<()> {
     let cluster = |version| Cluster::builder(version).secured(Login::Both);
     let both = clusters(cluster(Version::V3_4), cluster(Version::V3_7)).await?;
-    let mut sites = NamedSites::configure(both, Source::Raft, "")?;
+    let mut sites = NamedSites::configure(both, Source::Raft, "accept-unchecked-auth: true")?;
     sites.protect_paris().await?;
     sites.report("switch --to berlin").await?;
     sites[Berlin].client().await?.user_change_password("root", "changed").await?;
@@ -114,7 +114,7 @@ async fn remove_keeps_the_last_administrator_after_a_way_back_to_3_4() -> Result
     for to in [Paris, Berlin] {
         sites.report(&format!("rejoin {to}")).await?;
         sites.run("status --wait").await?;
-        sites.report(&format!("switch --to {to}")).await?;
+        sites.report(&format!("switch --to {to} --force")).await?;
         sites.refusal("remove --yes", "root-locked-out").await?;
     }
     Ok(())

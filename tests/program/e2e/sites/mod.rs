@@ -13,19 +13,38 @@ mod logins;
 pub(super) mod lost_sites;
 mod move_preflight;
 mod old_clusters;
+mod read_only_standby;
 mod replaced_members;
 mod round_trips;
 mod second_accidents;
 mod setup_mistakes;
 mod v2_keys;
+mod wrong_site;
 
 use anyhow::{Context, Result};
-use etcd_syncer_harness::{Cluster, NamedSites, Source, Version, clusters};
+use etcd_client::Permission;
+use etcd_syncer_harness::{Cluster, Login, NamedSites, PASSWORD, Source, Version, clusters};
 use serde_json::Value;
 
 /// Two empty clusters without TLS, and their file.
 async fn configured(version: Version, source: Source) -> Result<NamedSites> {
     NamedSites::configure(clusters(version, version).await?, source, "")
+}
+
+/// Two clusters with password logins. In the first, user `app` may read and write `/app/`.
+async fn clusters_with_application([paris, berlin]: [Version; 2]) -> Result<(Cluster, Cluster)> {
+    let secured = |version| Cluster::builder(version).secured(Login::Passwords);
+    let both = clusters(secured(paris), secured(berlin)).await?;
+    let mut root = both.0.client().await?;
+    root.role_add("app").await?;
+    root.role_grant_permission("app", Permission::read_write("/app/").with_prefix()).await?;
+    root.user_add("app", PASSWORD, None).await?;
+    root.user_grant_role("app", "app").await?;
+    Ok(both)
+}
+
+async fn with_application(versions: [Version; 2], options: &str) -> Result<NamedSites> {
+    NamedSites::configure(clusters_with_application(versions).await?, Source::Raft, options)
 }
 
 /// Waits for a verdict for which `status` must fail, and returns what that command prints.

@@ -12,6 +12,8 @@ use etcd_syncer_harness::{
 };
 use serde_json::Value;
 
+/// Lets a move freeze etcd 3.4 with auth.
+const UNCHECKED_AUTH: &str = "accept-unchecked-auth: true";
 const RESTART: &str = "RESTART THE CLIENTS THAT LOG IN WITH A PASSWORD";
 const WOULD_HANG: &str = "would hang after a failover or a switchover";
 
@@ -147,7 +149,7 @@ impl Scene {
         let both = start_clusters(version, way, tokens).await?;
         // A learner needs the list of members, which the proxy hides.
         let source = if way == Way::GrpcProxy { Source::Watch } else { Source::Raft };
-        let mut sites = NamedSites::configure(both, source, "")?;
+        let mut sites = NamedSites::configure(both, source, UNCHECKED_AUTH)?;
         sites[Paris].make_old().await?;
         sites.protect_paris().await?;
         let login = sites[Paris].security().map(|security| security.login);
@@ -200,7 +202,7 @@ impl Scene {
             Ok(output.stderr)
         });
         let dry_run = dry_run.await?;
-        let report = self.sites.run(&format!("{words} --yes")).await?;
+        let report = self.sites.move_ahead_of_clients(&words).await?;
         let command = format!("move {}", address(&self.sites[to])?);
         for application in &mut self.applications {
             application.process.send_command(&command).await?;
@@ -310,7 +312,7 @@ async fn a_move_closes_a_small_gap_for_simple_tokens() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn early_patches_of_3_4_strand_password_clients_even_with_jwt() -> Result<()> {
     let both = start_clusters(Version::V3_4, Way::Direct, Tokens::Jwt).await?;
-    let mut sites = NamedSites::configure(both, Source::Raft, "")?;
+    let mut sites = NamedSites::configure(both, Source::Raft, UNCHECKED_AUTH)?;
     sites.protect_paris().await?;
     let is_early = Version::V3_4.is_3_4_before(28)?;
     let warns =

@@ -230,19 +230,17 @@ async fn a_site_that_is_restored_from_the_other_one_gets_its_own_login() -> Resu
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_full_primary_is_reported_and_can_be_abandoned() -> Result<()> {
-    let mut sites = Box::pin(protected()).await?;
+    let sites = Box::pin(protected()).await?;
     sites.report("switch --to berlin").await?;
     let mut member = AlarmOptions::new();
     member.with_member(sites[Berlin].member_id(0)?);
     let mut berlin = sites[Berlin].client().await?;
     berlin.alarm(AlarmAction::Activate, AlarmType::Nospace, Some(member)).await?;
     sites.wait_role(Berlin, "primary", "full").await?;
-    // The guard cannot be lowered, so a running instance would race with the choice.
-    sites.kill_instance(0);
     let report = sites.report("promote --to paris --as-is").await?;
     let steps = report["steps"].to_string();
-    ensure!(steps.contains("guard-not-lowered") && !steps.contains("disarm"), "{steps}");
-    Ok(())
+    ensure!(steps.contains("roles-not-locked") && !steps.contains("disarm"), "{steps}");
+    sites.wait_role(Paris, "primary", "accepts_writes").await.map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -264,10 +264,10 @@ async fn a_switchover_refuses_to_leave_a_stream_behind() -> Result<()> {
     let from_old = endpoints(&old);
     let from_new = endpoints(&new);
     // The remaining streams can follow a switchover of one.
-    for streams in ["--stream=s0", "--all-streams"] {
-        let (code, text) = run(&new, &["switch", streams, "--yes", &from_old]).await?;
-        ensure!(code == Some(0), "{text}");
-    }
+    let (code, text) = run(&new, &["switch", "--stream=s0", "--yes", &from_old]).await?;
+    ensure!(code == Some(1) && text.contains("clients-not-moved"), "{text}");
+    let (code, text) = run(&new, &["switch", "--all-streams", "--yes", &from_old]).await?;
+    ensure!(code == Some(0), "{text}");
     drop(syncers);
     // The steps of "The way back" in the guide.
     let fail_back = async |number: usize| {

@@ -49,7 +49,7 @@ impl Registry {
         self.feed.kill()?;
         let deletion = ["del", "--prefix", "--", RECORDS];
         self.sites[Paris].etcdctl(&deletion).await?;
-        self.sites.report("switch --to berlin").await?;
+        self.sites.move_ahead_of_clients("switch --to berlin").await?;
         self.change_nodes().await?;
         self.feed = feed(&self.zookeeper.connect_string(), &self.sites[Berlin])?;
         Ok(())
@@ -180,7 +180,7 @@ async fn a_hold_for_another_tree_outlasts_a_move() -> Result<()> {
         Ok(())
     })
     .await?;
-    registry.sites.report("switch --to berlin").await?;
+    registry.sites.move_ahead_of_clients("switch --to berlin").await?;
     let berlin = &registry.sites[Berlin];
     registry.feed = feed(&servers, berlin)?;
     for _ in 0..2 {
@@ -208,7 +208,7 @@ async fn the_keys_of_a_stream_that_has_not_followed_a_move_have_no_owner() -> Re
     let mut second = run_other(&registry.sites[Paris])?;
     wait_in_sync(&mut second).await?;
     registry.sites.put(Paris, "/dubbo/of-application").await?;
-    registry.sites.report("switch --to berlin").await?;
+    registry.sites.move_ahead_of_clients("switch --to berlin").await?;
     let berlin = &registry.sites[Berlin];
     registry.feed = feed(&registry.zookeeper.connect_string(), berlin)?;
     let status = wait_not_in_sync(&mut registry.feed, "ownership-unknown").await?;
@@ -254,7 +254,7 @@ async fn a_stream_behind_a_load_balancer_follows_a_switchover() -> Result<()> {
         .standby_endpoints(vec![balancer.url.clone()])
         .spawn()?;
     feed.wait_logged("zookeeper-compared").await?;
-    registry.sites.report("switch --to berlin").await?;
+    registry.sites.move_ahead_of_clients("switch --to berlin").await?;
     registry.change_nodes().await?;
     balancer.redirect_to(&registry.sites[Berlin].client_address(0)?);
     let tree = registry.nodes.tree("/dubbo").await?;
@@ -280,7 +280,7 @@ async fn a_shared_stream_starts_on_the_new_primary_at_once() -> Result<()> {
     wait_keys(&sites[Paris], &keys(&writer, "/").await?).await?;
     let of_application = write_again(&sites[Paris], "/lives").await?;
     sites.protect_paris().await?;
-    sites.report("switch --to berlin").await?;
+    sites.move_ahead_of_clients("switch --to berlin").await?;
     writer.put("/changes", "new", None).await?;
     for key in ["/dies", "/lives"] {
         writer.delete(key, None).await?;

@@ -9,8 +9,8 @@ use etcd_syncer_harness::zookeeper::{
     Tree, ZooKeeper, delete, etcd, keys, provider, stream, three_writers, wait_in_sync, wait_keys,
 };
 use etcd_syncer_harness::{
-    Cluster, PATIENCE, Site, SitesFile, Source, Version, attach, clusters, free_port, on, report,
-    run_resync,
+    Cluster, PATIENCE, Site, SitesFile, Source, Version, attach, clusters, command, free_port, on,
+    report, run_resync,
 };
 
 use super::wait_not_in_sync;
@@ -117,7 +117,7 @@ async fn a_rejoin_is_refused_into_a_cluster_that_another_stream_writes() -> Resu
     wait_not_in_sync(&mut other, "zookeeper-unreachable").await?;
     let _syncer = attach(&old, &new, &[]).await?;
     let from_old = format!("--primary-endpoints={}", old.endpoints());
-    report("switch", &new, &["--yes", &from_old]).await?;
+    command("switch", &new, &["--yes", &from_old]).await?.assert_opened()?;
     let sites = SitesFile::write(&old, &new, Source::Watch, "")?;
     let refused = sites.try_rejoin(Site::Paris, &["--yes"]).await?;
     let text = refused.printed();
@@ -137,7 +137,7 @@ async fn a_rejoin_replaces_a_shared_stream_that_has_more_keys() -> Result<()> {
     wait_in_sync(&mut feed).await?;
     let syncer = attach(&old, &new, &["--exclude-prefix=/dubbo/own"]).await?;
     let from_old = format!("--primary-endpoints={}", old.endpoints());
-    report("switch", &new, &["--yes", "--force", &from_old]).await?;
+    command("switch", &new, &["--yes", "--force", &from_old]).await?.assert_opened()?;
     drop(syncer);
     feed = run_feed(&new)?;
     nodes.add(&["/dubbo/after"]).await?;

@@ -18,9 +18,11 @@
 //! that the stream owns, according to `owners` and `selection`.
 //!
 //! Permissions are compared by the access that they grant. As in etcd, several permissions of a
-//! role for the same range count as their union. `write_access` keeps a standby's roles from writing.
+//! role for the same range count as their union. `write_access` keeps a standby's roles from
+//! writing.
 
 mod known_passwords;
+mod names;
 mod owners;
 mod protection;
 mod reconcile;
@@ -32,13 +34,14 @@ mod write_access;
 
 pub use crate::pipeline::resolve::ROOT;
 pub use known_passwords::KnownPasswords;
+pub use names::{Name, Names, list_of_names, names_of};
 pub use owners::{Owners, Version};
 pub use protection::{
     CannotEnable, StandbyLogin, check_login, check_own_names, is_limited_user, with_auth_enabled,
     with_role_root,
 };
 pub use reconcile::{AuthNotReplicated, Plan, ReconcileOptions, reconcile};
-pub use selection::{Name, Names, UserSelection, list_of_names, names_of, users_without_access};
+pub use selection::{UserSelection, users_without_access};
 pub use standby_store::{Permissions, Store};
 pub use tenant_rules::{Neighbour, Neighbours, Share, Tenant};
 pub use write_access::WriteAccess;

@@ -7,7 +7,7 @@ use etcd_syncer_base::etcd::ids::ClusterId;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::selection::{Name, Names};
+use super::names::{Name, Names};
 use crate::pipeline::resolve::AuthState;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -4,9 +4,19 @@ use std::collections::BTreeSet;
 
 use itertools::Itertools as _;
 
-use super::write_access::is_marker;
 use super::{AuthCall, Permissions};
 use crate::pipeline::resolve::Permission;
+
+/// The prefix of the markers for each type of permission: see `write_access`. No stream's name
+/// contains `@`.
+pub(super) const MARKERS: [(i32, &[u8]); 2] = [
+    (Permission::WRITE, b"-etcd-syncer-meta-/@write/"),
+    (Permission::BOTH, b"-etcd-syncer-meta-/@readwrite/"),
+];
+
+pub(super) fn is_marker(key: &[u8]) -> bool {
+    MARKERS.iter().any(|(_, prefix)| key.starts_with(prefix))
+}
 
 /// The calls that turn a role's `stored` permissions into the `wanted` ones, apart from those that
 /// etcd would reject. A marker is the first to be granted and the last to be revoked, so that no

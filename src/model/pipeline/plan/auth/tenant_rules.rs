@@ -12,8 +12,9 @@ use etcd_syncer_base::etcd::ids::ClusterId;
 use etcd_syncer_base::text::{Message, message};
 
 use super::known_passwords::may_log_in;
+use super::names::{Name, Names, list_of_names, names_of};
 use super::owners::{Entry, Owner, Owners, Version};
-use super::selection::{Name, Names, Selection, UserSelection, list_of_names, names_of};
+use super::selection::{Selection, UserSelection};
 use super::{KnownPasswords, ROOT, Store};
 use crate::pipeline::resolve::{AuthState, User};
 use crate::pipeline::scope::Scope;

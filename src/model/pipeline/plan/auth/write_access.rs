@@ -13,15 +13,9 @@
 use bytes::Bytes;
 use etcd_syncer_base::etcd::range::KeyRange;
 
-use super::roles::{in_rounds, permission_calls};
-use super::{AuthCall, ROOT, Store};
+use super::roles::{MARKERS, in_rounds, permission_calls};
+use super::{AuthCall, Permissions, ROOT, Store};
 use crate::pipeline::resolve::{AuthState, Permission, Role};
-
-/// The prefix of the markers for each type of permission. No stream's name contains `@`.
-const MARKERS: [(i32, &[u8]); 2] = [
-    (Permission::WRITE, b"-etcd-syncer-meta-/@write/"),
-    (Permission::BOTH, b"-etcd-syncer-meta-/@readwrite/"),
-];
 
 /// The range end that stands for all later keys.
 const UNBOUNDED: &[u8] = &[0];
@@ -37,10 +31,17 @@ impl WriteAccess {
     /// The permissions of a role with this access, whichever it has now.
     pub fn apply(self, stored: &[Permission]) -> Vec<Permission> {
         let granted = stored.iter().map(|stored| marked(stored).unwrap_or_else(|| stored.clone()));
-        match self {
-            Self::Granted => granted.collect(),
-            Self::Withheld => granted.flat_map(withhold).collect(),
+        let granted = Vec::from_iter(granted);
+        if self == Self::Granted {
+            return granted;
         }
+        // One marker stands for all permissions of a range, or one of them could be lost.
+        let union = Permissions::of(&granted);
+        let united = granted.into_iter().map(|it| {
+            let kind = union.kind(&it.key, &it.range_end).unwrap_or(it.kind);
+            Permission { kind, ..it }
+        });
+        united.flat_map(withhold).collect()
     }
 
     /// These users and roles with this access.
@@ -62,10 +63,6 @@ impl WriteAccess {
         let roles = store.roles.iter().filter(|(name, _)| *name != ROOT);
         in_rounds(roles.map(|(name, stored)| permission_calls(name, stored, &self.apply(stored))))
     }
-}
-
-pub(super) fn is_marker(key: &[u8]) -> bool {
-    MARKERS.iter().any(|(_, prefix)| key.starts_with(prefix))
 }
 
 /// A range that etcd would not grant again is left alone. It permits nothing.
@@ -111,7 +108,7 @@ fn end_of(prefix: &'static [u8]) -> Bytes {
 mod tests {
     use itertools::{Itertools as _, iproduct};
 
-    use super::super::Permissions;
+    use super::super::roles::is_marker;
     use super::*;
     use crate::pipeline::reserved;
 
@@ -139,7 +136,7 @@ mod tests {
                 WriteAccess::Withheld.apply(&role).into_iter().partition(|it| is_marker(&it.key));
             let reads = role.iter().filter(|it| it.kind != Permission::WRITE);
             let reads = reads.map(|it| Permission { kind: Permission::READ, ..it.clone() });
-            assert_eq!(others, Vec::from_iter(reads));
+            assert_eq!(Permissions::of(&others), Permissions::of(&Vec::from_iter(reads)));
             for marker in markers {
                 assert!(marker.kind == Permission::READ && marker.has_valid_range(), "{marker:?}");
                 let is_reserved = |key: &Bytes| key.is_empty() || reserved::is_reserved(key);
