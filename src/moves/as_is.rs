@@ -33,6 +33,7 @@ use super::steps::promote::mark_if_diverged;
 use super::steps::raise_chosen_site::{
     RaisedSite, promote_backup, raise_site, seen_in_both_sites, unfinished_promotion,
 };
+use super::steps::refuse_early_watches::Readers;
 use super::steps::target_revision::require_reach;
 use super::steps::wait_for_clients::wait_for_clients;
 use super::steps::wait_for_route::move_clients;
@@ -149,7 +150,7 @@ impl AsIs {
         if let Some(seen) = self.seen(survey) {
             require_reach(seen, current)?;
             if !self.is_refused {
-                self.require_no_early_writers().await?;
+                self.require_no_early_clients().await?;
             }
         }
         if self.freezes_rival() && !self.has_standby() {
@@ -161,11 +162,15 @@ impl AsIs {
         Ok(())
     }
 
-    /// Without its peer port, a frozen site can only be raised once it accepts writes.
-    async fn require_no_early_writers(&self) -> Result<(), Fatal> {
+    /// The watches that are open in a frozen site are not cancelled. Without its peer port, it can
+    /// only be raised once it accepts writes.
+    async fn require_no_early_clients(&self) -> Result<(), Fatal> {
         let is_frozen = self.survey.state(End::Target).is_some_and(SiteState::is_frozen);
         if !is_frozen || self.clusters.handover.are_clients_stopped {
             return Ok(());
+        }
+        if !self.clusters.handover.accepts_watches {
+            Readers::NONE.require_no_more(&self.clusters).await?;
         }
         let site = self.clusters.standby().await?;
         if site.can_propose(0).await {

@@ -168,7 +168,7 @@ impl Move {
         let representative = self.streams.representative();
         let report = reports.get(representative)?;
         let has_failed = reports.iter().any(PromotionReport::has_failed_to_move_clients);
-        let is_running = self.checks[representative].assessment.primary.has_quorum();
+        let is_running = self.checks[representative].assessment.primary.has_response();
         if has_failed || !is_running || !report.is_primary_fenced {
             return None;
         }

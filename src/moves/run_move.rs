@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use etcd_syncer_base::exit::Fatal;
+use etcd_syncer_base::exit::{Cause, Fatal};
 use etcd_syncer_base::text::{Command, Message, message};
 use etcd_syncer_command::old_primary::freeze_alarms;
 use etcd_syncer_command::sites::Choice;
@@ -269,20 +269,66 @@ impl Run<'_> {
         run_step(clusters, Step::Repair, self.repair(&mut fenced)).await?;
         let has_writes =
             run_step(clusters, Step::ReplaceUser, self.replace_user(&mut fenced)).await?;
-        let is_closed = !self.assessment.is_open();
         let mut tokens_hang = None;
-        if is_closed {
+        if !self.assessment.is_open() {
             tokens_hang = run_step(clusters, Step::Attach, self.attach(&mut fenced)).await?;
         }
-        // The permissions come last, so that an early client is rejected for as long as possible.
+        if let Err(error) = self.grant_and_check(&mut fenced, has_writes).await {
+            return Err(self.withhold_writes(&mut fenced, error).await);
+        }
+        Ok(Restored { fenced, tokens_hang })
+    }
+
+    /// The permissions come last, so that an early client is rejected for as long as possible. Only
+    /// the checks follow, which nothing may separate from the opening.
+    async fn grant_and_check(
+        &mut self,
+        fenced: &mut Fenced,
+        has_writes: bool,
+    ) -> Result<(), Fatal> {
+        let clusters = self.clusters;
+        let is_closed = !self.assessment.is_open();
         if !has_writes {
-            let granting = open_standby::grant_writes(&mut fenced.promoting, &mut self.steps);
+            let granting = async {
+                if is_closed {
+                    fenced
+                        .outgoing
+                        .lost_primary()
+                        .map_or(Ok(()), LostPrimary::require_not_returned)?;
+                    self.check_readers().await?;
+                }
+                open_standby::grant_writes(&mut fenced.promoting, &mut self.steps).await
+            };
             run_step(clusters, Step::GrantWrites, granting).await?;
         }
         if is_closed {
-            run_step(clusters, Step::CheckStandby, self.check_standby(&mut fenced)).await?;
+            run_step(clusters, Step::CheckStandby, self.check_standby(fenced)).await?;
+            run_step(clusters, Step::CheckPrimary, self.check_primary(fenced)).await?;
         }
-        Ok(Restored { fenced, tokens_hang })
+        Ok(())
+    }
+
+    /// Makes the standby of a refused failover read-only again. After a switchover, the instance
+    /// does that.
+    async fn withhold_writes(&self, fenced: &mut Fenced, refusal: Fatal) -> Fatal {
+        let is_refused = self.confirmed.kind == MoveKind::Failover
+            && !self.assessment.is_open()
+            && refusal.cause == Cause::Failed;
+        if !is_refused {
+            return refusal;
+        }
+        let withholding = fenced.promoting.withhold_writes();
+        match log_if_slow("making the standby read-only again", withholding).await {
+            Ok(()) => refusal,
+            Err(error) => refusal.with_hint(message!["THE STANDBY MAY ACCEPT WRITES: ", error]),
+        }
+    }
+
+    async fn check_readers(&self) -> Result<(), Fatal> {
+        match self.confirmed.readers {
+            Some(readers) => readers.require_no_more(self.clusters).await,
+            None => Ok(()),
+        }
     }
 
     async fn secure(&mut self, fenced: &mut Fenced) -> Result<(), Fatal> {
@@ -353,19 +399,13 @@ impl Run<'_> {
         {
             return Err(error);
         }
-        if let Some(readers) = self.confirmed.readers {
-            readers.require_no_more(self.clusters).await?;
-        }
+        self.check_readers().await?;
         open_standby::check_leases(&mut fenced.promoting, primary, &choices, &mut self.steps).await
     }
 
-    /// Opens the standby. Nothing comes between the last check of the primary and the opening.
     async fn open(&mut self, mut restored: Restored) -> Result<Open, Fatal> {
         let Self { clusters, assessment, .. } = *self;
         let fenced = &mut restored.fenced;
-        if !assessment.is_open() {
-            run_step(clusters, Step::CheckPrimary, self.check_primary(fenced)).await?;
-        }
         let primary = self.outgoing_primary(fenced);
         let Fenced { promoting, outgoing, .. } = fenced;
         let opening = async {

@@ -133,9 +133,9 @@ impl ClientActivity {
         counts.reduce(|sum, count| sum + count)
     }
 
-    /// grpc-proxy reports the metrics of one member, and its own watches among them.
-    pub fn is_through_proxy(&self) -> bool {
-        self.0.voters.is_none()
+    /// Like [`Self::open_watches`], but also `None` through grpc-proxy, which has its own watches.
+    pub fn clients_watches(&self) -> Option<u64> {
+        self.open_watches().filter(|_| self.0.voters.is_some())
     }
 
     pub fn renewal_streams(&self) -> u64 {

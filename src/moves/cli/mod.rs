@@ -98,7 +98,7 @@ pub struct Promote {
     accept_loss: bool,
     /// Fail over although clients may have begun to watch the standby after the primary was lost.
     /// Their watches are not cancelled, so restart them afterwards.
-    #[arg(long, conflicts_with_all = ["abort", "as_is"])]
+    #[arg(long, conflicts_with = "abort")]
     accept_watches: bool,
     /// Make a cluster the primary with its current data, and copy nothing: when the roles are
     /// undecided, or the new primary was lost before the old one rejoined.

@@ -1,5 +1,5 @@
-//! Compares what the two clusters offer to clients: the names in their certificates, their APIs,
-//! and their users. A switchover refuses to lock an application out, and a failover warns.
+//! Compares what the two clusters offer to clients: how they connect and log in, the APIs, and the
+//! users. A switchover refuses to lock an application out, and a failover warns.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -8,8 +8,9 @@ use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::{Escape as _, Message, message};
 use etcd_syncer_config::ClusterConfig;
 use etcd_syncer_model::pipeline::plan::auth::{Name, Names, ROOT, list_of_names};
+use etcd_syncer_net::client::Role;
 use etcd_syncer_net::tls::http_client::HttpCall;
-use etcd_syncer_net::tls::{ServerNames, Target};
+use etcd_syncer_net::tls::{ServerProfile, Target};
 use etcd_syncer_replica::promoted_user;
 use futures_util::future::{join, join_all};
 use itertools::Itertools as _;
@@ -28,22 +29,28 @@ const NOT_FOUND: u16 = 404;
 /// What one endpoint offers.
 struct Offer {
     endpoint: String,
-    names: ServerNames,
+    server: ServerProfile,
     /// `None` if the port serves no HTTP, as with `--listen-client-http-urls`.
     has_gateway: Option<bool>,
+    /// Auth is enabled, and takes no user name from a client certificate.
+    needs_password: bool,
 }
 
 /// The offers of the endpoints that respond. Other checks report the rest.
-async fn read_offers(cluster: &ClusterConfig, failing: &[String]) -> Vec<Offer> {
+async fn read_offers(cluster: &ClusterConfig, role: Role, failing: &[String]) -> Vec<Offer> {
     let tls = cluster.session.tls();
+    let without_password =
+        cluster.cluster(role, Duration::ZERO).with_session(cluster.session.without_login());
     let endpoints = cluster.endpoints.iter().filter(|endpoint| !failing.contains(endpoint));
     let offers = endpoints.map(async |endpoint| {
-        let names = ServerNames::read(endpoint, tls).await.ok()?;
+        let server = ServerProfile::read(endpoint, tls).await.ok()?;
         // The gateway rejects this method, so nothing is read.
         let call = HttpCall::get("/v3/kv/range");
         let reply = call.send(tls, endpoint, RESPONSE_WITHIN, RESPONSE_BYTES_MAX).await;
         let has_gateway = reply.ok().map(|reply| reply.status.as_u16() != NOT_FOUND);
-        Some(Offer { endpoint: endpoint.clone(), names, has_gateway })
+        let client = without_password.member(endpoint);
+        let needs_password = client.read(b"-").await.is_err_and(|it| it.requires_login());
+        Some(Offer { endpoint: endpoint.clone(), server, has_gateway, needs_password })
     });
     join_all(offers).await.into_iter().flatten().collect()
 }
@@ -55,14 +62,31 @@ pub(crate) async fn compare_endpoints(clusters: &Clusters, assessment: &Assessme
         return Vec::new();
     };
     let failing = &clusters.failing_standby_endpoints;
-    let (old, new) = join(read_offers(primary, &[]), read_offers(&clusters.standby, failing)).await;
+    let old = read_offers(primary, Role::PRIMARY, &[]);
+    let (old, new) = join(old, read_offers(&clusters.standby, Role::STANDBY, failing)).await;
+    let mut lockouts = vec![missing_gateway(&old, &new), certificate_required(&old, &new)];
+    // Other standbys have an administrator, who decides how clients log in.
+    let is_copy = assessment.checkpoint.checked_scope().is_ok_and(|scope| scope.is_whole());
+    let client = primary.cluster(Role::PRIMARY, Duration::ZERO);
+    if let Some(text) = password_required(&old, &new)
+        && is_copy
+        && client.is_auth_enabled().await != Ok(false)
+    {
+        lockouts.push(Some(text));
+    }
+    // Clients that keep their address also keep their settings. Others may get new ones.
+    let mut warnings = vec![other_scheme(&old, &new), other_issuers(&old, &new)];
     let route = clusters.handover.application_endpoint.as_ref();
-    let names = match route.and_then(|route| host_of(&route.url)) {
-        Some(host) => missing_name(&old, &new, &host).map(|text| Caveat::new(SUBJECT, text)),
-        None => other_names(primary, &old, &new).map(|text| Caveat::new("route", text)),
-    };
-    let gateway = missing_gateway(&old, &new).map(|text| Caveat::new(SUBJECT, text));
-    names.into_iter().chain(gateway).collect()
+    match route.and_then(|route| host_of(&route.url)) {
+        Some(host) => {
+            lockouts.append(&mut warnings);
+            lockouts.push(missing_name(&old, &new, &host));
+        }
+        None => warnings.push(other_names(primary, &old, &new)),
+    }
+    let lockouts = lockouts.into_iter().flatten().map(|text| Caveat::new(SUBJECT, text));
+    let warnings = warnings.into_iter().flatten().map(|text| Caveat::new("route", text));
+    lockouts.chain(warnings).collect()
 }
 
 fn host_of(url: &str) -> Option<String> {
@@ -77,8 +101,8 @@ fn endpoints_that(offers: &[Offer], condition: impl Fn(&Offer) -> bool) -> Optio
 
 /// If the primary lacks the name too, a proxy ends the applications' TLS connections.
 fn missing_name(old: &[Offer], new: &[Offer], host: &str) -> Option<Message> {
-    endpoints_that(old, |offer| offer.names.matches(host))?;
-    let lacking = endpoints_that(new, |offer| !offer.names.matches(host))?;
+    endpoints_that(old, |offer| offer.server.matches(host))?;
+    let lacking = endpoints_that(new, |offer| !offer.server.matches(host))?;
     Some(message![
         format!(
             "applications connect to {}, but the standby has no certificate with that name at \
@@ -93,17 +117,54 @@ fn missing_name(old: &[Offer], new: &[Offer], host: &str) -> Option<Message> {
 fn other_names(primary: &ClusterConfig, old: &[Offer], new: &[Offer]) -> Option<Message> {
     let own = Vec::from_iter(primary.endpoints.iter().filter_map(|url| host_of(url)));
     let is_lost = |name: &&str| {
-        old.iter().all(|offer| offer.names.matches(name))
-            && new.iter().any(|offer| !offer.names.matches(name))
+        old.iter().all(|offer| offer.server.matches(name))
+            && new.iter().any(|offer| !offer.server.matches(name))
             && !own.iter().any(|host| host == name)
     };
-    let lost = old.first()?.names.dns_names().filter(is_lost).map(|name| name.escaped()).join(", ");
+    let lost =
+        old.first()?.server.dns_names().filter(is_lost).map(|name| name.escaped()).join(", ");
     (!lost.is_empty()).then(|| {
         message![
             "the standby's certificates lack names that the primary's have: {lost}",
             hint = "set --application-endpoint, so that the applications' name is checked"
         ]
     })
+}
+
+fn other_scheme(old: &[Offer], new: &[Offer]) -> Option<Message> {
+    let has_tls = old.first()?.server.has_tls();
+    let differing = endpoints_that(new, |offer| offer.server.has_tls() != has_tls)?;
+    let scheme = if has_tls { "https" } else { "http" };
+    Some(message!["the primary serves {scheme}, but the standby does not at {differing}"])
+}
+
+fn other_issuers(old: &[Offer], new: &[Offer]) -> Option<Message> {
+    let trusted = old.first()?.server.accepted_issuers.as_ref()?;
+    let lacking = endpoints_that(new, |offer| {
+        offer.server.accepted_issuers.as_ref().is_some_and(|it| it.is_disjoint(trusted))
+    })?;
+    Some(message![
+        "the standby accepts none of the primary's client certificates at {lacking}",
+        hint = "add the applications' CA to the --trusted-ca-file of its members"
+    ])
+}
+
+fn certificate_required(old: &[Offer], new: &[Offer]) -> Option<Message> {
+    endpoints_that(old, |offer| offer.server.has_tls() && offer.server.accepted_issuers.is_none())?;
+    let strict = endpoints_that(new, |offer| offer.server.accepted_issuers.is_some())?;
+    Some(message![
+        "the primary admits clients without a certificate, but the standby does not at {strict}",
+        hint = "restart its members without --client-cert-auth and --trusted-ca-file"
+    ])
+}
+
+fn password_required(old: &[Offer], new: &[Offer]) -> Option<Message> {
+    endpoints_that(old, |offer| offer.server.accepted_issuers.is_some() && !offer.needs_password)?;
+    let lacking = endpoints_that(new, |offer| offer.needs_password)?;
+    Some(message![
+        "the primary logs clients in by their certificates, but the standby does not at {lacking}",
+        hint = "restart its members with --client-cert-auth"
+    ])
 }
 
 fn missing_gateway(old: &[Offer], new: &[Offer]) -> Option<Message> {

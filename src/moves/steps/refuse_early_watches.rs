@@ -28,6 +28,9 @@ pub(crate) struct Readers {
 }
 
 impl Readers {
+    /// For a site that was no standby, so that no instance vouches for any watch.
+    pub(crate) const NONE: Self = Self { watches: 0 };
+
     /// Fails if the standby has other watches. `None` if they need no further check.
     pub(crate) async fn check(
         clusters: &Clusters,
@@ -45,11 +48,15 @@ impl Readers {
         let began = Instant::now();
         loop {
             let activity = ClientActivity::read(&clusters.serving_standby_members()).await;
-            let Some(watches) = activity.open_watches().filter(|_| !activity.is_through_proxy())
-            else {
-                let text = "the standby's watches cannot be counted: restart any client that began \
-                            to watch it after the primary was lost";
-                caveats.push(Caveat::new(SUBJECT, text));
+            let blind_spot = activity.blind_spot(&activity).map(|why| {
+                let text = message![
+                    "not all watches on the standby can be counted: {why}",
+                    hint = "restart any client that began to watch it after the primary was lost"
+                ];
+                Caveat::new(SUBJECT, text)
+            });
+            let Some(watches) = activity.clients_watches() else {
+                caveats.extend(blind_spot);
                 return Ok(None);
             };
             let mut are_known = true;
@@ -57,6 +64,7 @@ impl Readers {
                 are_known &= signal.is_raised(&mut standby, &clusters.stream).await?;
             }
             if are_known {
+                caveats.extend(blind_spot);
                 return Ok(Some(Self { watches }).filter(|_| !clusters.handover.accepts_watches));
             }
             if clusters.handover.accepts_watches {
@@ -76,7 +84,7 @@ impl Readers {
         let began = Instant::now();
         loop {
             let activity = ClientActivity::read(&clusters.serving_standby_members()).await;
-            match activity.open_watches().filter(|watches| *watches > self.watches) {
+            match activity.clients_watches().filter(|watches| *watches > self.watches) {
                 None => return Ok(()),
                 Some(watches) if began.elapsed() > OWN_WATCH_MAX => return Err(refusal(watches)),
                 Some(_) => sleep(POLL_EVERY).await,

@@ -17,7 +17,7 @@ const POLL_EVERY: Duration = Duration::from_millis(250);
 /// A client whose write is rejected tries again within this time.
 const QUIET_FOR: Duration = Duration::from_secs(2);
 
-/// Describes the clients that are known to stay. `None` also if the metrics cannot be read.
+/// Describes the clients that are known to stay.
 pub(crate) async fn wait_for_clients(clusters: &Clusters) -> Option<Message> {
     let members = clusters.primary.as_ref()?.members();
     let deadline = Instant::now() + clusters.handover.time_limit().max(WAIT_MIN);
@@ -29,7 +29,12 @@ pub(crate) async fn wait_for_clients(clusters: &Clusters) -> Option<Message> {
                 sleep(QUIET_FOR).await;
                 now = ClientActivity::read(&members).await;
             }
-            let found = describe(&now, &earlier)?;
+            let Some(found) = describe(&now, &earlier) else {
+                if let Some(why) = now.blind_spot(&earlier) {
+                    tracing::warn!("clients may still use the old primary unnoticed: {why}");
+                }
+                return None;
+            };
             if Instant::now() >= deadline {
                 return Some(found);
             }
@@ -43,9 +48,8 @@ pub(crate) async fn wait_for_clients(clusters: &Clusters) -> Option<Message> {
 }
 
 fn describe(now: &ClientActivity, earlier: &ClientActivity) -> Option<Message> {
-    let watches = now.open_watches().filter(|_| !now.is_through_proxy());
     let counts = [
-        ("open watches", watches.unwrap_or_default()),
+        ("open watches", now.clients_watches().unwrap_or_default()),
         ("clients that renew leases", now.renewal_streams()),
         ("rejected writes", now.rejected_since(earlier).unwrap_or_default()),
     ];

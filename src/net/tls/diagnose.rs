@@ -25,6 +25,7 @@ use super::pem_files::Material;
 use super::protocol_probe::{speaks_http, speaks_only_http1, speaks_tls};
 use super::rustls_config::client;
 use super::settings::TlsSettings;
+use super::verifier::Issuers;
 use super::verifier::Verifier;
 
 /// What is known about both ends of a connection, kept for diagnosing a failure.
@@ -37,6 +38,8 @@ pub(super) struct ConnectionInfo {
     host: Option<ServerName<'static>>,
     local: Option<IpAddr>,
     remote: Option<SocketAddr>,
+    /// `None` unless the server has asked for a certificate.
+    pub(super) accepted_issuers: Option<Issuers>,
 }
 
 /// Time limit for a diagnosis.
@@ -55,6 +58,7 @@ impl ConnectionInfo {
             host,
             local: tcp.local_addr().ok().map(|address| address.ip()),
             remote: tcp.peer_addr().ok(),
+            accepted_issuers: None,
         }
     }
 

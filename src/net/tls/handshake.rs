@@ -35,12 +35,13 @@ impl Tls {
         let verifier = Verifier::new(&material);
         let config = client(self.settings.min_version, &verifier, protocol);
         let ours = Some((Arc::clone(&self.settings), material));
-        let ends = ConnectionInfo::new(who, ours, Some(host.clone()), &tcp);
+        let mut ends = ConnectionInfo::new(who, ours, Some(host.clone()), &tcp);
         let config = config.map_err(|error| ends.other(std::io::Error::other(error)))?;
         match TlsConnector::from(Arc::new(config)).connect(host, tcp).await {
             Ok(stream) => {
                 let (_, session) = stream.get_ref();
                 self.note_server(who, session.peer_certificates().unwrap_or_default());
+                ends.accepted_issuers = verifier.accepted_issuers.get().cloned();
                 Ok((stream.into(), ends))
             }
             Err(error) => Err(ends.explain_handshake_failure(error, verifier.found()).await),

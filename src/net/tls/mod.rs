@@ -26,7 +26,7 @@ mod reload;
 mod rustls_config;
 mod self_check;
 mod server_certificates;
-mod server_names;
+mod server_profile;
 mod server_url;
 mod settings;
 mod stream;
@@ -39,10 +39,11 @@ pub use http_server::HttpServer;
 pub use pem_files::shown as shown_path;
 pub use reload::{CertificateAlarm, CertificateStatus, Tls};
 pub use rustls_config::client_trusting;
-pub use server_names::ServerNames;
+pub use server_profile::ServerProfile;
 pub use server_url::{Target, login_in_url};
 pub use settings::{KeyPairPaths, Link, MinVersion, TlsSettings};
 pub use stream::{Refusal, Stream};
+pub use verifier::Issuers;
 
 use std::sync::Arc;
 

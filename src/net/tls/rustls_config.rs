@@ -20,17 +20,11 @@ pub(super) fn client(
     verifier: &Arc<Verifier>,
     protocol: Option<&[u8]>,
 ) -> Result<ClientConfig, rustls::Error> {
-    let config = ClientConfig::builder_with_provider(provider())
+    let mut config = ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(versions(oldest))?
         .dangerous()
-        .with_custom_certificate_verifier(verifier.clone());
-    let mut config = match &verifier.material.own {
-        Some(own) => {
-            let own = SingleCertAndKey::from(Arc::clone(&own.key));
-            config.with_client_cert_resolver(Arc::new(own))
-        }
-        None => config.with_no_client_auth(),
-    };
+        .with_custom_certificate_verifier(verifier.clone())
+        .with_client_cert_resolver(verifier.clone());
     config.resumption = Resumption::disabled();
     config.alpn_protocols = protocol.map(<[u8]>::to_vec).into_iter().collect();
     Ok(config)

@@ -22,6 +22,7 @@ use super::error::ConnectionError;
 use super::protocol_probe::{ALERT, HANDSHAKE};
 use super::reload::Tls;
 use super::server_url::Target;
+use super::verifier::Issuers;
 
 /// The write timeout that etcd members use on peer connections.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -124,6 +125,14 @@ impl Stream {
             return None;
         };
         Certificate::read(tls.get_ref().1.peer_certificates()?.first()?)
+    }
+
+    /// Known until the first response. `None` if the server has asked for no certificate.
+    pub(super) fn accepted_issuers(&self) -> Option<Issuers> {
+        match &self.beginning {
+            OpeningState::Waiting(ends) => ends.accepted_issuers.clone(),
+            OpeningState::Done | OpeningState::Diagnosing(_) => None,
+        }
     }
 
     /// None if the client closed the connection without sending anything.

@@ -2,13 +2,16 @@
 //! detailed reason for a rejection, because rustls reports only its kind. Reads the clock, but does
 //! no IO.
 
-use std::sync::Arc;
+use std::collections::BTreeSet;
+use std::sync::{Arc, OnceLock};
 use std::time::SystemTime;
 
 use parking_lot::Mutex;
+use rustls::client::ResolvesClientCert;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::sign::CertifiedKey;
 use rustls::{DigitallySignedStruct, DistinguishedName, ProtocolVersion, SignatureScheme};
 
 use super::certificate_error::CertificateFault;
@@ -16,11 +19,16 @@ use super::pem_files::Material;
 use super::trust::{Presenter, Trust};
 use super::x509::signature::{schemes, verify_handshake};
 
+/// The encoded names of the CAs whose client certificates a server accepts.
+pub type Issuers = BTreeSet<Vec<u8>>;
+
 /// Verifies the remote end of one connection.
 #[derive(Debug)]
 pub(super) struct Verifier {
     pub(super) material: Arc<Material>,
     found: Mutex<Option<CertificateFault>>,
+    /// Set once a server asks for a certificate.
+    pub(super) accepted_issuers: OnceLock<Issuers>,
 }
 
 impl Verifier {
@@ -28,7 +36,7 @@ impl Verifier {
     pub(super) fn new(material: &Arc<Material>) -> Arc<Self> {
         let material = Arc::clone(material);
         let found = Mutex::default();
-        Arc::new(Self { material, found })
+        Arc::new(Self { material, found, accepted_issuers: OnceLock::new() })
     }
 
     pub(super) fn found(&self) -> Option<CertificateFault> {
@@ -76,6 +84,17 @@ impl Verifier {
 }
 
 type Signed = Result<HandshakeSignatureValid, rustls::Error>;
+
+impl ResolvesClientCert for Verifier {
+    fn resolve(&self, issuers: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
+        self.accepted_issuers.get_or_init(|| issuers.iter().map(|name| name.to_vec()).collect());
+        self.material.own.as_ref().map(|own| Arc::clone(&own.key))
+    }
+
+    fn has_certs(&self) -> bool {
+        self.material.own.is_some()
+    }
+}
 
 impl ServerCertVerifier for Verifier {
     fn verify_server_cert(

@@ -73,6 +73,19 @@ impl<S: Standby + Auth> Promoting<S> {
         .await
     }
 
+    /// Undoes [`Self::grant_writes`] for a standby that is not opened after all.
+    pub async fn withhold_writes(&mut self) -> Result<(), WriteError> {
+        if !self.scope.is_whole() || !self.state.auth().is_enabled() {
+            return Ok(());
+        }
+        // The write fails if another command has taken over, which may open the standby.
+        self.write_step(self.record.step, Vec::new()).await?;
+        self.retry(async |this| {
+            set_write_access(this.writer.standby(), WriteAccess::Withheld).await.map(drop)
+        })
+        .await
+    }
+
     /// Enables auth if it was enabled on the primary. Returns true if auth had to stay disabled,
     /// because no client could log in as root, the users were not replicated, or others use the
     /// standby.

@@ -55,6 +55,8 @@ pub(crate) struct Strays {
 
 impl Strays {
     pub(crate) fn new(file: Option<PathBuf>, view: watch::Sender<StrayStatus>) -> Self {
+        let unreviewed = file.iter().find(|it| it.exists()).map(|it| it.display().to_string());
+        view.send_modify(|view| view.unreviewed_file = unreviewed);
         let suspects = Suspects::default();
         Self { file, suspects, unsaved: Vec::new(), leases: BTreeSet::new(), view }
     }

@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use etcd_client::{Client, ConnectOptions, LockOptions, Permission};
+use etcd_client::{Client, ConnectOptions, LockOptions, Permission, PutOptions};
 use etcd_syncer_harness::Site::{self, Berlin, Paris};
 use etcd_syncer_harness::program::assert_contains_all;
 use etcd_syncer_harness::{Cluster, NamedSites, PASSWORD, PATIENCE, Version, eventually, on};
@@ -171,6 +171,18 @@ async fn a_backup_of_the_standby_is_made_writable_when_it_is_chosen() -> Result<
     write(&sites[Paris]).await
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_failover_that_is_refused_late_leaves_the_standby_read_only() -> Result<()> {
+    let mut sites = with_application([Version::V3_6; 2], "").await?;
+    sites.protect_paris().await?;
+    sites[Paris].kill_all()?;
+    // The command continues until it prints its next step, which is the grant.
+    let promoting = sites.run_until_step("promote --to berlin --yes", "leases-granted").await?;
+    sites[Paris].restart_all().await?;
+    promoting.finish().await?.assert_error(1, "primary-unfrozen")?;
+    assert_read_only(&sites[Berlin]).await
+}
+
 async fn anyone_adds_a_user(cluster: &Cluster) -> Result<bool> {
     let mut anyone =
         Box::pin(Client::connect(cluster.client_endpoints(), Some(anonymous(cluster)?))).await?;
@@ -185,9 +197,12 @@ async fn a_freeze_that_would_disable_auth_is_the_last_resort() -> Result<()> {
     for command in ["switch --to berlin --yes", "promote --to berlin --force --yes"] {
         assert_contains_all(&sites.refusal(command, REFUSAL).await?, &["3.5.36"])?;
     }
-    let mut root = sites[Paris].client().await?;
-    let lease = root.lease_grant(2, None).await?.id();
-    root.put("leased", "", Some(etcd_client::PutOptions::new().with_lease(lease))).await?;
+    let mut holder = application(&sites[Paris]).await?;
+    let mut leases = Vec::new();
+    for key in ["/app/lock/holder", "/app/lock/waiter"] {
+        leases.push(holder.lease_grant(600, None).await?.id());
+        holder.put(key, "", leases.last().map(|id| PutOptions::new().with_lease(*id))).await?;
+    }
 
     sites[Paris].kill_all()?;
     sites.report("promote --to berlin").await?;
@@ -197,11 +212,10 @@ async fn a_freeze_that_would_disable_auth_is_the_last_resort() -> Result<()> {
     };
     sites.wait_status("the refusal", names_the_patch).await?;
     assert_read_only(&sites[Paris]).await?;
-    eventually("the lease expires", PATIENCE, async || {
-        ensure!(!sites.has(Paris, "leased").await?);
-        Ok(())
-    })
-    .await?;
+    let mut root = sites[Paris].client().await?;
+    for lease in leases {
+        ensure!(root.lease_time_to_live(lease, None).await?.ttl() < 0, "a session continues");
+    }
     sites.refusal("rejoin paris --yes", REFUSAL).await?;
     ensure!(!anyone_adds_a_user(&sites[Paris]).await?);
 

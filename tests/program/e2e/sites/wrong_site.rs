@@ -25,7 +25,7 @@ async fn protected() -> Result<NamedSites> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_that_locks_in_the_standby_loses_its_session() -> Result<()> {
-    let sites = protected().await?;
+    let mut sites = protected().await?;
     let mut berlin = sites[Berlin].client().await?;
     let lease = berlin.lease_grant(600, None).await?.id();
     berlin.lock("/billing", Some(LockOptions::new().with_lease(lease))).await?;
@@ -35,6 +35,7 @@ async fn a_client_that_locks_in_the_standby_loses_its_session() -> Result<()> {
     })
     .await?;
 
+    sites.restart_instance(0)?;
     sites.wait_protected(Paris).await?;
     let status = sites.try_run("status").await?;
     status.assert_code(1)?;
@@ -226,4 +227,49 @@ async fn a_switchover_refuses_a_standby_without_the_applications_role() -> Resul
     assert_contains_all(&refused.stderr, &["\"app\""])?;
     pair.primary.client().await?.put("/app/config", "", None).await?;
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_switchover_refuses_a_standby_that_admits_clients_in_another_way() -> Result<()> {
+    let site = |login| Cluster::builder(Version::V3_6).secured(login);
+    for (logins, reason) in [
+        ([Login::Passwords, Login::Both], "admits clients without a certificate"),
+        ([Login::Both, Login::Passwords], "logs clients in by their certificates"),
+        ([Login::Both, Login::Both], "accepts none of the primary's client certificates"),
+    ] {
+        let both = clusters(site(logins[0]), site(logins[1])).await?;
+        let mut sites = NamedSites::configure(both, Source::Raft, "")?;
+        sites.protect_paris().await?;
+        let route = sites[Paris].endpoints();
+        let switch = format!("switch --to berlin --yes --application-endpoint={route}");
+        assert_contains_all(&sites.refusal(&switch, LOCKED_OUT).await?, &[reason])?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_frozen_site_is_not_chosen_under_its_watches() -> Result<()> {
+    let mut sites = protected().await?;
+    sites.report("switch --to berlin").await?;
+    let _early = sites[Paris].client().await?.watch("leader", None).await?;
+    sites.refusal("promote --to paris --as-is --yes", "standby-watched").await?;
+    sites.kill_instance(0);
+    sites.report("promote --to paris --as-is --accept-watches").await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_failover_fails_while_a_survivor_has_a_watch() -> Result<()> {
+    let both = clusters(Cluster::builder(Version::V3_6).members(3), Version::V3_6).await?;
+    let mut sites = NamedSites::configure(both, Source::Raft, "")?;
+    sites.protect_paris().await?;
+    let mut survivor =
+        etcd_client::Client::connect([sites[Paris].client_address(0)?], None).await?;
+    let _watch = survivor.watch("access", None).await?;
+    sites[Paris].kill(1)?;
+    sites[Paris].kill(2)?;
+    eventually("the failover finds the watch", PATIENCE, async || {
+        sites.refusal("promote --to berlin --yes --on-open-timeout=5s", "clients-not-moved").await
+    })
+    .await?;
+    sites.put(Berlin, "open").await
 }
