@@ -110,17 +110,17 @@ check_installed_config() {
 
 # An enabled HAProxy would take a used port at the next boot, perhaps from a member of etcd.
 check_ports() {
-  local bind output status own=''
+  local bind output own=''
   if systemctl is-active --quiet haproxy && [[ -e $CONFIG ]]; then
     own=$(awk '$1 == "bind" { sub(/.*:/, "", $2); printf " %s ", $2 }' "$CONFIG")
   fi
   while read -r _ bind _; do
     [[ $own != *" ${bind##*:} "* ]] || continue
     printf 'listen probe\n    bind %s\n' "$bind" > probe.cfg
-    status=0
-    output=$(timeout 0.5 haproxy -db -dR -n 10 -f probe.cfg 2>&1) || status=$?
-    ((status == 124)) ||
+    # As a daemon, HAProxy returns once it listens.
+    output=$(haproxy -D -dR -n 10 -f probe.cfg -p "$PWD/probe.pid" 2>&1) ||
       fail "cannot listen on $bind; pass a free address as the fourth argument: $(grep ALERT <<< "$output")"
+    kill -KILL "$(< probe.pid)"
   done < <(binds_of etcd haproxy.cfg; binds_of etcd-route haproxy.cfg)
 }
 
