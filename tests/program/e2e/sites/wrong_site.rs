@@ -231,13 +231,16 @@ async fn a_switchover_refuses_a_standby_without_the_applications_role() -> Resul
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_switchover_refuses_a_standby_that_admits_clients_in_another_way() -> Result<()> {
-    let site = |login| Cluster::builder(Version::V3_6).secured(login);
+    let site = |name, login| {
+        let ca = Arc::new(Authority::new(name)?);
+        anyhow::Ok(Cluster::builder(Version::V3_6).secured(login).signed_by(&ca))
+    };
     for (logins, reason) in [
         ([Login::Passwords, Login::Both], "admits clients without a certificate"),
         ([Login::Both, Login::Passwords], "logs clients in by their certificates"),
         ([Login::Both, Login::Both], "accepts none of the primary's client certificates"),
     ] {
-        let both = clusters(site(logins[0]), site(logins[1])).await?;
+        let both = clusters(site("paris", logins[0])?, site("berlin", logins[1])?).await?;
         let mut sites = NamedSites::configure(both, Source::Raft, "")?;
         sites.protect_paris().await?;
         let route = sites[Paris].endpoints();
