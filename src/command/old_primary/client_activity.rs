@@ -135,7 +135,7 @@ impl ClientActivity {
 
     /// Like [`Self::open_watches`], but also `None` through grpc-proxy, which has its own watches.
     pub fn clients_watches(&self) -> Option<u64> {
-        self.open_watches().filter(|_| self.0.voters.is_some())
+        self.open_watches().filter(|_| !self.0.is_through_proxy)
     }
 
     pub fn renewal_streams(&self) -> u64 {

@@ -50,11 +50,18 @@ pub struct MemberSurvey<T> {
     pub errors: BTreeMap<String, Message>,
     /// `None` if no endpoint has listed the members, as behind grpc-proxy.
     pub voters: Option<Vec<Member>>,
+    /// An endpoint has responded with a list that is not its cluster's. False if it has failed.
+    pub is_through_proxy: bool,
 }
 
 impl<T> Default for MemberSurvey<T> {
     fn default() -> Self {
-        Self { responses: BTreeMap::new(), errors: BTreeMap::new(), voters: None }
+        Self {
+            responses: BTreeMap::new(),
+            errors: BTreeMap::new(),
+            voters: None,
+            is_through_proxy: false,
+        }
     }
 }
 
@@ -103,6 +110,20 @@ impl<T> MemberSurvey<T> {
         responding
     }
 
+    async fn list_voters(&mut self, clients: &[&Cluster]) {
+        for client in clients {
+            match client.try_member_list().await {
+                Ok(Some(mut members)) => {
+                    members.retain(|member| !member.is_learner);
+                    self.voters = Some(members);
+                    return;
+                }
+                Ok(None) => self.is_through_proxy = true,
+                Err(failure) => tracing::debug!(%failure, "cannot list the members"),
+            }
+        }
+    }
+
     /// True if exactly one voter advertises the URL, which therefore leads to no other.
     fn is_direct(&self, endpoint: &str) -> bool {
         let voters = self.voters.iter().flatten();
@@ -131,7 +152,7 @@ impl MemberClients {
             let question = &question;
             let mut survey = MemberSurvey::default();
             let mut shared = survey.add_round(self.each().collect(), question).await;
-            survey.voters = list_voters(&shared).await;
+            survey.list_voters(&shared).await;
             shared.retain(|client| !survey.is_direct(client.endpoint()));
             let began = Instant::now();
             for _ in 0..ROUNDS_MAX {
@@ -172,18 +193,4 @@ impl From<Responder> for FromMember<Responder> {
         let member = value.member;
         Self { member, value }
     }
-}
-
-async fn list_voters(clients: &[&Cluster]) -> Option<Vec<Member>> {
-    for client in clients {
-        match client.try_member_list().await {
-            Ok(Some(mut members)) => {
-                members.retain(|member| !member.is_learner);
-                return Some(members);
-            }
-            Ok(None) => {}
-            Err(failure) => tracing::debug!(%failure, "cannot list the members"),
-        }
-    }
-    None
 }

@@ -78,7 +78,9 @@ async fn a_failover_refuses_for_a_watch_that_began_after_the_loss() -> Result<()
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_watch_that_begins_during_a_failover_stops_the_opening() -> Result<()> {
-    let mut sites = protected().await?;
+    // With auth, the failover replaces its own login before it counts the watches.
+    let mut sites = with_application([Version::V3_6; 2], "").await?;
+    sites.protect_paris().await?;
     sites[Paris].kill_all()?;
     let promoting = sites.run_until_step("promote --to berlin --yes", "standby-fenced").await?;
     let watch = sites[Berlin].client().await?.watch("leader", None).await?;
