@@ -17,9 +17,10 @@ use etcd_syncer_config::ClusterConfig;
 use etcd_syncer_model::ledger::checkpoint::StreamRecord;
 use etcd_syncer_model::pipeline::plan::CompactionPolicy;
 use etcd_syncer_model::pipeline::plan::auth::StandbyLogin;
-use etcd_syncer_net::client::{MemberStatus, Role};
+use etcd_syncer_net::client::{MemberStatus, PeerUrls, Role};
 use etcd_syncer_net::tls::{KeyPairPaths, Link, Tls, TlsSettings};
 use etcd_syncer_replica::StoredOptions;
+use etcd_syncer_replica::standby::{PeerPort, PortChoice};
 use rcgen::{CertificateParams, DistinguishedName, DnType, KeyPair};
 use tempfile::TempDir;
 use tokio::time::Instant;
@@ -71,11 +72,21 @@ pub(crate) async fn drill(
     let copy = LocalEtcd::start(etcd_dir, &directory, &snapshot, &certificate)?;
     // Downloading and restoring a large database can take longer than `START_MAX`.
     let started = Instant::now();
+    // The copy is written like the standby, because that decides how long the margin takes.
+    let has_ordered_writes = match &clusters.standby.peer_port {
+        Some(port) => {
+            port.probe(connection.cluster).await;
+            port.status().fallback.is_none()
+        }
+        None => false,
+    };
+    let peer_urls = PeerUrls::configured(vec![copy.peer_url.clone()]);
+    let peer_port = has_ordered_writes
+        .then(|| PeerPort::new(peer_urls, Some(certificate.peer_tls), PortChoice::Configured));
     let standby = ClusterConfig {
         endpoints: vec![copy.url.clone()],
         session: clusters.standby.session.as_user(user).with_tls(Some(certificate.tls)),
-        // The configured peer URLs belong to the real standby.
-        peer_port: None,
+        peer_port: peer_port.clone(),
         ..clusters.standby.clone()
     };
     let original = clusters.standby().await?;
@@ -112,9 +123,15 @@ pub(crate) async fn drill(
         archive_end: None,
         readers: None,
     };
-    run_move(&rehearsal, &assessment, confirmed, StepLog::new(&mut show))
-        .await
-        .map(|report| PromotionReport { tokens_hang, ..report })
+    let report = run_move(&rehearsal, &assessment, confirmed, StepLog::new(&mut show)).await?;
+    let proposed = peer_port.map_or(0, |port| port.status().proposed);
+    show(&FinishedStep {
+        id: "ordered-writes",
+        what: message!["transactions that the copy got as ordered writes: {proposed}"],
+        seconds: 0.0,
+        kind: StepKind::Detail,
+    });
+    Ok(PromotionReport { tokens_hang, ..report })
 }
 
 /// Reports the copy with both versions of etcd. It warns if their minor versions differ.
@@ -163,6 +180,7 @@ fn of_copy(step: &FinishedStep) -> FinishedStep {
 struct Certificate {
     pair: KeyPairPaths,
     tls: Tls,
+    peer_tls: Tls,
     is_login: bool,
 }
 
@@ -182,13 +200,17 @@ fn certificate(directory: &Path, user: Option<&String>) -> Result<Certificate, F
     for (file, text) in [(&pair.cert, signed.pem()), (&pair.key, key.serialize_pem())] {
         std::fs::write(file, text).map_err(|error| failed("write a certificate", &error))?;
     }
-    let tls = Tls::load(TlsSettings {
-        trusted_ca: Some(pair.cert.clone()),
-        pair: Some(pair.clone()),
-        ..TlsSettings::new(Link::Standby)
-    })
-    .map_err(|error| fatal![Cause::Failed, "cannot use a certificate: ", error])?;
-    Ok(Certificate { pair, tls, is_login: user.is_some() })
+    let load = |link| {
+        Tls::load(TlsSettings {
+            trusted_ca: Some(pair.cert.clone()),
+            pair: Some(pair.clone()),
+            ..TlsSettings::new(link)
+        })
+        .map_err(|error| fatal![Cause::Failed, "cannot use a certificate: ", error])
+    };
+    let tls = load(Link::Standby)?;
+    let peer_tls = load(Link::StandbyPeer)?;
+    Ok(Certificate { pair, tls, peer_tls, is_login: user.is_some() })
 }
 
 fn failed(what: &str, error: &dyn std::error::Error) -> Fatal {
@@ -198,6 +220,7 @@ fn failed(what: &str, error: &dyn std::error::Error) -> Fatal {
 /// A local single-member etcd, which is killed on drop.
 struct LocalEtcd {
     url: String,
+    peer_url: String,
     process: Child,
     log: PathBuf,
 }
@@ -237,7 +260,7 @@ impl LocalEtcd {
             .stderr(output)
             .spawn()
             .map_err(|error| failed("run etcd (see --etcd-dir)", &error))?;
-        Ok(Self { url: client, process, log })
+        Ok(Self { url: client, peer_url: peer, process, log })
     }
 
     /// Appends the last lines of the copy's log to an error.

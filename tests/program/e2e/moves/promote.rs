@@ -7,7 +7,7 @@ use etcd_client::{
 };
 use etcd_syncer_harness::{
     Cluster, ClusterBuilder, Keys, Login, META_PREFIX, PASSWORD, PATIENCE, Pair, Version, command,
-    read_keys, report, wait_phase, wait_same_keys_and_values,
+    free_port, read_keys, report, wait_phase, wait_same_keys_and_values,
 };
 
 const LEASE: i64 = 77;
@@ -178,6 +178,26 @@ async fn drill_warns_of_another_version_than_the_standbys() -> Result<()> {
         let printed = output.stderr;
         ensure!(printed.contains("from etcd 3.5."), "{printed}");
         ensure!(printed.contains("--etcd-dir") == expects_warning, "{printed}");
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn drill_uses_ordered_writes_only_if_the_standby_has_them() -> Result<()> {
+    let secured = || Cluster::builder(Version::V3_6).secured(Login::Certificates);
+    let pair = Pair::start(secured(), secured()).await?;
+    pair.wait_same().await?;
+    let directory = pair.standby.binaries()?.etcd.parent().context("no directory")?;
+    let directory = format!("--etcd-dir={}", directory.display());
+    let closed = format!("--standby-peer-urls=https://127.0.0.1:{}", free_port()?);
+    for (option, is_ordered) in
+        [("--ordered-writes=auto", true), ("--ordered-writes=off", false), (&closed, false)]
+    {
+        let output = command("drill", &pair.standby, &[&directory, option, "--verbose"]).await?;
+        output.assert_success()?;
+        let line = output.stderr.lines().find(|line| line.contains("got as ordered writes"));
+        let line = line.context("the count is not printed")?;
+        ensure!(line.contains("writes: 0") != is_ordered, "{option}: {line}");
     }
     Ok(())
 }
