@@ -19,7 +19,7 @@ use super::preflight::differences::caveats;
 use super::preflight::incoming_streams;
 use super::preflight::pause_and_space::{RewrittenSize, SAMPLE_KEYS, pause_for_requests};
 use super::preflight::stranded_clients::{
-    check_hook, check_renewals, check_route, check_tokens, check_version,
+    check_hook, check_renewals, check_route, check_tokens, check_version, require_countable,
 };
 use super::preflight::{lockouts, other_tenants, unreplicated_keys};
 use super::report::advice::with_advice_of_move;
@@ -310,6 +310,9 @@ async fn check_together(
         if is_new_switchover {
             lockouts::require_none(clusters, &check.forecast.caveats, &check.findings.locked_out)?;
         }
+    }
+    if is_new_switchover {
+        log_if_slow("reading the metrics of the primary", require_countable(clusters)).await?;
     }
     log_if_slow("checking the standby's space", check_leased_keys(streams, checks, kind)).await?;
     let unfinished = checks.iter().find(|check| check.is_new());

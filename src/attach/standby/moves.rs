@@ -59,8 +59,8 @@ async fn check_as_primary(config: &Config, cluster: &ClusterConfig, report: &mut
     let activity = ClientActivity::read(&members).await;
     if let Some(why) = activity.blind_spot(&activity) {
         let found = format!("after a move, clients that stay on {name} would go unnoticed: {why}");
-        let remedy = "before that cluster rejoins, you must check for clients yourself, and pass \
-                      --force";
+        let remedy = "to switch over from that cluster, or to let it rejoin, you must check for \
+                      clients yourself, and pass --force";
         report.warning("endpoints", found, Some(remedy.into()));
     }
 }

@@ -61,6 +61,10 @@ struct Common {
     /// closed.
     #[arg(long, conflicts_with = "abort")]
     clients_stopped: bool,
+    /// Confirm that the clients get the standby's own address and TLS settings, so that its scheme,
+    /// its trusted CAs and the names in its certificates may differ from the primary's.
+    #[arg(long, conflicts_with = "abort")]
+    clients_reconfigured: bool,
     #[command(flatten)]
     dialogue: Dialogue,
     #[command(flatten)]
@@ -115,8 +119,9 @@ pub struct Promote {
 /// Options of `switch`.
 #[derive(Debug, clap::Args)]
 pub struct Switch {
-    /// Continue although some clients could not use the standby, the primary has v2 keys, or
-    /// etcd-syncer could not replicate from the standby's etcd version.
+    /// Continue although some clients could not use the standby or could stay on the primary
+    /// unnoticed, the primary has v2 keys, or etcd-syncer could not replicate from the standby's
+    /// etcd version.
     #[arg(long)]
     force: bool,
     /// Continue although keys get a lower version, an earlier create revision or another order,
@@ -271,6 +276,7 @@ fn options(args: &Common) -> Result<Clusters, Fatal> {
             on_open: args.hook.hook(),
             application_endpoint: args.hook.application_endpoint(),
             are_clients_stopped: args.clients_stopped,
+            are_clients_reconfigured: args.clients_reconfigured,
             ..Handover::default()
         },
         ..Clusters::of_standby(standby, args.stream.name.clone())

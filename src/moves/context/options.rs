@@ -24,11 +24,13 @@ pub struct Handover {
     /// Whether to freeze the primary if it accepts writes, now or later.
     pub fencing: Fencing,
     pub unchecked_auth: UncheckedAuth,
-    /// Switch over even if clients would be locked out, the standby's etcd version rules out a
-    /// rejoin, or the primary has keys in the v2 API.
+    /// Switch over even if clients would be locked out or could stay behind unnoticed, the
+    /// standby's etcd version rules out a rejoin, or the primary has keys in the v2 API.
     pub forces_switchover: bool,
     /// The operator has confirmed that no client runs, so the move cannot mislead any.
     pub are_clients_stopped: bool,
+    /// The operator has confirmed that the clients get the standby's address and TLS settings.
+    pub are_clients_reconfigured: bool,
     /// The operator has confirmed that no client relies on the keys' revisions and versions.
     pub are_numbers_unused: bool,
     /// The operator accepts that watches on the standby are not cancelled.

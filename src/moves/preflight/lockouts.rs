@@ -74,19 +74,18 @@ pub(crate) async fn compare_endpoints(clusters: &Clusters, assessment: &Assessme
     {
         lockouts.push(Some(text));
     }
-    // Clients that keep their address also keep their settings. Others may get new ones.
-    let mut warnings = vec![other_scheme(&old, &new), other_issuers(&old, &new)];
+    let mut settings = vec![other_scheme(&old, &new), other_issuers(&old, &new)];
     let route = clusters.handover.application_endpoint.as_ref();
     match route.and_then(|route| host_of(&route.url)) {
-        Some(host) => {
-            lockouts.append(&mut warnings);
-            lockouts.push(missing_name(&old, &new, &host));
-        }
-        None => warnings.push(other_names(primary, &old, &new)),
+        Some(host) => lockouts.push(missing_name(&old, &new, &host)),
+        None => settings.push(other_names(primary, &old, &new)),
     }
-    let lockouts = lockouts.into_iter().flatten().map(|text| Caveat::new(SUBJECT, text));
-    let warnings = warnings.into_iter().flatten().map(|text| Caveat::new("route", text));
-    lockouts.chain(warnings).collect()
+    if !clusters.handover.are_clients_reconfigured {
+        let hint = "if the clients get the standby's own address and TLS settings, pass \
+                    --clients-reconfigured";
+        lockouts.extend(settings.into_iter().map(|text| Some(text?.with_hint(hint))));
+    }
+    lockouts.into_iter().flatten().map(|text| Caveat::new(SUBJECT, text)).collect()
 }
 
 fn host_of(url: &str) -> Option<String> {

@@ -1,10 +1,11 @@
 //! Finds what would strand the clients after the opening: a hook or a route that cannot move them,
-//! tokens that hang, leases that expire, or a new primary from which no move could lead back. A
-//! failover only warns.
+//! tokens that hang, leases that expire, members whose clients cannot be counted, or a new primary
+//! from which no move could lead back. A failover only warns.
 
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::message;
 use etcd_syncer_command::arguments::hook_syntax;
+use etcd_syncer_command::old_primary::client_activity::ClientActivity;
 use etcd_syncer_command::probes::application_endpoint::RouteProbe;
 use etcd_syncer_command::probes::proxy_leases::find_blocked_renewals;
 use etcd_syncer_command::probes::standby_version::find_unsupported_version;
@@ -56,6 +57,26 @@ pub(crate) async fn check_version(
         }
         found => Ok(found.map(|text| Caveat::new("version", text))),
     }
+}
+
+/// A switchover reports the clients that stay behind, so it needs the metrics that count them.
+pub(crate) async fn require_countable(clusters: &Clusters) -> Result<(), Fatal> {
+    let handover = &clusters.handover;
+    let is_needed = !handover.forces_switchover && !handover.are_clients_stopped;
+    let Some(primary) = clusters.primary.as_ref().filter(|_| is_needed) else {
+        return Ok(());
+    };
+    let activity = ClientActivity::read(&primary.members()).await;
+    let Some(why) = activity.blind_spot(&activity) else {
+        return Ok(());
+    };
+    Err(fatal![
+        Cause::Failed,
+        "clients that stay on the primary would keep old values unnoticed: {why}",
+        hint = "let the primary's endpoints lead to the client port of every running member",
+        hint = "or pass --force, and close the clients' connections to the old primary yourself"
+    ]
+    .with_id("clients-not-countable"))
 }
 
 pub(crate) async fn check_renewals(

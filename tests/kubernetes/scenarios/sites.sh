@@ -94,14 +94,14 @@ expect_replication paris berlin
 before=$(pod_ids etcd-syncer/stream=orders)
 
 step "move to berlin, and rejoin paris, in a pod"
-switch_under_writes paris berlin run_manual "Switch over" 's/ -it / /; s/ switch / switch --yes /'
+switch_under_writes paris berlin run_manual "Switch over" 's/ -it / /; s/ switch / switch --yes --clients-reconfigured /'
 run_manual Rejoin 's/ -it / /; s/ rejoin / rejoin --yes /'
 expect_replication berlin paris
 run_manual "In a pod"
 run_manual "As a Job"
 
 step "move back to paris, and rejoin berlin, as Jobs"
-switch_under_writes berlin paris run_manual "Fail back" /rejoin/d
+switch_under_writes berlin paris run_manual "Fail back" '/rejoin/d; s/ switch / switch --clients-reconfigured /'
 run_manual "Fail back" /switch/d
 expect_replication paris berlin
 expect "the keys" "$(contents at paris)" "$(contents at berlin)"

@@ -8,8 +8,8 @@ use etcd_client::{GetOptions, LockOptions};
 use etcd_syncer_harness::Site::{Berlin, Paris};
 use etcd_syncer_harness::program::assert_contains_all;
 use etcd_syncer_harness::{
-    Authority, Capture as _, CertificateSpec, Cluster, Login, NamedSites, PASSWORD, PATIENCE, Pair,
-    SMALL_MARGIN, Source, Version, attach, clusters, eventually,
+    Authority, Capture as _, CertificateSpec, Cluster, ClusterBuilder, Login, NamedSites, PASSWORD,
+    PATIENCE, Pair, SMALL_MARGIN, Source, Version, attach, clusters, eventually,
 };
 use tokio_util::task::AbortOnDropHandle;
 
@@ -21,6 +21,11 @@ async fn protected() -> Result<NamedSites> {
     let mut sites = configured(Version::V3_6, Source::Raft).await?;
     sites.protect_paris().await?;
     Ok(sites)
+}
+
+fn with_own_ca(name: &str, login: Login) -> Result<ClusterBuilder> {
+    let ca = Arc::new(Authority::new(name)?);
+    Ok(Cluster::builder(Version::V3_6).secured(login).signed_by(&ca))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -193,8 +198,9 @@ async fn a_switchover_refuses_a_certificate_without_the_applications_name() -> R
     let security = sites[Berlin].security().context("not secured")?;
     security.issue_like(&CertificateSpec::new(&name, &["127.0.0.1"]), &name)?;
 
-    let forecast = sites.run("switch --to berlin --dry-run --json").await?;
-    assert_contains_all(&forecast, &["lack names that the primary's have: localhost"])?;
+    let refusal = sites.refusal("switch --to berlin --yes", LOCKED_OUT).await?;
+    assert_contains_all(&refusal, &["lack names that the primary's have: localhost"])?;
+    sites.run("switch --to berlin --dry-run --clients-reconfigured").await?;
     let route = sites[Paris].endpoints().replace("127.0.0.1", "localhost");
     let switch = format!("switch --to berlin --yes --application-endpoint={route}");
     assert_contains_all(&sites.refusal(&switch, LOCKED_OUT).await?, &["localhost"])?;
@@ -233,23 +239,49 @@ async fn a_switchover_refuses_a_standby_without_the_applications_role() -> Resul
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_switchover_refuses_a_standby_that_admits_clients_in_another_way() -> Result<()> {
-    let site = |name, login| {
-        let ca = Arc::new(Authority::new(name)?);
-        anyhow::Ok(Cluster::builder(Version::V3_6).secured(login).signed_by(&ca))
-    };
-    for (logins, reason) in [
+    for ([paris, berlin], reason) in [
         ([Login::Passwords, Login::Both], "admits clients without a certificate"),
         ([Login::Both, Login::Passwords], "logs clients in by their certificates"),
-        ([Login::Both, Login::Both], "accepts none of the primary's client certificates"),
     ] {
-        let both = clusters(site("paris", logins[0])?, site("berlin", logins[1])?).await?;
+        let both = clusters(with_own_ca("paris", paris)?, with_own_ca("berlin", berlin)?).await?;
         let mut sites = NamedSites::configure(both, Source::Raft, "")?;
         sites.protect_paris().await?;
-        let route = sites[Paris].endpoints();
-        let switch = format!("switch --to berlin --yes --application-endpoint={route}");
-        assert_contains_all(&sites.refusal(&switch, LOCKED_OUT).await?, &[reason])?;
+        let switch = "switch --to berlin --yes --clients-reconfigured";
+        assert_contains_all(&sites.refusal(switch, LOCKED_OUT).await?, &[reason])?;
     }
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_standby_with_another_ca_needs_reconfigured_clients() -> Result<()> {
+    let both = clusters(with_own_ca("paris", Login::Both)?, with_own_ca("berlin", Login::Both)?);
+    let mut sites = NamedSites::configure(both.await?, Source::Raft, "")?;
+    sites.protect_paris().await?;
+    let refusal = sites.refusal("switch --to berlin --yes", LOCKED_OUT).await?;
+    assert_contains_all(&refusal, &["accepts none of the primary's client certificates"])?;
+    sites.put(Paris, "still writable").await?;
+    sites.report("switch --to berlin --clients-reconfigured").await?;
+    sites.put(Berlin, "open").await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_switchover_refuses_unless_it_can_count_the_clients_of_every_member() -> Result<()> {
+    let both = clusters(Cluster::builder(Version::V3_6).members(3), Version::V3_6).await?;
+    let mut sites = NamedSites::configure(both, Source::Raft, "")?;
+    sites.protect_paris().await?;
+    let all = sites[Paris].endpoints();
+    let (two, _) = all.rsplit_once(',').context("only one endpoint")?;
+    let file = std::fs::read_to_string(sites.path("instance-0.yaml"))?;
+    std::fs::write(sites.path("two.yaml"), file.replace(&all, two))?;
+
+    let switch = "switch --to berlin --config=two.yaml";
+    sites.refusal(&format!("{switch} --yes"), "clients-not-countable").await?;
+    sites.put(Paris, "still writable").await?;
+    sites.run(&format!("{switch} --dry-run --force")).await?;
+    // A member that is down has no clients.
+    sites[Paris].kill(2)?;
+    eventually("the switchover succeeds", PATIENCE, async || sites.report(switch).await).await?;
+    sites.put(Berlin, "open").await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
