@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+use etcd_syncer_base::etcd::ids::ClusterId;
 use etcd_syncer_base::etcd::version::Version;
 use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::{Escape as _, message};
@@ -73,16 +74,8 @@ pub(crate) async fn drill(
     // Downloading and restoring a large database can take longer than `START_MAX`.
     let started = Instant::now();
     // The copy is written like the standby, because that decides how long the margin takes.
-    let has_ordered_writes = match &clusters.standby.peer_port {
-        Some(port) => {
-            port.probe(connection.cluster).await;
-            port.status().fallback.is_none()
-        }
-        None => false,
-    };
-    let peer_urls = PeerUrls::configured(vec![copy.peer_url.clone()]);
-    let peer_port = has_ordered_writes
-        .then(|| PeerPort::new(peer_urls, Some(certificate.peer_tls), PortChoice::Configured));
+    let is_ordered = has_ordered_writes(&clusters.standby, connection.cluster).await;
+    let peer_port = is_ordered.then(|| copy.peer_port(certificate.peer_tls));
     let standby = ClusterConfig {
         endpoints: vec![copy.url.clone()],
         session: clusters.standby.session.as_user(user).with_tls(Some(certificate.tls)),
@@ -124,14 +117,22 @@ pub(crate) async fn drill(
         readers: None,
     };
     let report = run_move(&rehearsal, &assessment, confirmed, StepLog::new(&mut show)).await?;
-    let proposed = peer_port.map_or(0, |port| port.status().proposed);
-    show(&FinishedStep {
-        id: "ordered-writes",
-        what: message!["transactions that the copy got as ordered writes: {proposed}"],
-        seconds: 0.0,
-        kind: StepKind::Detail,
-    });
+    show(&ordered_writes_step(peer_port.as_ref()));
     Ok(PromotionReport { tokens_hang, ..report })
+}
+
+async fn has_ordered_writes(standby: &ClusterConfig, cluster: ClusterId) -> bool {
+    let Some(port) = &standby.peer_port else {
+        return false;
+    };
+    port.probe(cluster).await;
+    port.status().fallback.is_none()
+}
+
+fn ordered_writes_step(port: Option<&PeerPort>) -> FinishedStep {
+    let proposed = port.map_or(0, |port| port.status().proposed);
+    let what = message!["transactions that the copy got as ordered writes: {proposed}"];
+    FinishedStep { id: "ordered-writes", what, seconds: 0.0, kind: StepKind::Detail }
 }
 
 /// Reports the copy with both versions of etcd. It warns if their minor versions differ.
@@ -261,6 +262,11 @@ impl LocalEtcd {
             .spawn()
             .map_err(|error| failed("run etcd (see --etcd-dir)", &error))?;
         Ok(Self { url: client, peer_url: peer, process, log })
+    }
+
+    fn peer_port(&self, tls: Tls) -> PeerPort {
+        let urls = PeerUrls::configured(vec![self.peer_url.clone()]);
+        PeerPort::new(urls, Some(tls), PortChoice::Configured)
     }
 
     /// Appends the last lines of the copy's log to an error.
