@@ -76,7 +76,7 @@ pub(crate) async fn require_countable(clusters: &Clusters) -> Result<(), Fatal> 
         hint = "let the primary's endpoints lead to the client port of every running member",
         hint = "or pass --force, and close the clients' connections to the old primary yourself"
     ]
-    .with_id("clients-not-countable"))
+    .with_id("clients-unknown"))
 }
 
 pub(crate) async fn check_renewals(

@@ -61,7 +61,7 @@ async fn each_member_behind_a_balancer_is_checked() -> Result<()> {
     let paris = Cluster::builder(Version::V3_6).secured(Login::Certificates);
     let berlin = paris.clone().members(3).reached(Way::Balancer);
     let mut sites = NamedSites::configure(clusters(paris, berlin).await?, Source::Watch, "")?;
-    let mut expiring = CertificateSpec::new("m1", &["127.0.0.1", "m1.example.com"]);
+    let mut expiring = CertificateSpec::new("m1", &["127.0.0.1", "localhost", "m1.example.com"]);
     expiring.until = SystemTime::now() + Duration::from_secs(3_600);
     sites[Berlin].security().context("no TLS")?.issue_like(&expiring, "m1")?;
     sites.protect_paris().await?;

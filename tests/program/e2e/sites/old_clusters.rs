@@ -195,7 +195,14 @@ impl Scene {
         if verb == "promote" {
             self.sites[to.other()].kill_all()?;
         }
-        let words = format!("{verb} --to {to}");
+        let mut words = format!("{verb} --to {to}");
+        if verb == "switch" && self.hides_writers() {
+            eventually("the switchover refuses", PATIENCE, async || {
+                self.sites.refusal(&format!("{words} --yes"), "clients-unknown").await
+            })
+            .await?;
+            words += " --force";
+        }
         let dry_run = eventually("the dry run passes", PATIENCE, async || {
             let output = self.sites.try_run(&format!("{words} --dry-run")).await?;
             output.assert_success()?;

@@ -68,7 +68,7 @@ async fn switchover_does_not_rule_out_keys_that_it_cannot_list() -> Result<()> {
     let mut sites =
         NamedSites::configure(clusters(primary, Version::V3_6).await?, Source::Raft, "")?;
     sites.protect_paris().await?;
-    let report = sites.run("switch --to berlin --yes").await?;
+    let report = sites.run("switch --to berlin --yes --force").await?;
     assert_contains_all(&report, &["v2 keys cannot be listed"])?;
     ensure!(!report.contains("loss: none"), "{report}");
     Ok(())

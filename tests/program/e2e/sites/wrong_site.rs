@@ -275,7 +275,7 @@ async fn a_switchover_refuses_unless_it_can_count_the_clients_of_every_member() 
     std::fs::write(sites.path("two.yaml"), file.replace(&all, two))?;
 
     let switch = "switch --to berlin --config=two.yaml";
-    sites.refusal(&format!("{switch} --yes"), "clients-not-countable").await?;
+    sites.refusal(&format!("{switch} --yes"), "clients-unknown").await?;
     sites.put(Paris, "still writable").await?;
     sites.run(&format!("{switch} --dry-run --force")).await?;
     // A member that is down has no clients.

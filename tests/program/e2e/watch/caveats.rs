@@ -24,16 +24,18 @@ async fn user_without_role_root_opens_the_standby_or_fails_the_dry_run() -> Resu
         run_workload(&primary, 1).await?;
         wait_in_sync(&mut syncer, &primary).await?;
         let urls = endpoints(&primary);
-        let (is_ready, text) = run_subcommand("switch", &standby, &["--dry-run", &urls]).await?;
+        // Only the standby has TLS.
+        let with = |option| [option, urls.as_str(), "--clients-reconfigured"];
+        let (is_ready, text) = run_subcommand("switch", &standby, &with("--dry-run")).await?;
         if !is_ready {
             println!("etcd {version}: {text}");
             // From 3.4.42 on, a member of 3.4 shows even its status only to role root.
             let reason = if version == Version::V3_4 { "needs role root" } else { "compacts" };
             ensure!(!version.is_3_4_before(42)? && text.contains(reason), "{text}");
             root.user_grant_role(SYNCER, "root").await?;
-            return report("switch", &standby, &["--yes", &urls]).await.map(drop);
+            return report("switch", &standby, &with("--yes")).await.map(drop);
         }
-        drop(run_until_step("switch", &standby, &["--yes", &urls], "standby-fenced").await?);
+        drop(run_until_step("switch", &standby, &with("--yes"), "standby-fenced").await?);
         let (succeeded, text) = run_subcommand("switch", &standby, &["--abort", &urls]).await?;
         ensure!(succeeded, "{text}");
         put_last(&primary.client().await?).await?;
