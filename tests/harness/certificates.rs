@@ -60,6 +60,8 @@ fn new_key() -> Result<KeyPair> {
 impl Authority {
     /// Creates a self-signed CA.
     pub fn new(name: &str) -> Result<Self> {
+        // The tests' own clients then use the cheaper key exchange too.
+        etcd_syncer_net::tls::install_default_provider();
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, name);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);

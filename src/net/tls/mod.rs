@@ -47,11 +47,14 @@ pub use verifier::Issuers;
 
 use std::sync::Arc;
 
-use rustls::crypto::{CryptoProvider, ring};
+use rustls::crypto::CryptoProvider;
+use rustls::crypto::ring::{self, kx_group};
 
 #[expect(deprecated, reason = "ring has no post-quantum key exchange, which no etcd requires")]
 fn provider() -> Arc<CryptoProvider> {
-    Arc::new(ring::default_provider())
+    // The order of etcd's own clients. rustls prefers P-384, which costs both sides far more.
+    let kx_groups = vec![kx_group::X25519, kx_group::SECP256R1, kx_group::SECP384R1];
+    Arc::new(CryptoProvider { kx_groups, ..ring::default_provider() })
 }
 
 /// Selects the same cryptography for libraries that configure TLS themselves, such as reqwest.
