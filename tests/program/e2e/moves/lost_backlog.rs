@@ -3,8 +3,8 @@
 
 use anyhow::{Context, Result, ensure};
 use etcd_syncer_harness::{
-    Capture as _, Cluster, Link, PATIENCE, Pair, Version, binary, cases, command, read_keys,
-    report, run_until_step, wait_in_sync, wait_phase,
+    Capture as _, Cluster, Link, PATIENCE, Pair, SMALL_MARGIN, Version, binary, cases, command,
+    read_keys, report, run_until_step, run_until_step_with, wait_in_sync, wait_phase,
 };
 use serde_json::Value;
 
@@ -41,8 +41,7 @@ async fn promotion_cancels_watches_from_the_lost_backlog() -> Result<()> {
     let (mut pair, _link, last) =
         Box::pin(lose_primary(Version::V3_6, true, 5_500, &PATIENT)).await?;
     pair.syncer.kill()?;
-    let mut standby = pair.standby;
-    standby.use_real_margins();
+    let standby = pair.standby;
     let done = report("promote", &standby, &["--yes"]).await?;
     let replicated = done["revision"].as_i64().context("no revision")?;
     ensure!(last - replicated > 5_000, "the backlog is within the margin: {done}");
@@ -114,11 +113,11 @@ async fn retried_promotion_reports_the_loss_that_the_first_attempt_saw() -> Resu
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn compaction_by_an_aborted_promotion_is_reported_by_switch() -> Result<()> {
-    let (primary, mut standby, mut syncer) =
+    let (primary, standby, mut syncer) =
         Box::pin(seeded_with_stopped_instance(Version::V3_6, false)).await?;
-    // An abort recognises the raised revision by its distance from the checkpoint.
-    standby.use_real_margins();
-    drop(run_until_step("promote", &standby, &["--yes"], "revision-raised").await?);
+    // An abort recognises the raised revision by a distance of over 1,000 from the checkpoint.
+    let margin = [(SMALL_MARGIN[0].0, "5000".as_ref())];
+    drop(run_until_step_with("promote", &standby, &["--yes"], &margin, "revision-raised").await?);
     command("promote", &standby, &["--abort"]).await?.assert_success()?;
     syncer.respawn()?;
     syncer.wait_status("in sync", PATIENCE, |status| status["not_in_sync"].is_null()).await?;

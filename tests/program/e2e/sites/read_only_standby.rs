@@ -137,9 +137,14 @@ async fn a_standby_serves_reads_and_check_finds_a_role_that_writes() -> Result<(
     sites.run("check").await?;
 
     let writable = Permission::read_write("/app/").with_prefix();
-    sites[Berlin].client().await?.role_grant_permission("app", writable).await?;
-    let output = sites.try_run("check").await?;
-    output.assert_code(1)?;
+    // The instance rereads the roles some seconds after it has changed them, and may be first.
+    let output = eventually("check finds the permission", PATIENCE, async || {
+        sites[Berlin].client().await?.role_grant_permission("app", writable.clone()).await?;
+        let output = sites.try_run("check").await?;
+        output.assert_code(1)?;
+        Ok(output)
+    })
+    .await?;
     assert_contains_all(&output.stdout, &["role \"app\" can write to the standby"])?;
     sites.run("check --repair").await?;
     assert_read_only(&sites[Berlin]).await
