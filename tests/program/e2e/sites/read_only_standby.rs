@@ -7,7 +7,7 @@ use anyhow::{Context, Result, ensure};
 use etcd_client::{Client, ConnectOptions, LockOptions, Permission, PutOptions};
 use etcd_syncer_harness::Site::{self, Berlin, Paris};
 use etcd_syncer_harness::program::assert_contains_all;
-use etcd_syncer_harness::{Cluster, NamedSites, PASSWORD, PATIENCE, Version, eventually, on};
+use etcd_syncer_harness::{Cluster, NamedSites, PASSWORD, PATIENCE, Version, eventually};
 use serde_json::Value;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -87,35 +87,51 @@ async fn assert_only(log: &Acknowledged, primary: Site, from: Instant) -> Result
     Ok(())
 }
 
+async fn an_application_succeeds_only_at_the_primary(version: Version) -> Result<()> {
+    let mut sites = with_application([version; 2], ACCEPTED).await?;
+    sites.protect_paris().await?;
+    let log = Acknowledged::default();
+    let began = Instant::now();
+    let _applications = [Paris, Berlin].map(|site| run_application(&sites, site, &log));
+    assert_only(&log, Paris, began).await?;
+
+    // The application at paris never moves.
+    sites.refusal("switch --to berlin --yes --on-open-timeout=5s", "clients-not-moved").await?;
+    let switched = Instant::now();
+    sites.report("rejoin paris --force").await?;
+    sites.wait_replicating(Berlin).await?;
+    assert_only(&log, Berlin, switched).await?;
+
+    sites[Berlin].kill_all()?;
+    let lost = Instant::now();
+    sites.report("promote --to paris").await?;
+    assert_only(&log, Paris, lost).await?;
+    sites[Berlin].restart_all().await?;
+    sites.wait_role(Berlin, "replaced", "frozen").await?;
+    let frozen = Instant::now();
+    sites.report("rejoin berlin --force").await?;
+    sites.wait_replicating(Paris).await?;
+    assert_only(&log, Paris, frozen).await
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_application_at_both_sites_succeeds_only_at_the_primary() -> Result<()> {
-    on(&Version::ALL, async |version| {
-        let mut sites = with_application([version; 2], ACCEPTED).await?;
-        sites.protect_paris().await?;
-        let log = Acknowledged::default();
-        let began = Instant::now();
-        let _applications = [Paris, Berlin].map(|site| run_application(&sites, site, &log));
-        assert_only(&log, Paris, began).await?;
+async fn an_application_at_both_sites_succeeds_only_at_the_primary_on_3_4() -> Result<()> {
+    Box::pin(an_application_succeeds_only_at_the_primary(Version::V3_4)).await
+}
 
-        // The application at paris never moves.
-        sites.refusal("switch --to berlin --yes --on-open-timeout=5s", "clients-not-moved").await?;
-        let switched = Instant::now();
-        sites.report("rejoin paris --force").await?;
-        sites.wait_replicating(Berlin).await?;
-        assert_only(&log, Berlin, switched).await?;
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_application_at_both_sites_succeeds_only_at_the_primary_on_3_5() -> Result<()> {
+    Box::pin(an_application_succeeds_only_at_the_primary(Version::V3_5)).await
+}
 
-        sites[Berlin].kill_all()?;
-        let lost = Instant::now();
-        sites.report("promote --to paris").await?;
-        assert_only(&log, Paris, lost).await?;
-        sites[Berlin].restart_all().await?;
-        sites.wait_role(Berlin, "replaced", "frozen").await?;
-        let frozen = Instant::now();
-        sites.report("rejoin berlin --force").await?;
-        sites.wait_replicating(Paris).await?;
-        assert_only(&log, Paris, frozen).await
-    })
-    .await
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_application_at_both_sites_succeeds_only_at_the_primary_on_3_6() -> Result<()> {
+    Box::pin(an_application_succeeds_only_at_the_primary(Version::V3_6)).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_application_at_both_sites_succeeds_only_at_the_primary_on_3_7() -> Result<()> {
+    Box::pin(an_application_succeeds_only_at_the_primary(Version::V3_7)).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

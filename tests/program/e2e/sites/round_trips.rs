@@ -153,13 +153,18 @@ async fn a_rejoin_under_writes_keeps_their_revisions_without_ordered_writes() ->
     sites.protect_paris().await?;
     let status = sites.wait_status("any", |_| true).await?;
     ensure!(status["ordered_writes"].is_null(), "{status}");
-    // Each revision leaves a journal in Berlin. Together they exceed one part of a snapshot's diff.
+    // Each revision leaves a journal in Berlin, unless it is part of a backlog. Together they exceed
+    // one part of a snapshot's diff.
     let mut paris = sites[Paris].client().await?;
+    let mut berlin = sites[Berlin].client().await?;
+    let mut arrivals = berlin.watch("counter", None).await?;
+    ensure!(arrivals.message().await?.is_some_and(|first| first.created()));
     for _ in 0..1_100 {
         paris.put("counter", "", None).await?;
+        while arrivals.message().await?.context("the watch has ended")?.events().is_empty() {}
     }
+    drop(arrivals);
     sites.report("switch --to berlin").await?;
-    let mut berlin = sites[Berlin].client().await?;
     let count_only = GetOptions::new().with_prefix().with_count_only();
     let records = berlin.get(reserved::PREFIX, Some(count_only)).await?;
     ensure!(records.count() > 1_000, "{} records", records.count());
