@@ -4,7 +4,7 @@
 set -euo pipefail
 
 # The kernel counts the threads of the whole host, even in a container.
-threads_max=$((3 * $(getconf _NPROCESSORS_ONLN)))
+threads_max=$((2 * $(getconf _NPROCESSORS_ONLN)))
 # Other programs may keep the host busy, so the wait is limited.
 wait_seconds_max=100
 samples=5
