@@ -15,7 +15,7 @@ use super::object::{Base, Object};
 use super::range::Range;
 
 /// If several variants apply to a base, it has the last of them.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::EnumIs)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, strum::EnumIs)]
 pub enum Standing {
     /// Another member agrees with the base, or no other member was there to ask.
     Trusted,
@@ -36,6 +36,14 @@ pub enum Standing {
 }
 
 impl Standing {
+    /// True if there is evidence against the base, so that no command uses its states unasked.
+    pub fn is_refused(self) -> bool {
+        match self {
+            Self::Trusted | Self::Disputed(_) | Self::Unconfirmed(_) => false,
+            Self::Tied(_) | Self::Distrusted(_) | Self::Contradicted(_) | Self::Doubted => true,
+        }
+    }
+
     /// Why a state that is restored from the base may be wrong.
     pub fn doubt(self) -> Option<String> {
         Some(match self {

@@ -53,7 +53,7 @@ pub async fn restore(
     output_file::check(output, overwrite)?;
     // Reports an unusable directory before the download.
     output_file::unnamed(output)?;
-    let ArchivedState { past, reached: at, .. } = reader.state_at(target).await?;
+    let ArchivedState { past, reached: at } = reader.state_at(target).await?;
     check(&at)?;
     let unarchived = Timestamp::now().since(reader.revision_bound_at).as_millis();
     let unarchived = i64::try_from(unarchived * REVISIONS_PER_MILLISECOND).unwrap_or_default();

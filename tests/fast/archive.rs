@@ -28,16 +28,7 @@ const DAMAGED_MEMBER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/dama
 const ENCRYPTED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/encrypted-archive");
 
 fn copy_of_fixture() -> Result<Archive> {
-    copy_of(FIXTURE)
-}
-
-fn copy_of(fixture: &str) -> Result<Archive> {
-    let archive = Archive::in_directory()?;
-    let mut copy = std::process::Command::new("cp");
-    fs::create_dir(archive.path("store"))?;
-    copy.args(["-r", &format!("{fixture}/default")]).arg(archive.path("store").join(STREAM));
-    ensure!(copy.status()?.success());
-    Ok(archive)
+    Archive::copy_of(FIXTURE)
 }
 
 /// Compares the restored file with etcd's own response, and deletes the file.
@@ -204,7 +195,7 @@ async fn unusable_options_are_refused_without_quoting_a_secret() -> Result<()> {
 
 #[tokio::test]
 async fn the_stored_links_separate_a_successor_from_an_emptied_cluster() -> Result<()> {
-    let archive = copy_of(LINKED)?;
+    let archive = Archive::copy_of(LINKED)?;
     let listing = archive.json(&["archive", "--verify"]).await?;
     let timeline = |place: usize| &listing["ranges"][place]["timeline"];
     ensure!(listing["ranges"][1]["predecessor"] == *timeline(0), "{listing}");
@@ -218,7 +209,7 @@ async fn the_stored_links_separate_a_successor_from_an_emptied_cluster() -> Resu
 
 #[tokio::test]
 async fn a_stored_watch_continues_its_log() -> Result<()> {
-    let archive = copy_of(WATCHED)?;
+    let archive = Archive::copy_of(WATCHED)?;
     let listing = archive.json(&["archive", "--verify"]).await?;
     let ranges = &listing["ranges"];
     ensure!(
@@ -241,7 +232,7 @@ async fn a_stored_watch_continues_its_log() -> Result<()> {
 
 #[tokio::test]
 async fn the_end_of_a_log_does_not_pass_for_that_of_an_unreadable_watch() -> Result<()> {
-    let archive = copy_of(OUTRUN)?;
+    let archive = Archive::copy_of(OUTRUN)?;
     let store = Store::open(&Location::parse(&archive.url).unwrap(), STREAM).unwrap();
     let catalog = store.list().await?;
     let ranges = catalog.ranges();
@@ -256,7 +247,7 @@ async fn the_end_of_a_log_does_not_pass_for_that_of_an_unreadable_watch() -> Res
 
 #[tokio::test]
 async fn stored_users_and_leases_replace_those_of_the_base() -> Result<()> {
-    let archive = copy_of(POLLED)?;
+    let archive = Archive::copy_of(POLLED)?;
     archive.text(&["restore", "restored.db"]).await?;
     let contents = snapshot::read(DbFile::open(&archive.path("restored.db"))?)?;
     ensure!(contents.leases.iter().map(|lease| lease.ttl).eq([700]));
@@ -300,7 +291,7 @@ async fn an_undo_knows_of_a_gap_after_its_range() -> Result<()> {
 
 #[tokio::test]
 async fn a_long_term_base_is_listed_offered_and_restored_even_without_a_log() -> Result<()> {
-    let archive = copy_of(LONG_TERM)?;
+    let archive = Archive::copy_of(LONG_TERM)?;
     let listing = archive.json(&["archive", "--verify"]).await?;
     ensure!(listing["gaps"] == json!([]), "{listing}");
     let time = listing["points"][0]["time"].as_str().context("no point")?;
@@ -332,7 +323,7 @@ async fn commands_say_how_old_the_archive_is_and_how_to_reach_further_back() -> 
 
 #[tokio::test]
 async fn the_stored_encrypted_archive_needs_each_key_only_for_its_own_objects() -> Result<()> {
-    let archive = copy_of(ENCRYPTED)?.encrypted()?;
+    let archive = Archive::copy_of(ENCRYPTED)?.encrypted()?;
     archive.run(&["restore", "restored.db"]).await?.assert_error(1, "archive-key-missing")?;
     let earlier = ["restore", "earlier.db", "--until-revision=3"];
     assert_warns(&archive, &earlier, "does not contain key").await?;
@@ -351,7 +342,7 @@ async fn the_stored_encrypted_archive_needs_each_key_only_for_its_own_objects() 
 
 #[tokio::test]
 async fn the_verdicts_about_a_damaged_member_are_read() -> Result<()> {
-    let archive = copy_of(DAMAGED_MEMBER)?;
+    let archive = Archive::copy_of(DAMAGED_MEMBER)?;
     let restored = archive.run(&["restore", "restored.db"]).await?;
     restored.assert_success()?;
     ensure!(!restored.stderr.contains("may be wrong"), "{restored:?}");
@@ -366,13 +357,22 @@ async fn the_verdicts_about_a_damaged_member_are_read() -> Result<()> {
             fs::remove_file(base)?;
         }
     }
-    let restored = archive.run(&["restore", "unconfirmed.db"]).await?;
-    assert_contains_all(&restored.stderr, &["may be wrong", "no other member has confirmed"])
+    for command in [["show", "account"], ["restore", "distrusted.db"]] {
+        let refused = archive.run(&command).await?;
+        refused.assert_error(1, "state-doubtful")?;
+        assert_contains_all(&refused.stderr, &["no other member has confirmed", "--accept-doubt"])?;
+        ensure!(refused.stdout.is_empty() && !archive.path("distrusted.db").exists());
+        let accepted = archive.run(&[&command[..], &["--accept-doubt", "--json"]].concat()).await?;
+        accepted.assert_success()?;
+        assert_contains_all(&accepted.stderr, &["may be wrong"])?;
+        assert_contains_all(&accepted.json()?["doubt"].to_string(), &["distrusted member"])?;
+    }
+    Ok(())
 }
 
 #[tokio::test]
 async fn the_hashes_in_a_log_of_etcd_3_4_become_the_users_passwords() -> Result<()> {
-    let archive = copy_of(HASHED)?;
+    let archive = Archive::copy_of(HASHED)?;
     archive.text(&["restore", "restored.db"]).await?;
     let contents = snapshot::read(&DbFile::open(&archive.path("restored.db"))?)?;
     for name in ["added", "changed"] {

@@ -40,6 +40,16 @@ impl Archive {
         })
     }
 
+    /// A copy of the stream `default` of the stored archive in the directory `fixture`.
+    pub fn copy_of(fixture: &str) -> Result<Self> {
+        let archive = Self::in_directory()?;
+        let mut copy = std::process::Command::new("cp");
+        std::fs::create_dir(archive.path("store"))?;
+        copy.args(["-r", &format!("{fixture}/default")]).arg(archive.path("store").join(STREAM));
+        ensure!(copy.status()?.success());
+        Ok(archive)
+    }
+
     pub fn at(url: String) -> Result<Self> {
         Ok(Self { url, key_file: "none".to_owned(), ..Self::in_directory()? })
     }

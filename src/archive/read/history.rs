@@ -90,6 +90,7 @@ pub async fn history(
 pub struct Aftermath {
     /// Has only the values that the selected keys had during the revisions, or just before them.
     pub past: PastState,
+    /// Has the worst standing of the bases that the values are from.
     pub before: Reached,
     /// The selected keys of the category `History` just before the revisions.
     pub history_objects: KeyVersions,
@@ -112,7 +113,7 @@ pub async fn aftermath(
     live: Option<Timeline>,
     observer: &mut dyn Observer,
 ) -> Result<Aftermath, Fatal> {
-    let Replayed { mut replay, reached: before, .. } = reader.replay_to(start).await?;
+    let Replayed { mut replay, reached: before } = reader.replay_to(start).await?;
     let catalog = reader.whole_catalog();
     let timeline = before.timeline;
     let ranges = catalog.ranges();
@@ -128,6 +129,7 @@ pub async fn aftermath(
         timeline,
         reached: replay.past.state.position().revision,
         past: replay.past,
+        later_bases: Vec::new(),
         resumed_at: None,
         obstacle: None,
     };
@@ -154,9 +156,11 @@ pub async fn aftermath(
         walk.problems
             .push(format!("the archive has a gap from {} to {}", gap.from, gap.until).into());
     }
+    let standings = catalog.standings();
+    let later_standings = span.later_bases.iter().map(|base| standings[base]);
     Ok(Aftermath {
         past: span.past,
-        before,
+        before: Reached { standing: later_standings.fold(before.standing, Ord::max), ..before },
         history_objects,
         shows_all_requests: !has_watch && !walk.has_resumed && walk.problems.is_empty(),
         problems: walk.problems,
@@ -181,6 +185,8 @@ struct Span {
     reached: Revision,
     /// The first state, which receives the pinned values of the later ones.
     past: PastState,
+    /// The bases of those later states.
+    later_bases: Vec<Object<Base>>,
     /// The end of the last interruption within the revisions.
     resumed_at: Option<Timestamp>,
     /// The base after an interruption that the revisions cannot include.
@@ -190,6 +196,7 @@ struct Span {
 impl Span {
     fn extend(&mut self, replay: &Replay) -> Result<(), Fatal> {
         self.past.copy_pinned_values(&replay.past)?;
+        self.later_bases.push(replay.base);
         self.timeline = replay.base.timeline;
         self.reached = replay.past.state.position().revision;
         Ok(())

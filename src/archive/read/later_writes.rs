@@ -76,17 +76,11 @@ impl LastState {
     /// Fails if there is evidence against the state. Otherwise returns the doubt, if any, that the
     /// operator must know of.
     pub fn check_standing(&self) -> Result<Option<String>, Fatal> {
-        let Some(doubt) = self.standing.doubt() else {
-            return Ok(None);
-        };
-        match self.standing {
-            Standing::Trusted | Standing::Disputed(_) | Standing::Unconfirmed(_) => Ok(Some(doubt)),
-            Standing::Tied(_)
-            | Standing::Distrusted(_)
-            | Standing::Contradicted(_)
-            | Standing::Doubted => {
+        match self.standing.doubt() {
+            Some(doubt) if self.standing.is_refused() => {
                 Err(fatal![Cause::Failed, "the archive's last state may be wrong: {doubt}"])
             }
+            doubt => Ok(doubt),
         }
     }
 }

@@ -42,8 +42,6 @@ pub struct Reader {
 pub(super) struct Replayed {
     pub(super) replay: Replay,
     pub(super) reached: Reached,
-    /// Why the state may be wrong.
-    pub(super) doubt: Option<String>,
 }
 
 impl Reader {
@@ -155,9 +153,10 @@ impl Reader {
         Ok(self.loader.load(base).await?)
     }
 
+    /// The caller must act on the state's standing.
     pub async fn state_at(&self, target: Target) -> Result<ArchivedState, Fatal> {
-        let Replayed { replay, reached, doubt } = self.replay_to(target).await?;
-        Ok(ArchivedState { past: replay.past, reached, doubt })
+        let Replayed { replay, reached } = self.replay_to(target).await?;
+        Ok(ArchivedState { past: replay.past, reached })
     }
 
     /// Does without a damaged object if others lead to the same state.
@@ -170,12 +169,7 @@ impl Reader {
         let mut catalog = Cow::Borrowed(&self.catalog);
         loop {
             let failure = match self.read(&catalog, target).await {
-                Ok(state) => {
-                    if let Some(doubt) = &state.doubt {
-                        tracing::warn!("WARNING: this state may be wrong: {doubt}");
-                    }
-                    return Ok(state);
-                }
+                Ok(state) => return Ok(state),
                 Err(failure) => failure,
             };
             let Obstacle::Damaged(object) = failure.obstacle() else {
@@ -295,6 +289,7 @@ impl Reader {
         let rolled = replay.roll(&choice.range.segments, until).await;
         let reached = Reached {
             is_time_ambiguous: choice.is_time_ambiguous,
+            standing: catalog.standings()[choice.base],
             ..rolled.map_err(|failure| with_intact_revision(failure, &replay))?
         };
         match target {
@@ -303,8 +298,7 @@ impl Reader {
                 Err(catalog.not_restorable(target).with_detail(&detail).into())
             }
             Target::Latest | Target::Time(_) | Target::Revision(_) => {
-                let doubt = catalog.standings()[choice.base].doubt();
-                Ok(Replayed { replay, reached, doubt })
+                Ok(Replayed { replay, reached })
             }
         }
     }

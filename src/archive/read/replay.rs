@@ -15,6 +15,7 @@ use etcd_syncer_model::pipeline::entry::{Entry, Op};
 use etcd_syncer_model::pipeline::resolve::{Change, Position, UnknownUsers};
 use etcd_syncer_model::pipeline::{VersionRange, reserved};
 use futures_util::TryStreamExt as _;
+use serde::{Serialize, Serializer};
 
 use super::events::{Effect, by_revision, check_continues, effect, effect_of_poll};
 use super::key_changes::RequestKind;
@@ -27,13 +28,14 @@ use crate::leases::RecordedLeases;
 use crate::object::{Base, Object, ObjectId, Segment, Timeline};
 use crate::read_error::{Obstacle, ReadError};
 use crate::run::Run;
+use crate::standing::Standing;
 use crate::users::ArchivedUsers;
 
 /// An instance that follows the primary confirms its log more often.
 pub(crate) const CONFIRMED_WITHIN: Duration = Duration::from_secs(3);
 
 /// Where a roll forward has stopped.
-#[derive(Clone, Copy, Debug, serde::Serialize)]
+#[derive(Clone, Copy, Debug, Serialize)]
 pub struct Reached {
     pub timeline: Timeline,
     pub revision: Revision,
@@ -48,14 +50,19 @@ pub struct Reached {
     pub users_polled_at: Option<Timestamp>,
     /// The instance's clock was set back, so the time may also mean another state.
     pub is_time_ambiguous: bool,
+    /// The standing of the state's base. Only a [`Reader`](super::Reader) determines it.
+    #[serde(rename = "doubt", serialize_with = "as_doubt")]
+    pub standing: Standing,
+}
+
+fn as_doubt<S: Serializer>(standing: &Standing, serializer: S) -> Result<S::Ok, S::Error> {
+    standing.doubt().serialize(serializer)
 }
 
 /// A state of the primary, and its position in the archive.
 pub struct ArchivedState {
     pub past: PastState,
     pub reached: Reached,
-    /// Why the state may be wrong. The reader has already logged this as a warning.
-    pub doubt: Option<String>,
 }
 
 /// An applied entry, or a revision that a watch has delivered.
@@ -240,6 +247,7 @@ impl Replay {
             users_until: self.omission.as_ref().map(|omission| omission.time),
             users_polled_at: self.users_polled_at.filter(|_| is_watch),
             is_time_ambiguous: false,
+            standing: Standing::Trusted,
         }
     }
 

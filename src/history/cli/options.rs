@@ -8,7 +8,7 @@ use etcd_syncer_archive::{Target, Timeline};
 use etcd_syncer_base::command_hints::ConfigFile;
 use etcd_syncer_base::etcd::ids::Revision;
 use etcd_syncer_base::etcd::version::Version;
-use etcd_syncer_base::exit::{Cause, Fatal};
+use etcd_syncer_base::exit::{Cause, Fatal, fatal};
 use etcd_syncer_base::text::plural::pluralize;
 use etcd_syncer_base::text::{Command, Escape as _};
 use etcd_syncer_base::time::Timestamp;
@@ -140,12 +140,33 @@ pub struct TargetArgs {
     /// Use the state at this revision.
     #[arg(long, value_name = "N", value_parser = 1.., conflicts_with = "until_time")]
     until_revision: Option<i64>,
+    /// Use an archived state although members of the primary have contradicted it.
+    #[arg(long)]
+    accept_doubt: bool,
 }
 
 impl TargetArgs {
     pub(super) fn target(&self) -> Option<Target> {
         let revision = self.until_revision.map(|number| Target::Revision(Revision(number)));
         revision.or(self.until_time.map(Target::Time))
+    }
+
+    /// Refuses the states that a failover refuses, and warns of any other doubt.
+    pub(super) fn check_standing(&self, at: &Reached) -> Result<(), Fatal> {
+        let Some(doubt) = at.standing.doubt() else {
+            return Ok(());
+        };
+        if at.standing.is_refused() && !self.accept_doubt {
+            return Err(fatal![
+                Cause::Failed,
+                "this state may be wrong: {doubt}",
+                hint = "to find the keys that differ, see runbook archive-stale.md",
+                hint = "to use this state anyway, pass --accept-doubt"
+            ]
+            .with_id("state-doubtful"));
+        }
+        tracing::warn!("WARNING: this state may be wrong: {doubt}");
+        Ok(())
     }
 }
 

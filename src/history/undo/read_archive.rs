@@ -53,7 +53,7 @@ impl Undo {
     ) -> Result<Self, Fatal> {
         let undo = match extent {
             Extent::Until(target) => {
-                let ArchivedState { past, reached, .. } = reader.state_at(target).await?;
+                let ArchivedState { past, reached } = reader.state_at(target).await?;
                 Self::of_state(past, PastPosition::Archive(reached), selection)?
             }
             Extent::Range(reverted, revisions) => {

@@ -26,7 +26,7 @@ pub(super) async fn restore(
     target: Target,
 ) -> Result<(State, Reached), Fatal> {
     let reader = Reader::open_for(target, bucket.open(), timeline, None).await?;
-    let ArchivedState { past, reached, .. } = Box::pin(reader.state_at(target)).await?;
+    let ArchivedState { past, reached } = Box::pin(reader.state_at(target)).await?;
     let keys = past.state.keys().map(|(key, meta)| KeyValue {
         key: Bytes::copy_from_slice(key),
         create_revision: meta.created.0,

@@ -68,7 +68,7 @@ impl World {
         let Ok(restored) = Box::pin(reader.state_at(target)).await else {
             return Restored::Refused;
         };
-        match (restored.past.state.key(b"schema"), restored.doubt) {
+        match (restored.past.state.key(b"schema"), restored.reached.standing.doubt()) {
             (Some(_), None) => Restored::Right,
             (Some(_), Some(_)) => Restored::RightWithWarning,
             (None, Some(_)) => Restored::WrongWithWarning,

@@ -43,7 +43,7 @@ pub(super) async fn refuse_if_several(
 
 async fn describe(args: &ReaderArgs, timeline: Timeline) -> Result<String, Fatal> {
     let reader = args.open_timeline(Some(timeline), Target::Latest).await?;
-    let ArchivedState { past, reached, .. } =
+    let ArchivedState { past, reached } =
         with_progress(&reader, reader.state_at(Target::Latest)).await?;
     let keys = pluralize(count_keys(&past), "key");
     Ok(format!("{keys} at revision {}", reached.revision))

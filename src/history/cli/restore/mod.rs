@@ -101,7 +101,10 @@ pub fn main(
         let command = args.reader.repeat_in(args.as_command(config), &reader, config);
         runtime.block_on(candidates::refuse_if_several(&args.reader, &reader, &command))?;
     }
-    let check = |at: &Reached| pending.as_ref().map_or(Ok(()), |writes| writes.check_included(at));
+    let check = |at: &Reached| {
+        args.target.check_standing(at)?;
+        pending.as_ref().map_or(Ok(()), |writes| writes.check_included(at))
+    };
     let restoring = restore(&reader, target, file, args.force, check);
     let restored = runtime.block_on(with_progress(&reader, restoring))?;
     if let Some(successor) = reader.replacement_of(restored.at.timeline.cluster) {

@@ -105,6 +105,7 @@ mod tests {
             users_until: None,
             users_polled_at: None,
             is_time_ambiguous: false,
+            standing: etcd_syncer_archive::Standing::Trusted,
         };
         assert!(is_later(spooled, &restored_at(1_798_626_972_000)));
         assert!(!is_later(spooled, &restored_at(1_798_626_973_000)));

@@ -127,8 +127,8 @@ async fn read(args: &Args, selection: &Selection) -> Result<Source, Fatal> {
         return Ok(Source { past, at });
     }
     let reader = args.reader.open_history_of(target).await?;
-    let ArchivedState { past, reached, .. } =
-        with_progress(&reader, reader.state_at(target)).await?;
+    let ArchivedState { past, reached } = with_progress(&reader, reader.state_at(target)).await?;
+    args.target.check_standing(&reached)?;
     let at = PastPosition::Archive(reached);
     Ok(Source { past, at })
 }

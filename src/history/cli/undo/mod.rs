@@ -24,6 +24,7 @@ use self::steps::write_manifests;
 use self::warnings::{warn_of_hidden_marks, warn_of_single_keys};
 use super::options::{KeyArgs, ReaderArgs, SnapshotArgs, TargetArgs};
 use super::progress::while_reading_snapshot;
+use crate::PastPosition;
 use crate::undo::{
     Extent, Overwrite, Plan, Reverted, Step, check_controllers, check_encryption_keys,
     check_is_archived, check_is_not_replaced, check_is_primary, check_is_unique,
@@ -118,6 +119,9 @@ impl Args {
                 read
             }
         };
+        if let PastPosition::Archive(reached) = &reading.undo.at {
+            self.target.check_standing(reached)?;
+        }
         self.keys.namespace.iter().try_for_each(|name| check_is_unique(name, &reading.undo))?;
         Ok(reading)
     }

@@ -7,7 +7,7 @@ use etcd_syncer_base::time::Timestamp;
 use etcd_syncer_harness::program::assert_contains_all;
 use etcd_syncer_harness::{
     Archive, Cluster, CommandOutput, PATIENCE, STREAM, Syncer, Terminal, Version, clusters,
-    eventually, flush_archive, read_keys, report,
+    eventually, flush_archive, read_keys, report, repository,
 };
 use serde_json::{Value, json};
 
@@ -468,5 +468,22 @@ async fn an_object_that_the_api_server_could_not_decode_does_not_return_silently
     scene.client.put(definition, defining(&["v1", "v1beta1"]), None).await?;
     scene.run(undo).await?.assert_success()?;
     ensure!(scene.values().await?.len() == 4);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_distrusted_members_value_is_written_only_if_the_doubt_is_accepted() -> Result<()> {
+    let archive = Archive::copy_of(&format!("{}/fixtures/damaged-member", repository().display()))?;
+    // The later bases are from the other members.
+    archive.files("base")?.iter().skip(1).try_for_each(std::fs::remove_file)?;
+    let cluster = Cluster::builder(Version::V3_6).start().await?;
+    let endpoints = format!("--primary-endpoints={}", cluster.endpoints());
+    let undo = ["undo", "--prefix=account", "--until-revision=2", "--yes", "--force", &endpoints];
+    archive.run(&undo).await?.assert_error(1, "state-doubtful")?;
+    let mut client = cluster.client().await?;
+    ensure!(client.get("account", None).await?.count() == 0);
+    let done = archive.json(&[&undo[..], &["--accept-doubt"]].concat()).await?;
+    assert_contains_all(&done["doubt"].to_string(), &["distrusted member"])?;
+    ensure!(client.get("account", None).await?.count() == 1);
     Ok(())
 }
