@@ -18,7 +18,12 @@ pub(super) struct Needed {
 impl Catalog {
     /// Needs only the bases and notes. `None` if the whole timeline is needed, as it is wherever
     /// the dates of all ranges must show which of several histories a target means.
-    pub(super) fn needed_for(&self, timeline: Timeline, target: Target) -> Option<Needed> {
+    pub(super) fn needed_for(
+        &self,
+        timeline: Timeline,
+        target: Target,
+        has_key: impl Fn(&Object<Base>) -> bool,
+    ) -> Option<Needed> {
         let timelines = self.timelines();
         let has_one_history = timelines.iter().any(|end| {
             let ancestry = self.ancestry(*end);
@@ -29,8 +34,9 @@ impl Catalog {
             Target::Time(time) => base.content.time < time,
             Target::Revision(revision) => base.content.revision <= revision,
         });
-        let usable =
-            early.filter(|base| self.is_readable(base.id()) && !self.is_doubted(base.id()));
+        let usable = early.filter(|base| {
+            self.is_readable(base.id()) && !self.is_doubted(base.id()) && has_key(base)
+        });
         // The spare base stands in if the last one turns out to be damaged.
         let [.., earlier, spare, _last] = Vec::from_iter(usable)[..] else {
             return None;

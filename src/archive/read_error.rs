@@ -36,6 +36,13 @@ pub(super) enum Obstacle {
     Local,
 }
 
+impl Obstacle {
+    /// True if one object cannot be read, so that others may be.
+    pub(super) fn is_of_one_object(self) -> bool {
+        matches!(self, Self::Damaged(_) | Self::Cold(_) | Self::NoKey | Self::Missing)
+    }
+}
+
 impl ReadError {
     pub(super) fn new(obstacle: Obstacle, error: Fatal) -> Self {
         Self { obstacle: Box::new(obstacle), error, span: None }

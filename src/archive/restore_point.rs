@@ -205,10 +205,14 @@ impl Catalog {
         Ok(choices.collect())
     }
 
-    pub(super) fn with_earlier_base<'a>(&self, choice: &Choice<'a>) -> Option<Choice<'a>> {
-        let is_earlier = |base: Base| base.index < choice.base.content.index;
-        let Choice { range, base, .. } = self.last_base_of(&choice.range, is_earlier);
-        is_earlier(base.content).then_some(Choice { range, base, ..*choice })
+    /// The chosen base, and then the earlier ones that may stand in for it, newest first. The first
+    /// base of the range is tried even if an instance could not read it.
+    pub(super) fn bases_for<'a>(&self, choice: &Choice<'a>) -> Vec<&'a Object<Base>> {
+        let unusable = self.unusable();
+        let earlier = choice.range.bases.iter().copied().rev().filter(|base| {
+            *base < choice.base && (*base == choice.range.first || !unusable.contains(&base.id()))
+        });
+        std::iter::once(choice.base).chain(earlier).collect()
     }
 
     /// An earlier base stands in for one that is known to be damaged.

@@ -17,6 +17,7 @@ mod snapshot_changes;
 mod snapshot_file;
 mod sources;
 mod step_changes;
+mod try_bases;
 mod value_file;
 mod verify;
 mod watched_times;

@@ -2,7 +2,6 @@
 
 use std::borrow::Cow;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use etcd_syncer_base::etcd::ids::{ClusterId, Revision};
 use etcd_syncer_base::etcd::version::Version;
@@ -12,7 +11,7 @@ use etcd_syncer_base::time::Timestamp;
 
 use super::loader::{Loader, ReadProgress};
 use super::past_state::PastState;
-use super::replay::{ArchivedState, Reached, Replay, Until};
+use super::replay::{ArchivedState, Reached, Replay};
 use crate::catalog::Catalog;
 use crate::note::Relation;
 use crate::object::{Base, Object, ObjectId, Timeline};
@@ -159,7 +158,7 @@ impl Reader {
         Ok(ArchivedState { past: replay.past, reached })
     }
 
-    /// Does without a damaged object if others lead to the same state.
+    /// Does without a damaged segment if others lead to the same state.
     pub(super) async fn replay_to(&self, target: Target) -> Result<Replayed, Fatal> {
         let chosen = self.catalog.choose(target)?.range;
         self.warn_of_other_clusters(chosen.timeline());
@@ -172,15 +171,12 @@ impl Reader {
                 Ok(state) => return Ok(state),
                 Err(failure) => failure,
             };
-            let Obstacle::Damaged(object) = failure.obstacle() else {
+            let (Obstacle::Damaged(object), Some(span)) = (failure.obstacle(), &failure.span)
+            else {
                 return Err(failure.error);
             };
             let is_new = catalog.to_mut().notes.insert(self.catalog.damage_of(object));
-            if !is_new
-                || !catalog
-                    .choose(target)
-                    .is_ok_and(|other| !needs(&other, object, failure.span.as_deref()))
-            {
+            if !is_new || !catalog.choose(target).is_ok_and(|other| !needs(&other, object, span)) {
                 return Err(failure.error);
             }
             let why = failure.error.message.cause();
@@ -235,16 +231,7 @@ impl Reader {
             if reached.is_some_and(|reached| !may_improve(&reached, choice, target)) {
                 continue;
             }
-            let mut read = self.read_choice(catalog, choice, target).await;
-            // A base that was taken during an alarm lacks what the log shows about that alarm.
-            if let Err(failure) = &read
-                && let Obstacle::Undecidable(_) = failure.obstacle()
-                && let Some(earlier) = catalog.with_earlier_base(choice)
-            {
-                tracing::warn!("{}; trying an earlier base", failure.error.message.cause());
-                read = self.read_choice(catalog, &earlier, target).await.or(read);
-            }
-            match read {
+            match self.read_from_any_base(catalog, choice, target).await {
                 Ok(read)
                     if Some(read.reached.revision) > reached.map(|reached| reached.revision) =>
                 {
@@ -272,37 +259,6 @@ impl Reader {
         best.ok_or_else(|| catalog.not_restorable(target).into())
     }
 
-    async fn read_choice(
-        &self,
-        catalog: &Catalog,
-        choice: &Choice<'_>,
-        target: Target,
-    ) -> Result<Replayed, ReadError> {
-        let until = match target {
-            Target::Revision(revision) => Until::Revision(revision),
-            Target::Latest | Target::Time(_) => choice.moment.map_or(Until::End, Until::Moment),
-        };
-        let progress = &self.loader.progress;
-        progress.total.store(bytes_to_read(choice), Ordering::Relaxed);
-        progress.done.store(0, Ordering::Relaxed);
-        let mut replay = self.start(catalog, choice.base).await?;
-        let rolled = replay.roll(&choice.range.segments, until).await;
-        let reached = Reached {
-            is_time_ambiguous: choice.is_time_ambiguous,
-            standing: catalog.standings()[choice.base],
-            ..rolled.map_err(|failure| with_intact_revision(failure, &replay))?
-        };
-        match target {
-            Target::Revision(wanted) if wanted != reached.revision => {
-                let detail = format!(": the log before it ends at revision {}", reached.revision);
-                Err(catalog.not_restorable(target).with_detail(&detail).into())
-            }
-            Target::Latest | Target::Time(_) | Target::Revision(_) => {
-                Ok(Replayed { replay, reached })
-            }
-        }
-    }
-
     pub(super) async fn start(
         &self,
         catalog: &Catalog,
@@ -313,15 +269,6 @@ impl Reader {
         replay.may_omit_users = true;
         Ok(replay)
     }
-}
-
-fn with_intact_revision(mut failure: ReadError, replay: &Replay) -> ReadError {
-    if let Obstacle::Damaged(_) | Obstacle::Missing = failure.obstacle() {
-        let revision = replay.past.state.position().revision;
-        let hint = format!("the last state before it is at --until-revision={revision}");
-        failure.error = failure.error.with_hint(hint);
-    }
-    failure
 }
 
 /// True if the end of one timeline can replace the end of a joined range that cannot be read.
@@ -342,20 +289,10 @@ fn may_improve(reached: &Reached, other: &Choice<'_>, target: Target) -> bool {
     may_lack_writes && other.range.revision_bound() > reached.revision
 }
 
-/// `span` is where the object lies, if it is a segment.
-fn needs(choice: &Choice<'_>, object: ObjectId, span: Option<&Span>) -> bool {
-    let base = choice.base;
-    let has_object = |run: &Object<Run>| {
-        run.id() == object || run.is_folded() && span.is_some_and(|span| run.span().encloses(span))
-    };
+/// True if the choice reads the segment `object`, which lies at `span`.
+fn needs(choice: &Choice<'_>, object: ObjectId, span: &Span) -> bool {
+    let has_object =
+        |run: &Object<Run>| run.id() == object || run.is_folded() && run.span().encloses(span);
     let mut log = choice.range.segments.iter();
-    base.id() == object || log.any(|run| has_object(run) && run.content.last > base.content.index)
-}
-
-/// An upper bound, if the target is a revision.
-fn bytes_to_read(choice: &Choice<'_>) -> u64 {
-    let needed = choice.moment.map_or(usize::MAX, |moment| moment.segments_needed);
-    let log = choice.range.segments.iter().take(needed);
-    let log = log.filter(|segment| segment.content.last >= choice.base.content.index);
-    choice.base.bytes + log.map(|segment| segment.bytes).sum::<u64>()
+    log.any(|run| has_object(run) && run.content.last > choice.base.content.index)
 }

@@ -222,7 +222,7 @@ impl Replay {
     fn can_do_without(&self, segment: &Object<Run>) -> bool {
         self.skipped.contains(&segment.id())
             || segment.content.time <= self.base.content.time
-                && segment.key.is_some_and(|key| !self.loader.store.key_ids().contains(&key))
+                && !self.loader.store.has_key_of(segment)
     }
 
     fn is_at(&self, until: Until) -> bool {

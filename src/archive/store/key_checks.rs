@@ -74,6 +74,11 @@ impl Store {
         self.key_file().map(|file| file.keys().ids()).unwrap_or_default()
     }
 
+    /// Also true for an object that is not encrypted.
+    pub(crate) fn has_key_of<C>(&self, object: &Object<C>) -> bool {
+        object.key.is_none_or(|key| self.key_ids().contains(&key))
+    }
+
     pub(crate) fn encoder(&self) -> Encoder {
         Encoder { key: self.key_file().map(|file| file.keys().encrypting) }
     }

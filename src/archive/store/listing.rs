@@ -270,7 +270,8 @@ impl Store {
             if self.add_summarised(catalog, timeline, has_target).await? {
                 continue;
             }
-            if let Some(needed) = outline.needed_for(timeline, target) {
+            if let Some(needed) = outline.needed_for(timeline, target, |base| self.has_key_of(base))
+            {
                 let span = Span::after_index(timeline, needed.list_after);
                 let log = self.list_span(span).await?;
                 let first = log.segments.first();

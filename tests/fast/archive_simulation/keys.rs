@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering;
 
 use etcd_syncer_archive::read::Reader;
 use etcd_syncer_archive::{KEY_MISSING, Target};
+use etcd_syncer_base::etcd::ids::Revision;
 use etcd_syncer_harness::{NEW_KEY, OLD_KEY};
 use itertools::Itertools as _;
 use tempfile::NamedTempFile;
@@ -67,6 +68,31 @@ async fn the_latest_state_needs_only_the_new_key_after_a_rotation_without_writes
     let reader = Reader::open(store, None, None).await.unwrap();
     let latest = Box::pin(reader.state_at(Target::Latest)).await.unwrap();
     assert!(latest.past.state.key(b"later").is_some());
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_old_key_restores_its_last_state_and_an_error_names_that_state() {
+    let mut keyed = Keyed::start().await;
+    keyed.world.is_idle = true;
+    keyed.world.site.primary.lock().put("last-of-the-old-key", "");
+    let revision = Revision(keyed.world.site.primary.lock().state.revision);
+    keyed.world.pass(MINUTE).await;
+    keyed.set_keys(&[NEW_KEY, OLD_KEY]).await;
+    keyed.world.pass(MINUTE).await;
+    let old_key = key_file(&[OLD_KEY]);
+    let read = async |world: &World, target| {
+        let store = open(world.bucket.objects.clone(), Some(old_key.path().to_owned()));
+        let reader = Reader::open_for(target, store, None, None).await.unwrap();
+        Box::pin(reader.state_at(target)).await
+    };
+    let state = read(&keyed.world, Target::Revision(revision)).await.unwrap();
+    assert!(state.past.state.key(b"last-of-the-old-key").is_some());
+
+    keyed.world.is_idle = false;
+    keyed.world.pass(MINUTE).await;
+    let error = read(&keyed.world, Target::Latest).await.err().unwrap();
+    assert_eq!(error.message.id(), Some(KEY_MISSING));
+    assert!(error.to_string().contains(&format!("--until-revision={revision}")), "{error}");
 }
 
 #[tokio::test(start_paused = true)]
