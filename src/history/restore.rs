@@ -31,6 +31,9 @@ pub struct Restored {
     /// The revision at which the restored cluster starts: above any that a client has seen, on any
     /// timeline. It is in the file, because not every tool can bump the revision.
     pub bump_revision: i64,
+    /// True if auth is enabled. A simple token from the lost cluster then makes its client hang,
+    /// because etcd waits for the raft index in that token, and a restore resets the index.
+    pub password_clients_must_restart: bool,
     /// Each voter's name, once with each of its peer URLs.
     #[serde(skip)]
     pub members: Vec<InitialMember>,
@@ -69,6 +72,7 @@ pub async fn restore(
         users: past.state.auth().users().len(),
         bytes,
         bump_revision,
+        password_clients_must_restart: past.state.auth().is_enabled(),
         has_etcdutl: !past.is_of_etcd_3_4,
     })
 }

@@ -373,7 +373,8 @@ async fn the_verdicts_about_a_damaged_member_are_read() -> Result<()> {
 #[tokio::test]
 async fn the_hashes_in_a_log_of_etcd_3_4_become_the_users_passwords() -> Result<()> {
     let archive = Archive::copy_of(HASHED)?;
-    archive.text(&["restore", "restored.db"]).await?;
+    let printed = archive.text(&["restore", "restored.db"]).await?;
+    ensure!(!printed.contains("RESTART"), "auth is disabled, but: {printed}");
     let contents = snapshot::read(&DbFile::open(&archive.path("restored.db"))?)?;
     for name in ["added", "changed"] {
         let user = contents.auth.users().get(name).context(name)?;

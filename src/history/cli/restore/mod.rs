@@ -171,6 +171,13 @@ fn print(report: &Report<'_>, out: &mut impl Write) -> io::Result<()> {
     )?;
     report.restore.iter().try_for_each(|command| writeln!(out, "    {command}"))?;
     writeln!(out, "\n{}", initial_cluster::OWNER_ADVICE)?;
+    if report.restored.password_clients_must_restart {
+        writeln!(
+            out,
+            "\nThen RESTART THE CLIENTS THAT LOG IN WITH A PASSWORD. Their requests would hang, \
+             unless the members are etcd 3.4.28 or later, and have --auth-token jwt."
+        )?;
+    }
     writeln!(
         out,
         "\nThe new cluster is not archived until you finish the steps of runbook restore.md."

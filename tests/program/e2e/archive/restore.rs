@@ -108,6 +108,9 @@ async fn the_printed_commands_restore_a_lost_cluster_as_of_a_time() -> Result<()
 
     let file = archive.path("restored.db").display().to_string();
     let report = archive.json(&["restore", &file, &format!("--until-time={time}")]).await?;
+    ensure!(report["password_clients_must_restart"] == true, "{report}");
+    let printed = archive.text(&["restore", "latest.db"]).await?;
+    ensure!(printed.contains("RESTART THE CLIENTS THAT LOG IN WITH A PASSWORD"), "{printed}");
     let terminal = Terminal::new(primary.binaries()?)?;
     let command = report["restore"][0].as_str().context("no command")?;
     ensure!(command.contains(&new_url), "{command}");
