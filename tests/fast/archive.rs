@@ -268,7 +268,7 @@ async fn assert_warns(archive: &Archive, args: &[&str], warning: &str) -> Result
 async fn the_other_base_stands_in_for_a_damaged_or_lost_one() -> Result<()> {
     let archive = copy_of_fixture()?;
     fs::write(&archive.files("base")?[1], "damaged")?;
-    assert_warns(&archive, &["restore", "restored.db"], "starting again").await?;
+    assert_warns(&archive, &["restore", "restored.db"], "trying an earlier base").await?;
     assert_restored(&archive)?;
     let archive = copy_of_fixture()?;
     fs::remove_file(&archive.files("base")?[0])?;
