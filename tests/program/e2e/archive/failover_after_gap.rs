@@ -156,8 +156,11 @@ async fn the_unconfirmed_state_of_a_distrusted_member_is_not_installed() -> Resu
     let missing = missing_writes(&stderr)?;
     assert_contains_all(missing, &["distrusted"])?;
     let hint = stderr.lines().rfind(|line| line.contains("the primary's last state with"));
-    let printed = run_hint(&scene.standby, hint.context(stderr.clone())?).await?;
-    assert_contains_all(&printed, &["12 keys"])?;
+    let hint = hint.context(stderr.clone())?;
+    let refusal = run_hint(&scene.standby, hint).await.err().context("the state is restored")?;
+    assert_contains_all(&format!("{refusal:#}"), &["state-doubtful", "--accept-doubt"])?;
+    let accepting = hint.replace("archived.db", "archived.db --accept-doubt");
+    assert_contains_all(&run_hint(&scene.standby, &accepting).await?, &["12 keys"])?;
     let report = accept_loss(&scene.standby, &scene.archive).await?;
     let mut client = scene.standby.client().await?;
     ensure!(client.get("leased", None).await?.count() == 1, "{report}");
