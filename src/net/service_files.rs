@@ -135,7 +135,25 @@ pub fn expect_file(path: &Path) {
 /// Hands over the files of the writes that a shutdown has interrupted.
 pub fn hand_over_pending() -> io::Result<()> {
     let paths = std::mem::take(&mut *PENDING.lock());
-    paths.iter().filter(|path| path.exists()).try_for_each(|path| hand_over(path))
+    for path in paths.iter().flat_map(|path| names_during_write(path)) {
+        match hand_over(&path) {
+            // The write has not begun, or has renamed the file just now.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            handed_over => handed_over?,
+        }
+    }
+    Ok(())
+}
+
+/// The names that a file has in turn. object_store writes it as `NAME#NUMBER`, with the first
+/// unused number.
+fn names_during_write(path: &Path) -> impl Iterator<Item = PathBuf> {
+    let partial = (1_u32..).map(move |number| {
+        let mut name = path.as_os_str().to_owned();
+        name.push(format!("#{number}"));
+        PathBuf::from(name)
+    });
+    partial.take_while(|name| name.exists()).chain([path.to_owned()])
 }
 
 /// Creates a directory and its missing parents, which only their owner can read.
@@ -160,4 +178,21 @@ pub fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
     std::fs::write(&partial, content)?;
     hand_over(&partial)?;
     std::fs::rename(partial, path)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_interrupted_write_is_found_under_its_partial_name() {
+        let directory = tempfile::tempdir().unwrap();
+        let [first, second, complete] =
+            ["note#1", "note#2", "note"].map(|name| directory.path().join(name));
+        for path in [&first, &second, &directory.path().join("other#1")] {
+            std::fs::write(path, "").unwrap();
+        }
+        let found = Vec::from_iter(names_during_write(&complete));
+        assert_eq!(found, [first, second, complete]);
+    }
 }
