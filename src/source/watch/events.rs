@@ -6,6 +6,7 @@ use etcd_syncer_base::etcd::ids::{ClusterId, Revision};
 use etcd_syncer_base::etcd::pb::storagepb::KeyValue;
 use etcd_syncer_base::exit::{Cause, Fatal};
 use etcd_syncer_base::text::{Command, Message, ToMessage, message};
+use etcd_syncer_model::pipeline::scope::Scope;
 use etcd_syncer_net::client::Failure;
 use itertools::Itertools as _;
 use xxhash_rust::xxh3::Xxh3Default;
@@ -24,7 +25,7 @@ pub enum Interruption {
     File(Message),
     Snapshot(Message),
     Namespace(Message),
-    /// The primary has enabled auth, and its users cannot be read.
+    /// The primary has enabled auth, and the standby has yet to follow.
     AuthEnabled,
     BufferFull,
     Gap {
@@ -129,6 +130,10 @@ pub(super) struct RevisionEvents {
 }
 
 impl RevisionEvents {
+    pub(super) fn touches(&self, scope: &Scope) -> bool {
+        self.events.iter().any(|event| scope.contains(&event.key))
+    }
+
     pub(super) fn bytes(&self) -> usize {
         let events =
             self.events.iter().map(|event| EVENT_BYTES + event.key.len() + event.value.len());

@@ -14,6 +14,7 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, timeout};
 
+use super::audit::Audit;
 use super::events::RevisionEvents;
 use super::leases::{self, Ttls};
 use super::{IdleScope, Interruption, Mirror, Reader, UserPoller, WatchedPrimary};
@@ -33,7 +34,7 @@ const LONGEST_WAIT: Duration = Duration::from_secs(2);
 pub struct Follower<'a> {
     pub(super) primary: &'a WatchedPrimary,
     pub(super) options: WatchSettings,
-    mirror: Mutex<Mirror>,
+    pub(super) mirror: Mutex<Mirror>,
     idle: Mutex<IdleScope>,
     updates: mpsc::UnboundedSender<Vec<Update>>,
     /// The maximum index while the primary has auth enabled, but its users have not been read.
@@ -56,6 +57,7 @@ impl<'a> Follower<'a> {
     /// Replicates until an error that reopening the watch cannot fix. `reader` is the watch that
     /// was open during a copy, if any.
     pub async fn run(self, reader: Option<Reader>, users: &mut UserPoller) -> Interruption {
+        self.publish_auth();
         self.flush();
         let end = tokio::select! {
             end = self.watch(reader) => end,
@@ -175,7 +177,7 @@ impl<'a> Follower<'a> {
             // The watch that was open during a copy may have buffered the last revisions of a lost
             // primary.
             while let Some(reader) = reader.as_mut().filter(|reader| reader.has_more()) {
-                self.accept(reader.take().await?).await;
+                self.accept(reader.take().await?).await?;
             }
         }
         let head = head?;
@@ -203,7 +205,7 @@ impl<'a> Follower<'a> {
         // Before 3.4.36 and 3.5.18, etcd loses deletions if a compaction occurs while a watch
         // catches up. Only the key count reveals that.
         while self.mirror().revision() < head || !self.check_key_count(primary).await? {
-            self.accept(reader.take().await?).await;
+            self.accept(reader.take().await?).await?;
         }
         primary.progress.send_modify(|progress| progress.verified = Some(head));
         self.flush();
@@ -212,12 +214,12 @@ impl<'a> Follower<'a> {
             self.send(|mirror| vec![mirror.update(Change::default())]);
         }
         loop {
-            self.accept(reader.take().await?).await;
+            self.accept(reader.take().await?).await?;
         }
     }
 
-    /// Opens a watch at the mirror's revision, and verifies that the resent events of that revision
-    /// match the mirror.
+    /// Opens a watch at the mirror's revision, and verifies that the resent events of that
+    /// revision, and all keys in scope, match the mirror.
     async fn resume(&self, replicated: Revision, head: Revision) -> Result<Reader, Interruption> {
         let primary = self.primary;
         let behind = head.0 - replicated.0;
@@ -247,10 +249,10 @@ impl<'a> Follower<'a> {
             }
         }
         // A compaction at a revision drops that revision's deletions, and a watched prefix may have
-        // no event there. Audit all keys instead.
+        // no event there.
         let previous = Revision(replicated.0 - 1);
         if !primary.sees_all_keys() || !primary.has_revision(previous).await? {
-            self.audit_all(primary).await?;
+            Audit::new(primary).finish(primary, &self.mirror).await?;
             return Reader::open(primary, Some(replicated)).await;
         }
         let mut reader = Reader::open(primary, Some(replicated)).await?;
@@ -259,7 +261,9 @@ impl<'a> Follower<'a> {
         let is_same =
             repeated.map(|repeated| self.mirror().matches_last_revision(repeated, &primary.scope));
         if is_same == Some(true) {
-            self.accept(revisions).await;
+            // Large reads would delay the watch on a shared connection.
+            Audit::new(primary).finish(&primary.with_own_connection(), &self.mirror).await?;
+            self.accept(revisions).await?;
             return Ok(reader);
         }
         if is_same.is_none() {
@@ -278,10 +282,11 @@ impl<'a> Follower<'a> {
         })
     }
 
-    async fn accept(&self, mut revisions: Vec<RevisionEvents>) {
+    async fn accept(&self, mut revisions: Vec<RevisionEvents>) -> Result<(), Interruption> {
         let replicated = self.mirror().revision();
         revisions.retain(|group| group.revision > replicated);
         let ttls = self.ttls(&revisions).await;
+        let confirmed = self.primary.keep_confirmed(&mut revisions).await;
         let sees_all_keys = self.primary.sees_all_keys();
         let advance = |events| self.mirror().advance(events, &ttls, sees_all_keys);
         let updates = revisions.iter().map(advance).collect();
@@ -292,6 +297,7 @@ impl<'a> Follower<'a> {
             self.idle.lock().release(updates)
         };
         self.forward(updates);
+        confirmed
     }
 
     /// Returns no TTLs if the primary does not respond in time. The keys are replicated anyway, as

@@ -1,9 +1,8 @@
 //! Tracks the primary's state for the watch source, and turns watched revisions and poll results
 //! into numbered updates for the replica. Pure.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use bytes::Bytes;
 use etcd_syncer_base::etcd::fingerprint::Fingerprint;
 use etcd_syncer_base::etcd::ids::{LeaseId, Revision, Term};
 use etcd_syncer_base::etcd::pb::storagepb::KeyValue;
@@ -60,8 +59,6 @@ pub struct Mirror {
     pub(super) keyless: PrimaryState,
     pub(super) keys: PackedKeys,
     pub(super) leases: KnownLeases,
-    /// Digests of the values that the last revision wrote. No other values are compared again.
-    digests: BTreeMap<Bytes, Digest>,
     fingerprint: Fingerprint,
 }
 
@@ -72,29 +69,25 @@ fn key_state(meta: &KeyMeta, is_attached: bool) -> KeyState {
         version: meta.version,
         lease: meta.lease,
         is_attached,
+        checksum: checksum(meta.digest),
     }
+}
+
+pub(super) fn checksum(digest: Digest) -> u32 {
+    let [a, b, c, d, ..] = digest.to_bytes();
+    u32::from_be_bytes([a, b, c, d])
 }
 
 impl Mirror {
     pub fn new(state: &PrimaryState, fingerprint: Option<Fingerprint>) -> Self {
         let mut keyless = PrimaryState::new(state.settings().clone(), state.position());
         keyless.restore_auth(state.auth().clone());
-        let mut digests = BTreeMap::new();
         let keys = PackedKeys::from_sorted(state.keys().map(|(key, meta)| {
-            if meta.modified == state.position().revision {
-                digests.insert(Bytes::copy_from_slice(key), meta.digest);
-            }
             let lease = state.lease(meta.lease);
             let is_attached = lease.is_some_and(|lease| lease.has_key(key));
             (key, key_state(meta, is_attached))
         }));
-        Self {
-            keyless,
-            keys,
-            leases: known_in(state),
-            digests,
-            fingerprint: fingerprint.unwrap_or(UNSEEN),
-        }
+        Self { keyless, keys, leases: known_in(state), fingerprint: fingerprint.unwrap_or(UNSEEN) }
     }
 
     pub(super) fn position(&self) -> Position {
@@ -116,7 +109,6 @@ impl Mirror {
             && change.puts.iter().all(|(key, row)| {
                 let is_same = |known: KeyState| known == key_state(&row.meta, known.is_attached);
                 self.keys.get(key).is_some_and(is_same)
-                    && self.digests.get(key) == Some(&row.meta.digest)
             })
     }
 
@@ -141,8 +133,6 @@ impl Mirror {
             previous.map(|meta| meta.lease).filter(|id| ttls.get(id) == Some(&None)).collect();
         let is_merged = group.revision.0 != self.revision().0 + 1;
         self.keyless.restore_position(Position { revision: group.revision, ..self.position() });
-        let puts = change.puts.iter();
-        self.digests = puts.map(|(key, row)| (key.clone(), row.meta.digest)).collect();
         self.fingerprint = if sees_all_keys { group.fingerprint() } else { UNSEEN };
         let mut update = self.update(change);
         let ended =
@@ -217,6 +207,7 @@ impl Mirror {
 
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
     use etcd_syncer_base::etcd::range::KeyRange;
     use etcd_syncer_model::pipeline::resolve::{DigestKey, ResolverSettings, Rules};
 
@@ -291,7 +282,6 @@ mod tests {
                 let all = KeyRange::from(Bytes::new());
                 assert!(mirror.keys.range(&all).eq(rebuilt.keys.range(&all)));
                 assert_eq!(mirror.leases, rebuilt.leases, "seed {seed}");
-                assert_eq!(mirror.digests, rebuilt.digests, "seed {seed}");
                 assert!(rebuilt.matches_last_revision(&next, &Scope::all()));
                 if let Some(value) = next.events.iter_mut().find(|event| event.version > 0) {
                     value.value = "other".into();

@@ -12,7 +12,7 @@
 //! 1. Every revision has an event, so a watch of all keys shows each lost revision as a gap.
 //! 2. A watch starts at the last replicated revision, not after it. The resent events prove that
 //!    the history is the same, and a compaction at the start revision cannot hide part of the next
-//!    revision.
+//!    revision. An audit of all keys in scope precedes the first new event.
 //! 3. A watch is either read continuously or closed. A member serves a lagging watch under the lock
 //!    that all writes need, so a standby that is far behind gets a full copy instead.
 
@@ -21,7 +21,9 @@ mod archive_feed;
 mod archive_leases;
 mod archive_users;
 mod archived_updates;
+mod audit;
 pub mod command_signals;
+mod confirm_no_auth;
 pub mod discover_urls;
 mod events;
 mod follower;

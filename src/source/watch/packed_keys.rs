@@ -27,6 +27,8 @@ pub(super) struct KeyState {
     pub(super) lease: LeaseId,
     /// False if the lease did not exist when the key was written, as after a restore.
     pub(super) is_attached: bool,
+    /// The start of the value's digest.
+    pub(super) checksum: u32,
 }
 
 #[derive(Default)]
@@ -150,7 +152,7 @@ struct Entry<'a> {
 impl Entry<'_> {
     fn state(&self) -> KeyState {
         let mut numbers = self.numbers;
-        let [created, age, version, lease, attached] =
+        let [created, age, version, lease, attached, checksum] =
             std::array::from_fn(|_| take_varint(&mut numbers).cast_signed());
         KeyState {
             created: Revision(created),
@@ -158,6 +160,7 @@ impl Entry<'_> {
             version,
             lease: LeaseId(lease),
             is_attached: attached != 0,
+            checksum: u32::try_from(checksum).unwrap_or_default(),
         }
     }
 
@@ -173,7 +176,8 @@ fn encode(base: &[u8], key: &[u8], state: KeyState, out: &mut Vec<u8>) {
     out.extend(&key[shared..]);
     let age = state.modified.0.wrapping_sub(state.created.0);
     let attached = state.is_attached.into();
-    let numbers = [state.created.0, age, state.version, state.lease.0, attached];
+    let checksum = state.checksum.into();
+    let numbers = [state.created.0, age, state.version, state.lease.0, attached, checksum];
     let numbers = numbers.map(i64::cast_unsigned);
     let bytes = numbers.map(prost::encoding::encoded_len_varint);
     encode_varint(bytes.iter().sum::<usize>() as u64, out);
@@ -232,6 +236,7 @@ mod tests {
             version: number(),
             lease: LeaseId(number()),
             is_attached: rng.bool(),
+            checksum: rng.u32(..),
         }
     }
 
@@ -269,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_takes_less_than_20_bytes_in_either_order_of_insertion() {
+    fn a_key_takes_less_than_25_bytes_in_either_order_of_insertion() {
         for step in [1, -1] {
             let mut packed = PackedKeys::default();
             for number in (0..10_000).map(|at| 1_000_000 + at * step) {
@@ -279,13 +284,14 @@ mod tests {
                     version: 1,
                     lease: LeaseId(0),
                     is_attached: false,
+                    checksum: u32::MAX,
                 };
                 let key = format!("/registry/pods/default/pod-{number:010}");
                 packed.set(key.as_bytes(), Some(state));
             }
             let bytes: usize =
                 packed.chunks.iter().map(|(base, all)| 32 + base.len() + all.len()).sum();
-            assert!(bytes < 20 * packed.len(), "{bytes}");
+            assert!(bytes < 25 * packed.len(), "{bytes}");
         }
     }
 }

@@ -4,16 +4,14 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use bytes::Bytes;
-use etcd_client::GetOptions;
-use etcd_syncer_base::etcd::ids::RaftIndex;
-use etcd_syncer_base::etcd::pager::BoundedRange;
-use etcd_syncer_base::etcd::range::KeyRange;
+use etcd_syncer_base::etcd::ids::{RaftIndex, Revision};
 use etcd_syncer_base::text::{Message, ToMessage as _, message};
 use etcd_syncer_model::pipeline::resolve::Change;
 use etcd_syncer_net::client::Failure;
 use tokio::time::{Instant, sleep};
 
+use super::audit::Audit;
+use super::shared_state::KnownAuth;
 use super::{
     Follower, Interruption, Mirror, Poll, UserPoller, WatchProgress, WatchedPrimary, leases,
     not_root_warning, users_change,
@@ -21,9 +19,8 @@ use super::{
 
 const RETRY_EVERY: Duration = Duration::from_secs(1);
 const RECHECK_INTERVAL: Duration = Duration::from_millis(50);
-/// An audit makes a member read all values, so it runs rarely and is throttled.
+/// An audit reads all values, so beside an open watch it runs rarely and is throttled.
 const AUDIT_EVERY: Duration = Duration::from_secs(24 * 3600);
-const AUDIT_PAGE_KEYS: usize = 1_000;
 const AUDIT_PAUSE: Duration = Duration::from_millis(250);
 const NOT_LISTED: &str =
     "leases without keys are not replicated: --primary-user has no permission to list leases";
@@ -84,19 +81,18 @@ impl Follower<'_> {
     async fn key_loop(&self) -> Result<Infallible, Interruption> {
         let primary = self.primary.with_own_connection();
         let publish = |polled| self.publish_poll(&primary, polled, |progress| &mut progress.keys);
-        let mut rest = Some(primary.range.clone());
+        let mut audit = Audit::default();
         let mut began = Instant::now();
         loop {
             let polled = self.poll_keys(&primary).await;
             let next = Instant::now() + publish(polled)?;
-            if rest.is_none() && began.elapsed() > AUDIT_EVERY {
-                rest = Some(primary.range.clone());
+            if audit.is_finished() && began.elapsed() > AUDIT_EVERY {
+                audit = Audit::new(&primary);
                 began = Instant::now();
             }
-            while let Some(range) = rest.clone().filter(|_| Instant::now() < next) {
-                match self.audit(&primary, &range).await {
-                    Ok(after) => rest = after,
-                    Err(error) => sleep(publish(Err(error))?).await,
+            while !audit.is_finished() && Instant::now() < next {
+                if let Err(error) = audit.step(&primary, &self.mirror).await {
+                    sleep(publish(Err(error))?).await;
                 }
                 sleep(AUDIT_PAUSE).await;
             }
@@ -170,7 +166,20 @@ impl Follower<'_> {
         if *self.auth_from.borrow() == RaftIndex(u64::MAX) {
             self.auth_from.send_replace(self.mirror().position().index);
         }
+        self.publish_auth();
         Ok(users.warning.clone())
+    }
+
+    /// Decides whether the following revisions must wait for a confirmation that auth is disabled.
+    pub(super) fn publish_auth(&self) {
+        let knows_of_auth = self.knows_of_auth();
+        self.primary.progress.send_modify(|progress| {
+            if knows_of_auth {
+                progress.auth = KnownAuth::Enabled;
+            } else if progress.auth == KnownAuth::Enabled {
+                progress.auth = KnownAuth::DisabledUntil(Revision(0));
+            }
+        });
     }
 
     /// True if the replica knows, or has been sent, that the primary has auth enabled.
@@ -205,54 +214,6 @@ impl Follower<'_> {
                  replication metadata has {mirrored}"
             ])),
             on_primary => Ok(on_primary.is_some()),
-        }
-    }
-
-    /// Audits all keys without pausing. The mirror must not advance meanwhile.
-    pub(super) async fn audit_all(&self, primary: &WatchedPrimary) -> Result<(), Interruption> {
-        let mut rest = Some(primary.range.clone());
-        while let Some(range) = rest {
-            rest = self.audit(primary, &range).await?;
-            if rest.as_ref() == Some(&range) {
-                let revision = self.mirror().revision();
-                return Err(Interruption::NeedsCopy(message![
-                    "the primary has compacted revision {revision}"
-                ]));
-            }
-        }
-        Ok(())
-    }
-
-    /// Compares the revisions and versions of the first page of keys in a range. Returns the
-    /// remaining range, which is the whole range if the mirror's revision is compacted.
-    async fn audit(
-        &self,
-        primary: &WatchedPrimary,
-        range: &KeyRange,
-    ) -> Result<Option<KeyRange>, Interruption> {
-        let (revision, mut mirrored) = {
-            let mirror = self.mirror();
-            let keys = mirror.keys.range(range).take(AUDIT_PAGE_KEYS + 1).map(|(key, meta)| {
-                (Bytes::from(key), [meta.created.0, meta.modified.0, meta.version])
-            });
-            (mirror.revision(), keys.collect::<Vec<_>>())
-        };
-        let next = mirrored.drain(mirrored.len().min(AUDIT_PAGE_KEYS)..).next();
-        let (page, rest) = BoundedRange::before(range, next.map(|(key, _)| key));
-        let options = GetOptions::new().with_keys_only().with_limit(AUDIT_PAGE_KEYS as i64 + 1);
-        let Some(on_primary) = primary.read_at(&page, revision, options).await? else {
-            return Ok(Some(range.clone()));
-        };
-        let on_primary = on_primary
-            .kvs()
-            .iter()
-            .map(|kv| (kv.key(), [kv.create_revision(), kv.mod_revision(), kv.version()]));
-        if on_primary.eq(mirrored.iter().map(|(key, fields)| (key.as_ref(), *fields))) {
-            Ok(rest)
-        } else {
-            Err(Interruption::NeedsCopy(message![
-                "the primary's keys at revision {revision} differ from the replication metadata"
-            ]))
         }
     }
 }

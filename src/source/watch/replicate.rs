@@ -88,9 +88,7 @@ impl WatchSession<'_> {
             tracing::debug!(%error, "the primary's history is not confirmed yet");
         }
         self.context.control.replica.current_from.send_replace(RaftIndex(0));
-        if !replica.state().auth().is_enabled() {
-            protect_standby(self.context, replica, || self.primary.auth()).await?;
-        }
+        self.protect(replica).await?;
         let mut users = UserPoller::new(self.context.config.data_dir.clone());
         let mut reader = None;
         let mut backoff = Backoff::new(FIRST_WAIT, COMPARE_WAIT_MAX);
@@ -115,6 +113,13 @@ impl WatchSession<'_> {
             let comparison = self.compare(replica, why, backoff.next_wait());
             reader = Some(self.context.unless_stopped(comparison).await.ok_or(Stop::Cancelled)??);
         }
+    }
+
+    async fn protect(&self, replica: &mut Replica<EtcdStandby>) -> Result<(), Stop> {
+        if replica.state().auth().is_enabled() {
+            return Ok(());
+        }
+        protect_standby(self.context, replica, || self.primary.auth()).await
     }
 
     /// Follows the watch. Returns the reason why a comparison is needed.
@@ -189,7 +194,7 @@ impl WatchSession<'_> {
         let mut backoff = Backoff::new(FIRST_WAIT, COMPARE_WAIT_MAX);
         let replicated = replica.checkpoint().revision;
         let mut failed_snapshots = 0;
-        let (_file, reader, target) = loop {
+        let (_file, copied, target) = loop {
             control.report(Event::WaitsForSnapshot(
                 message!["copying the primary: ", why].without_id(),
             ));
@@ -212,7 +217,7 @@ impl WatchSession<'_> {
                     );
                 }
                 let target = target(file.path(), index)?;
-                Ok::<_, Interruption>((file, copied.reader, target))
+                Ok::<_, Interruption>((file, copied, target))
             };
             match copy.await {
                 Ok(copied) => break copied,
@@ -236,8 +241,12 @@ impl WatchSession<'_> {
             self.primary.cluster.switch_endpoint();
             wait = backoff.next_wait();
         };
+        // Unlike a snapshot, pages do not show whether auth was enabled while they were read.
+        if copied.no_snapshot.is_some() {
+            self.protect(replica).await?;
+        }
         match replica.install(target, Rules::newest()).await {
-            Ok(()) => Ok(reader),
+            Ok(()) => Ok(copied.reader),
             Err(error) if error.is_new_history() => Err(new_history(&error)),
             Err(error) => Err(Stop::Halt(error.halt())),
         }

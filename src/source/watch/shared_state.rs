@@ -17,8 +17,30 @@ pub enum Poll {
     Failed(Message),
 }
 
+/// What is known of the primary's auth.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum KnownAuth {
+    /// The standby has auth too, or gets it before the next key. Also for a watch that writes to no
+    /// standby.
+    #[default]
+    Enabled,
+    /// Auth was disabled at some time after this revision.
+    DisabledUntil(Revision),
+    /// The replica has yet to learn it.
+    JustEnabled,
+}
+
+impl KnownAuth {
+    pub(super) fn is_unknown_at(self, revision: Revision) -> bool {
+        matches!(self, Self::DisabledUntil(confirmed) if confirmed < revision)
+    }
+}
+
 #[derive(Debug, Default)]
 pub struct WatchProgress {
+    pub(super) auth: KnownAuth,
+    /// The last received revision that changes a key in scope.
+    pub(super) last_in_scope: Revision,
     /// The primary's latest known revision.
     pub head: Revision,
     pub last_contact: Option<Instant>,

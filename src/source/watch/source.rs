@@ -107,6 +107,7 @@ impl Session for WatchSession<'_> {
         tokio::select! {
             Err(stop) = self.resume(replica) => stop,
             never = self.primary.poll_status() => match never {},
+            never = self.primary.confirm_no_auth() => match never {},
             never = self.publish_status() => match never {},
             never = self.respond_to_commands(standby, was_raft) => match never {},
         }

@@ -177,6 +177,9 @@ impl ReaderTask {
                 if group.revision > self.start {
                     progress.note_received(group.revision, group.bytes(), now);
                 }
+                if group.touches(&self.primary.scope) {
+                    progress.last_in_scope = progress.last_in_scope.max(group.revision);
+                }
                 progress.received_bytes += payload as u64;
             });
             // Dropping the `Reader` aborts this task along with the receiver.

@@ -6,6 +6,7 @@ mod instances;
 mod many_streams;
 mod permissions;
 mod proxies;
+mod rollback;
 mod snapshots;
 mod stale_recovery;
 mod subcommands;
