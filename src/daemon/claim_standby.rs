@@ -194,7 +194,8 @@ impl ActiveInstance {
         status.addresses = config.status_addresses();
         self.measure_outages(claimable.checkpoint());
         if let Some(port) = self.standby.peer_port.clone() {
-            tokio::spawn(async move { port.probe(standby).await });
+            let client = self.standby.cluster(Role::STANDBY, Duration::ZERO);
+            tokio::spawn(async move { port.probe(&client, standby).await });
         }
         let replica = claimable.take(status, &self.context.stop).await?;
         replica.ok_or(Stop::Cancelled)

@@ -100,7 +100,7 @@ impl EtcdStandby {
     pub async fn probe_chain_len(&mut self) -> Result<usize, Failure> {
         let cluster = self.about().await?.cluster;
         if let Some(port) = self.ordered.port() {
-            port.probe(cluster).await;
+            port.probe(&self.cluster, cluster).await;
         }
         Ok(self.chain_len_max())
     }

@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::leader::{Leader, LeaderError, Member, read_login};
+use super::proof;
 use super::validation::Limits;
 
 const FIRST_RETRY: Duration = Duration::from_millis(100);
@@ -102,12 +103,16 @@ impl PeerPort {
         Some(self.status()).filter(|status| is_configured || status.fallback.is_none())
     }
 
-    /// Finds the leader without writing, so that a wrong URL or certificate is reported before the
-    /// first burst of writes.
-    pub async fn probe(&self, cluster: ClusterId) {
-        self.0.state.lock().cluster = Some(cluster);
-        if let Err(error) = self.find_leader(cluster).await {
-            self.fall_back(&error);
+    /// Finds the leader without writing a key, so that a wrong URL or certificate is reported
+    /// before the first burst of writes.
+    pub async fn probe(&self, standby: &Cluster, id: ClusterId) {
+        self.0.state.lock().cluster = Some(id);
+        let proving = async { proof::by_lease(&mut self.find_leader(id).await?, standby).await };
+        match proving.await {
+            Ok(()) => {}
+            // This says nothing about the port, and each connection for writes has its own proof.
+            Err(error @ LeaderError::NoProof(_)) => tracing::debug!(%error, "the probe has ended"),
+            Err(error) => self.fall_back(&error),
         }
     }
 
@@ -127,6 +132,7 @@ impl PeerPort {
         !self.0.state.lock().is_retrying
     }
 
+    /// The only source of a [`Leader`], so nothing is proposed on an unproven connection.
     pub(super) async fn connect(&self, cluster: &Cluster) -> Result<Leader, LeaderError> {
         let status = cluster.try_status().await?;
         let (Some(id), Some(version)) = (status.leader, status.parsed_version()) else {
@@ -137,7 +143,7 @@ impl PeerPort {
         let urls = self.urls().get(Some(cluster)).await;
         let urls = urls.map_err(not_discovered)?;
         let member = Member::find_leader(&urls, self.tls(), status.cluster).await?;
-        Ok(Leader {
+        let mut leader = Leader {
             id,
             term: status.term.0,
             limits: Limits::default(),
@@ -146,7 +152,9 @@ impl PeerPort {
             version,
             member,
             used: Instant::now(),
-        })
+        };
+        Box::pin(proof::prove(&mut leader, cluster, &status.alarms)).await?;
+        Ok(leader)
     }
 
     pub(super) fn note_applied(&self, transactions: usize) {

@@ -12,7 +12,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use etcd_syncer_base::etcd::ids::{ClusterId, MemberId};
+use etcd_syncer_base::etcd::ids::{ClusterId, LeaseId, MemberId};
+use etcd_syncer_base::etcd::pb::etcdpb::LeaseRevokeRequest;
 use etcd_syncer_base::etcd::version::Version;
 use etcd_syncer_base::text::{Message, ToMessage, join_failures, message};
 use etcd_syncer_net::client::{Cluster, Failure};
@@ -24,6 +25,7 @@ use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use hyper::{Method, StatusCode};
+use prost::Message as _;
 use tokio::time::Instant;
 
 use super::proposal::Login;
@@ -43,6 +45,8 @@ const RESPONSE_BYTES_MAX: usize = 256 << 10;
 #[error("{}", self.to_message())]
 pub(super) enum LeaderError {
     Status(#[from] Failure),
+    /// A request for the proof of the peer port has failed at the client API.
+    NoProof(Failure),
     Timeout(Message),
     /// No URL is known, or none reaches the leader.
     NotFound(Message),
@@ -55,6 +59,9 @@ impl ToMessage for LeaderError {
             Self::Status(failure) => {
                 message!["cannot query the standby's status: ", failure.detail().without_id()]
             }
+            Self::NoProof(failure) => {
+                message!["cannot identify the standby's peer port: ", failure.detail().without_id()]
+            }
             Self::Timeout(why) | Self::NotFound(why) | Self::Other(why) => why.clone(),
         }
     }
@@ -63,7 +70,7 @@ impl ToMessage for LeaderError {
 /// A connection to the peer port of a member of the standby.
 #[derive(Debug)]
 pub(super) struct Member {
-    url: String,
+    pub(super) url: String,
     connection: HttpConnection,
     /// The shortest request duration observed.
     round_trip: Duration,
@@ -120,10 +127,22 @@ impl Member {
     }
 
     async fn verify_leader(mut self) -> Result<Self, LeaderError> {
-        let renewal = HttpCall { method: Method::POST, ..HttpCall::get("/leases") };
+        self.has_lease(LeaseId(0)).await?;
+        Ok(self)
+    }
+
+    /// Renews the lease. Fails unless the member is a leader.
+    pub(super) async fn has_lease(&mut self, lease: LeaseId) -> Result<bool, LeaderError> {
+        // A renewal has the same field as a revocation.
+        let body = LeaseRevokeRequest { id: lease.0 }.encode_to_vec().into();
+        let renewal = HttpCall { method: Method::POST, body, ..HttpCall::get("/leases") };
         let reply = self.send(renewal, TIMEOUT).await?;
-        if reply.status == StatusCode::NOT_FOUND && reply.body.starts_with(b"lease not found") {
-            Ok(self)
+        if reply.status == StatusCode::OK {
+            Ok(true)
+        } else if reply.status == StatusCode::NOT_FOUND
+            && reply.body.starts_with(b"lease not found")
+        {
+            Ok(false)
         } else {
             Err(LeaderError::Other(message![self.url, " is not the leader"]))
         }

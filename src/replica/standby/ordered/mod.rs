@@ -1,7 +1,7 @@
 //! Ordered writes: the fast path that sends several transactions to the standby's leader in one
-//! raft proposal. The directory contains leader discovery, proposal encoding and validation, the
-//! fallback to the client API, and the proposals that the client API would refuse: of a large
-//! revision, and of writes to a frozen cluster.
+//! raft proposal. The directory contains leader discovery, the proof of its identity, proposal
+//! encoding and validation, the fallback to the client API, and the proposals that the client API
+//! would refuse: of a large revision, and of writes to a frozen cluster.
 //!
 //! etcd's client API reorders concurrent requests, and sequential requests cost one fsync each. A
 //! `MsgProp` on the leader's peer port carries any number of entries, which are appended in order:
@@ -20,6 +20,7 @@ mod behind_freeze;
 mod fallback;
 mod leader;
 mod oversized;
+mod proof;
 mod proposal;
 mod send_group;
 mod validation;

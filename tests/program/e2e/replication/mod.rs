@@ -14,6 +14,7 @@ pub(crate) mod mvcc_history;
 mod ordered_writes;
 mod primary_impact;
 mod primary_upgrade;
+mod same_cluster_id;
 pub(crate) mod snapshot_install;
 mod two_instances;
 mod uncertain_entries;
