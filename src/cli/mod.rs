@@ -7,6 +7,7 @@ mod config;
 mod default_file;
 #[cfg(test)]
 mod documents_tests;
+mod drill;
 mod dump;
 mod etcdctl_names;
 mod etcdctl_variables;
@@ -92,8 +93,9 @@ enum Command {
     /// Overwrite a site and make it the standby: after a move, or after the site was rebuilt.
     /// Writes that only this site has are listed and saved first.
     Rejoin(Box<moves::rejoin::Args>),
-    /// Rehearse a failover on a copy of the standby, without changing either cluster.
-    Drill(moves::Drill),
+    /// Rehearse a restore from the archive, and a failover to the standby, on temporary copies. No
+    /// cluster is changed, and an archive needs only its location and its key.
+    Drill(Box<drill::Args>),
     /// Verify that the standby matches the primary. Clients can keep writing meanwhile.
     #[command(alias = "diff")]
     Check(Box<check::Args>),
@@ -266,7 +268,7 @@ fn execute(command: Command, sources: &Sources, reverse: Option<&Parsed>) -> Res
         Command::Switch(args) => moves::switch(args, sources, connections),
         Command::Rejoin(args) => moves::rejoin::main(*args, connections),
         Command::Remove(args) => moves::remove::main(*args, connections),
-        Command::Drill(args) => moves::drill(args, connections),
+        Command::Drill(args) => drill::main(&args, file.as_ref(), connections),
         Command::Check(args) => check::main(*args, connections),
         Command::AllowDeletions(args) => allow_deletions::main(args),
         Command::AdoptKeys(args) => adopt_keys::main(args, connections),

@@ -4,6 +4,7 @@
 pub mod arguments;
 pub mod console;
 pub mod files;
+pub mod local_etcd;
 pub mod old_primary;
 pub mod probes;
 pub mod sites;

@@ -56,8 +56,17 @@ pub async fn restore(
     output_file::check(output, overwrite)?;
     // Reports an unusable directory before the download.
     output_file::unnamed(output)?;
-    let ArchivedState { past, reached: at } = reader.state_at(target).await?;
-    check(&at)?;
+    let state = reader.state_at(target).await?;
+    check(&state.reached)?;
+    write(reader, &state, output, overwrite)
+}
+
+pub(crate) fn write(
+    reader: &Reader,
+    ArchivedState { past, reached }: &ArchivedState,
+    output: &Path,
+    overwrite: bool,
+) -> Result<Restored, Fatal> {
     let unarchived = Timestamp::now().since(reader.revision_bound_at).as_millis();
     let unarchived = i64::try_from(unarchived * REVISIONS_PER_MILLISECOND).unwrap_or_default();
     let bump_revision = reader.revision_bound.0.saturating_add(BUMP_MARGIN + unarchived);
@@ -66,8 +75,8 @@ pub async fn restore(
     })?;
     Ok(Restored {
         members: started_voters(&past.membership),
-        at,
-        keys: count_keys(&past),
+        at: *reached,
+        keys: count_keys(past),
         leases: past.state.leases().len(),
         users: past.state.auth().users().len(),
         bytes,

@@ -192,8 +192,10 @@ const SUBCOMMANDS: &[Summary] = &[
     },
     Summary {
         command: "drill",
-        about: "Rehearse a failover on a copy of the standby",
+        about: "Rehearse a failover and a restore, on copies",
         options: &[
+            ("archive", "URL of a backup to rehearse"),
+            ("archive-key-file", "Key that decrypts it"),
             ("etcd-dir", "Directory with etcd and etcdutl"),
             ("dir", "Directory for the copy"),
             JSON,

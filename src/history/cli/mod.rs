@@ -3,6 +3,7 @@
 
 mod catch_up;
 pub mod confirm_retention;
+pub mod drill;
 pub mod history;
 pub mod list;
 pub mod options;

@@ -28,14 +28,18 @@ pub struct ReaderArgs {
     pub(super) primary_version: Option<Version>,
     /// Print JSON.
     #[arg(long)]
-    pub(super) json: bool,
+    pub json: bool,
     #[command(flatten)]
     url: ArchiveUrl,
     #[command(flatten)]
-    pub(super) stream: StreamName,
+    pub stream: StreamName,
 }
 
 impl ReaderArgs {
+    pub fn has_archive(&self) -> bool {
+        self.url.is_given()
+    }
+
     /// Lists only what is needed for `target` and the states after it.
     pub(super) async fn open_for(&self, target: Target) -> Result<Reader, Fatal> {
         self.open_timeline(self.timeline, target).await
@@ -114,7 +118,7 @@ pub struct SnapshotArgs {
 impl SnapshotArgs {
     /// Fails if there is neither a snapshot nor an archive.
     pub(super) fn require_source(&self, reader: &ReaderArgs) -> Result<(), Fatal> {
-        if self.snapshot.is_some() || reader.url.is_given() {
+        if self.snapshot.is_some() || reader.has_archive() {
             return Ok(());
         }
         let opened = reader.url.clone().open(&reader.stream.name);

@@ -1,4 +1,4 @@
-//! The arguments of `etcd-syncer promote`, `switch` and `drill`. The submodules run a failover, a
+//! The arguments of `etcd-syncer promote` and `switch`. The submodules run a failover, a
 //! switchover, a rejoin or a removal, and format the summary, the progress and the result.
 
 mod as_is;
@@ -21,16 +21,18 @@ use std::time::Duration;
 use etcd_syncer_base::command_hints::{ConfigFile, Connections};
 use etcd_syncer_base::exit::{Cause, Exit, Fatal, fatal};
 use etcd_syncer_command::arguments::option_sources::Sources;
-use etcd_syncer_command::console::output;
+use etcd_syncer_command::local_etcd::Workplace;
 use etcd_syncer_command::sites::direction::{SiteArgument, Wanted};
 use etcd_syncer_config::{
-    ArchiveUrl, FenceArgs, HookArgs, PrimaryArgs, RunArgs, StandbyArgs, StreamName, UncheckedAuth,
+    ArchiveUrl, ClusterConfig, FenceArgs, HookArgs, PrimaryArgs, RunArgs, StandbyArgs, StreamName,
+    UncheckedAuth,
 };
 use etcd_syncer_net::client::log_if_slow;
 
 use self::move_clients::run;
 use self::progress::printer;
-use crate::{Clusters, Handover, MoveKind, RecoveryOptions};
+pub use self::report_text::print_drill;
+use crate::{Clusters, Handover, MoveKind, PromotionReport, RecoveryOptions};
 
 /// The options that `promote` and `switch` share.
 #[derive(Debug, clap::Args)]
@@ -134,28 +136,6 @@ pub struct Switch {
     unchecked_auth: UncheckedAuth,
 }
 
-/// Options of `drill`.
-#[derive(Debug, clap::Args)]
-pub struct Drill {
-    #[command(flatten)]
-    standby: StandbyArgs,
-    #[command(flatten)]
-    stream: StreamName,
-    /// Directory that contains etcd and etcdutl. [default: search PATH]
-    #[arg(long, value_name = "DIR")]
-    etcd_dir: Option<PathBuf>,
-    /// Directory for the temporary copy. Needs twice the size of the standby's database.
-    /// [default: TMPDIR, the data directory, or /tmp]
-    #[arg(long, value_name = "DIR")]
-    dir: Option<PathBuf>,
-    /// Print the report as JSON.
-    #[arg(long)]
-    json: bool,
-    /// Print every step with its duration.
-    #[arg(long)]
-    verbose: bool,
-}
-
 /// The options that a configuration file can have.
 #[derive(Debug, clap::Args)]
 struct FileOptions {
@@ -189,24 +169,16 @@ impl Switch {
     }
 }
 
-pub fn drill(args: Drill, connections: &mut Connections) -> Result<Exit, Fatal> {
-    let options =
-        Clusters { force: true, ..Clusters::of_standby(args.standby.check()?, args.stream.name) };
-    let dir = args.dir.unwrap_or_else(tempfile::env::temp_dir);
-    *connections = options.connections();
-    let show = printer(args.verbose, connections);
-    let drill = crate::drill::drill(&options, &dir, args.etcd_dir.as_deref(), show);
-    let drill = log_if_slow("running the drill", drill);
-    let report = etcd_syncer_command::runtime()?.block_on(async {
-        let stop =
-            etcd_syncer_command::console::unix_signals::stop_on_signals(std::future::ready(()))?;
-        let result = stop.run_until_cancelled(drill).await;
-        result.unwrap_or_else(|| {
-            Err(fatal![Cause::Failed, "interrupted: the copy was deleted, and nothing was changed"])
-        })
-    })?;
-    output::print(&report, args.json, report_text::print_drill)?;
-    Ok(Exit::Ok)
+/// The part of `drill` that rehearses a failover. It prints its steps.
+pub async fn drill(
+    standby: ClusterConfig,
+    stream: String,
+    workplace: &Workplace,
+    is_verbose: bool,
+) -> Result<PromotionReport, Fatal> {
+    let options = Clusters { force: true, ..Clusters::of_standby(standby, stream) };
+    let show = printer(is_verbose, &options.connections());
+    log_if_slow("running the drill", Box::pin(crate::drill::drill(&options, workplace, show))).await
 }
 
 pub fn promote(

@@ -120,7 +120,7 @@ pub(super) fn print_route(route: Option<&RouteReport>, out: &mut impl Write) -> 
     writeln!(out, "Route: after {seconds:.2} s, {url} {result}.")
 }
 
-pub(super) fn print_drill(report: &PromotionReport, out: &mut Vec<u8>) -> io::Result<()> {
+pub fn print_drill(report: &PromotionReport, out: &mut Vec<u8>) -> io::Result<()> {
     writeln!(out, "\nA copy of the standby was promoted. It contained {}.", contents(report))?;
     writeln!(out, "A failover would report:")?;
     print_loss(report, out)?;

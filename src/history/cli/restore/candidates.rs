@@ -12,7 +12,7 @@ use crate::cli::progress::with_progress;
 use crate::restore::count_keys;
 
 /// `restore` is the operator's command, which is repeated for each history.
-pub(super) async fn refuse_if_several(
+pub(in crate::cli) async fn refuse_if_several(
     args: &ReaderArgs,
     reader: &Reader,
     restore: &Command,

@@ -1,6 +1,6 @@
 //! The arguments and report of `etcd-syncer restore`.
 
-mod candidates;
+pub(super) mod candidates;
 mod pending_uploads;
 
 use std::io::{self, Write};

@@ -5,6 +5,7 @@
 mod added_standby;
 mod azure;
 mod costs;
+mod drill;
 mod encryption;
 mod failover;
 mod failover_after_gap;

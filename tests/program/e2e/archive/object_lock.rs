@@ -14,7 +14,7 @@ const RULE: &str = "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectL
 const MD5_OF_RULE: &str = "Content-MD5: pW7vq8+Mz5x5djdAkpIXqQ==";
 
 /// Sends a request for the bucket `vault` with the instance's credentials.
-async fn request(s3: &S3, method: &str, path: &str, options: &[&str]) -> Result<String> {
+pub(super) async fn request(s3: &S3, method: &str, path: &str, options: &[&str]) -> Result<String> {
     let mut curl = Command::new("curl");
     curl.args(["--silent", "--fail-with-body", "--noproxy", "*"])
         .args(["--aws-sigv4", "aws:amz:us-east-1:s3"])
@@ -27,7 +27,7 @@ async fn request(s3: &S3, method: &str, path: &str, options: &[&str]) -> Result<
     Ok(output.stdout)
 }
 
-fn elements<'a>(xml: &'a str, name: &str) -> Vec<&'a str> {
+pub(super) fn elements<'a>(xml: &'a str, name: &str) -> Vec<&'a str> {
     let end = format!("</{name}>");
     let rests = xml.split(&format!("<{name}>")).skip(1).collect::<Vec<_>>();
     let contents = rests.into_iter().filter_map(|rest| rest.split_once(&end));
